@@ -60,7 +60,7 @@ struct Cli {
 
     /// Increase logging on standard error: -v logs progress, -vv also logs protocol decisions and
     /// their reasons. RUST_LOG overrides this option, globally (`debug`) or per target
-    /// (`info,swim_tokio=debug`).
+    /// (`info,swim_cluster=debug`).
     #[arg(short, long, global = true, display_order = 100, action = ArgAction::Count)]
     verbose: u8,
 }

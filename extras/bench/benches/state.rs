@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use chitchat::transport::UdpTransport;
 use chitchat::{Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId};
-use swim_tokio::Swim;
+use swim_cluster::Swim;
 use tokio::time;
 
 const SHORT_LEN: usize = 50;
@@ -89,12 +89,12 @@ impl LibraryAdapter for Swim {
     }
 
     async fn has_entry(&self, member: usize, key: &str, value: &str) -> bool {
-        let found = self.entries().get(swim_tokio::NodeId::from_name(&node_name(member)), key);
+        let found = self.entries().get(swim_cluster::NodeId::from_name(&node_name(member)), key);
         found.is_some_and(|found| *found == *value.as_bytes())
     }
 
     async fn count_entries(&self, members: usize, prefix: &str) -> usize {
-        let ids = (0..members).map(|member| swim_tokio::NodeId::from_name(&node_name(member)));
+        let ids = (0..members).map(|member| swim_cluster::NodeId::from_name(&node_name(member)));
         ids.map(|id| self.entries().list(id, prefix).len()).sum()
     }
 

@@ -28,7 +28,7 @@ use std::{env, io, path::PathBuf};
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, EmptyNode, ReadPolicy, SnapshotPolicy};
-use swim_tokio::{NodeId, Swim};
+use swim_cluster::{NodeId, Swim};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;

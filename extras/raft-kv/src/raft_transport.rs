@@ -14,7 +14,7 @@ use openraft::raft::{
 };
 use openraft::{AnyError, EmptyNode, RaftNetworkFactory, RaftNetworkV2};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use swim_tokio::{NodeId, Swim};
+use swim_cluster::{NodeId, Swim};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 

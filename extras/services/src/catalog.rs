@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fastrand::Rng;
-use swim_tokio::Swim;
-use swim_tokio::state::EntryError;
+use swim_cluster::Swim;
+use swim_cluster::state::EntryError;
 
 use crate::instance::Instance;
 use crate::registration_rules::ServiceAllowList;

@@ -6,7 +6,7 @@
 //! ```no_run
 //! use swim_services::{Catalog, ServiceEntry};
 //!
-//! # async fn run(swim: swim_tokio::Swim) -> Result<(), Box<dyn std::error::Error>> {
+//! # async fn run(swim: swim_cluster::Swim) -> Result<(), Box<dyn std::error::Error>> {
 //! let catalog = Catalog::new(&swim);
 //! catalog.register("web", &ServiceEntry::new(8080)).await?;
 //!
@@ -19,7 +19,7 @@
 //! # }
 //! ```
 //!
-//! Each instance is one of the [state entries](swim_tokio::state::Entries) of the member that
+//! Each instance is one of the [state entries](swim_cluster::state::Entries) of the member that
 //! registered it, encoded as a [`ServiceEntry`]. The catalog indexes these entries by service name.
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

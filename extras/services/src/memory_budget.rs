@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swim_tokio::__private::ChangedMembers;
-use swim_tokio::{NodeId, Swim};
+use swim_cluster::state::ChangedMembers;
+use swim_cluster::{NodeId, Swim};
 
 use crate::service_entry::ServiceEntry;
 

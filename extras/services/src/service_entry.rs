@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 const FAILING_MARKER: &str = " failing=";
 
 /// A service registration: the value that a member publishes in its [state
-/// entries](swim_tokio::state::Entries) under the key `service/NAME/INSTANCE`.
+/// entries](swim_cluster::state::Entries) under the key `service/NAME/INSTANCE`.
 ///
 /// The value is a string of space-separated fields. The first field is the instance's address:
 /// either `IP:PORT`, or just `PORT` to use the member's IP address. Any of the following fields may

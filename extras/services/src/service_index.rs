@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use swim_tokio::{MemberInfo, NodeId, Swim};
+use swim_cluster::{MemberInfo, NodeId, Swim};
 use tokio::time::Instant;
 
 use crate::instance::{Instance, is_similar_rtt, promote_fallback_instances};

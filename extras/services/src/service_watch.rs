@@ -6,8 +6,8 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use swim_tokio::__private::DerivedList;
-use swim_tokio::{NodeId, Watch};
+use swim_cluster::DerivedList;
+use swim_cluster::{NodeId, Watch};
 
 use crate::catalog::Catalog;
 use crate::instance::{Instance, RankedEndpoint};

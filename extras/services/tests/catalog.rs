@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use swim_cluster::testing::TestNetwork;
+use swim_cluster::{NodeId, Swim};
 use swim_services::{Catalog, ServiceEntry};
-use swim_tokio::testing::TestNetwork;
-use swim_tokio::{NodeId, Swim};
 use tokio::time;
 
 /// Starts a member called `name` and, unless it is the seed itself, joins the member called `seed`.

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use swim_tokio::Swim;
-use swim_tokio::net::{Inbox, Transport};
+use swim_cluster::Swim;
+use swim_cluster::net::{Inbox, Transport};
 use tokio::time::sleep;
 use turmoil::net::UdpSocket;
 

@@ -127,8 +127,8 @@ fn a_device_and_a_tokio_member_form_one_cluster_over_ipv6() {
     let mut socket = ipv6(&mut world, 2);
     let address = socket.local_address().unwrap();
 
-    let (inbox, (sender, outgoing)) = (swim_tokio::net::Inbox::new(), std::sync::mpsc::channel());
-    let transport = swim_tokio::net::Transport::new(inbox.clone(), move |packet, to| {
+    let (inbox, (sender, outgoing)) = (swim_cluster::net::Inbox::new(), std::sync::mpsc::channel());
+    let transport = swim_cluster::net::Transport::new(inbox.clone(), move |packet, to| {
         sender.send((to, packet.to_vec())).map_err(std::io::Error::other)
     });
     world.spawn(2, async move {
@@ -151,7 +151,7 @@ fn a_device_and_a_tokio_member_form_one_cluster_over_ipv6() {
         .build()
         .unwrap();
     let builder =
-        swim_tokio::Swim::builder("server").bind(address.to_string()).transport(transport);
+        swim_cluster::Swim::builder("server").bind(address.to_string()).transport(transport);
     let server = runtime.block_on(builder.start()).unwrap();
     let run_for_a_minute = |world: &mut World| {
         for _ in 0..6_000 {

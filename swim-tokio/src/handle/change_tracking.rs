@@ -2,7 +2,6 @@
 //! reported.
 
 use std::collections::BTreeMap;
-use std::ops::RangeBounds;
 
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::TryRecvError;
@@ -104,29 +103,6 @@ impl<K: Ord + Clone, V: Clone> ChangeTrackingMap<K, V> {
         }
     }
 
-    /// Replaces all values in a key range with `items`, which must be sorted by key.
-    pub(crate) fn replace_range(
-        &mut self,
-        range: impl RangeBounds<K>,
-        items: impl IntoIterator<Item = (K, V)>,
-    ) {
-        let mut known = self.current.range(range).peekable();
-        let mut differences = Vec::new();
-        for (key, value) in items {
-            while let Some((gone, _)) = known.next_if(|(known, _)| **known < key) {
-                differences.push((gone.clone(), None));
-            }
-            let previous = known.next_if(|(known, _)| **known == key);
-            if !previous.is_some_and(|(_, previous)| (self.is_equal)(previous, &value)) {
-                differences.push((key, Some(value)));
-            }
-        }
-        differences.extend(known.map(|(gone, _)| (gone.clone(), None)));
-        for (key, value) in differences {
-            self.set(key, value);
-        }
-    }
-
     /// Returns the changes since the previous call, sorted by key.
     pub(crate) fn take_changes<T>(&mut self, item: impl Fn(K, V) -> T) -> Changes<T> {
         let mut changes = Changes::default();
@@ -154,14 +130,6 @@ mod tests {
         for _ in 0..2_000 {
             for _ in 0..rng.usize(0..6) {
                 list.set(rng.u8(0..8), rng.bool().then(|| rng.u8(0..3)));
-            }
-            if rng.u8(0..4) == 0 {
-                let mut expected = list.current.clone();
-                expected.retain(|key, _| !(2..6).contains(key));
-                let items: BTreeMap<_, _> = (0..3).map(|_| (rng.u8(2..6), rng.u8(0..3))).collect();
-                expected.extend(&items);
-                list.replace_range(2..6, items);
-                assert_eq!(list.current, expected);
             }
             let has_changed = told != list.current;
             let changes = list.take_changes(|key, value| (key, value));

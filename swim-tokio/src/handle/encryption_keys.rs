@@ -3,7 +3,7 @@
 use swim_protocol::encryption::{EncryptionMode, KeyRing};
 
 use crate::random::new_nonce_params;
-use crate::shared::{CallError, Command, SetKeysError};
+use crate::shared::{CallError, SetKeysError};
 
 use CallError::Rejected;
 
@@ -25,8 +25,7 @@ impl Swim {
     ) -> Result<(), CallError<SetKeysError>> {
         let nonces = new_nonce_params(self.shared.clock.unix_time())
             .map_err(|error| Rejected(SetKeysError::NoRandomness(error.kind())))?;
-        let set_keys = |reply| Command::SetKeys(keys, encryption_mode, nonces, reply);
-        self.call_runner(set_keys)
+        self.call_node(move |node, now| node.set_keys(keys, encryption_mode, nonces, now))
             .await?
             .map_err(|error| Rejected(SetKeysError::MetadataTooLong(error)))
     }

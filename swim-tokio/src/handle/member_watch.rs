@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::change_tracking::{ChangeSubscriber, ChangeTrackingMap, Changes};
 use super::member_health_filter::WatchHealthTracker;
 use super::watch::{ChangeTracker, RequiredHealth, SharedListCache, Watch, WatchSource};
-use crate::shared::{Clock, MemberInfo, SharedMemberTable};
+use crate::shared::{MemberInfo, SharedMemberTable};
 
 /// How long to wait for further changes before reporting one, because a joining node learns about
 /// many members at once.
@@ -85,7 +85,7 @@ impl MemberWatch {
     /// # Ok::<(), swim_tokio::error::TagsError>(())
     /// ```
     pub fn fixed(members: impl IntoIterator<Item = MemberInfo>) -> Self {
-        let table = SharedMemberTable::new(Clock::start(None));
+        let table = SharedMemberTable::default();
         for member in members {
             table.set_member(member.id, Some(member));
         }
@@ -220,6 +220,13 @@ mod tests {
 
     use super::*;
 
+    impl SharedMemberTable {
+        fn publish(&self, id: NodeId, member: Option<MemberInfo>) {
+            self.set_member(id, member);
+            self.notify_watches(id);
+        }
+    }
+
     const SECOND: Duration = Duration::from_secs(1);
 
     fn caches(numbers: impl IntoIterator<Item = u32>) -> MemberWatch {
@@ -256,7 +263,7 @@ mod tests {
 
     #[test]
     fn suspected_and_sleeping_members_are_listed_on_request_and_while_isolated() {
-        let table = Arc::new(SharedMemberTable::new(Clock::start(None)));
+        let table = Arc::new(SharedMemberTable::default());
         let mut healthy = MemberWatch::with_filter(Arc::clone(&table), Arc::new(|_| true));
         let live = healthy.clone().with_suspected();
         let member = MemberInfo::named("cache", &[]).unwrap();
@@ -269,7 +276,7 @@ mod tests {
             (Status::Alive, true, false, (0, 1)),
             (Status::Dead, false, false, (0, 0)),
         ] {
-            table.set_member(
+            table.publish(
                 member.id,
                 Some(MemberInfo { status, asleep, withheld, ..member.clone() }),
             );
@@ -280,7 +287,7 @@ mod tests {
 
     fn set(table: &SharedMemberTable, number: u64, status: Status, unstable: bool) {
         let id = NodeId::new(number);
-        table.set_member(id, Some(MemberInfo { status, unstable, ..MemberInfo::placeholder(id) }));
+        table.publish(id, Some(MemberInfo { status, unstable, ..MemberInfo::placeholder(id) }));
     }
 
     fn numbers(members: &[MemberInfo]) -> Vec<u64> {
@@ -289,7 +296,7 @@ mod tests {
 
     #[test]
     fn each_watch_caps_the_unstable_members_that_it_excludes() {
-        let table = Arc::new(SharedMemberTable::new(Clock::start(None)));
+        let table = Arc::new(SharedMemberTable::default());
         let is_selected = |member: &MemberInfo| !member.id.number().is_multiple_of(3);
         let watch = MemberWatch::with_filter(Arc::clone(&table), Arc::new(is_selected));
         let mut rng = fastrand::Rng::with_seed(1);
@@ -312,7 +319,7 @@ mod tests {
 
     /// Returns a batching watch over ten healthy members, whose first report has been consumed.
     fn batching() -> (Arc<SharedMemberTable>, MemberWatch) {
-        let table = Arc::new(SharedMemberTable::new(Clock::start(None)));
+        let table = Arc::new(SharedMemberTable::default());
         (0..10).for_each(|number| set(&table, number, Status::Alive, false));
         let watch =
             MemberWatch::with_filter(Arc::clone(&table), Arc::new(|it| it.id.number() < 10));

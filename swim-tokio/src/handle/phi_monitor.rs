@@ -9,7 +9,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use super::Swim;
-use crate::shared::{CallError, Clock, Closed, Command, MonitorError};
+use crate::shared::{CallError, Clock, Closed, MonitorError};
 
 /// # Monitors
 impl Swim {
@@ -48,7 +48,7 @@ impl Swim {
         id: NodeId,
         interval: Duration,
     ) -> Result<Monitor, CallError<MonitorError>> {
-        let state = self.call_runner(|reply| Command::Monitor(id, interval, reply)).await?;
+        let state = self.call_runner(move |runner| runner.start_monitor(id, interval)).await?;
         Ok(Monitor { state: state.map_err(CallError::Rejected)?, clock: self.shared.clock })
     }
 }

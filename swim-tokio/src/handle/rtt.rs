@@ -5,7 +5,7 @@ use std::time::Duration;
 use swim_protocol::NodeId;
 
 use super::{MemberInfo, Swim};
-use crate::shared::{Closed, Command, PAGE_LEN};
+use crate::shared::{Closed, PAGE_LEN};
 
 /// # Round-trip times
 impl Swim {
@@ -17,8 +17,7 @@ impl Swim {
     ///
     /// Returns [`Closed`] if this member has stopped.
     pub async fn rtt(&self, id: NodeId) -> Result<Option<Duration>, Closed> {
-        let rtts = self.call_runner(|reply| Command::Rtts(vec![id], reply)).await?;
-        Ok(rtts.first().copied().flatten())
+        self.call_node(move |node, _| node.rtt(id)).await
     }
 
     /// Returns up to `count` members that pass `filter`, sorted by ascending [RTT](Self::rtt). Like
@@ -48,8 +47,10 @@ impl Swim {
         let ids: Vec<_> = members.iter().map(|member| member.id).collect();
         let mut distances = Vec::with_capacity(ids.len());
         for page in ids.chunks(PAGE_LEN) {
-            let rtts = |reply| Command::Rtts(page.to_vec(), reply);
-            distances.extend(self.call_runner(rtts).await?);
+            let page = page.to_vec();
+            let rtts =
+                self.call_node(|node, _| Vec::from_iter(page.into_iter().map(|id| node.rtt(id))));
+            distances.extend(rtts.await?);
         }
         let mut near: Vec<_> = distances.into_iter().zip(members).collect();
         near.sort_by_key(|(distance, _)| distance.unwrap_or(Duration::MAX));

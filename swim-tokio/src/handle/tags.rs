@@ -2,7 +2,7 @@
 
 use swim_protocol::error::{MetadataTooLong, TagsError};
 
-use crate::shared::{CallError, Command};
+use crate::shared::CallError;
 
 use CallError::Rejected;
 
@@ -31,8 +31,11 @@ impl Swim {
         key: impl Into<String>,
         value: impl Into<String>,
     ) -> Result<(), CallError<TagsError>> {
-        let set = |reply| Command::SetTag { key: key.into(), value: Some(value.into()), reply };
-        self.call_runner(set).await?.map(drop).map_err(Rejected)
+        let (key, value) = (key.into(), value.into());
+        self.call_runner(move |it| it.set_tag(&key, Some(&value)))
+            .await?
+            .map(drop)
+            .map_err(Rejected)
     }
 
     /// Removes a tag from this member. Returns `true` if the tag existed.
@@ -41,8 +44,8 @@ impl Swim {
     ///
     /// Returns the same errors as [`set_tag`](Self::set_tag).
     pub async fn remove_tag(&self, key: impl Into<String>) -> Result<bool, CallError<TagsError>> {
-        let remove = |reply| Command::SetTag { key: key.into(), value: None, reply };
-        self.call_runner(remove).await?.map_err(Rejected)
+        let key = key.into();
+        self.call_runner(move |it| it.set_tag(&key, None)).await?.map_err(Rejected)
     }
 
     /// Replaces this member's metadata, including its name and tags, and gossips the change.
@@ -55,6 +58,6 @@ impl Swim {
     /// Returns an error if the metadata is too long, or if this member has stopped. On error,
     /// nothing is changed.
     pub async fn set_metadata(&self, metadata: Vec<u8>) -> Result<(), CallError<MetadataTooLong>> {
-        self.call_runner(|reply| Command::SetMetadata(metadata, reply)).await?.map_err(Rejected)
+        self.call_node(move |node, now| node.set_metadata(&metadata, now)).await?.map_err(Rejected)
     }
 }

@@ -33,20 +33,6 @@ impl IpAllowList {
         let permits = move |address: &SocketAddr| list.permits(*address);
         self.0.is_some().then(|| AddressPredicate::from_closure(permits))
     }
-
-    /// Formats the networks as a space-separated string, which is recorded in traces.
-    pub(crate) fn to_trace_string(&self) -> String {
-        let networks = self.0.iter().flat_map(|networks| networks.iter());
-        networks.map(IpNet::to_string).collect::<Vec<_>>().join(" ")
-    }
-
-    /// Parses a space-separated list of networks from a trace. Returns `None` if the string is
-    /// malformed.
-    #[cfg(any(test, feature = "trace"))]
-    pub(crate) fn from_trace_string(name: &str) -> Option<Self> {
-        let networks: Result<Vec<Network>, _> = name.split_whitespace().map(str::parse).collect();
-        Some(Self::new(Some(&networks.ok()?)))
-    }
 }
 
 /// Converts an IPv4-mapped network to plain IPv4, because addresses are normalized in the same way
@@ -75,20 +61,6 @@ mod tests {
     fn no_list_permits_all_and_an_empty_one_none() {
         assert!(permits(None, "203.0.113.9") && permits(None, "2001:db8::9"));
         assert!(!permits(Some(&[]), "127.0.0.1") && !permits(Some(&[]), "::1"));
-    }
-
-    #[test]
-    fn a_list_round_trips_through_its_trace_string() {
-        for networks in [&["10.0.0.0/8", "fd00::/16"][..], &[]] {
-            let networks: Vec<Network> =
-                networks.iter().map(|text| text.parse().unwrap()).collect();
-            let list = IpAllowList::new(Some(&networks));
-            assert_eq!(
-                IpAllowList::from_trace_string(&list.to_trace_string()).map(|it| it.0),
-                Some(list.0)
-            );
-        }
-        assert!(IpAllowList::from_trace_string("10.0.0.0/8 elsewhere").is_none());
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! Counters for socket I/O and writes of the state file.
+//! Counters for socket I/O.
 
 swim_protocol::counters! {
-    /// Counters for socket I/O and the state file, accumulated since the member started. They never
+    /// Counters for socket I/O, accumulated since the member started. They never
     /// decrease. Iterate over them with `for (name, value) in swim.diagnostics().socket_stats()`.
     /// The protocol's own counters are in [`Stats`](swim_protocol::Stats).
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,24 +31,16 @@ swim_protocol::counters! {
         pub lookups,
         /// Host name lookups that failed.
         pub lookups_failed,
-        /// Successful writes of the state file after startup.
-        pub states_written,
-        /// Failed writes of the state file.
-        pub data_errors,
         /// Membership packets sent (probes, gossip, joins and anti-entropy), including failed
         /// sends.
         pub membership_packets_sent,
         /// UDP payload bytes of the membership packets sent.
         pub membership_bytes_sent,
-        /// Packets sent by the layers (messages, queries, per-node state and the KV store),
-        /// including failed sends.
+        /// Packets sent by the extension's layer, including failed sends.
         pub layer_packets_sent,
-        /// UDP payload bytes sent by the layers above membership, such as messaging and state
-        /// replication.
+        /// UDP payload bytes sent by the extension's layer.
         pub layer_bytes_sent,
         /// φ-accrual monitors that were not started because too many were already running.
         pub monitors_rejected,
-        /// Responses to queries that did not fit in the send buffer and were never sent.
-        pub responses_dropped,
     }
 }

@@ -33,7 +33,7 @@ impl Runner {
     }
 
     pub(super) fn discovery_deadline(&self) -> Option<Instant> {
-        self.discovery_started_at.map(|_| self.node.poll_discovery_timeout())
+        self.discovery_started_at.map(|_| self.discovery.poll_timeout(&self.node))
     }
 
     /// Sends the discovery broadcasts that are due.
@@ -46,7 +46,9 @@ impl Runner {
         }
         // Poll even if the sockets are closed, because polling cancels the join started by the last
         // offer.
-        while let Some(len) = self.node.poll_broadcast(now, &mut self.send_buffer) {
+        while let Some(len) =
+            self.discovery.poll_transmit(&mut self.node, now, &mut self.send_buffer)
+        {
             let Some(BroadcastSockets { address, sender, .. }) = &self.broadcasts else { continue };
             let packet = self.send_buffer.get(..len).unwrap_or_default();
             sender.try_send(packet, *address, &self.shared.counters);

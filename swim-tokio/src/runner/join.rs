@@ -114,13 +114,11 @@ impl Runner {
     }
 
     /// Publishes the status of the seeds to the handles, if it has changed.
-    pub(super) fn publish_seed_status(&mut self) {
+    pub(crate) fn publish_seed_status(&mut self) {
         let is_changed = self.seeds.refresh(|status| match &self.broadcasts {
-            Some(open) if status.addresses == [open.address] => Some(discovery_status(
-                &self.node.node,
-                self.discovery_started_at?,
-                self.clock.now(),
-            )),
+            Some(open) if status.addresses == [open.address] => {
+                Some(discovery_status(&self.node, self.discovery_started_at?, self.clock.now()))
+            }
             _ => self.node.join_status(status.seed.as_str()),
         });
         if !is_changed {

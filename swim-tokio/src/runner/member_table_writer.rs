@@ -5,41 +5,43 @@ use std::sync::atomic::Ordering;
 
 use swim_protocol::NodeId;
 
+use super::Runner;
 use crate::shared::{MemberInfo, Node, SharedMemberTable};
 
-/// Copies a member's state into the member table that `Swim` handles read, and returns the copy.
-/// Removes the member from that table if the node no longer knows it.
-pub(crate) fn copy_member_to_shared_table(
-    id: NodeId,
-    node: &Node,
-    table: &SharedMemberTable,
-) -> Option<MemberInfo> {
-    let previous = table.member(id);
-    let now = table.clock.system_time();
-    let member = node.member(id).map(|member| MemberInfo::new(member, previous.as_ref(), now));
-    table.set_member(id, member.clone());
-    member
-}
-
-/// Makes the local node's current state, such as its health score, visible to `Swim` handles.
-pub(crate) fn copy_local_node_to_shared_table(node: &Node, table: &SharedMemberTable) {
-    table.health_score.store(node.health_score(), Ordering::Relaxed);
-    table.is_isolated.store(node.is_isolated(), Ordering::Relaxed);
-    copy_member_if_changed(node.id(), node, table);
-    if let Some(id) = node.last_acked_member() {
-        copy_rtt_to_shared_table(id, node, table);
+impl Runner {
+    /// Copies a member's state into the member table that `Swim` handles read, and returns the
+    /// copy. Removes the member from that table if the node no longer knows it.
+    pub(super) fn copy_member(&mut self, id: NodeId) -> Option<MemberInfo> {
+        let table = &self.shared.table;
+        let (previous, now) = (table.member(id), self.clock.system_time());
+        let member = self.node.member(id).map(|it| MemberInfo::new(it, previous.as_ref(), now));
+        table.set_member(id, member.clone());
+        self.extension.member_changed(id, member.as_ref());
+        table.notify_watches(id);
+        member
     }
-}
 
-/// Updates a member in the table that `Swim` handles read, unless it is already up to date, for
-/// example because an event was just published for it.
-pub(crate) fn copy_member_if_changed(id: NodeId, node: &Node, table: &SharedMemberTable) {
-    let is_same = match (node.member(id), table.read_members().get(&id)) {
-        (Some(member), Some(known)) => known.matches_table_row(&member),
-        (member, known) => member.is_none() && known.is_none(),
-    };
-    if !is_same {
-        copy_member_to_shared_table(id, node, table);
+    /// Makes the local node's current state visible to `Swim` handles. Call this before reporting a
+    /// change, so that handles never read older state.
+    pub(super) fn refresh_shared_local_state(&mut self) {
+        self.shared.table.health_score.store(self.node.health_score(), Ordering::Relaxed);
+        self.shared.table.is_isolated.store(self.node.is_isolated(), Ordering::Relaxed);
+        self.copy_member_if_changed(self.node.id());
+        if let Some(id) = self.node.last_acked_member() {
+            copy_rtt_to_shared_table(id, &self.node, &self.shared.table);
+        }
+    }
+
+    /// Updates a member in the table that `Swim` handles read, unless it is already up to date, for
+    /// example because an event was just published for it.
+    pub(super) fn copy_member_if_changed(&mut self, id: NodeId) {
+        let is_same = match (self.node.member(id), self.shared.table.read_members().get(&id)) {
+            (Some(member), Some(known)) => known.matches_table_row(&member),
+            (member, known) => member.is_none() && known.is_none(),
+        };
+        if !is_same {
+            self.copy_member(id);
+        }
     }
 }
 
@@ -59,12 +61,11 @@ fn copy_rtt_to_shared_table(id: NodeId, node: &Node, table: &SharedMemberTable) 
 mod tests {
     use std::net::SocketAddr;
 
-    use swim_protocol::storage::Growable;
     use swim_protocol::wire::{Header, PacketWriter, Update};
-    use swim_protocol::{Config, Identity, Incarnation, Instant, Label, NodeInfo};
+    use swim_protocol::{Incarnation, Instant, Label, NodeInfo};
 
     use super::*;
-    use crate::shared::Clock;
+    use crate::Options;
 
     /// Makes `node` receive a packet in which member 1 reports itself alive at `incarnation`.
     fn introduce(node: &mut Node, incarnation: u32) {
@@ -78,18 +79,16 @@ mod tests {
         node.handle_datagram(address, &mut packet[..len], Instant::ZERO).unwrap();
     }
 
-    #[test]
-    fn changes_without_an_event_are_copied_too() {
-        let identity = Identity::new(NodeId::new(0), SocketAddr::from(([127, 0, 0, 1], 2)));
-        let storage = Growable::default();
-        let node = Node::new(identity, Config::lan(), storage, 1, Instant::ZERO, None);
-        let (mut node, table) = (node.unwrap(), SharedMemberTable::new(Clock::start(None)));
-        node.track_changes();
-        introduce(&mut node, 0);
-        while node.poll_event().is_some() {}
-        introduce(&mut node, 5);
-        assert_eq!(node.poll_event(), None);
-        copy_member_if_changed(node.poll_change().unwrap(), &node, &table);
-        assert_eq!(table.member(NodeId::new(1)).unwrap().incarnation.number(), 5);
+    #[tokio::test]
+    async fn changes_without_an_event_are_copied_too() {
+        let options = Options::new(SocketAddr::from(([127, 0, 0, 1], 0)));
+        let (swim, mut runner) = crate::bind(options).await.unwrap();
+        introduce(&mut runner.node, 0);
+        while runner.node.poll_event().is_some() {}
+        introduce(&mut runner.node, 5);
+        assert_eq!(runner.node.poll_event(), None);
+        let id = runner.node.poll_change().unwrap();
+        runner.copy_member_if_changed(id);
+        assert_eq!(swim.member(NodeId::new(1)).unwrap().incarnation.number(), 5);
     }
 }

@@ -8,14 +8,14 @@ use swim_protocol::{Event, Transmit};
 use crate::seeds::JoinFailure;
 use crate::shared::Update;
 
-use super::{Runner, member_table_writer};
+use super::Runner;
 
 impl Runner {
     /// Sends the node's pending packets and publishes its pending events. Call this after every
     /// input. Layer packets are sent separately, at the end of the event loop iteration.
     pub(crate) fn flush_node_output(&mut self) {
         let now = self.clock.now();
-        while let Some(transmit) = self.node.node.poll_transmit(now, &mut self.send_buffer) {
+        while let Some(transmit) = self.node.poll_transmit(now, &mut self.send_buffer) {
             self.send_packet(&transmit);
             let mut counters = self.shared.counters.lock();
             counters.membership_packets_sent += 1;
@@ -25,14 +25,14 @@ impl Runner {
         while let Some(decision) = self.node.poll_decision() {
             self.shared.decisions.send(decision);
         }
-        // Let the layers handle all events before the `SharedMemberTable` is updated. Otherwise a
-        // watch could list a restarted member with the state entries of its previous process.
-        let events: Vec<_> = iter::from_fn(|| self.node.poll_event()).collect();
+        // Let the layer handle all events before the `SharedMemberTable` is updated. Otherwise a
+        // restarted member could be listed with the layer's data about its previous process.
+        let events: Vec<_> = iter::from_fn(|| self.extension.poll_event(&mut self.node)).collect();
         for event in events {
             self.handle_event(event);
         }
         while let Some(id) = self.node.poll_change() {
-            member_table_writer::copy_member_if_changed(id, &self.node, &self.shared.table);
+            self.copy_member_if_changed(id);
         }
         // This comes last, so that a task that it wakes finds all members in the table.
         self.update_expects_seeds();
@@ -59,19 +59,10 @@ impl Runner {
         }
     }
 
-    /// Makes the local node's current state visible to `Swim` handles. Call this before reporting a
-    /// change, so that handles never read older state.
-    pub(super) fn refresh_shared_local_state(&self) {
-        member_table_writer::copy_local_node_to_shared_table(&self.node, &self.shared.table);
-    }
-
     /// Publishes an event to the application. The member table that `Swim` handles read is updated
     /// first, so that it reflects every published event.
-    fn publish_event(&self, event: Event<SocketAddr>) {
-        let copy = |id| {
-            member_table_writer::copy_member_to_shared_table(id, &self.node, &self.shared.table)
-        };
-        let member = event.member().and_then(copy);
+    fn publish_event(&mut self, event: Event<SocketAddr>) {
+        let member = event.member().and_then(|id| self.copy_member(id));
         self.publish_update(Update::Event { event, member });
     }
 
@@ -83,9 +74,6 @@ impl Runner {
 
     fn handle_event(&mut self, event: Event<SocketAddr>) {
         self.publish_event(event);
-        if let Some(data_writer) = &mut self.data_writer {
-            data_writer.handle_event(&event, &self.node, self.clock.now());
-        }
         match event {
             // A seed has reached this member, so the advertised address is reachable.
             Event::Joined { .. } => self.seeds.local_error = None,

@@ -34,7 +34,7 @@ impl Runner {
         self.read_broadcasts();
         for (peer, quote) in errors {
             self.node.handle_quoted_port_unreachable(peer, &quote, read_until);
-            self.monitors.handle_port_unreachable(&mut self.node.node, peer, read_until);
+            self.monitors.handle_port_unreachable(&mut self.node, peer, read_until);
             self.flush_node_output();
         }
         read_until
@@ -91,7 +91,7 @@ impl Runner {
         // Accept discovery packets only as broadcasts, because a unicast may come from outside the
         // local link.
         if is_discovery && is_broadcast && self.broadcasts.is_some() {
-            return self.node.handle_broadcast(datagram, self.clock.now());
+            return self.discovery.handle_datagram(&mut self.node, datagram, self.clock.now());
         }
         // Drop other broadcasts, because every member on the link would respond to a source that
         // may be spoofed. Drop other discovery packets too, because the node would count them as a
@@ -101,10 +101,9 @@ impl Runner {
         }
         let was_alone = self.node.is_alone();
         // The node counts rejected packets and may respond to them. Read the clock after receiving
-        // each datagram, because a new leader uses the arrival time to start waiting for the
-        // previous leader's lease to expire.
+        // each datagram, because a layer may rely on the time not being earlier than the arrival.
         let now = self.clock.now();
-        let accepted = self.node.handle_datagram(from, datagram, now);
+        let accepted = self.extension.handle_datagram(&mut self.node, (from, datagram), now);
         if let Ok(received) = &accepted {
             self.monitors.handle_packet(received, now);
         }
@@ -115,9 +114,7 @@ impl Runner {
             }
         }
         self.flush_node_output();
-        // Deliver messages after membership events, because an event may concern the sender of a
-        // message.
-        self.deliver_messages();
+        self.with_extension(|extension, member| extension.after_datagram(member));
     }
 
     /// Drains the ICMP error queue and returns the "port unreachable" errors.

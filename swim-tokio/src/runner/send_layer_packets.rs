@@ -1,5 +1,4 @@
-//! Sends the packets of the layers, such as messages and state, in batches and after the membership
-//! packets.
+//! Sends the packets of the extension's layer, in batches and after the membership packets.
 
 use std::future;
 
@@ -38,7 +37,6 @@ impl LayerSendStatus {
 impl Runner {
     /// Sends one batch of layer packets. Call this at the end of each iteration of the event loop.
     pub(super) fn send_layer_packets(&mut self) {
-        self.deliver_messages();
         self.backlog = self.send_layer_batch();
     }
 
@@ -46,7 +44,9 @@ impl Runner {
         let now = self.clock.now();
         for _ in 0..MAX_PACKETS_PER_BATCH {
             // The node's packets have already been flushed, so this packet belongs to a layer.
-            let Some(transmit) = self.node.poll_transmit(now, &mut self.send_buffer) else {
+            let Some(transmit) =
+                self.extension.poll_transmit(&mut self.node, now, &mut self.send_buffer)
+            else {
                 return LayerSendStatus::Empty;
             };
             let is_sent = self.send_packet(&transmit);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swim_tokio::__private::MAX_MONITORS;
+use swim_tokio::MAX_MONITORS;
 use swim_tokio::error::{CallError, InvalidThreshold, MonitorError};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{NodeId, Status, Swim};

@@ -52,12 +52,10 @@ fn event_log(seed: u64) -> Vec<String> {
         network.partition(["d", "e"]);
         sleep(30).await;
         assert_eq!(live_counts(&members), [3, 3, 3, 2, 2]);
-        members[4].kv().set("flag", "on").await.unwrap();
         network.heal();
         sleep(40).await;
         assert_eq!(live_counts(&members), [5; 5]);
-        let values = members.iter().map(|swim| format!("{:?}", swim.kv().get("flag").unwrap()));
-        log.lock().unwrap().drain(..).chain(values).collect()
+        log.lock().unwrap().drain(..).collect()
     })
 }
 

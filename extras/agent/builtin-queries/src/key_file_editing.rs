@@ -1,4 +1,4 @@
-//! Key generation, and creation and editing of key files. `swim_tokio::key_file` reads these files.
+//! Key generation, and creation and editing of key files. `swim_cluster::key_file` reads these files.
 
 use std::fs;
 use std::io::{self, Write};
@@ -7,9 +7,9 @@ use std::path::Path;
 use base64ct::{Base64, Encoding};
 #[cfg(unix)]
 use nix::fcntl::{Flock, FlockArg};
+use swim_cluster::key_file::{KeyFileError, read_secret};
+use swim_cluster::private_file;
 use swim_protocol::encryption::{KEY_LEN, Key, KeyError, KeyId, KeyRing, KeyTextError};
-use swim_tokio::__private::private_file;
-use swim_tokio::key_file::{KeyFileError, read_secret};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
@@ -266,7 +266,7 @@ mod tests {
         create_key_file(&path, &line).unwrap();
         let error = create_key_file(&path, &generate_key().unwrap().1).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AlreadyExists);
-        assert_eq!(swim_tokio::key_file::read(&path).unwrap().ids().collect::<Vec<_>>(), [id]);
+        assert_eq!(swim_cluster::key_file::read(&path).unwrap().ids().collect::<Vec<_>>(), [id]);
         fs::remove_file(&path).unwrap();
     }
 
@@ -298,7 +298,7 @@ mod tests {
                 });
             }
         });
-        assert_eq!(swim_tokio::key_file::read(&path).unwrap().ids().count(), 1);
+        assert_eq!(swim_cluster::key_file::read(&path).unwrap().ids().count(), 1);
         fs::remove_file(&path).unwrap();
     }
 }

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
-use swim_tokio::__private::blocking;
-use swim_tokio::encryption::{EncryptionMode, KeyId, KeyRing};
-use swim_tokio::key_file;
-use swim_tokio::{NodeId, Status, Swim};
+use swim_cluster::blocking;
+use swim_cluster::encryption::{EncryptionMode, KeyId, KeyRing};
+use swim_cluster::key_file;
+use swim_cluster::{NodeId, Status, Swim};
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 
 use super::key_rotation_lock::KeyReservation;

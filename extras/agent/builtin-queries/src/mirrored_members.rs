@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use swim_tokio::{MemberInfo, NodeId, Swim};
+use swim_cluster::{MemberInfo, NodeId, Swim};
 
 /// The tag that marks a gateway and the members it mirrors. Its value is the gateway's name. Other
 /// gateways skip members with this tag, because they would otherwise mirror each other's members

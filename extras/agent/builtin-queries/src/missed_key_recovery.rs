@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
+use swim_cluster::encryption::{EncryptionMode, KeyId};
+use swim_cluster::{Event, Events, MemberInfo, Swim, Update};
 use swim_protocol::encryption::MAX_KEYS;
-use swim_tokio::encryption::{EncryptionMode, KeyId};
-use swim_tokio::{Event, Events, MemberInfo, Swim, Update};
 use tokio::time::{sleep, timeout};
 
 use super::{KEYS_QUERY, KeyRequest, KeyResponse, KeyRotationStep, KeyStore};

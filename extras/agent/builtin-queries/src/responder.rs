@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use humantime::format_duration;
 use serde::{Deserialize, Serialize};
-use swim_tokio::{DisplayName, NodeId, Swim};
+use swim_cluster::{DisplayName, NodeId, Swim};
 
 use super::key_store::{DepartedMember, KeyRequest, KeyStore};
 

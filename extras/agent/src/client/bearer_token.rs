@@ -8,7 +8,7 @@ use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use ctutils::CtEq;
 use swim_builtin_queries::key_file_editing;
-use swim_tokio::key_file::{self, KeyFileError};
+use swim_cluster::key_file::{self, KeyFileError};
 use zeroize::Zeroizing;
 
 use crate::cli_error::CliError;

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use axum::http::uri::Authority;
 #[cfg(unix)]
 use nix::unistd::geteuid;
-use swim_tokio::key_file;
+use swim_cluster::key_file;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 #[cfg(unix)]

@@ -8,7 +8,7 @@ use axum::Json;
 use axum::extract::State;
 use humantime::format_duration;
 use serde::{Deserialize, Serialize};
-use swim_tokio::{MemberInfo, Swim};
+use swim_cluster::{MemberInfo, Swim};
 
 use super::AgentTarget;
 use super::members::format_tags;

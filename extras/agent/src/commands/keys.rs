@@ -11,8 +11,8 @@ use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use swim_builtin_queries::key_file_editing;
-use swim_tokio::encryption::KeyId;
-use swim_tokio::key_file;
+use swim_cluster::encryption::KeyId;
+use swim_cluster::key_file;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 

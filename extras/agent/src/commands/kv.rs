@@ -11,7 +11,7 @@ use axum::response::Response;
 use clap::Subcommand;
 use humantime::format_rfc3339_seconds;
 use serde::{Deserialize, Serialize};
-use swim_tokio::state::Value;
+use swim_cluster::state::Value;
 
 use super::kv_backup;
 use super::state::set::read_value_file;

@@ -8,7 +8,7 @@ use axum::Json;
 use axum::extract::{Query, State};
 use base64ct::{Base64, Encoding};
 use serde::{Deserialize, Serialize};
-use swim_tokio::state::Value;
+use swim_cluster::state::Value;
 
 use super::kv::{PrefixQueryParams, wait_for_kv_ready};
 use super::{AgentTarget, percent_encode};

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use swim_tokio::diagnostics::Decision;
-use swim_tokio::{MemberInfo, Status};
+use swim_cluster::diagnostics::Decision;
+use swim_cluster::{MemberInfo, Status};
 
 use crate::daemon::{HistoryEntry, HistoryEvent};
 use crate::print::unreachable_address_advice;
@@ -284,8 +284,8 @@ fn was_previously_dead(entries: &[HistoryEntry]) -> bool {
 mod tests {
     use std::time::Duration;
 
-    use swim_tokio::NodeId;
-    use swim_tokio::encryption::Key;
+    use swim_cluster::NodeId;
+    use swim_cluster::encryption::Key;
 
     use super::*;
 
@@ -314,7 +314,7 @@ mod tests {
             member: a,
             before: Status::Alive,
             after: Status::Suspect,
-            incarnation: swim_tokio::Incarnation::default(),
+            incarnation: swim_cluster::Incarnation::default(),
             accusers: BY,
             host_responded: true,
             by: a,

@@ -13,8 +13,8 @@ use comfy_table::presets::NOTHING;
 use humantime::format_rfc3339_seconds;
 use regex_lite::Regex;
 use serde::{Deserialize, Serialize};
+use swim_cluster::{MemberInfo, Status, Swim};
 use swim_services::ServiceEntry;
-use swim_tokio::{MemberInfo, Status, Swim};
 
 use super::info::warn_if_isolated;
 use super::{AgentTarget, print, print_escaped};

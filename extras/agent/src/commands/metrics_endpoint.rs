@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
+use swim_cluster::diagnostics::{SocketStats, Stats};
+use swim_cluster::messages::MessageStats;
+use swim_cluster::{Status, Swim};
 use swim_services::Catalog;
-use swim_tokio::diagnostics::{SocketStats, Stats};
-use swim_tokio::messages::MessageStats;
-use swim_tokio::{Status, Swim};
 
 use super::views;
 use crate::commands::members::{MemberListEntry, list_member_entries};

@@ -7,7 +7,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use clap::ValueEnum;
-use swim_tokio::__private::mailbox::Receiver;
+use swim_cluster::mailbox::Receiver;
 use tokio::sync::Semaphore;
 
 use super::AgentTarget;

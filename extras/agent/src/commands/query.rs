@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
-use swim_tokio::messages::Query;
-use swim_tokio::{MemberInfo, Swim};
+use swim_cluster::messages::Query;
+use swim_cluster::{MemberInfo, Swim};
 use tokio::time::timeout_at;
 
 use super::AgentTarget;

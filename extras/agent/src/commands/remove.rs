@@ -3,9 +3,9 @@
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
-use swim_tokio::error::{CallError, RemoveError};
-use swim_tokio::messages::{Query, SendError};
-use swim_tokio::{DisplayName, NodeId, Swim};
+use swim_cluster::error::{CallError, RemoveError};
+use swim_cluster::messages::{Query, SendError};
+use swim_cluster::{DisplayName, NodeId, Swim};
 
 use super::AgentTarget;
 use super::members::find_member;

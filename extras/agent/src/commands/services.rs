@@ -357,7 +357,7 @@ pub fn explain_service_health(catalog: &Catalog, name: &str) -> Option<Diagnosis
 
 #[cfg(test)]
 mod tests {
-    use swim_tokio::Swim;
+    use swim_cluster::Swim;
 
     use super::*;
 

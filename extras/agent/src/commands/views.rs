@@ -6,8 +6,8 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
-use swim_tokio::net::{JoinFailure, SeedStatus};
-use swim_tokio::views::{
+use swim_cluster::net::{JoinFailure, SeedStatus};
+use swim_cluster::views::{
     BootstrapError, BootstrapFailure, BootstrapMode, DiskStatus, ProbeReport, View, Views,
 };
 

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use humantime::{format_rfc3339_millis, format_rfc3339_seconds};
 use serde::{Deserialize, Serialize};
-use swim_tokio::{DisplayName, MemberInfo, Status};
+use swim_cluster::{DisplayName, MemberInfo, Status};
 
 use super::member_diagnosis::Diagnosis;
 use super::members::unknown_member_error;

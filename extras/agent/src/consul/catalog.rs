@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use swim_cluster::{NodeId, Status, Swim};
 use swim_services::{Instance, ServiceEntry, ServiceWatch};
-use swim_tokio::{NodeId, Status, Swim};
 
 use super::change_index::{BlockingQuerySource, TopicIndexes, WatchTopic};
 use super::json_types::{CreateModifyIndexes, Node, Service};

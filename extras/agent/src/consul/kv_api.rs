@@ -11,8 +11,8 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64ct::{Base64, Encoding};
 use serde::Serialize;
-use swim_tokio::Swim;
-use swim_tokio::state::{KvError, KvStore, KvWatch, Value};
+use swim_cluster::Swim;
+use swim_cluster::state::{KvError, KvStore, KvWatch, Value};
 
 use super::ApiState;
 use super::change_index::{

@@ -9,9 +9,9 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hyper::body::Body as _;
 use serde::de::DeserializeOwned;
-use swim_tokio::error::Closed;
-use swim_tokio::messages::SendError;
-use swim_tokio::state::{KvError, KvUpdateError};
+use swim_cluster::error::Closed;
+use swim_cluster::messages::SendError;
+use swim_cluster::state::{KvError, KvUpdateError};
 use tokio::time::timeout;
 
 use crate::client::ErrorBody;

@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Write};
 use std::net::Ipv4Addr;
 use std::path::Path;
 
-use swim_tokio::__private::private_file;
+use swim_cluster::private_file;
 use tokio::net::TcpListener;
 
 use super::authorization::AccessPolicy;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
-use swim_tokio::Swim;
-use swim_tokio::net::{Seed, SeedError};
+use swim_cluster::Swim;
+use swim_cluster::net::{Seed, SeedError};
 use tokio::time::sleep;
 
 use crate::cli_error::CliError;

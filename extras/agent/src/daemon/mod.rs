@@ -26,8 +26,8 @@ mod views_args;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use swim_cluster::Swim;
 use swim_services::Catalog;
-use swim_tokio::Swim;
 use tokio::sync::mpsc;
 
 use crate::client::bearer_token::ReloadableToken;

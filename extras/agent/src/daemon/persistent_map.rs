@@ -9,9 +9,9 @@ use std::{fs, io};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use swim_tokio::__private::{blocking, private_file};
-use swim_tokio::NodeId;
-use swim_tokio::state::EntryError;
+use swim_cluster::NodeId;
+use swim_cluster::state::EntryError;
+use swim_cluster::{blocking, private_file};
 
 use super::background_writer::BackgroundFileWriter;
 use crate::stderr;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swim_tokio::{DisplayName, Monitor, Swim, swim_protocol};
+use swim_cluster::{DisplayName, Monitor, Swim, swim_protocol};
 use tokio::sync::mpsc;
 
 use super::Handlers;
@@ -16,7 +16,7 @@ use crate::print::to_member_record;
 
 /// The maximum number of `--monitor` options. This is half of the library's limit, which leaves the
 /// other half for `swim phi`.
-const MAX_MONITORS: usize = swim_tokio::__private::MAX_MONITORS / 2;
+const MAX_MONITORS: usize = swim_cluster::MAX_MONITORS / 2;
 
 /// Options for φ-accrual monitors.
 #[derive(clap::Args)]

@@ -11,8 +11,8 @@ use std::time::Duration;
 use base64ct::{Base64, Encoding};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use swim_tokio::Swim;
-use swim_tokio::state::EntryError;
+use swim_cluster::Swim;
+use swim_cluster::state::EntryError;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::sleep;
 

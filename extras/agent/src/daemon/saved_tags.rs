@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use swim_tokio::error::TagsError;
-use swim_tokio::{NodeId, Swim, TagsBuf};
+use swim_cluster::error::TagsError;
+use swim_cluster::{NodeId, Swim, TagsBuf};
 use tokio::sync::Mutex;
 
 use super::persistent_map::{ChangeError, ChangeSet, PersistentMap};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use swim_tokio::views::{DiskStatus, RestoreOutcome, View, Views, ViewsConfig};
+use swim_cluster::views::{DiskStatus, RestoreOutcome, View, Views, ViewsConfig};
 use tokio::time::timeout;
 
 use super::EncryptionArgs;

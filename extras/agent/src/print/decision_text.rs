@@ -2,8 +2,8 @@
 
 use std::fmt::{Debug, Display};
 
-use swim_tokio::diagnostics::{AccuserIds, Decision};
-use swim_tokio::{NodeId, Status, Swim};
+use swim_cluster::diagnostics::{AccuserIds, Decision};
+use swim_cluster::{NodeId, Status, Swim};
 
 use super::event_conversion::{fallback_name, member_name};
 

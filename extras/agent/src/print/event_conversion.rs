@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use swim_tokio::net::RejectReason;
-use swim_tokio::{DisplayName, Event, MemberInfo, NodeId, Swim, Tags, Update};
+use swim_cluster::net::RejectReason;
+use swim_cluster::{DisplayName, Event, MemberInfo, NodeId, Swim, Tags, Update};
 
 use crate::agent_event::{AgentEvent, MemberRecord};
 

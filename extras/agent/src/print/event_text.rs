@@ -16,8 +16,8 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
-use swim_tokio::Status;
-use swim_tokio::encryption::EncryptionMode;
+use swim_cluster::Status;
+use swim_cluster::encryption::EncryptionMode;
 
 use crate::agent_event::{AgentEvent, MemberRecord};
 use crate::terminal::needs_escaping;

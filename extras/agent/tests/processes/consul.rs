@@ -420,7 +420,7 @@ fn agents_whose_api_is_not_on_loopback_are_the_service_consul() {
     let mut machine = Machine::new("consul-service");
     let (local, seed) = Api::start(&mut machine, "local", &[]);
     let token = machine.runtime.join("token");
-    let mut file = swim_tokio::__private::private_file::create(&token).unwrap();
+    let mut file = swim_cluster::private_file::create(&token).unwrap();
     file.write_all(b"0123456789abcdef").unwrap();
     let args = ["--consul", "0.0.0.0:0", "--http-token-file", token.to_str().unwrap()];
     machine.start("public", &[&args[..], &["--join", &seed]].concat());

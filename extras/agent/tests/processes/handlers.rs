@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use swim_tokio::Swim;
+use swim_cluster::Swim;
 
 use crate::launch::{TIMEOUT, member_address, wait};
 use crate::machine::{Machine, next};

@@ -12,9 +12,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use swim_tokio::NodeId;
-use swim_tokio::swim_protocol::wire::{Header, PacketWriter, Update};
-use swim_tokio::swim_protocol::{Incarnation, Label, MemberState, Status};
+use swim_cluster::NodeId;
+use swim_cluster::swim_protocol::wire::{Header, PacketWriter, Update};
+use swim_cluster::swim_protocol::{Incarnation, Label, MemberState, Status};
 
 use crate::launch::{TIMEOUT, member_address, wait};
 

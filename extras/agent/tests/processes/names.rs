@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::mpsc::Receiver;
 
 use simple_dns::{RCODE, TYPE};
-use swim_tokio::{NodeId, Swim, TagsBuf};
+use swim_cluster::{NodeId, Swim, TagsBuf};
 use tokio::runtime::Runtime;
 
 use crate::discovery::query_dns;

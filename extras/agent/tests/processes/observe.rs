@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use swim_tokio::Swim;
+use swim_cluster::Swim;
 
 use crate::launch::{TIMEOUT, free_address, json_lines, lines_of, member_address, text};
 use crate::machine::{Machine, next};

@@ -8,8 +8,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use swim_tokio::Swim;
-use swim_tokio::swim_protocol::Config;
+use swim_cluster::Swim;
+use swim_cluster::swim_protocol::Config;
 
 use crate::network::delayed_link::DelayedLink;
 use crate::network::{Agent, Machine, Network};

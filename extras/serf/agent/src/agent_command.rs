@@ -10,9 +10,9 @@ use std::time::Duration;
 use swim_builtin_queries::format_error_chain;
 use swim_serf::socket::Socket;
 use swim_serf::{Event, JoinError, Key, Serf, Settings, SettingsError};
-use swim_tokio::__private::private_file;
-use swim_tokio::key_file;
-use swim_tokio::net::Seed;
+use swim_cluster::private_file;
+use swim_cluster::key_file;
+use swim_cluster::net::Seed;
 use tokio::sync::mpsc;
 
 use crate::cli_error::CliError;

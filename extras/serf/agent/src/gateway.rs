@@ -15,9 +15,9 @@ use swim_builtin_queries::format_error_chain;
 use swim_builtin_queries::key_store::read_key_file;
 use swim_builtin_queries::mirrored_members::{ADDRESS_TAG, GATEWAY_TAG};
 use swim_serf::{Event, Member as SerfMember, Status as SerfStatus};
-use swim_tokio::error::TagsError;
-use swim_tokio::net::Seed;
-use swim_tokio::{NodeId, Status, Swim, Tags, TagsBuf};
+use swim_cluster::error::TagsError;
+use swim_cluster::net::Seed;
+use swim_cluster::{NodeId, Status, Swim, Tags, TagsBuf};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::agent_command::{MemberArgs, RunningMember};
@@ -182,7 +182,7 @@ impl Gateway {
         let builder = Swim::builder(&name).tag(GATEWAY_TAG, &name).bind(args.swim_bind);
         let builder = builder.options(|options| {
             options.encryption =
-                ring.clone().map(swim_tokio::config::Encryption::new).unwrap_or_default()
+                ring.clone().map(swim_cluster::config::Encryption::new).unwrap_or_default()
         });
         let swim = builder.join_all(args.swim_join).start().await;
         let swim = swim.map_err(|error| CliError::Runtime(format_error_chain(&error)))?;
@@ -307,7 +307,7 @@ impl Gateway {
                 .query_responder
                 .keys
                 .ring()
-                .map(swim_tokio::config::Encryption::new)
+                .map(swim_cluster::config::Encryption::new)
                 .unwrap_or_default();
         });
         let swim = builder.start().await.map_err(|error| format_error_chain(&error))?;

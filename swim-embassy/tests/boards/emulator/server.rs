@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use swim_cluster::config::Encryption;
+use swim_cluster::messages::{Message, Messages};
+use swim_cluster::{Event, Events, Options, Swim, Update};
 use swim_embassy::swim_protocol::encryption::{Key, KeyRing};
 use swim_embassy::swim_protocol::{Config, NodeId};
-use swim_tokio::config::Encryption;
-use swim_tokio::messages::{Message, Messages};
-use swim_tokio::{Event, Events, Options, Swim, Update};
 use tokio::runtime::Runtime;
 
 use super::board::View;
@@ -46,7 +46,7 @@ impl Server {
         options.config = config;
         options.encryption = encryption;
         let (swim, runner) =
-            runtime.block_on(swim_tokio::bind(options)).expect("an address that was free");
+            runtime.block_on(swim_cluster::bind(options)).expect("an address that was free");
         let heard = Arc::default();
         runtime.spawn(listen(swim.events(), Arc::clone(&heard)));
         runtime.spawn(receive(swim.messages(), Arc::clone(&heard)));

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
+use swim_cluster::{Config, Label};
 use swim_protocol::limits::{MAX_DATAGRAM_LEN, MIN_DATAGRAM_LEN};
-use swim_tokio::{Config, Label};
 
 use crate::configuration::DerivedDefault;
 use crate::duration;

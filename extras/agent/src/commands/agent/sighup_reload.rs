@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use clap::FromArgMatches;
-use swim_tokio::__private::blocking;
-use swim_tokio::TagsBuf;
+use swim_cluster::TagsBuf;
+use swim_cluster::blocking;
 use tokio::sync::mpsc;
 
 use super::{Args, reject_reserved_state_keys, tag_args};

@@ -1,7 +1,7 @@
 //! systemd readiness and watchdog notifications for units with `Type=notify`. Without systemd,
 //! these functions do nothing.
 
-use swim_tokio::Swim;
+use swim_cluster::Swim;
 
 /// Sends `state` to systemd: `READY=1`, `STOPPING=1` or `WATCHDOG=1`.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "no systemd"))]

@@ -6,7 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_tokio::{NodeId, Status};
+use swim_cluster::{NodeId, Status};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 

@@ -7,12 +7,12 @@ mod verify;
 
 use std::fs::File;
 use std::io::BufReader;
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 
+use swim_cluster::encryption::Key;
+use swim_cluster::swim_protocol;
 use swim_protocol::storage::Growable;
-use swim_tokio::encryption::Key;
-use swim_tokio::{swim_protocol, trace};
 use swim_trace::{AddressKind, Reader, ReplayOptions};
 
 use crate::cli_error::CliError;
@@ -68,9 +68,6 @@ pub struct Args {
 pub fn run(args: Args) -> Result<(), CliError> {
     let keys = load_keys(&args.key_file)?;
     match open_trace(&args.file)?.address_kind() {
-        AddressKind::Socket => {
-            replay_and_print::<SocketAddr>(&args, || trace::replay_options(keys.clone()))
-        }
         AddressKind::SocketV4 => replay_and_print::<SocketAddrV4>(&args, || ReplayOptions {
             storage: Growable::new,
             keys: keys.clone(),

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use swim_tokio::NodeId;
+use swim_cluster::NodeId;
 
 use super::verify::{PrintableAddress, VerifiedTrace};
 

@@ -3,9 +3,9 @@
 use std::io::Read;
 
 use serde::Serialize;
+use swim_cluster::swim_protocol;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Event, Instant, Node, NodeId};
-use swim_tokio::swim_protocol;
 use swim_trace::{Reader, ReplayOptions};
 
 use super::member_index::MemberIndex;

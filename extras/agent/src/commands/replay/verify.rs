@@ -6,9 +6,9 @@ use std::io::Read;
 use std::str::FromStr;
 
 use serde::Serialize;
+use swim_cluster::{Event, NodeId, swim_protocol};
 use swim_protocol::storage::Growable;
 use swim_protocol::{Address, Instant};
-use swim_tokio::{Event, NodeId, swim_protocol};
 use swim_trace::{Entry, Reader, Replay, ReplayCounts, ReplayError, ReplayOptions, StepOutput};
 
 use super::member_index::MemberIndex;

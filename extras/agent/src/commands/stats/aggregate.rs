@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use swim_tokio::{DisplayName, NodeId};
+use swim_cluster::{DisplayName, NodeId};
 
 use super::StatsQueryParams;
 use super::collect::{AgentStatsReport, EventTimeBounds, MemberCoverage};

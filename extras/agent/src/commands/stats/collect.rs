@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swim_tokio::{MemberInfo, NodeId, Status, Swim};
+use swim_cluster::{MemberInfo, NodeId, Status, Swim};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 

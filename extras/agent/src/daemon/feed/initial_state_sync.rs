@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use swim_tokio::Swim;
-use swim_tokio::net::JoinFailure;
+use swim_cluster::Swim;
+use swim_cluster::net::JoinFailure;
 use tokio::sync::SetOnce;
 use tokio::time::sleep;
 

@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use swim_tokio::__private::mailbox::{Receiver, Sender, mailbox};
-use swim_tokio::diagnostics::Decision;
-use swim_tokio::state::Entry;
-use swim_tokio::{Changes, Event, NodeId, Swim, Update};
+use swim_cluster::diagnostics::Decision;
+use swim_cluster::mailbox::{Receiver, Sender, mailbox};
+use swim_cluster::state::Entry;
+use swim_cluster::{Changes, Event, NodeId, Swim, Update};
 
 use super::lock;
 use crate::agent_event::{AgentEvent, TimestampedEvent, json_len};
@@ -259,7 +259,7 @@ impl EventFeed {
 
 #[cfg(test)]
 mod tests {
-    use swim_tokio::{Event, Status, TagsBuf};
+    use swim_cluster::{Event, Status, TagsBuf};
 
     use super::*;
 

@@ -3,8 +3,8 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use swim_tokio::net::{JoinFailure, SeedStatus};
-use swim_tokio::{Event, Status, Swim, Update};
+use swim_cluster::net::{JoinFailure, SeedStatus};
+use swim_cluster::{Event, Status, Swim, Update};
 
 use super::initial_state_sync::InitialSyncTracker;
 use crate::agent_event::AgentEvent;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swim_tokio::state::{KvWatch, Value};
-use swim_tokio::{Changes, NodeId, Swim};
+use swim_cluster::state::{KvWatch, Value};
+use swim_cluster::{Changes, NodeId, Swim};
 
 use super::change_backlog::{ChangeBacklog, EntryChange};
 use super::event_encoding::HandlerEvent;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use swim_tokio::{Changes, MemberInfo, MemberWatch, NodeId, Status, Swim};
+use swim_cluster::{Changes, MemberInfo, MemberWatch, NodeId, Status, Swim};
 use tokio::time::Interval;
 
 use super::event_encoding::{HandlerEvent, format_member_line};

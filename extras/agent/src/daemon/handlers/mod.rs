@@ -19,10 +19,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use swim_cluster::mailbox::{Sender, mailbox};
+use swim_cluster::messages::IncomingQuery;
+use swim_cluster::{MemberInfo, Swim};
 use swim_services::Catalog;
-use swim_tokio::__private::mailbox::{Sender, mailbox};
-use swim_tokio::messages::IncomingQuery;
-use swim_tokio::{MemberInfo, Swim};
 use tokio::sync::{self, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;

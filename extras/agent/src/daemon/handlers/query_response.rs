@@ -4,7 +4,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use swim_tokio::messages::IncomingQuery;
+use swim_cluster::messages::IncomingQuery;
 
 use crate::daemon::sources::message_dispatcher::spawn_reply;
 

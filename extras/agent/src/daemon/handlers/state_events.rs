@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Poll;
 
+use swim_cluster::state::{Entry, EntryWatch};
+use swim_cluster::{Changes, NodeId};
 use swim_services::{Catalog, Instance, ServiceEntry, ServiceWatch};
-use swim_tokio::state::{Entry, EntryWatch};
-use swim_tokio::{Changes, NodeId};
 
 use super::change_backlog::{ChangeBacklog, EntryChange};
 use super::event_encoding::HandlerEvent;
@@ -212,7 +212,7 @@ fn to_single_line(value: &[u8]) -> Arc<[u8]> {
 mod tests {
     use std::time::Instant;
 
-    use swim_tokio::Swim;
+    use swim_cluster::Swim;
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::future::ready;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use swim_tokio::__private::mailbox::Receiver;
-use swim_tokio::{MemberInfo, Swim};
+use swim_cluster::mailbox::Receiver;
+use swim_cluster::{MemberInfo, Swim};
 use tokio::sync::{self, mpsc};
 use tokio::time::timeout;
 

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
-use swim_tokio::__private::blocking;
+use swim_cluster::blocking;
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::definition::{CheckAddress, ServiceDefinition};

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use swim_tokio::__private::blocking;
+use swim_cluster::blocking;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 

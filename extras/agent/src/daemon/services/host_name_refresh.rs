@@ -118,8 +118,8 @@ async fn choose_address(
 mod tests {
     use std::net::TcpListener;
 
+    use swim_cluster::Swim;
     use swim_services::Catalog;
-    use swim_tokio::Swim;
 
     use super::*;
     use crate::daemon::ServiceSelector;

@@ -21,9 +21,9 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use swim_cluster::Swim;
+use swim_cluster::state::EntryError;
 use swim_services::{Catalog, CheckStatus, ServiceAllowList, ServiceEntry};
-use swim_tokio::Swim;
-use swim_tokio::state::EntryError;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 

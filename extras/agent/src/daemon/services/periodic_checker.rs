@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swim_tokio::Swim;
+use swim_cluster::Swim;
 use tokio::time::{Instant, timeout};
 
 use super::definition::{Check, ServiceDefinition};

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::future::pending;
 use std::time::Duration;
 
-use swim_tokio::NodeId;
+use swim_cluster::NodeId;
 use tokio::time::{Instant, sleep_until};
 
 use crate::agent_event::AgentEvent;
@@ -86,7 +86,7 @@ fn with_member_name(mut event: AgentEvent, name: Option<String>) -> AgentEvent {
 
 #[cfg(test)]
 mod tests {
-    use swim_tokio::{Event, Swim, TagsBuf, Update};
+    use swim_cluster::{Event, Swim, TagsBuf, Update};
 
     use super::*;
 

@@ -3,8 +3,8 @@
 
 use std::future::{pending, ready};
 
-use swim_tokio::NodeId;
-use swim_tokio::messages::{IncomingQuery, Message, Messages};
+use swim_cluster::NodeId;
+use swim_cluster::messages::{IncomingQuery, Message, Messages};
 use tokio::sync::Semaphore;
 
 use crate::agent_event::AgentEvent;

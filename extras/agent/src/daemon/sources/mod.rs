@@ -9,9 +9,9 @@ mod status_poller;
 
 use std::time::Duration;
 
-use swim_tokio::error::Closed;
-use swim_tokio::net::Seed;
-use swim_tokio::{Event, Events, Update};
+use swim_cluster::error::Closed;
+use swim_cluster::net::Seed;
+use swim_cluster::{Event, Events, Update};
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 

@@ -5,11 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem::replace;
 use std::net::SocketAddr;
 
-use swim_tokio::Swim;
-use swim_tokio::diagnostics::Stats;
-use swim_tokio::error::DataError;
-use swim_tokio::net::{JoinFailure, Seed};
-use swim_trace::StopReason;
+use swim_cluster::Swim;
+use swim_cluster::diagnostics::Stats;
+use swim_cluster::error::DataError;
+use swim_cluster::net::{JoinFailure, Seed};
 use tokio::time::Interval;
 
 use super::new_poll_interval;
@@ -30,7 +29,6 @@ pub struct StatusPoller {
     data_error: Option<DataError>,
     /// The number of expired tombstones at the last poll.
     reaped: u64,
-    has_trace_stopped: bool,
 }
 
 impl StatusPoller {
@@ -44,7 +42,7 @@ impl StatusPoller {
         let pending =
             skipped.into_iter().filter_map(|(seed, why)| seed_failure_event(&seed, &why)).collect();
         let (polls, seed_errors) = (new_poll_interval(), BTreeMap::new());
-        let (data_error, reaped, has_trace_stopped) = (None, 0, false);
+        let (data_error, reaped) = (None, 0);
         Self {
             swim,
             feed,
@@ -55,7 +53,6 @@ impl StatusPoller {
             seed_errors,
             data_error,
             reaped,
-            has_trace_stopped,
         }
     }
 
@@ -91,13 +88,6 @@ impl StatusPoller {
         if members > 0 {
             self.pending.push_back(AgentEvent::TombstonesExpired { members });
         }
-        let stopped =
-            self.swim.diagnostics().trace_progress().and_then(|progress| progress.stopped);
-        if let Some(reason) = stopped.and_then(trace_stop_message)
-            && !replace(&mut self.has_trace_stopped, true)
-        {
-            self.pending.push_back(AgentEvent::TraceStopped { reason });
-        }
         self.detect_seed_failures();
         self.detect_readiness_change();
     }
@@ -126,16 +116,6 @@ impl StatusPoller {
             Ok(()) => AgentEvent::Ready,
             Err(reason) => AgentEvent::NotReady { reason },
         });
-    }
-}
-
-/// Describes why tracing stopped, or returns `None` if it stopped because the agent shut down.
-fn trace_stop_message(stopped: StopReason) -> Option<String> {
-    match stopped {
-        StopReason::Closed => None,
-        StopReason::Full => Some("the file has reached --trace-max-size".to_owned()),
-        StopReason::WriteFailed(kind) => Some(format!("cannot write the file: {kind}")),
-        _ => Some("an entry is too long for the format".to_owned()),
     }
 }
 
@@ -177,8 +157,8 @@ fn seed_failure_event(seed: &Seed, error: &JoinFailure) -> Option<AgentEvent> {
 
 #[cfg(test)]
 mod tests {
-    use swim_tokio::encryption::KeyId;
-    use swim_tokio::net::{RejectReason, ResolveError};
+    use swim_cluster::encryption::KeyId;
+    use swim_cluster::net::{RejectReason, ResolveError};
 
     use super::*;
 

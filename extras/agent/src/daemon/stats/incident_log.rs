@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use swim_tokio::{Event, Incarnation, MemberInfo, NodeId, Status, Update};
+use swim_cluster::{Event, Incarnation, MemberInfo, NodeId, Status, Update};
 
 use super::query_types::{
     Incident, IncidentOutcome, MAX_NAME_LEN, MAX_RESPONSE_INCIDENTS, StatsRequest,

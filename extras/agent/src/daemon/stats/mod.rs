@@ -9,7 +9,7 @@ mod traffic_log;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use swim_tokio::{Swim, Update};
+use swim_cluster::{Swim, Update};
 
 use super::lock;
 use super::sources::new_poll_interval;

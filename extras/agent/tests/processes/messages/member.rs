@@ -4,9 +4,9 @@ use std::env;
 use std::time::{Duration, UNIX_EPOCH};
 
 use fastrand::Rng;
-use swim_tokio::Swim;
-use swim_tokio::config::MessageOptions;
-use swim_tokio::messages::{Message, SendError};
+use swim_cluster::Swim;
+use swim_cluster::config::MessageOptions;
+use swim_cluster::messages::{Message, SendError};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 /// The environment variable that holds the member's own address and the address of a seed.

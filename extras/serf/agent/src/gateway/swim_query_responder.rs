@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use swim_builtin_queries::{
     KEYS_QUERY, KeyStore, Responder, UNKNOWN_QUERY_RESPONSE, fetch_missed_keys_on_rejoin,
 };
-use swim_tokio::Swim;
-use swim_tokio::encryption::{EncryptionMode, KeyRing};
-use swim_tokio::messages::{IncomingQuery, Message};
+use swim_cluster::Swim;
+use swim_cluster::encryption::{EncryptionMode, KeyRing};
+use swim_cluster::messages::{IncomingQuery, Message};
 use tokio::sync::Semaphore;
 
 use crate::stderr_output;

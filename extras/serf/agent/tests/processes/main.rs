@@ -14,7 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
-use swim_tokio::{NodeId, Swim};
+use swim_cluster::{NodeId, Swim};
 
 use machine::{
     Machine, TIMEOUT, addresses_in_dns, free_address, lines_of, next, swim_program, text, wait,

@@ -1,0 +1,413 @@
+//! The part of the runner that drives the message layer, [`swim_messages`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use swim_messages::{
+    Body, CAPABILITY, Event, Filter, HeapMemory, MessagesConfig, NamedEvent, PayloadKind,
+    QueryRequest, QueryResponse, Receipt,
+};
+use swim_protocol::layer::{Layer, WritePacket};
+use swim_protocol::storage::Storage;
+use swim_protocol::{AcceptedPacket, Address, Instant, Lifecycle, Member, NodeId};
+use swim_tokio::extension::Context;
+use tokio::sync::oneshot;
+
+use super::message::{self, Delivery, Message, MessageCommand, SendError};
+use super::query::{self, Query};
+use crate::handle::Swim;
+use crate::options::Options;
+use crate::runner::Runner;
+use crate::shared::{MemberInfo, Node, Shared};
+
+/// The channel that tells a waiting caller whether its message was delivered.
+type DeliveryNotifier = oneshot::Sender<Result<(), SendError>>;
+
+/// The maximum number of responses that wait for capacity. Further ones fail with
+/// [`SendError::TooManyOpen`].
+const MAX_WAITING_RESPONSES: usize = 1_024;
+/// While the waiting responses are longer than this, in bytes, their callers wait too.
+const MAX_WAITING_RESPONSE_BYTES: usize = 16 << 20;
+
+struct PendingResponse {
+    to: NodeId,
+    bytes: Vec<u8>,
+    /// When to give up, including the time spent waiting for capacity.
+    deadline: Instant,
+    /// `None` once the caller has been told that the response is queued.
+    caller: Option<DeliveryNotifier>,
+}
+
+/// The responses that did not fit in the send buffer, oldest first.
+#[derive(Default)]
+struct WaitingResponses {
+    responses: Vec<PendingResponse>,
+    /// The total length of the responses, in bytes.
+    len: usize,
+    /// Whether a message has left the send buffer since the responses were last tried.
+    has_freed_capacity: bool,
+}
+
+impl WaitingResponses {
+    /// Returns the earliest deadline. All responses have the same timeout.
+    fn deadline(&self) -> Option<Instant> {
+        self.responses.first().map(|response| response.deadline)
+    }
+}
+
+/// Returns the capability bits of a member with these options.
+pub(crate) fn capabilities(options: &Options) -> u8 {
+    options.messages.map_or(0, |_| CAPABILITY)
+}
+
+/// The message layer of a running member, together with the calls that wait for delivery.
+pub(crate) struct MessageDriver {
+    /// The sans-IO message layer. After receiving a packet, call [`Self::dispatch_received`]
+    /// before sending any packet, because a message must not be acknowledged until subscribers have
+    /// received it.
+    messages: swim_messages::Messages<HeapMemory>,
+    /// Direct messages whose delivery has not been confirmed yet.
+    unconfirmed: BTreeMap<Receipt, DeliveryNotifier>,
+    waiting: WaitingResponses,
+    shared: Arc<Shared>,
+}
+
+impl MessageDriver {
+    /// Creates the message layer. Returns `None` if messaging is disabled.
+    pub(crate) fn new(options: &Options, node: &Node, shared: &Arc<Shared>) -> Option<Self> {
+        let options = options.messages?;
+        let settings = MessagesConfig::lan().with_retention(options.retention);
+        let memory = HeapMemory::default()
+            .with_max_log_len(options.max_local_len)
+            .with_max_store(options.max_remote_len);
+        let run = (node.id(), node.local().generation);
+        let (seed, now) = (shared.messaging.random.next_u64(), shared.clock.now());
+        Some(Self {
+            messages: swim_messages::Messages::new(settings, memory, run, seed, now),
+            unconfirmed: BTreeMap::new(),
+            waiting: WaitingResponses::default(),
+            shared: Arc::clone(shared),
+        })
+    }
+
+    /// Dispatches received messages to subscribers, and delivery confirmations and responses to the
+    /// calls that are waiting for them.
+    pub(crate) fn dispatch_received(&mut self, member: &Context<'_>) {
+        let node = member.node();
+        let sender = |id| message::or_placeholder(member.member(id), id, member.clock());
+        while let Some(event) = self.messages.poll_event() {
+            self.waiting.has_freed_capacity |=
+                matches!(event, Event::Delivered(_) | Event::TimedOut(_));
+            let Self { unconfirmed, shared, .. } = self;
+            match event {
+                Event::Delivered(receipt) => {
+                    notify_delivery_result(unconfirmed.remove(&receipt), Ok(()))
+                }
+                Event::TimedOut(receipt) => {
+                    notify_delivery_result(unconfirmed.remove(&receipt), Err(SendError::TimedOut));
+                }
+                Event::Message { from, kind: PayloadKind::Response, bytes, .. } => {
+                    handle_query_response(shared, sender(from), bytes);
+                }
+                Event::Message { from, kind, is_direct, bytes } => {
+                    shared.messaging.subscribers.publish(bytes.len(), || {
+                        let body = Body::read(kind, bytes).filter(|it| it.is_for(&node.local()))?;
+                        to_owned_message(body, sender(from), is_direct, shared)
+                    });
+                }
+                Event::Missed { from, bytes } => shared
+                    .messaging
+                    .subscribers
+                    .publish(0, || Some(Message::Missed { from: sender(from), bytes })),
+                _ => {}
+            }
+        }
+        self.retry_waiting_responses(node);
+    }
+
+    /// Drops the waiting responses whose deadline has passed, and sends those that now fit.
+    fn retry_waiting_responses(&mut self, node: &Node) {
+        let Some(deadline) = self.waiting.deadline() else { return };
+        let now = self.shared.clock.now();
+        if !self.waiting.has_freed_capacity && now < deadline {
+            return;
+        }
+        // Once a response does not fit, its recipient's later ones are not tried in vain.
+        let mut blocked = BTreeSet::new();
+        for response in std::mem::take(&mut self.waiting).responses {
+            let to = response.to;
+            if response.caller.as_ref().is_some_and(DeliveryNotifier::is_closed) {
+                continue;
+            }
+            if response.deadline <= now {
+                self.drop_response(response, SendError::TooManyOpen);
+            } else if blocked.contains(&to) {
+                self.wait_for_capacity(response);
+            } else if let Some(response) = self.try_respond(node, response, now) {
+                blocked.insert(to);
+                self.wait_for_capacity(response);
+            }
+        }
+    }
+
+    /// Sends a message to one member, and returns a channel that receives the outcome. Dropping the
+    /// channel early cancels the message.
+    fn send(
+        &mut self,
+        node: &Node,
+        to: NodeId,
+        message: (PayloadKind, &[u8]),
+        timeout: Option<Duration>,
+        now: Instant,
+    ) -> Result<Delivery, SendError> {
+        let timeout = timeout.unwrap_or(self.shared.messaging.timeout);
+        let receipt = self.enqueue(node, to, message, timeout, now)?;
+        let (sender, outcome) = oneshot::channel();
+        self.unconfirmed.insert(receipt, sender);
+        Ok(outcome)
+    }
+
+    /// Sends the response to a query. Returns it if it does not fit in the send buffer.
+    fn try_respond(
+        &mut self,
+        node: &Node,
+        response: PendingResponse,
+        now: Instant,
+    ) -> Option<PendingResponse> {
+        let message = (PayloadKind::Response, &response.bytes[..]);
+        let timeout = response.deadline.saturating_duration_since(now);
+        match self.enqueue(node, response.to, message, timeout, now) {
+            Err(SendError::TooManyOpen) => return Some(response),
+            Err(error) if response.caller.is_none() => self.drop_response(response, error),
+            result => notify_delivery_result(response.caller, result.map(drop)),
+        }
+        None
+    }
+
+    /// Keeps a response until earlier messages have been delivered or have timed out. One
+    /// recipient's full send buffer thus does not block the caller's loop.
+    fn wait_for_capacity(&mut self, mut response: PendingResponse) {
+        if self.waiting.responses.len() >= MAX_WAITING_RESPONSES {
+            self.drop_response(response, SendError::TooManyOpen);
+            return;
+        }
+        if self.waiting.len < MAX_WAITING_RESPONSE_BYTES {
+            notify_delivery_result(response.caller.take(), Ok(()));
+        }
+        self.waiting.len += response.bytes.len();
+        self.waiting.responses.push(response);
+    }
+
+    fn drop_response(&self, response: PendingResponse, error: SendError) {
+        self.shared.counters.lock().responses_dropped += 1;
+        notify_delivery_result(response.caller, Err(error));
+    }
+
+    fn enqueue(
+        &mut self,
+        node: &Node,
+        to: NodeId,
+        message: (PayloadKind, &[u8]),
+        timeout: Duration,
+        now: Instant,
+    ) -> Result<Receipt, SendError> {
+        let receipt = match self.messages.send_to(node, to, message, timeout, now) {
+            Err(swim_messages::SendError::TooManyOpen) => {
+                self.cancel_abandoned_sends();
+                self.messages.send_to(node, to, message, timeout, now)
+            }
+            sent => sent,
+        };
+        receipt.map_err(SendError::from_layer_error)
+    }
+
+    /// Cancels the messages whose callers have stopped waiting, unless they have already been
+    /// transmitted.
+    fn cancel_abandoned_sends(&mut self) {
+        let messages = &mut self.messages;
+        let mut is_cancelled =
+            |receipt, caller: &DeliveryNotifier| caller.is_closed() && messages.cancel(receipt);
+        let count = self.unconfirmed.len();
+        self.unconfirmed.retain(|receipt, caller| !is_cancelled(*receipt, caller));
+        self.waiting.has_freed_capacity |= self.unconfirmed.len() < count;
+    }
+
+    /// Sends a query to all other members that match `filter`.
+    fn query(
+        &mut self,
+        node: &Node,
+        (seq, filter, swim): (u32, &str, Swim),
+        message: &[u8],
+        now: Instant,
+    ) -> Result<Query, SendError> {
+        let matches = |member: &Member<'_, SocketAddr>| {
+            member.status.is_live() && Filter(filter).matches(member)
+        };
+        let members = node.members().skip(1).filter(matches);
+        let (supported, unsupported): (Vec<_>, Vec<_>) =
+            members.partition(|member| member.capabilities & CAPABILITY != 0);
+        let ids = |members: &[Member<'_, SocketAddr>]| members.iter().map(|it| it.id).collect();
+        let timeout = self.shared.messaging.timeout;
+        let query = Query::open(seq, ids(&supported), ids(&unsupported), timeout, swim)?;
+        if !supported.is_empty() {
+            self.messages
+                .broadcast_as(PayloadKind::Query, message, now)
+                .map_err(SendError::from_layer_error)?;
+        }
+        Ok(query)
+    }
+}
+
+impl Runner<'_> {
+    pub(crate) fn handle_message_command(&mut self, command: MessageCommand) {
+        let now = self.clock.now();
+        match command {
+            MessageCommand::Broadcast(kind, message, reply) => self.run_and_reply(reply, |it| {
+                let (messaging, _) = it.active_messaging()?;
+                let sent = messaging.messages.broadcast_as(kind, &message, now);
+                sent.map_err(SendError::from_layer_error)
+            }),
+            MessageCommand::Send { to, kind, message, timeout, reply } => {
+                self.run_and_reply(reply, |it| {
+                    let (messaging, node) = it.active_messaging()?;
+                    messaging.send(node, to, (kind, &message), timeout, now)
+                });
+            }
+            MessageCommand::Query { seq, filter, request, swim, reply } => {
+                self.run_and_reply(reply, |it| {
+                    let (messaging, node) = it.active_messaging()?;
+                    messaging.query(node, (seq, &filter, swim), &request, now)
+                });
+            }
+            MessageCommand::Respond(to, bytes, caller) => match self.messaging() {
+                // While a leave waits for the layers, responses are still flushed.
+                Ok((messaging, node)) if node.lifecycle() == Lifecycle::Alive => {
+                    let deadline = now + messaging.shared.messaging.timeout;
+                    let response = PendingResponse { to, bytes, deadline, caller: Some(caller) };
+                    if let Some(response) = messaging.try_respond(node, response, now) {
+                        messaging.wait_for_capacity(response);
+                    }
+                }
+                Ok(_) => notify_delivery_result(Some(caller), Err(SendError::Leaving)),
+                Err(error) => notify_delivery_result(Some(caller), Err(error)),
+            },
+            MessageCommand::MessageStats(reply) => {
+                self.run_and_reply(reply, |it| Ok(*it.messaging()?.0.messages.stats()));
+            }
+        }
+    }
+
+    fn active_messaging(&mut self) -> Result<(&mut MessageDriver, &Node), SendError> {
+        let (messaging, node) = self.messaging()?;
+        if node.is_active() { Ok((messaging, node)) } else { Err(SendError::Leaving) }
+    }
+
+    fn messaging(&mut self) -> Result<(&mut MessageDriver, &Node), SendError> {
+        let messaging = self.layers.messages.as_mut().ok_or(SendError::Disabled)?;
+        Ok((messaging, self.node))
+    }
+}
+
+impl Layer for MessageDriver {
+    fn handle_packet<A: Address, S: Storage>(
+        &mut self,
+        node: &mut swim_protocol::Node<A, S>,
+        received: &AcceptedPacket<'_>,
+        now: Instant,
+    ) {
+        self.messages.handle_packet(node, received, now);
+    }
+
+    fn handle_event<A: Address, S: Storage>(
+        &mut self,
+        _: &swim_protocol::Node<A, S>,
+        event: &swim_protocol::Event<A>,
+    ) {
+        use swim_protocol::Event::{LeftCluster, MemberDead, MemberLeft, MemberRestarted};
+
+        if let MemberDead(id) | MemberLeft(id) | MemberRestarted(id) = event {
+            // The process that received the query is gone, so its response will never arrive.
+            self.shared.messaging.queries.lock().handle_member_gone(*id);
+        } else if *event == LeftCluster {
+            // Other members send nothing to one that has left.
+            self.shared.messaging.queries.lock().close_all();
+            for response in std::mem::take(&mut self.waiting).responses {
+                self.drop_response(response, SendError::Leaving);
+            }
+        }
+    }
+
+    fn handle_timeout<A: Address, S: Storage>(
+        &mut self,
+        node: &swim_protocol::Node<A, S>,
+        now: Instant,
+    ) {
+        if self.poll_timeout().is_some_and(|due| due <= now) {
+            self.cancel_abandoned_sends();
+            self.messages.handle_timeout(node, now);
+            self.shared.messaging.queries.lock().handle_timeout(&mut self.messages, now);
+        }
+    }
+
+    fn poll_transmit<T>(&mut self, now: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
+        self.messages.poll_transmit(now, write)
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        let queries = self.shared.messaging.queries.lock().poll_timeout();
+        [self.messages.poll_timeout(), queries, self.waiting.deadline()].into_iter().flatten().min()
+    }
+
+    fn flush<A: Address, S: Storage>(
+        &mut self,
+        node: &swim_protocol::Node<A, S>,
+        requested_at: Instant,
+        now: Instant,
+    ) -> Option<Instant> {
+        self.messages.flush(node, requested_at, now)
+    }
+}
+
+fn notify_delivery_result(caller: Option<DeliveryNotifier>, outcome: Result<(), SendError>) {
+    // Sending fails only if the caller has cancelled the call.
+    let _ = caller.map(|caller| caller.send(outcome));
+}
+
+fn handle_query_response(shared: &Shared, from: MemberInfo, bytes: &[u8]) {
+    let Some(QueryResponse { seq, payload }) = QueryResponse::read(bytes) else { return };
+    shared.messaging.queries.lock().handle_response((seq, from.id), |responses| {
+        let fits = responses.can_fit(payload.len());
+        if fits {
+            responses.push(query::Response { from, payload: payload.into() }, payload.len());
+        }
+        fits
+    });
+}
+
+/// Converts a received message body to an owned [`Message`] for subscribers.
+fn to_owned_message(
+    body: Body<'_>,
+    from: MemberInfo,
+    is_direct: bool,
+    shared: &Shared,
+) -> Option<Message> {
+    Some(match body {
+        Body::Bytes(bytes) => Message::Bytes { from, bytes: bytes.into() },
+        Body::Event(NamedEvent { name, payload }) if is_direct => {
+            Message::Direct { from, name: name.into(), payload: payload.into() }
+        }
+        Body::Event(NamedEvent { name, payload }) => {
+            Message::Event { from, name: name.into(), payload: payload.into() }
+        }
+        Body::Query(QueryRequest { seq, name, payload, .. }) => {
+            let (name, payload) = (name.into(), payload.into());
+            let commands = shared.commands.get()?.clone();
+            let incoming = message::IncomingQuery { from, name, payload, is_direct, seq, commands };
+            Message::Query(incoming)
+        }
+        // Skip responses, and message kinds added by a later release of the layer.
+        _ => return None,
+    })
+}

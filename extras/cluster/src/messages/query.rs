@@ -1,0 +1,117 @@
+//! Outgoing queries and their responses.
+
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures_core::Stream;
+use swim_protocol::NodeId;
+
+use super::message::{SendError, or_placeholder};
+use crate::handle::Swim;
+use crate::shared::MemberInfo;
+use crate::shared::mailbox::{self, Receiver, Sender};
+
+/// The messaging layer's record of a query that is in progress.
+type OpenQuery = swim_messages::Query<Sender<Response>>;
+
+/// A query in progress, which yields responses as they arrive. Created by
+/// [`Swim::query`](crate::Swim::query).
+#[derive(Debug)]
+pub struct Query {
+    responses: Receiver<Response>,
+    seq: u32,
+    unsupported: Vec<NodeId>,
+    swim: Swim,
+}
+
+/// One member's response to a query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Response {
+    /// A snapshot of the responding member, taken when the response arrived.
+    pub from: MemberInfo,
+    /// The payload.
+    pub payload: Arc<[u8]>,
+}
+
+impl Query {
+    /// Registers a query that expects responses from `members`. `unsupported` lists the matching
+    /// members that have messaging disabled.
+    pub(super) fn open(
+        seq: u32,
+        members: Vec<NodeId>,
+        unsupported: Vec<NodeId>,
+        timeout: Duration,
+        swim: Swim,
+    ) -> Result<Self, SendError> {
+        let (sender, responses) = mailbox::mailbox(members.len());
+        let mut queries = swim.shared.messaging.queries.lock();
+        queries.check_capacity().map_err(SendError::from_layer_error)?;
+        queries.open(seq, members, timeout, sender, swim.shared.clock.now());
+        drop(queries);
+        Ok(Self { responses, seq, unsupported, swim })
+    }
+
+    /// Waits for the next response. Returns `None` once every member has responded, died or left,
+    /// or when [`MessageOptions::timeout`](crate::config::MessageOptions::timeout) expires. Cancel
+    /// safe.
+    pub async fn next(&mut self) -> Option<Response> {
+        poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
+    }
+
+    /// Returns the live members that have not responded. A response is ignored if 16 MiB of unread
+    /// responses are already queued.
+    pub fn missing(&self) -> Vec<MemberInfo> {
+        self.look_up_members(&self.select_member_ids(|query| &query.missing))
+    }
+
+    /// Returns the members that died, left or restarted before responding.
+    pub fn departed_recipients(&self) -> Vec<MemberInfo> {
+        self.look_up_members(&self.select_member_ids(|query| &query.gone))
+    }
+
+    /// Returns the members that match the filter but cannot respond, because they have messaging
+    /// disabled.
+    pub fn members_without_messaging(&self) -> Vec<MemberInfo> {
+        self.look_up_members(&self.unsupported)
+    }
+
+    fn select_member_ids(&self, list: fn(&OpenQuery) -> &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        self.swim
+            .shared
+            .messaging
+            .queries
+            .lock()
+            .get(self.seq)
+            .map(list)
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    fn look_up_members<'i>(&self, ids: impl IntoIterator<Item = &'i NodeId>) -> Vec<MemberInfo> {
+        ids.into_iter()
+            .map(|&id| or_placeholder(self.swim.member(id), id, self.swim.shared.clock))
+            .collect()
+    }
+}
+
+impl Stream for Query {
+    type Item = Response;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Response>> {
+        // The runner rejects responses that do not fit in the mailbox, so none is ever missed.
+        let next = ready!(self.responses.poll_next(context));
+        debug_assert!(!matches!(next, Some(Err(_))));
+        Poll::Ready(next.and_then(Result::ok))
+    }
+}
+
+impl Drop for Query {
+    fn drop(&mut self) {
+        self.swim.shared.messaging.queries.lock().remove(self.seq);
+    }
+}

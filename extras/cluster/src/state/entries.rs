@@ -1,0 +1,274 @@
+//! Per-node state: key-value entries that each member publishes to all other members.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use swim_protocol::NodeId;
+use tokio::time;
+
+use super::entry_watch::{ChangedMembers, EntryWatch, EntryWatchFilter};
+use super::replica::{EntryError, StateCommand};
+use crate::handle::Swim;
+use crate::shared::MemberInfo;
+use crate::watch::RequiredHealth;
+
+/// How often to check whether this member has received the cluster's existing state entries.
+const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A handle to the per-node state of all members. Returned by [`Swim::entries`].
+///
+/// Each member publishes a set of entries, which map string keys to arbitrary bytes, and keeps a
+/// copy of every other member's entries. A member can only change its own entries.
+///
+/// ```no_run
+/// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+/// let swim = swim_cluster::Swim::builder("db-1").entry("grpc", "10.0.0.7:5000").start().await?;
+/// let entries = swim.entries();
+/// entries.set("load", "0.3").await?;
+/// entries.wait_synchronized().await?;
+/// for (member, address) in entries.members_with("grpc") {
+///     println!("{member}: {}", String::from_utf8_lossy(&address));
+/// }
+/// # Ok(())
+/// # }
+/// ```
+///
+/// When a member restarts, its new entries replace the old ones.
+/// [`members_with`](Self::members_with) and [`watch`](Self::watch) omit the entries of members that
+/// have died or left, but you can still read them by member ID for as long as the member remains in
+/// the [member table](Swim::members).
+#[derive(Clone, Debug)]
+pub struct Entries(Swim);
+
+/// # Per-node state
+impl Swim {
+    /// Returns a handle to the per-node state: the key-value entries that each member publishes.
+    pub fn entries(&self) -> Entries {
+        Entries(self.clone())
+    }
+}
+
+impl Entries {
+    /// Sets one of this member's entries. Setting an unchanged value causes no network traffic. If
+    /// a value changes several times within 50 ms, other members may only see the last change.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`EntryError::Update`] if the key is empty, is longer than 255 bytes or starts with
+    /// `=`, or if this member's entries would exceed
+    /// [`max_local_len`](crate::config::EntryOptions::max_local_len). On error, nothing is changed.
+    pub async fn set(&self, key: &str, value: impl AsRef<[u8]>) -> Result<(), EntryError> {
+        self.update([(key, Some(value))]).await
+    }
+
+    /// Like [`set`](Self::set), but this member removes the entry after `ttl`. Each call restarts
+    /// the TTL, and a later call to [`set`](Self::set) cancels it.
+    ///
+    /// Do not use a TTL as a lock: if this member is paused or partitioned, other members keep the
+    /// entry after the TTL has expired.
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn run(swim: swim_cluster::Swim) -> Result<(), swim_cluster::state::EntryError> {
+    /// swim.entries().set_with_ttl("draining", "until 12:30", Duration::from_secs(600)).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`set`](Self::set).
+    pub async fn set_with_ttl(
+        &self,
+        key: &str,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<(), EntryError> {
+        self.update_with_ttl([(key, Some(value))], Some(ttl)).await
+    }
+
+    /// Removes one of this member's entries.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`EntryError::Update`] if the key is invalid, [`EntryError::Disabled`] if entries
+    /// are disabled, or [`EntryError::Closed`] if this member has stopped.
+    pub async fn remove(&self, key: &str) -> Result<(), EntryError> {
+        self.update([(key, None::<&[u8]>)]).await
+    }
+
+    /// Sets and removes several of this member's entries atomically: other members see either all
+    /// of the changes or none of them. A value of `None` removes the entry.
+    ///
+    /// ```no_run
+    /// # use swim_cluster::state::{Entries, EntryError};
+    /// # async fn run(entries: Entries) -> Result<(), EntryError> {
+    /// entries.update([("primary", Some("db-2")), ("election", None)]).await?;
+    /// entries.update([("a", None::<&str>), ("b", None)]).await?; // only removals: name the type
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`set`](Self::set).
+    pub async fn update<K: AsRef<str>, V: AsRef<[u8]>>(
+        &self,
+        changes: impl IntoIterator<Item = (K, Option<V>)>,
+    ) -> Result<(), EntryError> {
+        self.update_with_ttl(changes, None).await
+    }
+
+    async fn update_with_ttl<K: AsRef<str>, V: AsRef<[u8]>>(
+        &self,
+        changes: impl IntoIterator<Item = (K, Option<V>)>,
+        ttl: Option<Duration>,
+    ) -> Result<(), EntryError> {
+        let owned = |(key, value): (K, Option<V>)| {
+            (key.as_ref().to_owned(), value.map(|value| value.as_ref().to_vec()))
+        };
+        let changes: Vec<_> = changes.into_iter().map(owned).collect();
+        self.0.call_runner(|reply| StateCommand::UpdateEntries { changes, ttl, reply }).await?
+    }
+
+    /// Returns the value of a member's entry from the local copy. Unlike a watch, this also returns
+    /// the entries of a dead member, and for up to 3 s those of a member's previous process.
+    pub fn get(&self, member: NodeId, key: &str) -> Option<Arc<[u8]>> {
+        self.0.shared.table.lock_replica()?.state().get(member, key).cloned()
+    }
+
+    /// Returns a member's entries whose keys start with `prefix`, sorted by key. Reads the local
+    /// copy.
+    pub fn list(&self, member: NodeId, prefix: &str) -> Vec<(Arc<str>, Arc<[u8]>)> {
+        let Some(replica) = self.0.shared.table.lock_replica() else { return Vec::new() };
+        let entries = replica.state().entries(member, prefix);
+        entries.map(|(key, value)| (Arc::clone(key), Arc::clone(value))).collect()
+    }
+
+    /// Returns every [healthy](crate::Watch) member that has an entry for `key`, together with the
+    /// entry's value. The result can include the local member. Reads the local copy.
+    pub fn members_with(&self, key: &str) -> Vec<(MemberInfo, Arc<[u8]>)> {
+        let table = &self.0.shared.table;
+        let with_value = |member: MemberInfo| {
+            let replica = table.lock_replica()?;
+            let value = replica.state().get(member.id, key)?;
+            replica
+                .is_live_with_current_entries(table, member.id)
+                .then(|| (member, Arc::clone(value)))
+        };
+        let mut members = self.0.members().into_iter().filter_map(with_value).collect();
+        MemberInfo::retain_healthy(&mut members, |(member, _)| member);
+        members
+    }
+
+    /// Returns a watch over the entries whose keys start with `prefix`. The watch covers all
+    /// [healthy](crate::Watch) members, including the local member.
+    ///
+    /// ```no_run
+    /// # async fn watch(swim: swim_cluster::Swim) -> Result<(), swim_cluster::error::Closed> {
+    /// let mut shards = swim.entries().watch("shard/");
+    /// loop {
+    ///     let changes = shards.changed().await?; // the first call reports all entries
+    ///     for entry in changes.added.iter().chain(&changes.changed) {
+    ///         println!("{}: {} = {:?}", entry.member, entry.key, entry.value);
+    ///     }
+    ///     for entry in &changes.removed {
+    ///         println!("{}: {} is gone", entry.member, entry.key);
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    pub fn watch(&self, prefix: &str) -> EntryWatch {
+        let table = Arc::clone(&self.0.shared.table);
+        EntryWatchFilter { table, prefix: prefix.into(), scope: RequiredHealth::Healthy }.watch()
+    }
+
+    /// Calls `visit` for each entry of a live member whose key starts with `prefix`, in key order
+    /// and without copying. The visited entries are the same as in a [watch](Self::watch) that
+    /// includes suspected members.
+    ///
+    /// `visit` blocks the protocol while it runs, so it must return quickly and must not call this
+    /// `Swim`.
+    pub fn for_each(
+        &self,
+        member: NodeId,
+        prefix: &str,
+        mut visit: impl FnMut(&Arc<str>, &Arc<[u8]>),
+    ) {
+        let table = &self.0.shared.table;
+        if let Some(replica) = table
+            .lock_replica()
+            .filter(|replica| replica.is_live_with_current_entries(table, member))
+        {
+            replica.state().entries(member, prefix).for_each(|(key, value)| visit(key, value));
+        }
+    }
+
+    /// Returns a tracker that reports which members have changed an entry under `prefix`. Unlike a
+    /// [watch](Self::watch), the tracker does not copy the entries, so it suits an index that has
+    /// its own memory budget.
+    #[doc(hidden)]
+    pub fn changed_members(&self, prefix: &str) -> ChangedMembers {
+        ChangedMembers::new(Arc::clone(&self.0.shared.table), prefix)
+    }
+
+    /// Waits until this member is synchronized, meaning that it has received all state entries and
+    /// KV values from a member that is itself synchronized. Cancel safe.
+    ///
+    /// A new cluster has no synchronized member, so one member has to *bootstrap* it. This member
+    /// bootstraps the cluster once all live members have reported that they are unsynchronized, and
+    /// one of the following holds:
+    ///
+    /// - All of its seeds are among those members, and a majority has been for 0.6 s.
+    /// - A majority of its seeds has been among those members for 20 s.
+    /// - It has no seed other than itself, and has been running for [3
+    ///   s](crate::config::EntryOptions::bootstrap_delay). Members saved in
+    ///   [`Options::data_dir`](crate::Options::data_dir) by the previous run get 30 s to respond,
+    ///   or 4 s if none of them was alive when that run stopped.
+    ///
+    /// Otherwise, this method waits indefinitely, or until [`Swim::bootstrap`] is called. Use a
+    /// timeout if the application should continue without the other members:
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn start(swim: swim_cluster::Swim) {
+    /// let entries = swim.entries();
+    /// let timeout = Duration::from_secs(10);
+    /// if tokio::time::timeout(timeout, entries.wait_synchronized()).await.is_err() {
+    ///     eprintln!("no seed is responding; continuing with incomplete state");
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`EntryError::Disabled`] if entries are disabled, or [`EntryError::Closed`] if this
+    /// member has stopped.
+    pub async fn wait_synchronized(&self) -> Result<(), EntryError> {
+        if self.0.shared.table.lock_replica().is_none() {
+            return Err(EntryError::Disabled);
+        }
+        while !self.0.call_runner(StateCommand::AwaitSynchronization).await? {
+            time::sleep(SYNC_POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if this member has not completed its initial state sync and has no peer to
+    /// sync from: it is alone, or no live peer is synchronized either. In that state, this member
+    /// has already received the entries of all live members. Does not wait.
+    #[doc(hidden)]
+    pub fn awaits_bootstrap(&self) -> bool {
+        let replica = self.0.shared.table.lock_replica();
+        replica.is_some_and(|replica| replica.awaits_bootstrap())
+    }
+
+    /// Returns the members whose entries are not stored locally because they exceed the [size
+    /// limits](crate::config::EntryOptions). Each member comes with the size of its entries in
+    /// bytes, as far as the size is known.
+    #[doc(hidden)]
+    pub fn rejected_members(&self) -> Vec<(NodeId, u64)> {
+        let replica = self.0.shared.table.lock_replica();
+        replica.map_or_else(Vec::new, |replica| replica.state().rejected_members().collect())
+    }
+}

@@ -1,0 +1,250 @@
+//! Watches over the state entries whose keys start with a given prefix.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use swim_protocol::NodeId;
+use swim_protocol::health::MemberHealth;
+use tokio::sync::broadcast::Receiver;
+use tokio::sync::watch;
+
+use super::replica::{ChangedEntry, Replica};
+use crate::shared::SharedState;
+use crate::watch::change_tracking::{ChangeSubscriber, ChangeTrackingMap, Changes};
+use crate::watch::member_health_filter::WatchHealthTracker;
+use crate::watch::{ChangeTracker, RequiredHealth, SharedListCache, Watch, WatchSource};
+
+/// A key-value entry in a member's per-node state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The member that published the entry.
+    pub member: NodeId,
+    /// The key.
+    pub key: Arc<str>,
+    /// The value.
+    pub value: Arc<[u8]>,
+}
+
+/// A watch over the entries of healthy members whose keys start with a given prefix. Created by
+/// [`Entries::watch`](crate::state::Entries::watch).
+///
+/// All changes from a single [`update`](crate::state::Entries::update) are reported together.
+pub type EntryWatch = Watch<Entry>;
+
+/// Tracks which members' entries may have changed. Created by
+/// [`Entries::changed_members`](crate::state::Entries::changed_members).
+#[derive(Debug)]
+pub struct ChangedMembers {
+    table: Arc<SharedState>,
+    prefix: Box<str>,
+    changes: Receiver<ChangedEntry>,
+    changed: BTreeSet<NodeId>,
+    /// The members reported so far. They are all reported again if this subscriber lags and misses
+    /// changes.
+    known: BTreeSet<NodeId>,
+}
+
+/// Identifies an entry by its member and key.
+type EntryId = (NodeId, Arc<str>);
+
+/// The criteria that select the entries of a watch.
+#[derive(Clone)]
+pub(super) struct EntryWatchFilter {
+    pub table: Arc<SharedState>,
+    pub prefix: Arc<str>,
+    pub scope: RequiredHealth,
+}
+
+struct EntryWatchSource {
+    selection: EntryWatchFilter,
+    list: SharedListCache<Entry, EntryChangeTracker>,
+}
+
+/// Maintains a copy of the selected entries and tracks changes to them.
+pub(super) struct EntryChangeTracker {
+    selection: EntryWatchFilter,
+    entries: ChangeTrackingMap<EntryId, Arc<[u8]>>,
+    health: WatchHealthTracker,
+    changes: Receiver<ChangedEntry>,
+}
+
+impl Entry {
+    /// Creates an entry, for testing code that reads entries.
+    pub fn new(member: NodeId, key: &str, value: impl AsRef<[u8]>) -> Self {
+        Self { member, key: key.into(), value: value.as_ref().into() }
+    }
+}
+
+impl ChangedMembers {
+    pub(super) fn new(table: Arc<SharedState>, prefix: &str) -> Self {
+        let changes = table.subscribe_entry_changes();
+        let (changed, known) = Default::default();
+        let mut members = Self { table, prefix: prefix.into(), changes, changed, known };
+        members.apply_change(None);
+        members
+    }
+
+    /// Returns the members whose entries or health may have changed since the previous call. The
+    /// first call returns every member that has entries. Use
+    /// [`Entries::for_each`](crate::state::Entries::for_each) to read their entries. Does not wait.
+    pub fn take(&mut self) -> BTreeSet<NodeId> {
+        self.apply_pending_changes();
+        self.known.extend(&self.changed);
+        if self.known.len() > 2 * self.table.live_count() {
+            self.known.retain(|&member| self.table.is_live(member));
+        }
+        std::mem::take(&mut self.changed)
+    }
+}
+
+impl ChangeSubscriber for ChangedMembers {
+    type Change = ChangedEntry;
+
+    fn receiver(&mut self) -> &mut Receiver<ChangedEntry> {
+        &mut self.changes
+    }
+
+    fn apply_change(&mut self, change: Option<ChangedEntry>) {
+        let Some((member, key)) = change else {
+            self.changed.extend(&self.known);
+            self.changed
+                .extend(self.table.lock_replica().iter().flat_map(|it| it.state().members()));
+            return;
+        };
+        if key.is_none_or(|key| key.starts_with(&*self.prefix)) {
+            self.changed.insert(member);
+        }
+    }
+}
+
+impl EntryWatchFilter {
+    pub(super) fn watch(self) -> EntryWatch {
+        Watch::new(EntryWatchSource { selection: self, list: SharedListCache::new() })
+    }
+
+    /// Returns a member's health for this watch. A member with no matching entries counts as
+    /// unavailable.
+    fn health(&self, replica: &Replica, member: NodeId) -> MemberHealth {
+        let has_entries = replica.state().entries(member, &self.prefix).next().is_some();
+        if !has_entries || !replica.is_live_with_current_entries(&self.table, member) {
+            return MemberHealth::Unavailable;
+        }
+        match self.scope {
+            RequiredHealth::Healthy => self.table.health_by_id(member),
+            RequiredHealth::Live => MemberHealth::Healthy,
+        }
+    }
+}
+
+impl WatchSource<Entry> for EntryWatchSource {
+    fn list(&self) -> Arc<[Entry]> {
+        self.list.refreshed_list(|| EntryChangeTracker::new(self.selection.clone()))
+    }
+
+    fn new_change_tracker(&self) -> Box<dyn ChangeTracker<Entry>> {
+        Box::new(EntryChangeTracker::new(self.selection.clone()))
+    }
+
+    fn change_notifications(&self) -> watch::Receiver<()> {
+        self.selection.table.notifier.subscribe()
+    }
+
+    fn with_required_health(&self, scope: RequiredHealth) -> Arc<dyn WatchSource<Entry>> {
+        let selection = EntryWatchFilter { scope, ..self.selection.clone() };
+        Arc::new(Self { selection, list: SharedListCache::new() })
+    }
+}
+
+impl EntryChangeTracker {
+    pub(super) fn new(selection: EntryWatchFilter) -> Self {
+        let changes = selection.table.subscribe_entry_changes();
+        let entries = ChangeTrackingMap::new(Arc::eq);
+        let mut tracker =
+            Self { selection, entries, health: WatchHealthTracker::default(), changes };
+        tracker.apply_change(None);
+        tracker
+    }
+
+    /// Returns the members that have state entries, either in this watch's copy or in the local
+    /// replica.
+    fn members_with_entries(&self) -> BTreeSet<NodeId> {
+        let replica = self.selection.table.lock_replica();
+        let mut members: BTreeSet<_> = replica.iter().flat_map(|it| it.state().members()).collect();
+        drop(replica);
+        members.extend(self.entries.current.keys().map(|(member, _)| *member));
+        members.extend(self.health.tracked_members());
+        members
+    }
+}
+
+impl ChangeTracker<Entry> for EntryChangeTracker {
+    fn items(&self) -> Arc<[Entry]> {
+        let entries = self.entries.current.clone().into_iter();
+        entries.map(|((member, key), value)| Entry { member, key, value }).collect()
+    }
+
+    fn catch_up(&mut self) {
+        self.apply_pending_changes();
+        for member in self.health.recompute_exclusions() {
+            self.apply_change(Some((member, None)));
+        }
+    }
+
+    fn take_changes(&mut self) -> Changes<Entry> {
+        self.entries.take_changes(|(member, key), value| Entry { member, key, value })
+    }
+
+    fn change_count(&self) -> u64 {
+        self.entries.change_count()
+    }
+}
+
+impl ChangeSubscriber for EntryChangeTracker {
+    type Change = ChangedEntry;
+
+    fn receiver(&mut self) -> &mut Receiver<ChangedEntry> {
+        &mut self.changes
+    }
+
+    /// Applies a change, holding the replica lock only long enough to copy one member's entries.
+    /// The runner needs the same lock for every packet.
+    fn apply_change(&mut self, change: Option<ChangedEntry>) {
+        let Some((member, key)) = change else {
+            for member in self.members_with_entries() {
+                self.apply_change(Some((member, None)));
+            }
+            return;
+        };
+        let EntryWatchFilter { table, prefix, .. } = &self.selection;
+        if key.as_ref().is_some_and(|key| !key.starts_with(&**prefix)) {
+            return;
+        }
+        let Some(replica) = table.lock_replica() else { return };
+        let is_listed =
+            self.health.record_member_health(member, self.selection.health(&replica, member));
+        if let Some(key) = key {
+            let value = replica.state().get(member, &key).filter(|_| is_listed).cloned();
+            drop(replica);
+            self.entries.set((member, key), value);
+            return;
+        }
+        let mut entries = Vec::new();
+        if is_listed {
+            let current = replica.state().entries(member, prefix);
+            entries.extend(current.map(|(key, value)| ((member, key.clone()), value.clone())));
+        }
+        drop(replica);
+        self.entries.replace_range(member_key_range(member), entries);
+    }
+}
+
+/// Returns the key range that covers all entries of `member`.
+fn member_key_range(member: NodeId) -> (Bound<EntryId>, Bound<EntryId>) {
+    let end = match member.number().checked_add(1) {
+        Some(next) => Bound::Excluded((NodeId::new(next), Arc::default())),
+        None => Bound::Unbounded,
+    };
+    (Bound::Included((member, Arc::default())), end)
+}

@@ -1,0 +1,295 @@
+//! Drives the views layer: saves votes to disk, maintains leases, and delays a leave until the
+//! leases are released.
+
+use std::sync::Arc;
+use std::time::Duration;
+use std::{io, task};
+
+use swim_protocol::layer::{Layer, WritePacket};
+use swim_protocol::storage::Storage;
+use swim_protocol::{AcceptedPacket, Address, Instant, Node};
+use swim_tokio::net::JoinFailure;
+use swim_views::{BootstrapError, BootstrapMode, DiskStatus, StartError, Views};
+use tokio::sync::mpsc;
+use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::time;
+
+use super::SharedViews;
+use super::voter_file::VoterFile;
+use crate::blocking;
+use crate::options::{BindError, Options};
+use crate::random::RandomSource;
+use crate::runner::Runner;
+use crate::shared::{Clock, Reply};
+
+/// How long shutdown waits for a save in progress, which holds the lock on the voter file.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(crate) enum ViewsCommand {
+    Bootstrap(BootstrapMode, Reply<Result<u64, BootstrapError>>),
+}
+
+/// Returns the capability bits of a member with these options.
+pub(crate) fn capabilities(options: &Options) -> u8 {
+    options.views.map_or(0, |_| swim_views::CAPABILITY)
+}
+
+/// The runner's side of the views layer. Each call locks the state that is shared with the handles.
+pub(crate) struct ViewsDriver {
+    pub shared: Arc<SharedViews>,
+    /// The voter file, or `None` for a non-voter without a data directory.
+    file: Option<Arc<VoterFile>>,
+    /// Receives the result of the save in progress.
+    saving: Option<oneshot::Receiver<io::Result<()>>>,
+    /// Whether to save on the runner's own task. With a paused test clock, minutes of virtual time
+    /// would pass while another thread saves.
+    saves_inline: bool,
+    wakeups: mpsc::Receiver<()>,
+    /// The views layer's next timeout, as last observed. When it changes, waiting handles are woken
+    /// to check for a lease.
+    tick_at: Option<Instant>,
+    disk_status: DiskStatus,
+}
+
+impl ViewsDriver {
+    /// Locks and reads the voter file, and creates the views layer. Returns `None` if views are
+    /// disabled.
+    pub(crate) async fn start<A: Address, S: Storage>(
+        options: &Options,
+        node: &Node<A, S>,
+        random: &RandomSource,
+        clock: Clock,
+    ) -> Result<Option<Self>, BindError> {
+        let Some(settings) = options.views else { return Ok(None) };
+        let (file, saved) = match &options.data_dir {
+            Some(directory) => {
+                let (path, id) = (directory.clone(), node.id());
+                let opened = blocking::run_on_thread(move || Ok(VoterFile::open(&path, id))).await;
+                let unusable = |source| BindError::DataDir { directory: directory.clone(), source };
+                let (file, saved) = opened.map_err(unusable)??;
+                (Some(Arc::new(file)), saved)
+            }
+            None if settings.may_vote => return Err(BindError::VoterWithoutDataDir),
+            None => (None, None),
+        };
+        let seed =
+            random.generate_secret().map_err(swim_tokio::error::BindError::NoRandomness)? as u64;
+        let now = clock.now();
+        let layer = match (Views::new(node, settings, saved.as_deref(), seed, now), &file) {
+            (Err(StartError::ForeignVotes), Some(file)) => {
+                return Err(BindError::ForeignVotes { path: file.path().to_owned() });
+            }
+            (layer, _) => layer?,
+        };
+        #[cfg(feature = "tracing")]
+        if saved.is_some() && layer.restore_outcome() != swim_views::RestoreOutcome::Intact {
+            let restored = layer.restore_outcome();
+            tracing::warn!(?restored, "ignoring the saved votes; this member is a new voter");
+        }
+        let (sender, wakeups) = mpsc::channel(1);
+        Ok(Some(Self {
+            disk_status: layer.disk_status(now),
+            shared: Arc::new(SharedViews::new(layer, clock, sender)),
+            file,
+            saving: None,
+            saves_inline: options.determinism.is_some(),
+            wakeups,
+            tick_at: None,
+        }))
+    }
+
+    /// Closes the handles and waits for any save in progress, so that the member can be restarted
+    /// immediately.
+    pub(crate) async fn close(&mut self) {
+        self.close_and_revoke_leases();
+        if let Some(saving) = self.saving.take() {
+            // No packet that was sent depends on this save, so its result does not matter.
+            let _ = time::timeout(CLOSE_TIMEOUT, saving).await;
+        }
+    }
+
+    pub(crate) fn refresh_leases_and_save_votes<A: Address, S: Storage>(
+        &mut self,
+        node: &Node<A, S>,
+    ) {
+        let result = self.take_save_result();
+        let has_saved = result.is_some();
+        let mut state = self.shared.lock();
+        let now = self.shared.clock.now();
+        if let Some(result) = result {
+            state.layer.handle_save_result(node, result.is_ok(), now);
+            state.save_error = result.err().map(|error| error.to_string());
+        }
+        let has_changed = state.refresh_view_and_leases(now);
+        let content = state.layer.poll_save();
+        let tick_at = state.layer.poll_timeout();
+        let disk_status = state.layer.disk_status(now);
+        drop(state);
+
+        if let Some(content) = content {
+            self.saving = Some(self.start_save(content));
+        }
+        if disk_status != self.disk_status {
+            self.disk_status = disk_status;
+            #[cfg(feature = "tracing")]
+            self.log_disk_status();
+        }
+        // Treat timer ticks as changes, because a candidate can acquire a lease merely by waiting
+        // for the previous holder's lease to expire.
+        if has_changed || has_saved || tick_at != self.tick_at {
+            self.tick_at = tick_at;
+            self.shared.changed.send_replace(());
+        }
+    }
+
+    /// Returns `true` if a handle or a completed save has work for the runner.
+    pub(crate) fn poll_wakeup(&mut self, context: &mut task::Context<'_>) -> bool {
+        self.wakeups.poll_recv(context).is_ready()
+    }
+
+    /// Revokes all leases in preparation for a leave. Returns `true` if the node can leave now.
+    pub(crate) fn revoke_leases_for_leave(&mut self) -> bool {
+        let (was_leaving, is_released) = self.shared.with_state(|state, now| {
+            let was_leaving = std::mem::replace(&mut state.is_leaving, true);
+            state.revoke_leases(None);
+            // After a graceful leave, the next holder takes over without waiting for the leases to
+            // expire, so no lease may still be in use.
+            let is_released = !state.is_lease_in_use(None, now);
+            if is_released {
+                state.layer.leave(now);
+            }
+            (was_leaving, is_released)
+        });
+        if !was_leaving {
+            self.shared.changed.send_replace(());
+        }
+        is_released
+    }
+
+    fn take_save_result(&mut self) -> Option<io::Result<()>> {
+        let result = match self.saving.as_mut()?.try_recv() {
+            Ok(result) => result,
+            Err(TryRecvError::Empty) => return None,
+            Err(TryRecvError::Closed) => Err(io::Error::other("the save was cancelled")),
+        };
+        self.saving = None;
+        Some(result)
+    }
+
+    fn start_save(&self, content: Vec<u8>) -> oneshot::Receiver<io::Result<()>> {
+        let file = self.file.clone();
+        let save = move || match file {
+            Some(file) => file.save(&content),
+            None => Err(io::Error::other("this member has no data directory")),
+        };
+        let (sender, receiver) = oneshot::channel();
+        let shared = Arc::clone(&self.shared);
+        let report = move |result| {
+            // Sending fails only if the member has stopped.
+            let _ = sender.send(result);
+            shared.wake_runner();
+        };
+        if self.saves_inline {
+            report(save());
+        } else {
+            tokio::spawn(async move { report(blocking::run_on_thread(save).await) });
+        }
+        receiver
+    }
+
+    #[cfg(feature = "tracing")]
+    fn log_disk_status(&self) {
+        let error = self.shared.lock().save_error.clone();
+        match self.disk_status {
+            DiskStatus::Failed => tracing::warn!(error, "not voting: cannot save votes"),
+            DiskStatus::Hung => tracing::warn!("not voting: the disk does not respond"),
+            DiskStatus::Healthy => tracing::info!("votes can be saved again"),
+            _ => {}
+        }
+    }
+
+    fn close_and_revoke_leases(&self) {
+        self.shared.with_state(|state, _| {
+            state.is_closed = true;
+            state.revoke_leases(None);
+        });
+        self.shared.changed.send_replace(());
+    }
+}
+
+impl Drop for ViewsDriver {
+    fn drop(&mut self) {
+        self.close_and_revoke_leases();
+    }
+}
+
+impl Runner<'_> {
+    pub(crate) fn handle_views_command(&mut self, command: ViewsCommand) {
+        let ViewsCommand::Bootstrap(purpose, reply) = command;
+        self.run_and_reply(reply, |it| it.bootstrap_views(purpose));
+    }
+
+    fn bootstrap_views(&mut self, purpose: BootstrapMode) -> Result<u64, BootstrapError> {
+        let views = self.shared.views.as_ref().ok_or(BootstrapError::NotAVoter)?;
+        let unix_time = self.clock.unix_time();
+        let has_missing_seeds = self.has_missing_seeds();
+        views.with_state(|state, now| {
+            state.layer.bootstrap_with_seeds(self.node, has_missing_seeds, purpose, unix_time, now)
+        })
+    }
+
+    /// Returns `true` if any seed is not a live member. Such a seed might belong to a cluster that
+    /// already has a membership view. A name needs only one live member, because its other records
+    /// may be stale.
+    fn has_missing_seeds(&self) -> bool {
+        let live = || self.node.members().filter(|it| it.status.is_live() && !it.withheld);
+        self.member.seeds().any(|seed| {
+            let is_live = live().any(|member| {
+                seed.admitted_by == Some(member.id)
+                    || member.address.is_some_and(|address| seed.addresses.contains(&address))
+            });
+            !is_live && seed.last_error != Some(JoinFailure::LocalAddress)
+        })
+    }
+}
+
+impl Layer for ViewsDriver {
+    fn handle_packet<A: Address, S: Storage>(
+        &mut self,
+        node: &mut Node<A, S>,
+        received: &AcceptedPacket<'_>,
+        now: Instant,
+    ) {
+        self.shared.lock().layer.handle_packet(node, received, now);
+    }
+
+    fn handle_event<A: Address, S: Storage>(
+        &mut self,
+        node: &Node<A, S>,
+        event: &swim_protocol::Event<A>,
+    ) {
+        self.shared.lock().layer.handle_event(node, event);
+    }
+
+    fn handle_timeout<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {
+        self.shared.lock().layer.handle_timeout(node, now);
+    }
+
+    fn poll_transmit<T>(&mut self, now: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
+        self.shared.lock().layer.poll_transmit(now, write)
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        self.shared.lock().layer.poll_timeout()
+    }
+
+    fn flush<A: Address, S: Storage>(
+        &mut self,
+        node: &Node<A, S>,
+        requested_at: Instant,
+        now: Instant,
+    ) -> Option<Instant> {
+        self.shared.lock().layer.flush(node, requested_at, now)
+    }
+}

@@ -1,0 +1,126 @@
+//! Watches over application-defined lists, such as a service catalog derived from members and their
+//! entries.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use swim_protocol::health::MemberHealth;
+use tokio::sync::watch::Receiver;
+
+use super::change_tracking::{ChangeTrackingMap, Changes};
+use super::{ChangeTracker, RequiredHealth, Watch, WatchSource};
+use crate::handle::Swim;
+use crate::shared::{ChangeNotifier, MemberInfo};
+
+/// A list that the application derives from members, state entries or the KV store. Pass it to
+/// [`Swim::watch_derived`] to get a [`Watch`].
+pub trait DerivedList: Send + Sync + 'static {
+    /// The type of the list's items.
+    type Item: Clone + Send + Sync;
+    /// The type that uniquely identifies an item.
+    type Key: Ord + Clone + Send + Sync;
+
+    /// Returns the current items. `with_suspected` is `true` if the watch was configured with
+    /// [`Watch::with_suspected`].
+    ///
+    /// This method is called on every read of the watch and after every change in the cluster, so
+    /// cache the result and return the same `Arc` while the items are unchanged.
+    fn list(&self, with_suspected: bool) -> Arc<[Self::Item]>;
+
+    /// Returns the key of an item.
+    fn key(item: &Self::Item) -> Self::Key;
+
+    /// Compares two items that have the same key. Returns `true` if [`Watch::changed`] should not
+    /// report a change.
+    fn is_same(one: &Self::Item, other: &Self::Item) -> bool;
+}
+
+struct DerivedWatchSource<L> {
+    list: Arc<L>,
+    scope: RequiredHealth,
+    notifier: Arc<ChangeNotifier>,
+}
+
+struct DerivedChangeTracker<L: DerivedList> {
+    source: DerivedWatchSource<L>,
+    /// The list from which `items` was last updated.
+    last_list: Arc<[L::Item]>,
+    items: ChangeTrackingMap<L::Key, L::Item>,
+}
+
+/// # Derived lists
+impl Swim {
+    /// Returns a watch over an application-defined list. The watch rereads the list whenever a
+    /// member, a state entry or a KV value changes.
+    pub fn watch_derived<L: DerivedList>(&self, list: L) -> Watch<L::Item> {
+        let notifier = Arc::clone(&self.shared.table.notifier);
+        Watch::new(DerivedWatchSource {
+            list: Arc::new(list),
+            scope: RequiredHealth::Healthy,
+            notifier,
+        })
+    }
+
+    /// Classifies a member's health, for use in a derived list. To select the same members as a
+    /// built-in [`Watch`], pass the health of every member in your list to a
+    /// [`HealthFilter`](swim_protocol::health::HealthFilter).
+    pub fn member_health(&self, member: &MemberInfo) -> MemberHealth {
+        member.health()
+    }
+
+    /// Returns a version number that changes whenever a member or its [health](Self::member_health)
+    /// changes. RTT updates do not count. Use the number to invalidate a cache.
+    pub fn members_version(&self) -> u64 {
+        self.shared.table.version()
+    }
+}
+
+impl<L> DerivedWatchSource<L> {
+    fn clone_with_required_health(&self, scope: RequiredHealth) -> Self {
+        Self { list: Arc::clone(&self.list), scope, notifier: Arc::clone(&self.notifier) }
+    }
+}
+
+impl<L: DerivedList> WatchSource<L::Item> for DerivedWatchSource<L> {
+    fn list(&self) -> Arc<[L::Item]> {
+        self.list.list(self.scope == RequiredHealth::Live)
+    }
+
+    fn new_change_tracker(&self) -> Box<dyn ChangeTracker<L::Item>> {
+        let (source, items) =
+            (self.clone_with_required_health(self.scope), ChangeTrackingMap::new(L::is_same));
+        Box::new(DerivedChangeTracker { source, last_list: [].into(), items })
+    }
+
+    fn change_notifications(&self) -> Receiver<()> {
+        self.notifier.subscribe()
+    }
+
+    fn with_required_health(&self, scope: RequiredHealth) -> Arc<dyn WatchSource<L::Item>> {
+        Arc::new(self.clone_with_required_health(scope))
+    }
+}
+
+impl<L: DerivedList> ChangeTracker<L::Item> for DerivedChangeTracker<L> {
+    fn items(&self) -> Arc<[L::Item]> {
+        Arc::clone(&self.last_list)
+    }
+
+    fn catch_up(&mut self) {
+        let current = self.source.list();
+        if Arc::ptr_eq(&current, &self.last_list) {
+            return;
+        }
+        let keyed = current.iter().map(|item| (L::key(item), item.clone()));
+        self.items.replace_range(.., keyed.collect::<BTreeMap<_, _>>());
+        self.last_list = current;
+    }
+
+    fn take_changes(&mut self) -> Changes<L::Item> {
+        self.items.take_changes(|_, item| item)
+    }
+
+    fn change_count(&self) -> u64 {
+        self.items.change_count()
+    }
+}

@@ -1,0 +1,167 @@
+//! Test fixtures for members on loopback, with generous timeouts for slow machines.
+
+#![allow(dead_code)]
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use swim_cluster::config::{Encryption, EntryOptions, MessageOptions};
+use swim_cluster::net::{Network, Resolver};
+use swim_cluster::{
+    Config, Event, Events, Label, MemberInfo, NodeId, Options, Status, Swim, Update,
+};
+use tokio::task::JoinHandle;
+use tokio::time;
+
+pub use swim_test_support::member_address;
+
+/// The timeout for anything that must happen eventually. It says nothing about the expected speed.
+pub const DEADLINE: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Detects a crash in a second or two.
+pub fn fast() -> Config {
+    // Members keep pinging the port of a member that has stopped, and with port 0 a member of
+    // another test may get that port. Label each cluster with the test's thread name, so that
+    // clusters do not merge.
+    let label = Label::new(std::thread::current().name().unwrap_or_default());
+    Config::local()
+        .with_probe_interval(Duration::from_millis(200))
+        .with_label(label)
+        .with_probe_timeout(Duration::from_millis(100))
+        .with_pause_tolerance(Duration::from_millis(500))
+        .with_tuning(|tuning| {
+            // Test machines are busy, so the other timeouts must not shrink with the probe
+            // interval.
+            tuning.preset_probe_interval = Duration::from_millis(200);
+            tuning.min_probe_timeout = Duration::from_millis(50);
+        })
+}
+
+/// Returns the default test options: loopback, a dedicated port and fast timeouts.
+pub fn options(name: &str) -> Options {
+    let bind = member_address();
+    let entries =
+        swim_cluster::config::EntryOptions::default().with_bootstrap_delay(Duration::ZERO);
+    Options::new(bind).with_name(Some(name.into())).with_config(fast()).with_entries(Some(entries))
+}
+
+/// A running member. If dropped, it keeps running until the test ends.
+pub struct Peer {
+    pub swim: Swim,
+    pub task: JoinHandle<()>,
+}
+
+impl Peer {
+    pub async fn start(options: Options) -> Self {
+        let (swim, runner) = swim_cluster::bind(options).await.expect("loopback can be bound");
+        Self { swim, task: tokio::spawn(runner.run()) }
+    }
+
+    pub async fn named(name: &str) -> Self {
+        Self::start(options(name)).await
+    }
+
+    pub fn id(&self) -> NodeId {
+        self.swim.id()
+    }
+
+    pub fn addr(&self) -> SocketAddr {
+        self.swim.advertised_addr()
+    }
+
+    pub fn sees(&self, id: NodeId, status: Status) -> bool {
+        self.swim.member(id).is_some_and(|member| member.status == status)
+    }
+
+    /// Joins through `seed`, retrying until it succeeds.
+    pub async fn join(&self, seed: &Self) {
+        self.swim.join_in_background(&[seed.addr()]).await;
+        let both = || self.sees(seed.id(), Status::Alive) && seed.sees(self.id(), Status::Alive);
+        eventually("both know each other", both).await;
+    }
+}
+
+/// Starts `count` members that all know each other.
+pub async fn cluster(count: usize) -> Vec<Peer> {
+    let mut peers = Vec::new();
+    for number in 0..count {
+        peers.push(Peer::named(&format!("peer-{number}")).await);
+    }
+    for peer in &peers[1..] {
+        let not_asked = peer.swim.join_in_background(&[peers[0].addr()]).await;
+        assert_eq!(not_asked, []);
+    }
+    eventually("all know all", || peers.iter().all(|peer| peer.swim.live_count() == count)).await;
+    peers
+}
+
+/// Waits until `condition` holds.
+pub async fn eventually(what: &str, condition: impl Fn() -> bool) {
+    let polled = async {
+        while !condition() {
+            time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    time::timeout(DEADLINE, polled).await.unwrap_or_else(|_| panic!("never: {what}"));
+}
+
+/// Waits for `expected` and returns the member it came with.
+pub async fn event(events: &mut Events, expected: Event<SocketAddr>) -> Option<MemberInfo> {
+    let found = async {
+        loop {
+            match events.next().await.expect("the runner runs") {
+                Update::Event { event, member } if event == expected => return member,
+                Update::Lagged { missed, .. } => panic!("missed {missed} events"),
+                _ => {}
+            }
+        }
+    };
+    time::timeout(DEADLINE, found).await.unwrap_or_else(|_| panic!("never: {expected:?}"))
+}
+
+/// Awaits `future`, and panics if it does not complete within [`DEADLINE`].
+pub async fn completes<T>(what: &str, future: impl Future<Output = T>) -> T {
+    time::timeout(DEADLINE, future).await.unwrap_or_else(|_| panic!("never ended: {what}"))
+}
+
+/// Removes the directory of a running member. A single attempt fails if the member creates a file
+/// there at the same moment.
+pub async fn remove_while_in_use(directory: &std::path::Path) {
+    eventually("the directory is removed", || std::fs::remove_dir_all(directory).is_ok()).await;
+}
+
+macro_rules! define_with_options {
+    ($($method:ident($field:ident: $type:ty);)*) => {
+        /// Changes one field of [`Options`] within an expression.
+        pub trait WithOptions {
+            $(fn $method(self, $field: $type) -> Self;)*
+        }
+
+        impl WithOptions for Options {
+            $(fn $method(mut self, $field: $type) -> Self {
+                self.$field = $field;
+                self
+            })*
+        }
+    };
+}
+
+define_with_options! {
+    with_bind(bind: SocketAddr);
+    with_advertise(advertise: Option<SocketAddr>);
+    with_allow(allow: Option<Vec<Network>>);
+    with_encryption(encryption: Encryption);
+    with_name(name: Option<String>);
+    with_metadata(metadata: Vec<u8>);
+    with_config(config: Config);
+    with_messages(messages: Option<MessageOptions>);
+    with_entries(entries: Option<EntryOptions>);
+    with_data_dir(data_dir: Option<PathBuf>);
+    with_data_interval(data_interval: Duration);
+    with_join_timeout(join_timeout: Duration);
+    with_resolver(resolver: Resolver);
+    with_resolve_timeout(resolve_timeout: Duration);
+    with_subscriber_capacity(subscriber_capacity: usize);
+}

@@ -1,0 +1,39 @@
+//! The bootstrap of members that find each other by broadcast.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use swim_cluster::Options;
+use tokio::time;
+
+use crate::common::{Peer, completes, eventually, member_address, options};
+
+/// The broadcast address of the loopback interface, with a port that no member listens on.
+fn free_seed() -> SocketAddr {
+    (Ipv4Addr::new(127, 255, 255, 255), member_address().port()).into()
+}
+
+/// Starts members with the same single seed, and waits until they form one cluster.
+async fn discover(members: impl IntoIterator<Item = Options>, seed: SocketAddr) -> Vec<Peer> {
+    let mut peers = Vec::new();
+    for options in members {
+        let peer = Peer::start(options).await;
+        assert_eq!(peer.swim.join_in_background([seed]).await, []);
+        peers.push(peer);
+    }
+    let is_done = |peer: &Peer| {
+        peer.swim.live_count() == peers.len() && peer.swim.seeds()[0].admitted_by.is_some()
+    };
+    eventually("all have found each other", || peers.iter().all(is_done)).await;
+    peers
+}
+
+#[tokio::test]
+async fn only_another_seed_lets_discovered_members_bootstrap() {
+    let peers = discover(["a", "b"].map(options), free_seed()).await;
+    let values = peers[0].swim.kv();
+    let write = time::timeout(Duration::from_millis(500), values.set("key", "value")).await;
+    assert!(write.is_err(), "{write:?}");
+    assert_eq!(peers[0].swim.join_in_background([peers[1].addr()]).await, []);
+    completes("a write", values.set("key", "value")).await.unwrap();
+}

@@ -1,0 +1,20 @@
+//! Integration tests of members with layers, and of the files that they persist.
+
+mod common;
+
+mod determinism;
+#[cfg(target_os = "linux")]
+mod discovery;
+#[cfg(target_os = "linux")]
+mod histories;
+#[cfg(target_os = "linux")]
+mod isolation;
+mod key_file;
+mod kv;
+mod member_lists;
+mod messages;
+mod restarts_and_leaves;
+mod saved;
+mod state;
+mod views;
+mod watch;

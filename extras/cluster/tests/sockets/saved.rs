@@ -1,0 +1,450 @@
+//! The state that a member persists across restarts, and how it handles disk errors.
+
+use std::error::Error;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use swim_cluster::Options;
+use swim_cluster::error::{BindError, DataError};
+use tokio::time;
+
+use crate::common::{
+    Peer, WithOptions, completes, eventually, member_address, options, remove_while_in_use,
+};
+
+/// An empty directory that no other test uses.
+fn directory(test: &str) -> PathBuf {
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("state-{test}"));
+    let _ = fs::remove_dir_all(&directory);
+    directory
+}
+
+fn options_with_data_dir(name: &str, directory: &Path) -> Options {
+    let data_interval = Duration::from_millis(200);
+    options(name).with_data_dir(Some(directory.to_owned())).with_data_interval(data_interval)
+}
+
+async fn start(name: &str, directory: &Path) -> Peer {
+    Peer::start(options_with_data_dir(name, directory)).await
+}
+
+fn incarnation(peer: &Peer) -> u32 {
+    peer.swim.member(peer.id()).expect("it knows itself").incarnation.number()
+}
+
+/// Raises the incarnation.
+async fn change(peer: &Peer, metadata: &str) {
+    peer.swim.set_metadata(metadata.into()).await.expect("it is short");
+}
+
+async fn shut_down(peer: Peer) {
+    completes("shutdown", peer.swim.shutdown()).await;
+}
+
+/// Returns the path of the only state file in `directory`.
+fn file(directory: &Path) -> PathBuf {
+    let files = fs::read_dir(directory).expect("a directory").flatten().map(|file| file.path());
+    let files: Vec<_> =
+        files.filter(|file| file.extension().is_some_and(|it| it == "state")).collect();
+    assert_eq!(files.len(), 1, "{files:?}");
+    files[0].clone()
+}
+
+fn saved_contents(directory: &Path) -> String {
+    fs::read_to_string(file(directory)).expect("text")
+}
+
+/// Stops a member without notifying its peers, as a crash would.
+async fn crash(peer: Peer) {
+    peer.task.abort();
+    assert!(completes("the runner", peer.task).await.expect_err("aborted").is_cancelled());
+}
+
+#[tokio::test]
+async fn every_run_has_a_higher_incarnation_than_the_last() {
+    let directory = directory("lives");
+    for life in 0..3 {
+        let peer = start("phoenix", &directory).await;
+        assert_eq!(incarnation(&peer), life);
+        assert_eq!(peer.swim.diagnostics().data_error(), None);
+        assert!(saved_contents(&directory).contains(&format!("incarnation {life}\n")));
+        crash(peer).await;
+    }
+}
+
+#[tokio::test]
+async fn changes_are_written_and_the_last_ones_at_shutdown() {
+    let directory = directory("changes");
+    let peer = start("busy", &directory).await;
+    change(&peer, "1").await;
+    eventually("a write", || peer.swim.diagnostics().layer_stats().states_written == 1).await;
+    assert!(saved_contents(&directory).contains(&format!("incarnation {}\n", incarnation(&peer))));
+    change(&peer, "2").await;
+    let last = incarnation(&peer);
+    shut_down(peer).await;
+    let again = start("busy", &directory).await;
+    assert_eq!(incarnation(&again), last + 1);
+}
+
+#[tokio::test]
+async fn a_busy_member_writes_no_more_often_than_it_may() {
+    let directory = directory("busy");
+    let started = Instant::now();
+    let data_interval = Duration::from_secs(1);
+    let peer =
+        Peer::start(options_with_data_dir("busy", &directory).with_data_interval(data_interval))
+            .await;
+    for number in 0..200 {
+        change(&peer, &number.to_string()).await;
+    }
+    let last = incarnation(&peer);
+    let swim = peer.swim.clone();
+    shut_down(peer).await;
+    let max_writes = started.elapsed().as_secs() + 2;
+    assert!(
+        swim.diagnostics().layer_stats().states_written <= max_writes,
+        "{:?}",
+        swim.diagnostics().layer_stats()
+    );
+    assert!(saved_contents(&directory).contains(&format!("incarnation {last}\n")));
+}
+
+#[tokio::test]
+async fn members_can_share_a_directory() {
+    let directory = directory("shared");
+    let one = start("one", &directory).await;
+    change(&one, "1").await;
+    shut_down(one).await;
+    let other = start("other", &directory).await;
+    assert_eq!(incarnation(&other), 0);
+}
+
+#[tokio::test]
+async fn an_unusable_file_is_reported_and_moved_aside() {
+    let directory = directory("torn");
+    shut_down(start("torn", &directory).await).await;
+    let text = saved_contents(&directory);
+    let file = file(&directory);
+    for content in [&text.as_bytes()[..text.len() - 3], b"", b"swim-state 9\n", &[0xff; 4_096]] {
+        fs::write(&file, content).expect("written");
+        let peer = start("torn", &directory).await;
+        let error = peer.swim.diagnostics().data_error().expect("reported");
+        let DataError::StateIgnored { path, moved_to, .. } = &error else { panic!("{error}") };
+        assert_eq!((path, &fs::read(moved_to).expect("kept")[..]), (&file, content));
+        assert_eq!(incarnation(&peer), 0);
+        shut_down(peer).await;
+        let again = start("torn", &directory).await;
+        assert_eq!((again.swim.diagnostics().data_error(), incarnation(&again)), (None, 1));
+        shut_down(again).await;
+    }
+}
+
+#[tokio::test]
+async fn an_unwritable_directory_prevents_startup() {
+    let directory = directory("blocked");
+    fs::create_dir_all(&directory).expect("created");
+    let blocked = directory.join("file").join("state");
+    fs::write(directory.join("file"), "in the way").expect("written");
+    let error = swim_cluster::bind(options_with_data_dir("blocked", &blocked))
+        .await
+        .expect_err("in the way");
+    assert!(matches!(&error, BindError::DataDir { directory, .. } if *directory == blocked));
+    assert!(error.to_string().contains(&*blocked.to_string_lossy()), "{error}");
+    assert!(error.source().is_some(), "the system's reason is kept");
+}
+
+/// Returns the path of the temporary file. A directory at that path makes writes fail for every
+/// user.
+fn obstacle(directory: &Path) -> PathBuf {
+    file(directory).with_extension("state.new")
+}
+
+#[tokio::test]
+async fn a_member_uses_its_saved_state_even_if_writes_fail() {
+    let directory = directory("read-only");
+    let friend = Peer::named("friend").await;
+    let peer = start("peer", &directory).await;
+    friend.join(&peer).await;
+    let line = format!("member {} {}", friend.id(), friend.addr());
+    eventually("it is kept", || saved_contents(&directory).contains(&line)).await;
+    crash(peer).await;
+    let before = saved_contents(&directory);
+    let obstacle = obstacle(&directory);
+    fs::create_dir(&obstacle).expect("created");
+    let again = start("peer", &directory).await;
+    assert!(matches!(again.swim.diagnostics().data_error(), Some(DataError::WriteFailed { .. })));
+    assert!(incarnation(&again) > 0, "it outranks its former life");
+    eventually("it finds its friend", || again.swim.live_count() == 2).await;
+    assert_eq!(saved_contents(&directory), before);
+    fs::remove_dir(&obstacle).expect("removed");
+    eventually("written after all", || again.swim.diagnostics().data_error().is_none()).await;
+    assert_ne!(saved_contents(&directory), before);
+}
+
+#[tokio::test]
+async fn an_unusable_file_that_cannot_be_moved_is_reported_too() {
+    let directory = directory("torn-read-only");
+    shut_down(start("peer", &directory).await).await;
+    let file = file(&directory);
+    fs::write(&file, "torn").expect("written");
+    for obstacle in [obstacle(&directory), file.with_extension("state.damaged")] {
+        fs::create_dir_all(obstacle.join("full")).expect("created");
+    }
+    let peer = start("peer", &directory).await;
+    let error = peer.swim.diagnostics().data_error().expect("reported");
+    assert!(matches!(&error, DataError::StateIgnored { moved_to, .. } if *moved_to == file));
+    let is_not_written =
+        || matches!(peer.swim.diagnostics().data_error(), Some(DataError::WriteFailed { .. }));
+    eventually("what is wrong with the new one follows", is_not_written).await;
+}
+
+#[tokio::test]
+async fn a_member_without_a_stable_id_cannot_save_state() {
+    let directory = directory("nameless");
+    let nameless = options_with_data_dir("", &directory).with_name(None);
+    let error = swim_cluster::bind(nameless).await.expect_err("another member every time");
+    let reason = error.source().expect("a reason").to_string();
+    assert!(reason.contains("a name or an id"), "{reason}");
+}
+
+#[tokio::test]
+async fn a_member_whose_disk_fails_keeps_running_and_reports_the_error() {
+    let directory = directory("failing");
+    let peer = start("peer", &directory).await;
+    let friend = Peer::named("friend").await;
+    friend.join(&peer).await;
+    remove_while_in_use(&directory).await;
+    change(&peer, "unkept").await;
+    let not_written =
+        || matches!(peer.swim.diagnostics().data_error(), Some(DataError::WriteFailed { .. }));
+    eventually("reported", not_written).await;
+    assert!(peer.swim.diagnostics().layer_stats().data_errors > 0);
+    let is_known = || friend.swim.member(peer.id()).is_some_and(|it| *it.metadata == *b"unkept");
+    eventually("the others know it", is_known).await;
+    fs::create_dir_all(&directory).expect("created");
+    eventually("written after all", || peer.swim.diagnostics().data_error().is_none()).await;
+}
+
+/// Restarts a member with its saved state and its previous address.
+async fn restart_at(name: &str, address: SocketAddr, directory: &Path) -> Peer {
+    Peer::start(options_with_data_dir(name, directory).with_bind(address)).await
+}
+
+#[tokio::test]
+async fn a_member_finds_its_cluster_again_without_seeds() {
+    let directory = directory("found");
+    let peers = [start("one", &directory.join("1")).await, Peer::named("two").await];
+    let third = Peer::named("three").await;
+    peers[1].join(&peers[0]).await;
+    third.join(&peers[0]).await;
+    let [one, two] = peers;
+    let known = |peer: &Peer| {
+        saved_contents(&directory.join("1")).contains(&format!(
+            "member {} {}",
+            peer.id(),
+            peer.addr()
+        ))
+    };
+    eventually("both are kept", || known(&two) && known(&third)).await;
+    let id = one.id();
+    crash(one).await;
+    // Use a different port, so that the other members cannot find this one without the file.
+    let again = start("one", &directory.join("1")).await;
+    eventually("it knows both", || again.swim.live_count() == 3).await;
+    let found =
+        |peer: &Peer| peer.swim.member(id).is_some_and(|it| it.address == Some(again.addr()));
+    eventually("both know where it is", || found(&two) && found(&third)).await;
+    assert_eq!(again.swim.diagnostics().stats().await.expect("it runs").joins_sent, 0);
+}
+
+#[tokio::test]
+async fn a_cluster_that_crashed_is_whole_again_without_seeds() {
+    let directory = directory("whole");
+    let names: Vec<String> = (0..5).map(|number| format!("peer-{number}")).collect();
+    let mut addresses = Vec::new();
+    let mut peers = Vec::new();
+    for name in &names {
+        let peer = start(name, &directory.join(name)).await;
+        addresses.push(peer.addr());
+        peers.push(peer);
+    }
+    for peer in &peers[1..] {
+        peer.join(&peers[0]).await;
+    }
+    let members =
+        |name: &String| saved_contents(&directory.join(name)).matches("\nmember ").count();
+    eventually("all are kept by all", || names.iter().all(|name| members(name) == 4)).await;
+    for peer in peers {
+        crash(peer).await;
+    }
+    let mut again = Vec::new();
+    for (name, address) in names.iter().zip(addresses).rev() {
+        again.push(restart_at(name, address, &directory.join(name)).await);
+    }
+    eventually("all know all", || again.iter().all(|peer| peer.swim.live_count() == 5)).await;
+    // Stop all members at once, or the others would detect failures while a slow disk saves one
+    // file.
+    let ending: Vec<_> = again.into_iter().map(|peer| tokio::spawn(shut_down(peer))).collect();
+    for ended in ending {
+        ended.await.expect("it shuts down");
+    }
+    for name in &names {
+        assert_eq!(members(name), 4, "after a shutdown: {}", saved_contents(&directory.join(name)));
+    }
+}
+
+/// Stops a member gracefully, so that the others learn that it is leaving.
+async fn stop(peer: Peer) {
+    completes("the leave", peer.swim.leave()).await.expect("it is alive");
+    shut_down(peer).await;
+}
+
+/// For example, before maintenance on the power supply. Afterwards, only one member has its old
+/// address.
+#[tokio::test]
+async fn a_cluster_that_was_stopped_together_is_whole_again_without_seeds() {
+    let clusters: Vec<_> = (0..4).map(|kept| tokio::spawn(stop_and_start_again(kept))).collect();
+    for cluster in clusters {
+        cluster.await.expect("it is whole again");
+    }
+}
+
+/// Four members, of which one keeps its address.
+async fn stop_and_start_again(kept_address: usize) {
+    let directory = directory(&format!("stopped-{kept_address}"));
+    let names = ["one", "two", "three", "four"];
+    let mut peers = Vec::new();
+    for name in names {
+        peers.push(start(name, &directory.join(name)).await);
+    }
+    for peer in &peers[1..] {
+        peer.join(&peers[0]).await;
+    }
+    eventually("all know all", || peers.iter().all(|peer| peer.swim.live_count() == 4)).await;
+    let address = peers[kept_address].addr();
+    let stops: Vec<_> = peers.into_iter().map(|peer| tokio::spawn(stop(peer))).collect();
+    for stop in stops {
+        stop.await.expect("it ends");
+    }
+    let mut again = Vec::new();
+    for (number, name) in names.into_iter().enumerate() {
+        let bind = match number == kept_address {
+            true => address,
+            false => member_address(),
+        };
+        again.push(restart_at(name, bind, &directory.join(name)).await);
+    }
+    eventually("all know all", || again.iter().all(|peer| peer.swim.live_count() == 4)).await;
+}
+
+/// By now, its address may belong to another node.
+#[tokio::test]
+async fn a_member_that_has_left_a_running_cluster_is_not_contacted() {
+    let directory = directory("left");
+    let [one, two] = [start("one", &directory).await, Peer::named("two").await];
+    let three = Peer::named("three").await;
+    two.join(&one).await;
+    three.join(&one).await;
+    let (address, line) = (three.addr(), format!("left {} {}", three.id(), three.addr()));
+    stop(three).await;
+    eventually("it has left", || one.swim.live_count() == 2).await;
+    stop(one).await;
+    assert!(saved_contents(&directory).contains(&line));
+    let successor = tokio::net::UdpSocket::bind(address).await.expect("it is free");
+    let again = start("one", &directory).await;
+    eventually("it finds the other one", || again.swim.live_count() == 2).await;
+    let contact = tokio::time::timeout(Duration::from_secs(5), successor.recv(&mut [0; 9])).await;
+    assert!(contact.is_err(), "a packet has arrived");
+}
+
+#[tokio::test]
+async fn a_member_that_finds_no_peer_forgets_none() {
+    let directory = directory("lonely");
+    let (one, two) = (start("one", &directory).await, Peer::named("two").await);
+    two.join(&one).await;
+    let line = format!("member {} {}", two.id(), two.addr());
+    eventually("it is kept", || saved_contents(&directory).contains(&line)).await;
+    crash(one).await;
+    crash(two).await;
+    for _ in 0..3 {
+        let lonely = start("one", &directory).await;
+        change(&lonely, "still looking").await;
+        eventually("a write", || lonely.swim.diagnostics().layer_stats().states_written > 0).await;
+        assert!(saved_contents(&directory).contains(&line));
+        shut_down(lonely).await;
+        assert!(saved_contents(&directory).contains(&line));
+    }
+}
+
+#[test]
+fn binding_can_be_spawned() {
+    fn spawnable(_: impl Send) {}
+    spawnable(swim_cluster::bind(options("spawned")));
+}
+
+/// Without a seed, only the members saved by the previous run can supply the state entries.
+#[tokio::test]
+async fn a_member_that_returns_without_seeds_waits_for_the_entries_of_the_others() {
+    let directory = directory("entries");
+    let (mut one, other) = (start("one", &directory).await, Peer::named("other").await);
+    completes("no other member is known", one.swim.entries().wait_synchronized()).await.unwrap();
+    other.swim.entries().set("grpc", "10.0.0.7:5000").await.unwrap();
+    one.join(&other).await;
+    for leaves in [false, true] {
+        if leaves {
+            one.swim.leave().await.unwrap();
+        }
+        shut_down(one).await;
+        one = start("one", &directory).await;
+        completes("complete", one.swim.entries().wait_synchronized()).await.unwrap();
+        assert_eq!(one.swim.entries().members_with("grpc").len(), 1);
+    }
+}
+
+/// The others may be started only when this one is ready.
+#[tokio::test]
+async fn saved_members_that_do_not_return_are_not_awaited_forever() {
+    let directory = directory("gone");
+    let (one, other) = (start("one", &directory).await, Peer::named("other").await);
+    one.join(&other).await;
+    shut_down(one).await;
+    shut_down(other).await;
+    let one = start("one", &directory).await;
+    // Pause only now. In virtual time, a shutdown would stop waiting for the disk at once.
+    time::pause();
+    let state = one.swim.entries();
+    assert!(time::timeout(Duration::from_secs(20), state.wait_synchronized()).await.is_err());
+    time::timeout(Duration::from_secs(20), state.wait_synchronized()).await.unwrap().unwrap();
+}
+
+/// The last member to stop knows that the others had left. They may have restarted before it.
+#[tokio::test]
+async fn after_a_planned_stop_of_all_a_member_synchronizes_with_or_without_the_others() {
+    let directories = [directory("first"), directory("last")];
+    let mut first = start("first", &directories[0]).await;
+    let mut last = start("last", &directories[1]).await;
+    first.join(&last).await;
+    let addresses = [first.addr(), last.addr()];
+    let again = async |index: usize| {
+        let name = ["first", "last"][index];
+        Peer::start(options_with_data_dir(name, &directories[index]).with_bind(addresses[index]))
+            .await
+    };
+    for returns in [true, false] {
+        for peer in [first, last] {
+            peer.swim.leave().await.unwrap();
+            shut_down(peer).await;
+        }
+        first = again(0).await;
+        first.swim.entries().set("grpc", "10.0.0.7:5000").await.unwrap();
+        if !returns {
+            crash(first).await;
+            first = Peer::named("another").await;
+        }
+        last = again(1).await;
+        completes("complete", last.swim.entries().wait_synchronized()).await.unwrap();
+        assert_eq!(last.swim.entries().members_with("grpc").len(), usize::from(returns));
+    }
+}
