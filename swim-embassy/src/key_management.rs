@@ -6,12 +6,9 @@ use swim_protocol::encryption::{EncryptionMode, KeyId, KeyRing, MAX_KEYS, NonceP
 use swim_protocol::error::MetadataTooLong;
 
 use crate::clock;
-use crate::feature_profile::Profile;
 use crate::swim_handle::Swim;
 
-impl<const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
-    Swim<'_, MEMBERS, METADATA, M, A>
-{
+impl<const MEMBERS: usize, const METADATA: usize, A: Address> Swim<'_, MEMBERS, METADATA, A> {
     /// Sets or replaces the encryption keys. Call this before [`join`](Self::join). See
     /// [`Node::set_keys`](swim_protocol::Node::set_keys).
     ///

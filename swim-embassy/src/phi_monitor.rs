@@ -16,13 +16,10 @@ use swim_protocol::{Address, Endpoint, NodeId};
 
 use crate::clock;
 use crate::error::MonitorError;
-use crate::feature_profile::Profile;
 use crate::shared_state::{MAX_MONITORS, SharedNodeState};
 use crate::swim_handle::Swim;
 
-impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
-    Swim<'d, MEMBERS, METADATA, M, A>
-{
+impl<'d, const MEMBERS: usize, const METADATA: usize, A: Address> Swim<'d, MEMBERS, METADATA, A> {
     /// Creates a φ-accrual failure detector for one member, such as a controller. `interval` is the
     /// delay between an ack and the next ping, and must be between 20 ms and 60 s. On a quiet
     /// network, φ reaches 8 about three intervals after the member fails.

@@ -7,11 +7,11 @@ use embassy_sync::signal::Signal;
 use embassy_sync::watch::Watch;
 use embassy_time::{Duration, Timer};
 use swim_protocol::driver::Discovery;
+use swim_protocol::layer::Layer;
 use swim_protocol::storage::Fixed;
 use swim_protocol::{Address, Event, Instant, Layered};
 
 use crate::event_subscription::EventChannel;
-use crate::feature_profile::MessagingHandle;
 use crate::phi_monitor::MonitorAckInbox;
 use crate::socket_stats::SocketStats;
 use crate::transport::Transport;
@@ -72,6 +72,8 @@ pub(crate) struct SignalsAndCounters<const MEMBERS: usize, const METADATA: usize
     pub discovery: RefCell<Option<RunningDiscovery<Node<MEMBERS, METADATA, A>, A>>>,
     /// Wakes the runner after a handle has modified the node.
     pub runner_wakeup: Signal<NoopRawMutex, ()>,
+    /// Whether a handle has asked to leave. The runner starts the leave, because it has the layer.
+    pub is_leave_requested: Cell<bool>,
     pub acks: OnceCell<MonitorAckInbox>,
     changes: Watch<NoopRawMutex, (), MAX_WAITERS>,
 }
@@ -89,6 +91,7 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address>
             events: const { EventChannel::new() },
             discovery: RefCell::new(None),
             runner_wakeup: Signal::new(),
+            is_leave_requested: Cell::new(false),
             acks: OnceCell::new(),
             changes: Watch::new(),
         }
@@ -110,9 +113,9 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address>
         read(&self.node.borrow())
     }
 
-    /// Calls `call` with the node and its messaging layer. The runner is not woken, because the
+    /// Calls `call` with the node and its layer. The runner is not woken, because the
     /// runner is the only caller and polls for output afterward.
-    pub(crate) fn with_layered_node<L: MessagingHandle, R>(
+    pub(crate) fn with_layered_node<L: Layer, R>(
         &self,
         layers: L,
         call: impl FnOnce(&mut Layered<&mut Node<MEMBERS, METADATA, A>, L>) -> R,

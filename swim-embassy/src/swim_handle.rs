@@ -9,14 +9,13 @@ use swim_protocol::driver::Discovery;
 use swim_protocol::error::{InvalidAddress, MetadataTooLong, SleepError, TagsError};
 use swim_protocol::health::{HealthFilter, MemberHealth};
 use swim_protocol::{
-    Address, DisplayName, Endpoint, Incarnation, Instant, Layered, Lifecycle, Member, NodeId,
-    Stats, Status, Tags, TagsBuf,
+    Address, DisplayName, Endpoint, Incarnation, Instant, Lifecycle, Member, NodeId, Stats, Status,
+    Tags, TagsBuf,
 };
 
 use crate::clock;
 use crate::error::{JoinError, TooManySubscribers};
 use crate::event_subscription::Events;
-use crate::feature_profile::{MessagingHandle, NoMessages, Profile};
 use crate::shared_state::{Node, RunningDiscovery, SharedNodeState};
 use crate::socket_stats::SocketStats;
 
@@ -24,23 +23,31 @@ use crate::socket_stats::SocketStats;
 ///
 /// Methods that are not `async` return immediately.
 #[derive(Clone, Copy)]
-pub struct Swim<
-    'd,
-    const MEMBERS: usize,
-    const METADATA: usize,
-    M: Profile = NoMessages,
-    A: Address = Endpoint,
-> {
+pub struct Swim<'d, const MEMBERS: usize, const METADATA: usize, A: Address = Endpoint> {
     pub(crate) shared: SharedNodeState<'d, MEMBERS, METADATA, A>,
-    pub(crate) messaging: M::MessagingHandle<'d>,
 }
 
-impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
-    Swim<'d, MEMBERS, METADATA, M, A>
-{
+impl<'d, const MEMBERS: usize, const METADATA: usize, A: Address> Swim<'d, MEMBERS, METADATA, A> {
     /// Returns the local node's ID.
     pub fn id(self) -> NodeId {
         self.shared.with_node(|node| node.id())
+    }
+
+    /// Calls `read` with the protocol's state machine, for a command to a
+    /// [layer](crate::Runner::run_with). `read` must not call this handle.
+    pub fn with_node<R>(self, read: impl FnOnce(&Node<MEMBERS, METADATA, A>) -> R) -> R {
+        self.shared.with_node(read)
+    }
+
+    /// Makes the runner poll its layer. Call this after giving the layer something to send.
+    pub fn wake_runner(self) {
+        self.shared.signals.runner_wakeup.signal(());
+    }
+
+    /// Waits until `condition` holds. It is checked after each datagram, event and command, and
+    /// after each timeout of the layer. It must not call this handle's commands.
+    pub async fn wait_until(self, condition: impl FnMut(&Node<MEMBERS, METADATA, A>) -> bool) {
+        self.shared.wait_until(condition).await;
     }
 
     /// Returns the local node's entry in the member table.
@@ -174,9 +181,8 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
     }
 
     /// Leaves the cluster gracefully, so that other members list this node as left instead of dead.
-    /// Completes once the announcement has been fully transmitted, or after `leave_timeout`. If
-    /// this node has recently broadcast a message, it first waits up to ten seconds for other
-    /// members to fetch it.
+    /// Completes once the announcement has been fully transmitted, or after `leave_timeout`. It
+    /// first waits for the runner's [layer](crate::Runner::run_with) to flush.
     ///
     /// The announcement is not acknowledged. A datagram counts as sent even if the transport
     /// drops it. While the link is down, the announcement stays queued.
@@ -184,9 +190,11 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
     /// The runner must be running, and keeps running afterward. Dropping the future does not cancel
     /// the leave.
     pub async fn leave(self) {
-        self.shared.modify_node(|node| Layered::new(node, self.messaging).leave(clock::now()));
+        let is_requested = &self.shared.signals.is_leave_requested;
+        is_requested.set(true);
+        self.wake_runner();
         let is_leaving = |node: &Node<_, _, _>| {
-            node.is_leave_pending() || node.lifecycle() == Lifecycle::Leaving
+            is_requested.get() || node.is_leave_pending() || node.lifecycle() == Lifecycle::Leaving
         };
         self.shared.wait_until(|node| !is_leaving(node)).await;
     }
@@ -194,15 +202,13 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
     /// Rejoins the cluster after leaving, or after losing an ID conflict to a node that has since
     /// gone away.
     pub fn rejoin(self) {
+        self.shared.signals.is_leave_requested.set(false);
         self.shared.modify_node(|node| node.rejoin(clock::now()));
     }
 
     /// Announces that this node will be silent until `at`, so that other members do not suspect it.
     /// Completes once the announcement has been fully transmitted, or after `leave_timeout`. The
     /// device may then sleep, as long as the embassy-time clock keeps running.
-    ///
-    /// If this node has just broadcast a message, the announcement is delayed until one second
-    /// after that broadcast. One second may not be enough to deliver a long message.
     ///
     /// The announcement is not acknowledged. A datagram counts as sent even if the transport
     /// drops it. While the link is down, the announcement stays queued, and this node will
@@ -217,7 +223,6 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
     /// Returns a [`SleepError`] if the sleep is longer than `MAX_SLEEP`, `at` is in the past, or
     /// this node is leaving or has left. The call then has no effect.
     pub async fn sleep_until(self, at: embassy_time::Instant) -> Result<(), SleepError> {
-        self.messaging.wait_for_broadcast_delivery().await;
         let (now, until) = (clock::now(), clock::from_embassy(at));
         let sleeps = self.shared.sleep_count();
         self.shared.modify_node(|node| node.sleep(until.saturating_duration_since(now), now))?;
@@ -292,8 +297,8 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
     }
 }
 
-impl<const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address> fmt::Debug
-    for Swim<'_, MEMBERS, METADATA, M, A>
+impl<const MEMBERS: usize, const METADATA: usize, A: Address> fmt::Debug
+    for Swim<'_, MEMBERS, METADATA, A>
 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = self.id();

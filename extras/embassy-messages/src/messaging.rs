@@ -7,12 +7,10 @@ use swim_messages::{
     Body, Event, FixedMemory, Memory, Messages, NamedEvent, PayloadKind, QueryResponse, Receipt,
     Stats,
 };
-use swim_protocol::{Address, Lifecycle, NodeId};
+use swim_protocol::storage::Fixed;
+use swim_protocol::{Address, Lifecycle, Node, NodeId};
 
-use crate::clock;
-use crate::error::SendError;
-use crate::shared_state::Node;
-use crate::swim_handle::Swim;
+use crate::{SendError, Swim};
 
 /// How long [`Swim::send`] waits for the recipient's acknowledgment.
 pub const SEND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -115,7 +113,7 @@ impl<
     const LEN: usize,
     const LOCAL: usize,
     A: Address,
-> Swim<'_, MEMBERS, METADATA, FixedMemory<LOGS, LEN, LOCAL>, A>
+> Swim<'_, MEMBERS, METADATA, FixedMemory<LOGS, LEN, LOCAL, false>, A>
 {
     /// Broadcasts `message` to all other members. Every member that stays alive receives it exactly
     /// once, and receives this node's broadcasts in the order they were sent. A member that is
@@ -182,7 +180,7 @@ impl<
         response: impl AsRef<[u8]>,
     ) -> Result<(), swim_messages::SendError> {
         let mut result = Ok(());
-        self.shared
+        self.base
             .wait_until(|_| {
                 result = self.enqueue_response(query, response.as_ref());
                 result != Err(swim_messages::SendError::TooManyOpen)
@@ -216,8 +214,8 @@ impl<
         self.messaging.has_receiver.set(true);
         // A placeholder that is overwritten before it is read.
         let mut buffered = BufferedMessageInfo::Missed { from: NodeId::new(0), bytes: None };
-        let has_message = |node: &Node<_, _, _>| self.try_receive(node, buffer, &mut buffered);
-        self.shared.wait_until(has_message).await;
+        let has_message = |node: &Node<_, _>| self.try_receive(node, buffer, &mut buffered);
+        self.base.wait_until(has_message).await;
         match buffered {
             BufferedMessageInfo::Message { from, kind, len } => {
                 let bytes = buffer.get(..len).unwrap_or_default();
@@ -236,7 +234,7 @@ impl<
     /// Copies the next application message into `buffer`. Returns `false` if none is pending.
     fn try_receive(
         self,
-        node: &Node<MEMBERS, METADATA, A>,
+        node: &Node<A, Fixed<MEMBERS, METADATA>>,
         buffer: &mut [u8; LEN],
         buffered: &mut BufferedMessageInfo,
     ) -> bool {
@@ -263,7 +261,7 @@ impl<
     }
 
     fn check_active(self) -> Result<(), swim_messages::SendError> {
-        let is_active = self.shared.with_node(|node| node.is_active());
+        let is_active = self.base.with_node(|node| node.is_active());
         if is_active { Ok(()) } else { Err(swim_messages::SendError::Leaving) }
     }
 
@@ -273,8 +271,8 @@ impl<
         message: &[u8],
     ) -> Result<(), swim_messages::SendError> {
         self.check_active()?;
-        self.messaging.messages.borrow_mut().broadcast_as(kind, message, clock::now())?;
-        self.shared.signals.runner_wakeup.signal(());
+        self.messaging.messages.borrow_mut().broadcast_as(kind, message, swim_embassy::now())?;
+        self.base.wake_runner();
         Ok(())
     }
 
@@ -306,7 +304,7 @@ impl<
         payload: &[u8],
     ) -> Result<(), swim_messages::SendError> {
         // While a leave waits for the layer, responses are still flushed.
-        if self.shared.with_node(|node| node.lifecycle()) != Lifecycle::Alive {
+        if self.base.with_node(|node| node.lifecycle()) != Lifecycle::Alive {
             return Err(swim_messages::SendError::Leaving);
         }
         let response = QueryResponse { seq: query.seq, payload };
@@ -321,20 +319,20 @@ impl<
         kind: PayloadKind,
         message: &[u8],
     ) -> Result<Receipt, swim_messages::SendError> {
-        let receipt = self.shared.with_node(|node| {
+        let receipt = self.base.with_node(|node| {
             let mut messages = self.messaging.messages.borrow_mut();
-            messages.send_to(node, to, (kind, message), SEND_TIMEOUT, clock::now())
+            messages.send_to(node, to, (kind, message), SEND_TIMEOUT, swim_embassy::now())
         })?;
-        self.shared.signals.runner_wakeup.signal(());
+        self.base.wake_runner();
         Ok(receipt)
     }
 
     /// Waits until the recipient acknowledges the message, or the message expires.
     async fn wait_for_ack(self, receipt: Receipt) -> Result<(), SendError> {
         let _guard = CancelSendOnDrop { messages: &self.messaging.messages, receipt };
-        self.shared.wait_until(|_| !self.messaging.messages.borrow().is_unconfirmed(receipt)).await;
+        self.base.wait_until(|_| !self.messaging.messages.borrow().is_unconfirmed(receipt)).await;
         // If this task is polled late, an acknowledged message may also be reported as timed out.
-        let is_late = self.shared.with_node(|node| receipt.is_expired(node, clock::now()));
+        let is_late = self.base.with_node(|node| receipt.is_expired(node, swim_embassy::now()));
         if is_late { Err(SendError::TimedOut) } else { Ok(()) }
     }
 }
