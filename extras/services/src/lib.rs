@@ -43,6 +43,6 @@ pub use service_watch::ServiceWatch;
 mod guides {
     #[doc = include_str!("../README.md")]
     struct CrateReadme;
-    #[doc = include_str!("../../../docs/discovery.md")]
+    #[doc = include_str!("../../docs/discovery.md")]
     struct DiscoveryGuide;
 }

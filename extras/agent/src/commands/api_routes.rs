@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn the_guide_documents_all_paths() {
-        let guide = include_str!("../../../../docs/commands.md");
+        let guide = include_str!("../../../docs/commands.md");
         for Route { request, .. } in ROUTES {
             assert!(guide.contains(&format!("\n| `{request}` |")), "{request}");
         }

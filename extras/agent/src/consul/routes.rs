@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn the_guide_lists_all_paths() {
-        let guide = include_str!("../../../../docs/from-consul.md");
+        let guide = include_str!("../../../docs/from-consul.md");
         for (path, ..) in ROUTES {
             let mut ends = ["`", "NAME`", "ID`", "STATUS`"].iter();
             assert!(ends.any(|end| guide.contains(&format!("`{path}{end}"))), "{path}");

@@ -135,7 +135,7 @@ fn a_handler_runs_for_an_event_with_a_very_long_name() {
 
 #[test]
 fn names_of_members_cannot_misuse_the_script_of_the_documentation() {
-    let guide = include_str!("../../../../docs/handlers.md");
+    let guide = include_str!("../../../docs/handlers.md");
     let (_, script) = guide.split_once("```sh\n#!").unwrap();
     let (script, _) = script.split_once("```").unwrap();
     let mut machine = Machine::new("hostile-names");

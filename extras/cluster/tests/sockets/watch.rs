@@ -72,9 +72,9 @@ async fn a_watch_follows_the_members_that_pass_its_filter() {
 
 #[test]
 fn the_part_for_raft_in_the_guide_is_that_of_the_example() {
-    let guide = include_str!("../../../../docs/consensus.md");
-    assert!(guide.contains(include_str!("../../../../extras/raft-kv/src/voter_management.rs")));
-    assert!(guide.contains(include_str!("../../../../extras/raft-kv/src/leader_monitor.rs")));
+    let guide = include_str!("../../../docs/consensus.md");
+    assert!(guide.contains(include_str!("../../../raft-kv/src/voter_management.rs")));
+    assert!(guide.contains(include_str!("../../../raft-kv/src/leader_monitor.rs")));
 }
 
 #[tokio::test]
