@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use crate::address::Address;
 use crate::error::InvalidInterval;
-use crate::layered::{BaseNode, Layer};
+use crate::layered::Layer;
 use crate::member::NodeId;
 use crate::node::monitor_ping::{AckId, PingError};
 use crate::node::{AcceptedPacket, Node};
@@ -193,14 +193,17 @@ impl Monitor {
     ///
     /// Call this after handling all queued datagrams, and drain the node's outputs afterward. A
     /// [`Layered`](crate::Layered) calls this and the other input methods of its monitors itself.
-    #[doc(hidden)]
-    pub fn handle_timeout(&mut self, node: &mut impl BaseNode, now: Instant) -> bool {
+    pub fn handle_timeout<A: Address, S: Storage>(
+        &mut self,
+        node: &mut Node<A, S>,
+        now: Instant,
+    ) -> bool {
         if now < self.next_ping_at {
             return false;
         }
         // Reset the step after a restart, because the old process's pauses do not predict those of
         // the new process.
-        if let Some(member) = node.node().member(self.id)
+        if let Some(member) = node.member(self.id)
             && member.generation != self.generation
         {
             self.generation = member.generation;
@@ -238,14 +241,12 @@ impl Monitor {
 
     /// Handles a packet that the node has accepted. Returns whether it contained the ack that this
     /// monitor was waiting for.
-    #[doc(hidden)]
     pub fn handle_packet(&mut self, received: &AcceptedPacket<'_>, now: Instant) -> bool {
         received.ack_id().is_some_and(|ack| self.handle_ack(ack, now))
     }
 
     /// Like [`handle_packet`](Self::handle_packet), but takes only the ack's ID, for a driver that
     /// cannot hold on to the packet.
-    #[doc(hidden)]
     pub fn handle_ack(&mut self, ack: AckId, now: Instant) -> bool {
         if self.awaited_ack() != Some(ack) {
             return false;
@@ -262,7 +263,6 @@ impl Monitor {
     }
 
     /// Returns the ID of the ack that would reset φ, or `None` if no ping is outstanding.
-    #[doc(hidden)]
     pub fn awaited_ack(&self) -> Option<AckId> {
         self.round.map(|round| round.ack)
     }
@@ -274,17 +274,16 @@ impl Monitor {
     /// monitor's pings would use up the errors that the node's next probe needs, which would delay
     /// the detection of a killed process by seconds. The first error therefore starts that probe
     /// immediately. This method does not change φ.
-    #[doc(hidden)]
-    pub fn handle_port_unreachable<N: BaseNode>(
+    pub fn handle_port_unreachable<A: Address, S: Storage>(
         &mut self,
-        node: &mut N,
-        address: N::Address,
+        node: &mut Node<A, S>,
+        address: A,
         now: Instant,
     ) -> bool {
         if self.round.is_none() || now < self.next_icmp_probe_at {
             return false;
         }
-        if node.node().member(self.id).and_then(|member| member.address) != Some(address) {
+        if node.member(self.id).and_then(|member| member.address) != Some(address) {
             return false;
         }
         let is_started = node.probe_now(self.id, now);
@@ -323,26 +322,16 @@ impl Monitor {
     }
 }
 
-impl Layer for Monitor {
-    fn handle_packet<A: Address, S: Storage>(
-        &mut self,
-        _: &mut Node<A, S>,
-        received: &AcceptedPacket<'_>,
-        now: Instant,
-    ) {
+impl<A: Address, S: Storage> Layer<A, S> for Monitor {
+    fn handle_packet(&mut self, _: &mut Node<A, S>, received: &AcceptedPacket<'_>, now: Instant) {
         Self::handle_packet(self, received, now);
     }
 
-    fn send_pings<N: BaseNode>(&mut self, node: &mut N, now: Instant) {
+    fn handle_timeout(&mut self, node: &mut Node<A, S>, now: Instant) {
         Self::handle_timeout(self, node, now);
     }
 
-    fn handle_port_unreachable<N: BaseNode>(
-        &mut self,
-        node: &mut N,
-        address: N::Address,
-        now: Instant,
-    ) {
+    fn handle_port_unreachable(&mut self, node: &mut Node<A, S>, address: A, now: Instant) {
         Self::handle_port_unreachable(self, node, address, now);
     }
 

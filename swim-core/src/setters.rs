@@ -2,8 +2,6 @@
 
 /// Defines a `const` method for each field that returns the struct with that field replaced. Other
 /// crates cannot use the struct update syntax, because the structs are `#[non_exhaustive]`.
-#[doc(hidden)]
-#[macro_export]
 macro_rules! setters {
     ($($method:ident($field:ident: $type:ty);)*) => {$(
         #[doc = concat!(
@@ -16,3 +14,5 @@ macro_rules! setters {
         }
     )*};
 }
+
+pub(crate) use setters;

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use swim_protocol::__private::Duration as CompactDuration;
+use swim_protocol::CompactDuration;
 
 use crate::layer_kind::LayerKind;
 use crate::timestamp::MAX_AGE;
@@ -42,15 +42,60 @@ pub struct MessagesConfig {
 }
 
 impl MessagesConfig {
-    swim_protocol::setters! {
-        with_announce_interval(announce_interval: Duration);
-        with_max_push(max_push: usize);
-        with_window(window: u32);
-        with_retry_timeout(retry_timeout: Duration);
-        with_min_retention(min_retention: Duration);
-        with_linger(linger: Duration);
-        with_retention(retention: Duration);
-        with_layer(layer: LayerKind);
+    /// Sets [`announce_interval`](#structfield.announce_interval).
+    #[must_use]
+    pub const fn with_announce_interval(mut self, announce_interval: Duration) -> Self {
+        self.announce_interval = announce_interval;
+        self
+    }
+
+    /// Sets [`max_push`](#structfield.max_push).
+    #[must_use]
+    pub const fn with_max_push(mut self, max_push: usize) -> Self {
+        self.max_push = max_push;
+        self
+    }
+
+    /// Sets [`window`](#structfield.window).
+    #[must_use]
+    pub const fn with_window(mut self, window: u32) -> Self {
+        self.window = window;
+        self
+    }
+
+    /// Sets [`retry_timeout`](#structfield.retry_timeout).
+    #[must_use]
+    pub const fn with_retry_timeout(mut self, retry_timeout: Duration) -> Self {
+        self.retry_timeout = retry_timeout;
+        self
+    }
+
+    /// Sets [`min_retention`](#structfield.min_retention).
+    #[must_use]
+    pub const fn with_min_retention(mut self, min_retention: Duration) -> Self {
+        self.min_retention = min_retention;
+        self
+    }
+
+    /// Sets [`linger`](#structfield.linger).
+    #[must_use]
+    pub const fn with_linger(mut self, linger: Duration) -> Self {
+        self.linger = linger;
+        self
+    }
+
+    /// Sets [`retention`](#structfield.retention).
+    #[must_use]
+    pub const fn with_retention(mut self, retention: Duration) -> Self {
+        self.retention = retention;
+        self
+    }
+
+    /// Sets [`layer`](#structfield.layer).
+    #[must_use]
+    pub const fn with_layer(mut self, layer: LayerKind) -> Self {
+        self.layer = layer;
+        self
     }
 }
 

@@ -1,11 +1,11 @@
 //! Tracks log downloads in progress: the missing byte ranges and the peers that can supply them.
 
-use swim_protocol::__private::Duration;
-use swim_protocol::storage::List;
+use swim_protocol::CompactDuration as Duration;
 use swim_protocol::{Instant, NodeId};
 
 use crate::fetch_window::FetchWindow;
 use crate::frame::PullRequestId;
+use crate::list::List;
 use crate::log_id::LogId;
 use crate::storage_backends::{Memory, PendingList};
 use crate::timestamp::Timestamp;

@@ -4,7 +4,7 @@
 //! long queue would delay the failure detector's pings. If large packets are being lost, the reader
 //! falls back to requesting small packets.
 
-use swim_protocol::__private::Duration;
+use swim_protocol::CompactDuration as Duration;
 use swim_protocol::Instant;
 
 use crate::frame::MAX_GAPS;

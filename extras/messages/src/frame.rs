@@ -1,10 +1,10 @@
 //! Wire format of the frames that replicate logs, as specified in `WIRE.md`.
 
-use swim_protocol::__private::Duration;
+use swim_protocol::CompactDuration as Duration;
 
 use serde::{Deserialize, Serialize};
-use swim_protocol::__private::MIN_LAYER_KIND;
 use swim_protocol::Instant;
+use swim_protocol::layer::MIN_LAYER_KIND;
 
 use crate::log_id::WireLogId;
 use crate::timestamp::Timestamp;

@@ -1,6 +1,6 @@
 //! The two protocol layers that are built on replicated logs: messages and per-node state.
 
-use swim_protocol::__private::MIN_LAYER_KIND;
+use swim_protocol::layer::MIN_LAYER_KIND;
 
 /// The [capability bit](LayerKind::capability) that a member advertises if it supports messaging.
 pub const CAPABILITY: u8 = LayerKind::Messages.capability();

@@ -135,6 +135,7 @@ mod fetch_table;
 mod fetch_window;
 mod frame;
 mod layer_kind;
+mod list;
 mod log_buffer;
 mod log_id;
 mod log_record;
@@ -145,6 +146,7 @@ mod peer_sessions;
 mod pending_announcement;
 #[cfg(feature = "alloc")]
 mod query_tracker;
+mod rate_limit;
 mod replicated_log;
 mod stats;
 mod storage_backends;
@@ -160,6 +162,8 @@ pub use log_record::PayloadKind;
 pub use messages::Messages;
 #[cfg(feature = "alloc")]
 pub use query_tracker::{Queries, Query};
+#[doc(hidden)] // for swim-state
+pub use rate_limit::RateLimiter;
 pub use stats::Stats;
 #[cfg(feature = "alloc")]
 pub use storage_backends::HeapMemory;

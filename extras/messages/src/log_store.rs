@@ -3,11 +3,11 @@
 
 mod eviction;
 
-use swim_protocol::__private::Duration;
-use swim_protocol::storage::List;
+use swim_protocol::CompactDuration as Duration;
 use swim_protocol::{Instant, NodeId};
 
 use crate::frame::DigestBucket;
+use crate::list::List;
 use crate::log_buffer::Buffer;
 use crate::log_id::LogId;
 use crate::log_record::RecordInfo;

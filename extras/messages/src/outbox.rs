@@ -2,9 +2,9 @@
 //! they always reflect the current state.
 
 use swim_protocol::NodeId;
-use swim_protocol::storage::List;
 
 use crate::frame::{DigestBucket, FrameFlags, PullRequestId};
+use crate::list::List;
 use crate::log_id::LogId;
 use crate::storage_backends::Memory;
 

@@ -2,17 +2,17 @@
 //!
 //! Each encrypted packet is accepted only once, as in WireGuard and DTLS (RFC 9147, section 4.5.1).
 
-use swim_protocol::__private::Duration;
-use swim_protocol::__private::PacketNumber;
+use swim_protocol::CompactDuration as Duration;
 use swim_protocol::encryption::KeyId;
-use swim_protocol::storage::List;
+use swim_protocol::layer::PacketNumber;
 use swim_protocol::{Instant, NodeId};
 
 use crate::frame::Cookie;
+use crate::list::List;
 use crate::storage_backends::Memory;
 
 /// How long a peer's packet numbers are remembered. The node itself rejects older packets: see
-/// `swim_protocol::__private::REPLAY_WINDOW`.
+/// the node's replay window.
 const MAX_PACKET_AGE: Duration = Duration::from_secs(130);
 /// Upper bound of a response-time sample, so that a forged response cannot delay requests for long.
 const MAX_RESPONSE_TIME: Duration = Duration::from_secs(1);

@@ -1,6 +1,6 @@
 //! Retransmission state for the announcement that a log has new data.
 
-use swim_protocol::__private::Duration;
+use swim_protocol::CompactDuration as Duration;
 use swim_protocol::{Instant, NodeId};
 
 use crate::log_id::LogId;

@@ -4,7 +4,7 @@ mod expiry;
 mod state_hash;
 
 use core::ops::Range;
-use swim_protocol::__private::Duration;
+use swim_protocol::CompactDuration as Duration;
 
 use crate::advertisement_comparison::LogReadMode;
 use crate::frame::LogExtent;

@@ -1,6 +1,36 @@
 //! Counters for monitoring the messaging layer.
 
-swim_protocol::counters! {
+/// Defines the struct of counters, along with a list of their names and documentation.
+macro_rules! counters {
+    (
+        $(#[$about:meta])*
+        pub struct Stats { $($(#[doc = $doc:literal])* pub $field:ident,)* }
+    ) => {
+        $(#[$about])*
+        pub struct Stats {
+            $($(#[doc = $doc])* pub $field: u64,)*
+        }
+
+        const COUNTERS: usize = [$(stringify!($field)),*].len();
+
+        impl Stats {
+            /// The documentation of each counter, in iteration order.
+            pub const DOCS: [&'static str; COUNTERS] = [$(concat!($($doc),*)),*];
+        }
+
+        /// Iterates over the name and value of each counter.
+        impl IntoIterator for Stats {
+            type Item = (&'static str, u64);
+            type IntoIter = core::array::IntoIter<Self::Item, COUNTERS>;
+
+            fn into_iter(self) -> Self::IntoIter {
+                [$((stringify!($field), self.$field)),*].into_iter()
+            }
+        }
+    };
+}
+
+counters! {
     /// Counters of the messages, frames and packets that the messaging layer has processed or
     /// dropped.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,5 +70,24 @@ swim_protocol::counters! {
         pub outbox_full,
         /// Delivery and loss events that were dropped because the driver did not poll them in time.
         pub events_dropped,
+    }
+}
+
+/// Increments a counter without an overflow check, which could panic.
+pub(crate) trait Counter {
+    fn inc_by(&mut self, amount: usize);
+
+    fn inc(&mut self) {
+        self.inc_by(1);
+    }
+
+    fn inc_if(&mut self, condition: bool) {
+        self.inc_by(condition.into());
+    }
+}
+
+impl Counter for u64 {
+    fn inc_by(&mut self, amount: usize) {
+        *self = self.wrapping_add(amount as Self);
     }
 }

@@ -1,7 +1,6 @@
 //! Storage backends for logs: fixed-size arrays or the heap.
 
-use swim_protocol::storage::List;
-
+use crate::list::List;
 use crate::log_buffer::Buffer;
 
 /// Determines where messages are stored and how many fit. Implemented by [`FixedMemory`] and
@@ -90,9 +89,8 @@ pub use heap::HeapMemory;
 
 #[cfg(feature = "alloc")]
 mod heap {
-    use swim_protocol::storage::{BoundedVec, Growable, Storage};
-
     use super::Memory;
+    use crate::list::BoundedVec;
     use crate::log_buffer::HeapBuffer;
 
     /// Heap storage for servers, which grows on demand up to the configured limits.
@@ -118,10 +116,25 @@ mod heap {
             Self { max_logs: 1 << 14, max_log_len: 4 << 20, max_store: 16 << 20 }
         }
 
-        swim_protocol::setters! {
-            with_max_logs(max_logs: usize);
-            with_max_log_len(max_log_len: usize);
-            with_max_store(max_store: usize);
+        /// Sets [`max_logs`](#structfield.max_logs).
+        #[must_use]
+        pub const fn with_max_logs(mut self, max_logs: usize) -> Self {
+            self.max_logs = max_logs;
+            self
+        }
+
+        /// Sets [`max_log_len`](#structfield.max_log_len).
+        #[must_use]
+        pub const fn with_max_log_len(mut self, max_log_len: usize) -> Self {
+            self.max_log_len = max_log_len;
+            self
+        }
+
+        /// Sets [`max_store`](#structfield.max_store).
+        #[must_use]
+        pub const fn with_max_store(mut self, max_store: usize) -> Self {
+            self.max_store = max_store;
+            self
         }
     }
 
@@ -135,7 +148,7 @@ mod heap {
     impl Memory for HeapMemory {
         type Buffer = HeapBuffer;
         type LocalBuffer = HeapBuffer;
-        type Logs<T> = <Growable as Storage>::List<T>;
+        type Logs<T> = BoundedVec<T>;
         type List<T, const EMBEDDED: usize, const SERVER: usize> = BoundedVec<T, SERVER>;
 
         fn new_buffer(&self) -> HeapBuffer {
@@ -147,7 +160,7 @@ mod heap {
         }
 
         fn new_log_list<T>(&self) -> Self::Logs<T> {
-            Growable::new(self.max_logs, 0).new_list()
+            BoundedVec::new(self.max_logs)
         }
 
         fn max_remote_log_bytes(&self) -> usize {

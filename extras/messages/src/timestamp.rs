@@ -1,6 +1,6 @@
 //! Compact 16-bit timestamps that record when a message was written.
 
-use swim_protocol::__private::Duration;
+use swim_protocol::CompactDuration as Duration;
 
 use serde::{Deserialize, Serialize};
 use swim_protocol::Instant;

@@ -54,9 +54,18 @@ impl Limits {
         Self { max_local_len: 1 << 20, max_remote_len: 64 << 20 }
     }
 
-    swim_protocol::setters! {
-        with_max_local_len(max_local_len: usize);
-        with_max_remote_len(max_remote_len: usize);
+    /// Sets [`max_local_len`](#structfield.max_local_len).
+    #[must_use]
+    pub const fn with_max_local_len(mut self, max_local_len: usize) -> Self {
+        self.max_local_len = max_local_len;
+        self
+    }
+
+    /// Sets [`max_remote_len`](#structfield.max_remote_len).
+    #[must_use]
+    pub const fn with_max_remote_len(mut self, max_remote_len: usize) -> Self {
+        self.max_remote_len = max_remote_len;
+        self
     }
 }
 

@@ -10,7 +10,9 @@ use core::{fmt, mem};
 use swim_protocol::driver::SeedCount;
 use swim_protocol::layer::{Layer, Members, WritePacket};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Event, Instant, Member, Node, NodeId, Status};
+use swim_protocol::{
+    AcceptedPacket, Address, Event, Instant, Member, Node, NodeId, Status, Transmit,
+};
 
 use crate::bootstrap::BOOTSTRAP_DELAY;
 use crate::kv::{CorruptSnapshot, KvStore, KvUpdateError};
@@ -56,10 +58,25 @@ impl ReplicaConfig {
         Self { limits: Limits::new(), bootstrap_delay: BOOTSTRAP_DELAY, auto_bootstrap: true }
     }
 
-    swim_protocol::setters! {
-        with_limits(limits: Limits);
-        with_bootstrap_delay(bootstrap_delay: Duration);
-        with_auto_bootstrap(auto_bootstrap: bool);
+    /// Sets [`limits`](#structfield.limits).
+    #[must_use]
+    pub const fn with_limits(mut self, limits: Limits) -> Self {
+        self.limits = limits;
+        self
+    }
+
+    /// Sets [`bootstrap_delay`](#structfield.bootstrap_delay).
+    #[must_use]
+    pub const fn with_bootstrap_delay(mut self, bootstrap_delay: Duration) -> Self {
+        self.bootstrap_delay = bootstrap_delay;
+        self
+    }
+
+    /// Sets [`auto_bootstrap`](#structfield.auto_bootstrap).
+    #[must_use]
+    pub const fn with_auto_bootstrap(mut self, auto_bootstrap: bool) -> Self {
+        self.auto_bootstrap = auto_bootstrap;
+        self
     }
 }
 
@@ -354,12 +371,12 @@ impl Replica {
     }
 }
 
-impl Layer for Replica {
+impl<A: Address, S: Storage> Layer<A, S> for Replica {
     fn capabilities(&self) -> u8 {
         Self::CAPABILITIES
     }
 
-    fn handle_packet<A: Address, S: Storage>(
+    fn handle_packet(
         &mut self,
         node: &mut Node<A, S>,
         received: &AcceptedPacket<'_>,
@@ -370,7 +387,7 @@ impl Layer for Replica {
         self.run_post_input_tasks(node, now);
     }
 
-    fn handle_event<A: Address, S: Storage>(&mut self, node: &Node<A, S>, event: &Event<A>) {
+    fn handle_event(&mut self, node: &Node<A, S>, event: &Event<A>) {
         // Withheld deaths are not reported, so check all members when isolation ends. If only dead
         // members replicate a value, a live member must take the value over before another member
         // synchronizes.
@@ -394,7 +411,7 @@ impl Layer for Replica {
         }
     }
 
-    fn handle_timeout<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {
+    fn handle_timeout(&mut self, node: &mut Node<A, S>, now: Instant) {
         self.expire_entries(now);
         if self.state.poll_timeout().is_some_and(|due| due <= now) {
             self.state.handle_timeout(node, now);
@@ -407,7 +424,11 @@ impl Layer for Replica {
         self.run_post_input_tasks(node, now);
     }
 
-    fn poll_transmit<T>(&mut self, now: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
+    fn poll_transmit(
+        &mut self,
+        now: Instant,
+        write: &mut WritePacket<'_, A>,
+    ) -> Option<Transmit<A>> {
         self.state.poll_transmit(now, write)
     }
 
@@ -418,12 +439,7 @@ impl Layer for Replica {
 
     /// Waits up to 8 s for another member to acknowledge all values that the local node has
     /// written.
-    fn flush<A: Address, S: Storage>(
-        &mut self,
-        node: &Node<A, S>,
-        requested_at: Instant,
-        now: Instant,
-    ) -> Option<Instant> {
+    fn flush(&mut self, node: &Node<A, S>, requested_at: Instant, now: Instant) -> Option<Instant> {
         self.writes.unconfirmed_at_leave = 0;
         let is_acknowledged =
             !self.writes.has_unrequested && self.state.last_acked_write() >= self.writes.requested;

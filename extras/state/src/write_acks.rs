@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swim_protocol::__private::MIN_LAYER_KIND;
+use swim_protocol::layer::MIN_LAYER_KIND;
 use swim_protocol::layer::{Members, PacketWriter};
 use swim_protocol::{AcceptedPacket, Instant, NodeId};
 

@@ -82,7 +82,7 @@ pub struct TuningValues {
     /// an address gets no request for 200 s so that a stale NAT mapping can expire.
     pub max_join_retry: Duration,
     /// The delay between join attempts after a seed has died or left. Range: 1 ms to 1 day. A seed
-    /// that restarts without seeds of its own must be found before it bootstraps an empty KV store.
+    /// that restarts without seeds of its own forms a cluster of one until it is found.
     pub lost_seed_retry: Duration,
     /// The maximum time until a leaving node reports `LeftCluster`, or a node that is going to
     /// sleep reports `Asleep`. Range: 1 ms to 1 h.
@@ -105,19 +105,6 @@ impl Config {
     /// of its crash is delayed by up to that amount.
     pub const fn max_grace_period(&self) -> Duration {
         self.tuning.0.max_grace_period
-    }
-
-    /// Returns the delay after each of the first nine attempts to join through a seed. The delay
-    /// has ±50% jitter, and doubles with each later attempt.
-    #[doc(hidden)]
-    pub const fn min_join_retry(&self) -> Duration {
-        self.tuning.0.min_join_retry
-    }
-
-    /// Returns the maximum delay between join attempts.
-    #[doc(hidden)]
-    pub const fn max_join_retry(&self) -> Duration {
-        self.tuning.0.max_join_retry
     }
 
     /// Returns the maximum time until a leaving node reports `LeftCluster`, or a node that is going

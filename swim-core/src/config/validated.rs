@@ -122,7 +122,6 @@ impl ValidatedConfig {
     /// assert_eq!(validated.config().label, Label::new("greenhouse"));
     /// ```
     #[must_use]
-    #[doc(hidden)]
     pub const fn with_label(self, label: Label) -> Self {
         Self { label, ..self }
     }
@@ -130,21 +129,18 @@ impl ValidatedConfig {
     /// Returns this configuration with [`Config::host_pings`] disabled, for a driver that does not
     /// read ICMP errors.
     #[must_use]
-    #[doc(hidden)]
     pub const fn without_host_pings(self) -> Self {
         Self { host_pings: false, ..self }
     }
 
     /// Returns this configuration with a different [`Config::isolation_timeout`].
     #[must_use]
-    #[doc(hidden)]
     pub const fn with_isolation_timeout(self, timeout: core::time::Duration) -> Self {
         Self { isolation_timeout: Duration::from_std(timeout), ..self }
     }
 
     /// Returns this configuration with [`Config::distrust_icmp`] enabled.
     #[must_use]
-    #[doc(hidden)]
     pub const fn with_distrust_icmp(self) -> Self {
         Self { distrust_icmp: true, ..self }
     }

@@ -50,19 +50,13 @@ pub enum SnapshotRecord<A> {
 pub struct SavedPeers<A> {
     waiting: alloc::collections::VecDeque<(NodeId, A)>,
     created_at: Instant,
-    /// How many members have been removed from the queue to be pinged.
-    popped_count: usize,
 }
 
 #[cfg(feature = "alloc")]
 impl<A: Copy> SavedPeers<A> {
     /// Creates an empty list.
     pub const fn none() -> Self {
-        Self {
-            waiting: alloc::collections::VecDeque::new(),
-            created_at: Instant::ZERO,
-            popped_count: 0,
-        }
+        Self { waiting: alloc::collections::VecDeque::new(), created_at: Instant::ZERO }
     }
 
     /// Creates a list from the members of a snapshot, shuffled using the random `seed`. Use a
@@ -75,7 +69,7 @@ impl<A: Copy> SavedPeers<A> {
             let offset = rng.below(waiting.len().saturating_sub(index));
             waiting.swap(index, index.saturating_add(offset));
         }
-        Self { waiting, created_at: now, popped_count: 0 }
+        Self { waiting, created_at: now }
     }
 
     /// Returns `true` if no members remain.
@@ -94,30 +88,7 @@ impl<A: Copy> SavedPeers<A> {
     }
 
     pub(crate) fn pop(&mut self) -> Option<(NodeId, A)> {
-        self.popped_count = self.popped_count.saturating_add(1);
         self.waiting.pop_front()
-    }
-
-    /// Restores a list without shuffling it. Its expiry is measured from `created_at`.
-    #[cfg(feature = "internals")]
-    #[doc(hidden)]
-    pub fn restore_unshuffled(
-        members: impl IntoIterator<Item = (NodeId, A)>,
-        created_at: Instant,
-    ) -> Self {
-        Self { waiting: members.into_iter().collect(), created_at, popped_count: 0 }
-    }
-
-    #[cfg(feature = "internals")]
-    #[doc(hidden)]
-    pub fn created_at(&self) -> Instant {
-        self.created_at
-    }
-
-    #[cfg(feature = "internals")]
-    #[doc(hidden)]
-    pub fn popped_count(&self) -> usize {
-        self.popped_count
     }
 
     pub(crate) fn push(&mut self, id: NodeId, address: A) {

@@ -70,13 +70,11 @@ pub trait Members {
     fn check_cookie(&mut self, id: NodeId, cookie: u32, now: Instant) -> bool;
 
     /// Returns a member's position in the ring, or `None` if its address is unknown.
-    #[doc(hidden)]
     fn ring_position(&self, id: NodeId) -> Option<RingPosition>;
 
     /// Returns the first live member after `position` in the ring that has `capability`.
     /// `is_verified` selects whether to search the [verified](Self::is_verified) or the unverified
     /// members.
-    #[doc(hidden)]
     fn next_in_ring(
         &self,
         position: RingPosition,
@@ -158,16 +156,14 @@ impl<A: Address, S: Storage> Members for Node<A, S> {
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
-    /// Returns a 64-bit secret for use by a layer, such as the messaging layer. The value reveals
+    /// Returns a 64-bit secret from which a layer can derive its random numbers. The value reveals
     /// nothing about the node's own secret.
-    #[doc(hidden)]
     pub fn layer_secret(&self) -> u64 {
         self.crypto.secret.keyed_hash(HashDomain::LayerSecret, 0, &[])
     }
 
     /// Returns whether [`Layered::leave`](crate::Layered::leave) has been called and is still
     /// waiting for the layers to flush.
-    #[doc(hidden)]
     pub const fn is_leave_pending(&self) -> bool {
         self.local.pending_leave.is_some()
     }
@@ -180,8 +176,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Announces that this node runs further layers. [`Layered::new`](crate::Layered::new) calls
     /// this method.
-    #[doc(hidden)]
-    pub fn add_capabilities(&mut self, capabilities: u8) {
+    pub(crate) fn add_capabilities(&mut self, capabilities: u8) {
         self.table.add_local_capabilities(capabilities);
         self.raise_incarnation(self.incarnation());
     }
@@ -207,8 +202,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Records a leave that waits for the layers, which are asked again at `check_at`.
-    #[doc(hidden)]
-    pub const fn postpone_leave(&mut self, requested_at: Instant, check_at: Instant) {
+    pub(crate) const fn postpone_leave(&mut self, requested_at: Instant, check_at: Instant) {
         self.local.pending_leave = Some(DeferredLeave { requested_at, check_at });
     }
 }

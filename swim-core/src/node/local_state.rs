@@ -39,7 +39,7 @@ pub struct Identity<'a, A> {
 }
 
 impl<'a, A> Identity<'a, A> {
-    crate::setters! {
+    crate::setters::setters! {
         with_metadata(metadata: &'a [u8]);
         with_incarnation(incarnation: Incarnation);
         with_grace_period(grace_period: Duration);

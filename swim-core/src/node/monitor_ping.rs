@@ -51,7 +51,6 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// # Errors
     ///
     /// Returns a [`PingError`] if the target or this node is not a live, awake member.
-    #[doc(hidden)]
     pub fn ping(&mut self, id: NodeId, round: Instant, now: Instant) -> Result<AckId, PingError> {
         self.advance_clock(now);
         if self.local.lifecycle != Lifecycle::Alive || self.local.sleep.is_asleep() {

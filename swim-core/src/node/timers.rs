@@ -21,7 +21,6 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// The driver must have read every packet that arrived before `now`. For that reason, `now` may
     /// be earlier than the time passed to other calls. Timers due after `now` wait for the next
     /// call, because the ack that they are waiting for may still be unread.
-    #[cfg_attr(feature = "internals", inline(never))]
     pub fn handle_timeout(&mut self, now: Instant) {
         let latest = self.advance_clock(now);
         // While the timers run, rewind the clock to the time up to which packets have been read.
@@ -66,7 +65,6 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next, or `None` if no timer is
     /// running. The deadline is immediate while packets or events are waiting to be polled.
     #[must_use]
-    #[cfg_attr(feature = "internals", inline(never))]
     pub fn poll_timeout(&self) -> Option<Instant> {
         if !self.outbox.is_empty() || self.has_event() {
             return Some(self.now);

@@ -212,8 +212,8 @@ impl<'b> PacketWriter<'b> {
         kind >= MIN_LAYER_KIND && self.append(|free| write_frame(free, kind, body))
     }
 
-    /// Appends frames that are already encoded, for example when a trace is replayed. Returns
-    /// `false` and writes nothing if the frames do not fit.
+    /// Appends frames that are already encoded. Returns `false` and writes nothing if the frames do
+    /// not fit.
     #[doc(hidden)]
     pub fn write_encoded_frames(&mut self, frames: &[u8]) -> bool {
         self.append(|free| {
@@ -289,7 +289,6 @@ impl<'b> PacketWriter<'b> {
 
     /// Reserves `len` bytes for frames that must come last. Returns `None` if fewer than `len`
     /// bytes are free.
-    #[doc(hidden)]
     pub fn reserve(&mut self, len: usize) -> Option<()> {
         self.buffer.len().checked_sub(self.len)?.checked_sub(len)?;
         self.reserved = len;
@@ -297,7 +296,6 @@ impl<'b> PacketWriter<'b> {
     }
 
     /// Makes the bytes held back by [`reserve`](Self::reserve) available again.
-    #[doc(hidden)]
     pub fn release_reserved(&mut self) {
         self.reserved = 0;
     }

@@ -7,8 +7,8 @@ use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::error::PacketError;
 use swim_protocol::wire::{EncryptionHeader, OuterHeader};
 use swim_protocol::{Config, Event, NodeId};
-use swim_test_node::TestNode;
 
+use crate::harness::TestNode;
 use crate::harness::{Sent, World, id, key, ring};
 use crate::nonces;
 

@@ -8,7 +8,8 @@ use swim_protocol::error::PacketError;
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{Header, PacketWriter};
 use swim_protocol::{Config, Event, Identity, Instant, Node, NodeId, Stats};
-use swim_test_node::TestNode;
+
+pub type TestNode = Node<u16, Growable>;
 
 /// The latency of the only slow path.
 const FAR_LATENCY: Duration = Duration::from_millis(20);

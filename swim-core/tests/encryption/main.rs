@@ -11,9 +11,9 @@ mod replays;
 use std::collections::HashSet;
 use std::time::Duration;
 
-use swim_protocol::__private::REPLAY_WINDOW;
 use swim_protocol::encryption::{EncryptionMode, NonceParams};
 use swim_protocol::error::PacketError;
+use swim_protocol::internals::REPLAY_WINDOW;
 use swim_protocol::wire::{ENCRYPTION_OVERHEAD, OuterHeader, Packet};
 use swim_protocol::{Config, Event};
 

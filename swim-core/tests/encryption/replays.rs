@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use swim_protocol::error::PacketError;
 use swim_protocol::{Config, Status};
-use swim_test_node::TestNode;
 
+use crate::harness::TestNode;
 use crate::harness::{Sent, World, id, key};
 
 /// Tombstones must outlast the replay window.

@@ -128,7 +128,7 @@ fn a_wrong_incarnation_is_refuted_at_any_distance() {
 #[test]
 fn refutations_are_rate_limited() {
     let mut world = alone_with(passive(), &[B]);
-    let max = swim_protocol::__private::MAX_REFUTATIONS_PER_SECOND.into();
+    let max = swim_protocol::internals::MAX_REFUTATIONS_PER_SECOND.into();
     for _ in 0..1_000 {
         let incarnation = world.node(A).incarnation();
         world.gossip(A, &[suspect(A, incarnation, C)]);
@@ -438,7 +438,7 @@ fn replies_to_fake_accusers_are_rate_limited_and_short() {
         let incarnation = world.node(A).incarnation();
         world.gossip(A, &[accused(A, incarnation, &[B, C, D, E]), alive(F, incarnation)]);
     }
-    let max = u64::from(swim_protocol::__private::MAX_ACCUSERS_PER_SECOND);
+    let max = u64::from(swim_protocol::internals::MAX_ACCUSERS_PER_SECOND);
     let replies = world.sent();
     assert_eq!((replies.len() as u64, world.stats(A).direct_refutations_skipped), (max, 80 - max));
     for reply in replies {

@@ -212,7 +212,7 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
         (
             "min_join_retry",
             longer,
-            base.with_tuning(|tuning| tuning.min_join_retry = base.max_join_retry() + tick),
+            base.with_tuning(|tuning| tuning.min_join_retry = tuning.max_join_retry + tick),
         ),
         ("leave_timeout", short, base.with_tuning(|tuning| tuning.leave_timeout = Duration::ZERO)),
         ("leave_timeout", longer, base.with_tuning(|tuning| tuning.leave_timeout = hour + tick)),

@@ -18,9 +18,10 @@ use swim_protocol::{
     Config, Event, Identity, Instant, Lifecycle, Member, Node, NodeId, NodeInfo, Stats, Status,
     Transmit,
 };
-use swim_test_node::TestNode;
 
 pub use crate::packets::*;
+
+pub type TestNode = Node<u16, Growable>;
 
 /// More events than a node can have pending. Reaching this limit means that draining never
 /// finishes.

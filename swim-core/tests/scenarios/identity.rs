@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use swim_protocol::__private::MAX_INCARNATION_SKEW;
 use swim_protocol::error::PacketError;
+use swim_protocol::internals::MAX_INCARNATION_SKEW;
 use swim_protocol::wire::{
     Join, JoinReject, Message, Page, Pull, RejectReason, TableCoverage, Update, Welcome,
 };

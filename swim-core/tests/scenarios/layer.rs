@@ -5,11 +5,12 @@ use std::time::Duration;
 use swim_protocol::error::PacketError;
 use swim_protocol::health::{Monitor, Phi};
 use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Layer, WritePacket};
-use swim_protocol::storage::Fixed;
+use swim_protocol::storage::{Fixed, Storage};
 use swim_protocol::wire::MIN_LAYER_KIND;
-use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
+use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId, Transmit};
 
-type Device = Node<u16, Fixed<32, 16>>;
+type Table = Fixed<32, 16>;
+type Device = Node<u16, Table>;
 
 const NOW: Instant = Instant::from_secs(1);
 
@@ -92,12 +93,16 @@ fn packets_that_are_rejected_have_no_frames_for_layers() {
 #[derive(Default)]
 struct Outbox(Vec<NodeId>);
 
-impl Layer for Outbox {
+impl<S: Storage> Layer<u16, S> for Outbox {
     fn capabilities(&self) -> u8 {
         APPLICATION_CAPABILITY
     }
 
-    fn poll_transmit<T>(&mut self, _: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
+    fn poll_transmit(
+        &mut self,
+        _: Instant,
+        write: &mut WritePacket<'_, u16>,
+    ) -> Option<Transmit<u16>> {
         let kind = *APPLICATION_FRAME_KINDS.start();
         let mut recipients = std::iter::from_fn(|| self.0.pop());
         recipients.find_map(|to| write(to, &mut |packet| _ = packet.write_frame(kind, &7_u8)))
@@ -105,7 +110,11 @@ impl Layer for Outbox {
 }
 
 /// Drives members with the addresses 1, 2 and so on, as a hand-written loop would, for `duration`.
-fn drive<L: Layer>(members: &mut [Layered<Device, L>], start: Instant, duration: Duration) {
+fn drive<L: Layer<u16, Table>>(
+    members: &mut [Layered<u16, Table, L>],
+    start: Instant,
+    duration: Duration,
+) {
     let (mut now, mut buffer) = (start, [0; 1_400]);
     while now < start + duration {
         for from in 0..members.len() {
@@ -189,4 +198,21 @@ fn the_deadline_of_a_layered_node_includes_discovery() {
     assert!(member.poll_timeout() > Some(NOW));
     member.start_discovery(NOW);
     assert_eq!(member.poll_timeout(), Some(NOW));
+}
+
+#[test]
+fn a_boxed_layer_announces_its_capability_and_sends() {
+    let [sender, receiver] = members();
+    let layer: Box<dyn Layer<u16, Table>> = Box::new(Outbox(vec![receiver.id()]));
+    let mut sender = Layered::new(sender, layer);
+    let mut receiver = Layered::new(receiver, ());
+    assert_ne!(sender.local().capabilities & APPLICATION_CAPABILITY, 0);
+
+    let mut buffer = [0; 1_400];
+    let mut frames = 0;
+    while let Some(transmit) = sender.poll_transmit(NOW, &mut buffer) {
+        let received = receiver.handle_datagram(1, &mut buffer[..transmit.len], NOW).unwrap();
+        frames += received.frames().count();
+    }
+    assert_eq!(frames, 1);
 }

@@ -56,7 +56,7 @@
 //!   `dissemination::each_update_is_sent_lambda_log_n_times`,
 //!   `dissemination::packets_respect_the_maximum_length_without_losing_updates`; unit tests of
 //!   `members/gossip_queue.rs`
-//! - 44 UserData, 45 SendTo: the tests of swim-messages
+//! - 44 UserData, 45 SendTo: `layer`; reliable messages are a layer outside the core
 //! - 46 delegateMeta:
 //!   `dissemination::metadata_and_its_changes_are_visible_on_both_sides`
 //! - 47 PingDelegate: left out: acks carry no application payload

@@ -4,7 +4,8 @@ use core::time::Duration;
 
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, NodeId, Status};
-use swim_test_node::TestNode;
+
+use crate::harness::TestNode;
 
 /// An ack to an unverified address is no larger than the ping, and the leaving member has the
 /// longer ID.

@@ -6,7 +6,6 @@ use swim_protocol::wire::{
     ReceiverBinding, SortKeyRange,
 };
 use swim_protocol::{Config, Identity, Incarnation, Instant, Label, Node, NodeId, Status};
-use swim_test_node::TestNode;
 
 use super::draft::{Draft, OwnedUpdate, alive, radio_header, state};
 use super::specification::{hex, table_rows};
@@ -144,7 +143,7 @@ fn check_digests(known: &[OwnedUpdate<u16>], sum: u64) {
 struct DigestRequester {
     id: NodeId,
     target: NodeId,
-    node: TestNode,
+    node: swim_protocol::Node<u16, Growable>,
 }
 
 impl DigestRequester {

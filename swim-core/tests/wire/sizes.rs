@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use swim_protocol::__private::MAX_ACCUSERS;
+use swim_protocol::internals::MAX_ACCUSERS;
 use swim_protocol::limits::MIN_DATAGRAM_LEN;
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{

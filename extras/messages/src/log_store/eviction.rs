@@ -1,12 +1,12 @@
 //! Admission, expiry and eviction of stored logs and messages.
 
-use swim_protocol::__private::Duration;
-use swim_protocol::storage::List;
+use swim_protocol::CompactDuration as Duration;
 use swim_protocol::{Instant, NodeId};
 
 use super::{LogStore, MAX_EVICTED_IDS, TIMESTAMP_MARGIN};
 use crate::advertisement_comparison::LogReadMode;
 use crate::frame::Data;
+use crate::list::List;
 use crate::log_buffer::Buffer;
 use crate::log_id::{LogId, LogKind};
 use crate::log_record::RecordInfo;

@@ -10,13 +10,14 @@
 use core::mem;
 
 use swim_protocol::layer::Members;
-use swim_protocol::storage::{Counter, List};
 use swim_protocol::{Instant, NodeId};
 
 use crate::frame::FrameFlags;
+use crate::list::List;
 use crate::log_id::{LogId, LogKind};
 use crate::outbox::UnencodedFrame;
 use crate::pending_announcement::{MAX_ATTEMPTS, PendingAnnouncement};
+use crate::stats::Counter;
 use crate::storage_backends::{Memory, PendingList};
 
 use super::anti_entropy::MIN_INTERVAL;

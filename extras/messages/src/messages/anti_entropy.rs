@@ -2,10 +2,8 @@
 //! that announcements missed during a partition, under heavy packet loss, or because a burst
 //! overflowed the queues of an embedded target.
 
-use swim_protocol::__private::Duration;
-use swim_protocol::__private::RateLimiter;
+use swim_protocol::CompactDuration as Duration;
 use swim_protocol::layer::Members;
-use swim_protocol::storage::Counter;
 use swim_protocol::{AcceptedPacket, NodeId};
 
 use crate::frame::{
@@ -14,6 +12,8 @@ use crate::frame::{
 use crate::log_id::mix_bits;
 use crate::log_store::LogDigestEntry;
 use crate::outbox::{QueuedFrame, UnencodedFrame};
+use crate::rate_limit::RateLimiter;
+use crate::stats::Counter;
 use crate::storage_backends::Memory;
 use crate::timestamp::Timestamp;
 

@@ -3,9 +3,9 @@
 use core::ops::Range;
 
 use swim_protocol::Instant;
-use swim_protocol::storage::List;
 
 use crate::event::SendError;
+use crate::list::List;
 use crate::log_buffer::Buffer;
 use crate::log_id::{LogId, LogKind};
 use crate::log_record::{MAX_HEADER_LEN, PayloadKind};

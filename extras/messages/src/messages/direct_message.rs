@@ -3,12 +3,12 @@
 use core::ops::Range;
 use core::time::Duration;
 use swim_protocol::layer::Members;
-use swim_protocol::storage::List;
 use swim_protocol::{Instant, NodeId};
 
 use crate::event::{Event, Receipt, SendError};
 use crate::frame::FrameFlags;
 use crate::layer_kind::CAPABILITY;
+use crate::list::List;
 use crate::log_id::{LogId, LogKind};
 use crate::log_record::PayloadKind;
 use crate::outbox::UnencodedFrame;

@@ -2,7 +2,6 @@
 
 use swim_protocol::NodeId;
 use swim_protocol::layer::Members;
-use swim_protocol::storage::Counter;
 
 use crate::advertisement_comparison::{LogReadMode, PeerAdvertisement};
 use crate::fetch_policy::{
@@ -14,6 +13,7 @@ use crate::frame::{Cookie, Data, PullRequestId, ResponseHeader};
 use crate::log_id::LogId;
 use crate::outbox::UnencodedFrame;
 use crate::replicated_log::Log;
+use crate::stats::Counter;
 use crate::storage_backends::Memory;
 use crate::timestamp::Timestamp;
 

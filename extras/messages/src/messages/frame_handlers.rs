@@ -1,8 +1,7 @@
 //! Decodes received frames and dispatches them to their handlers.
 
-use swim_protocol::__private::Duration;
+use swim_protocol::CompactDuration as Duration;
 use swim_protocol::layer::{Frame, Members};
-use swim_protocol::storage::Counter;
 use swim_protocol::{AcceptedPacket, Instant, NodeId};
 
 use crate::advertisement_comparison::{
@@ -15,6 +14,7 @@ use crate::log_id::{LogId, LogKind};
 use crate::log_record::RecordInfo;
 use crate::log_store::CLOCK_MARGIN;
 use crate::outbox::UnencodedFrame;
+use crate::stats::Counter;
 use crate::storage_backends::Memory;
 use crate::timestamp::Timestamp;
 

@@ -2,22 +2,23 @@
 //! [`Layered`](swim_protocol::Layered) node.
 
 use swim_protocol::layer::{Layer, WritePacket};
-use swim_protocol::storage::{List, Storage};
-use swim_protocol::{AcceptedPacket, Address, Instant, Node};
+use swim_protocol::storage::Storage;
+use swim_protocol::{AcceptedPacket, Address, Instant, Node, Transmit};
 
 use super::Messages;
+use crate::list::List;
 use crate::storage_backends::Memory;
 
 /// A broadcast delays a graceful leave by at most this multiple of
 /// [`linger`](crate::MessagesConfig::linger).
 const MAX_LINGER_FACTOR: u32 = 10;
 
-impl<M: Memory> Layer for Messages<M> {
+impl<A: Address, S: Storage, M: Memory> Layer<A, S> for Messages<M> {
     fn capabilities(&self) -> u8 {
         self.config.layer.capability()
     }
 
-    fn handle_packet<A: Address, S: Storage>(
+    fn handle_packet(
         &mut self,
         node: &mut Node<A, S>,
         received: &AcceptedPacket<'_>,
@@ -26,13 +27,17 @@ impl<M: Memory> Layer for Messages<M> {
         self.handle_frames(node, received, now);
     }
 
-    fn handle_timeout<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {
+    fn handle_timeout(&mut self, node: &mut Node<A, S>, now: Instant) {
         if Self::poll_timeout(self).is_some_and(|due| due <= now) {
             Self::handle_timeout(self, node, now);
         }
     }
 
-    fn poll_transmit<T>(&mut self, now: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
+    fn poll_transmit(
+        &mut self,
+        now: Instant,
+        write: &mut WritePacket<'_, A>,
+    ) -> Option<Transmit<A>> {
         Self::poll_transmit(self, now, write)
     }
 
@@ -43,12 +48,7 @@ impl<M: Memory> Layer for Messages<M> {
     /// Delays a graceful leave while a broadcast is unconfirmed or still being fetched, or while a
     /// direct message is unconfirmed. See [`linger`](crate::MessagesConfig::linger) for the time
     /// limits.
-    fn flush<A: Address, S: Storage>(
-        &mut self,
-        node: &Node<A, S>,
-        requested_at: Instant,
-        now: Instant,
-    ) -> Option<Instant> {
+    fn flush(&mut self, node: &Node<A, S>, requested_at: Instant, now: Instant) -> Option<Instant> {
         let linger = self.config.linger;
         let retry_at = now.saturating_add(self.config.retry_timeout);
         let max_wait = linger.saturating_mul(MAX_LINGER_FACTOR);

@@ -14,22 +14,23 @@ mod pull_responder;
 mod transmit;
 
 use core::fmt;
-use swim_protocol::__private::Duration;
-use swim_protocol::__private::RateLimiter;
+use swim_protocol::CompactDuration as Duration;
 use swim_protocol::layer::Members;
-use swim_protocol::storage::{Counter, List};
 use swim_protocol::{Instant, NodeId};
 
 use crate::config::{ClampedConfig, MessagesConfig};
 use crate::event::Event;
 use crate::fetch_table::FetchTable;
 use crate::layer_kind::LayerKind;
+use crate::list::List;
 use crate::log_id::{LogId, WireLogId, mix_bits};
 use crate::log_record::{PayloadKind, RecordInfo};
 use crate::log_store::{CLOCK_MARGIN, LogStore};
 use crate::outbox::{Outbox, QueuedFrame, UnencodedFrame};
 use crate::peer_sessions::PeerSessions;
 use crate::pending_announcement::PendingAnnouncement;
+use crate::rate_limit::RateLimiter;
+use crate::stats::Counter;
 use crate::stats::Stats;
 use crate::storage_backends::{Memory, PendingList};
 use crate::timestamp::Timestamp;

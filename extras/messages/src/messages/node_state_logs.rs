@@ -1,14 +1,14 @@
 //! The parts that are specific to per-node state: publishing the local state, the initial sync of
 //! all other members' states, and the memory limits for those states.
 
-use swim_protocol::__private::Duration;
+use swim_protocol::CompactDuration as Duration;
 use swim_protocol::layer::Members;
-use swim_protocol::storage::List;
 use swim_protocol::{Instant, NodeId};
 
 use crate::event::{Event, SendError};
 use crate::frame::{Complete, DigestBucket, FrameFlags, ResponseHeader};
 use crate::layer_kind::LayerKind;
+use crate::list::List;
 use crate::log_buffer::Buffer;
 use crate::log_id::{LogId, LogKind, mix_bits};
 use crate::log_record::PayloadKind;

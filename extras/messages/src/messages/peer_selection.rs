@@ -4,9 +4,9 @@
 //! only a few packets. In addition, half of all random selections pick a verified member, with
 //! equal weight for each host.
 
-use swim_protocol::__private::RingPosition;
 use swim_protocol::NodeId;
 use swim_protocol::layer::Members;
+use swim_protocol::layer::RingPosition;
 
 use crate::storage_backends::Memory;
 

@@ -2,7 +2,6 @@
 
 use serde::Serialize;
 use swim_protocol::layer::PacketWriter;
-use swim_protocol::storage::{Counter, List};
 use swim_protocol::{Instant, NodeId};
 
 use crate::advertisement_comparison::LogReadMode;
@@ -12,10 +11,12 @@ use crate::frame::{
     LogExtent, MAX_GAPS, MissingRanges, Pull, PullRequestId, ResponseHeader, SUB_BUCKET_BITS,
     SUB_BUCKETS, WantedBytes,
 };
+use crate::list::List;
 use crate::log_buffer::Buffer;
 use crate::log_id::LogId;
 use crate::outbox::UnencodedFrame;
 use crate::replicated_log::{Log, OVERLAP_LEN};
+use crate::stats::Counter;
 use crate::storage_backends::Memory;
 use crate::timestamp::Timestamp;
 

@@ -1,7 +1,7 @@
 //! Tracks the age of records on the clock of the log's owner, to decide where a new reader starts
 //! and which records expire.
 
-use swim_protocol::__private::Duration;
+use swim_protocol::CompactDuration as Duration;
 
 use super::Log;
 use crate::advertisement_comparison::LogReadMode;

@@ -20,7 +20,6 @@ use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{Header, PacketWriter, ReceiverBinding, Update};
 use swim_protocol::{Config, Identity, Incarnation, Instant, Node, NodeId, NodeInfo};
-use swim_test_node::TestNode;
 
 use crate::log_id::{LogId, LogKind};
 use crate::{
@@ -33,7 +32,7 @@ const OUTSIDE: u16 = 99;
 const MAX_EXCHANGE: usize = 20_000;
 const STEP: Duration = Duration::from_millis(5);
 
-type Member = (TestNode, Messages<HeapMemory>);
+type Member = (Node<u16, Growable>, Messages<HeapMemory>);
 
 /// A packet on the network.
 #[derive(Clone, Debug)]

@@ -15,8 +15,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use swim_messages::RateLimiter;
 use swim_messages::{LayerKind, Members};
-use swim_protocol::__private::RateLimiter;
 use swim_protocol::{Instant, NodeId};
 
 use crate::per_node_state::{Change, State};

@@ -7,12 +7,11 @@ use std::time::Instant as Clock;
 use swim_messages::{HeapMemory, LayerKind, Messages, MessagesConfig};
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
-use swim_test_node::TestNode;
 
 use crate::{EntryUpdate, Limits, State, encode_record};
 
-type Evil = (TestNode, Messages<HeapMemory>);
-type Honest = (TestNode, State);
+type Evil = (Node<u16, Growable>, Messages<HeapMemory>);
+type Honest = (Node<u16, Growable>, State);
 
 fn identity(address: u16) -> Identity<'static, u16> {
     let capabilities = LayerKind::State.capability();

@@ -7,11 +7,10 @@ use swim_messages::LayerKind;
 use swim_protocol::internals::Rng;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
-use swim_test_node::TestNode;
 
 use crate::{Change, EntryUpdate, KV_CAPABILITY, KvStore, Limits, SeedCount, State};
 
-pub type Member = (TestNode, State);
+pub type Member = (Node<u16, Growable>, State);
 type Flight = (u16, u16, Vec<u8>);
 
 pub const ROWS: usize = 4_096;

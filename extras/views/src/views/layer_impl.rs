@@ -6,7 +6,7 @@ use core::time::Duration;
 use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::layer::{Layer, Members, WritePacket};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Instant, Lifecycle, Node};
+use swim_protocol::{AcceptedPacket, Address, Instant, Lifecycle, Node, Transmit};
 
 use super::Views;
 use crate::frame::{FRAME_KIND, Frame, FrameBody};
@@ -16,12 +16,12 @@ const MAX_LEAVE_WAIT: Duration = Duration::from_secs(10);
 /// How often a leaving node checks whether it has been removed from the view.
 const LEAVE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-impl Layer for Views {
+impl<A: Address, S: Storage> Layer<A, S> for Views {
     fn capabilities(&self) -> u8 {
         crate::CAPABILITY
     }
 
-    fn handle_packet<A: Address, S: Storage>(
+    fn handle_packet(
         &mut self,
         node: &mut Node<A, S>,
         received: &AcceptedPacket<'_>,
@@ -43,7 +43,7 @@ impl Layer for Views {
         self.drain_loopback(node);
     }
 
-    fn handle_timeout<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {
+    fn handle_timeout(&mut self, node: &mut Node<A, S>, now: Instant) {
         self.advance_clock(now);
         if let Some(ring) = node.keys() {
             self.record_key_rotation(ring.primary_id());
@@ -56,7 +56,7 @@ impl Layer for Views {
         }
     }
 
-    fn poll_transmit<T>(&mut self, _: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
+    fn poll_transmit(&mut self, _: Instant, write: &mut WritePacket<'_, A>) -> Option<Transmit<A>> {
         while let Some((to, mut frame)) = self.outbox.pop_front() {
             let transmit = write(to, &mut |writer| {
                 if let FrameBody::Hint { cookie } = &mut frame.body {
@@ -77,12 +77,7 @@ impl Layer for Views {
 
     /// Waits up to ten seconds for the cluster to choose a view without the local node, so that a
     /// voter can hand over its vote. Does not wait if there is no quorum.
-    fn flush<A: Address, S: Storage>(
-        &mut self,
-        node: &Node<A, S>,
-        requested_at: Instant,
-        now: Instant,
-    ) -> Option<Instant> {
+    fn flush(&mut self, node: &Node<A, S>, requested_at: Instant, now: Instant) -> Option<Instant> {
         self.advance_clock(now);
         self.sync_with_node_lifecycle(false);
         let is_over = self.has_left(node)

@@ -90,11 +90,32 @@ impl ViewsConfig {
         }
     }
 
-    swim_protocol::setters! {
-        with_may_vote(may_vote: bool);
-        with_lease_duration(lease_duration: Duration);
-        with_quiet_period(quiet_period: Duration);
-        with_probation(probation: Duration);
+    /// Sets [`may_vote`](#structfield.may_vote).
+    #[must_use]
+    pub const fn with_may_vote(mut self, may_vote: bool) -> Self {
+        self.may_vote = may_vote;
+        self
+    }
+
+    /// Sets [`lease_duration`](#structfield.lease_duration).
+    #[must_use]
+    pub const fn with_lease_duration(mut self, lease_duration: Duration) -> Self {
+        self.lease_duration = lease_duration;
+        self
+    }
+
+    /// Sets [`quiet_period`](#structfield.quiet_period).
+    #[must_use]
+    pub const fn with_quiet_period(mut self, quiet_period: Duration) -> Self {
+        self.quiet_period = quiet_period;
+        self
+    }
+
+    /// Sets [`probation`](#structfield.probation).
+    #[must_use]
+    pub const fn with_probation(mut self, probation: Duration) -> Self {
+        self.probation = probation;
+        self
     }
 }
 
@@ -660,9 +681,11 @@ impl Views {
 
     /// Returns the next number from a SplitMix64 generator.
     fn next_random(&mut self) -> u64 {
-        let random = swim_protocol::__private::mix(self.rng);
         self.rng = self.rng.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        random
+        let mut z = self.rng;
+        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        z ^ (z >> 31)
     }
 }
 

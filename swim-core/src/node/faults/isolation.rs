@@ -82,7 +82,6 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Returns the number of members whose death is [withheld](crate::Member::withheld).
-    #[doc(hidden)]
     pub fn withheld_count(&self) -> usize {
         self.table.withheld_death_count()
     }

@@ -121,7 +121,6 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns the address that a node advertises, whether or not it has been validated. Returns
     /// `None` if the node is unknown.
-    #[doc(hidden)]
     pub fn advertised_address(&self, id: NodeId) -> Option<A> {
         let advertised = self.contacts.validations.pending_address(id);
         advertised.or_else(|| self.table.address_of(id))

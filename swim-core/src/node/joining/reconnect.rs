@@ -18,7 +18,7 @@ use crate::wire::{KnownTargetState, Message, Ping};
 /// The maximum number of saved peers that one call to [`Node::add_saved_peers`] processes. Later
 /// calls process the rest.
 #[cfg(feature = "alloc")]
-pub const MAX_SAVED_PEERS_PER_CALL: usize = 64;
+const MAX_SAVED_PEERS_PER_CALL: usize = 64;
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Returns the state to save for a restart, as small records that serde can encode. The local

@@ -31,7 +31,6 @@ pub struct AcceptedPacket<'b> {
     pub sender: NodeId,
     /// The packet number, if the packet was encrypted. A layer that needs replay protection should
     /// remember each sender's most recent numbers.
-    #[doc(hidden)]
     pub packet_number: Option<PacketNumber>,
     /// The sequence number of the ack in the packet, if any.
     ack: Option<u32>,
@@ -47,7 +46,6 @@ impl<'b> AcceptedPacket<'b> {
     }
 
     /// Returns the ack in the packet, if any. Compare it with the result of [`Node::ping`].
-    #[doc(hidden)]
     pub fn ack_id(&self) -> Option<AckId> {
         self.ack.map(|seq| AckId { sender: self.sender, seq })
     }
@@ -150,7 +148,6 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// datagram is counted and does not change the member table. However, if it comes from the
     /// address of a member that is being probed, it can count as evidence that the member is gone
     /// rather than paused.
-    #[cfg_attr(feature = "internals", inline(never))]
     pub fn handle_datagram<'b>(
         &mut self,
         from: A,

@@ -35,7 +35,6 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// The buffer should hold `max_datagram_len` bytes.
     #[must_use]
-    #[cfg_attr(feature = "internals", inline(never))]
     pub fn poll_transmit(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Transmit<A>> {
         let now = self.advance_clock(now);
         while let Some(outgoing) = self.outbox.remove(0) {
