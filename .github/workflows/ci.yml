@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        steps: [libraries, results, format lint, docs, systems msrv supply_chain, fuzz]
+        steps: [tests slow, results, format standalone lint, docs, systems msrv supply_chain, fuzz]
     runs-on: ubuntu-latest
     timeout-minutes: 45
     steps:
@@ -41,7 +41,12 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        steps: [tests slow, serf ui nginx consul, thumb boards c]
+        steps:
+          - .ci/run thumb boards
+          - extras/.ci/run tests slow results
+          - extras/.ci/run ui nginx consul
+          - extras/.ci/run boards c
+          - extras/.ci/run format lint docs systems msrv supply_chain
     runs-on: ubuntu-latest
     timeout-minutes: 45
     container: &privileged
@@ -57,7 +62,7 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: .ci/run ${{ matrix.steps }}
+      - run: ${{ matrix.steps }}
 
   nightly:
     if: github.event_name == 'schedule'
@@ -65,22 +70,27 @@ jobs:
       fail-fast: false
       matrix:
         steps:
-          - long_clusters
-          - long_properties
-          - long_fuzz
-          - long_processes
-          - long_sockets
-          - long_kv
-          - long_views
-          - long_results
-          - long_consul
-          - long_lead
-          - long_soak
-          - long_serf serf_clusters
-          - benches raft transports
-          - examples sizes chips
-          - platforms msrv_rest
-          - packages dist
+          - .ci/run long_clusters
+          - .ci/run long_properties
+          - .ci/run long_fuzz
+          - .ci/run long_sockets
+          - .ci/run long_results
+          - .ci/run examples sizes chips
+          - .ci/run msrv_rest packages
+          - extras/.ci/run long_clusters long_results
+          - extras/.ci/run long_properties
+          - extras/.ci/run long_fuzz
+          - extras/.ci/run long_processes
+          - extras/.ci/run long_sockets
+          - extras/.ci/run long_kv
+          - extras/.ci/run long_views
+          - extras/.ci/run long_consul
+          - extras/.ci/run long_lead
+          - extras/.ci/run long_soak
+          - extras/.ci/run long_serf serf_clusters
+          - extras/.ci/run benches raft transports
+          - extras/.ci/run platforms msrv_rest
+          - extras/.ci/run packages dist
     runs-on: ubuntu-latest
     timeout-minutes: 360
     container: *privileged
@@ -99,11 +109,13 @@ jobs:
       - uses: actions/checkout@v5
       - uses: dtolnay/rust-toolchain@stable
       - run: cargo test --workspace
+      - run: cargo test
+        working-directory: extras
 
   advisories:
     strategy:
       matrix:
-        workspace: [., extras, swim-core/c, swim-embassy/firmware]
+        workspace: [., extras, extras/c, swim-embassy/firmware]
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v5

@@ -13,14 +13,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-LIBRARIES = ["swim_protocol", "swim_messages", "swim_state", "swim_trace", "swim_tokio",
-             "swim_embassy", "swim_services", "swim_views"]
+LIBRARIES = ["swim_protocol", "swim_tokio", "swim_embassy"]
 # The crates whose types may appear in the public API of `swim-tokio`. Exposing any other crate
-# would make upgrading it a breaking change. `swim_state` is here for its error type, and
-# `swim_trace` for replays. `futures_core` has the `Stream` trait.
-ALLOWED = {"alloc", "core", "std", "tokio", "swim_tokio", "swim_protocol", "swim_state",
-           "swim_trace", "swim_views", "futures_core"}
+# would make upgrading it a breaking change. `futures_core` has the `Stream` trait.
+ALLOWED = {"alloc", "core", "std", "tokio", "swim_tokio", "swim_protocol", "futures_core"}
 # Blanket implementations come last on a page, and are the same for all types.
 BLANKET = '<h2 id="blanket-implementations"'
 SIGNATURE = r'<pre class="rust item-decl">(.*?)</pre>|<h([34]) class="code-header">(.*?)</h\2>'
@@ -30,19 +26,22 @@ AUTO_TRAIT = r"impl(<.*>)? !?(Freeze|RefUnwindSafe|Unpin|UnsafeUnpin|UnwindSafe|
 PROVIDED = r'<section id="method\.[^"]*" class="method trait-impl">.*?</section>'
 
 
-def main():
+def check(directory, libraries, allowed):
+    """Checks the listings of `libraries` in `directory`, which is docs/api of their workspace.
+
+    `allowed` maps a library to the crates whose types it may expose.
+    """
     command = ["cargo", "metadata", "--no-deps", "--format-version", "1"]
-    metadata = json.loads(subprocess.check_output(command, cwd=ROOT))
+    metadata = json.loads(subprocess.check_output(command, cwd=directory))
     pages = Path(metadata["target_directory"]) / "doc"
     problems = []
-    for library in LIBRARIES:
+    for library in libraries:
         signatures = read_signatures(pages / library)
-        if library == "swim_tokio":
-            problems += foreign_types(signatures, pages)
+        if library in allowed:
+            problems += foreign_types(signatures, pages, allowed[library])
         lines = [f"{item}: {plain(signature)}\n" for item, signature in signatures]
-        listing = ROOT / "docs/api" / f"{library.replace('_', '-')}.txt"
+        listing = directory / f"{library.replace('_', '-')}.txt"
         if "--write" in sys.argv:
-            listing.parent.mkdir(exist_ok=True)
             listing.write_text("".join(lines))
         listed = listing.read_text().splitlines(keepends=True)
         problems += difflib.unified_diff(listed, lines, listing.name, "the code", n=0)
@@ -76,10 +75,10 @@ def plain(signature):
     return " ".join(html.unescape(re.sub(r"<[^>]*>", "", signature)).split())
 
 
-def foreign_types(signatures, pages):
+def foreign_types(signatures, pages, allowed):
     # Whether these are links depends on the order in which the crates were documented.
     local_types = {"Self"}
-    for crate in ALLOWED & set(LIBRARIES):
+    for crate in (it for it in allowed if it.startswith("swim_")):
         local_types |= {item.split("::")[-1] for _, item in read_items(pages / crate)}
     problems = []
     for item, signature in signatures:
@@ -91,9 +90,10 @@ def foreign_types(signatures, pages):
         if re.search(r"pub (async |const )?fn |pub struct ", plain(signature)):
             rest = plain(re.sub(r"<a [^>]*>.*?</a>", "", signature))
             crates |= set(re.findall(r"\b[A-Z][a-z]\w+\b(?! =)", rest)) - local_types
-        for name in sorted(crates - ALLOWED):
+        for name in sorted(crates - allowed):
             problems.append(f"{item} exposes the foreign {name}: {plain(signature)}\n")
     return problems
 
 
-main()
+if __name__ == "__main__":
+    check(Path(__file__).resolve().parent, LIBRARIES, {"swim_tokio": ALLOWED})

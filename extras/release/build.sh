@@ -68,12 +68,12 @@ make_c() {
     for directory in "${!C_TARGETS[@]}"; do
         triple=${C_TARGETS[$directory]}
         add_target "$triple"
-        library=$(swim-core/c/build.sh "$triple")
+        library=$(extras/c/build.sh "$triple")
         install -D -m 644 "$library" "$root/lib/$directory/libswim.a"
     done
-    cp -r LICENSE-* swim-core/c/{include,examples} "$root"
+    cp -r LICENSE-* extras/c/{include,examples} "$root"
     # Make links point to files in the archive. Links to other documents become plain text.
-    sed -E 's/\[([^]]+)\]\([^)]*(\.md|tests\/)[^)]*\)/\1/g; s|\.\./swim-core/c/||g' docs/c.md \
+    sed -E 's/\[([^]]+)\]\([^)]*(\.md|tests\/)[^)]*\)/\1/g; s|\.\./c/||g' extras/docs/c.md \
         >"$root/README.md"
     tar --create --gzip --owner 0 --group 0 --directory "$scratch" --file "$archives/$name.tar.gz" \
         "$name"
@@ -105,7 +105,8 @@ check_binary() {
 make_arm_archive() {
     local binary=$target/$ARM_TARGET/$PROFILE/swim
     CARGO_TARGET_AARCH64_UNKNOWN_LINUX_MUSL_LINKER=rust-lld \
-        cargo build --locked --package swim-agent --profile "$PROFILE" --target "$ARM_TARGET"
+        cargo build --manifest-path extras/agent/Cargo.toml --target-dir "$target" --locked \
+        --profile "$PROFILE" --target "$ARM_TARGET"
     check_binary "$binary"
     make_archive aarch64 "$binary"
 }
@@ -122,8 +123,8 @@ make_archive() {
 
 # Usage: make_package REVISION DIRECTORY
 make_package() {
-    cargo deb --no-build --package swim-agent --profile "$PROFILE" --target "$TARGET" \
-        --deb-revision "$1" --output "$2/"
+    CARGO_TARGET_DIR=$target cargo deb --no-build --manifest-path extras/agent/Cargo.toml \
+        --profile "$PROFILE" --target "$TARGET" --deb-revision "$1" --output "$2/"
 }
 
 try_package() {

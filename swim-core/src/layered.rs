@@ -25,9 +25,9 @@ pub const APPLICATION_FRAME_KINDS: RangeInclusive<u8> = 192..=255;
 /// application's own [`Layer`].
 pub const APPLICATION_CAPABILITY: u8 = 1 << 5;
 
-/// A [`Node`] combined with layers, such as [monitors](crate::health::Monitor) or a protocol of your
-/// own. It is driven through the same `handle_*` and `poll_*` methods as a bare node, and has one
-/// deadline for all of them.
+/// A [`Node`] combined with layers, such as [monitors](crate::health::Monitor) or a protocol of
+/// your own. It is driven through the same `handle_*` and `poll_*` methods as a bare node, and has
+/// one deadline for all of them.
 ///
 /// `L` is either a single [`Layer`] or a pair of layers, and pairs can be nested. Each layer has
 /// its own methods for commands and events; call them through [`layers`](Self::layers). The node's
@@ -200,8 +200,8 @@ impl<A: Address, S: Storage, L: Layer<A, S>, N: BorrowMut<Node<A, S>>> Layered<A
     /// received broadcasts to [`handle_broadcast`](Self::handle_broadcast), and drain
     /// [`poll_broadcast`](Self::poll_broadcast) together with the other outputs.
     ///
-    /// A node that finds no cluster cannot tell whether it is the first. A layer that treats
-    /// the first member of a new cluster specially must therefore be told so by the application.
+    /// A node that finds no cluster cannot tell whether it is the first. If a layer needs to know
+    /// that, the application must tell it.
     pub fn start_discovery(&mut self, now: Instant) {
         self.expect_seeds(true);
         self.discovery.get_or_insert(Discovery::new(now));
@@ -334,8 +334,8 @@ pub trait Layer<A: Address, S: Storage> {
     /// Handles the layer's expired timers. This may also be called before the layer's deadline.
     fn handle_timeout(&mut self, node: &mut Node<A, S>, now: Instant) {}
 
-    /// Handles an ICMP "port unreachable" error for `address`, after the node has handled it. Only a
-    /// driver that calls [`Layered::handle_port_unreachable`] reports these errors to layers.
+    /// Handles an ICMP "port unreachable" error for `address`, after the node has handled it. Only
+    /// a driver that calls [`Layered::handle_port_unreachable`] reports these errors to layers.
     fn handle_port_unreachable(&mut self, node: &mut Node<A, S>, address: A, now: Instant) {}
 
     /// Writes the layer's next packet by calling `write`, and returns the result of that call.

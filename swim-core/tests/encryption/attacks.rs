@@ -8,8 +8,7 @@ use swim_protocol::error::PacketError;
 use swim_protocol::wire::{EncryptionHeader, OuterHeader};
 use swim_protocol::{Config, Event, NodeId};
 
-use crate::harness::TestNode;
-use crate::harness::{Sent, World, id, key, ring};
+use crate::harness::{Sent, TestNode, World, id, key, ring};
 use crate::nonces;
 
 const OUTSIDER: u16 = 66;

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use crate::harness::TestNode;
 use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyId, KeyRing, NonceParams};
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Event, Identity, Instant, Node, NodeId};
+
+use crate::harness::TestNode;
 
 fn member(number: u16, key: u8, now: Instant) -> TestNode {
     let identity = Identity::new(NodeId::new(number.into()), number);

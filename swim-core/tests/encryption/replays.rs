@@ -5,8 +5,7 @@ use std::time::Duration;
 use swim_protocol::error::PacketError;
 use swim_protocol::{Config, Status};
 
-use crate::harness::TestNode;
-use crate::harness::{Sent, World, id, key};
+use crate::harness::{Sent, TestNode, World, id, key};
 
 /// Tombstones must outlast the replay window.
 #[test]

@@ -1,0 +1,86 @@
+#!/usr/bin/env bash
+# Builds each published crate from its own archive, in publishing order. Then compiles the example
+# in each README in a project outside the repository that depends only on these archives.
+#
+#     .ci/check-crates.sh WORKSPACE...
+#
+# A workspace may depend on the archives of an earlier one.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")/published
+readonly target archives=$target/package
+project=$(mktemp -d)
+trap 'rm -rf "$project"' EXIT
+
+main() {
+    local workspace library example
+    # Cargo reuses the sources and build of a version, even if its archive has changed.
+    rm -rf "$archives" "$target"/debug/.fingerprint/swim-* \
+        "${CARGO_HOME:-$HOME/.cargo}"/registry/src/-*
+    for workspace in "${@:-.}"; do
+        write_patches >"$project/patches.toml"
+        cargo publish --manifest-path "$workspace/Cargo.toml" --workspace --dry-run --allow-dirty \
+            --target-dir "$target" --config "$project/patches.toml"
+    done
+    mkdir -p "$project/src/bin"
+    write_manifest >"$project/Cargo.toml"
+    for library in $(libraries); do
+        example=$(first_example "$archives/$library"-[0-9]*/README.md)
+        [ -z "$example" ] || echo "$example" >"$project/src/bin/$library.rs"
+    done
+    ls "$project"/src/bin/swim-{protocol,tokio}.rs
+    cargo check --manifest-path "$project/Cargo.toml" --target-dir "$target/outside"
+    check_versions "${@:-.}"
+}
+
+# Compares the API with the latest release, if there is one.
+check_versions() {
+    local workspace
+    if [ -z "$(git tag --list 'v*')" ]; then
+        echo "There is no release yet to compare the API with."
+        return
+    fi
+    cargo semver-checks --version || cargo install cargo-semver-checks --locked
+    for workspace in "$@"; do
+        cargo semver-checks --manifest-path "$workspace/Cargo.toml" --workspace
+    done
+}
+
+write_manifest() {
+    local library features
+    echo '[package]' $'\n''name = "outside"' $'\n''edition = "2024"'
+    echo '[workspace]'
+    echo '[dependencies]'
+    echo 'tokio = { version = "1", features = ["macros", "rt-multi-thread"] }'
+    for library in $(libraries); do
+        features=$(sed -n 's/^alloc = .*/"alloc"/p' "$archives/$library"-[0-9]*/Cargo.toml)
+        echo "$library = { version = \"*\", features = [$features] }"
+    done
+    write_patches
+}
+
+# Patches crates.io with the archives that have been built so far.
+write_patches() {
+    local library
+    echo '[patch.crates-io]'
+    for library in $(packages); do
+        echo "$library = { path = \"$(echo "$archives/$library"-[0-9]*/)\" }"
+    done
+}
+
+# Prints the packages, except those for embassy, whose examples need a network driver.
+libraries() {
+    packages | grep -v embassy
+}
+
+packages() {
+    [ ! -d "$archives" ] || find "$archives" -maxdepth 1 -type d -name 'swim-*' -printf '%f\n' |
+        sed 's/-[0-9].*//'
+}
+
+first_example() {
+    awk '/^```rust/ { inside = 1; next } /^```/ && inside { exit } inside' "$1"
+}
+
+main "$@"

@@ -1,0 +1,223 @@
+# What .ci/run and the script of a second workspace share: running steps, and installing tools.
+#
+# The script that sources this file defines a function `step_NAME` for each step, and the lists
+# STEPS, BACKGROUND_STEPS and LONG_STEPS. Steps run in the directory of its workspace.
+set -euo pipefail
+exec </dev/null
+
+ROOT=$(realpath "$(dirname "${BASH_SOURCE[0]}")/..")
+readonly ROOT
+# Operating systems for which the code is compiled but not tested.
+readonly SYSTEM_TARGETS=(x86_64-pc-windows-gnu aarch64-apple-darwin)
+# Targets for which only the sans-IO crates are compiled.
+readonly BARE_TARGETS=(wasm32-unknown-unknown riscv32imc-unknown-none-elf)
+readonly THUMB_TARGETS=(thumbv6m-none-eabi thumbv7m-none-eabi)
+readonly FUZZ_SECONDS=${FUZZ_SECONDS:-10} LONG_FUZZ_SECONDS=${LONG_FUZZ_SECONDS:-300}
+# Per fuzz target. A larger corpus would slow down the tests that replay it.
+readonly MAX_CORPUS_FILES=300
+
+# Do not set anything here that would force a rebuild after a plain `cargo test`.
+export CARGO_TERM_COLOR=never
+scratch=$(mktemp -d)
+touch "$scratch/log"
+step=start
+background=
+trap finish EXIT
+
+# Runs the step `tests`, and then STEPS and BACKGROUND_STEPS side by side.
+run_all() {
+    run_steps tests
+    # Install the targets first, because concurrent rustup installations conflict.
+    rustup target add "${SYSTEM_TARGETS[@]}" "${BARE_TARGETS[@]}" "${THUMB_TARGETS[@]}"
+    # Use a separate process group, so that `finish` can kill these steps and their compilers.
+    set -m
+    IS_NESTED=true nice -n 19 bash .ci/run "${BACKGROUND_STEPS[@]}" >"$scratch/background" 2>&1 &
+    background=$!
+    set +m
+    run_steps "${STEPS[@]}"
+    step="one of ${BACKGROUND_STEPS[*]}"
+    local status=0
+    wait "$background" || status=$?
+    background=
+    tee -a "$scratch/log" <"$scratch/background"
+    return "$status"
+}
+
+run_steps() {
+    local started
+    for step in "$@"; do
+        echo "== $step"
+        started=$SECONDS
+        "step_$step" 2>&1 | tee -a "$scratch/log"
+        echo "== $step: $((SECONDS - started))s"
+    done
+}
+
+# Ends a run in which no step has failed.
+succeed() {
+    step="a step was skipped, which CI=true forbids"
+    [ "${CI:-}" != true ] || ! grep -aq SKIPPED: "$scratch/log" || exit 1
+    step=
+}
+
+# Usage: require_tests NAME... Fails unless each name matches a test of TEST_COMMAND, because a
+# filter that matches no test would pass silently.
+require_tests() {
+    local listed name
+    listed=$($TEST_COMMAND --tests -- --list)
+    for name in "$@"; do
+        grep -qF "$name" <<<"$listed" || fail "no test matches $name"
+    done
+}
+
+# Usage: require_property_modules PATHSPEC... Fails if one of these files has `proptest!` tests and
+# is not in PROPERTY_MODULES.
+require_property_modules() {
+    local files file
+    files=$(git grep --files-with-matches '^proptest!' -- "$@")
+    for file in $files; do
+        [[ " ${PROPERTY_MODULES[*]} " = *" $(basename "$file" .rs):: "* ]] ||
+            fail "$file is missing from PROPERTY_MODULES"
+    done
+}
+
+# Runs every `proptest!` test with the given number of cases and, by default, a new seed.
+test_properties() {
+    local seed=${PROPTEST_RNG_SEED:-$((RANDOM << 15 | RANDOM))}
+    echo "properties: PROPTEST_RNG_SEED=$seed PROPTEST_CASES=$1"
+    PROPTEST_RNG_SEED=$seed PROPTEST_CASES=$1 $TEST_COMMAND --tests --no-fail-fast -- \
+        "${PROPERTY_MODULES[@]}" --skip the_fuzz_corpus
+}
+
+# Checks the formatting of the workspaces in WORKSPACES.
+step_format() {
+    local workspace
+    for workspace in "${WORKSPACES[@]}"; do
+        cargo fmt --manifest-path "$workspace/Cargo.toml" --all --check -- --color never
+    done
+}
+
+# Checks the licenses and sources of the dependencies of WORKSPACES. Advisories require internet
+# access, so only the GitHub workflow checks them.
+check_dependencies() {
+    local workspace
+    for workspace in "${WORKSPACES[@]}"; do
+        cargo-deny --manifest-path "$workspace/Cargo.toml" --workspace --locked \
+            check --config "$ROOT/deny.toml" bans licenses sources
+    done
+}
+
+check_corpus_size() {
+    local corpus
+    for corpus in fuzz/corpus/*; do
+        [ "$(git ls-files "$corpus" | wc -l)" -le "$MAX_CORPUS_FILES" ] ||
+            fail "$corpus has too many files: run fuzz/minimize.sh"
+    done
+}
+
+# Usage: fuzz_for SECONDS [TARGET...]. The corpus is not modified; new inputs go to the scratch
+# directory.
+fuzz_for() {
+    cargo fuzz --version || cargo install cargo-fuzz --locked
+    FUZZ_KEEP="$scratch/fuzz" FUZZ_JOBS=2 fuzz/run.sh "$@" || {
+        tail -n 200 "$scratch"/fuzz/*.log
+        # `base64 -d` restores an input, and CONTRIBUTING.md explains how to replay it.
+        find "$scratch/fuzz/findings" -type f -size -10k -print -exec base64 {} \;
+        fail "the fuzzer found a failure or did not run"
+    }
+}
+
+# Runs a command with the compiler given by `rust-version` in a manifest.
+with_declared_rust() {
+    local version prefix
+    version=$(sed -n 's/^rust-version = "\([0-9.]*\)".*/\1/p' "$1")
+    [ -n "$version" ] || fail "$1 declares no rust-version"
+    shift
+    has_micromamba "Rust $version" || return 0
+    prefix=$scratch/rust-$version
+    [ -d "$prefix" ] || create_conda_prefix "$prefix" "rust=$version"
+    "$prefix/bin/rustc" --version | grep "^rustc $version\."
+    RUSTC=$prefix/bin/rustc CARGO_TARGET_DIR=$ROOT/target/rust-$version \
+        "$prefix/bin/$1" "${@:2}"
+}
+
+# Installs programs that Debian lacks from conda-forge, unless they are already on the PATH. Fails
+# with a notice if micromamba is missing.
+install_conda() {
+    local program missing=() prefix
+    for program in "$@"; do
+        command -v "$program" || missing+=("$program")
+    done
+    [ ${#missing[@]} -gt 0 ] || return 0
+    has_micromamba "${missing[*]}" || return
+    prefix=$scratch/conda-${missing[0]}
+    create_conda_prefix "$prefix" "${missing[@]}"
+    PATH=$PATH:$prefix/bin
+}
+
+has_micromamba() {
+    command -v micromamba >/dev/null && return
+    echo "SKIPPED: checks that require $1, because micromamba is not available to install it"
+    return 1
+}
+
+create_conda_prefix() {
+    micromamba create --yes --quiet --prefix "$1" --channel conda-forge "${@:2}" ||
+        fail "cannot install ${*:2} from conda-forge"
+}
+
+install_embedded_tools() {
+    install_debian qemu-system-arm binutils
+    rustup target add "${THUMB_TARGETS[@]}" || install_debian cargo-web rustc-web rust-web-src lld
+}
+
+has_rustup_targets() {
+    local installed
+    installed=$(rustup target list --installed 2>/dev/null) || return 1
+    for triple in "${THUMB_TARGETS[@]}"; do
+        grep -qx "$triple" <<<"$installed" || return 1
+    done
+}
+
+install_debian() {
+    local missing=()
+    for package in "$@"; do
+        dpkg -s "$package" >/dev/null 2>&1 || missing+=("$package")
+    done
+    [ ${#missing[@]} -gt 0 ] || return 0
+    # Only a disposable CI machine may remove conflicting packages.
+    local options=(--yes --no-install-recommends)
+    [ "${CI:-}" = true ] || options+=(--no-remove)
+    as_root apt-get update
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install "${options[@]}" "${missing[@]}"
+}
+
+as_root() {
+    if [ "$(id -u)" = 0 ]; then "$@"; else sudo -n "$@"; fi
+}
+
+fail() {
+    echo "$*" >&2
+    exit 1
+}
+
+# Prints the failed step, if any, and the test totals.
+finish() {
+    local status=$?
+    if [ -n "$background" ]; then
+        kill -- "-$background" 2>/dev/null || true
+        wait "$background" 2>/dev/null || true
+    fi
+    [ -z "$step" ] || echo "FAILED: $step"
+    # The outer script prints the totals of a nested one.
+    [ -z "${IS_NESTED:-}" ] || : >"$scratch/log"
+    # The harness counts a test that has skipped itself as passed.
+    awk '/^test result:/ { passed += $4; failed += $6 }
+         /SKIPPED: / { skipped++ }
+         END { if (!(passed + failed + skipped)) exit
+               printf "%d passed, %d failed", passed, failed
+               print skipped ? "; " skipped " SKIPPED (see the notices above)" : "" }' \
+        "$scratch/log"
+    rm -rf "$scratch"
+    exit "$status"
+}
