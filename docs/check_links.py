@@ -4,6 +4,9 @@
 A relative link must lead to a tracked file or directory, and its fragment to a heading. A path in
 a code span, such as `node/mod.rs`, must be the path of a tracked file or directory, or the last
 components of one. Web links are not fetched, so the result does not depend on the network.
+
+The check also passes in a clone without `extras/`. For that, a file outside that directory must
+name a path inside it in full, and such paths are not followed if the directory is absent.
 """
 
 import functools
@@ -46,6 +49,8 @@ def broken_links(file, text):
             continue
         path, _, fragment = link.partition("#")
         target = os.path.normpath(os.path.join(os.path.dirname(file), path)) if path else file
+        if is_in_absent_extras(target):
+            continue
         if target not in tracked_paths():
             problems.append(f"{file}: the link {link} leads to no tracked file")
         elif fragment and target.endswith(".md") and fragment not in anchors(target):
@@ -60,9 +65,20 @@ def broken_paths(file, text):
         path = re.split(r"[\s:]", span)[0]
         if not PATH.fullmatch(path) or EXTERNAL_PATHS.fullmatch(path):
             continue
-        if path.rstrip("/") not in path_suffixes():
+        path = path.rstrip("/")
+        if is_in_absent_extras(path):
+            continue
+        if path not in path_suffixes(with_extras=is_in_extras(file) or is_in_extras(path)):
             problems.append(f"{file}: there is no {path}")
     return problems
+
+
+def is_in_extras(path):
+    return path.split("/")[0] == "extras"
+
+
+def is_in_absent_extras(path):
+    return is_in_extras(path) and "extras" not in tracked_paths()
 
 
 @functools.cache
@@ -76,9 +92,11 @@ def anchors(file):
 
 
 @functools.cache
-def path_suffixes():
+def path_suffixes(with_extras):
     suffixes = set()
     for path in tracked_paths():
+        if is_in_extras(path) and not with_extras:
+            continue
         parts = path.split("/")
         suffixes.update("/".join(parts[start:]) for start in range(len(parts)))
     return suffixes
