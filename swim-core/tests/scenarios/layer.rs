@@ -7,7 +7,7 @@ use swim_protocol::health::{Monitor, Phi};
 use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Layer, WritePacket};
 use swim_protocol::storage::{Fixed, Storage};
 use swim_protocol::wire::MIN_LAYER_KIND;
-use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId, Transmit};
+use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId, Status, Transmit};
 
 type Table = Fixed<32, 16>;
 type Device = Node<u16, Table>;
@@ -215,4 +215,48 @@ fn a_boxed_layer_announces_its_capability_and_sends() {
         frames += received.frames().count();
     }
     assert_eq!(frames, 1);
+}
+
+#[test]
+fn a_layers_packet_is_rejected_by_another_member_and_by_a_restarted_recipient() {
+    let [mut sender, mut receiver] = members();
+    let mut packet = [0; 1_400];
+    let transmit = sender.write_layer_packet(receiver.id(), NOW, &mut packet, |writer| {
+        assert!(writer.write_frame(MIN_LAYER_KIND, &7u32));
+    });
+    let packet = &packet[..transmit.unwrap().len];
+
+    for id in [NodeId::new(3), receiver.id()] {
+        let identity = Identity::new(id, 2);
+        let mut other = Device::new(identity, Config::lan(), Fixed::new(), 99, NOW).unwrap();
+        let error = other.handle_datagram(1, &mut packet.to_vec(), NOW).err();
+        assert_eq!(error, Some(PacketError::WrongReceiver));
+        assert_eq!(other.stats().rejected_receiver, 1);
+    }
+    assert!(receiver.handle_datagram(1, &mut packet.to_vec(), NOW).is_ok());
+}
+
+/// Delays a leave by one second.
+struct SlowFlush;
+
+impl<S: Storage> Layer<u16, S> for SlowFlush {
+    fn flush(&mut self, _: &Node<u16, S>, requested_at: Instant, now: Instant) -> Option<Instant> {
+        let done_at = requested_at + Duration::from_secs(1);
+        (now < done_at).then_some(done_at)
+    }
+}
+
+#[test]
+fn a_leave_is_announced_only_after_the_layers_have_flushed() {
+    let mut members = members().map(|node| Layered::new(node, SlowFlush));
+    let leaver = members[1].id();
+    members[1].leave(NOW);
+
+    let almost = Duration::from_millis(995);
+    drive(&mut members, NOW, almost);
+    assert!(members[1].is_leave_pending());
+    assert_eq!(members[0].member(leaver).unwrap().status, Status::Alive);
+
+    drive(&mut members, NOW + almost, Duration::from_millis(100));
+    assert_eq!(members[0].member(leaver).unwrap().status, Status::Left);
 }
