@@ -1,11 +1,12 @@
-//! Runs a cluster of five processes on this machine, and shows who learns what, and when.
+//! Runs a cluster of five processes on this machine, and shows how soon they learn of a join, a
+//! crash, a restart and a leave.
 //!
 //! ```text
 //! cargo run -p swim-tokio --example cluster
 //! ```
 //!
-//! Each process is this program, started again with a name. [`member`] is all that they run, and
-//! all that your own service needs. The rest of the file starts and stops them.
+//! Each process is this program, started again with a name. `member` is all that they run, and all
+//! that your own service needs. The rest of the file starts and stops them.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -15,13 +16,31 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
-use swim_tokio::{Config, Status, Swim, Update};
+use swim_tokio::Swim;
 use tokio::task;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
-/// How long one step may take before the demo gives up.
-const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Joins the cluster, and prints the names of the live members whenever they change.
+#[tokio::main(flavor = "current_thread")]
+async fn member(name: &str, seeds: &[String]) -> Result {
+    let swim = Swim::builder(name).bind("127.0.0.1:0").join_all(seeds).start().await?;
+    println!("{}", swim.local_addr());
+
+    let mut members = swim.watch(|_| true).with_suspected();
+    tokio::spawn(async move {
+        while members.changed().await.is_ok() {
+            let mut names: Vec<_> =
+                members.iter().map(|it| it.display_name().to_string()).collect();
+            names.sort();
+            println!("{}", names.join(" "));
+        }
+    });
+
+    // Leave once standard input is closed. That also happens if the demo itself is killed.
+    task::spawn_blocking(|| io::copy(&mut io::stdin(), &mut io::sink())).await??;
+    Ok(swim.leave().await?)
+}
 
 fn main() -> Result {
     match env::args().skip(1).collect::<Vec<_>>().as_slice() {
@@ -30,51 +49,105 @@ fn main() -> Result {
     }
 }
 
-/// Joins the cluster, prints the status of each member that changes, and leaves once standard input
-/// is closed.
-#[tokio::main(flavor = "current_thread")]
-async fn member(name: &str, seeds: &[String]) -> Result {
-    let builder = Swim::builder(name).bind("127.0.0.1:0").config(Config::local());
-    let (swim, runner) = builder.join_all(seeds).build().await?;
-    let mut events = swim.events();
-    tokio::spawn(runner.run());
-    println!("{}", swim.local_addr());
-
-    tokio::spawn(async move {
-        while let Some(update) = events.next().await {
-            if let Update::Event { member: Some(member), .. } = update {
-                println!("{} {:?}", member.display_name(), member.status);
-            }
-        }
-    });
-    task::spawn_blocking(|| io::copy(&mut io::stdin(), &mut io::sink())).await??;
-    Ok(swim.leave().await?)
-}
+/// New members need a few seconds to agree on the order of their probes. From then on, each member
+/// is probed once per second, so a killed process is found after half a second in the median, and
+/// within about two.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
+/// How long the members may take to learn of a change before the demo gives up.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn demo() -> Result {
     let mut cluster = Cluster::new();
     let seed = cluster.start("node-1", None)?;
-    cluster.step("four more members join node-1", |cluster| {
-        let mut others = ["node-2", "node-3", "node-4", "node-5"].into_iter();
-        others.try_for_each(|name| cluster.start(name, Some(&seed)).map(drop))
-    })?;
-    cluster
-        .step("node-2 is killed", |cluster| Ok(cluster.stop("node-2", Status::Dead).kill()?))?;
-    cluster
-        .step("node-2 starts again", |cluster| cluster.start("node-2", Some(&seed)).map(drop))?;
-    cluster.step("node-3 leaves", |cluster| {
-        cluster.stop("node-3", Status::Left).stdin = None;
+    for name in ["node-2", "node-3", "node-4", "node-5"] {
+        cluster.start(name, Some(&seed))?;
+    }
+    cluster.report("five members start")?;
+
+    println!("the cluster settles for {SETTLE_TIME:?}");
+    thread::sleep(SETTLE_TIME);
+    cluster.kill("node-2")?;
+    cluster.report("node-2 is killed")?;
+
+    cluster.start("node-2", Some(&seed))?;
+    cluster.report("node-2 starts again")?;
+
+    cluster.leave("node-3")?;
+    cluster.report("node-3 leaves")
+}
+
+/// The processes of the members.
+struct Cluster {
+    running: BTreeMap<&'static str, Process>,
+    /// A process that is leaving. It is kept here, because dropping it would kill it.
+    leaving: Option<Process>,
+    changed_at: Instant,
+    /// The lines that the members print, each with the ID of its process.
+    lines: Receiver<(u32, String)>,
+    line_sender: Sender<(u32, String)>,
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let (line_sender, lines) = mpsc::channel();
+        let changed_at = Instant::now();
+        Self { running: BTreeMap::new(), leaving: None, changed_at, lines, line_sender }
+    }
+
+    /// Starts a member and returns its address.
+    fn start(&mut self, name: &'static str, seed: Option<&str>) -> Result<String> {
+        self.changed_at = Instant::now();
+        let mut command = Command::new(env::current_exe()?);
+        command.arg(name).args(seed).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut process = Process { child: command.spawn()?, list: String::new() };
+
+        let output = process.child.stdout.take().ok_or("the output is not piped")?;
+        let mut lines = BufReader::new(output).lines().map_while(io::Result::ok);
+        let address = lines.next().ok_or("a member did not start")?;
+        let id = process.child.id();
+        let sender = self.line_sender.clone();
+        thread::spawn(move || lines.try_for_each(|line| sender.send((id, line))));
+        self.running.insert(name, process);
+        Ok(address)
+    }
+
+    fn kill(&mut self, name: &str) -> Result {
+        Ok(self.remove(name)?.child.kill()?)
+    }
+
+    fn leave(&mut self, name: &str) -> Result {
+        let mut process = self.remove(name)?;
+        process.child.stdin = None;
+        self.leaving = Some(process);
         Ok(())
-    })
+    }
+
+    fn remove(&mut self, name: &str) -> Result<Process> {
+        self.changed_at = Instant::now();
+        Ok(self.running.remove(name).ok_or("no such member")?)
+    }
+
+    /// Waits until every member lists exactly the running members, and prints how long that took.
+    fn report(&mut self, change: &str) -> Result {
+        let expected = Vec::from_iter(self.running.keys().copied()).join(" ");
+        while self.running.values().any(|process| process.list != expected) {
+            let time_left = TIMEOUT.saturating_sub(self.changed_at.elapsed());
+            let (id, list) = self.lines.recv_timeout(time_left)?;
+            if let Some(process) = self.running.values_mut().find(|it| it.child.id() == id) {
+                process.list = list;
+            }
+        }
+        let seconds = self.changed_at.elapsed().as_secs_f32();
+        println!("{change:<20}known to all others after {seconds:.2} s");
+        Ok(())
+    }
 }
 
 /// A member's process, which is killed when it is dropped.
 struct Process {
     child: Child,
-    /// The status that the other members should report for this one.
-    status: Status,
-    /// The status that this member has last reported for each of the others.
-    reported: BTreeMap<String, String>,
+    /// The members that it has last listed.
+    list: String,
 }
 
 impl Drop for Process {
@@ -82,72 +155,5 @@ impl Drop for Process {
         // Both calls fail only if the process is already gone.
         let _ = self.child.kill();
         let _ = self.child.wait();
-    }
-}
-
-struct Cluster {
-    processes: BTreeMap<&'static str, Process>,
-    /// The lines that the members print, each with the ID of its process.
-    lines: Receiver<(u32, String)>,
-    sender: Sender<(u32, String)>,
-}
-
-impl Cluster {
-    fn new() -> Self {
-        let (sender, lines) = mpsc::channel();
-        Self { processes: BTreeMap::new(), lines, sender }
-    }
-
-    /// Starts a member and returns its address.
-    fn start(&mut self, name: &'static str, seed: Option<&str>) -> Result<String> {
-        let mut command = Command::new(env::current_exe()?);
-        command.arg(name).args(seed).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn()?;
-        let mut lines = BufReader::new(child.stdout.take().ok_or("no pipe")?).lines();
-        let (id, sender) = (child.id(), self.sender.clone());
-        let process = Process { child, status: Status::Alive, reported: BTreeMap::new() };
-        self.processes.insert(name, process);
-        let address = lines.next().ok_or("a member did not start")??;
-        thread::spawn(move || {
-            lines.map_while(io::Result::ok).try_for_each(|it| sender.send((id, it)))
-        });
-        Ok(address)
-    }
-
-    /// Expects a member to get `status`, and returns its process so that the caller can stop it.
-    fn stop(&mut self, name: &str, status: Status) -> &mut Child {
-        let process = self.processes.get_mut(name).expect("the member was started");
-        process.status = status;
-        &mut process.child
-    }
-
-    /// Makes a change, and prints when each running member knows the status of all the others.
-    fn step(&mut self, title: &str, change: impl FnOnce(&mut Self) -> Result) -> Result {
-        println!("{title}");
-        let started_at = Instant::now();
-        change(self)?;
-        let running = self.processes.iter().filter(|(_, process)| process.status == Status::Alive);
-        let mut waiting: Vec<_> = running.map(|(name, _)| *name).collect();
-        loop {
-            for name in waiting.extract_if(.., |name| self.knows_everything(name)) {
-                println!("  {name} knows after {:.2} s", started_at.elapsed().as_secs_f32());
-            }
-            if waiting.is_empty() {
-                return Ok(());
-            }
-            let line = self.lines.recv_timeout(STEP_TIMEOUT.saturating_sub(started_at.elapsed()));
-            let (id, line) = line.map_err(|_| format!("{waiting:?} never found out"))?;
-            // Lines from a process that has been replaced are ignored.
-            let observer = self.processes.values_mut().find(|process| process.child.id() == id);
-            if let (Some(observer), Some((name, status))) = (observer, line.split_once(' ')) {
-                observer.reported.insert(name.to_owned(), status.to_owned());
-            }
-        }
-    }
-
-    fn knows_everything(&self, observer: &str) -> bool {
-        let reported = &self.processes[observer].reported;
-        let mut others = self.processes.iter().filter(|(name, _)| **name != observer);
-        others.all(|(name, other)| reported.get(*name) == Some(&format!("{:?}", other.status)))
     }
 }
