@@ -127,7 +127,7 @@ impl TestNetwork {
             .bind(address)
             .transport(transport)
             .deterministic(state.rng.u64(..), now)
-            .options(|options| options.resolver = resolver)
+            .resolver(resolver)
     }
 
     /// Returns the address of the host with the given name.

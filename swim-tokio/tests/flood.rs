@@ -7,8 +7,7 @@ mod common;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-use common::{Peer, WithOptions, completes, eventually, options};
-use swim_tokio::config::Encryption;
+use common::{Peer, builder, completes, eventually};
 use swim_tokio::encryption::{Key, KeyId, KeyRing};
 use swim_tokio::swim_protocol::encryption::KEY_LEN;
 use swim_tokio::{Config, Event, Events, NodeId, Update};
@@ -128,12 +127,11 @@ async fn lan(count: usize, key: Option<&Key>) -> Vec<Peer> {
     let mut peers = Vec::new();
     for number in 0..count {
         let name = format!("peer-{number}");
-        peers.push(
-            Peer::start(options(&name).with_config(Config::lan()).with_encryption(
-                key.cloned().map(KeyRing::new).map(Encryption::new).unwrap_or_default(),
-            ))
-            .await,
-        );
+        let mut builder = builder(&name).config(Config::lan());
+        if let Some(key) = key {
+            builder = builder.keys(KeyRing::new(key.clone()));
+        }
+        peers.push(Peer::start(builder).await);
     }
     for peer in &peers[1..] {
         peer.swim.join_in_background([peers[0].addr()]).await;

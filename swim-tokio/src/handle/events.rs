@@ -17,7 +17,7 @@ use crate::shared::{Shared, Update};
 /// A `Stream` of membership events. Created by [`Swim::events`](crate::Swim::events).
 ///
 /// A slow subscriber does not delay other subscribers. It misses the oldest events if more than
-/// [`Options::subscriber_capacity`](crate::Options::subscriber_capacity) events are queued.
+/// [`Builder::subscriber_capacity`](crate::Builder::subscriber_capacity) events are queued.
 pub struct Events {
     /// A broadcast receiver cannot be polled, so a pending call to `recv` is kept instead.
     receiving: Receiving,

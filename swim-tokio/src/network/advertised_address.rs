@@ -28,7 +28,7 @@ pub(crate) struct AdvertisedAddress {
 
 impl AdvertisedAddress {
     /// Selects the initial address for a socket bound to `local`, given
-    /// [`Options::advertise`](crate::Options::advertise). Port 0 is replaced with the bound port,
+    /// [`Builder::advertise`](crate::Builder::advertise). Port 0 is replaced with the bound port,
     /// and an unspecified IP address with the host's default address.
     pub(crate) fn new(
         local: SocketAddr,

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use ipnet::IpNet;
 
-/// An IP network, for use in [`Options::allow`](crate::Options::allow). It is parsed from CIDR
+/// An IP network, for use in [`Builder::allow`](crate::Builder::allow). It is parsed from CIDR
 /// notation, such as `10.0.0.0/8` or `fd00::/8`. An address without a prefix length matches only
 /// that address.
 ///

@@ -12,13 +12,22 @@ impl Runner {
     /// Copies a member's state into the member table that `Swim` handles read, and returns the
     /// copy. Removes the member from that table if the node no longer knows it.
     pub(super) fn copy_member(&mut self, id: NodeId) -> Option<MemberInfo> {
-        let table = &self.shared.table;
-        let (previous, now) = (table.member(id), self.clock.system_time());
+        let previous = self.shared.table.member(id);
+        let now = self.clock.system_time();
         let member = self.node.member(id).map(|it| MemberInfo::new(it, previous.as_ref(), now));
-        table.set_member(id, member.clone());
-        self.extension.member_changed(id, member.as_ref());
-        table.notify_watches(id);
+        self.publish_member(id, member.as_ref());
         member
+    }
+
+    /// Sets or removes a row of the table that `Swim` handles read, and announces the change.
+    pub(super) fn publish_member(&mut self, id: NodeId, member: Option<&MemberInfo>) {
+        // The order matters: an extension may invalidate a cache of the row, which a task that a
+        // watch wakes may read at once.
+        self.shared.table.set_member(id, member.cloned());
+        for extension in &mut self.layers.extensions {
+            extension.member_changed(id, member);
+        }
+        self.shared.table.notify_watches(id);
     }
 
     /// Makes the local node's current state visible to `Swim` handles. Call this before reporting a
@@ -65,7 +74,7 @@ mod tests {
     use swim_protocol::{Incarnation, Instant, Label, NodeInfo};
 
     use super::*;
-    use crate::Options;
+    use crate::Builder;
 
     /// Makes `node` receive a packet in which member 1 reports itself alive at `incarnation`.
     fn introduce(node: &mut Node, incarnation: u32) {
@@ -81,8 +90,7 @@ mod tests {
 
     #[tokio::test]
     async fn changes_without_an_event_are_copied_too() {
-        let options = Options::new(SocketAddr::from(([127, 0, 0, 1], 0)));
-        let (swim, mut runner) = crate::bind(options).await.unwrap();
+        let (swim, mut runner) = Builder::default().bind("127.0.0.1:0").build().await.unwrap();
         introduce(&mut runner.node, 0);
         while runner.node.poll_event().is_some() {}
         introduce(&mut runner.node, 5);

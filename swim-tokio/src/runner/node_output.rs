@@ -25,9 +25,9 @@ impl Runner {
         while let Some(decision) = self.node.poll_decision() {
             self.shared.decisions.send(decision);
         }
-        // Let the layer handle all events before the `SharedMemberTable` is updated. Otherwise a
-        // restarted member could be listed with the layer's data about its previous process.
-        let events: Vec<_> = iter::from_fn(|| self.extension.poll_event(&mut self.node)).collect();
+        // Let the layers handle all events before the `SharedMemberTable` is updated. Otherwise a
+        // restarted member could be listed with a layer's data about its previous process.
+        let events: Vec<_> = iter::from_fn(|| self.layered().poll_event()).collect();
         for event in events {
             self.handle_event(event);
         }

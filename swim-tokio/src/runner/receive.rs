@@ -2,10 +2,12 @@
 
 use std::net::SocketAddr;
 
-use swim_protocol::Instant;
 use swim_protocol::driver::Discovery;
+use swim_protocol::layer::Layer;
+use swim_protocol::{Instant, Layered};
 use tokio::task;
 
+use crate::layer::Extension;
 use crate::network::{DatagramInfo, PortUnreachable};
 
 use super::Runner;
@@ -34,6 +36,7 @@ impl Runner {
         self.read_broadcasts();
         for (peer, quote) in errors {
             self.node.handle_quoted_port_unreachable(peer, &quote, read_until);
+            self.layers.handle_port_unreachable(&mut self.node, peer, read_until);
             self.monitors.handle_port_unreachable(&mut self.node, peer, read_until);
             self.flush_node_output();
         }
@@ -103,7 +106,8 @@ impl Runner {
         // The node counts rejected packets and may respond to them. Read the clock after receiving
         // each datagram, because a layer may rely on the time not being earlier than the arrival.
         let now = self.clock.now();
-        let accepted = self.extension.handle_datagram(&mut self.node, (from, datagram), now);
+        let accepted =
+            Layered::new(&mut self.node, &mut self.layers).handle_datagram(from, datagram, now);
         if let Ok(received) = &accepted {
             self.monitors.handle_packet(received, now);
         }
@@ -114,7 +118,8 @@ impl Runner {
             }
         }
         self.flush_node_output();
-        self.with_extension(|extension, member| extension.after_datagram(member));
+        // This comes after the membership events, because one may concern the sender of a frame.
+        self.call_extensions(Extension::after_datagram);
     }
 
     /// Drains the ICMP error queue and returns the "port unreachable" errors.

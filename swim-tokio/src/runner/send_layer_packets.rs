@@ -1,7 +1,8 @@
-//! Sends the packets of the extension's layer, in batches and after the membership packets.
+//! Sends the packets of the layers, in batches and after the membership packets.
 
 use std::future;
 
+use swim_protocol::Layered;
 use tokio::task;
 
 use crate::network::SocketOrTransport;
@@ -44,9 +45,8 @@ impl Runner {
         let now = self.clock.now();
         for _ in 0..MAX_PACKETS_PER_BATCH {
             // The node's packets have already been flushed, so this packet belongs to a layer.
-            let Some(transmit) =
-                self.extension.poll_transmit(&mut self.node, now, &mut self.send_buffer)
-            else {
+            let mut layered = Layered::new(&mut self.node, &mut self.layers);
+            let Some(transmit) = layered.poll_transmit(now, &mut self.send_buffer) else {
                 return LayerSendStatus::Empty;
             };
             let is_sent = self.send_packet(&transmit);

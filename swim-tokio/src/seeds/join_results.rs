@@ -25,7 +25,7 @@ pub enum JoinFailure {
     #[error("no response yet")]
     NoResponse,
     /// The seed has admitted this member, but the member list was not complete within
-    /// [`Options::join_timeout`](crate::Options::join_timeout). The member stays in the cluster and
+    /// [`Builder::join_timeout`](crate::Builder::join_timeout). The member stays in the cluster and
     /// keeps fetching the list; see [`Swim::wait_synchronized`](crate::Swim::wait_synchronized).
     #[error("admitted, but the member list has not arrived yet; check for packet loss")]
     SyncTimedOut,
@@ -49,7 +49,7 @@ pub enum JoinFailure {
     #[error("cannot read the packets of this member; it uses key {0}")]
     PacketsRejected(KeyId),
     /// The seed cannot reach this member at the address set by
-    /// [`Options::advertise`](crate::Options::advertise). See
+    /// [`Builder::advertise`](crate::Builder::advertise). See
     /// [`Event::AddressUnreachable`](swim_protocol::Event::AddressUnreachable).
     #[error("cannot reach this member at {advertised}; its packets come from {observed}")]
     AddressUnreachable {
@@ -70,7 +70,7 @@ pub enum JoinFailure {
     /// member.
     #[error("its address leads back to this member")]
     Hairpin,
-    /// The seed is outside [`Options::allow`](crate::Options::allow). A host name is resolved again
+    /// The seed is outside [`Builder::allow`](crate::Builder::allow). A host name is resolved again
     /// later, but an IP address is not retried.
     #[error("outside the allowed networks")]
     NotAllowed,

@@ -27,7 +27,7 @@ const MAX_PENDING_LOOKUPS: usize = 64;
 
 type ResolveFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
-/// Resolves the host names of seeds. Set it in [`Options::resolver`](crate::Options::resolver).
+/// Resolves the host names of seeds. Set it with [`Builder::resolver`](crate::Builder::resolver).
 ///
 /// The default is the system resolver. To use a DNS library or a service registry instead, provide
 /// a function that takes the host and port:
@@ -35,15 +35,13 @@ type ResolveFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + 
 /// ```
 /// use std::net::SocketAddr;
 /// use swim_tokio::net::Resolver;
-/// use swim_tokio::Options;
+/// use swim_tokio::Swim;
 ///
-/// let bind: SocketAddr = "0.0.0.0:7946".parse().unwrap();
 /// let resolver = Resolver::new(|host, port| async move {
 ///     let found = ask_the_registry(&host).await?;
 ///     Ok(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
 /// });
-/// let mut options = Options::new(bind);
-/// options.resolver = resolver;
+/// let builder = Swim::builder("db-1").resolver(resolver);
 /// # async fn ask_the_registry(_: &str) -> std::io::Result<Vec<std::net::IpAddr>> { Ok(vec![]) }
 /// ```
 #[derive(Clone)]
@@ -52,7 +50,7 @@ pub struct Resolver(Arc<dyn Fn(String, u16) -> ResolveFuture + Send + Sync>);
 impl Resolver {
     /// Creates a resolver from `look_up`, which returns all addresses of a host, with the given
     /// port. The returned future runs on the member's runtime and must not block. It is dropped
-    /// after [`Options::resolve_timeout`](crate::Options::resolve_timeout).
+    /// after [`Builder::resolve_timeout`](crate::Builder::resolve_timeout).
     pub fn new<F, L>(look_up: F) -> Self
     where
         F: Fn(String, u16) -> L + Send + Sync + 'static,
@@ -90,7 +88,7 @@ pub enum ResolveError {
         reason: String,
     },
     /// The resolver did not respond within
-    /// [`Options::resolve_timeout`](crate::Options::resolve_timeout).
+    /// [`Builder::resolve_timeout`](crate::Builder::resolve_timeout).
     #[error("cannot resolve: the resolver timed out")]
     TimedOut,
     /// The host name exists but has no addresses.

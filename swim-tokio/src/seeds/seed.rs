@@ -86,7 +86,7 @@ impl Seed {
 
     /// Resolves this seed to all of its addresses with the system resolver. This is useful for
     /// settings that do not accept host names, such as
-    /// [`Options::advertise`](crate::Options::advertise).
+    /// [`Builder::advertise`](crate::Builder::advertise).
     ///
     /// # Errors
     ///

@@ -8,7 +8,7 @@ use swim_tokio::error::BindError;
 use swim_tokio::swim_protocol::error::InitError;
 use swim_tokio::{Config, Status};
 
-use crate::common::{Peer, WithOptions, completes, eventually, options};
+use crate::common::{Peer, builder, completes, eventually};
 
 #[tokio::test]
 async fn a_member_occupies_one_udp_port_and_no_tcp_port() {
@@ -22,7 +22,7 @@ async fn a_member_occupies_one_udp_port_and_no_tcp_port() {
 async fn a_port_in_use_is_named() {
     let peer = Peer::named("first").await;
     let bind = peer.swim.local_addr();
-    let error = swim_tokio::bind(options("second").with_bind(bind)).await.expect_err("in use");
+    let error = builder("second").bind(bind).build().await.expect_err("in use");
     assert!(matches!(error, BindError::PortInUse { address, .. } if address == bind), "{error:?}");
     assert!(error.to_string().contains(&bind.to_string()), "{error}");
 }
@@ -30,7 +30,7 @@ async fn a_port_in_use_is_named() {
 #[tokio::test]
 async fn an_address_of_another_machine_cannot_be_bound() {
     let bind = "198.51.100.7:0".parse().expect("an address");
-    let error = swim_tokio::bind(options("lost").with_bind(bind)).await.expect_err("not here");
+    let error = builder("lost").bind(bind).build().await.expect_err("not here");
     assert!(matches!(error, BindError::Socket { address, .. } if address == bind), "{error:?}");
     assert!(error.source().is_some(), "the system's reason is kept");
 }
@@ -39,19 +39,19 @@ async fn an_address_of_another_machine_cannot_be_bound() {
 async fn an_invalid_config_starts_no_member_and_releases_the_port() {
     let bind = free_address();
     let config = Config::lan().with_gossip_nodes(0);
-    let error = swim_tokio::bind(options("bad").with_bind(bind).with_config(config)).await;
+    let error = builder("bad").bind(bind).config(config).build().await;
     let error = error.expect_err("gossip_nodes is 0");
     assert!(matches!(error, BindError::Node(InitError::Config(_))), "{error:?}");
-    Peer::start(options("good").with_bind(bind)).await;
+    Peer::start(builder("good").bind(bind)).await;
 }
 
 #[tokio::test]
 async fn a_member_bound_to_all_addresses_advertises_one_of_them() {
-    let bind = "0.0.0.0:0".parse().expect("an address");
-    let peer = Peer::start(options("everywhere").with_bind(bind)).await;
+    let bind = "0.0.0.0:0";
+    let peer = Peer::start(builder("everywhere").bind(bind)).await;
     assert!(!peer.addr().ip().is_unspecified(), "{}", peer.addr());
     assert_eq!(peer.addr().port(), peer.swim.local_addr().port());
-    let other = Peer::start(options("other").with_bind(bind)).await;
+    let other = Peer::start(builder("other").bind(bind)).await;
     other.join(&peer).await;
 }
 
@@ -60,8 +60,8 @@ async fn a_member_bound_to_all_addresses_advertises_one_of_them() {
 async fn a_running_member_can_be_given_another_address_to_advertise() {
     let (first, other) = (Peer::named("first").await, Peer::named("other").await);
     let bind = SocketAddr::from(([0, 0, 0, 0], 0));
-    let advertise = Some(SocketAddr::from(([127, 0, 0, 2], 0)));
-    let moved = Peer::start(options("moved").with_bind(bind).with_advertise(advertise)).await;
+    let advertise = SocketAddr::from(([127, 0, 0, 2], 0));
+    let moved = Peer::start(builder("moved").bind(bind).advertise(advertise)).await;
     for peer in [&other, &moved] {
         peer.join(&first).await;
     }
@@ -78,9 +78,8 @@ async fn a_running_member_can_be_given_another_address_to_advertise() {
 #[tokio::test]
 async fn what_is_advertised_need_not_be_what_is_bound() {
     let bind = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-    let advertise = Some(SocketAddr::from(([127, 0, 0, 2], 0)));
-    let peer =
-        Peer::start(options("two-addresses").with_bind(bind).with_advertise(advertise)).await;
+    let advertise = SocketAddr::from(([127, 0, 0, 2], 0));
+    let peer = Peer::start(builder("two-addresses").bind(bind).advertise(advertise)).await;
     let port = peer.swim.local_addr().port();
     assert_eq!(peer.addr(), SocketAddr::from(([127, 0, 0, 2], port)));
     let other = Peer::named("other").await;
@@ -97,8 +96,8 @@ async fn members_join_over_ipv6() {
         return;
     }
     let bind = SocketAddr::from((Ipv6Addr::LOCALHOST, 0));
-    let first = Peer::start(options("first").with_bind(bind)).await;
-    let second = Peer::start(options("second").with_bind(bind)).await;
+    let first = Peer::start(builder("first").bind(bind)).await;
+    let second = Peer::start(builder("second").bind(bind)).await;
     second.join(&first).await;
     assert_eq!(first.swim.member(second.id()).and_then(|it| it.address), Some(second.addr()));
 }
@@ -109,13 +108,13 @@ async fn a_dual_stack_member_joins_both_families() {
         return;
     }
     let bind = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
-    let both = Peer::start(options("both").with_bind(bind)).await;
+    let both = Peer::start(builder("both").bind(bind)).await;
     let port = both.swim.local_addr().port();
     let over_v4 = Peer::named("over-v4").await;
     let admissions = over_v4.swim.join(&[SocketAddr::from(([127, 0, 0, 1], port))]).await;
     assert_eq!(admissions.first().map(|(_, result)| result.clone()), Some(Ok(both.id())));
     let bind = SocketAddr::from((Ipv6Addr::LOCALHOST, 0));
-    let over_v6 = Peer::start(options("over-v6").with_bind(bind)).await;
+    let over_v6 = Peer::start(builder("over-v6").bind(bind)).await;
     let admissions = over_v6.swim.join(&[SocketAddr::from((Ipv6Addr::LOCALHOST, port))]).await;
     assert_eq!(admissions.first().map(|(_, result)| result.clone()), Some(Ok(both.id())));
 
@@ -126,7 +125,7 @@ async fn a_dual_stack_member_joins_both_families() {
     }
     // A dual-stack member can also initiate the join, by sending to an IPv4 seed.
     let bind = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
-    let newcomer = Peer::start(options("newcomer").with_bind(bind)).await;
+    let newcomer = Peer::start(builder("newcomer").bind(bind)).await;
     let admissions = newcomer.swim.join(&[over_v4.addr()]).await;
     assert_eq!(admissions, [(over_v4.addr().into(), Ok(over_v4.id()))]);
 }

@@ -2,18 +2,18 @@
 
 use std::net::SocketAddr;
 
-use swim_tokio::Options;
+use swim_tokio::Builder;
 use swim_tokio::error::BindError;
 use swim_tokio::net::{JoinFailure, Network};
 
-use crate::common::{Peer, WithOptions, completes, eventually, options};
+use crate::common::{Peer, builder, completes, eventually};
 
-fn networks(texts: &[&str]) -> Option<Vec<Network>> {
-    Some(texts.iter().map(|text| text.parse().expect("a network")).collect())
+fn networks(texts: &[&str]) -> Vec<Network> {
+    texts.iter().map(|text| text.parse().expect("a network")).collect()
 }
 
-fn allowing(name: &str, texts: &[&str]) -> Options {
-    options(name).with_allow(networks(texts))
+fn allowing(name: &str, texts: &[&str]) -> Builder {
+    builder(name).allow(networks(texts))
 }
 
 #[tokio::test]
@@ -43,8 +43,8 @@ async fn packets_from_other_networks_are_dropped() {
 #[tokio::test]
 async fn a_member_that_is_not_on_the_list_is_not_admitted() {
     let peer = Peer::start(allowing("peer", &["127.0.0.1/32"])).await;
-    let bind = "127.0.0.2:0".parse().expect("an address");
-    let unknown_node = Peer::start(options("unknown").with_bind(bind)).await;
+    let bind = "127.0.0.2:0";
+    let unknown_node = Peer::start(builder("unknown").bind(bind)).await;
     unknown_node.swim.join_in_background([peer.addr()]).await;
     eventually("denied", || peer.swim.diagnostics().socket_stats().datagrams_denied > 0).await;
     assert_eq!(peer.swim.members().len(), 1);
@@ -54,8 +54,8 @@ async fn a_member_that_is_not_on_the_list_is_not_admitted() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_member_in_another_network_is_not_learned_by_gossip() {
-    let bind = "127.0.0.2:0".parse().expect("an address");
-    let unknown_node = Peer::start(options("unknown").with_bind(bind)).await;
+    let bind = "127.0.0.2:0";
+    let unknown_node = Peer::start(builder("unknown").bind(bind)).await;
     let liberal = Peer::named("liberal").await;
     unknown_node.join(&liberal).await;
     let strict = Peer::start(allowing("strict", &["127.0.0.1/32"])).await;
@@ -79,11 +79,13 @@ async fn a_seed_in_another_network_is_not_contacted() {
 #[tokio::test]
 async fn a_member_the_others_may_not_reach_is_not_started() {
     let outside = allowing("outside", &["10.0.0.0/8"]);
-    let error = swim_tokio::bind(outside).await.expect_err("127.0.0.1 is outside");
+    let error = outside.build().await.expect_err("127.0.0.1 is outside");
     let BindError::NotAllowed { advertised } = error else { panic!("{error}") };
     assert_eq!(advertised.ip(), SocketAddr::from(([127, 0, 0, 1], 0)).ip());
-    let advertise = Some("10.0.0.1:7946".parse().expect("an address"));
-    let _ = swim_tokio::bind(allowing("inside", &["10.0.0.0/8"]).with_advertise(advertise))
+    let advertise = "10.0.0.1:7946".parse().expect("an address");
+    let _ = allowing("inside", &["10.0.0.0/8"])
+        .advertise(advertise)
+        .build()
         .await
         .expect("what it advertises counts");
 }

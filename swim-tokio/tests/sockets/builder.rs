@@ -3,11 +3,7 @@
 use swim_tokio::Swim;
 use swim_tokio::error::{BindError, CallError, TagsError};
 
-use crate::common::{Peer, WithOptions, completes, eventually, fast, member_address, options};
-
-fn builder(name: &str) -> swim_tokio::Builder {
-    Swim::builder(name).bind(member_address()).config(fast())
-}
+use crate::common::{Peer, builder, completes, eventually};
 
 #[tokio::test]
 async fn members_see_names_tags_and_their_changes() {
@@ -58,7 +54,7 @@ async fn a_runner_can_be_run_by_hand_and_no_event_is_missed() {
 
 #[tokio::test]
 async fn metadata_of_another_form_has_no_tags_to_set() {
-    let options = options("a").with_metadata(b"{}".to_vec());
-    let peer = Peer::start(options).await;
+    let builder = builder("a").metadata(b"{}".to_vec());
+    let peer = Peer::start(builder).await;
     assert_eq!(peer.swim.set_tag("a", "b").await, Err(CallError::Rejected(TagsError::NoName)));
 }

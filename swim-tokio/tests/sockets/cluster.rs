@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime};
 
 use swim_tokio::error::CallError;
-use swim_tokio::{Event, Options, Status};
+use swim_tokio::{Builder, Event, Status};
 
-use crate::common::{Peer, WithOptions, cluster, completes, event, eventually, fast, options};
+use crate::common::{Peer, builder, cluster, completes, event, eventually, fast};
 
 #[tokio::test]
 async fn five_members_know_each_other() {
@@ -55,7 +55,7 @@ async fn a_member_has_an_rtt_and_a_status_timestamp() {
 #[tokio::test]
 async fn the_dead_are_forgotten_in_time() {
     let config = fast().with_tombstone_timeout(Duration::from_secs(1));
-    let witness = Peer::start(options("witness").with_config(config)).await;
+    let witness = Peer::start(builder("witness").config(config)).await;
     let crashed = Peer::named("crashed").await;
     crashed.join(&witness).await;
     crashed.swim.shutdown().await;
@@ -92,7 +92,7 @@ async fn a_restart_is_reported_although_no_member_noticed_the_exit() {
     let mut events = first.swim.events();
     let address = second.swim.local_addr();
     second.swim.shutdown().await;
-    let restarted = Peer::start(options("second").with_bind(address)).await;
+    let restarted = Peer::start(builder("second").bind(address)).await;
     restarted.swim.join_in_background(&[first.addr()]).await;
     let member = event(&mut events, Event::MemberRestarted(restarted.id())).await;
     assert_eq!(member.expect("about a member").status, Status::Alive);
@@ -148,7 +148,7 @@ async fn a_member_knows_itself_before_it_runs() {
     let bind = SocketAddr::from(([127, 0, 0, 1], 0));
     let metadata = b"hello".to_vec();
     let (swim, _runner) =
-        swim_tokio::bind(Options::new(bind).with_metadata(metadata)).await.expect("loopback");
+        Builder::default().bind(bind).metadata(metadata).build().await.expect("loopback");
     let local = swim.member(swim.id()).expect("itself");
     assert_eq!(local.address, Some(swim.advertised_addr()));
     assert_eq!(&*local.metadata, b"hello");
@@ -173,8 +173,8 @@ async fn a_member_sees_at_once_what_it_did_to_itself() {
 #[ignore = "slow"]
 async fn a_member_that_said_it_would_sleep_is_not_suspected_until_it_is_due() {
     let config = fast().with_tuning(|tuning| tuning.sleep_margin = Duration::from_millis(100));
-    let sleeper = Peer::start(options("sleeper").with_config(config)).await;
-    let friend = Peer::start(options("friend").with_config(config)).await;
+    let sleeper = Peer::start(builder("sleeper").config(config)).await;
+    let friend = Peer::start(builder("friend").config(config)).await;
     sleeper.join(&friend).await;
     let mut events = sleeper.swim.events();
     let mut seen = friend.swim.events();

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_tokio::error::LeaveError;
-use swim_tokio::{Event, Events, Options, Status, Update};
+use swim_tokio::{Event, Events, Status, Update};
 
-use crate::common::{Peer, WithOptions, completes, event, eventually, options};
+use crate::common::{Peer, builder, completes, event, eventually, fast};
 
 /// Two members with the same name, and a third member that knows both. The loser soon checks
 /// whether the winner is still alive.
@@ -19,9 +19,8 @@ struct ConflictingMembers {
 
 async fn start_conflict() -> ConflictingMembers {
     let twin = || {
-        let Options { config, .. } = options("");
-        let config = config.with_reconnect_interval(Duration::from_millis(200));
-        Peer::start(options("twin").with_config(config))
+        let config = fast().with_reconnect_interval(Duration::from_millis(200));
+        Peer::start(builder("twin").config(config))
     };
     let (common, one, other) = (Peer::named("common").await, twin().await, twin().await);
     let (mut events_of_one, mut events_of_other) = (one.swim.events(), other.swim.events());

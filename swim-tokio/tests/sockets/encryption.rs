@@ -4,15 +4,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_tokio::config::Encryption;
 use swim_tokio::encryption::{EncryptionMode, Key, KeyId, KeyRing};
 use swim_tokio::net::JoinFailure;
 use swim_tokio::swim_protocol::encryption::KEY_LEN;
 use swim_tokio::swim_protocol::wire::OuterHeader;
-use swim_tokio::{Event, Events, Options, Status, Update};
+use swim_tokio::{Builder, Event, Events, Status, Update};
 use tokio::time;
 
-use crate::common::{DEADLINE, Peer, WithOptions, cluster, completes, eventually, options};
+use crate::common::{DEADLINE, Peer, builder, cluster, completes, eventually};
 
 /// Long enough to probe all members several times, and to report a suspicion.
 const SETTLE_TIME: Duration = Duration::from_millis(1_200);
@@ -28,8 +27,8 @@ fn ring(first: u8, second: u8) -> KeyRing {
     ring
 }
 
-fn encrypted(name: &str, number: u8) -> Options {
-    options(name).with_encryption(Encryption::new(KeyRing::new(key(number))))
+fn encrypted(name: &str, number: u8) -> Builder {
+    builder(name).keys(KeyRing::new(key(number)))
 }
 
 async fn encrypted_cluster(count: usize, number: u8) -> Vec<Peer> {
@@ -143,7 +142,7 @@ async fn a_member_that_missed_a_change_of_keys_learns_which_key_it_lacks() {
     for peer in &peers {
         peer.swim.set_keys(KeyRing::new(key(2)), EncryptionMode::Require).await.expect("capacity");
     }
-    let late = Peer::start(encrypted("peer-2", 1).with_bind(bind)).await;
+    let late = Peer::start(encrypted("peer-2", 1).bind(bind)).await;
     let (mut events, mut events_there) = (late.swim.events(), peers[0].swim.events());
     late.swim.join_in_background([peers[0].addr()]).await;
     assert_eq!(unknown_key(&mut events, peers[0].addr()).await, key(2).id());

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use swim_tokio::{Event, Label, Status, Update};
 
-use crate::common::{Peer, WithOptions, completes, event, eventually, fast, options};
+use crate::common::{Peer, builder, completes, event, eventually, fast};
 
 const MAX_UPDATES: usize = 4;
 const CHANGES: u8 = 12;
 
 /// A member with a small buffer, and another that keeps changing its metadata.
 async fn pair() -> (Peer, Peer) {
-    let watcher = Peer::start(options("watcher").with_subscriber_capacity(MAX_UPDATES)).await;
+    let watcher = Peer::start(builder("watcher").subscriber_capacity(MAX_UPDATES)).await;
     let restless = Peer::named("restless").await;
     restless.join(&watcher).await;
     (watcher, restless)
@@ -86,7 +86,7 @@ async fn events_are_logged_and_problems_are_warnings() {
     tracing::subscriber::set_global_default(log).expect("the first");
 
     let config = fast().with_label(Label::new("other"));
-    let other = Peer::start(options("other").with_config(config)).await;
+    let other = Peer::start(builder("other").config(config)).await;
     let [first, second] = [Peer::named("first").await, Peer::named("second").await];
     second.join(&first).await;
     completes("join", first.swim.join(&[other.addr()])).await;
@@ -94,6 +94,6 @@ async fn events_are_logged_and_problems_are_warnings() {
     let has = |level: &str, text: &str| {
         log.lines().any(|line| line.contains(level) && line.contains(text))
     };
-    assert!(has("INFO", &format!("{} at {} joined", second.id(), second.addr())), "{log}");
+    assert!(has("INFO", &format!("second at {} joined", second.addr())), "{log}");
     assert!(has("WARN", &other.addr().to_string()), "{log}");
 }

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use swim_test_support::free_address;
 use swim_tokio::net::{JoinFailure, RejectReason, Seed};
-use swim_tokio::{Config, Event, Label, Options, Status, Update};
+use swim_tokio::{Builder, Event, Label, Status, Update};
 use tokio::net::UdpSocket;
 use tokio::time;
 
-use crate::common::{Peer, WithOptions, completes, event, eventually, fast, options};
+use crate::common::{Peer, builder, completes, event, eventually, fast};
 
-fn with_short_deadline(name: &str) -> Options {
-    options(name).with_join_timeout(Duration::from_millis(600))
+fn with_short_deadline(name: &str) -> Builder {
+    builder(name).join_timeout(Duration::from_millis(600))
 }
 
 #[tokio::test]
@@ -32,7 +32,7 @@ async fn a_silent_seed_is_reported_and_contacted_again() {
     assert_eq!(admissions, [(address.into(), Err(JoinFailure::NoResponse))]);
 
     drop(silent);
-    let late = Peer::start(options("late").with_bind(address)).await;
+    let late = Peer::start(builder("late").bind(address)).await;
     event(&mut events, Event::Joined { seed: address, by: late.id() }).await;
 }
 
@@ -50,14 +50,14 @@ async fn an_unresponsive_seed_is_reported_once_until_it_responds() {
     let next = time::timeout(Duration::from_secs(3), events.next()).await;
     assert!(next.is_err(), "{next:?}");
 
-    let late = Peer::start(options("late").with_bind(address)).await;
+    let late = Peer::start(builder("late").bind(address)).await;
     event(&mut events, Event::Joined { seed: address, by: late.id() }).await;
 }
 
 #[tokio::test]
 async fn a_seed_of_another_cluster_rejects_the_join() {
     let config = fast().with_label(Label::new("other"));
-    let other = Peer::start(options("other").with_config(config)).await;
+    let other = Peer::start(builder("other").config(config)).await;
     let joiner = Peer::named("joiner").await;
     let admissions = completes("join", joiner.swim.join(&[other.addr()])).await;
     let refused = JoinFailure::Rejected(RejectReason::OtherCluster);
@@ -109,7 +109,8 @@ async fn a_dropped_join_is_not_repeated() {
     // Drain the packets that were in flight before the call was dropped.
     joiner.swim.diagnostics().stats().await.expect("it runs");
     while silent.try_recv_from(&mut buffer).is_ok() {}
-    let several_retries = Config::local().max_join_retry() * 2;
+    // Twice the longest delay between two attempts in `Config::local`.
+    let several_retries = Duration::from_secs(4);
     let contacted_again = time::timeout(several_retries, silent.recv_from(&mut buffer)).await;
     assert!(contacted_again.is_err(), "still contacted");
 }
@@ -121,7 +122,7 @@ async fn a_background_join_needs_no_waiting_call() {
     let joiner = Peer::named("joiner").await;
     assert_eq!(joiner.swim.join_in_background(&[address]).await, []);
     drop(silent);
-    let late = Peer::start(options("late").with_bind(address)).await;
+    let late = Peer::start(builder("late").bind(address)).await;
     eventually("joined", || joiner.sees(late.id(), Status::Alive)).await;
 }
 

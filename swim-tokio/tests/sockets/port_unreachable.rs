@@ -6,7 +6,7 @@ use std::time::Duration;
 use swim_tokio::{Config, Status};
 use tokio::time;
 
-use crate::common::{Peer, WithOptions, cluster, completes, eventually, options};
+use crate::common::{Peer, builder, cluster, completes, eventually};
 
 #[tokio::test]
 async fn a_crash_on_a_live_host_is_reported_by_icmp() {
@@ -37,7 +37,7 @@ async fn an_application_that_cannot_reach_a_member_can_probe_it_at_once() {
     let config = Config::local().with_probe_interval(Duration::from_secs(3_600));
     let mut peers = Vec::new();
     for name in ["a", "b", "c", "d"] {
-        let peer = Peer::start(options(name).with_config(config)).await;
+        let peer = Peer::start(builder(name).config(config)).await;
         if let Some(seed) = peers.first() {
             peer.join(seed).await;
         }
@@ -57,11 +57,9 @@ async fn an_application_that_cannot_reach_a_member_can_probe_it_at_once() {
 
 #[tokio::test]
 async fn a_dual_stack_member_learns_it_too() {
-    let bind = "[::]:0".parse().expect("an address");
-    let advertise = "127.0.0.1:0".parse().ok();
-    let Ok((swim, runner)) =
-        swim_tokio::bind(options("both").with_bind(bind).with_advertise(advertise)).await
-    else {
+    let bind = "[::]:0";
+    let advertise = "127.0.0.1:0".parse().expect("an address");
+    let Ok((swim, runner)) = builder("both").bind(bind).advertise(advertise).build().await else {
         return swim_test_support::skip("IPv6");
     };
     let both = Peer { swim, task: tokio::spawn(runner.run()) };

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use swim_tokio::error::{CallError, Closed, LeaveError};
 use tokio::runtime::Handle;
 
-use crate::common::{Peer, WithOptions, cluster, completes, eventually, options};
+use crate::common::{Peer, builder, cluster, completes, eventually};
 
 fn tasks() -> usize {
     Handle::current().metrics().num_alive_tasks()
@@ -20,7 +20,7 @@ async fn shutdown_stops_every_task_and_frees_the_port() {
     completes("shutdown", peer.swim.shutdown()).await;
     completes("the runner", peer.task).await.expect("it did not panic");
     assert_eq!(tasks(), tasks_before);
-    Peer::start(options("next").with_bind(peer.swim.local_addr())).await;
+    Peer::start(builder("next").bind(peer.swim.local_addr())).await;
 }
 
 #[tokio::test]
@@ -43,7 +43,7 @@ async fn a_dropped_runner_stops_the_member() {
     completes("shutdown", peer.swim.shutdown()).await;
     let bind: SocketAddr = peer.swim.local_addr();
     let is_free = async {
-        while swim_tokio::bind(options("next").with_bind(bind)).await.is_err() {
+        while builder("next").bind(bind).build().await.is_err() {
             tokio::task::yield_now().await;
         }
     };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use swim_tokio::error::BindError;
 use swim_tokio::net::{Inbox, Resolver, Transport};
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{Swim, Update};
+use swim_tokio::{Config, Swim, Update};
 use tokio::time::{self, Instant};
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -96,8 +96,8 @@ async fn an_isolated_member_finds_a_cluster_at_new_addresses_through_the_name_of
         let seed = Arc::clone(&seed);
         move |_, _| std::future::ready(Ok(vec![*seed.lock().unwrap()]))
     });
-    let survivor = network.builder("survivor").options(|options| options.resolver = resolver);
-    let survivor = survivor.options(|options| options.config.isolation_timeout = Duration::MAX);
+    let survivor = network.builder("survivor").resolver(resolver);
+    let survivor = survivor.config(Config::lan().with_isolation_timeout(Duration::MAX));
     let survivor = survivor.join("cluster.example.org").start().await.unwrap();
     sleep(30).await;
     for swim in old {

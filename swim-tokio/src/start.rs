@@ -1,0 +1,224 @@
+//! Creates a member from the settings in its [`Builder`].
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use swim_protocol::driver::ICMP_CAPABILITY;
+use swim_protocol::limits::MAX_SEED_NAMES;
+use swim_protocol::storage::Growable;
+use swim_protocol::{Identity, NodeId};
+
+use crate::builder::Builder;
+use crate::handle::Swim;
+use crate::lock::NonPoisoningMutex;
+use crate::network::{
+    AdvertisedAddress, DatagramSocket, IpAllowList, ReachabilityCache, SocketOrTransport,
+    icmp_errors,
+};
+use crate::random::RandomSource;
+use crate::runner::Runner;
+use crate::seeds::{DnsLookupTasks, JoinFailure, Seed, SeedAddressFilter};
+use crate::shared::{BindError, BroadcastChannel, Clock, Node, Shared};
+
+/// The maximum length of the metadata stored for each member, in bytes.
+const MAX_METADATA_LEN: usize = 512;
+
+/// # Starting
+impl Builder {
+    /// Binds the socket and spawns the member as a task on the current tokio runtime. This method
+    /// does not wait for a seed to respond, because the first member of a cluster has no peer to
+    /// wait for. Call [`Swim::wait_synchronized`] before you rely on the member list.
+    ///
+    /// The task runs until [`Swim::shutdown`] is called, the runtime shuts down, or the member has
+    /// left and all of its handles have been dropped. The runtime must have timers enabled, and
+    /// also I/O unless you use a custom [transport](Self::transport).
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`BindError`] if the address cannot be bound or a setting is invalid. No socket is
+    /// left open.
+    pub async fn start(self) -> Result<Swim, BindError> {
+        let (swim, runner) = self.build().await?;
+        tokio::spawn(runner.run());
+        Ok(swim)
+    }
+
+    /// Like [`start`](Self::start), but returns the [`Runner`] instead of spawning it. Use this
+    /// method to choose the task or runtime yourself, or to subscribe to [events](Swim::events)
+    /// before the first one can occur.
+    ///
+    /// ```no_run
+    /// # use swim_tokio::Swim;
+    /// # async fn start() -> Result<(), swim_tokio::error::BindError> {
+    /// let (swim, runner) = Swim::builder("cache-1").join("cache-2:7946").build().await?;
+    /// let mut events = swim.events();
+    /// tokio::spawn(runner.run());
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`start`](Self::start).
+    pub async fn build(mut self) -> Result<(Swim, Runner), BindError> {
+        let channel = self.take_channel()?;
+        let local_addr = channel.udp_socket().map_or(self.bind, |udp| udp.local_addr);
+        let allow = IpAllowList::new(self.allow.as_deref());
+        let advertised = AdvertisedAddress::new(local_addr, self.advertise, allow.clone());
+        let address = advertised.address;
+        // An empty list asks for a member that stays alone.
+        if self.allow != Some(Vec::new()) && !allow.permits(address) {
+            return Err(BindError::NotAllowed { advertised: address });
+        }
+        let clock = Clock::start(self.test_start_time);
+        let node = self.new_node(address, &allow, clock)?;
+
+        let local = SeedAddressFilter {
+            local_addr,
+            advertised: NonPoisoningMutex::new(address),
+            allow,
+            routes: Arc::clone(channel.route_cache()),
+        };
+        let shared = Arc::new(Shared {
+            id: node.id(),
+            clock,
+            test_seed: self.test_seed,
+            local: Arc::new(local),
+            table: self.table,
+            updates: BroadcastChannel::new(self.subscriber_capacity),
+            decisions: BroadcastChannel::default(),
+            counters: NonPoisoningMutex::default(),
+        });
+        let mut runner = Runner::new(
+            node,
+            channel,
+            advertised,
+            Arc::clone(&shared),
+            DnsLookupTasks::new(self.resolver, self.resolve_timeout),
+            self.command_sender,
+            self.commands,
+        );
+        runner.layers = self.layers;
+        // Return seed errors now, because `Swim::seeds` does not list a broadcast seed whose setup
+        // failed.
+        for (seed, result) in runner.add_seeds(self.seeds, true).0 {
+            if let Err(source @ JoinFailure::Discovery(_)) = result {
+                return Err(BindError::Seed { seed, source });
+            }
+        }
+        let swim = Swim {
+            shared,
+            commands: runner.command_sender.clone(),
+            _token: runner.handles.subscribe(),
+            is_synchronized: runner.is_synchronized.subscribe(),
+            leave_state: runner.leave_state.subscribe(),
+            seeds: runner.seed_status.subscribe(),
+            join_timeout: self.join_timeout,
+        };
+        Ok((swim, runner))
+    }
+
+    /// Binds the socket now instead of at the start. Call [`bind`](Self::bind) or
+    /// [`transport`](Self::transport) first.
+    ///
+    /// Call this method before you read the state for [`resume`](Self::resume). Once this member
+    /// has the port, its previous process has stopped, and can no longer save a later incarnation.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`BindError`] if the address cannot be bound or a setting is invalid.
+    pub async fn open_socket(mut self) -> Result<Self, BindError> {
+        self.channel = Some(self.take_channel()?);
+        Ok(self)
+    }
+
+    /// Validates the settings, and returns the socket, which is opened unless it is already open.
+    fn take_channel(&mut self) -> Result<SocketOrTransport, BindError> {
+        if let Some(error) = self.error.take() {
+            return Err(error);
+        }
+        validate_seeds(&self.seeds)?;
+        if let Some(channel) = self.channel.take() {
+            return Ok(channel);
+        }
+        let address = self.bind;
+        if let Some(transport) = self.transport.clone() {
+            if address.ip().is_unspecified() || address.port() == 0 {
+                return Err(BindError::TransportAddress { address });
+            }
+            return Ok(SocketOrTransport::Custom {
+                transport,
+                route_cache: Arc::new(ReachabilityCache::new(address)),
+            });
+        }
+        DatagramSocket::open(address).map(SocketOrTransport::Udp).map_err(|source| {
+            match source.kind() {
+                io::ErrorKind::AddrInUse => BindError::PortInUse { address },
+                _ => BindError::Socket { address, source },
+            }
+        })
+    }
+
+    fn new_node(
+        &self,
+        address: SocketAddr,
+        allow: &IpAllowList,
+        clock: Clock,
+    ) -> Result<Node, BindError> {
+        let random = RandomSource::new(self.test_seed);
+        let id = self.id.unwrap_or_else(|| NodeId::from_random(random.next_u64()));
+        let reads_icmp = icmp_errors::IS_SUPPORTED && self.transport.is_none();
+        let icmp = if reads_icmp { ICMP_CAPABILITY } else { 0 };
+        let identity = Identity::new(id, address)
+            .with_metadata(&self.metadata)
+            .with_capabilities(self.capabilities | icmp)
+            .with_incarnation(self.incarnation)
+            .with_grace_period(self.grace_period);
+        let config = self.config.with_host_pings(self.config.host_pings && reads_icmp);
+        let storage = Growable::new(self.max_members, MAX_METADATA_LEN);
+        let secret = random.generate_secret().map_err(BindError::NoRandomness)?;
+        let now = clock.now();
+        let mut node = Node::new(identity, config, storage, secret, now)?;
+        node.track_changes();
+        if let Some(predicate) = allow.predicate() {
+            node.set_address_filter(predicate);
+        }
+        #[cfg(feature = "crypto")]
+        if let Some(keys) = self.keys.clone() {
+            let nonces = crate::random::new_nonce_params(clock.unix_time())
+                .map_err(BindError::NoRandomness)?;
+            node.set_keys(keys, self.encryption_mode, nonces, now)
+                .map_err(BindError::MetadataTooLong)?;
+        }
+        Ok(node)
+    }
+}
+
+fn validate_seeds(seeds: &[Seed]) -> Result<(), BindError> {
+    for (index, seed) in seeds.iter().enumerate() {
+        let error = match seed.parse_target() {
+            Err(error) => JoinFailure::Malformed(error),
+            Ok(_) if index >= MAX_SEED_NAMES => JoinFailure::TooManySeeds,
+            Ok(_) => continue,
+        };
+        return Err(BindError::Seed { seed: seed.clone(), source: error });
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn id(builder: Builder) -> NodeId {
+        builder.bind("127.0.0.1:0").build().await.unwrap().0.id()
+    }
+
+    #[tokio::test]
+    async fn an_explicit_id_overrides_the_name_and_the_default_is_random() {
+        assert_eq!(id(Swim::builder("db-1")).await, NodeId::from_name("db-1"));
+        assert_eq!(id(Swim::builder("db-1").id(NodeId::new(7))).await, NodeId::new(7));
+        assert_ne!(id(Builder::default()).await, id(Builder::default()).await);
+    }
+}

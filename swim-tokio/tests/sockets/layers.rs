@@ -1,0 +1,139 @@
+//! An application's own layers and extensions, in virtual time.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Layer, WritePacket};
+use swim_protocol::storage::Storage;
+use swim_protocol::{AcceptedPacket, Address, Incarnation, Instant, Node, NodeId, Transmit};
+use swim_tokio::error::Closed;
+use swim_tokio::layer::{Extension, LayerHandle};
+use swim_tokio::testing::TestNetwork;
+use swim_tokio::{Status, Swim};
+use tokio::time::{sleep, timeout};
+
+const REPORT: u8 = *APPLICATION_FRAME_KINDS.start();
+const SETTLE: Duration = Duration::from_secs(10);
+
+/// Sends numbers in frames of the given kind.
+struct Reports {
+    kind: u8,
+    outgoing: VecDeque<(NodeId, u32)>,
+    received: VecDeque<(NodeId, u32)>,
+}
+
+impl Reports {
+    fn new(kind: u8) -> Self {
+        Self { kind, outgoing: VecDeque::new(), received: VecDeque::new() }
+    }
+}
+
+impl<A: Address, S: Storage> Layer<A, S> for Reports {
+    fn capabilities(&self) -> u8 {
+        APPLICATION_CAPABILITY
+    }
+
+    fn handle_packet(&mut self, _: &mut Node<A, S>, packet: &AcceptedPacket<'_>, _: Instant) {
+        for frame in packet.frames().filter(|frame| frame.kind == self.kind) {
+            self.received.push_back((packet.sender, frame.read().unwrap()));
+        }
+    }
+
+    fn poll_transmit(&mut self, _: Instant, write: &mut WritePacket<'_, A>) -> Option<Transmit<A>> {
+        let (to, number) = self.outgoing.pop_front()?;
+        write(to, &mut |packet| _ = packet.write_frame(self.kind, &number))
+    }
+}
+
+async fn send(reports: &LayerHandle<Reports>, to: NodeId, number: u32) {
+    reports.call(move |layer, _| layer.outgoing.push_back((to, number))).await.unwrap();
+}
+
+async fn receive(reports: &LayerHandle<Reports>) -> Option<(NodeId, u32)> {
+    let received = timeout(SETTLE, reports.wait_for(|layer| layer.received.pop_front())).await;
+    received.ok().map(Result::unwrap)
+}
+
+/// Starts a member with two layers of the same type.
+async fn start(network: &TestNetwork, name: &str) -> (Swim, [LayerHandle<Reports>; 2]) {
+    let mut builder = network.builder(name).join("a");
+    let layers = [REPORT, REPORT + 1].map(|kind| builder.add_layer(Reports::new(kind)));
+    let swim = builder.start().await.unwrap();
+    sleep(SETTLE).await;
+    (swim, layers)
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_of_two_layers_exchanges_its_own_frames() {
+    let network = TestNetwork::new(1);
+    let (a, senders) = start(&network, "a").await;
+    let (b, receivers) = start(&network, "b").await;
+    send(&senders[0], b.id(), 7).await;
+    send(&senders[1], b.id(), 8).await;
+    assert_eq!(receive(&receivers[0]).await, Some((a.id(), 7)));
+    assert_eq!(receive(&receivers[1]).await, Some((a.id(), 8)));
+    assert_eq!(receivers[0].member(a.id()).unwrap().name(), Some("a"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_canceled_wait_takes_no_later_output() {
+    let network = TestNetwork::new(1);
+    let (a, [sender, _]) = start(&network, "a").await;
+    let (b, [receiver, _]) = start(&network, "b").await;
+    assert_eq!(receive(&receiver).await, None);
+    send(&sender, b.id(), 7).await;
+    assert_eq!(receive(&receiver).await, Some((a.id(), 7)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_layer_is_announced_without_raising_the_incarnation() {
+    let saved = Incarnation::new(41);
+    let mut builder = TestNetwork::new(1).builder("a").resume(saved, Duration::ZERO);
+    let reports = builder.add_layer(Reports::new(REPORT));
+    builder.start().await.unwrap();
+    sleep(SETTLE).await;
+    let local =
+        reports.call(|_, member| (member.node().incarnation(), member.node().local().capabilities));
+    assert_eq!(local.await, Ok((saved.next(), APPLICATION_CAPABILITY)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_handle_of_a_layer_does_not_keep_a_member_that_has_left_running() {
+    let (swim, [reports, _]) = start(&TestNetwork::new(1), "a").await;
+    swim.leave().await.unwrap();
+    drop(swim);
+    assert_eq!(timeout(SETTLE, reports.wait_for(|_| None::<()>)).await, Ok(Err(Closed)));
+    assert_eq!(reports.call(|_, _| ()).await, Err(Closed));
+}
+
+/// Delays a leave until it is opened.
+#[derive(Default)]
+struct Gate {
+    is_open: bool,
+}
+
+impl<A: Address, S: Storage> Layer<A, S> for Gate {}
+
+impl Extension for Gate {
+    fn prepare_leave(&mut self) -> bool {
+        self.is_open
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leave_waits_for_every_extension() {
+    let network = TestNetwork::new(1);
+    let (a, _) = start(&network, "a").await;
+    let (b, mut runner) = network.builder("b").join("a").build().await.unwrap();
+    let gates = [runner.extend(Gate::default()), runner.extend(Gate::default())];
+    tokio::spawn(runner.run());
+    sleep(SETTLE).await;
+
+    assert!(timeout(SETTLE, b.leave()).await.is_err());
+    for gate in gates.iter().rev() {
+        assert_eq!(a.member(b.id()).unwrap().status, Status::Alive);
+        gate.call(|gate, _| gate.is_open = true).await.unwrap();
+        sleep(SETTLE).await;
+    }
+    assert_eq!(a.member(b.id()).unwrap().status, Status::Left);
+}
