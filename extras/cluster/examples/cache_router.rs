@@ -3,8 +3,8 @@
 //! terminals:
 //!
 //! ```sh
-//! cargo run -p swim-tokio --example cache_router -- cache-1 127.0.0.1:7001
-//! cargo run -p swim-tokio --example cache_router -- cache-2 127.0.0.1:7002 127.0.0.1:7001
+//! cargo run -p swim-cluster --example cache_router -- cache-1 127.0.0.1:7001
+//! cargo run -p swim-cluster --example cache_router -- cache-2 127.0.0.1:7002 127.0.0.1:7001
 //! ```
 //!
 //! Type a key to look it up, or `-key` to invalidate it in all caches.

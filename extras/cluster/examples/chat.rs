@@ -1,8 +1,8 @@
 //! A peer-to-peer chat built on broadcasts. Run it in two terminals:
 //!
 //! ```sh
-//! cargo run -p swim-tokio --example chat -- alice 127.0.0.1:7001
-//! cargo run -p swim-tokio --example chat -- bob 127.0.0.1:7002 127.0.0.1:7001
+//! cargo run -p swim-cluster --example chat -- alice 127.0.0.1:7001
+//! cargo run -p swim-cluster --example chat -- bob 127.0.0.1:7002 127.0.0.1:7001
 //! ```
 
 use std::{env, error::Error};

@@ -1,8 +1,8 @@
 //! Cluster-wide feature flags, kept in the KV store. Run it in two terminals:
 //!
 //! ```sh
-//! cargo run -p swim-tokio --example feature_flags -- web-1 127.0.0.1:7001 flags.d
-//! cargo run -p swim-tokio --example feature_flags -- web-2 127.0.0.1:7002 flags.d 127.0.0.1:7001
+//! cargo run -p swim-cluster --example feature_flags -- web-1 127.0.0.1:7001 flags.d
+//! cargo run -p swim-cluster --example feature_flags -- web-2 127.0.0.1:7002 flags.d 127.0.0.1:7001
 //! ```
 //!
 //! Type `beta=on` to set a flag on all members, and `beta` to delete it. A flag outlives the member

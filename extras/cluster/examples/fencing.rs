@@ -1,6 +1,6 @@
 //! A store that uses fencing tokens to reject writes from a stale leader.
 //!
-//! `cargo run --example fencing --features views,testing`
+//! `cargo run -p swim-cluster --example fencing`
 //!
 //! The example runs three members on an in-memory network and takes about 20 seconds.
 

@@ -1,9 +1,9 @@
 //! Service discovery: instances register themselves, and a client tracks the healthy ones.
 //!
 //! ```text
-//! cargo run -p swim-tokio --example services -- serve api-1 10.0.0.1:7946 10.0.0.1:5000
-//! cargo run -p swim-tokio --example services -- serve api-2 10.0.0.2:7946 10.0.0.2:5000 10.0.0.1
-//! cargo run -p swim-tokio --example services -- find 10.0.0.3:7946 10.0.0.1
+//! cargo run -p swim-cluster --example services -- serve api-1 10.0.0.1:7946 10.0.0.1:5000
+//! cargo run -p swim-cluster --example services -- serve api-2 10.0.0.2:7946 10.0.0.2:5000 10.0.0.1
+//! cargo run -p swim-cluster --example services -- find 10.0.0.3:7946 10.0.0.1
 //! ```
 
 use std::error::Error;

@@ -3,8 +3,12 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use swim_tokio::layer::LayerHandle;
+
 use crate::disk::data_error::DataError;
-use crate::shared::{Closed, Command, Commands, Reply, Shared, call_runner};
+use crate::shared::Shared;
+use crate::state::StateDriver;
+use crate::views::ViewsDriver;
 
 /// A handle to a running member with messages, state and views. It also has all methods of
 /// [`swim_tokio::Swim`]. Create one with [`Swim::builder`].
@@ -12,7 +16,8 @@ use crate::shared::{Closed, Command, Commands, Reply, Shared, call_runner};
 pub struct Swim {
     pub(crate) base: swim_tokio::Swim,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) commands: Commands,
+    pub(crate) state_driver: LayerHandle<StateDriver>,
+    pub(crate) views_driver: Option<LayerHandle<ViewsDriver>>,
 }
 
 impl Deref for Swim {
@@ -23,17 +28,11 @@ impl Deref for Swim {
     }
 }
 
+/// # Diagnostics
 impl Swim {
     /// Returns the counters and errors of the member and its layers.
     pub fn diagnostics(&self) -> Diagnostics<'_> {
         Diagnostics(self, self.base.diagnostics())
-    }
-
-    pub(crate) async fn call_runner<T, C: Into<Command>>(
-        &self,
-        command: impl FnOnce(Reply<T>) -> C,
-    ) -> Result<T, Closed> {
-        call_runner(&self.commands, command).await
     }
 }
 
@@ -51,7 +50,7 @@ impl<'s> Deref for Diagnostics<'s> {
 }
 
 impl Diagnostics<'_> {
-    /// Returns the most recent unresolved error in the [data directory](crate::Options::data_dir),
+    /// Returns the most recent unresolved error in the [data directory](crate::Builder::data_dir),
     /// such as a file that was corrupt at startup or that cannot be written.
     pub fn data_error(&self) -> Option<DataError> {
         self.0.shared.data_error.lock().clone()

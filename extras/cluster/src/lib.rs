@@ -1,12 +1,23 @@
-//! Messages, replicated state, leases and a data directory on top of [`swim_tokio`].
+//! Messages, replicated state, leases and a data directory for [`swim_tokio`].
 //!
-//! This crate has the API of `swim-tokio`, and its [`Swim`], [`Builder`] and [`Options`] add the
-//! features below. It uses only the public API of `swim-tokio`: see [`swim_tokio::extension`].
+//! This crate's [`Swim`] and [`Builder`] have the methods of those in `swim-tokio`, and add the
+//! features below. Members that use either crate can share a cluster.
+//!
+//! ```no_run
+//! use swim_cluster::Swim;
+//!
+//! # async fn start() -> Result<(), Box<dyn std::error::Error>> {
+//! let swim = Swim::builder("web-1").join("seed.example.org").start().await?;
+//! swim.kv().set("flags/dark-mode", "on").await?;
+//! swim.broadcast_event("deploy", "v2").await?;
+//! # Ok(())
+//! # }
+//! ```
 //!
 //! # Messages
 //!
-//! Members can send each other arbitrary bytes, by default up to 4 MiB
-//! per message including its name and a short header:
+//! Members can send each other arbitrary bytes, by default up to 4 MiB per message including its
+//! name and a short header:
 //!
 //! | Method | Recipients | Received as | Returns |
 //! |---|---|---|---|
@@ -20,7 +31,7 @@
 //! that sender's direct messages. Lost packets are retransmitted, and messages that can no longer
 //! be retransmitted are reported as [`Message::Missed`]. Membership packets always take priority.
 //!
-//! Use [`Options::messages`] to set the memory limits and timeouts, or to disable messaging. A
+//! [`Builder::message_options`] sets the memory limits and timeouts, or disables messaging. A
 //! member forwards messages to other members even if it has no subscribers itself.
 //!
 //! # Per-node state and the key-value store
@@ -28,18 +39,60 @@
 //! There are two ways to share data:
 //!
 //! - [`Entries`] hold per-node state. Each member publishes its own entries, all other members can
-//!   read them, and they disappear with the member. [`Options::entries`] sets the size limits.
+//!   read them, and they disappear with the member. [`Builder::entry_options`] sets the limits.
 //! - [`KvStore`] holds cluster-wide values that outlive the member that wrote them. Any member can
 //!   write any key, and the last writer wins.
 //!
+//! # Leases
+//!
+//! A member list cannot decide which node is the leader, because both sides of a partition keep
+//! running. The [`views`] module provides consistent views, and leases with fencing tokens.
+//!
+//! # Files
+//!
+//! With [`Builder::data_dir`], a restarted member finds its cluster without seeds and keeps the KV
+//! store. [`key_file`] reads encryption keys from a file, and checks its permissions.
+//!
+//! # Your own layer
+//!
+//! [`Builder::add_layer`] runs a protocol of your own beside these. See the [`layer`] module.
+//!
+//! # Cargo features
+//!
+//! - `testing`: the `testing` module, with an in-memory network for reproducible tests.
+//! - `tracing`: logs membership events with the target `swim_tokio`, and problems with saved votes
+//!   with the target `swim_cluster`.
+//!
+//! # Limits
+//!
+//! These limits add to [those of `swim-tokio`](swim_tokio#limits):
+//!
+//! | Resource | Limit | When exceeded | Counter |
+//! |---|---|---|---|
+//! | outgoing messages | [`MessageOptions::max_local_len`] per 5 s | [`SendError::Full`] | |
+//! | incoming messages | [`MessageOptions::max_remote_len`] | the oldest are dropped | |
+//! | a subscriber's queue | [`Builder::subscriber_capacity`], 16 MiB | [`Message::Lagged`] | |
+//! | unacknowledged direct messages | 1,024; 512 per member | [`SendError::TooManyOpen`] | |
+//! | key-value store | 1 MiB | [`KvError::Update`] | [`KvStats`] |
+//! | responses waiting for capacity | 1,024 | [`SendError::TooManyOpen`] | `responses_dropped` |
+//! | open queries | 1,024 | [`SendError::TooManyOpen`] | |
+//!
 //! [`Entries`]: state::Entries
+//! [`KvError::Update`]: state::KvError::Update
+//! [`KvStats`]: state::KvStats
 //! [`KvStore`]: state::KvStore
 //! [`Message::Bytes`]: messages::Message::Bytes
 //! [`Message::Direct`]: messages::Message::Direct
 //! [`Message::Event`]: messages::Message::Event
+//! [`Message::Lagged`]: messages::Message::Lagged
 //! [`Message::Missed`]: messages::Message::Missed
 //! [`Message::Query`]: messages::Message::Query
+//! [`MessageOptions::max_local_len`]: config::MessageOptions::max_local_len
+//! [`MessageOptions::max_remote_len`]: config::MessageOptions::max_remote_len
+//! [`SendError::Full`]: messages::SendError::Full
+//! [`SendError::TooManyOpen`]: messages::SendError::TooManyOpen
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(unreachable_pub))]
 
@@ -52,7 +105,6 @@ mod lock;
 pub mod messages;
 mod options;
 mod random;
-mod runner;
 mod shared;
 pub mod state;
 #[cfg(feature = "testing")]
@@ -60,22 +112,22 @@ pub mod testing;
 pub mod views;
 mod watch;
 
-pub use builder::{Builder, bind};
+pub use builder::Builder;
 pub use disk::{key_file, private_file};
 pub use handle::Swim;
-pub use options::Options;
 pub use shared::mailbox;
 pub use swim_tokio::{
-    Changes, Config, DisplayName, Event, Events, Incarnation, Label, MAX_MONITORS, MemberInfo,
-    MemberWatch, Monitor, NodeId, Runner, Status, Tags, TagsBuf, Update, Watch, WatchIter,
-    encryption, net, swim_protocol,
+    Config, DisplayName, Event, Events, Incarnation, Label, MAX_MONITORS, MemberInfo, Monitor,
+    NodeId, Runner, Status, Tags, TagsBuf, Update, encryption, layer, net, swim_protocol,
 };
+pub use watch::change_tracking::Changes;
 pub use watch::derived_watch::DerivedList;
+pub use watch::member_watch::MemberWatch;
+pub use watch::{Watch, WatchIter};
 
-/// The settings within [`Options`].
+/// The settings of messages and state entries.
 pub mod config {
     pub use crate::options::{EntryOptions, MessageOptions};
-    pub use swim_tokio::config::*;
 }
 
 /// Counters, and the reasons for a member's decisions. See [`Swim::diagnostics`].
@@ -89,4 +141,18 @@ pub mod error {
     pub use crate::disk::data_error::DataError;
     pub use crate::options::BindError;
     pub use swim_tokio::error::*;
+}
+
+/// Compiles the code examples in the guides as doctests.
+#[cfg(doctest)]
+mod guides {
+    #[doc = include_str!("../README.md")]
+    struct CrateReadme;
+    #[doc = include_str!("../../docs/consensus.md")]
+    struct ConsensusGuide;
+    #[doc = include_str!("../../docs/key-value.md")]
+    struct KeyValueGuide;
+    #[cfg(unix)]
+    #[doc = include_str!("../../docs/layers.md")]
+    struct LayersGuide;
 }

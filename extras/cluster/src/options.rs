@@ -1,77 +1,43 @@
-//! The options for starting a member, and the errors that can occur at startup.
+//! The settings of the layers, and the errors that can occur at startup.
 
 use std::io;
-use std::net::SocketAddr;
-use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use swim_protocol::NodeId;
 use thiserror::Error;
 
-/// The options for starting a member with [`bind`](crate::bind). The fields of
-/// [`swim_tokio::Options`] can be used directly.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Options {
-    /// The options of the membership protocol.
-    pub base: swim_tokio::Options,
-    /// The memory limits and timeouts for messages between members. Default: enabled.
-    ///
-    /// `None` disables messaging. This member then
-    /// does not send, forward or receive messages, and announces that to the other members.
+/// What the layers need to know of the settings in a [`Builder`](crate::Builder).
+#[derive(Debug)]
+pub(crate) struct Options {
+    /// The member's ID, or `None` if it is random.
+    pub id: Option<NodeId>,
+    pub subscriber_capacity: usize,
     pub messages: Option<MessageOptions>,
-    /// The size limits for per-node state entries. Default: enabled.
-    ///
-    /// `None` disables both state entries and the KV store.
-    /// This member then neither publishes nor receives them.
     pub entries: Option<EntryOptions>,
-    /// The directory in which to persist state across restarts. Requires
-    /// a `name` or an `id`. Default: `None`, which saves nothing.
-    ///
-    /// One file holds the incarnation, the [grace period](swim_protocol::Node::grace_period) and up
-    /// to 100,000 known members, so a restarted member can rejoin without seeds if any of those
-    /// members is still running. A second file holds the KV store, so that values survive a restart
-    /// of the whole cluster.
-    ///
-    /// Members can share a directory, because each ID has its own files. Since the KV store belongs
-    /// to the cluster, a member also loads a newer KV file that another ID saved with the same
-    /// cluster label and encryption key. A file that is corrupt or belongs to another cluster is
-    /// moved aside and reported by
-    /// [`Diagnostics::data_error`](crate::diagnostics::Diagnostics::data_error).
-    pub data_dir: Option<PathBuf>,
-    /// Enables [consistent views and leases](crate::views). Views require `encryption`, and a
-    /// member that may vote also requires a `data_dir`. Default: `None`.
     pub views: Option<swim_views::ViewsConfig>,
-    /// The minimum interval between writes to the files in `data_dir`. The interval grows by 50 µs
-    /// for each member in the state file, so large clusters write less often. Default: 5 s.
+    pub data_dir: Option<PathBuf>,
     pub data_interval: Duration,
 }
 
 impl Options {
-    /// Returns the default LAN options for an unnamed member that listens on `bind`.
-    pub fn new(bind: SocketAddr) -> Self {
+    pub(crate) fn new(id: Option<NodeId>) -> Self {
         Self {
-            base: swim_tokio::Options::new(bind),
+            id,
+            subscriber_capacity: 1_024,
             messages: Some(MessageOptions::default()),
             entries: Some(EntryOptions::default()),
-            data_dir: None,
             views: None,
+            data_dir: None,
             data_interval: Duration::from_secs(5),
         }
     }
-}
 
-impl Deref for Options {
-    type Target = swim_tokio::Options;
-
-    fn deref(&self) -> &swim_tokio::Options {
-        &self.base
-    }
-}
-
-impl DerefMut for Options {
-    fn deref_mut(&mut self) -> &mut swim_tokio::Options {
-        &mut self.base
+    /// Returns the capability bits of the enabled layers.
+    pub(crate) fn capabilities(&self) -> u8 {
+        self.messages.map_or(0, |_| swim_messages::CAPABILITY)
+            | self.entries.map_or(0, |_| swim_state::Replica::CAPABILITIES)
+            | self.views.map_or(0, |_| swim_views::CAPABILITY)
     }
 }
 
@@ -87,8 +53,8 @@ macro_rules! setters {
     )*};
 }
 
-/// The memory limits and timeouts for messages, set in [`Options::messages`]. Members of the same
-/// cluster may use different values.
+/// The memory limits and timeouts for messages. Members of the same cluster may use different
+/// values. See [`Builder::message_options`](crate::Builder::message_options).
 ///
 /// ```
 /// use swim_cluster::config::MessageOptions;
@@ -97,7 +63,7 @@ macro_rules! setters {
 /// // Messages of up to 64 MiB. Members with a lower limit miss the larger ones.
 /// let messages =
 ///     MessageOptions::new().with_max_local_len(64 << 20).with_max_remote_len(256 << 20);
-/// let builder = Swim::builder("db-1").options(|options| options.messages = Some(messages));
+/// let builder = Swim::builder("db-1").message_options(Some(messages));
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -146,7 +112,8 @@ impl Default for MessageOptions {
     }
 }
 
-/// The size limits for per-node state entries, set in [`Options::entries`].
+/// The size limits for per-node state entries. See
+/// [`Builder::entry_options`](crate::Builder::entry_options).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EntryOptions {
@@ -198,14 +165,14 @@ impl Default for EntryOptions {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum BindError {
-    /// The socket cannot be bound, or an option of the membership protocol is invalid.
+    /// The socket cannot be bound, or a setting of the membership protocol is invalid.
     #[error(transparent)]
     Base(#[from] swim_tokio::error::BindError),
     /// An entry passed to [`Builder::entry`](crate::Builder::entry) was rejected.
     #[error("cannot set an initial entry")]
     Entry(#[source] swim_state::UpdateError),
-    /// [`Options::data_dir`] cannot be used because the path is invalid, permission was denied, or
-    /// the member has neither a name nor an ID. A full or read-only disk is reported by
+    /// The data directory cannot be used because the path is invalid, permission was denied, or the
+    /// member has neither a name nor an ID. A full or read-only disk is reported by
     /// [`Diagnostics::data_error`](crate::diagnostics::Diagnostics::data_error) instead.
     #[error("cannot save the state of this member in {directory}")]
     DataDir {
@@ -214,14 +181,14 @@ pub enum BindError {
         /// The underlying I/O error.
         source: io::Error,
     },
-    /// [`Options::views`] is set, but the other options do not meet the requirements for views.
+    /// Views are enabled, but the other settings do not meet their requirements.
     #[error(transparent)]
     Views(#[from] swim_views::StartError),
-    /// A member that may vote has no [`Options::data_dir`].
+    /// A member that may vote has no data directory.
     #[error("a voter must save its votes; set a data directory, or make this member a non-voter")]
     VoterWithoutDataDir,
-    /// Another process is running a member with views that has the same name and the same
-    /// [`Options::data_dir`].
+    /// Another process is running a member with views that has the same name and the same data
+    /// directory.
     #[error("{directory} is in use by another member with this name; stop that one first")]
     DataDirLocked {
         /// The data directory.

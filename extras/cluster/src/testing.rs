@@ -2,6 +2,8 @@
 
 use std::ops::Deref;
 
+use swim_tokio::NodeId;
+
 use crate::builder::Builder;
 
 /// A [`swim_tokio::testing::TestNetwork`] whose members run the layers.
@@ -16,7 +18,7 @@ impl TestNetwork {
 
     /// See [`swim_tokio::testing::TestNetwork::builder`].
     pub fn builder(&self, name: &str) -> Builder {
-        self.0.builder(name).into()
+        Builder::new(self.0.builder(name), Some(NodeId::from_name(name)))
     }
 }
 

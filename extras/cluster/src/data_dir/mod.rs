@@ -5,15 +5,14 @@ mod saved_peers;
 pub(crate) mod state_file;
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::task::{self, Poll};
+use std::task::{self, Poll, ready};
 use std::time::Duration;
 
-use swim_protocol::layer::Layer;
-use swim_protocol::storage::Storage;
-use swim_protocol::{Address, Event, Instant, NodeId};
-use swim_tokio::extension::Context;
+use swim_protocol::{Event, Instant};
+use swim_tokio::layer::Context;
 use tokio::task::JoinSet;
 use tokio::time;
 
@@ -47,11 +46,11 @@ pub(crate) struct LoadedStateFile {
 }
 
 impl LoadedStateFile {
-    /// Reads the state file. Returns `None` if [`Options::data_dir`] is not set.
+    /// Reads the state file. Returns `None` if there is no data directory.
     pub(crate) async fn read(options: &Options) -> Result<Option<Self>, BindError> {
         let Some(directory) = &options.data_dir else { return Ok(None) };
         let failed = |source| BindError::DataDir { directory: directory.clone(), source };
-        let Some(id) = options.id.or(options.name.as_deref().map(NodeId::from_name)) else {
+        let Some(id) = options.id else {
             // A random ID changes on every restart, so the file would never be found again.
             return Err(failed(io::Error::new(io::ErrorKind::InvalidInput, NO_STABLE_ID)));
         };
@@ -63,10 +62,9 @@ impl LoadedStateFile {
     }
 
     /// Continues the incarnation and the grace period of the previous run, if they were saved.
-    pub(crate) fn restore(&self, options: &mut Options) {
-        let Some(Ok(SavedState { local, .. })) = &self.contents else { return };
-        (options.base.incarnation, options.base.grace_period) =
-            (local.incarnation.next(), local.grace_period);
+    pub(crate) fn resume(&self, builder: swim_tokio::Builder) -> swim_tokio::Builder {
+        let Some(Ok(SavedState { local, .. })) = &self.contents else { return builder };
+        builder.resume(local.incarnation, local.grace_period)
     }
 }
 
@@ -242,11 +240,13 @@ impl DataDirWriter {
         count
     }
 
-    /// Handles the result of the write in progress, and returns `true` if there was one.
-    pub(crate) fn poll_write(&mut self, context: &mut task::Context<'_>) -> bool {
-        let Poll::Ready(Some(written)) = self.running.poll_join_next(context) else { return false };
+    /// Returns `Ready` once the write in progress has finished, and handles its result.
+    pub(crate) fn poll_write(&mut self, context: &mut task::Context<'_>) -> Poll<()> {
+        let Some(written) = ready!(self.running.poll_join_next(context)) else {
+            return Poll::Pending;
+        };
         self.handle_write_result(written.unwrap_or_else(|error| Err(error.into())));
-        true
+        Poll::Ready(())
     }
 
     /// Waits for the write in progress and handles its result. Returns `None` if no write is
@@ -285,15 +285,9 @@ impl DataDirWriter {
             }
         }
     }
-}
 
-impl Layer for DataDirWriter {
     /// Marks the saved state as outdated if the event changed a member or an address.
-    fn handle_event<A: Address, S: Storage>(
-        &mut self,
-        node: &swim_protocol::Node<A, S>,
-        event: &Event<A>,
-    ) {
+    pub(crate) fn handle_event(&mut self, node: &Node, event: &Event<SocketAddr>) {
         if let Event::MemberJoined(id) = event
             && let Some(found) = node.member(*id)
         {
@@ -314,7 +308,7 @@ impl Layer for DataDirWriter {
     }
 
     /// Returns when [`write_if_due`](Self::write_if_due) must be called next.
-    fn poll_timeout(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         let write_at = self.is_dirty.then_some(self.next_write_at).into_iter();
         let write_at = write_at.chain(self.kv_file.deadline()).filter(|_| self.running.is_empty());
         write_at.chain(self.former_members.contact_left_at).min()

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use swim_protocol::driver::{SavedPeers, SnapshotRecord};
 use swim_protocol::{Instant, NodeId, Status};
-use swim_tokio::extension::Context;
+use swim_tokio::layer::Context;
 
 use super::state_file::{SavedMember, SavedMemberStatus};
 use crate::random::random_u64;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-/// A non-fatal error with a file in [`Options::data_dir`](crate::Options::data_dir). The member
+/// A non-fatal error with a file in [`Builder::data_dir`](crate::Builder::data_dir). The member
 /// keeps running without the affected saved state.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]

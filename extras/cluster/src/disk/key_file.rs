@@ -43,7 +43,6 @@ pub fn read(path: &Path) -> Result<KeyRing, KeyFileError> {
 /// # Errors
 ///
 /// Returns the same errors as [`read`], except that the contents are not parsed as keys.
-#[doc(hidden)]
 pub fn read_secret(path: &Path) -> Result<Zeroizing<String>, KeyFileError> {
     read_secret_file(SecretConsumer::ThisProcess, path)
 }
@@ -54,7 +53,6 @@ pub fn read_secret(path: &Path) -> Result<Zeroizing<String>, KeyFileError> {
 /// # Errors
 ///
 /// Returns the same errors as [`read_secret`].
-#[doc(hidden)]
 pub fn read_secret_for_agent(path: &Path) -> Result<Zeroizing<String>, KeyFileError> {
     read_secret_file(SecretConsumer::Agent, path)
 }

@@ -10,16 +10,14 @@ use swim_messages::{
     QueryRequest, QueryResponse, Receipt,
 };
 use swim_protocol::layer::{Layer, WritePacket};
-use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Instant, Lifecycle, Member, NodeId};
-use swim_tokio::extension::Context;
+use swim_protocol::storage::Growable;
+use swim_protocol::{AcceptedPacket, Instant, Lifecycle, Member, NodeId, Transmit};
+use swim_tokio::layer::{Context, Extension};
 use tokio::sync::oneshot;
 
-use super::message::{self, Delivery, Message, MessageCommand, SendError};
+use super::message::{self, Delivery, Message, SendError};
 use super::query::{self, Query};
-use crate::handle::Swim;
 use crate::options::Options;
-use crate::runner::Runner;
 use crate::shared::{MemberInfo, Node, Shared};
 
 /// The channel that tells a waiting caller whether its message was delivered.
@@ -57,11 +55,6 @@ impl WaitingResponses {
     }
 }
 
-/// Returns the capability bits of a member with these options.
-pub(crate) fn capabilities(options: &Options) -> u8 {
-    options.messages.map_or(0, |_| CAPABILITY)
-}
-
 /// The message layer of a running member, together with the calls that wait for delivery.
 pub(crate) struct MessageDriver {
     /// The sans-IO message layer. After receiving a packet, call [`Self::dispatch_received`]
@@ -94,7 +87,7 @@ impl MessageDriver {
 
     /// Dispatches received messages to subscribers, and delivery confirmations and responses to the
     /// calls that are waiting for them.
-    pub(crate) fn dispatch_received(&mut self, member: &Context<'_>) {
+    fn dispatch_received(&mut self, member: &Context<'_>) {
         let node = member.node();
         let sender = |id| message::or_placeholder(member.member(id), id, member.clock());
         while let Some(event) = self.messages.poll_event() {
@@ -152,18 +145,51 @@ impl MessageDriver {
         }
     }
 
+    pub(super) fn broadcast(
+        &mut self,
+        member: &Context<'_>,
+        kind: PayloadKind,
+        message: &[u8],
+    ) -> Result<(), SendError> {
+        active_node(member)?;
+        self.messages.broadcast_as(kind, message, member.now()).map_err(SendError::from_layer_error)
+    }
+
+    /// Queues the encoded response to a query. The returned channel does not wait for its delivery.
+    pub(super) fn respond(
+        &mut self,
+        member: &Context<'_>,
+        to: NodeId,
+        bytes: Vec<u8>,
+    ) -> Result<Delivery, SendError> {
+        // While a leave waits for the layers, responses are still flushed.
+        if member.node().lifecycle() != Lifecycle::Alive {
+            return Err(SendError::Leaving);
+        }
+        let now = member.now();
+        let (caller, outcome) = oneshot::channel();
+        let deadline = now + self.shared.messaging.timeout;
+        let response = PendingResponse { to, bytes, deadline, caller: Some(caller) };
+        if let Some(response) = self.try_respond(member.node(), response, now) {
+            self.wait_for_capacity(response);
+        }
+        Ok(outcome)
+    }
+
+    pub(super) fn stats(&self) -> swim_messages::Stats {
+        *self.messages.stats()
+    }
+
     /// Sends a message to one member, and returns a channel that receives the outcome. Dropping the
     /// channel early cancels the message.
-    fn send(
+    pub(super) fn send(
         &mut self,
-        node: &Node,
+        member: &Context<'_>,
         to: NodeId,
         message: (PayloadKind, &[u8]),
-        timeout: Option<Duration>,
-        now: Instant,
+        timeout: Duration,
     ) -> Result<Delivery, SendError> {
-        let timeout = timeout.unwrap_or(self.shared.messaging.timeout);
-        let receipt = self.enqueue(node, to, message, timeout, now)?;
+        let receipt = self.enqueue(active_node(member)?, to, message, timeout, member.now())?;
         let (sender, outcome) = oneshot::channel();
         self.unconfirmed.insert(receipt, sender);
         Ok(outcome)
@@ -235,13 +261,14 @@ impl MessageDriver {
     }
 
     /// Sends a query to all other members that match `filter`.
-    fn query(
+    pub(super) fn query(
         &mut self,
-        node: &Node,
-        (seq, filter, swim): (u32, &str, Swim),
+        member: &Context<'_>,
+        seq: u32,
+        filter: &str,
         message: &[u8],
-        now: Instant,
     ) -> Result<Query, SendError> {
+        let node = active_node(member)?;
         let matches = |member: &Member<'_, SocketAddr>| {
             member.status.is_live() && Filter(filter).matches(member)
         };
@@ -250,81 +277,36 @@ impl MessageDriver {
             members.partition(|member| member.capabilities & CAPABILITY != 0);
         let ids = |members: &[Member<'_, SocketAddr>]| members.iter().map(|it| it.id).collect();
         let timeout = self.shared.messaging.timeout;
-        let query = Query::open(seq, ids(&supported), ids(&unsupported), timeout, swim)?;
+        let query = Query::open(seq, ids(&supported), ids(&unsupported), timeout, &self.shared)?;
         if !supported.is_empty() {
-            self.messages
-                .broadcast_as(PayloadKind::Query, message, now)
-                .map_err(SendError::from_layer_error)?;
+            self.broadcast(member, PayloadKind::Query, message)?;
         }
         Ok(query)
     }
 }
 
-impl Runner<'_> {
-    pub(crate) fn handle_message_command(&mut self, command: MessageCommand) {
-        let now = self.clock.now();
-        match command {
-            MessageCommand::Broadcast(kind, message, reply) => self.run_and_reply(reply, |it| {
-                let (messaging, _) = it.active_messaging()?;
-                let sent = messaging.messages.broadcast_as(kind, &message, now);
-                sent.map_err(SendError::from_layer_error)
-            }),
-            MessageCommand::Send { to, kind, message, timeout, reply } => {
-                self.run_and_reply(reply, |it| {
-                    let (messaging, node) = it.active_messaging()?;
-                    messaging.send(node, to, (kind, &message), timeout, now)
-                });
-            }
-            MessageCommand::Query { seq, filter, request, swim, reply } => {
-                self.run_and_reply(reply, |it| {
-                    let (messaging, node) = it.active_messaging()?;
-                    messaging.query(node, (seq, &filter, swim), &request, now)
-                });
-            }
-            MessageCommand::Respond(to, bytes, caller) => match self.messaging() {
-                // While a leave waits for the layers, responses are still flushed.
-                Ok((messaging, node)) if node.lifecycle() == Lifecycle::Alive => {
-                    let deadline = now + messaging.shared.messaging.timeout;
-                    let response = PendingResponse { to, bytes, deadline, caller: Some(caller) };
-                    if let Some(response) = messaging.try_respond(node, response, now) {
-                        messaging.wait_for_capacity(response);
-                    }
-                }
-                Ok(_) => notify_delivery_result(Some(caller), Err(SendError::Leaving)),
-                Err(error) => notify_delivery_result(Some(caller), Err(error)),
-            },
-            MessageCommand::MessageStats(reply) => {
-                self.run_and_reply(reply, |it| Ok(*it.messaging()?.0.messages.stats()));
-            }
-        }
+impl Extension for MessageDriver {
+    fn after_datagram(&mut self, member: &mut Context<'_>) {
+        self.dispatch_received(member);
     }
 
-    fn active_messaging(&mut self) -> Result<(&mut MessageDriver, &Node), SendError> {
-        let (messaging, node) = self.messaging()?;
-        if node.is_active() { Ok((messaging, node)) } else { Err(SendError::Leaving) }
-    }
-
-    fn messaging(&mut self) -> Result<(&mut MessageDriver, &Node), SendError> {
-        let messaging = self.layers.messages.as_mut().ok_or(SendError::Disabled)?;
-        Ok((messaging, self.node))
+    fn before_send(&mut self, member: &mut Context<'_>) {
+        self.dispatch_received(member);
     }
 }
 
-impl Layer for MessageDriver {
-    fn handle_packet<A: Address, S: Storage>(
-        &mut self,
-        node: &mut swim_protocol::Node<A, S>,
-        received: &AcceptedPacket<'_>,
-        now: Instant,
-    ) {
+impl Drop for MessageDriver {
+    fn drop(&mut self) {
+        self.shared.messaging.close();
+    }
+}
+
+impl Layer<SocketAddr, Growable> for MessageDriver {
+    fn handle_packet(&mut self, node: &mut Node, received: &AcceptedPacket<'_>, now: Instant) {
         self.messages.handle_packet(node, received, now);
     }
 
-    fn handle_event<A: Address, S: Storage>(
-        &mut self,
-        _: &swim_protocol::Node<A, S>,
-        event: &swim_protocol::Event<A>,
-    ) {
+    fn handle_event(&mut self, _: &Node, event: &swim_protocol::Event<SocketAddr>) {
         use swim_protocol::Event::{LeftCluster, MemberDead, MemberLeft, MemberRestarted};
 
         if let MemberDead(id) | MemberLeft(id) | MemberRestarted(id) = event {
@@ -339,11 +321,7 @@ impl Layer for MessageDriver {
         }
     }
 
-    fn handle_timeout<A: Address, S: Storage>(
-        &mut self,
-        node: &swim_protocol::Node<A, S>,
-        now: Instant,
-    ) {
+    fn handle_timeout(&mut self, node: &mut Node, now: Instant) {
         if self.poll_timeout().is_some_and(|due| due <= now) {
             self.cancel_abandoned_sends();
             self.messages.handle_timeout(node, now);
@@ -351,7 +329,11 @@ impl Layer for MessageDriver {
         }
     }
 
-    fn poll_transmit<T>(&mut self, now: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
+    fn poll_transmit(
+        &mut self,
+        now: Instant,
+        write: &mut WritePacket<'_, SocketAddr>,
+    ) -> Option<Transmit<SocketAddr>> {
         self.messages.poll_transmit(now, write)
     }
 
@@ -360,14 +342,14 @@ impl Layer for MessageDriver {
         [self.messages.poll_timeout(), queries, self.waiting.deadline()].into_iter().flatten().min()
     }
 
-    fn flush<A: Address, S: Storage>(
-        &mut self,
-        node: &swim_protocol::Node<A, S>,
-        requested_at: Instant,
-        now: Instant,
-    ) -> Option<Instant> {
+    fn flush(&mut self, node: &Node, requested_at: Instant, now: Instant) -> Option<Instant> {
         self.messages.flush(node, requested_at, now)
     }
+}
+
+/// Returns the node, unless other members would no longer accept its messages.
+fn active_node<'m>(member: &'m Context<'_>) -> Result<&'m Node, SendError> {
+    if member.node().is_active() { Ok(member.node()) } else { Err(SendError::Leaving) }
 }
 
 fn notify_delivery_result(caller: Option<DeliveryNotifier>, outcome: Result<(), SendError>) {
@@ -403,8 +385,8 @@ fn to_owned_message(
         }
         Body::Query(QueryRequest { seq, name, payload, .. }) => {
             let (name, payload) = (name.into(), payload.into());
-            let commands = shared.commands.get()?.clone();
-            let incoming = message::IncomingQuery { from, name, payload, is_direct, seq, commands };
+            let driver = shared.messaging.driver.get()?.clone();
+            let incoming = message::IncomingQuery { from, name, payload, is_direct, seq, driver };
             Message::Query(incoming)
         }
         // Skip responses, and message kinds added by a later release of the layer.

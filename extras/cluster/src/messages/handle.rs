@@ -10,12 +10,10 @@ use futures_core::Stream;
 use swim_messages::{Filter, NamedEvent, PayloadKind, QueryResponse};
 use swim_protocol::NodeId;
 
-use super::message::{IncomingQuery, Message, MessageCommand, SendError};
+use super::message::{IncomingQuery, Message, SendError};
 use super::query::Query;
-use crate::handle::Diagnostics;
-use crate::handle::Swim;
+use crate::handle::{Diagnostics, Swim};
 use crate::shared::mailbox::Receiver;
-use crate::shared::{Commands, call_runner};
 
 /// The maximum number of bytes that the [`swim_messages`] encoding adds to the name, payload and
 /// filter.
@@ -49,10 +47,7 @@ impl Swim {
     /// [`MessageOptions`](crate::config::MessageOptions). Returns [`SendError::Leaving`] after a
     /// call to [`leave`](Self::leave).
     pub async fn broadcast(&self, message: impl Into<Vec<u8>>) -> Result<(), SendError> {
-        self.call_runner(|reply| {
-            MessageCommand::Broadcast(PayloadKind::Message, message.into(), reply)
-        })
-        .await?
+        self.broadcast_as(PayloadKind::Message, message.into()).await
     }
 
     /// Sends a named event to all other members, which receive it from [`messages`](Self::messages)
@@ -60,7 +55,7 @@ impl Swim {
     /// [`broadcast`](Self::broadcast), and are ordered with respect to broadcasts.
     ///
     /// ```no_run
-    /// # async fn deploy(swim: swim_cluster::Swim) -> Result<(), swim_cluster::messages::SendError> {
+    /// # async fn deploy(swim: swim_cluster::Swim) -> Result<(), Box<dyn std::error::Error>> {
     /// swim.broadcast_event("deploy", "v2").await?;
     /// # Ok(())
     /// # }
@@ -74,9 +69,7 @@ impl Swim {
         name: &str,
         payload: impl AsRef<[u8]>,
     ) -> Result<(), SendError> {
-        let event = encode_named_event(name, payload.as_ref());
-        self.call_runner(|reply| MessageCommand::Broadcast(PayloadKind::Event, event, reply))
-            .await?
+        self.broadcast_as(PayloadKind::Event, encode_named_event(name, payload.as_ref())).await
     }
 
     /// Sends a named message to one other member, and waits until it has been delivered. The
@@ -114,14 +107,8 @@ impl Swim {
         name: &str,
         payload: impl AsRef<[u8]>,
     ) -> Result<(), SendError> {
-        send(
-            &self.commands,
-            to,
-            PayloadKind::Event,
-            encode_named_event(name, payload.as_ref()),
-            None,
-        )
-        .await
+        let event = encode_named_event(name, payload.as_ref());
+        self.send_as(to, PayloadKind::Event, event, self.shared.messaging.timeout).await
     }
 
     /// Sends a request to one other member and returns its response. The recipient receives an
@@ -180,7 +167,7 @@ impl Swim {
         timeout: Duration,
     ) -> Result<Arc<[u8]>, SendError> {
         let (seq, request) = self.encode_query("", name, payload.as_ref());
-        let mut query = Query::open(seq, vec![to], Vec::new(), timeout, self.clone())?;
+        let mut query = Query::open(seq, vec![to], Vec::new(), timeout, &self.shared)?;
         tokio::select! {
             biased;
             response = query.next() => match response {
@@ -188,7 +175,7 @@ impl Swim {
                 None if self.shared.messaging.is_closed() => Err(SendError::Closed),
                 None => Err(SendError::TimedOut),
             },
-            Err(error) = send(&self.commands, to, PayloadKind::Query, request, Some(timeout)) => {
+            Err(error) = self.send_as(to, PayloadKind::Query, request, timeout) => {
                 Err(error)
             }
         }
@@ -201,7 +188,7 @@ impl Swim {
     /// members, and `"name=cache-1"` selects a single member by name.
     ///
     /// ```no_run
-    /// # async fn versions(swim: swim_cluster::Swim) -> Result<(), swim_cluster::messages::SendError> {
+    /// # async fn versions(swim: swim_cluster::Swim) -> Result<(), Box<dyn std::error::Error>> {
     /// let mut responses = swim.query("role=cache", "version", "").await?;
     /// while let Some(response) = responses.next().await {
     ///     println!("{}: {}", response.from, String::from_utf8_lossy(&response.payload));
@@ -231,9 +218,9 @@ impl Swim {
         payload: impl AsRef<[u8]>,
     ) -> Result<Query, SendError> {
         let (seq, request) = self.encode_query(filter, name, payload.as_ref());
-        let (filter, swim) = (filter.to_owned(), self.clone());
-        self.call_runner(|reply| MessageCommand::Query { seq, filter, request, swim, reply })
-            .await?
+        let filter = filter.to_owned();
+        let driver = self.shared.messaging.driver()?;
+        driver.call(move |driver, member| driver.query(member, seq, &filter, &request)).await?
     }
 
     /// Subscribes to future messages from other members. Each subscriber gets its own copy of the
@@ -262,6 +249,26 @@ impl Swim {
         Messages(self.shared.messaging.subscribers.subscribe())
     }
 
+    async fn broadcast_as(&self, kind: PayloadKind, message: Vec<u8>) -> Result<(), SendError> {
+        let driver = self.shared.messaging.driver()?;
+        driver.call(move |driver, member| driver.broadcast(member, kind, &message)).await?
+    }
+
+    /// Sends a message to one member, and waits for its acknowledgment.
+    async fn send_as(
+        &self,
+        to: NodeId,
+        kind: PayloadKind,
+        message: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<(), SendError> {
+        let driver = self.shared.messaging.driver()?;
+        let sent =
+            driver.call(move |driver, member| driver.send(member, to, (kind, &message), timeout));
+        let delivery = sent.await??;
+        delivery.await.map_err(|_| SendError::Closed)?
+    }
+
     /// Encodes a query and returns it with its sequence number. The number is random, so that
     /// responses meant for a previous run of this member do not match.
     fn encode_query(&self, filter: &str, name: &str, payload: &[u8]) -> (u32, Vec<u8>) {
@@ -281,7 +288,8 @@ impl Diagnostics<'_> {
     /// Returns [`SendError::Disabled`] if messaging is disabled, or [`SendError::Closed`] if this
     /// member has stopped.
     pub async fn message_stats(&self) -> Result<MessageStats, SendError> {
-        Ok(MessageStats(self.0.call_runner(MessageCommand::MessageStats).await??))
+        let driver = self.0.shared.messaging.driver()?;
+        Ok(MessageStats(driver.call(|driver, _| driver.stats()).await?))
     }
 }
 
@@ -309,7 +317,8 @@ impl IncomingQuery {
         let (to, payload) = (self.from.id, response.as_ref());
         let response = QueryResponse { seq: self.seq, payload };
         let message = encode_message_body(payload.len(), |buffer| response.write(buffer));
-        call_runner(&self.commands, |reply| MessageCommand::Respond(to, message, reply)).await?
+        let queued = self.driver.call(move |driver, member| driver.respond(member, to, message));
+        queued.await??.await.map_err(|_| SendError::Closed)?
     }
 }
 
@@ -317,14 +326,14 @@ impl IncomingQuery {
 /// [`Swim::messages`](crate::Swim::messages).
 ///
 /// A slow subscriber does not delay other subscribers. It misses the oldest messages if its queue
-/// exceeds [`Options::subscriber_capacity`](crate::Options::subscriber_capacity) messages or 16
+/// exceeds [`Builder::subscriber_capacity`](crate::Builder::subscriber_capacity) messages or 16
 /// MiB.
 #[derive(Debug)]
 pub struct Messages(Receiver<Message>);
 
 impl Messages {
     /// Waits for the next message. Returns `None` once the member has stopped and all messages have
-    /// been read, or if [messaging](crate::Options::messages) is disabled. Cancel safe.
+    /// been read, or if [messaging](crate::Builder::message_options) is disabled. Cancel safe.
     pub async fn next(&mut self) -> Option<Message> {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
@@ -352,19 +361,6 @@ impl MessageStats {
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         self.0.into_iter()
     }
-}
-
-/// Sends a message to one member, and waits until it has been delivered.
-async fn send(
-    commands: &Commands,
-    to: NodeId,
-    kind: PayloadKind,
-    message: Vec<u8>,
-    timeout: Option<Duration>,
-) -> Result<(), SendError> {
-    let send = |reply| MessageCommand::Send { to, kind, message, timeout, reply };
-    let delivery = call_runner(commands, send).await??;
-    delivery.await.map_err(|_| SendError::Closed)?
 }
 
 fn encode_named_event(name: &str, payload: &[u8]) -> Vec<u8> {

@@ -1,20 +1,21 @@
 //! The types of messaging that handles share with the runner.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use swim_messages::{PayloadKind, Queries};
+use swim_messages::Queries;
 use swim_protocol::NodeId;
+use swim_tokio::layer::LayerHandle;
 use thiserror::Error;
 use tokio::sync::oneshot;
 
-use super::query::{Query, Response};
-use crate::handle::Swim;
+use super::driver::MessageDriver;
+use super::query::Response;
 use crate::lock::NonPoisoningMutex;
 use crate::options::Options;
 use crate::random::RandomSource;
 use crate::shared::mailbox::{self, Receiver, Sender};
-use crate::shared::{Clock, Closed, Commands, MemberInfo, Reply};
+use crate::shared::{Clock, Closed, MemberInfo};
 
 /// A message from another member, or a notification that messages were lost. All subscribers share
 /// the same payload allocation.
@@ -82,7 +83,7 @@ pub struct IncomingQuery {
     /// Whether the query was sent only to this member.
     pub is_direct: bool,
     pub(super) seq: u32,
-    pub(super) commands: Commands,
+    pub(super) driver: LayerHandle<MessageDriver>,
 }
 
 /// The error returned when a message was not sent or not acknowledged.
@@ -113,14 +114,14 @@ pub enum SendError {
     /// No other live member has this ID.
     #[error("{}", swim_messages::SendError::NoSuchMember)]
     NoSuchMember,
-    /// The recipient has [messaging](crate::Options::messages) disabled.
+    /// The recipient has [messaging](crate::Builder::message_options) disabled.
     #[error("{}", swim_messages::SendError::NotSupported)]
     NotSupported,
     /// This member is leaving, has left or has lost its ID, so no other member would receive the
     /// message.
     #[error("{}", swim_messages::SendError::Leaving)]
     Leaving,
-    /// This member has [messaging](crate::Options::messages) disabled.
+    /// This member has [messaging](crate::Builder::message_options) disabled.
     #[error("messaging is disabled on this member")]
     Disabled,
     /// This member has stopped.
@@ -148,31 +149,6 @@ impl SendError {
     }
 }
 
-#[derive(Debug)]
-pub(crate) enum MessageCommand {
-    Broadcast(PayloadKind, Vec<u8>, Reply<Result<(), SendError>>),
-    Send {
-        to: NodeId,
-        kind: PayloadKind,
-        message: Vec<u8>,
-        /// Overrides [`MessageOptions::timeout`](crate::config::MessageOptions::timeout) for this
-        /// message.
-        timeout: Option<Duration>,
-        reply: Reply<Result<Delivery, SendError>>,
-    },
-    /// Queues the encoded response to a query, without waiting for its delivery.
-    Respond(NodeId, Vec<u8>, Reply<Result<(), SendError>>),
-    /// Sends a query with sequence number `seq` to all members that match the filter.
-    Query {
-        seq: u32,
-        filter: String,
-        request: Vec<u8>,
-        swim: Swim,
-        reply: Reply<Result<Query, SendError>>,
-    },
-    MessageStats(Reply<Result<swim_messages::Stats, SendError>>),
-}
-
 /// Receives the delivery result of a direct message. Dropping the receiver early cancels the
 /// message.
 pub(crate) type Delivery = oneshot::Receiver<Result<(), SendError>>;
@@ -180,6 +156,8 @@ pub(crate) type Delivery = oneshot::Receiver<Result<(), SendError>>;
 /// The messaging state that handles access without a command.
 #[derive(Debug)]
 pub(crate) struct SharedMessaging {
+    /// Set before the member runs, unless messaging is disabled.
+    pub driver: OnceLock<LayerHandle<MessageDriver>>,
     pub subscribers: MessageSubscribers,
     /// How long to wait for message acknowledgments and query responses.
     pub timeout: Duration,
@@ -191,11 +169,16 @@ impl SharedMessaging {
     pub(crate) fn new(options: &Options, random: RandomSource) -> Self {
         let capacity = options.subscriber_capacity.clamp(1, 1 << 20);
         Self {
+            driver: OnceLock::new(),
             subscribers: MessageSubscribers::new(capacity, options.messages.is_some()),
             timeout: options.messages.unwrap_or_default().timeout,
             queries: NonPoisoningMutex::default(),
             random,
         }
+    }
+
+    pub(super) fn driver(&self) -> Result<&LayerHandle<MessageDriver>, SendError> {
+        self.driver.get().ok_or(SendError::Disabled)
     }
 
     /// Returns `true` if messaging is disabled or the member has stopped.

@@ -14,5 +14,5 @@ pub use handle::{MessageStats, Messages};
 pub use message::{IncomingQuery, Message, SendError};
 pub use query::{Query, Response};
 
-pub(crate) use driver::{MessageDriver, capabilities};
-pub(crate) use message::{MessageCommand, SharedMessaging};
+pub(crate) use driver::MessageDriver;
+pub(crate) use message::SharedMessaging;

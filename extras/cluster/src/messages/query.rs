@@ -11,9 +11,8 @@ use futures_core::Stream;
 use swim_protocol::NodeId;
 
 use super::message::{SendError, or_placeholder};
-use crate::handle::Swim;
-use crate::shared::MemberInfo;
 use crate::shared::mailbox::{self, Receiver, Sender};
+use crate::shared::{MemberInfo, Shared};
 
 /// The messaging layer's record of a query that is in progress.
 type OpenQuery = swim_messages::Query<Sender<Response>>;
@@ -25,7 +24,7 @@ pub struct Query {
     responses: Receiver<Response>,
     seq: u32,
     unsupported: Vec<NodeId>,
-    swim: Swim,
+    shared: Arc<Shared>,
 }
 
 /// One member's response to a query.
@@ -46,14 +45,13 @@ impl Query {
         members: Vec<NodeId>,
         unsupported: Vec<NodeId>,
         timeout: Duration,
-        swim: Swim,
+        shared: &Arc<Shared>,
     ) -> Result<Self, SendError> {
         let (sender, responses) = mailbox::mailbox(members.len());
-        let mut queries = swim.shared.messaging.queries.lock();
+        let mut queries = shared.messaging.queries.lock();
         queries.check_capacity().map_err(SendError::from_layer_error)?;
-        queries.open(seq, members, timeout, sender, swim.shared.clock.now());
-        drop(queries);
-        Ok(Self { responses, seq, unsupported, swim })
+        queries.open(seq, members, timeout, sender, shared.clock.now());
+        Ok(Self { responses, seq, unsupported, shared: Arc::clone(shared) })
     }
 
     /// Waits for the next response. Returns `None` once every member has responded, died or left,
@@ -81,21 +79,14 @@ impl Query {
     }
 
     fn select_member_ids(&self, list: fn(&OpenQuery) -> &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        self.swim
-            .shared
-            .messaging
-            .queries
-            .lock()
-            .get(self.seq)
-            .map(list)
-            .cloned()
-            .unwrap_or_default()
+        self.shared.messaging.queries.lock().get(self.seq).map(list).cloned().unwrap_or_default()
     }
 
     fn look_up_members<'i>(&self, ids: impl IntoIterator<Item = &'i NodeId>) -> Vec<MemberInfo> {
-        ids.into_iter()
-            .map(|&id| or_placeholder(self.swim.member(id), id, self.swim.shared.clock))
-            .collect()
+        let driver = self.shared.messaging.driver.get();
+        let look_up =
+            |id| or_placeholder(driver.and_then(|it| it.member(id)), id, self.shared.clock);
+        ids.into_iter().copied().map(look_up).collect()
     }
 }
 
@@ -112,6 +103,6 @@ impl Stream for Query {
 
 impl Drop for Query {
     fn drop(&mut self) {
-        self.swim.shared.messaging.queries.lock().remove(self.seq);
+        self.shared.messaging.queries.lock().remove(self.seq);
     }
 }

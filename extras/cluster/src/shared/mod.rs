@@ -5,33 +5,27 @@ mod notifications;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, MutexGuard, OnceLock};
+use std::sync::{Arc, MutexGuard};
 
 use swim_protocol::NodeId;
 use swim_protocol::health::MemberHealth;
-use swim_tokio::extension::ExtensionHandle;
-use tokio::sync::oneshot;
 
 use crate::disk::data_error::DataError;
 use crate::handle::LayerStats;
 use crate::lock::NonPoisoningMutex;
-use crate::messages::{MessageCommand, SharedMessaging};
-use crate::runner::{Layers, Runner};
-use crate::state::{Replica, StateCommand};
-use crate::views::{SharedViews, ViewsCommand};
+use crate::messages::SharedMessaging;
+use crate::state::Replica;
+use crate::views::SharedViews;
 
 pub(crate) use notifications::{BroadcastChannel, ChangeNotifier};
 pub(crate) use swim_tokio::MemberInfo;
 pub(crate) use swim_tokio::error::{CallError, Closed};
-pub(crate) use swim_tokio::extension::{Clock, Node};
+pub(crate) use swim_tokio::layer::{Clock, Node};
 
 /// The state that handles can access directly, without sending a command.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    pub id: NodeId,
     pub clock: Clock,
-    /// Set before the member runs.
-    pub commands: OnceLock<Commands>,
     pub table: Arc<SharedState>,
     pub views: Option<Arc<SharedViews>>,
     pub messaging: SharedMessaging,
@@ -96,43 +90,4 @@ impl SharedState {
             None => self.notifier.notify(),
         }
     }
-}
-
-pub(crate) type Commands = ExtensionHandle<Layers>;
-pub(crate) type Reply<T> = oneshot::Sender<T>;
-
-#[derive(Debug)]
-pub(crate) enum Command {
-    Messages(MessageCommand),
-    State(StateCommand),
-    Views(ViewsCommand),
-}
-
-impl From<MessageCommand> for Command {
-    fn from(command: MessageCommand) -> Self {
-        Self::Messages(command)
-    }
-}
-
-impl From<StateCommand> for Command {
-    fn from(command: StateCommand) -> Self {
-        Self::State(command)
-    }
-}
-
-impl From<ViewsCommand> for Command {
-    fn from(command: ViewsCommand) -> Self {
-        Self::Views(command)
-    }
-}
-
-/// Sends a command to the layers and waits for its result.
-pub(crate) async fn call_runner<T, C: Into<Command>>(
-    commands: &Commands,
-    command: impl FnOnce(Reply<T>) -> C,
-) -> Result<T, Closed> {
-    let (reply, result) = oneshot::channel();
-    let command = command(reply).into();
-    commands.call(|layers, member| Runner::new(layers, member).handle_command(command)).await?;
-    result.await.map_err(|_| Closed)
 }

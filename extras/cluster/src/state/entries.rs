@@ -7,7 +7,7 @@ use swim_protocol::NodeId;
 use tokio::time;
 
 use super::entry_watch::{ChangedMembers, EntryWatch, EntryWatchFilter};
-use super::replica::{EntryError, StateCommand};
+use super::replica::EntryError;
 use crate::handle::Swim;
 use crate::shared::MemberInfo;
 use crate::watch::RequiredHealth;
@@ -128,7 +128,7 @@ impl Entries {
             (key.as_ref().to_owned(), value.map(|value| value.as_ref().to_vec()))
         };
         let changes: Vec<_> = changes.into_iter().map(owned).collect();
-        self.0.call_runner(|reply| StateCommand::UpdateEntries { changes, ttl, reply }).await?
+        self.0.state_driver.call(move |driver, _| driver.update_entries(&changes, ttl)).await?
     }
 
     /// Returns the value of a member's entry from the local copy. Unlike a watch, this also returns
@@ -207,7 +207,6 @@ impl Entries {
     /// Returns a tracker that reports which members have changed an entry under `prefix`. Unlike a
     /// [watch](Self::watch), the tracker does not copy the entries, so it suits an index that has
     /// its own memory budget.
-    #[doc(hidden)]
     pub fn changed_members(&self, prefix: &str) -> ChangedMembers {
         ChangedMembers::new(Arc::clone(&self.0.shared.table), prefix)
     }
@@ -223,7 +222,7 @@ impl Entries {
     /// - A majority of its seeds has been among those members for 20 s.
     /// - It has no seed other than itself, and has been running for [3
     ///   s](crate::config::EntryOptions::bootstrap_delay). Members saved in
-    ///   [`Options::data_dir`](crate::Options::data_dir) by the previous run get 30 s to respond,
+    ///   [`Builder::data_dir`](crate::Builder::data_dir) by the previous run get 30 s to respond,
     ///   or 4 s if none of them was alive when that run stopped.
     ///
     /// Otherwise, this method waits indefinitely, or until [`Swim::bootstrap`] is called. Use a
@@ -248,7 +247,7 @@ impl Entries {
         if self.0.shared.table.lock_replica().is_none() {
             return Err(EntryError::Disabled);
         }
-        while !self.0.call_runner(StateCommand::AwaitSynchronization).await? {
+        while !self.0.state_driver.call(|driver, member| driver.mark_sync_awaited(member)).await? {
             time::sleep(SYNC_POLL_INTERVAL).await;
         }
         Ok(())
@@ -257,7 +256,6 @@ impl Entries {
     /// Returns `true` if this member has not completed its initial state sync and has no peer to
     /// sync from: it is alone, or no live peer is synchronized either. In that state, this member
     /// has already received the entries of all live members. Does not wait.
-    #[doc(hidden)]
     pub fn awaits_bootstrap(&self) -> bool {
         let replica = self.0.shared.table.lock_replica();
         replica.is_some_and(|replica| replica.awaits_bootstrap())
@@ -266,7 +264,6 @@ impl Entries {
     /// Returns the members whose entries are not stored locally because they exceed the [size
     /// limits](crate::config::EntryOptions). Each member comes with the size of its entries in
     /// bytes, as far as the size is known.
-    #[doc(hidden)]
     pub fn rejected_members(&self) -> Vec<(NodeId, u64)> {
         let replica = self.0.shared.table.lock_replica();
         replica.map_or_else(Vec::new, |replica| replica.state().rejected_members().collect())

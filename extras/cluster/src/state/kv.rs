@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::kv_snapshot::KvSnapshot;
-use super::replica::{EntryError, KvError, StateCommand};
+use super::replica::{EntryError, KvError};
 use crate::disk::data_error::DataError;
 use crate::handle::Swim;
 use crate::shared::SharedState;
@@ -27,7 +27,7 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Returned by [`Swim::kv`].
 ///
 /// Every member has a full copy of the store and can write any key. A value survives as long as at
-/// least one member that has it is alive. With [`Options::data_dir`](crate::Options::data_dir),
+/// least one member that has it is alive. With [`Builder::data_dir`](crate::Builder::data_dir),
 /// values also survive a restart of the whole cluster.
 ///
 /// ```no_run
@@ -45,7 +45,7 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(2);
 /// not use the store for locks or counters, which require consensus.
 ///
 /// The store is replicated through state entries, so it is unavailable if
-/// [entries](crate::Options::entries) are disabled.
+/// [entries](crate::Builder::entry_options) are disabled.
 #[derive(Clone, Debug)]
 pub struct KvStore(Swim);
 
@@ -123,13 +123,13 @@ impl Swim {
     /// Returns [`KvError::Disabled`] if entries are disabled, or [`KvError::Closed`] if this member
     /// has stopped.
     pub async fn bootstrap(&self) -> Result<(), KvError> {
-        self.call_runner(StateCommand::Bootstrap).await?
+        self.state_driver.call(|driver, member| driver.force_kv_bootstrap(member)).await?
     }
 }
 
 impl KvStore {
     /// Sets a value and waits until the write is durable: either another member with a KV store has
-    /// it, or it has been saved in [`Options::data_dir`](crate::Options::data_dir). This usually
+    /// it, or it has been saved in [`Builder::data_dir`](crate::Builder::data_dir). This usually
     /// takes one round trip. If this member has no data directory and knows of no other member with
     /// a KV store, live or dead, the call returns immediately.
     ///
@@ -173,7 +173,7 @@ impl KvStore {
     /// other writes are resolved separately for each key.
     ///
     /// ```no_run
-    /// # async fn run(kv: swim_cluster::state::KvStore) -> Result<(), swim_cluster::state::KvError> {
+    /// # async fn run(kv: swim_cluster::state::KvStore) -> Result<(), Box<dyn std::error::Error>> {
     /// kv.update([("db/primary", Some("db-2")), ("db/maintenance", None)]).await?;
     /// # Ok(())
     /// # }
@@ -191,8 +191,11 @@ impl KvStore {
             let synchronized = timeout(SYNCHRONIZATION_TIMEOUT, self.wait_synchronized()).await;
             synchronized.map_err(|_| KvError::NotSynchronized)??;
         }
-        let write =
-            self.0.call_runner(|reply| StateCommand::UpdateKvDurably { changes, reply }).await??;
+        let write = self.0.state_driver.call(move |driver, member| {
+            driver.update_kv(member, &changes)?;
+            driver.start_making_writes_durable(member)
+        });
+        let write = write.await??;
         let replica =
             self.0.shared.table.lock_replica().map(|replica| replica.subscribe_durable_writes());
         let mut durable = replica.ok_or(KvError::Disabled)?;
@@ -219,7 +222,7 @@ impl KvStore {
         changes: impl IntoIterator<Item = (K, Option<V>)>,
     ) -> Result<(), KvError> {
         let changes = to_owned_changes(changes);
-        self.0.call_runner(|reply| StateCommand::UpdateKv { changes, reply }).await?
+        self.0.state_driver.call(move |driver, member| driver.update_kv(member, &changes)).await?
     }
 
     /// Returns the value of `key` from the local copy of the store.
@@ -229,7 +232,6 @@ impl KvStore {
 
     /// Returns when and by which member `key` was deleted. Returns `None` if the key has a value,
     /// or if the local copy of the store has no tombstone for it.
-    #[doc(hidden)]
     pub fn tombstone(&self, key: &str) -> Option<Tombstone> {
         let replica = self.0.shared.table.lock_replica()?;
         let version = replica.kv().get(key).filter(|version| version.value.is_none())?;
@@ -294,14 +296,12 @@ impl KvStore {
 
     /// Returns `true` if this member has restored values from its data directory. The restored
     /// values may be stale until the member [is synchronized](Self::is_synchronized).
-    #[doc(hidden)]
     pub fn has_saved_values(&self) -> bool {
         self.0.shared.table.lock_replica().is_some_and(|replica| replica.has_saved_values)
     }
 
     /// After [`Swim::leave`], returns the number of local writes that no other member acknowledged
     /// in time. These writes may be lost.
-    #[doc(hidden)]
     pub fn unconfirmed_at_leave(&self) -> usize {
         self.0.shared.table.lock_replica().map_or(0, |replica| replica.unconfirmed_at_leave())
     }
@@ -326,7 +326,6 @@ impl Value {
     /// # Errors
     ///
     /// Returns [`CorruptSnapshot`] if the bytes are not a snapshot or are corrupt.
-    #[doc(hidden)]
     pub fn decode_snapshot(file: &[u8]) -> Result<Vec<Self>, CorruptSnapshot> {
         let saved = KvSnapshot::decode(file).map_err(|_| CorruptSnapshot)?;
         let versions = swim_state::decode_kv_snapshot(&saved.bytes)?;

@@ -15,6 +15,6 @@ pub use kv::{KvStore, KvWatch, Tombstone, Value};
 pub use replica::{EntryError, KvError};
 pub use swim_state::{CorruptSnapshot, KvStats, KvUpdateError, UpdateError};
 
-pub(crate) use driver::{StateDriver, capabilities};
+pub(crate) use driver::StateDriver;
 pub(crate) use kv_persistence::{KvPersistence, KvSaveJob};
-pub(crate) use replica::{Replica, StateCommand};
+pub(crate) use replica::Replica;

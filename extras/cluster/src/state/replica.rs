@@ -15,7 +15,7 @@ use tokio::sync::{broadcast, watch};
 
 use crate::options::{BindError, Options};
 use crate::random::RandomSource;
-use crate::shared::{BroadcastChannel, ChangeNotifier, Clock, Closed, Node, Reply, SharedState};
+use crate::shared::{BroadcastChannel, ChangeNotifier, Clock, Closed, Node, SharedState};
 
 /// The member and key of an entry that may have changed. A key of `None` means that any of the
 /// member's entries may have changed.
@@ -180,7 +180,7 @@ pub enum EntryError {
     /// would exceed their size limit.
     #[error(transparent)]
     Update(swim_state::UpdateError),
-    /// This member has [entries](crate::Options::entries) disabled.
+    /// This member has [entries](crate::Builder::entry_options) disabled.
     #[error("state entries are disabled on this member")]
     Disabled,
     /// This member has stopped.
@@ -202,8 +202,8 @@ pub enum KvError {
     /// A key is empty or too long, the store is full, or the system clock is implausible.
     #[error(transparent)]
     Update(swim_state::KvUpdateError),
-    /// This member has [entries](crate::Options::entries) disabled, and the KV store depends on
-    /// them.
+    /// This member has [entries](crate::Builder::entry_options) disabled, and the KV store depends
+    /// on them.
     #[error("the KV store is unavailable because state entries are disabled on this member")]
     Disabled,
     /// This member is leaving or has left, so no other member would receive the write.
@@ -240,28 +240,4 @@ impl From<Closed> for KvError {
     fn from(Closed: Closed) -> Self {
         Self::Closed
     }
-}
-
-#[derive(Debug)]
-pub(crate) enum StateCommand {
-    /// Sets local state entries, and removes those whose value is `None`. If `ttl` is set, the
-    /// entries expire after that time.
-    UpdateEntries {
-        changes: Vec<(String, Option<Vec<u8>>)>,
-        ttl: Option<Duration>,
-        reply: Reply<Result<(), EntryError>>,
-    },
-    /// Sets values in the KV store, and deletes the keys whose value is `None`.
-    UpdateKv {
-        changes: Vec<(String, Option<Vec<u8>>)>,
-        reply: Reply<Result<(), KvError>>,
-    },
-    UpdateKvDurably {
-        changes: Vec<(String, Option<Vec<u8>>)>,
-        reply: Reply<Result<swim_state::WriteId, KvError>>,
-    },
-    /// Records that the application is waiting for the initial state sync. Replies `true` if that
-    /// sync is already complete.
-    AwaitSynchronization(Reply<bool>),
-    Bootstrap(Reply<Result<(), KvError>>),
 }

@@ -1,13 +1,16 @@
 //! Drives the views layer: saves votes to disk, maintains leases, and delays a leave until the
 //! leases are released.
 
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::{self, Poll};
 use std::time::Duration;
-use std::{io, task};
 
 use swim_protocol::layer::{Layer, WritePacket};
-use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Instant, Node};
+use swim_protocol::storage::Growable;
+use swim_protocol::{AcceptedPacket, Instant, Transmit};
+use swim_tokio::layer::{Closing, Context, Extension};
 use swim_tokio::net::JoinFailure;
 use swim_views::{BootstrapError, BootstrapMode, DiskStatus, StartError, Views};
 use tokio::sync::mpsc;
@@ -19,21 +22,10 @@ use super::voter_file::VoterFile;
 use crate::blocking;
 use crate::options::{BindError, Options};
 use crate::random::RandomSource;
-use crate::runner::Runner;
-use crate::shared::{Clock, Reply};
+use crate::shared::Node;
 
 /// How long shutdown waits for a save in progress, which holds the lock on the voter file.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-
-#[derive(Debug)]
-pub(crate) enum ViewsCommand {
-    Bootstrap(BootstrapMode, Reply<Result<u64, BootstrapError>>),
-}
-
-/// Returns the capability bits of a member with these options.
-pub(crate) fn capabilities(options: &Options) -> u8 {
-    options.views.map_or(0, |_| swim_views::CAPABILITY)
-}
 
 /// The runner's side of the views layer. Each call locks the state that is shared with the handles.
 pub(crate) struct ViewsDriver {
@@ -55,13 +47,14 @@ pub(crate) struct ViewsDriver {
 impl ViewsDriver {
     /// Locks and reads the voter file, and creates the views layer. Returns `None` if views are
     /// disabled.
-    pub(crate) async fn start<A: Address, S: Storage>(
+    pub(crate) async fn start(
         options: &Options,
-        node: &Node<A, S>,
+        member: &Context<'_>,
         random: &RandomSource,
-        clock: Clock,
     ) -> Result<Option<Self>, BindError> {
         let Some(settings) = options.views else { return Ok(None) };
+        let node = member.node();
+        let clock = member.clock();
         let (file, saved) = match &options.data_dir {
             Some(directory) => {
                 let (path, id) = (directory.clone(), node.id());
@@ -93,26 +86,26 @@ impl ViewsDriver {
             shared: Arc::new(SharedViews::new(layer, clock, sender)),
             file,
             saving: None,
-            saves_inline: options.determinism.is_some(),
+            saves_inline: member.test_seed().is_some(),
             wakeups,
             tick_at: None,
         }))
     }
 
-    /// Closes the handles and waits for any save in progress, so that the member can be restarted
-    /// immediately.
-    pub(crate) async fn close(&mut self) {
-        self.close_and_revoke_leases();
-        if let Some(saving) = self.saving.take() {
-            // No packet that was sent depends on this save, so its result does not matter.
-            let _ = time::timeout(CLOSE_TIMEOUT, saving).await;
-        }
+    /// Creates the first view of a cluster, or replaces one that has lost its quorum.
+    pub(crate) fn bootstrap(
+        &self,
+        member: &Context<'_>,
+        mode: BootstrapMode,
+    ) -> Result<u64, BootstrapError> {
+        let unix_time = member.clock().unix_time();
+        let has_missing_seeds = has_missing_seeds(member);
+        self.shared.with_state(|state, now| {
+            state.layer.bootstrap_with_seeds(member.node(), has_missing_seeds, mode, unix_time, now)
+        })
     }
 
-    pub(crate) fn refresh_leases_and_save_votes<A: Address, S: Storage>(
-        &mut self,
-        node: &Node<A, S>,
-    ) {
+    fn refresh_leases_and_save_votes(&mut self, node: &Node) {
         let result = self.take_save_result();
         let has_saved = result.is_some();
         let mut state = self.shared.lock();
@@ -123,7 +116,7 @@ impl ViewsDriver {
         }
         let has_changed = state.refresh_view_and_leases(now);
         let content = state.layer.poll_save();
-        let tick_at = state.layer.poll_timeout();
+        let tick_at = Layer::<SocketAddr, Growable>::poll_timeout(&state.layer);
         let disk_status = state.layer.disk_status(now);
         drop(state);
 
@@ -141,30 +134,6 @@ impl ViewsDriver {
             self.tick_at = tick_at;
             self.shared.changed.send_replace(());
         }
-    }
-
-    /// Returns `true` if a handle or a completed save has work for the runner.
-    pub(crate) fn poll_wakeup(&mut self, context: &mut task::Context<'_>) -> bool {
-        self.wakeups.poll_recv(context).is_ready()
-    }
-
-    /// Revokes all leases in preparation for a leave. Returns `true` if the node can leave now.
-    pub(crate) fn revoke_leases_for_leave(&mut self) -> bool {
-        let (was_leaving, is_released) = self.shared.with_state(|state, now| {
-            let was_leaving = std::mem::replace(&mut state.is_leaving, true);
-            state.revoke_leases(None);
-            // After a graceful leave, the next holder takes over without waiting for the leases to
-            // expire, so no lease may still be in use.
-            let is_released = !state.is_lease_in_use(None, now);
-            if is_released {
-                state.layer.leave(now);
-            }
-            (was_leaving, is_released)
-        });
-        if !was_leaving {
-            self.shared.changed.send_replace(());
-        }
-        is_released
     }
 
     fn take_save_result(&mut self) -> Option<io::Result<()>> {
@@ -224,72 +193,92 @@ impl Drop for ViewsDriver {
     }
 }
 
-impl Runner<'_> {
-    pub(crate) fn handle_views_command(&mut self, command: ViewsCommand) {
-        let ViewsCommand::Bootstrap(purpose, reply) = command;
-        self.run_and_reply(reply, |it| it.bootstrap_views(purpose));
+impl Extension for ViewsDriver {
+    /// Returns `Ready` if a handle or a completed save has work for the runner.
+    fn poll_ready(&mut self, context: &mut task::Context<'_>) -> Poll<()> {
+        self.wakeups.poll_recv(context).map(drop)
     }
 
-    fn bootstrap_views(&mut self, purpose: BootstrapMode) -> Result<u64, BootstrapError> {
-        let views = self.shared.views.as_ref().ok_or(BootstrapError::NotAVoter)?;
-        let unix_time = self.clock.unix_time();
-        let has_missing_seeds = self.has_missing_seeds();
-        views.with_state(|state, now| {
-            state.layer.bootstrap_with_seeds(self.node, has_missing_seeds, purpose, unix_time, now)
-        })
+    fn before_send(&mut self, member: &mut Context<'_>) {
+        self.refresh_leases_and_save_votes(member.node());
     }
 
-    /// Returns `true` if any seed is not a live member. Such a seed might belong to a cluster that
-    /// already has a membership view. A name needs only one live member, because its other records
-    /// may be stale.
-    fn has_missing_seeds(&self) -> bool {
-        let live = || self.node.members().filter(|it| it.status.is_live() && !it.withheld);
-        self.member.seeds().any(|seed| {
-            let is_live = live().any(|member| {
-                seed.admitted_by == Some(member.id)
-                    || member.address.is_some_and(|address| seed.addresses.contains(&address))
-            });
-            !is_live && seed.last_error != Some(JoinFailure::LocalAddress)
+    /// Revokes all leases in preparation for a leave. Returns `true` if the node can leave now.
+    fn prepare_leave(&mut self) -> bool {
+        let (was_leaving, is_released) = self.shared.with_state(|state, now| {
+            let was_leaving = std::mem::replace(&mut state.is_leaving, true);
+            state.revoke_leases(None);
+            // After a graceful leave, the next holder takes over without waiting for the leases to
+            // expire, so no lease may still be in use.
+            let is_released = !state.is_lease_in_use(None, now);
+            if is_released {
+                state.layer.leave(now);
+            }
+            (was_leaving, is_released)
+        });
+        if !was_leaving {
+            self.shared.changed.send_replace(());
+        }
+        is_released
+    }
+
+    fn rejoin(&mut self) {
+        self.shared.lock().is_leaving = false;
+    }
+
+    /// Closes the handles and waits for any save in progress, so that the member can be restarted
+    /// immediately.
+    fn close<'a>(&'a mut self, _: &'a Node) -> Closing<'a> {
+        Box::pin(async {
+            self.close_and_revoke_leases();
+            if let Some(saving) = self.saving.take() {
+                // No packet that was sent depends on this save, so its result does not matter.
+                let _ = time::timeout(CLOSE_TIMEOUT, saving).await;
+            }
         })
     }
 }
 
-impl Layer for ViewsDriver {
-    fn handle_packet<A: Address, S: Storage>(
-        &mut self,
-        node: &mut Node<A, S>,
-        received: &AcceptedPacket<'_>,
-        now: Instant,
-    ) {
+impl Layer<SocketAddr, Growable> for ViewsDriver {
+    fn handle_packet(&mut self, node: &mut Node, received: &AcceptedPacket<'_>, now: Instant) {
         self.shared.lock().layer.handle_packet(node, received, now);
     }
 
-    fn handle_event<A: Address, S: Storage>(
-        &mut self,
-        node: &Node<A, S>,
-        event: &swim_protocol::Event<A>,
-    ) {
+    fn handle_event(&mut self, node: &Node, event: &swim_protocol::Event<SocketAddr>) {
         self.shared.lock().layer.handle_event(node, event);
     }
 
-    fn handle_timeout<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {
+    fn handle_timeout(&mut self, node: &mut Node, now: Instant) {
         self.shared.lock().layer.handle_timeout(node, now);
     }
 
-    fn poll_transmit<T>(&mut self, now: Instant, write: &mut WritePacket<'_, T>) -> Option<T> {
-        self.shared.lock().layer.poll_transmit(now, write)
+    fn poll_transmit(
+        &mut self,
+        now: Instant,
+        write: &mut WritePacket<'_, SocketAddr>,
+    ) -> Option<Transmit<SocketAddr>> {
+        Layer::<SocketAddr, Growable>::poll_transmit(&mut self.shared.lock().layer, now, write)
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
-        self.shared.lock().layer.poll_timeout()
+        Layer::<SocketAddr, Growable>::poll_timeout(&self.shared.lock().layer)
     }
 
-    fn flush<A: Address, S: Storage>(
-        &mut self,
-        node: &Node<A, S>,
-        requested_at: Instant,
-        now: Instant,
-    ) -> Option<Instant> {
+    fn flush(&mut self, node: &Node, requested_at: Instant, now: Instant) -> Option<Instant> {
         self.shared.lock().layer.flush(node, requested_at, now)
     }
+}
+
+/// Returns `true` if any seed is not a live member. Such a seed might belong to a cluster that
+/// already has a membership view. A name needs only one live member, because its other records
+/// may be stale.
+fn has_missing_seeds(member: &Context<'_>) -> bool {
+    let live = || member.node().members().filter(|it| it.status.is_live() && !it.withheld);
+    member.seeds().any(|seed| {
+        let is_live = live().any(|peer| {
+            seed.admitted_by == Some(peer.id)
+                || peer.address.is_some_and(|address| seed.addresses.contains(&address))
+        });
+        !is_live && seed.last_error != Some(JoinFailure::LocalAddress)
+    })
 }

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swim_protocol::{Instant, NodeId};
+use swim_tokio::layer::LayerHandle;
 use swim_views::{BootstrapMode, CampaignError, DiskStatus, RestoreOutcome, Stats, View};
 use thiserror::Error;
 use tokio::time;
 
 use super::lease::Candidate;
-use super::{SharedViews, ViewsCommand};
+use super::{SharedViews, ViewsDriver};
 use crate::handle::Swim;
 use crate::shared::{CallError, Closed};
 
@@ -28,6 +29,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug)]
 pub struct Views {
     swim: Swim,
+    driver: LayerHandle<ViewsDriver>,
     shared: Arc<SharedViews>,
 }
 
@@ -80,7 +82,8 @@ impl Swim {
     /// [`Builder::views`](crate::Builder::views).
     pub fn views(&self) -> Result<Views, ViewsDisabled> {
         let shared = self.shared.views.clone().ok_or(ViewsDisabled)?;
-        Ok(Views { swim: self.clone(), shared })
+        let driver = self.views_driver.clone().ok_or(ViewsDisabled)?;
+        Ok(Views { swim: self.clone(), driver, shared })
     }
 }
 
@@ -137,7 +140,7 @@ impl Views {
 
         let deadline = time::Instant::now() + BOOTSTRAP_TIMEOUT;
         let number = loop {
-            match self.swim.call_runner(|reply| ViewsCommand::Bootstrap(purpose, reply)).await? {
+            match self.driver.call(move |views, member| views.bootstrap(member, purpose)).await? {
                 Err(PeersUnknown | Unconfirmed { .. } | DiskUnavailable)
                     if time::Instant::now() < deadline =>
                 {
@@ -191,7 +194,6 @@ impl Views {
 
     /// Returns whether this member can save its votes to disk. A member that cannot save its votes
     /// does not vote.
-    #[doc(hidden)]
     pub fn disk_status(&self) -> DiskStatus {
         self.shared.with_state(|state, now| state.layer.disk_status(now))
     }
@@ -202,7 +204,6 @@ impl Views {
     }
 
     /// Returns whether the votes saved by the previous run could be restored.
-    #[doc(hidden)]
     pub fn restore_outcome(&self) -> RestoreOutcome {
         self.shared.lock().layer.restore_outcome()
     }

@@ -54,7 +54,7 @@ pub use swim_views::{
 pub use handle::{BootstrapFailure, ProbeReport, ViewWatch, Views, ViewsDisabled};
 pub use lease::{Candidate, Lease};
 
-pub(crate) use driver::{ViewsCommand, ViewsDriver, capabilities};
+pub(crate) use driver::ViewsDriver;
 pub(crate) use shared::SharedViews;
 
 /// Whether a member is eligible to vote. Passed to [`Builder::views`](crate::Builder::views).

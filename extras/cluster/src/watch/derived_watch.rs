@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swim_protocol::health::MemberHealth;
 use tokio::sync::watch::Receiver;
 
 use super::change_tracking::{ChangeTrackingMap, Changes};
 use super::{ChangeTracker, RequiredHealth, Watch, WatchSource};
 use crate::handle::Swim;
-use crate::shared::{ChangeNotifier, MemberInfo};
+use crate::shared::ChangeNotifier;
 
 /// A list that the application derives from members, state entries or the KV store. Pass it to
 /// [`Swim::watch_derived`] to get a [`Watch`].
@@ -61,14 +60,7 @@ impl Swim {
         })
     }
 
-    /// Classifies a member's health, for use in a derived list. To select the same members as a
-    /// built-in [`Watch`], pass the health of every member in your list to a
-    /// [`HealthFilter`](swim_protocol::health::HealthFilter).
-    pub fn member_health(&self, member: &MemberInfo) -> MemberHealth {
-        member.health()
-    }
-
-    /// Returns a version number that changes whenever a member or its [health](Self::member_health)
+    /// Returns a version number that changes whenever a member or its health
     /// changes. RTT updates do not count. Use the number to invalidate a cache.
     pub fn members_version(&self) -> u64 {
         self.shared.table.version()

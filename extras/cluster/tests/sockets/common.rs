@@ -3,13 +3,11 @@
 #![allow(dead_code)]
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use swim_cluster::config::{Encryption, EntryOptions, MessageOptions};
-use swim_cluster::net::{Network, Resolver};
+use swim_cluster::config::EntryOptions;
 use swim_cluster::{
-    Config, Event, Events, Label, MemberInfo, NodeId, Options, Status, Swim, Update,
+    Builder, Config, Event, Events, Label, MemberInfo, NodeId, Status, Swim, Update,
 };
 use tokio::task::JoinHandle;
 use tokio::time;
@@ -39,12 +37,10 @@ pub fn fast() -> Config {
         })
 }
 
-/// Returns the default test options: loopback, a dedicated port and fast timeouts.
-pub fn options(name: &str) -> Options {
-    let bind = member_address();
-    let entries =
-        swim_cluster::config::EntryOptions::default().with_bootstrap_delay(Duration::ZERO);
-    Options::new(bind).with_name(Some(name.into())).with_config(fast()).with_entries(Some(entries))
+/// Returns a builder for a member on loopback, with a dedicated port and fast timeouts.
+pub fn builder(name: &str) -> Builder {
+    let entries = EntryOptions::default().with_bootstrap_delay(Duration::ZERO);
+    Swim::builder(name).bind(member_address()).config(fast()).entry_options(Some(entries))
 }
 
 /// A running member. If dropped, it keeps running until the test ends.
@@ -54,13 +50,13 @@ pub struct Peer {
 }
 
 impl Peer {
-    pub async fn start(options: Options) -> Self {
-        let (swim, runner) = swim_cluster::bind(options).await.expect("loopback can be bound");
+    pub async fn start(builder: Builder) -> Self {
+        let (swim, runner) = builder.build().await.expect("loopback can be bound");
         Self { swim, task: tokio::spawn(runner.run()) }
     }
 
     pub async fn named(name: &str) -> Self {
-        Self::start(options(name)).await
+        Self::start(builder(name)).await
     }
 
     pub fn id(&self) -> NodeId {
@@ -130,38 +126,4 @@ pub async fn completes<T>(what: &str, future: impl Future<Output = T>) -> T {
 /// there at the same moment.
 pub async fn remove_while_in_use(directory: &std::path::Path) {
     eventually("the directory is removed", || std::fs::remove_dir_all(directory).is_ok()).await;
-}
-
-macro_rules! define_with_options {
-    ($($method:ident($field:ident: $type:ty);)*) => {
-        /// Changes one field of [`Options`] within an expression.
-        pub trait WithOptions {
-            $(fn $method(self, $field: $type) -> Self;)*
-        }
-
-        impl WithOptions for Options {
-            $(fn $method(mut self, $field: $type) -> Self {
-                self.$field = $field;
-                self
-            })*
-        }
-    };
-}
-
-define_with_options! {
-    with_bind(bind: SocketAddr);
-    with_advertise(advertise: Option<SocketAddr>);
-    with_allow(allow: Option<Vec<Network>>);
-    with_encryption(encryption: Encryption);
-    with_name(name: Option<String>);
-    with_metadata(metadata: Vec<u8>);
-    with_config(config: Config);
-    with_messages(messages: Option<MessageOptions>);
-    with_entries(entries: Option<EntryOptions>);
-    with_data_dir(data_dir: Option<PathBuf>);
-    with_data_interval(data_interval: Duration);
-    with_join_timeout(join_timeout: Duration);
-    with_resolver(resolver: Resolver);
-    with_resolve_timeout(resolve_timeout: Duration);
-    with_subscriber_capacity(subscriber_capacity: usize);
 }

@@ -3,10 +3,10 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use swim_cluster::Options;
+use swim_cluster::Builder;
 use tokio::time;
 
-use crate::common::{Peer, completes, eventually, member_address, options};
+use crate::common::{Peer, builder, completes, eventually, member_address};
 
 /// The broadcast address of the loopback interface, with a port that no member listens on.
 fn free_seed() -> SocketAddr {
@@ -14,10 +14,10 @@ fn free_seed() -> SocketAddr {
 }
 
 /// Starts members with the same single seed, and waits until they form one cluster.
-async fn discover(members: impl IntoIterator<Item = Options>, seed: SocketAddr) -> Vec<Peer> {
+async fn discover(members: impl IntoIterator<Item = Builder>, seed: SocketAddr) -> Vec<Peer> {
     let mut peers = Vec::new();
-    for options in members {
-        let peer = Peer::start(options).await;
+    for builder in members {
+        let peer = Peer::start(builder).await;
         assert_eq!(peer.swim.join_in_background([seed]).await, []);
         peers.push(peer);
     }
@@ -30,7 +30,7 @@ async fn discover(members: impl IntoIterator<Item = Options>, seed: SocketAddr) 
 
 #[tokio::test]
 async fn only_another_seed_lets_discovered_members_bootstrap() {
-    let peers = discover(["a", "b"].map(options), free_seed()).await;
+    let peers = discover(["a", "b"].map(builder), free_seed()).await;
     let values = peers[0].swim.kv();
     let write = time::timeout(Duration::from_millis(500), values.set("key", "value")).await;
     assert!(write.is_err(), "{write:?}");

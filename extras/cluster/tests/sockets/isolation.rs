@@ -1,16 +1,17 @@
-//! What an application sees while its member is isolated, in virtual time.
+//! The state entries that an isolated member lists, in virtual time.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swim_cluster::state::EntryWatch;
-use swim_cluster::{Changes, Config, Event, MemberInfo, NodeId, Options, Status, Swim, Update};
+use swim_cluster::{Changes, Config, Event, MemberInfo, NodeId, Status, Swim, Update};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time;
 
-use crate::common::{WithOptions, options};
+use crate::common::{builder, member_address};
 
 /// After this long, an isolated member of a five-node cluster has declared the others dead.
 const SILENCE: Duration = Duration::from_secs(300);
@@ -26,15 +27,13 @@ pub struct Server {
 
 impl Server {
     pub async fn start(name: &str, seed: Option<&Swim>, config: Config) -> Self {
-        Self::start_with(options(name).with_config(config), seed).await
+        Self::start_at(member_address(), name, seed, config).await
     }
 
-    async fn start_with(mut options: Options, seed: Option<&Swim>) -> Self {
-        let name = options.name.clone().unwrap();
+    async fn start_at(bind: SocketAddr, name: &str, seed: Option<&Swim>, config: Config) -> Self {
         // Disable host pings, because the host would respond to them.
-        options.config.host_pings = false;
-        options.config.isolation_timeout = Duration::MAX;
-        let (swim, runner) = swim_cluster::bind(options).await.unwrap();
+        let config = config.with_host_pings(false).with_isolation_timeout(Duration::MAX);
+        let (swim, runner) = builder(name).bind(bind).config(config).build().await.unwrap();
         let (is_stopped, mut gate) = watch::channel(false);
         let task = tokio::spawn(async move {
             let mut run = std::pin::pin!(runner.run());
@@ -164,73 +163,6 @@ async fn deaths(events: &mut swim_cluster::Events) -> Vec<Option<MemberInfo>> {
     deaths
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_link_that_recovers_briefly_does_not_end_the_isolation() {
-    for moment in [1, 14] {
-        let (balancer, servers) = start(4).await;
-        let mut events = balancer.swim.events();
-        servers.iter().for_each(|server| server.stop(true));
-        time::sleep(SILENCE).await;
-        servers[0].stop(false);
-        let is_back =
-            || balancer.swim.member(servers[0].swim.id()).unwrap().status == Status::Alive;
-        until("one is back", || !balancer.swim.is_isolated() && is_back()).await;
-        time::sleep(Duration::from_secs(moment)).await;
-        servers[0].stop(true);
-        time::sleep(SILENCE).await;
-        assert_eq!(deaths(&mut events).await, [], "after {moment} s");
-        assert_eq!(balancer.swim.live_count(), 5);
-        servers.iter().for_each(|server| server.stop(false));
-        time::sleep(RETURN).await;
-        assert_eq!(deaths(&mut events).await, []);
-        assert!(!balancer.swim.is_isolated());
-    }
-}
-
-/// Changes are reported even though the application never saw the member die.
-#[tokio::test(start_paused = true)]
-async fn changes_during_an_isolation_are_reported_after_it() {
-    let (balancer, servers) = start(3).await;
-    let mut events = balancer.swim.events();
-    servers.iter().for_each(|server| server.stop(true));
-    time::sleep(SILENCE).await;
-    let again = Server::start("server-0", Some(&balancer.swim), Config::lan()).await;
-    servers[1..].iter().for_each(|server| server.stop(false));
-    time::sleep(RETURN).await;
-    let mut restarted = Vec::new();
-    while let Ok(Some(update)) = time::timeout(Duration::from_millis(10), events.next()).await {
-        if let Update::Event { event: Event::MemberRestarted(id), member: Some(member) } = update {
-            restarted.push((id, member.address));
-        }
-    }
-    assert_eq!(restarted, [(again.swim.id(), Some(again.swim.advertised_addr()))]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_leave_during_a_long_isolation_is_reported_after_it() {
-    let (balancer, servers) = start(3).await;
-    let mut events = balancer.swim.events();
-    servers.iter().for_each(|server| server.stop(true));
-    time::sleep(SILENCE + Config::lan().tombstone_timeout * 2).await;
-    balancer.stop(true);
-    servers[1..].iter().for_each(|server| server.stop(false));
-    time::sleep(Duration::from_secs(60)).await;
-    let again = Server::start("server-0", Some(&servers[1].swim), Config::lan()).await;
-    time::sleep(Duration::from_secs(2)).await;
-    again.swim.leave().await.unwrap();
-    again.stop(true);
-    time::sleep(Duration::from_secs(2)).await;
-    balancer.stop(false);
-    time::sleep(RETURN).await;
-    let mut left = Vec::new();
-    while let Ok(Some(update)) = time::timeout(Duration::from_millis(10), events.next()).await {
-        if let Update::Event { event: Event::MemberLeft(id), .. } = update {
-            left.push(id);
-        }
-    }
-    assert_eq!((left, balancer.swim.live_count()), (vec![servers[0].swim.id()], 3));
-}
-
 /// The seed's response arrives before the report that its member is alive.
 #[tokio::test(start_paused = true)]
 async fn a_return_through_a_seed_removes_nothing() {
@@ -246,8 +178,7 @@ async fn a_return_through_a_seed_removes_nothing() {
         time::sleep(SILENCE).await;
         servers[0].task.abort();
         time::sleep(Duration::from_secs(1)).await;
-        let options = options("server-0").with_bind(seed).with_config(Config::lan());
-        let _again = Server::start_with(options, None).await;
+        let _again = Server::start_at(seed, "server-0", None, Config::lan()).await;
         for _ in 0..100 {
             assert_eq!(follow(&mut watch, &mut list).await, 0);
         }
@@ -275,15 +206,4 @@ async fn a_member_that_hangs_leaves_all_lists_before_its_death_and_returns_when_
     assert_eq!((web.len(), web.clone().with_suspected().len()), (0, 1));
     hung.stop(false);
     until("it is back", || lens() == (4, 4, 1)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn of_two_members_the_one_that_hangs_does_not_return_to_the_list_before_its_death() {
-    let (balancer, servers) = start(1).await;
-    let members = balancer.swim.watch(|_| true);
-    servers[0].stop(true);
-    members.wait_for(|members| members.len() == 1).await.unwrap();
-    let returns = time::timeout(SILENCE, members.wait_for(|members| members.len() == 2));
-    assert!(returns.await.is_err());
-    assert_eq!(balancer.swim.live_count(), 1);
 }

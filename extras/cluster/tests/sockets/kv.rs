@@ -4,16 +4,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use swim_cluster::config::Encryption;
 use swim_cluster::encryption::{Key, KeyRing};
 use swim_cluster::error::DataError;
 use swim_cluster::state::{EntryError, KvError, KvUpdateError, UpdateError, Value};
 use swim_cluster::swim_protocol::encryption::KEY_LEN;
 use swim_cluster::{Label, Status};
 
-use crate::common::{
-    Peer, WithOptions, cluster, completes, eventually, options, remove_while_in_use,
-};
+use crate::common::{Peer, builder, cluster, completes, eventually, fast, remove_while_in_use};
 
 fn value(peer: &Peer, key: &str) -> Option<String> {
     peer.swim.kv().get(key).map(|it| String::from_utf8_lossy(&it.value).into_owned())
@@ -25,11 +22,8 @@ fn directory(test: &str) -> PathBuf {
 
 /// Starts a member that writes its files only at startup and at shutdown.
 async fn saving(name: &str, directory: &Path) -> Peer {
-    let data_dir = Some(directory.to_owned());
-    Peer::start(
-        options(name).with_data_dir(data_dir).with_data_interval(Duration::from_secs(3_600)),
-    )
-    .await
+    let data_dir = directory.to_owned();
+    Peer::start(builder(name).data_dir(data_dir).data_interval(Duration::from_secs(3_600))).await
 }
 
 async fn stop(peer: Peer) {
@@ -98,7 +92,7 @@ async fn invalid_changes_are_rejected_with_the_reason() {
     assert!(error.to_string().ends_with("the maximum is 1048576"), "{error}");
     let reserved = Err(EntryError::Update(UpdateError::ReservedKey));
     assert_eq!(peer.swim.entries().set("=flag", "on").await, reserved);
-    let values = Peer::start(options("b").with_entries(None)).await.swim.kv();
+    let values = Peer::start(builder("b").entry_options(None)).await.swim.kv();
     assert_eq!(values.set("flag", "on").await, Err(KvError::Disabled));
     assert_eq!(values.wait_synchronized().await, Err(KvError::Disabled));
     assert!(values.watch("").is_empty());
@@ -149,8 +143,8 @@ async fn a_corrupt_kv_snapshot_is_moved_aside() {
     }
     // A member without entries leaves the file as it is.
     fs::write(&path, &good).unwrap();
-    let data_dir = Some(directory.clone());
-    stop(Peer::start(options("a").with_data_dir(data_dir).with_entries(None)).await).await;
+    let data_dir = directory.clone();
+    stop(Peer::start(builder("a").data_dir(data_dir).entry_options(None)).await).await;
     assert_eq!(fs::read(&path).unwrap(), good);
     fs::remove_dir_all(directory).unwrap();
 }
@@ -168,7 +162,7 @@ async fn a_kv_snapshot_that_the_others_confirm_gets_a_new_timestamp() {
     assert_eq!(fs::read(&path).unwrap(), first, "it had no contact");
 
     let peer = saving("a", &directory).await;
-    let other = Peer::start(options("b")).await;
+    let other = Peer::start(builder("b")).await;
     other.swim.join([peer.swim.advertised_addr()]).await;
     other.swim.kv().watch("").wait_for(|values| values.len() == 1).await.unwrap();
     peer.swim.kv().wait_synchronized().await.unwrap();
@@ -189,9 +183,12 @@ async fn a_member_that_leaves_replicates_its_changes_and_accepts_no_more() {
 
 /// A member with this key. It saves its values if it has a directory.
 async fn with_key(key: u8, name: &str, directory: Option<&Path>) -> Peer {
-    let encryption = Encryption::new(KeyRing::new(Key::new([key; KEY_LEN])));
-    let data_dir = directory.map(|directory| directory.join(name));
-    Peer::start(options(name).with_data_dir(data_dir).with_encryption(encryption)).await
+    let keys = KeyRing::new(Key::new([key; KEY_LEN]));
+    let mut builder = builder(name).keys(keys);
+    if let Some(directory) = directory {
+        builder = builder.data_dir(directory.join(name));
+    }
+    Peer::start(builder).await
 }
 
 #[tokio::test]
@@ -341,9 +338,8 @@ async fn saved_values_with_another_label_do_not_enter_a_new_cluster() {
     let a = saving("a", &directory).await;
     a.swim.kv().set("db", "staging").await.unwrap();
     stop(a).await;
-    let config = options("a").config.with_label(Label::new("production"));
-    let a =
-        Peer::start(options("a").with_data_dir(Some(directory.clone())).with_config(config)).await;
+    let config = fast().with_label(Label::new("production"));
+    let a = Peer::start(builder("a").data_dir(directory.clone()).config(config)).await;
     a.swim.bootstrap().await.unwrap();
     assert_eq!(value(&a, "db"), None);
     assert!(matches!(a.swim.diagnostics().data_error(), Some(DataError::ForeignKvSnapshot { .. })));

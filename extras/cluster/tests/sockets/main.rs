@@ -11,6 +11,7 @@ mod histories;
 mod isolation;
 mod key_file;
 mod kv;
+mod layers;
 mod member_lists;
 mod messages;
 mod restarts_and_leaves;

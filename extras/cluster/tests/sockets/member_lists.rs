@@ -1,15 +1,13 @@
-//! What an application sees during failures and recovery, in virtual time and without ICMP. Set
+//! Queries and values during failures and joins, in virtual time and without ICMP. Set
 //! `SWIM_SEED=0..100` to run more seeds.
 
 use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use swim_cluster::net::JoinFailure;
 use swim_cluster::testing::TestNetwork;
-use swim_cluster::{Config, MemberInfo, MemberWatch, Swim};
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use swim_cluster::{Config, Swim};
+use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -40,51 +38,8 @@ async fn shut_down(members: &[Swim]) {
     }
 }
 
-/// Asserts that every watch lists `len` members throughout the next 30 s.
-async fn assert_lists_stay(watches: impl IntoIterator<Item = MemberWatch>, len: usize) {
-    let mut changes = JoinSet::new();
-    for watch in watches {
-        changes.spawn(async move { watch.wait_for(|it| it.len() != len).await.unwrap().len() });
-    }
-    let change = timeout(30 * SECOND, changes.join_next()).await;
-    assert!(change.is_err(), "a list of {len} members changed: {change:?}");
-}
-
 #[tokio::test(start_paused = true)]
-async fn a_healing_partition_removes_no_member_that_was_always_reachable() {
-    for seed in seeds() {
-        for seconds in [3, 60] {
-            let (network, members) = start(seed, 10, Config::lan()).await;
-            network.partition(["n8", "n9"]);
-            sleep(seconds * SECOND).await;
-            network.heal();
-            assert_lists_stay(members[..8].iter().map(|it| it.watch(is_in_majority)), 8).await;
-            assert!(members.iter().all(|it| it.live_count() == 10));
-            shut_down(&members).await;
-        }
-    }
-}
-
-fn is_in_majority(member: &MemberInfo) -> bool {
-    !matches!(member.name(), Some("n8" | "n9"))
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_list_survives_the_end_of_isolation() {
-    for seed in seeds() {
-        let config = Config::lan().with_isolation_timeout(Duration::MAX);
-        let (network, members) = start(seed, 10, config).await;
-        network.partition(["n3"]);
-        sleep(240 * SECOND).await;
-        network.heal();
-        assert_lists_stay([members[3].watch(|_| true)], 10).await;
-        assert!(!members[3].is_isolated());
-        shut_down(&members).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_lone_survivor_with_a_zero_timeout_takes_over_within_20_s() {
+async fn a_lone_survivor_keeps_its_values_but_accepts_no_write() {
     for seed in seeds() {
         let config = Config::lan().with_isolation_timeout(Duration::ZERO);
         let (_network, members) = start(seed, 6, config).await;
@@ -98,22 +53,6 @@ async fn a_lone_survivor_with_a_zero_timeout_takes_over_within_20_s() {
         assert!(survivor.kv().set("new", "has no second replica").await.is_err());
         assert!(survivor.kv().get("old").is_some());
         survivor.shutdown().await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_mute_member_knows_that_it_is_isolated() {
-    for seed in seeds() {
-        let (network, members) = start(seed, 5, Config::lan()).await;
-        for other in ["n1", "n2", "n3", "n4"] {
-            network.block("n0", other);
-        }
-        for _ in 0..6 {
-            sleep(20 * SECOND).await;
-            assert_eq!(members[1].live_count(), 4, "the others have failed over");
-            assert!(members[0].is_isolated());
-        }
-        shut_down(&members).await;
     }
 }
 
@@ -133,33 +72,18 @@ async fn a_query_after_join_accounts_for_every_member() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_synchronized_member_has_the_complete_list_despite_loss() {
+async fn a_member_with_all_entries_has_the_complete_list_despite_loss() {
     for seed in seeds() {
         let (network, mut members) = start(seed, 20, Config::lan()).await;
         network.set_loss(0.2);
         for number in 20..30 {
             let new = network.builder(&format!("n{number}")).join("n0").start().await.unwrap();
-            if number % 2 == 0 {
-                new.wait_synchronized().await.unwrap();
-            } else {
-                new.entries().wait_synchronized().await.unwrap();
-            }
+            new.entries().wait_synchronized().await.unwrap();
             assert!(members[..20].iter().all(|it| new.member(it.id()).is_some()));
             members.push(new);
         }
         shut_down(&members).await;
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_join_that_is_admitted_but_lacks_the_list_has_an_error_of_its_own() {
-    let (network, _members) = start(1, 20, Config::lan()).await;
-    network.set_delay(SECOND / 10..=SECOND / 10);
-    let builder = network.builder("tool").options(|it| it.join_timeout = SECOND * 3 / 10);
-    let tool = builder.start().await.unwrap();
-    assert_eq!(tool.join(["n0"]).await[0].1, Err(JoinFailure::SyncTimedOut));
-    tool.wait_synchronized().await.unwrap();
-    assert_eq!(tool.live_count(), 21);
 }
 
 #[tokio::test(start_paused = true)]

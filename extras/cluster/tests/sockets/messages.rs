@@ -8,25 +8,25 @@ use std::net::SocketAddr;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use swim_cluster::config::{Encryption, MessageOptions};
+use swim_cluster::config::MessageOptions;
 use swim_cluster::encryption::{Key, KeyRing};
 use swim_cluster::messages::{Message, Messages, Query, SendError};
 use swim_cluster::swim_protocol::encryption::KEY_LEN;
 use swim_cluster::testing::TestNetwork;
-use swim_cluster::{MemberInfo, NodeId, Options, Status};
-use tokio::runtime::Builder;
+use swim_cluster::{Builder, MemberInfo, NodeId, Status};
+use tokio::runtime;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time;
 
-use crate::common::{Peer, WithOptions, cluster, completes, eventually, member_address, options};
+use crate::common::{Peer, builder, cluster, completes, eventually, fast, member_address};
 
 const LONG: usize = 1 << 20;
 /// A timeout that no test ever reaches.
 const NEVER: Duration = Duration::from_secs(3_600);
 
-fn with_timeout(timeout: Duration, options: Options) -> Options {
-    options.with_messages(Some(MessageOptions::default().with_timeout(timeout)))
+fn with_timeout(timeout: Duration, builder: Builder) -> Builder {
+    builder.message_options(Some(MessageOptions::default().with_timeout(timeout)))
 }
 
 async fn next(messages: &mut Messages) -> Message {
@@ -46,8 +46,8 @@ fn ids(members: &[MemberInfo]) -> Vec<NodeId> {
 }
 
 /// Starts a member, and lets it join `seed`.
-async fn join(seed: &Peer, options: Options) -> Peer {
-    let peer = Peer::start(options).await;
+async fn join(seed: &Peer, builder: Builder) -> Peer {
+    let peer = Peer::start(builder).await;
     peer.join(seed).await;
     peer
 }
@@ -96,9 +96,9 @@ async fn messages_of_all_members_at_once_reach_all() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_are_encrypted_like_all_packets() {
-    let encryption = || Encryption::new(KeyRing::new(Key::new([3; KEY_LEN])));
-    let first = Peer::start(options("first").with_encryption(encryption())).await;
-    let second = join(&first, options("second").with_encryption(encryption())).await;
+    let keys = || KeyRing::new(Key::new([3; KEY_LEN]));
+    let first = Peer::start(builder("first").keys(keys())).await;
+    let second = join(&first, builder("second").keys(keys())).await;
     let mut messages = second.swim.messages();
     first.swim.broadcast("secret").await.expect("capacity");
     assert_eq!(bytes(&mut messages).await.1, b"secret");
@@ -108,9 +108,9 @@ async fn messages_are_encrypted_like_all_packets() {
 
 #[tokio::test]
 async fn a_message_to_one_member_is_confirmed_or_rejected() {
-    let first = Peer::start(with_timeout(NEVER, options("first"))).await;
-    let second = join(&first, options("second")).await;
-    let off = join(&first, options("off").with_messages(None)).await;
+    let first = Peer::start(with_timeout(NEVER, builder("first"))).await;
+    let second = join(&first, builder("second")).await;
+    let off = join(&first, builder("off").message_options(None)).await;
     let mut messages = second.swim.messages();
     for number in 0..3 {
         completes("a send", first.swim.send(second.id(), "count", [number]))
@@ -138,9 +138,9 @@ async fn a_message_to_one_member_is_confirmed_or_rejected() {
 
 #[tokio::test]
 async fn a_message_to_a_silent_member_times_out() {
-    let options_of_first = with_timeout(Duration::from_millis(100), options("first"));
+    let options_of_first = with_timeout(Duration::from_millis(100), builder("first"));
     let first = Peer::start(options_of_first).await;
-    let second = join(&first, options("second")).await;
+    let second = join(&first, builder("second")).await;
     second.task.abort();
     let sent = completes("a send", first.swim.send(second.id(), "hello", "")).await;
     assert_eq!(sent, Err(SendError::TimedOut));
@@ -148,9 +148,9 @@ async fn a_message_to_a_silent_member_times_out() {
 
 #[tokio::test]
 async fn a_request_returns_the_response_of_one_member() {
-    let asker = Peer::start(with_timeout(Duration::from_secs(2), options("asker"))).await;
-    let other = join(&asker, options("other")).await;
-    let mute = join(&asker, options("mute")).await;
+    let asker = Peer::start(with_timeout(Duration::from_secs(2), builder("asker"))).await;
+    let other = join(&asker, builder("other")).await;
+    let mute = join(&asker, builder("mute")).await;
     all_know_all(&[&asker, &other, &mute]).await;
     respond_with_name(&other, "other");
     let _unread = mute.swim.messages();
@@ -168,8 +168,8 @@ async fn a_request_returns_the_response_of_one_member() {
 
 #[tokio::test]
 async fn a_request_can_wait_longer_or_shorter_than_others() {
-    let asker = Peer::start(with_timeout(Duration::from_millis(200), options("asker"))).await;
-    let worker = join(&asker, options("worker")).await;
+    let asker = Peer::start(with_timeout(Duration::from_millis(200), builder("asker"))).await;
+    let worker = join(&asker, builder("worker")).await;
     let mut queries = worker.swim.messages();
     tokio::spawn(async move {
         while let Some(Message::Query(incoming)) = queries.next().await {
@@ -243,9 +243,9 @@ async fn responses(query: &mut Query) -> Vec<(NodeId, Vec<u8>)> {
 
 #[tokio::test]
 async fn a_query_completes_when_the_last_member_has_responded_or_died() {
-    let asker = Peer::start(with_timeout(NEVER, options("asker"))).await;
-    let other = join(&asker, options("other")).await;
-    let mortal = join(&asker, options("mortal")).await;
+    let asker = Peer::start(with_timeout(NEVER, builder("asker"))).await;
+    let other = join(&asker, builder("other")).await;
+    let mortal = join(&asker, builder("mortal")).await;
     all_know_all(&[&asker, &other, &mortal]).await;
     respond_with_name(&other, "other");
     let mut query = asker.swim.query("", "who", "?").await.expect("capacity");
@@ -262,16 +262,16 @@ async fn a_query_completes_when_the_last_member_has_responded_or_died() {
 
 #[tokio::test]
 async fn a_query_names_the_members_that_have_not_responded() {
-    let asker = Peer::start(with_timeout(Duration::from_secs(2), options("asker"))).await;
+    let asker = Peer::start(with_timeout(Duration::from_secs(2), builder("asker"))).await;
     let builder = |name| {
         let builder = swim_cluster::Swim::builder(name).bind(member_address()).tag("role", "cache");
         builder.config(crate::common::fast()).join(asker.addr())
     };
     let other = builder("other").start().await.expect("it starts");
     let mute = builder("mute").start().await.expect("it starts");
-    let off = builder("off").options(|options| options.messages = None).start().await;
+    let off = builder("off").message_options(None).start().await;
     let off = off.expect("it starts");
-    let _untagged = join(&asker, options("untagged")).await;
+    let _untagged = join(&asker, builder("untagged")).await;
     eventually("all are known", || asker.swim.live_count() == 5).await;
     let _unread = mute.messages();
     respond_with_name(&Peer { swim: other.clone(), task: tokio::spawn(async {}) }, "other");
@@ -293,8 +293,8 @@ async fn a_query_names_the_members_that_have_not_responded() {
 
 #[tokio::test]
 async fn a_slow_subscriber_learns_how_many_messages_it_has_missed() {
-    let reader = Peer::start(options("reader").with_subscriber_capacity(4)).await;
-    let sender = join(&reader, options("sender")).await;
+    let reader = Peer::start(builder("reader").subscriber_capacity(4)).await;
+    let sender = join(&reader, builder("sender")).await;
     let (mut slow, mut fast) = (reader.swim.messages(), reader.swim.messages());
     for number in 0..10 {
         sender.swim.broadcast([number]).await.expect("capacity");
@@ -312,7 +312,7 @@ async fn a_slow_subscriber_learns_how_many_messages_it_has_missed() {
 async fn a_member_learns_that_it_has_missed_a_message_too_long_for_its_memory() {
     let sender = Peer::named("sender").await;
     let messages = Some(MessageOptions::default().with_max_local_len(10_000));
-    let reader = join(&sender, options("reader").with_messages(messages)).await;
+    let reader = join(&sender, builder("reader").message_options(messages)).await;
     let mut messages = reader.swim.messages();
     for len in [5_000, 20_000, 6_000] {
         sender.swim.broadcast(vec![0; len]).await.expect("capacity");
@@ -388,7 +388,7 @@ fn run_stalled_member(
     ready: oneshot::Sender<NodeId>,
     resume: &Receiver<()>,
 ) -> usize {
-    let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let (_peer, mut messages) = runtime.block_on(async {
         let peer = Peer::start(patient("still")).await;
         peer.swim.join_in_background(&[seed]).await;
@@ -407,11 +407,9 @@ fn run_stalled_member(
     })
 }
 
-/// Returns options under which a stall of several seconds is not mistaken for a crash.
-fn patient(name: &str) -> Options {
-    let options = options(name);
-    let config = options.config.with_pause_tolerance(Duration::from_secs(20));
-    options.with_config(config)
+/// Returns a builder for a member for which a stall of several seconds is not mistaken for a crash.
+fn patient(name: &str) -> Builder {
+    builder(name).config(fast().with_pause_tolerance(Duration::from_secs(20)))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

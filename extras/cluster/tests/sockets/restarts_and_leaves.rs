@@ -157,7 +157,7 @@ async fn a_response_that_can_never_fit_is_too_long() {
     let small = MessageOptions::new().with_max_remote_len(1 << 20);
     for (options, len) in [(MessageOptions::new(), 16 << 20), (small, 1 << 20)] {
         let network = TestNetwork::new(1);
-        let server = network.builder("server").options(|it| it.messages = Some(options));
+        let server = network.builder("server").message_options(Some(options));
         let server = server.start().await.unwrap();
         let client = network.builder("client").join("server").start().await.unwrap();
         let mut messages = server.messages();
@@ -195,7 +195,7 @@ async fn a_subscription_ends_once_its_member_has_left_and_has_no_handles() {
 async fn a_send_fails_early_if_the_recipient_restarts_without_messaging() {
     let (network, members) = start(3).await;
     members[1].shutdown().await;
-    let thin = network.builder("n1").options(|it| (it.messages, it.entries) = (None, None));
+    let thin = network.builder("n1").message_options(None).entry_options(None);
     let (sent, _restarted) = tokio::join!(
         timeout(3 * SECOND, members[0].send(members[1].id(), "hello", "")),
         thin.join("n0").start(),
@@ -220,14 +220,6 @@ async fn a_member_that_joins_through_a_restarted_seed_waits_for_the_values_of_th
         reader.kv().wait_synchronized().await.unwrap();
         assert!(reader.kv().get("mode").is_some(), "seed {seed}");
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_member_that_waits_to_leave_does_not_sleep() {
-    let (_network, members) = start(2).await;
-    members[1].set_tag("draining", "yes").await.unwrap();
-    let _ = timeout(Duration::from_millis(10), members[1].leave()).await;
-    assert!(members[1].sleep(60 * SECOND).await.is_err());
 }
 
 #[tokio::test(start_paused = true)]
@@ -258,16 +250,12 @@ async fn a_stopped_member_owns_no_keys() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tag_that_is_set_just_before_a_leave_arrives() {
-    for count in [2, 20] {
-        let (_network, members) = start(count).await;
-        let leaver = &members[1];
-        leaver.set_tag("state", "draining").await.unwrap();
-        leaver.set_tag("state", "decommissioned").await.unwrap();
-        leaver.leave().await.unwrap();
-        sleep(15 * SECOND).await;
-        for member in &members {
-            assert_eq!(member.member(leaver.id()).unwrap().tag("state"), Some("decommissioned"));
-        }
-    }
+async fn a_query_does_not_keep_a_member_that_has_left_running() {
+    let (_network, mut members) = start(2).await;
+    let mut messages = members[1].messages();
+    let query = members[1].query("", "version", "").await.unwrap();
+    members[1].leave().await.unwrap();
+    members.pop();
+    assert!(timeout(SECOND, messages.next()).await.unwrap().is_none());
+    drop(query);
 }

@@ -6,13 +6,11 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use swim_cluster::Options;
+use swim_cluster::Builder;
 use swim_cluster::error::{BindError, DataError};
 use tokio::time;
 
-use crate::common::{
-    Peer, WithOptions, completes, eventually, member_address, options, remove_while_in_use,
-};
+use crate::common::{Peer, builder, completes, eventually, member_address, remove_while_in_use};
 
 /// An empty directory that no other test uses.
 fn directory(test: &str) -> PathBuf {
@@ -21,13 +19,13 @@ fn directory(test: &str) -> PathBuf {
     directory
 }
 
-fn options_with_data_dir(name: &str, directory: &Path) -> Options {
+fn builder_with_data_dir(name: &str, directory: &Path) -> Builder {
     let data_interval = Duration::from_millis(200);
-    options(name).with_data_dir(Some(directory.to_owned())).with_data_interval(data_interval)
+    builder(name).data_dir(directory).data_interval(data_interval)
 }
 
 async fn start(name: &str, directory: &Path) -> Peer {
-    Peer::start(options_with_data_dir(name, directory)).await
+    Peer::start(builder_with_data_dir(name, directory)).await
 }
 
 fn incarnation(peer: &Peer) -> u32 {
@@ -94,8 +92,7 @@ async fn a_busy_member_writes_no_more_often_than_it_may() {
     let started = Instant::now();
     let data_interval = Duration::from_secs(1);
     let peer =
-        Peer::start(options_with_data_dir("busy", &directory).with_data_interval(data_interval))
-            .await;
+        Peer::start(builder_with_data_dir("busy", &directory).data_interval(data_interval)).await;
     for number in 0..200 {
         change(&peer, &number.to_string()).await;
     }
@@ -147,9 +144,7 @@ async fn an_unwritable_directory_prevents_startup() {
     fs::create_dir_all(&directory).expect("created");
     let blocked = directory.join("file").join("state");
     fs::write(directory.join("file"), "in the way").expect("written");
-    let error = swim_cluster::bind(options_with_data_dir("blocked", &blocked))
-        .await
-        .expect_err("in the way");
+    let error = builder_with_data_dir("blocked", &blocked).build().await.expect_err("in the way");
     assert!(matches!(&error, BindError::DataDir { directory, .. } if *directory == blocked));
     assert!(error.to_string().contains(&*blocked.to_string_lossy()), "{error}");
     assert!(error.source().is_some(), "the system's reason is kept");
@@ -201,10 +196,25 @@ async fn an_unusable_file_that_cannot_be_moved_is_reported_too() {
 }
 
 #[tokio::test]
+async fn a_member_whose_port_is_in_use_does_not_touch_the_state_file() {
+    let directory = directory("port-in-use");
+    let running = Peer::named("running").await;
+    // A member that read this file would move it aside.
+    let file = directory.join(format!("{}.state", running.id()));
+    fs::create_dir_all(&directory).unwrap();
+    fs::write(&file, "corrupt").unwrap();
+
+    let second = builder_with_data_dir("running", &directory).bind(running.addr());
+    let error = second.build().await.expect_err("the port is in use");
+    assert!(error.to_string().ends_with("is in use by another process"), "{error}");
+    assert_eq!(fs::read_to_string(file).unwrap(), "corrupt");
+}
+
+#[tokio::test]
 async fn a_member_without_a_stable_id_cannot_save_state() {
     let directory = directory("nameless");
-    let nameless = options_with_data_dir("", &directory).with_name(None);
-    let error = swim_cluster::bind(nameless).await.expect_err("another member every time");
+    let nameless = Builder::default().bind(member_address()).data_dir(directory);
+    let error = nameless.build().await.expect_err("another member every time");
     let reason = error.source().expect("a reason").to_string();
     assert!(reason.contains("a name or an id"), "{reason}");
 }
@@ -229,7 +239,7 @@ async fn a_member_whose_disk_fails_keeps_running_and_reports_the_error() {
 
 /// Restarts a member with its saved state and its previous address.
 async fn restart_at(name: &str, address: SocketAddr, directory: &Path) -> Peer {
-    Peer::start(options_with_data_dir(name, directory).with_bind(address)).await
+    Peer::start(builder_with_data_dir(name, directory).bind(address)).await
 }
 
 #[tokio::test]
@@ -381,7 +391,7 @@ async fn a_member_that_finds_no_peer_forgets_none() {
 #[test]
 fn binding_can_be_spawned() {
     fn spawnable(_: impl Send) {}
-    spawnable(swim_cluster::bind(options("spawned")));
+    spawnable(builder("spawned").build());
 }
 
 /// Without a seed, only the members saved by the previous run can supply the state entries.
@@ -429,8 +439,7 @@ async fn after_a_planned_stop_of_all_a_member_synchronizes_with_or_without_the_o
     let addresses = [first.addr(), last.addr()];
     let again = async |index: usize| {
         let name = ["first", "last"][index];
-        Peer::start(options_with_data_dir(name, &directories[index]).with_bind(addresses[index]))
-            .await
+        Peer::start(builder_with_data_dir(name, &directories[index]).bind(addresses[index])).await
     };
     for returns in [true, false] {
         for peer in [first, last] {

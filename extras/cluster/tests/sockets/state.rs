@@ -15,9 +15,7 @@ use swim_cluster::{Changes, Label, NodeId, Swim};
 
 use tokio::time;
 
-use crate::common::{
-    Peer, WithOptions, cluster, completes, eventually, fast, member_address, options,
-};
+use crate::common::{Peer, builder, cluster, completes, eventually, fast, member_address};
 
 /// What has changed: members, keys, and values, or `None` for removed entries.
 async fn next(watch: &mut EntryWatch) -> Vec<(NodeId, String, Option<Vec<u8>>)> {
@@ -106,7 +104,7 @@ async fn a_watch_has_the_present_entries_first_and_then_the_changes() {
 async fn the_entries_of_a_restarted_member_replace_the_former_ones_without_a_gap() {
     // Probe so rarely that the death of the previous process goes unnoticed.
     let config = fast().with_probe_interval(Duration::from_secs(60));
-    let seed = Peer::start(options("seed").with_config(config)).await;
+    let seed = Peer::start(builder("seed").config(config)).await;
     let start = async |entries: &[(&str, &str)]| {
         let builder = Swim::builder("db-1").bind(member_address()).join(seed.addr()).config(fast());
         let add =
@@ -199,7 +197,7 @@ async fn a_watch_that_is_read_late_has_missed_nothing() {
 #[tokio::test]
 async fn what_does_not_fit_is_an_error_and_changes_nothing() {
     let limits = EntryOptions::default().with_max_local_len(1_000).with_max_remote_len(2_000);
-    let peer = Peer::start(options("small").with_entries(Some(limits))).await;
+    let peer = Peer::start(builder("small").entry_options(Some(limits))).await;
     let state = peer.swim.entries();
     state.set("a", "1").await.unwrap();
     let too_long = state.update([("a", Some(vec![0u8; 10])), ("b", Some(vec![0; 1_000]))]).await;
@@ -218,7 +216,7 @@ async fn what_does_not_fit_is_an_error_and_changes_nothing() {
     long.join(&peer).await;
     eventually("it is refused", || state.rejected_members().iter().any(|(id, _)| *id == long.id()))
         .await;
-    let off = Peer::start(options("off").with_entries(None)).await;
+    let off = Peer::start(builder("off").entry_options(None)).await;
     off.join(&peer).await;
     assert_eq!(off.swim.entries().set("a", "1").await, Err(EntryError::Disabled));
     assert_eq!(off.swim.entries().wait_synchronized().await, Err(EntryError::Disabled));
@@ -228,7 +226,7 @@ async fn what_does_not_fit_is_an_error_and_changes_nothing() {
 async fn a_client_always_has_a_healthy_service() {
     // The example has no label.
     let config = fast().with_label(Label::default());
-    let seed = Peer::start(options("client").with_config(config)).await;
+    let seed = Peer::start(builder("client").config(config)).await;
     let start = async |name: &str| {
         let (bind, seed) = (member_address(), seed.addr());
         services::join_and_register(name, bind, seed.into(), "10.0.0.7:5000").await.unwrap()

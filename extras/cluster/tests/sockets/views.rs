@@ -312,7 +312,7 @@ async fn a_forced_bootstrap_shortens_the_lease_after_waiting_for_the_old_one() {
     c.shutdown().await;
     let lease_duration = Duration::from_secs(1);
     let config = ViewsConfig::default().with_lease_duration(lease_duration);
-    let c = cluster.voter("c").options(|it| it.views = Some(config)).start().await.unwrap();
+    let c = cluster.voter("c").views_config(config).start().await.unwrap();
     sleep(LEASE_DURATION).await;
     c.views().unwrap().bootstrap(BootstrapMode::Force).await.unwrap();
 

@@ -4,14 +4,13 @@
 #[allow(dead_code, reason = "the tests do not call its `main`")]
 mod cache_router;
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 
 use cache_router::CacheShard;
 use swim_cluster::error::Closed;
-use swim_cluster::{MemberWatch, NodeId, Swim};
+use swim_cluster::{MemberWatch, Swim};
 
 use crate::common::{completes, eventually, fast, member_address};
 
@@ -78,29 +77,6 @@ fn the_part_for_raft_in_the_guide_is_that_of_the_example() {
 }
 
 #[tokio::test]
-async fn what_was_waited_for_is_reported_as_well() {
-    let first = member("cache-1", "cache", None).await;
-    let mut caches = first.watch(|member| member.tag("role") == Some("cache")).with_suspected();
-    let _second = member("cache-2", "cache", Some(&first)).await;
-    completes("both", caches.wait_for(|caches| caches.len() == 2)).await.expect("it runs");
-    let changes = completes("a change", caches.changed()).await.expect("it runs");
-    assert_eq!(changes.added.len(), 2);
-    assert!(!has_changed(&mut caches).await, "once");
-}
-
-#[tokio::test]
-async fn a_slow_watch_catches_up() {
-    let swim = member("cache-1", "cache", None).await;
-    let mut caches = swim.watch(|_| true);
-    for number in 0..300 {
-        swim.set_tag("number", number.to_string()).await.expect("a valid tag");
-    }
-    completes("a change", caches.changed()).await.expect("it runs");
-    assert_eq!(caches.list()[0].tag("number"), Some("299"));
-    assert!(!has_changed(&mut caches).await, "all changes are reported once");
-}
-
-#[tokio::test]
 async fn the_next_cache_responds_for_one_that_has_failed() {
     let first = member("cache-1", "cache", None).await;
     let others = [
@@ -120,24 +96,4 @@ async fn the_next_cache_responds_for_one_that_has_failed() {
         let answer = completes("an answer", cache.look_up(&caches, &key)).await;
         assert_eq!(answer, format!("{key}: {how} by {}", others[1].advertised_addr()));
     }
-}
-
-#[tokio::test]
-async fn only_the_keys_of_a_failed_cache_move() {
-    let first = member("cache-1", "cache", None).await;
-    let second = member("cache-2", "cache", Some(&first)).await;
-    let _third = member("cache-3", "cache", Some(&first)).await;
-    let mut caches = first.watch(|member| member.tag("role") == Some("cache")).with_suspected();
-    until(&mut caches, &["cache-1", "cache-2", "cache-3"]).await;
-
-    let routes = |caches: &MemberWatch| -> BTreeMap<u32, NodeId> {
-        let cache = |key: u32| caches.owner(key.to_string()).unwrap().id;
-        (0..100).map(|key| (key, cache(key))).collect()
-    };
-    let before = routes(&caches);
-    second.shutdown().await;
-    until(&mut caches, &["cache-1", "cache-3"]).await;
-    let moved = routes(&caches).into_iter().filter(|(key, cache)| before[key] != *cache);
-    assert!(moved.map(|(key, _)| before[&key]).all(|cache| cache == second.id()));
-    assert!(before.values().any(|cache| *cache == second.id()), "it had keys");
 }
