@@ -7,7 +7,7 @@ FROM rust:1-alpine AS build
 RUN apk add --no-cache musl-dev
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --package swim-agent
+RUN cd extras && cargo build --release --locked --package swim-agent
 
 FROM alpine:3
 COPY --from=build /source/target/release/swim /usr/local/bin/swim

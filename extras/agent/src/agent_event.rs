@@ -126,8 +126,6 @@ pub enum AgentEvent {
     Ready,
     /// The agent is no longer ready, or is still not ready a few seconds after its start.
     NotReady { reason: String },
-    /// Trace recording has stopped. The agent keeps running.
-    TraceStopped { reason: String },
     /// The keys in use. Reported at startup and after each change to the key file.
     Keys {
         /// The IDs of the keys. The first is the primary key, which encrypts outgoing packets.

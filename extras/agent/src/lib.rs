@@ -1,10 +1,9 @@
 //! `swim`: cluster membership from the command line.
 //!
 //! `swim agent` runs one member in the foreground. `swim keygen` generates a key. `swim demo` runs
-//! a cluster and shows how it detects a crash, a restart and a leave. `swim replay` replays a trace
-//! recorded by an agent or by the simulator. `swim members` and the other commands query a running
-//! agent. Results go to standard output, as text or JSON. Logs and error messages go to standard
-//! error.
+//! a cluster and shows how it detects a crash, a restart and a leave. `swim members` and the other
+//! commands query a running agent. Results go to standard output, as text or JSON. Logs and error
+//! messages go to standard error.
 //!
 //! The exit status is 0 on success, 1 on a runtime error, and 2 on a usage error. A demo that is
 //! interrupted by Ctrl-C or SIGTERM exits with 130 or 143, respectively.
@@ -35,7 +34,7 @@ use std::process::ExitCode;
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use cli_error::CliError;
-use commands::{completions_and_man, demo, keygen, replay, serf};
+use commands::{completions_and_man, demo, keygen, serf};
 use configuration::MergedCommandLine;
 
 /// Cluster membership and failure detection with SWIM.
@@ -51,7 +50,6 @@ Examples:
   swim event deploy v2                         broadcast an event to all members
   swim why db-2                                explain why a member is dead, and what to do
   swim keygen --out swim.keys                  generate a key for --key-file
-  swim replay db-1.trace --member db-2         show why db-2 was declared dead
 
 Exit status: 0 success, 1 failure (the reason is on standard error), 2 usage error.")]
 struct Cli {
@@ -60,7 +58,7 @@ struct Cli {
 
     /// Increase logging on standard error: -v logs progress, -vv also logs protocol decisions and
     /// their reasons. RUST_LOG overrides this option, globally (`debug`) or per target
-    /// (`info,swim_cluster=debug`).
+    /// (`info,swim_tokio=debug`).
     #[arg(short, long, global = true, display_order = 100, action = ArgAction::Count)]
     verbose: u8,
 }
@@ -70,7 +68,6 @@ enum Command {
     Agent(Box<commands::agent::Args>),
     Demo(demo::Args),
     Keygen(keygen::Args),
-    Replay(replay::Args),
     #[command(flatten)]
     Control(Box<commands::Command>),
     Serf(serf::Args),
@@ -119,7 +116,6 @@ fn run(line: MergedCommandLine) -> Result<(), CliError> {
         Command::Agent(args) => commands::agent::run(*args, line),
         Command::Demo(demo::Args) => demo::run(),
         Command::Keygen(args) => keygen::run(args),
-        Command::Replay(args) => replay::run(args),
         Command::Control(command) => commands::run(*command),
         Command::Serf(_) => serf::run(),
         Command::Completions(args) => completions_and_man::print_completions(&args, Cli::command()),

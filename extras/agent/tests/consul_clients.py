@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs real Consul clients against agents, using the configuration in docs/from-consul.md.
+"""Runs real Consul clients against agents, configured as in extras/docs/from-consul.md.
 
 extras/agent/tests/consul_clients.py --swim PATH [--benchmarks] [NAME...]
 
@@ -30,7 +30,7 @@ import traceback
 from pathlib import Path
 
 WAIT_SECONDS = 90
-GUIDE = (Path(__file__).resolve().parents[3] / 'docs/from-consul.md').read_text()
+GUIDE = (Path(__file__).resolve().parents[2] / 'docs/from-consul.md').read_text()
 # Below the ephemeral port ranges of Linux and Nomad.
 PORTS = itertools.count(18100)
 # Responds to each request with its port, formatted as a metric.

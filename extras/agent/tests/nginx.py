@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the script in docs/from-consul.md with a real nginx, while instances fail and recover.
+"""Runs the script in extras/docs/from-consul.md with nginx, while instances fail and recover.
 
 extras/agent/tests/nginx.py --swim PATH
 
@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 
 WAIT_SECONDS = 30
-GUIDE = Path(__file__).resolve().parents[3] / 'docs/from-consul.md'
+GUIDE = Path(__file__).resolve().parents[2] / 'docs/from-consul.md'
 LIST = '/etc/nginx/conf.d/web-upstream.conf'
 FRONT = 28080
 INSTANCES = [28081, 28082]

@@ -5,7 +5,7 @@ The first scenario has five agents, one of which dies, and a failing service. Th
 members, some with hostile names and tags, which a proxy between the agent and the browser fakes.
 
 extras/agent/tests/web_ui.py --swim PATH [--pictures DIR]
-extras/agent/tests/web_ui.py --swim PATH --picture docs/ui.png
+extras/agent/tests/web_ui.py --swim PATH --picture extras/docs/ui.png
 
 Requires chromedriver and chromium. --pictures saves a screenshot for each window size and theme.
 --picture takes the screenshot for the README, and ui-dark.png next to it. That requires pngquant,

@@ -2,7 +2,7 @@
 //!
 //! `swim agent` and the gateways to other clusters share this code, because a node that handled key
 //! rotation differently would be locked out of the cluster. This crate is internal to those
-//! programs, and its API can change in any release. Applications should use `swim-tokio`.
+//! programs, and its API can change in any release. Applications should use `swim-cluster`.
 
 #![forbid(unsafe_code)]
 

@@ -52,12 +52,23 @@ pub async fn collect_counters(
         doc,
     };
     let protocol = protocol.into_iter().zip(Stats::DOCS).map(counter);
-    let sockets = swim.diagnostics().socket_stats().into_iter().zip(SocketStats::DOCS).map(counter);
+    let sockets = swim.diagnostics().socket_stats().into_iter();
+    let sockets = sockets.zip(SocketStats::DOCS.iter().copied()).map(counter);
     let messages = messages.iter().zip(MessageStats::DOCS.iter().copied()).map(counter);
     let messages = messages.map(|it| Counter { name: format!("messages_{}", it.name), ..it });
+    let layers = swim.diagnostics().layer_stats();
     let values = swim.kv().stats();
     let false_positives = stats.false_positives();
     let others = [
+        (
+            ("states_written", layers.states_written),
+            "Successful writes of the state file after startup.",
+        ),
+        (("data_errors", layers.data_errors), "Failed writes of the state file."),
+        (
+            ("responses_dropped", layers.responses_dropped),
+            "Responses to queries that did not fit in the send buffer and were never sent.",
+        ),
         (
             ("false_suspicions", false_positives.suspicions),
             "Suspicions seen by this agent that the suspected process itself refuted.",

@@ -25,7 +25,6 @@ mod phi;
 mod ping;
 mod query;
 mod remove;
-pub mod replay;
 mod rtt;
 pub mod serf;
 mod services;

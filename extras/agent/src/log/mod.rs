@@ -36,9 +36,10 @@ pub fn init(verbosity: u8) {
 }
 
 fn default_filter(level: LevelFilter) -> Targets {
-    // Disable the library's log of membership events, because the agent already prints them to
-    // standard output.
-    Targets::new().with_default(level).with_target("swim_tokio", LevelFilter::OFF)
+    // Disable the logs of the libraries, because the agent already reports membership events and
+    // the status of its votes.
+    let libraries = ["swim_tokio", "swim_cluster"].map(|target| (target, LevelFilter::OFF));
+    Targets::new().with_default(level).with_targets(libraries)
 }
 
 /// Applies comma-separated directives on top of the default filter, so that a directive for one
@@ -106,6 +107,7 @@ mod tests {
     fn library_events_are_logged_only_when_their_target_is_named() {
         for directives in ["", "trace", "swim=debug"] {
             assert!(!is_enabled(directives, "swim_tokio::runner", Level::WARN), "{directives}");
+            assert!(!is_enabled(directives, "swim_cluster::views", Level::WARN), "{directives}");
         }
         for directives in ["swim_tokio", "swim_tokio=debug,info"] {
             assert!(is_enabled(directives, "swim_tokio::runner", Level::INFO), "{directives}");

@@ -308,9 +308,6 @@ fn format_local_agent_event(event: &AgentEvent) -> String {
         AgentEvent::Ready => "= ready".to_owned(),
         AgentEvent::NotReady { reason } => format!("! not ready: {reason}"),
         AgentEvent::DataError { reason } => format!("! data directory: {reason}"),
-        AgentEvent::TraceStopped { reason } => {
-            format!("! trace recording stopped (the agent keeps running): {reason}")
-        }
         AgentEvent::Notice { text } => format!("* {}", escape_unprintable(text)),
         AgentEvent::AllProbesFailing => "! all probes are failing, so this agent cannot detect \
                                          failures: check this machine's network, firewall and keys"

@@ -49,7 +49,7 @@ def start_cluster():
     os.chmod('swim.keys', 0o600)
     for name in ('a', 'b', 'c', 'foreign'):
         shutil.copy('swim.keys', f'{name}.keys')
-    start('a', 7001, '--service', 'db:5432', '--trace', 'a.trace', '--consul', '127.0.0.1:8501')
+    start('a', 7001, '--service', 'db:5432', '--consul', '127.0.0.1:8501')
     start('b', 7002, '--join', '127.0.0.1:7001')
     start('c', 7003, '--join', '127.0.0.1:7001')
 
@@ -68,7 +68,7 @@ def start_cluster():
         '--on', f'query:who=echo I am {variable("SERF_SELF_NAME")}',
         '--on', f'member-join="{script}" "two words"',
     ]
-    start('foreign', 7004, '--join', 'localhost:7001', '--trace', 'foreign.trace', *options)
+    start('foreign', 7004, '--join', 'localhost:7001', *options)
     check('it joins', lambda: all(lists(name, 'foreign', 'alive') for name in 'abc'))
     check('`swim members` lists the members', lambda: lists('foreign', 'c', 'alive'))
     return options
@@ -110,7 +110,6 @@ def check_restarts(options):
     agents['foreign'].send_signal(signal.SIGINT)
     check('it leaves on Ctrl-C', lambda: lists('a', 'foreign', 'left'))
     check('it exits after leaving', lambda: agents['foreign'].poll() is not None)
-    check('its trace replays natively', lambda: replays(NATIVE, 'foreign.trace'), seconds=0)
     start('foreign', 7004, *options)
     check('it rejoins without a seed', lambda: lists('a', 'foreign', 'alive'))
     time.sleep(2)
@@ -119,7 +118,6 @@ def check_restarts(options):
     for name in 'ab':
         agents[name].terminate()
         agents[name].wait()
-    check('it replays a native trace', lambda: replays(FOREIGN, 'a.trace'), seconds=0)
     # wineserver sometimes keeps the sockets of a killed process open.
     if not IS_WINDOWS:
         start('foreign', 7004, *options)
@@ -166,10 +164,6 @@ def run_at(name, *args):
 def lists(name, member, status):
     lines = run_at(name, 'members').splitlines()
     return any(line.split()[:1] == [member] and status in line for line in lines)
-
-
-def replays(program, trace):
-    return run(program, 'replay', trace, '--key-file', 'a.keys')[0] == 0
 
 
 def resolves(name, timeout=1):

@@ -42,7 +42,6 @@ mod readers;
 mod reasons;
 mod regions;
 mod replaced;
-mod replay;
 #[cfg(target_os = "linux")]
 mod saved;
 #[cfg(unix)]

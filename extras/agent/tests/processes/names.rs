@@ -52,8 +52,7 @@ impl Cluster {
     /// Starts a member with any name and any ID.
     fn join(&self, name: &str, id: NodeId) -> Swim {
         let builder = Swim::builder(name).bind(member_address()).join(&*self.seed);
-        let builder = builder.options(|options| options.id = Some(id));
-        self.runtime.block_on(builder.start()).unwrap()
+        self.runtime.block_on(builder.id(id).start()).unwrap()
     }
 
     fn handled(&self) -> String {

@@ -86,6 +86,19 @@ fn metrics_have_all_counters() {
     assert_eq!(values.iter().filter(|(name, _)| name.ends_with("_total")).count(), counters);
 }
 
+/// Dashboards and alerts refer to metrics by name, so none may disappear by accident.
+#[test]
+fn metrics_keep_their_names() {
+    let mut machine = Machine::new("metric-names");
+    machine.start("a", &[]);
+    let (_, metrics) = machine.get("a", "/metrics");
+    let families = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    let names: BTreeSet<_> = families.filter_map(|family| family.split(' ').next()).collect();
+    let expected: BTreeSet<_> = include_str!("metric_names.txt").lines().collect();
+    let differences: Vec<_> = names.symmetric_difference(&expected).collect();
+    assert!(differences.is_empty(), "metric_names.txt differs in {differences:?}");
+}
+
 #[test]
 fn an_agent_is_ready_when_it_is_a_member() {
     let mut machine = Machine::new("ready");

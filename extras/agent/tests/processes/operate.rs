@@ -416,11 +416,11 @@ fn an_installed_key_is_not_printed_and_handlers_do_not_get_it() {
     let (mut machine, _, files) = encrypted("secret");
     let info = json_lines(&machine.output(&["info", "--agent", "a", "--json"]));
     let seed = info[0]["address"].as_str().unwrap();
-    let [keys, new, handled, trace] = ["c.keys", "new.keys", "handled", "trace"]
+    let [keys, new, handled] = ["c.keys", "new.keys", "handled"]
         .map(|name| machine.runtime.join(name).to_str().unwrap().to_owned());
     fs::copy(&files[0], &keys).unwrap();
     let handler = format!("*=(env; cat) >>{handled}");
-    let args = ["--key-file", &keys, "--join", seed, "--on", &handler, "--trace", &trace];
+    let args = ["--key-file", &keys, "--join", seed, "--on", &handler];
     let (_, lines) = machine.start_and_read("c", &args);
     machine.wait_for_members("a", 3);
     machine.output(&["keygen", "--out", &new]);
@@ -439,8 +439,7 @@ fn an_installed_key_is_not_printed_and_handlers_do_not_get_it() {
         assert!(Instant::now() < deadline, "{}", handled());
         std::thread::sleep(Duration::from_millis(20));
     }
-    let trace = String::from_utf8_lossy(&fs::read(trace).unwrap()).into_owned();
-    for text in [printed, handled(), trace] {
+    for text in [printed, handled()] {
         assert!(!text.contains(&key) && !text.contains("swim:keys"), "{text}");
     }
 }

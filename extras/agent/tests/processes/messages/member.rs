@@ -34,7 +34,7 @@ fn program() {
 async fn run(local_address: &str, seed: &str) {
     let messages = Some(MessageOptions::default().with_max_local_len(MEMORY));
     let builder = Swim::builder(local_address).bind(local_address).join(seed);
-    let builder = builder.options(|options| options.messages = messages);
+    let builder = builder.message_options(messages);
     let swim = builder.start().await.expect("it starts");
     let (mut events, mut messages) = (swim.events(), swim.messages());
     // The test harness may have printed a partial line.
