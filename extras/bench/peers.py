@@ -5,8 +5,9 @@ Runs one cluster of each on this machine, with default settings and without encr
 has its own network namespace, attached to its cluster's bridge. In each round, the same fault hits
 the same member of every cluster at the same time. The output is a Markdown table.
 
-Requires root, `ip`, `unshare`, target/release/swim, `consul`, and `serf` (the Debian package).
-`--plot FILE.svg` also draws the detection times, and requires matplotlib.
+Requires root, `ip`, `unshare`, `consul`, and `serf` (the Debian package).
+`--plot FILE.svg` also draws the detection times, and requires matplotlib. `--only swim`
+measures one cluster; the plot then takes the other figures from the table in README.md.
 """
 import argparse
 import itertools
@@ -30,8 +31,7 @@ SETTLE, REST, LEARN, LIMIT = 30, 60, 100, 90
 
 
 def swim(member):
-    return [arguments.swim, 'agent', '--json', f'--name={member.name}', f'--bind={member.address}',
-            f'--control=/run/{member.name}.sock', *(f'--join={seed}' for seed in member.seeds)]
+    return [f'{ROOT}/target/release/examples/swim', *member.sockets()]
 
 
 def consul(member):
@@ -57,14 +57,14 @@ def chitchat(member):
 # The output that precedes the address of a member that has come up or gone down. Consul servers
 # also keep a WAN pool with slower detection, which the patterns exclude.
 LINES = {
-    swim: ('"event":"member_joined".*"address":"', '"event":"member_dead".*"address":"'),
+    swim: ('^up ', '^down '),
     consul: (r'lan: serf: EventMemberJoin: \S+ ', r'lan: serf: EventMemberFailed: \S+ '),
     serf: (r'serf: EventMemberJoin: \S+ ', r'serf: EventMemberFailed: \S+ '),
     foca: ('^up ', '^down '),
     chitchat: ('^up ', '^down '),
 }
 SETTINGS = {
-    swim: 'agent, defaults',
+    swim: 'small program, defaults',
     consul: f'agent, defaults, {SERVERS} servers',
     serf: 'agent, defaults',
     foca: 'small program, `Config::new_lan`',
@@ -215,17 +215,17 @@ def summarize(values):
 
 
 def version(kind):
-    if kind in (foca, chitchat):
+    if kind in (swim, foca, chitchat):
+        package = 'swim-tokio' if kind is swim else kind.__name__
         with open(f'{ROOT}/extras/Cargo.lock') as lock:
-            return re.search(rf'name = "{kind.__name__}"\nversion = "(.*)"', lock.read())[1]
+            return re.search(rf'name = "{package}"\nversion = "(.*)"', lock.read())[1]
     # `serf version` still reports 0.8.2 in later releases.
-    command = {swim: [arguments.swim, '--version'], consul: [arguments.consul, 'version'],
-               serf: ['dpkg-query', '--show', 'serf']}[kind]
+    command = {consul: [arguments.consul, 'version'], serf: ['dpkg-query', '--show', 'serf']}[kind]
     return re.search(r'\d+\.\d+\.\d+', subprocess.check_output(command, text=True))[0]
 
 
 def compare():
-    clusters = {kind: start(kind, 0) for kind in LINES}
+    clusters = {kind: start(kind, 0) for kind in LINES if arguments.only in (None, kind.__name__)}
     for members in clusters.values():
         wait(members, members, True)
     time.sleep(SETTLE)
@@ -233,14 +233,16 @@ def compare():
 
     # A chitchat member learns the heartbeat intervals of its peers. After a restart this takes
     # minutes, during which detection is twice as slow, so use several clusters round-robin.
-    rotation = itertools.cycle([start(chitchat, number) for number in range(1, 11)])
-    time.sleep(LEARN)
+    if chitchat in clusters:
+        rotation = itertools.cycle([start(chitchat, number) for number in range(1, 11)])
+        time.sleep(LEARN)
     loads, numbers = [], itertools.cycle(range(arguments.members))
     totals = {}
     for name, fault in FAULTS.items():
         found = {kind: [] for kind in clusters}
         for _ in range(arguments.rounds):
-            clusters[chitchat] = next(rotation)
+            if chitchat in clusters:
+                clusters[chitchat] = next(rotation)
             for members in clusters.values():
                 wait(members, members, True)
             # Randomize the time of the fault within the probe interval.
@@ -249,8 +251,8 @@ def compare():
             for kind, value in inject_fault(clusters, next(numbers), fault).items():
                 found[kind].append(value)
                 print(f'{name}: {kind.__name__} {max(value):.2f}', file=sys.stderr)
-        totals[name] = [[max(times) for times in rounds] for rounds in found.values()]
-        rows[f'{name}: all others know after, s'] = [summarize(it) for it in totals[name]]
+        totals[name] = {kind: [max(times) for times in rounds] for kind, rounds in found.items()}
+        rows[f'{name}: all others know after, s'] = list(map(summarize, totals[name].values()))
         rows[f'{name}: from the first to the last, ms'] = [
             summarize([(max(times) - min(times)) * 1000 for times in rounds])
             for rounds in found.values()]
@@ -265,6 +267,13 @@ def compare():
         plot(totals)
 
 
+def published_medians(fault):
+    """Returns the detection times that README.md gives for a fault, in the order of `LINES`."""
+    with open(f'{ROOT}/README.md') as readme:
+        row = re.search(rf'^\| {fault}: .* after \|.*', readme.read(), re.M)[0]
+    return [float(seconds) for seconds in re.findall(r'([0-9.]+) s ', row)]
+
+
 def plot(totals):
     """Draws the medians on an opaque background, which is also readable on a dark page."""
     import matplotlib.pyplot as pyplot
@@ -272,7 +281,8 @@ def plot(totals):
     figure, panels = pyplot.subplots(
         1, len(totals), figsize=(7.5, 2), sharex=True, sharey=True, layout='constrained')
     for panel, (fault, clusters) in zip(panels, totals.items()):
-        medians = [statistics.median(times) for times in clusters]
+        medians = [statistics.median(clusters[kind]) if kind in clusters else published
+                   for kind, published in zip(LINES, published_medians(fault))]
         bars = panel.barh(names, medians, color=['#0072b2'] + ['#a0a8b0'] * (len(names) - 1))
         panel.bar_label(bars, fmt='%.1f', padding=3)
         panel.set_title(fault, fontsize=11)
@@ -291,13 +301,14 @@ def print_row(name, cells):
 parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
 parser.add_argument('--members', type=int, default=8)
 parser.add_argument('--rounds', type=int, default=10)
-parser.add_argument('--swim', default=f'{ROOT}/target/release/swim')
+parser.add_argument('--only', choices=[kind.__name__ for kind in LINES])
 parser.add_argument('--consul', default='consul')
 parser.add_argument('--serf', default='serf')
 parser.add_argument('--plot', metavar='FILE')
 arguments = parser.parse_args()
 if os.getpid() != 1:
-    subprocess.check_call(['cargo', 'build', '--release', '--examples', '--features', 'chitchat',
+    features = 'swim' if arguments.only == 'swim' else 'swim,chitchat'
+    subprocess.check_call(['cargo', 'build', '--release', '--examples', '--features', features,
                            '--package', 'swim-bench'], cwd=BENCH)
     # These namespaces and everything in them are destroyed when their first process exits.
     os.execvp('unshare', ['unshare', '--net', '--pid', '--mount-proc', '--kill-child',
