@@ -6,7 +6,5 @@ set -euo pipefail
 directory=$(dirname "$0")
 target=${CARGO_TARGET_DIR:-$directory/../../target}
 
-cargo build --manifest-path "$directory/../../Cargo.toml" --target-dir "$target" \
-    --package swim-agent "$@"
-cargo build --manifest-path "$directory/Cargo.toml" --target-dir "$target" \
-    --package swim-serf-agent "$@"
+cargo build --manifest-path "$directory/../Cargo.toml" --target-dir "$target" \
+    --package swim-agent --package swim-serf-agent "$@"

@@ -145,7 +145,7 @@ impl ServiceIndex {
             let (Some(service), Some(entries)) = (self.services.get(name), &self.entries) else {
                 break;
             };
-            let health = self.swim.member_health(&member);
+            let health = member.health();
             let keys = service.keys.range((id, Arc::default())..).take_while(|key| key.0 == id);
             for (_, key) in keys.take(ServiceEntry::MAX_INSTANCES) {
                 let Some(value) = entries.get(id, key) else { continue };

@@ -93,7 +93,7 @@ async fn a_service_with_a_rule_has_only_the_instances_of_the_named_members() {
     let network = TestNetwork::new(4);
     let db = start(&network, "db-1", "db-1").await;
     let web = start(&network, "web-7", "db-1").await;
-    let liar = network.builder("db-2").options(|options| options.id = Some(NodeId::new(5)));
+    let liar = network.builder("db-2").id(NodeId::new(5));
     let liar = liar.join("db-1").start().await.unwrap();
     register(&db, "db", [1]).await;
     register(&web, "DB", [2]).await;

@@ -81,7 +81,7 @@ async fn partition_and_heal(observed: Rc<RefCell<Observed>>) -> turmoil::Result 
     let links = || NAMES[..3].iter().flat_map(|&left| NAMES[3..].iter().map(move |&it| (left, it)));
     sleep(Duration::from_secs(10)).await;
     let members = Vec::from_iter(observed.borrow().members.values().cloned());
-    let live_counts = || Vec::from_iter(members.iter().map(Swim::live_count));
+    let live_counts = || Vec::from_iter(members.iter().map(|swim| swim.live_count()));
 
     links().for_each(|(left, right)| turmoil::partition(left, right));
     sleep(Duration::from_secs(30)).await;

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use swim_builtin_queries::format_error_chain;
-use swim_serf::socket::Socket;
-use swim_serf::{Event, JoinError, Key, Serf, Settings, SettingsError};
-use swim_cluster::private_file;
 use swim_cluster::key_file;
 use swim_cluster::net::Seed;
+use swim_cluster::private_file;
+use swim_serf::socket::Socket;
+use swim_serf::{Event, JoinError, Key, Serf, Settings, SettingsError};
 use tokio::sync::mpsc;
 
 use crate::cli_error::CliError;

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 use swim_builtin_queries::format_error_chain;
 use swim_builtin_queries::key_store::read_key_file;
 use swim_builtin_queries::mirrored_members::{ADDRESS_TAG, GATEWAY_TAG};
-use swim_serf::{Event, Member as SerfMember, Status as SerfStatus};
 use swim_cluster::error::TagsError;
 use swim_cluster::net::Seed;
 use swim_cluster::{NodeId, Status, Swim, Tags, TagsBuf};
+use swim_serf::{Event, Member as SerfMember, Status as SerfStatus};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::agent_command::{MemberArgs, RunningMember};
@@ -179,11 +179,10 @@ impl Gateway {
             .map(read_key_file)
             .transpose()
             .map_err(CliError::Runtime)?;
-        let builder = Swim::builder(&name).tag(GATEWAY_TAG, &name).bind(args.swim_bind);
-        let builder = builder.options(|options| {
-            options.encryption =
-                ring.clone().map(swim_cluster::config::Encryption::new).unwrap_or_default()
-        });
+        let mut builder = Swim::builder(&name).tag(GATEWAY_TAG, &name).bind(args.swim_bind);
+        if let Some(ring) = &ring {
+            builder = builder.keys(ring.clone());
+        }
         let swim = builder.join_all(args.swim_join).start().await;
         let swim = swim.map_err(|error| CliError::Runtime(format_error_chain(&error)))?;
         Ok(Self {
@@ -299,17 +298,12 @@ impl Gateway {
         for (key, value) in tags.as_tags().iter() {
             builder = builder.tag(key, value);
         }
+        if let Some(ring) = self.query_responder.keys.ring() {
+            builder = builder.keys(ring);
+        }
         // The node for a mirrored member only responds to pings, so disable messages and state
         // entries.
-        let builder = builder.bind(bind).join(seed).options(|options| {
-            (options.messages, options.entries) = (None, None);
-            options.encryption = self
-                .query_responder
-                .keys
-                .ring()
-                .map(swim_cluster::config::Encryption::new)
-                .unwrap_or_default();
-        });
+        let builder = builder.bind(bind).join(seed).message_options(None).entry_options(None);
         let swim = builder.start().await.map_err(|error| format_error_chain(&error))?;
         self.mirrored_in_swim.insert(name.to_owned(), swim);
         Ok(())

@@ -28,8 +28,10 @@ pub fn init(verbosity: u8) {
 }
 
 fn default_filter(level: LevelFilter) -> Targets {
-    // `swim_tokio` logs every membership event in a gateway's swim cluster, so its logs are opt-in.
-    Targets::new().with_default(level).with_target("swim_tokio", LevelFilter::OFF)
+    // The libraries log every membership event in a gateway's swim cluster, so their logs are
+    // opt-in.
+    let libraries = ["swim_tokio", "swim_cluster"].map(|target| (target, LevelFilter::OFF));
+    Targets::new().with_default(level).with_targets(libraries)
 }
 
 /// Applies comma-separated log directives on top of the default filter, so that a directive for one
@@ -82,6 +84,7 @@ mod tests {
     fn directives_extend_the_default_filter_and_invalid_ones_are_rejected() {
         let filter = parse_filter(LevelFilter::WARN, "swim_tokio=info,").unwrap();
         assert!(filter.would_enable("swim_tokio::runner", &Level::INFO));
+        assert!(!filter.would_enable("swim_cluster::views", &Level::WARN));
         assert!(filter.would_enable("swim_serf::member", &Level::WARN));
         assert!(!filter.would_enable("swim_serf::member", &Level::INFO));
         assert_eq!(parse_filter(LevelFilter::WARN, "inof"), Err("inof"));

@@ -35,7 +35,7 @@ struct Cli {
 
     /// Log more to standard error: query responses that a gateway could not send. RUST_LOG
     /// overrides this option, for all targets or for specific ones: `info`,
-    /// `info,swim_cluster=debug`.
+    /// `info,swim_tokio=debug`.
     #[arg(short, long, global = true, display_order = 100, action = ArgAction::Count)]
     verbose: u8,
 }

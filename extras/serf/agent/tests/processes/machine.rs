@@ -19,7 +19,7 @@ pub use swim_test_support::{free_address, member_address};
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns the path of the `swim` binary next to the `swim-serf` under test. The binary belongs to
-/// another workspace, so the first call builds it.
+/// another package, so the first call builds it.
 pub fn swim_program() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| {
@@ -27,7 +27,7 @@ pub fn swim_program() -> &'static Path {
         let name = folder.file_name().unwrap().to_str().unwrap();
         let profile = if name == "debug" { "dev" } else { name };
         let status = Command::new(env!("CARGO"))
-            .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.."))
+            .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))
             .args(["build", "--package", "swim-agent", "--profile", profile, "--target-dir"])
             .arg(folder.parent().unwrap())
             .status();

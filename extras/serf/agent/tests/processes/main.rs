@@ -249,7 +249,7 @@ fn a_gateway_does_not_mirror_a_member_whose_name_is_taken() {
     let seed = machine.start("serf-db", &[]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let liar = Swim::builder("serf-db").bind(machine::member_address()).join(&*seed);
-    let liar = liar.options(|options| options.id = Some(NodeId::new(5)));
+    let liar = liar.id(NodeId::new(5));
     let _liar = runtime.block_on(liar.start()).unwrap();
     let (mut reader, serf) = serf_agent("web", "127.0.0.1:1", &["--json"]);
     let events = lines_of(BufReader::new(reader.0.stdout.take().unwrap()));
