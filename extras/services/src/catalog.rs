@@ -15,7 +15,7 @@ use crate::service_index::ServiceIndex;
 /// A catalog of the instances of all services in a cluster.
 ///
 /// Clones share one index, so create one catalog per application and clone it. The catalog and its
-/// watches each hold a [`Swim`] handle, so stop the node explicitly with [`Swim::shutdown`].
+/// watches each hold a [`Swim`] handle, so stop the node explicitly with `Swim::shutdown`.
 ///
 /// The index is updated lazily on each read, so it never delays the protocol and costs nothing
 /// until it is first used.

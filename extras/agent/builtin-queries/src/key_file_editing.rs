@@ -1,4 +1,4 @@
-//! Key generation, and creation and editing of key files. `swim_cluster::key_file` reads these files.
+//! Key generation, and creation and editing of key files. `swim_cluster::key_file` reads them.
 
 use std::fs;
 use std::io::{self, Write};

@@ -316,13 +316,13 @@ fn diagnostics_in_a_pipe_have_no_colors() {
 
 #[test]
 fn rust_log_selects_targets_and_log_lines_stay_off_standard_output() {
-    let output = run_with_rust_log("swim::daemon::sources=info,swim_cluster=info");
+    let output = run_with_rust_log("swim::daemon::sources=info,swim_tokio=info");
     let stderr = text(&output.stderr);
     assert!(
         stderr.contains(" INFO swim::daemon::sources::status_poller: joining 127.0.0.1:9"),
         "{stderr}"
     );
-    assert!(stderr.contains(" INFO swim_cluster::"), "{stderr}");
+    assert!(stderr.contains(" INFO swim_tokio::"), "{stderr}");
     assert!(!text(&output.stdout).contains("INFO"));
 }
 

@@ -45,7 +45,7 @@ impl Swim {
     /// Returns [`SendError::TooLong`] if the message is longer than 4 MiB, or [`SendError::Full`]
     /// if too much was broadcast in the last 5 s. Both limits are set in
     /// [`MessageOptions`](crate::config::MessageOptions). Returns [`SendError::Leaving`] after a
-    /// call to [`leave`](Self::leave).
+    /// call to [`leave`](swim_tokio::Swim::leave).
     pub async fn broadcast(&self, message: impl Into<Vec<u8>>) -> Result<(), SendError> {
         self.broadcast_as(PayloadKind::Message, message.into()).await
     }
@@ -303,7 +303,8 @@ impl IncomingQuery {
     ///
     /// `Ok` does not confirm delivery: a response that cannot be delivered is dropped after
     /// [`MessageOptions::timeout`](crate::config::MessageOptions::timeout). Before the process
-    /// exits, call [`Swim::leave`], which gives the queued responses half a second.
+    /// exits, call [`leave`](swim_tokio::Swim::leave), which gives the queued responses half a
+    /// second.
     ///
     /// The sender of a query waits for every member that matches its filter, so respond promptly,
     /// with an empty payload if there is nothing to report.

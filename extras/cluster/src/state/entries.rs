@@ -36,7 +36,7 @@ const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// When a member restarts, its new entries replace the old ones.
 /// [`members_with`](Self::members_with) and [`watch`](Self::watch) omit the entries of members that
 /// have died or left, but you can still read them by member ID for as long as the member remains in
-/// the [member table](Swim::members).
+/// the [member table](swim_tokio::Swim::members).
 #[derive(Clone, Debug)]
 pub struct Entries(Swim);
 

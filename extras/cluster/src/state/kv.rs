@@ -210,8 +210,8 @@ impl KvStore {
 
     /// Like [`update`](Self::update), but does not wait for synchronization or for an
     /// acknowledgment. Writes are batched, so they are lost if this process is killed within about
-    /// 50 ms, or while it cannot reach another member. [`Swim::leave`] waits up to 8 s for another
-    /// member to receive them.
+    /// 50 ms, or while it cannot reach another member. [`leave`](swim_tokio::Swim::leave) waits up
+    /// to 8 s for another member to receive them.
     ///
     /// # Errors
     ///
@@ -300,8 +300,8 @@ impl KvStore {
         self.0.shared.table.lock_replica().is_some_and(|replica| replica.has_saved_values)
     }
 
-    /// After [`Swim::leave`], returns the number of local writes that no other member acknowledged
-    /// in time. These writes may be lost.
+    /// After [`leave`](swim_tokio::Swim::leave), returns the number of local writes that no other
+    /// member acknowledged in time. These writes may be lost.
     pub fn unconfirmed_at_leave(&self) -> usize {
         self.0.shared.table.lock_replica().map_or(0, |replica| replica.unconfirmed_at_leave())
     }

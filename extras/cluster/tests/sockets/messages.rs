@@ -263,13 +263,13 @@ async fn a_query_completes_when_the_last_member_has_responded_or_died() {
 #[tokio::test]
 async fn a_query_names_the_members_that_have_not_responded() {
     let asker = Peer::start(with_timeout(Duration::from_secs(2), builder("asker"))).await;
-    let builder = |name| {
+    let cache = |name| {
         let builder = swim_cluster::Swim::builder(name).bind(member_address()).tag("role", "cache");
         builder.config(crate::common::fast()).join(asker.addr())
     };
-    let other = builder("other").start().await.expect("it starts");
-    let mute = builder("mute").start().await.expect("it starts");
-    let off = builder("off").message_options(None).start().await;
+    let other = cache("other").start().await.expect("it starts");
+    let mute = cache("mute").start().await.expect("it starts");
+    let off = cache("off").message_options(None).start().await;
     let off = off.expect("it starts");
     let _untagged = join(&asker, builder("untagged")).await;
     eventually("all are known", || asker.swim.live_count() == 5).await;
