@@ -10,8 +10,7 @@ use core::time::Duration;
 use embassy_futures::select::select;
 use embassy_sync::blocking_mutex::raw::NoopRawMutex;
 use embassy_sync::signal::Signal;
-use swim_protocol::__private::AckId;
-use swim_protocol::health::Phi;
+use swim_protocol::health::{AckId, Phi};
 use swim_protocol::{Address, Endpoint, NodeId};
 
 use crate::clock;

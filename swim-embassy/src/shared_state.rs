@@ -19,8 +19,9 @@ use crate::transport::Transport;
 pub(crate) type Node<const MEMBERS: usize, const METADATA: usize, A> =
     swim_protocol::Node<A, Fixed<MEMBERS, METADATA>>;
 
-/// The number of tasks that can be woken immediately when an async method of [`Swim`](crate::Swim),
-/// such as [`leave`](crate::Swim::leave), completes. Additional tasks fall back to polling.
+/// The number of tasks that can be woken immediately when an async method such as
+/// [`Swim::leave`](crate::Swim::leave) or [`LayerHandle::wait_for`](crate::LayerHandle::wait_for)
+/// completes. Additional tasks fall back to polling.
 pub const MAX_WAITERS: usize = 4;
 
 /// The maximum number of [monitors](crate::Swim::monitor) that can exist at the same time.
@@ -29,8 +30,8 @@ pub const MAX_MONITORS: usize = 2;
 /// The polling interval for tasks in excess of [`MAX_WAITERS`].
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// References to the node and to the signals for waiting tasks. Borrows cannot conflict, because
-/// none is held across an `await` or while application code runs.
+/// References to the node and to the signals for waiting tasks. Tasks cannot conflict, because no
+/// borrow is held across an `await`.
 pub(crate) struct SharedNodeState<'d, const MEMBERS: usize, const METADATA: usize, A: Address> {
     pub node: &'d RefCell<Node<MEMBERS, METADATA, A>>,
     pub signals: &'d SignalsAndCounters<MEMBERS, METADATA, A>,
@@ -48,6 +49,10 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address> Copy
     for SharedNodeState<'_, MEMBERS, METADATA, A>
 {
 }
+
+/// A node and a layer, both borrowed for one call.
+type LayeredNode<'a, L, const MEMBERS: usize, const METADATA: usize, A> =
+    Layered<A, Fixed<MEMBERS, METADATA>, &'a mut L, &'a mut Node<MEMBERS, METADATA, A>>;
 
 /// The state of discovery for the node `N`, with its methods. They are function pointers so that
 /// they are only linked into firmware that starts discovery.
@@ -72,8 +77,8 @@ pub(crate) struct SignalsAndCounters<const MEMBERS: usize, const METADATA: usize
     pub discovery: RefCell<Option<RunningDiscovery<Node<MEMBERS, METADATA, A>, A>>>,
     /// Wakes the runner after a handle has modified the node.
     pub runner_wakeup: Signal<NoopRawMutex, ()>,
-    /// Whether a handle has asked to leave. The runner starts the leave, because it has the layer.
-    pub is_leave_requested: Cell<bool>,
+    /// The time before which a layer does not want the node to go to sleep.
+    pub awake_until: Cell<Option<Instant>>,
     pub acks: OnceCell<MonitorAckInbox>,
     changes: Watch<NoopRawMutex, (), MAX_WAITERS>,
 }
@@ -91,7 +96,7 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address>
             events: const { EventChannel::new() },
             discovery: RefCell::new(None),
             runner_wakeup: Signal::new(),
-            is_leave_requested: Cell::new(false),
+            awake_until: Cell::new(None),
             acks: OnceCell::new(),
             changes: Watch::new(),
         }
@@ -113,14 +118,14 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address>
         read(&self.node.borrow())
     }
 
-    /// Calls `call` with the node and its layer. The runner is not woken, because the
-    /// runner is the only caller and polls for output afterward.
-    pub(crate) fn with_layered_node<L: Layer, R>(
+    /// Calls `call` with the node and its layer. The runner is not woken, because the runner is the
+    /// only caller and polls for output afterward.
+    pub(crate) fn with_layered_node<L: Layer<A, Fixed<MEMBERS, METADATA>>, R>(
         &self,
-        layers: L,
-        call: impl FnOnce(&mut Layered<&mut Node<MEMBERS, METADATA, A>, L>) -> R,
+        layer: &mut L,
+        call: impl FnOnce(&mut LayeredNode<'_, L, MEMBERS, METADATA, A>) -> R,
     ) -> R {
-        call(&mut Layered::new(&mut self.node.borrow_mut(), layers))
+        call(&mut Layered::new(&mut *self.node.borrow_mut(), layer))
     }
 
     /// Modifies the node on behalf of a handle, and wakes the runner to process the resulting
@@ -130,9 +135,13 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address>
         change: impl FnOnce(&mut Node<MEMBERS, METADATA, A>) -> R,
     ) -> R {
         let result = change(&mut self.node.borrow_mut());
+        self.wake_runner_and_waiters();
+        result
+    }
+
+    pub(crate) fn wake_runner_and_waiters(&self) {
         self.signals.runner_wakeup.signal(());
         self.notify_waiters();
-        result
     }
 
     /// Publishes an event to all subscribers and wakes the waiting tasks.
@@ -144,24 +153,32 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address>
         self.notify_waiters();
     }
 
-    /// Wakes all tasks that are blocked in [`wait_until`](Self::wait_until).
+    /// Wakes all tasks that are blocked in [`wait_for`](Self::wait_for).
     pub(crate) fn notify_waiters(&self) {
         self.signals.changes.sender().send(());
     }
 
-    /// Waits until `condition` holds for the node. The condition is rechecked after each event,
-    /// command and datagram.
-    pub(crate) async fn wait_until(
+    /// Waits until `poll` returns `Some`. It is called again after each command, datagram and turn
+    /// of the runner.
+    pub(crate) async fn wait_for<R>(
         &self,
-        mut condition: impl FnMut(&Node<MEMBERS, METADATA, A>) -> bool,
-    ) {
+        mut poll: impl FnMut(&Node<MEMBERS, METADATA, A>) -> Option<R>,
+    ) -> R {
         let mut changes = self.signals.changes.receiver();
-        while !self.with_node(&mut condition) {
+        loop {
+            if let Some(output) = self.with_node(&mut poll) {
+                return output;
+            }
             match &mut changes {
                 Some(changes) => changes.changed().await,
                 None => Timer::after(POLL_INTERVAL).await,
             }
         }
+    }
+
+    /// Waits until `condition` holds for the node.
+    pub(crate) async fn wait_until(&self, condition: impl Fn(&Node<MEMBERS, METADATA, A>) -> bool) {
+        self.wait_for(|node| condition(node).then_some(())).await;
     }
 
     pub(crate) fn sleep_count(&self) -> u32 {

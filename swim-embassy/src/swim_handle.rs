@@ -8,9 +8,11 @@ use heapless::Vec;
 use swim_protocol::driver::Discovery;
 use swim_protocol::error::{InvalidAddress, MetadataTooLong, SleepError, TagsError};
 use swim_protocol::health::{HealthFilter, MemberHealth};
+use swim_protocol::layer::Layer;
+use swim_protocol::storage::Storage;
 use swim_protocol::{
-    Address, DisplayName, Endpoint, Incarnation, Instant, Lifecycle, Member, NodeId, Stats, Status,
-    Tags, TagsBuf,
+    Address, DisplayName, Endpoint, Incarnation, Instant, Layered, Lifecycle, Member, NodeId,
+    Stats, Status, Tags, TagsBuf,
 };
 
 use crate::clock;
@@ -33,21 +35,14 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, A: Address> Swim<'d, MEMBE
         self.shared.with_node(|node| node.id())
     }
 
-    /// Calls `read` with the protocol's state machine, for a command to a
-    /// [layer](crate::Runner::run_with). `read` must not call this handle.
+    /// Calls `read` with the protocol's state machine, for example to create a
+    /// [layer](crate::LayerHandle).
+    ///
+    /// # Panics
+    ///
+    /// Panics if `read` calls a method of this handle that changes the node.
     pub fn with_node<R>(self, read: impl FnOnce(&Node<MEMBERS, METADATA, A>) -> R) -> R {
         self.shared.with_node(read)
-    }
-
-    /// Makes the runner poll its layer. Call this after giving the layer something to send.
-    pub fn wake_runner(self) {
-        self.shared.signals.runner_wakeup.signal(());
-    }
-
-    /// Waits until `condition` holds. It is checked after each datagram, event and command, and
-    /// after each timeout of the layer. It must not call this handle's commands.
-    pub async fn wait_until(self, condition: impl FnMut(&Node<MEMBERS, METADATA, A>) -> bool) {
-        self.shared.wait_until(condition).await;
     }
 
     /// Returns the local node's entry in the member table.
@@ -182,7 +177,7 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, A: Address> Swim<'d, MEMBE
 
     /// Leaves the cluster gracefully, so that other members list this node as left instead of dead.
     /// Completes once the announcement has been fully transmitted, or after `leave_timeout`. It
-    /// first waits for the runner's [layer](crate::Runner::run_with) to flush.
+    /// first waits for the runner's layer, if any, to [flush](Layer::flush) its data.
     ///
     /// The announcement is not acknowledged. A datagram counts as sent even if the transport
     /// drops it. While the link is down, the announcement stays queued.
@@ -190,11 +185,9 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, A: Address> Swim<'d, MEMBE
     /// The runner must be running, and keeps running afterward. Dropping the future does not cancel
     /// the leave.
     pub async fn leave(self) {
-        let is_requested = &self.shared.signals.is_leave_requested;
-        is_requested.set(true);
-        self.wake_runner();
+        self.shared.modify_node(|node| Layered::new(node, DeferToRunner).leave(clock::now()));
         let is_leaving = |node: &Node<_, _, _>| {
-            is_requested.get() || node.is_leave_pending() || node.lifecycle() == Lifecycle::Leaving
+            node.is_leave_pending() || node.lifecycle() == Lifecycle::Leaving
         };
         self.shared.wait_until(|node| !is_leaving(node)).await;
     }
@@ -202,13 +195,13 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, A: Address> Swim<'d, MEMBE
     /// Rejoins the cluster after leaving, or after losing an ID conflict to a node that has since
     /// gone away.
     pub fn rejoin(self) {
-        self.shared.signals.is_leave_requested.set(false);
         self.shared.modify_node(|node| node.rejoin(clock::now()));
     }
 
     /// Announces that this node will be silent until `at`, so that other members do not suspect it.
     /// Completes once the announcement has been fully transmitted, or after `leave_timeout`. The
-    /// device may then sleep, as long as the embassy-time clock keeps running.
+    /// device may then sleep, as long as the embassy-time clock keeps running. A layer can
+    /// [delay](crate::LayerHandle::delay_sleep) the announcement.
     ///
     /// The announcement is not acknowledged. A datagram counts as sent even if the transport
     /// drops it. While the link is down, the announcement stays queued, and this node will
@@ -223,6 +216,9 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, A: Address> Swim<'d, MEMBE
     /// Returns a [`SleepError`] if the sleep is longer than `MAX_SLEEP`, `at` is in the past, or
     /// this node is leaving or has left. The call then has no effect.
     pub async fn sleep_until(self, at: embassy_time::Instant) -> Result<(), SleepError> {
+        if let Some(awake_until) = self.shared.signals.awake_until.get() {
+            clock::sleep_until(Some(awake_until)).await;
+        }
         let (now, until) = (clock::now(), clock::from_embassy(at));
         let sleeps = self.shared.sleep_count();
         self.shared.modify_node(|node| node.sleep(until.saturating_duration_since(now), now))?;
@@ -303,6 +299,21 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address> fmt::Debug
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = self.id();
         f.debug_struct("Swim").field("id", &id).finish_non_exhaustive()
+    }
+}
+
+/// Stands in for the runner's layer, which a handle cannot reach. A leave then becomes pending at
+/// once, so the node refuses new work, and the runner flushes the real layer in its next turn.
+struct DeferToRunner;
+
+impl<A: Address, S: Storage> Layer<A, S> for DeferToRunner {
+    fn flush(
+        &mut self,
+        _: &swim_protocol::Node<A, S>,
+        _: Instant,
+        now: Instant,
+    ) -> Option<Instant> {
+        Some(now)
     }
 }
 

@@ -3,15 +3,14 @@
 use core::net::Ipv4Addr;
 
 use heapless::VecView;
-use swim_protocol::__private::Duration;
-use swim_protocol::Instant;
+use swim_protocol::{CompactDuration, Instant};
 
 use super::ethernet_frames::Mac;
 
 /// The minimum time between two ARP requests for the same IP address (RFC 1122, 2.3.2.1).
-const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+const REQUEST_INTERVAL: CompactDuration = CompactDuration::from_secs(1);
 /// How long a MAC address is used before another ARP request is sent to confirm it.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+const REFRESH_INTERVAL: CompactDuration = CompactDuration::from_secs(60);
 
 /// A cache of the MAC addresses of the neighbors that the node has recently sent to.
 ///

@@ -12,8 +12,7 @@ use embassy_net::driver::{Driver, TxToken};
 use embassy_net::{Ipv4Cidr, Stack};
 use embassy_sync::waitqueue::WakerRegistration;
 use heapless::Vec;
-use swim_protocol::__private::Duration;
-use swim_protocol::{Endpoint, Instant};
+use swim_protocol::{CompactDuration, Endpoint, Instant};
 
 use super::arp_cache::{ArpCache, ArpEntry};
 use super::ethernet_frames::{
@@ -23,11 +22,11 @@ use crate::clock;
 use crate::transport::{Remote, Transport, TransportError};
 
 /// How long a datagram waits for an ARP reply. All later datagrams wait behind it.
-const ARP_TIMEOUT: Duration = Duration::from_millis(50);
+const ARP_TIMEOUT: CompactDuration = CompactDuration::from_millis(50);
 /// How long a datagram waits for a busy driver. Dropping it sooner would not let others pass.
-const DRIVER_TIMEOUT: Duration = Duration::from_secs(1);
+const DRIVER_TIMEOUT: CompactDuration = CompactDuration::from_secs(1);
 /// For how long after a request a datagram to its sender counts as a reply.
-const REPLY_WINDOW: Duration = Duration::from_millis(200);
+const REPLY_WINDOW: CompactDuration = CompactDuration::from_millis(200);
 
 /// The maximum number of received datagrams that can be queued for the runner.
 const MAX_RX_DATAGRAMS: usize = 16;
@@ -37,10 +36,10 @@ const MAX_RX_FULL_SIZE_DATAGRAMS: usize = 2;
 /// The refill interval of a token bucket that limits ARP timeouts to one per interval. The limit is
 /// needed because a datagram that waits for an ARP reply delays all others, and spoofed requests
 /// can name any number of unresponsive hosts.
-const ARP_TIMEOUT_INTERVAL: Duration = Duration::from_millis(250);
+const ARP_TIMEOUT_INTERVAL: CompactDuration = CompactDuration::from_millis(250);
 /// The capacity of the token bucket that limits ARP timeouts, expressed as the time that the bucket
 /// takes to refill.
-const ARP_TIMEOUT_BURST: Duration = Duration::from_secs(1);
+const ARP_TIMEOUT_BURST: CompactDuration = CompactDuration::from_secs(1);
 
 /// The memory of a [`Socket`]: an ARP cache of 28 bytes for each of `NEIGHBORS` hosts, and three
 /// buffers of `DATAGRAM` bytes. Use the capacities of the node's [`Resources`](crate::Resources).
@@ -134,7 +133,11 @@ impl Socket<'_> {
     }
 
     /// Hands a datagram to the network stack's task, and returns how long to wait for it.
-    fn start_send(&self, to: Remote<Endpoint>, payload: &[u8]) -> Result<Duration, TransportError> {
+    fn start_send(
+        &self,
+        to: Remote<Endpoint>,
+        payload: &[u8],
+    ) -> Result<CompactDuration, TransportError> {
         let mut state = self.shared.state.borrow_mut();
         let mut memory = self.shared.memory.borrow_mut();
         let now = clock::now();

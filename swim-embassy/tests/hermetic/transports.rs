@@ -11,13 +11,12 @@ use embassy_sync::channel::Channel;
 use embassy_time::{Duration, Timer};
 use swim_embassy::swim_protocol::{Config, NodeId, Status};
 use swim_embassy::{
-    JoinError, NoMessages, Options, Remote, Resources, Swim, Transport, TransportError,
-    UdpTransport,
+    JoinError, Options, Remote, Resources, Swim, Transport, TransportError, UdpTransport,
 };
 
 use crate::world::{PORT, World, endpoint, ip, secs, udp_socket};
 
-type Member<A> = Swim<'static, 32, 16, NoMessages, A>;
+type Member<A> = Swim<'static, 32, 16, A>;
 
 const BOARDS: u8 = 6;
 
@@ -127,8 +126,8 @@ fn a_device_and_a_tokio_member_form_one_cluster_over_ipv6() {
     let mut socket = ipv6(&mut world, 2);
     let address = socket.local_address().unwrap();
 
-    let (inbox, (sender, outgoing)) = (swim_cluster::net::Inbox::new(), std::sync::mpsc::channel());
-    let transport = swim_cluster::net::Transport::new(inbox.clone(), move |packet, to| {
+    let (inbox, (sender, outgoing)) = (swim_tokio::net::Inbox::new(), std::sync::mpsc::channel());
+    let transport = swim_tokio::net::Transport::new(inbox.clone(), move |packet, to| {
         sender.send((to, packet.to_vec())).map_err(std::io::Error::other)
     });
     world.spawn(2, async move {
@@ -151,7 +150,7 @@ fn a_device_and_a_tokio_member_form_one_cluster_over_ipv6() {
         .build()
         .unwrap();
     let builder =
-        swim_cluster::Swim::builder("server").bind(address.to_string()).transport(transport);
+        swim_tokio::Swim::builder("server").bind(address.to_string()).transport(transport);
     let server = runtime.block_on(builder.start()).unwrap();
     let run_for_a_minute = |world: &mut World| {
         for _ in 0..6_000 {
@@ -224,7 +223,7 @@ fn start<T: Transport + 'static>(
 ) -> Member<T::Address> {
     let transport = connect(world, number);
     world.run_for(secs(0));
-    let resources = Box::leak(Box::new(Resources::<32, 16, 1_400, _, _>::new()));
+    let resources = Box::leak(Box::new(Resources::<32, 16, 1_400, _>::new()));
     let (name, options) = (format!("board-{number}"), Options::new(config).unwrap());
     let started =
         poll_once(swim_embassy::start(resources, transport, &name, options, number.into()));

@@ -1,0 +1,167 @@
+//! The [`LayerHandle`], which shares an application's layer between the runner and other tasks.
+
+use core::cell::RefCell;
+use core::fmt;
+
+use swim_protocol::layer::{Layer, WritePacket};
+use swim_protocol::storage::Fixed;
+use swim_protocol::{AcceptedPacket, Address, Endpoint, Event, Instant, Transmit};
+
+use crate::shared_state::{Node, SharedNodeState};
+use crate::swim_handle::Swim;
+
+/// A handle to a [`Layer`] of your own, which runs on the node's transport and in its task.
+///
+/// The handle is `Copy`. Pass one copy to [`Runner::run_with`](crate::Runner::run_with). With the
+/// others, tasks [`call`](Self::call) the layer's methods and [`wait_for`](Self::wait_for) its
+/// output.
+///
+/// ```no_run
+/// use core::cell::RefCell;
+/// use embassy_futures::join::join;
+/// use swim_embassy::swim_protocol::{Address, NodeId, layer::Layer, storage::Storage};
+/// use swim_embassy::{LayerHandle, Runner, Swim, demux::Socket};
+///
+/// #[derive(Default)]
+/// struct LoadReports {
+///     local_load: u32,
+///     received: Option<(NodeId, u32)>,
+/// }
+///
+/// impl<A: Address, S: Storage> Layer<A, S> for LoadReports {} // see `Layer` for an example
+///
+/// async fn member(swim: Swim<'_, 32, 16>, runner: Runner<'_, Socket<'_>, 32, 16>) {
+///     let layer = RefCell::new(LoadReports::default());
+///     let reports = LayerHandle::new(swim, &layer);
+///     let application = async {
+///         reports.call(|reports, _node| reports.local_load = 7);
+///         let (from, load) = reports.wait_for(|reports, _node| reports.received.take()).await;
+///         println!("{from} has the load {load}");
+///     };
+///     join(runner.run_with(reports), application).await;
+/// }
+/// ```
+///
+/// To use separate tasks, put the `RefCell` in a `StaticCell`. The handle's type is then
+/// `LayerHandle<'static, LoadReports, 32, 16>`.
+pub struct LayerHandle<'d, L, const MEMBERS: usize, const METADATA: usize, A: Address = Endpoint> {
+    shared: SharedNodeState<'d, MEMBERS, METADATA, A>,
+    layer: &'d RefCell<L>,
+}
+
+impl<'d, L, const MEMBERS: usize, const METADATA: usize, A: Address>
+    LayerHandle<'d, L, MEMBERS, METADATA, A>
+{
+    /// Creates a handle to `layer` on the node of `swim`. Never borrow `layer` across an `await`,
+    /// because the runner would panic.
+    pub fn new(swim: Swim<'d, MEMBERS, METADATA, A>, layer: &'d RefCell<L>) -> Self {
+        Self { shared: swim.shared, layer }
+    }
+
+    /// Calls `command` with the layer and the node, and returns its result. Wakes the runner, so
+    /// that it sends what the command has queued. If the command needs the time, use
+    /// [`now`](crate::now).
+    ///
+    /// # Panics
+    ///
+    /// Panics if `command` uses this handle again, or a method of [`Swim`] that changes the node.
+    pub fn call<R>(self, command: impl FnOnce(&mut L, &Node<MEMBERS, METADATA, A>) -> R) -> R {
+        let result = self.shared.with_node(|node| command(&mut self.layer.borrow_mut(), node));
+        self.shared.wake_runner_and_waiters();
+        result
+    }
+
+    /// Waits until `poll` returns `Some`, and returns that value. `poll` is called at once, and
+    /// again whenever the layer or the node may have changed. Cancel safe.
+    ///
+    /// The runner is only woken when the wait ends, so `poll` should not queue packets and then
+    /// return `None`. The waiting task counts toward [`MAX_WAITERS`](crate::MAX_WAITERS).
+    ///
+    /// # Panics
+    ///
+    /// Panics under the same conditions as [`call`](Self::call).
+    pub async fn wait_for<R>(
+        self,
+        mut poll: impl FnMut(&mut L, &Node<MEMBERS, METADATA, A>) -> Option<R>,
+    ) -> R {
+        let output = self.shared.wait_for(|node| poll(&mut self.layer.borrow_mut(), node)).await;
+        self.shared.wake_runner_and_waiters();
+        output
+    }
+
+    /// Makes later calls of [`Swim::sleep_until`] wait until `until` before they announce the
+    /// sleep, for example so that other members can request a lost packet again.
+    pub fn delay_sleep(self, until: Instant) {
+        self.shared.signals.awake_until.update(|earlier| earlier.max(Some(until)));
+    }
+}
+
+impl<L, const MEMBERS: usize, const METADATA: usize, A: Address> Layer<A, Fixed<MEMBERS, METADATA>>
+    for LayerHandle<'_, L, MEMBERS, METADATA, A>
+where
+    L: Layer<A, Fixed<MEMBERS, METADATA>>,
+{
+    fn capabilities(&self) -> u8 {
+        self.layer.borrow().capabilities()
+    }
+
+    fn handle_packet(
+        &mut self,
+        node: &mut Node<MEMBERS, METADATA, A>,
+        received: &AcceptedPacket<'_>,
+        now: Instant,
+    ) {
+        self.layer.borrow_mut().handle_packet(node, received, now);
+    }
+
+    fn handle_event(&mut self, node: &Node<MEMBERS, METADATA, A>, event: &Event<A>) {
+        self.layer.borrow_mut().handle_event(node, event);
+    }
+
+    fn handle_timeout(&mut self, node: &mut Node<MEMBERS, METADATA, A>, now: Instant) {
+        self.layer.borrow_mut().handle_timeout(node, now);
+    }
+
+    fn poll_transmit(
+        &mut self,
+        now: Instant,
+        write: &mut WritePacket<'_, A>,
+    ) -> Option<Transmit<A>> {
+        self.layer.borrow_mut().poll_transmit(now, write)
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        self.layer.borrow().poll_timeout()
+    }
+
+    fn flush(
+        &mut self,
+        node: &Node<MEMBERS, METADATA, A>,
+        requested_at: Instant,
+        now: Instant,
+    ) -> Option<Instant> {
+        self.layer.borrow_mut().flush(node, requested_at, now)
+    }
+}
+
+// Derived implementations would require the layer to be `Copy`.
+impl<L, const MEMBERS: usize, const METADATA: usize, A: Address> Clone
+    for LayerHandle<'_, L, MEMBERS, METADATA, A>
+{
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<L, const MEMBERS: usize, const METADATA: usize, A: Address> Copy
+    for LayerHandle<'_, L, MEMBERS, METADATA, A>
+{
+}
+
+impl<L, const MEMBERS: usize, const METADATA: usize, A: Address> fmt::Debug
+    for LayerHandle<'_, L, MEMBERS, METADATA, A>
+{
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LayerHandle").finish_non_exhaustive()
+    }
+}

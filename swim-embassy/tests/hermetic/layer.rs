@@ -1,0 +1,120 @@
+//! An application's own layer, with commands and output through a `LayerHandle`.
+
+use std::cell::{Cell, RefCell};
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use embassy_futures::poll_once;
+use swim_embassy::swim_protocol::error::SleepError;
+use swim_embassy::swim_protocol::layer::APPLICATION_CAPABILITY;
+use swim_embassy::swim_protocol::{Identity, Status};
+use swim_embassy::{LayerHandle, Options, Resources};
+
+use crate::reports::Reports;
+use crate::world::{Handle, MEMBERS, METADATA, World, endpoint, id, now, secs};
+
+type ReportsHandle = LayerHandle<'static, Reports, MEMBERS, METADATA>;
+
+/// Much shorter than any timer of the protocol, so only a wakeup can be this fast.
+const AT_ONCE: Duration = Duration::from_millis(10);
+
+#[test]
+fn a_command_is_sent_and_its_output_read_at_once() {
+    let (mut world, [(_, sender), (_, receiver)]) = two_boards();
+    let received = result_of(&mut world, 2, receiver.wait_for(|it, _| it.received.pop_front()));
+    world.run_for(secs(1));
+    assert_eq!(received.get(), None);
+
+    sender.call(|reports, _| reports.send(id(2), 7, swim_embassy::now()));
+    world.run_for(AT_ONCE);
+    assert_eq!(received.get(), Some((id(1), 7)));
+}
+
+#[test]
+fn a_timer_of_the_layer_fires_and_wakes_a_waiting_task() {
+    let (mut world, [(_, sender), (_, receiver)]) = two_boards();
+    let delay = Duration::from_millis(1_234);
+    let due = now() + delay;
+    sender.call(|reports, _| reports.send(id(2), 7, swim_embassy::now() + delay));
+    let sent_at = result_of(&mut world, 1, sender.wait_for(|it, _| it.is_idle().then(now)));
+    world.run_for(delay + AT_ONCE);
+    assert!(sent_at.get().is_some_and(|at| due <= at && at < due + AT_ONCE), "{sent_at:?}");
+    assert_eq!(receiver.call(|it, _| it.received.pop_front()), Some((id(1), 7)));
+}
+
+#[test]
+fn a_layer_is_announced_and_receives_events() {
+    let (_world, [(swim, reports), _]) = two_boards();
+    let capabilities = swim.with_node(|node| node.member(id(2)).unwrap().capabilities);
+    assert_ne!(capabilities & APPLICATION_CAPABILITY, 0);
+    assert_eq!(reports.call(|it, _| it.joined.clone()), [id(2)]);
+}
+
+#[test]
+fn a_leave_waits_for_the_layer() {
+    let (mut world, [(swim, sender), (other, receiver)]) = two_boards();
+    sender.call(|reports, _| reports.send(id(2), 7, swim_embassy::now() + secs(3)));
+    let left = result_of(&mut world, 1, swim.leave());
+    world.run_for(secs(2));
+    assert_eq!(other.member(id(1)).unwrap().status, Status::Alive);
+
+    world.run_until(secs(5), || left.get().is_some());
+    world.run_for(AT_ONCE);
+    assert_eq!(receiver.call(|it, _| it.received.pop_front()), Some((id(1), 7)));
+    assert_eq!(other.member(id(1)).unwrap().status, Status::Left);
+}
+
+#[test]
+fn a_leave_takes_effect_before_the_runner_is_polled() {
+    let (mut world, [(swim, _), (other, _)]) = two_boards();
+    assert!(poll_once(pin!(swim.leave())).is_pending());
+    let sleep =
+        swim.sleep_until(embassy_time::Instant::now() + embassy_time::Duration::from_secs(9));
+    assert_eq!(poll_once(pin!(sleep)), Err(SleepError::NotAlive).into());
+    world.run_until(secs(2), || other.member(id(1)).unwrap().status == Status::Left);
+}
+
+#[test]
+fn a_layer_delays_a_sleep() {
+    let (mut world, [(swim, reports), (other, _)]) = two_boards();
+    reports.delay_sleep(swim_embassy::now() + secs(3));
+    reports.delay_sleep(swim_embassy::now() + secs(1));
+    let at = embassy_time::Instant::now() + embassy_time::Duration::from_secs(60);
+    let asleep = result_of(&mut world, 1, swim.sleep_until(at));
+    world.run_for(secs(2));
+    assert!(!other.member(id(1)).unwrap().asleep);
+
+    world.run_until(secs(3), || asleep.get() == Some(Ok(())));
+    world.run_for(AT_ONCE);
+    assert!(other.member(id(1)).unwrap().asleep);
+}
+
+/// Returns a settled cluster of the boards 1 and 2.
+fn two_boards() -> (World, [(Handle, ReportsHandle); 2]) {
+    let mut world = World::new(1);
+    let boards = [1, 2].map(|number| {
+        let (_, attachment) = world.attached_stack(number, Resources::<MEMBERS, METADATA>::new());
+        let identity = Identity::new(id(number), endpoint(number));
+        let (swim, runner) =
+            attachment.create(identity, Options::default(), number.into()).unwrap();
+        let reports = LayerHandle::new(swim, Box::leak(Box::<RefCell<Reports>>::default()));
+        world.spawn(number, async move { runner.run_with(reports).await });
+        (swim, reports)
+    });
+    boards[1].0.join(endpoint(1)).unwrap();
+    world.run_for(secs(20));
+    (world, boards)
+}
+
+/// Runs `future` in a task of a board, and returns the cell that will receive its result.
+fn result_of<T: 'static>(
+    world: &mut World,
+    board: u8,
+    future: impl Future<Output = T> + 'static,
+) -> Rc<Cell<Option<T>>> {
+    let result = Rc::new(Cell::new(None));
+    let written = Rc::clone(&result);
+    world.spawn(board, async move { written.set(Some(future.await)) });
+    result
+}

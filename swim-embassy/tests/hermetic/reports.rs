@@ -1,0 +1,73 @@
+//! A portable layer that knows nothing about embassy.
+
+use std::collections::VecDeque;
+
+use swim_embassy::swim_protocol::layer::{
+    APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Layer, WritePacket,
+};
+use swim_embassy::swim_protocol::storage::Storage;
+use swim_embassy::swim_protocol::{
+    AcceptedPacket, Address, Event, Instant, Node, NodeId, Transmit,
+};
+
+const REPORT: u8 = *APPLICATION_FRAME_KINDS.start();
+
+/// Sends a number to a member at a given time.
+#[derive(Default)]
+pub struct Reports {
+    pub received: VecDeque<(NodeId, u32)>,
+    /// The members whose joins the node has reported.
+    pub joined: Vec<NodeId>,
+    outgoing: Option<(NodeId, u32)>,
+    /// When `outgoing` may be sent, or `None` once that time has come.
+    held_until: Option<Instant>,
+}
+
+impl Reports {
+    pub fn send(&mut self, to: NodeId, value: u32, at: Instant) {
+        self.outgoing = Some((to, value));
+        self.held_until = Some(at);
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.outgoing.is_none()
+    }
+}
+
+impl<A: Address, S: Storage> Layer<A, S> for Reports {
+    fn capabilities(&self) -> u8 {
+        APPLICATION_CAPABILITY
+    }
+
+    fn handle_packet(&mut self, _: &mut Node<A, S>, received: &AcceptedPacket<'_>, _: Instant) {
+        for frame in received.frames().filter(|frame| frame.kind == REPORT) {
+            self.received.push_back((received.sender, frame.read().unwrap()));
+        }
+    }
+
+    fn handle_event(&mut self, _: &Node<A, S>, event: &Event<A>) {
+        if let Event::MemberJoined(_) = event {
+            self.joined.extend(event.member());
+        }
+    }
+
+    fn handle_timeout(&mut self, _: &mut Node<A, S>, now: Instant) {
+        self.held_until.take_if(|until| *until <= now);
+    }
+
+    fn poll_transmit(&mut self, _: Instant, write: &mut WritePacket<'_, A>) -> Option<Transmit<A>> {
+        if self.held_until.is_some() {
+            return None;
+        }
+        let (to, value) = self.outgoing.take()?;
+        write(to, &mut |packet| _ = packet.write_frame(REPORT, &value))
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        self.held_until
+    }
+
+    fn flush(&mut self, _: &Node<A, S>, _: Instant, now: Instant) -> Option<Instant> {
+        (!self.is_idle()).then(|| now + std::time::Duration::from_millis(100))
+    }
+}
