@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         eprintln!("{missing}");
         std::process::exit(1);
     }
-    let image = firmware::image();
+    let image = firmware::image("board");
     let mut cluster = Cluster::start(&image, &["gateway"], &["kitchen", "garage", "cellar"]);
     cluster.wait_until_agreed();
     println!("the server gateway and the boards kitchen, garage and cellar know each other");

@@ -64,25 +64,25 @@ pub fn start() -> SendSpawner {
 }
 
 /// Returns the UART register at `offset`.
-pub const fn uart_register(offset: usize) -> Register {
+pub(crate) const fn uart_register(offset: usize) -> Register {
     // SAFETY: the CMSDK UART is at this address.
     unsafe { Register::new(UART_BASE + checked_offset(offset)) }
 }
 
 /// Returns the hardware timer's register at `offset`.
-pub const fn timer_register(offset: usize) -> Register {
+pub(crate) const fn timer_register(offset: usize) -> Register {
     // SAFETY: the CMSDK timer 0 is at this address.
     unsafe { Register::new(TIMER_BASE + checked_offset(offset)) }
 }
 
 /// Returns the register at `offset` in the board's FPGA, which provides the clock.
-pub const fn fpga_register(offset: usize) -> Register {
+pub(crate) const fn fpga_register(offset: usize) -> Register {
     // SAFETY: FPGAIO is at this address.
     unsafe { Register::new(FPGA_BASE + checked_offset(offset)) }
 }
 
 /// Returns the Ethernet controller's register at `offset`.
-pub const fn ethernet_register(offset: usize) -> Register {
+pub(crate) const fn ethernet_register(offset: usize) -> Register {
     // SAFETY: the LAN9118 is at this address.
     unsafe { Register::new(NETWORK_BASE + checked_offset(offset)) }
 }

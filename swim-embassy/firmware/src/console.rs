@@ -5,17 +5,11 @@ use embassy_time::{Duration, Instant, Timer};
 use crate::arguments::{parse_endpoint, parse_seconds, parse_value};
 use crate::semihosting::exit;
 use crate::startup::Swim;
-use crate::uart::console_println;
-use crate::{status_output, uart};
+use crate::{console_println, exit, status_output, uart};
 
-const EXIT_LEFT: u8 = 0;
-
-const HELP: &str = "\
+pub const HELP: &str = "\
 members             lists all known members and their status
 counters            prints counters, and the maximum stack depth
-broadcast TEXT      broadcasts one word to all members
-event NAME          sends an event to all members
-send ID             sends a greeting to one member, prints whether it was delivered
 join ADDRESS:PORT   joins a cluster through this seed
 leave               leaves the cluster, prints members and counters, exits with code 0
 rejoin              rejoins after losing the id to another node
@@ -23,28 +17,26 @@ sleep SECONDS       announces a sleep and stays silent for that long
 panic               panics: exits with code 102
 exit CODE           exits without leaving, as in a crash";
 
-/// Reads and executes commands from the console, one per line.
-pub async fn run_command_loop(swim: Swim) -> ! {
+/// Reads commands from the console, one per line, and passes the first two words of each to a
+/// function like [`execute`].
+pub async fn run(execute: impl AsyncFn(&str, &str) -> Option<()>) -> ! {
     loop {
         let line = uart::read_line().await;
         let mut words = line.split_ascii_whitespace();
-        let command = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-        if execute_command(command, swim).await.is_none() {
+        let verb = words.next().unwrap_or_default();
+        let argument = words.next().unwrap_or_default();
+        if execute(verb, argument).await.is_none() {
             console_println!("error command={line}");
         }
     }
 }
 
 /// Executes one command. Returns `None` if the command is unknown or its argument is invalid.
-async fn execute_command((verb, argument): (&str, &str), swim: Swim) -> Option<()> {
+pub async fn execute(swim: Swim, verb: &str, argument: &str) -> Option<()> {
     match verb {
         "help" => console_println!("{HELP}"),
         "members" => status_output::print_members(swim),
         "counters" => status_output::print_counters(swim),
-        #[cfg(feature = "messages")]
-        "broadcast" | "event" | "send" => {
-            crate::message_commands::execute_send_command(swim, verb, argument).await?
-        }
         "join" => join(swim, argument)?,
         "leave" => leave_and_exit(swim).await,
         "rejoin" => swim.rejoin(),
@@ -68,7 +60,7 @@ async fn leave_and_exit(swim: Swim) {
     status_output::print_members(swim);
     status_output::print_counters(swim);
     console_println!("left");
-    exit(EXIT_LEFT)
+    exit(exit::LEFT)
 }
 
 /// Tells the cluster that this node is going to sleep, and prints when the sleep begins and ends.

@@ -17,10 +17,7 @@ use crate::board::ethernet_register;
 pub const MAX_FRAME_LEN: usize = 1_514;
 /// Maximum length of a frame in the FIFO, including the checksum and rounded up to whole words.
 const FIFO_FRAME_LEN: usize = 1_520;
-/// Maximum length of a transmitted frame. To save RAM, the `small-chip` build limits IP packets to
-/// 576 bytes.
-const MTU: usize = if cfg!(feature = "small-chip") { 590 } else { MAX_FRAME_LEN };
-const SEND_BUFFER_LEN: usize = MTU.next_multiple_of(WORD_LEN);
+const SEND_BUFFER_LEN: usize = MAX_FRAME_LEN.next_multiple_of(WORD_LEN);
 const CHECKSUM_LEN: usize = 4;
 const WORD_LEN: usize = 4;
 /// Length in bytes of the two command words that precede each transmitted frame.
@@ -98,6 +95,7 @@ pub struct Lan9118 {
 
 impl Lan9118 {
     /// Creates the driver. Create only one instance, because there is only one chip.
+    #[expect(clippy::new_without_default, reason = "the driver belongs in a static")]
     pub const fn new() -> Self {
         Self { rx_buffer: [0; FIFO_FRAME_LEN], tx_buffer: [0; SEND_BUFFER_LEN] }
     }
@@ -186,7 +184,7 @@ impl Driver for Lan9118 {
 
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::default();
-        capabilities.max_transmission_unit = MTU;
+        capabilities.max_transmission_unit = MAX_FRAME_LEN;
         capabilities.max_burst_size = Some(1);
         capabilities
     }

@@ -1,24 +1,25 @@
-//! Starts the network stack and the SWIM node, and spawns their tasks.
+//! Starts the board, the network stack and the SWIM node.
 
 use core::fmt;
 
-use embassy_executor::Spawner;
+use embassy_executor::{SendSpawner, Spawner};
 use embassy_net::{HardwareAddress, Ipv4Cidr, Stack, StackResources, StaticConfigV4};
 use embassy_time::Instant;
 use static_cell::ConstStaticCell;
 use swim_embassy::demux::{self, Demux, UnboundSocket};
 use swim_embassy::swim_protocol::{Config, Identity, NodeId, TagsBuf};
-use swim_embassy::{Endpoint, InitError, JoinError, Options, Resources, Runner};
+use swim_embassy::{Endpoint, InitError, JoinError, Options, Resources};
 
 use crate::arguments::Arguments;
 use crate::lan9118::Lan9118;
-use crate::{semihosting, status_output};
+use crate::semihosting::{self, MAX_COMMAND_LINE_LEN};
+use crate::{board, exit, status_output};
 
 /// Capacity of the member table, including this node. In a larger cluster, the node knows only some
 /// of the members.
-const MAX_MEMBERS: usize = 32;
+pub const MAX_MEMBERS: usize = 32;
 /// Maximum length of metadata in bytes.
-const MAX_METADATA_LEN: usize = 16;
+pub const MAX_METADATA_LEN: usize = 16;
 /// No sockets are needed: SWIM does not use one, and the IP address is static.
 const MAX_SOCKETS: usize = 0;
 /// The options are validated at compile time.
@@ -29,20 +30,53 @@ const OPTIONS: Options = match Options::new(Config::local()) {
 
 /// Maximum length of a datagram in bytes.
 const MAX_DATAGRAM_LEN: usize = 1_400;
-/// Memory for messaging: the latest 72 bytes from each of 16 members, plus 256 bytes for outgoing
-/// broadcasts and 256 bytes for outgoing direct messages.
-#[cfg(feature = "messages")]
-type Memory = swim_embassy::FixedMemory<16, 72, 256>;
-#[cfg(not(feature = "messages"))]
-type Memory = swim_embassy::NoMessages;
 
-pub type Swim = swim_embassy::Swim<'static, MAX_MEMBERS, MAX_METADATA_LEN, Memory>;
+pub type Swim = swim_embassy::Swim<'static, MAX_MEMBERS, MAX_METADATA_LEN>;
+pub type Runner =
+    swim_embassy::Runner<'static, demux::Socket<'static>, MAX_MEMBERS, MAX_METADATA_LEN>;
+
+/// Starts the peripherals and the executor. Exits if there is no network controller.
+pub fn start_board() -> (SendSpawner, &'static mut Lan9118) {
+    static NETWORK: ConstStaticCell<Lan9118> = ConstStaticCell::new(Lan9118::new());
+    let network = NETWORK.take();
+    let has_network = network.start();
+    let spawner = board::start();
+    if !has_network {
+        exit::with_error(exit::NETWORK, "the network chip does not respond");
+    }
+    (spawner, network)
+}
+
+/// Starts the network stack, and creates a member as the command line describes. Exits if an
+/// argument is invalid.
+pub fn start_member(network: &'static mut Lan9118, spawner: Spawner) -> (Swim, Runner) {
+    let arguments = parse_arguments();
+    if let Some(time) = arguments.exit_after {
+        spawner.spawn(exit::after(time).expect("it runs once"));
+    }
+    let (stack, socket) = start_network_stack(network, &arguments, spawner);
+    match start_node(stack, socket, &arguments, spawner) {
+        Ok(node) => node,
+        Err(error) => exit::with_error(exit::ARGUMENTS, error),
+    }
+}
+
+fn parse_arguments() -> Arguments {
+    static LINE: ConstStaticCell<[u8; MAX_COMMAND_LINE_LEN]> =
+        ConstStaticCell::new([0; MAX_COMMAND_LINE_LEN]);
+    match Arguments::parse(semihosting::command_line(LINE.take())) {
+        Ok(arguments) => arguments,
+        Err(option) => {
+            exit::with_error(exit::ARGUMENTS, format_args!("invalid argument: {option}"))
+        }
+    }
+}
 
 /// Starts the network stack with the address in `arguments`.
 // `start_network_stack` and `start_node` are never inlined. Otherwise, their large stack frames
 // would stay allocated for as long as the calling task runs.
 #[inline(never)]
-pub fn start_network_stack(
+fn start_network_stack(
     network: &'static mut Lan9118,
     arguments: &Arguments,
     spawner: Spawner,
@@ -60,7 +94,7 @@ pub fn start_network_stack(
 }
 
 /// The reason why the node could not be started.
-pub enum StartError {
+enum StartError {
     /// The settings are invalid.
     Init(InitError),
     /// A seed was rejected.
@@ -76,17 +110,16 @@ impl fmt::Display for StartError {
     }
 }
 
-/// Starts the SWIM node and begins joining its seeds.
+/// Creates the SWIM node and begins joining its seeds.
 #[inline(never)]
-pub fn start_node(
+fn start_node(
     stack: Stack<'static>,
     socket: UnboundSocket<'static>,
     arguments: &Arguments,
     spawner: Spawner,
-) -> Result<Swim, StartError> {
-    static RESOURCES: ConstStaticCell<
-        Resources<MAX_MEMBERS, MAX_METADATA_LEN, MAX_DATAGRAM_LEN, Memory>,
-    > = ConstStaticCell::new(Resources::new());
+) -> Result<(Swim, Runner), StartError> {
+    static RESOURCES: ConstStaticCell<Resources<MAX_MEMBERS, MAX_METADATA_LEN, MAX_DATAGRAM_LEN>> =
+        ConstStaticCell::new(Resources::new());
     let id = arguments.name.map_or_else(|| node_id_from_mac(stack), NodeId::from_name);
     let identity = Identity::new(id, Endpoint::new(arguments.ip, arguments.port));
     let tags = arguments.name.map(TagsBuf::<MAX_METADATA_LEN>::new).transpose();
@@ -97,16 +130,13 @@ pub fn start_node(
         swim_embassy::new(RESOURCES.take(), socket, identity, OPTIONS, rng_seed(arguments).into())
             .map_err(StartError::Init)?;
     status_output::print_started(swim);
-    spawner.spawn(run_swim_node(runner).expect("it runs once"));
-    spawner.spawn(print_events(swim).expect("it runs once"));
-    #[cfg(feature = "messages")]
-    spawner.spawn(print_incoming_messages(swim).expect("it runs once"));
+    spawner.spawn(status_output::print_events(swim).expect("it runs once"));
     for seed in &arguments.seeds {
         let joining =
             if seed.ip().is_broadcast() { swim.start_discovery() } else { swim.join(*seed) };
         joining.map_err(StartError::Seed)?;
     }
-    Ok(swim)
+    Ok((swim, runner))
 }
 
 /// Returns a seed for the random number generator that differs between devices and boots. The seed
@@ -128,22 +158,4 @@ async fn run_network_stack(
     mut runner: embassy_net::Runner<'static, Demux<'static, &'static mut Lan9118>>,
 ) {
     runner.run().await
-}
-
-#[embassy_executor::task]
-async fn run_swim_node(
-    runner: Runner<'static, demux::Socket<'static>, MAX_MEMBERS, MAX_METADATA_LEN, Memory>,
-) {
-    runner.run().await
-}
-
-#[embassy_executor::task]
-async fn print_events(swim: Swim) {
-    status_output::print_events(swim).await
-}
-
-#[cfg(feature = "messages")]
-#[embassy_executor::task]
-async fn print_incoming_messages(swim: Swim) {
-    crate::message_commands::print_incoming(swim).await
 }

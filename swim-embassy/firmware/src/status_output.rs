@@ -5,9 +5,8 @@ use embassy_time::Instant;
 use swim_embassy::swim_protocol::Event;
 use swim_embassy::{Endpoint, Lagged};
 
-use crate::stack_usage;
 use crate::startup::Swim;
-use crate::uart::console_println;
+use crate::{console_println, stack_usage};
 
 /// Prints the startup line with the local node's ID and address.
 pub fn print_started(swim: Swim) {
@@ -17,6 +16,7 @@ pub fn print_started(swim: Swim) {
 }
 
 /// Prints each cluster event on its own line.
+#[embassy_executor::task]
 pub async fn print_events(swim: Swim) {
     let Ok(mut events) = swim.events() else {
         return console_println!("error events=none");

@@ -57,10 +57,10 @@ pub async fn read_line() -> String<MAX_LINE_LEN> {
 }
 
 /// Prints a line on the console, blocking until it has been transmitted.
+#[macro_export]
 macro_rules! console_println {
     ($($part:tt)*) => { $crate::uart::print_line(format_args!($($part)*)) };
 }
-pub(crate) use console_println;
 
 pub fn print_line(line: fmt::Arguments<'_>) {
     // Writing to the UART cannot fail.

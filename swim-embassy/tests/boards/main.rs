@@ -42,12 +42,11 @@ const WAKING: Duration = Duration::from_secs(1);
 #[test]
 #[ignore = "boards run for a minute: .ci/run boards"]
 fn boards_and_servers_are_one_cluster() {
-    let image = firmware::image();
+    let image = firmware::image("board");
     let _watchdog = Watchdog::start();
     let mut cluster = Cluster::start(&image, &SERVERS, &BOARDS);
     cluster.wait_until_agreed();
     cluster.lan.set_loss(LOSS);
-    exchange_messages(&mut cluster);
     let (one, other) = (cluster.boards[1].ip, cluster.boards[2].ip);
     cluster.lan.partition(one, other);
     let killed = kill_a_board(&mut cluster);
@@ -58,30 +57,7 @@ fn boards_and_servers_are_one_cluster() {
     dead.insert(partition_and_heal(&mut cluster));
     dead.insert(sleep_as_planned(&mut cluster));
     assert_eq!(cluster.dead(), dead, "no other member was ever declared dead");
-    exchange_messages(&mut cluster);
     check_exit_codes(cluster);
-}
-
-/// Checks that each message from a server or board reaches every member once, and that all members
-/// respond to a query.
-fn exchange_messages(cluster: &mut Cluster) {
-    let (server, last) = (cluster.servers[0].id(), cluster.boards.len() - 1);
-    let names = [format!("deploy-{last}"), format!("door-{last}"), format!("21C-{last}")];
-    cluster.servers[0].send_event(&cluster.runtime, &names[0]);
-    cluster.boards[0].send_command(&format!("event {}", names[1]));
-    cluster.boards[last].send_command(&format!("broadcast {}", names[2]));
-    let senders = [server, cluster.boards[0].id(), cluster.boards[last].id()];
-    for (sender, name) in senders.into_iter().zip(&names) {
-        cluster.wait_until_received(sender, name);
-    }
-    let answers = cluster.servers[0].query(&cluster.runtime, "status");
-    let others = cluster.ids().into_iter().filter(|id| *id != server);
-    assert_eq!(answers.into_iter().collect::<BTreeSet<_>>(), others.collect());
-    for to in [server, cluster.boards[last].id()] {
-        cluster.boards[0].clear_log();
-        cluster.boards[0].send_command(&format!("send {to}"));
-        cluster.boards[0].wait_for("sent");
-    }
 }
 
 /// Kills a board and waits until it is declared dead.

@@ -9,21 +9,19 @@ use core::panic::PanicInfo;
 use cortex_m as _;
 use cortex_m_semihosting::debug::{self, EXIT_FAILURE, EXIT_SUCCESS};
 use cortex_m_semihosting::hprintln;
-use swim_embassy::{Endpoint, FixedMemory, Profile, Resources, demux};
+use swim_embassy::{Endpoint, Resources, demux};
 use swim_protocol::Node;
 use swim_protocol::storage::Fixed;
 
 #[cortex_m_rt::entry]
 fn main() -> ! {
+    hprintln!("members metadata  IPv4 node   u16 node  all, 1400   all, 127");
     print_sizes::<8, 0>();
     print_sizes::<32, 0>();
     print_sizes::<128, 0>();
     print_sizes::<8, 16>();
     print_sizes::<32, 16>();
     print_sizes::<128, 16>();
-    print_messaging_overhead::<FixedMemory<8, 48, 64>>("8 48 64");
-    print_messaging_overhead::<FixedMemory<16, 72, 256>>("16 72 256");
-    print_messaging_overhead::<FixedMemory<32, 264, 512>>("32 264 512");
     loop {
         debug::exit(EXIT_SUCCESS);
     }
@@ -38,14 +36,7 @@ fn print_sizes<const MEMBERS: usize, const METADATA: usize>() {
         + size_of::<demux::Buffers<MEMBERS, 1_400>>();
     let small =
         size_of::<Resources<MEMBERS, METADATA, 127>>() + size_of::<demux::Buffers<MEMBERS, 127>>();
-    hprintln!("{MEMBERS} {METADATA} {node} {radio} {member} {small}");
-}
-
-/// Prints how many bytes messaging adds to a member's `Resources`.
-fn print_messaging_overhead<M: Profile>(parameters: &str) {
-    let member = size_of::<Resources<32, 16, 1_400, M>>();
-    let without = size_of::<Resources<32, 16, 1_400>>();
-    hprintln!("messages {parameters} {}", member - without);
+    hprintln!("{MEMBERS:7} {METADATA:8} {node:10} {radio:10} {member:10} {small:10}");
 }
 
 #[panic_handler]

@@ -93,16 +93,10 @@ impl Board {
         self.members_with_event("suspected")
     }
 
-    /// Returns the received messages: the bytes of a broadcast, or the name of an event.
-    pub fn messages(&mut self) -> Vec<(NodeId, String)> {
+    /// Returns the console output since the last [`clear_log`](Self::clear_log).
+    pub fn log(&mut self) -> &[String] {
         self.read_pending_output();
-        let messages = self.log.iter().filter_map(|line| line.strip_prefix("message from="));
-        let messages = messages.filter_map(|line| line.split_once(' '));
-        let content = |text: &str| {
-            let (_, content) = text.split(' ').next()?.split_once('=')?;
-            Some(content.to_owned())
-        };
-        messages.filter_map(|(from, text)| Some((parsed(from)?, content(text)?))).collect()
+        &self.log
     }
 
     pub fn clear_log(&mut self) {
@@ -111,9 +105,8 @@ impl Board {
     }
 
     fn members_with_event(&mut self, event: &str) -> Vec<NodeId> {
-        self.read_pending_output();
         let prefix = format!("event={event} ");
-        self.log.iter().filter(|line| line.starts_with(&prefix)).map(|line| id(line)).collect()
+        self.log().iter().filter(|line| line.starts_with(&prefix)).map(|line| id(line)).collect()
     }
 
     /// Waits for the next unconsumed line that starts with `prefix`.
@@ -197,9 +190,10 @@ pub fn value<'a>(line: &'a str, key: &str) -> &'a str {
 }
 
 fn id(line: &str) -> NodeId {
-    parsed(value(line, "id")).unwrap_or_else(|| panic!("no id in {line:?}"))
+    parse_id(value(line, "id")).unwrap_or_else(|| panic!("no id in {line:?}"))
 }
 
-fn parsed(id: &str) -> Option<NodeId> {
+/// Parses an ID as the firmware prints it.
+pub fn parse_id(id: &str) -> Option<NodeId> {
     u64::from_str_radix(id, 16).ok().map(NodeId::new)
 }

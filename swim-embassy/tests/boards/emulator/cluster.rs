@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 use std::{env, fs, process, thread};
 
 use swim_embassy::swim_protocol::{Config, NodeId};
+use swim_tokio::Swim;
 use tokio::runtime::Runtime;
 
 use super::board::{Board, View};
 use super::lan::Lan;
-use super::server::Server;
+use super::server::{self, Server};
 
 /// The seed of the random frame loss.
 const SEED: u64 = 5;
@@ -41,6 +42,16 @@ pub struct Cluster {
 impl Cluster {
     /// Starts boards and servers whose seeds are one or two other members and an unused address.
     pub fn start(image: &Path, servers: &[&str], boards: &[&str]) -> Self {
+        Self::start_with(image, servers, boards, server::start_member)
+    }
+
+    /// Like [`start`](Self::start), with a replacement for [`server::start_member`].
+    pub fn start_with(
+        image: &Path,
+        servers: &[&str],
+        boards: &[&str],
+        mut start_member: impl FnMut(&Runtime, &str, SocketAddrV4, Config) -> Swim,
+    ) -> Self {
         remove_orphans();
         let directory = env::temp_dir().join(format!("{DIRECTORY}{}", process::id()));
         let (lan, network) = network(&directory, servers.len() as u8, boards.len() as u8);
@@ -51,7 +62,9 @@ impl Cluster {
             let seeds = if number == 0 { &[] } else { &seeds[..] };
             // Loopback responds for a board that has lost power, which would make it look paused.
             let config = Config::local().with_host_pings(false);
-            Server::start(&runtime, name, at(FIRST_SERVER + number), (config, None), seeds)
+            let address = at(FIRST_SERVER + number);
+            let swim = start_member(&runtime, name, address, config);
+            Server::join(&runtime, name, address, swim, seeds)
         };
         let servers = (0..).zip(servers).map(start_server).collect();
         let seeds = [at(UNUSED_HOST), at(FIRST_SERVER), at(FIRST_BOARD)];
@@ -107,30 +120,6 @@ impl Cluster {
     pub fn wait_until_all_report(&mut self, id: NodeId, status: &str) {
         let is = |view: &View| view.get(&id).is_some_and(|held| held == status);
         self.wait_until(&format!("{id} {status}"), is);
-    }
-
-    /// Waits until every member but the sender has received a message, and checks that none has
-    /// received it twice.
-    pub fn wait_until_received(&mut self, sender: NodeId, message: &str) {
-        let start = Instant::now();
-        loop {
-            let boards = self.boards.iter_mut().map(|board| (board.id(), board.messages()));
-            let servers = self.servers.iter().map(|server| (server.id(), server.messages()));
-            let others = boards.chain(servers).filter(|(id, _)| *id != sender);
-            let count = |messages: Vec<(NodeId, String)>| {
-                messages.iter().filter(|(from, text)| *from == sender && text == message).count()
-            };
-            let counts: Vec<_> = others.map(|(id, messages)| (id, count(messages))).collect();
-            assert!(
-                counts.iter().all(|(_, count)| *count <= 1),
-                "{message} came twice: {counts:?}"
-            );
-            if counts.iter().all(|(_, count)| *count == 1) {
-                return println!("{message} of {sender}: everywhere after {:?}", start.elapsed());
-            }
-            assert!(start.elapsed() < DEADLINE, "{message} did not come everywhere: {counts:?}");
-            thread::sleep(POLL_INTERVAL);
-        }
     }
 
     /// The members that a running member ever declared dead.

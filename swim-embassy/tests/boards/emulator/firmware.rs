@@ -20,23 +20,28 @@ const MIN_RUSTC_MINOR: u32 = 91;
 /// The network backend for Unix sockets, which was added in QEMU 7.2.
 const NETDEV: &str = "dgram";
 
-/// Returns the firmware image: the file named by `SWIM_FIRMWARE`, or else a fresh build.
+/// Returns the image of a firmware with a console: the file named by `SWIM_FIRMWARE`, or else a
+/// fresh build of `binary`.
 ///
 /// Panics if a tool is missing. The test runs only on request, so it must not pass without boards.
-pub fn image() -> PathBuf {
+pub fn image(binary: &str) -> PathBuf {
     if let Some(missing) = missing() {
         panic!("cannot run emulated boards: {missing}");
     }
-    env::var_os("SWIM_FIRMWARE").map_or_else(build, PathBuf::from)
+    match env::var_os("SWIM_FIRMWARE") {
+        Some(image) => image.into(),
+        None => build(&["--bin", binary]).join(binary),
+    }
 }
 
-/// Builds the images in `budgets.txt`, checks their flash and static RAM, and returns their
-/// directory.
-pub fn budget_images() -> PathBuf {
+/// Builds an example for the smallest size, and returns its image. Panics if a tool is missing.
+pub fn smallest_image(example: &str, features: &str) -> PathBuf {
     if let Some(missing) = missing_qemu().or_else(missing_compiler) {
         panic!("cannot run emulated boards: {missing}");
     }
-    run_script("budgets.sh", &[])
+    let level = "--config=profile.release.opt-level='z'";
+    let arguments = ["--example", example, "--no-default-features", "--features", features, level];
+    build(&arguments).join("examples").join(example)
 }
 
 /// Returns which tool is missing, and how to install it.
@@ -85,24 +90,19 @@ fn output(command: &mut Command) -> Option<String> {
     Some(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-fn build() -> PathBuf {
-    run_script("thumb.sh", &["build", TARGET, "--bin", "board"]).join("board")
-}
-
-/// Runs a script that builds firmware next to the tests, and returns the directory that it prints.
-fn run_script(name: &str, arguments: &[&str]) -> PathBuf {
+/// Runs a build in the `firmware` directory of the tested crate, and returns the output directory.
+fn build(arguments: &[&str]) -> PathBuf {
     let program = env::current_exe().expect("a path");
     // The program is in TARGET/PROFILE/deps or TARGET/PROFILE/examples.
     let target = program.ancestors().nth(3).expect("a program that cargo has built");
-    let built = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("firmware").join(name))
+    let built = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("firmware/thumb.sh"))
+        .args(["build", TARGET])
         .args(arguments)
         .env("CARGO_TARGET_DIR", target)
         .stdin(Stdio::null())
         .stderr(Stdio::inherit())
         .output()
         .expect("a shell");
-    let output = String::from_utf8(built.stdout).expect("text");
-    output.lines().take(output.lines().count().saturating_sub(1)).for_each(|it| println!("{it}"));
-    assert!(built.status.success(), "{name} has failed: {}", built.status);
-    output.lines().last().expect("a directory").into()
+    assert!(built.status.success(), "the firmware does not build: {}", built.status);
+    String::from_utf8(built.stdout).expect("text").trim_end().into()
 }

@@ -3,6 +3,7 @@
 pub mod board;
 pub mod cluster;
 pub mod firmware;
+pub mod footprint;
 pub mod frame;
 pub mod gaps;
 pub mod lan;

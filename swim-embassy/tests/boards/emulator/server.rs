@@ -5,11 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use swim_cluster::config::Encryption;
-use swim_cluster::messages::{Message, Messages};
-use swim_cluster::{Event, Events, Options, Swim, Update};
-use swim_embassy::swim_protocol::encryption::{Key, KeyRing};
 use swim_embassy::swim_protocol::{Config, NodeId};
+use swim_tokio::{Event, Events, Swim, Update};
 use tokio::runtime::Runtime;
 
 use super::board::View;
@@ -28,29 +25,19 @@ struct EventLog {
     events: Vec<(Duration, Event<SocketAddr>)>,
     /// Any other update, after which the record may be incomplete.
     gap: Option<Update>,
-    messages: Vec<(NodeId, String)>,
 }
 
 impl Server {
-    /// Starts a server that joins a cluster through `seeds`.
-    pub fn start(
+    /// Makes the running member `swim` join a cluster through `seeds`, and records its events.
+    pub fn join(
         runtime: &Runtime,
         name: &str,
         address: SocketAddrV4,
-        (config, key): (Config, Option<Key>),
+        swim: Swim,
         seeds: &[SocketAddrV4],
     ) -> Self {
-        let encryption = key.map(|key| Encryption::new(KeyRing::new(key))).unwrap_or_default();
-        let mut options = Options::new(address.into());
-        options.name = Some(name.into());
-        options.config = config;
-        options.encryption = encryption;
-        let (swim, runner) =
-            runtime.block_on(swim_cluster::bind(options)).expect("an address that was free");
         let heard = Arc::default();
         runtime.spawn(listen(swim.events(), Arc::clone(&heard)));
-        runtime.spawn(receive(swim.messages(), Arc::clone(&heard)));
-        runtime.spawn(runner.run());
         runtime.block_on(swim.join_in_background(seeds.iter().map(|seed| seed.to_string())));
         Self { name: name.to_owned(), address, swim, heard }
     }
@@ -73,33 +60,6 @@ impl Server {
     /// Returns the members that the server has suspected, or heard reported as suspect.
     pub fn suspected(&self) -> Vec<NodeId> {
         self.members_with_event(|event| matches!(event, Event::MemberSuspected(_)))
-    }
-
-    /// Sends an event to all members.
-    pub fn send_event(&self, runtime: &Runtime, name: &str) {
-        runtime.block_on(self.swim.broadcast_event(name, "")).expect("capacity");
-    }
-
-    /// Sends bytes to all members.
-    pub fn send_bytes(&self, runtime: &Runtime, bytes: &[u8]) {
-        runtime.block_on(self.swim.broadcast(bytes)).expect("the log has space");
-    }
-
-    /// Queries all members, and returns those that responded.
-    pub fn query(&self, runtime: &Runtime, name: &str) -> Vec<NodeId> {
-        runtime.block_on(async {
-            let mut query = self.swim.query("", name, "").await.expect("capacity");
-            let mut members = Vec::new();
-            while let Some(answer) = query.next().await {
-                members.push(answer.from.id);
-            }
-            members
-        })
-    }
-
-    /// Returns the received messages: the bytes of a broadcast, or the name of an event.
-    pub fn messages(&self) -> Vec<(NodeId, String)> {
-        self.heard().messages.clone()
     }
 
     fn members_with_event(&self, matches: impl Fn(&Event<SocketAddr>) -> bool) -> Vec<NodeId> {
@@ -138,6 +98,12 @@ impl Drop for Server {
     }
 }
 
+/// Starts a member that knows only itself.
+pub fn start_member(runtime: &Runtime, name: &str, address: SocketAddrV4, config: Config) -> Swim {
+    let builder = Swim::builder(name).bind(address).config(config);
+    runtime.block_on(builder.start()).expect("an address that was free")
+}
+
 async fn listen(mut events: Events, heard: Arc<Mutex<EventLog>>) {
     let start = Instant::now();
     while let Some(update) = events.next().await {
@@ -146,22 +112,5 @@ async fn listen(mut events: Events, heard: Arc<Mutex<EventLog>>) {
             Update::Event { event, .. } => heard.events.push((start.elapsed(), event)),
             other => heard.gap = Some(other),
         }
-    }
-}
-
-async fn receive(mut messages: Messages, heard: Arc<Mutex<EventLog>>) {
-    while let Some(message) = messages.next().await {
-        let message = match message {
-            Message::Bytes { from, bytes } => (from.id, String::from_utf8_lossy(&bytes).into()),
-            Message::Event { from, name, .. } | Message::Direct { from, name, .. } => {
-                (from.id, name.to_string())
-            }
-            Message::Query(query_name) => {
-                query_name.reply("fine").await.expect("the asking member lives");
-                continue;
-            }
-            other => panic!("{other:?}"),
-        };
-        heard.lock().unwrap().messages.push(message);
     }
 }
