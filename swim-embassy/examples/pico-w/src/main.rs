@@ -22,7 +22,7 @@ use swim_embassy::{Endpoint, Options, Resources};
 
 const NETWORK: &str = "my-network";
 const PASSWORD: &str = "my-password";
-/// The address of any cluster member, such as `swim agent` on a server or another microcontroller.
+/// The address of any cluster member, such as a server or another microcontroller.
 const SEED: Endpoint = Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
 const NAME: &str = "pico-1";
 /// How long to wait for an IP address before reconnecting to the access point.

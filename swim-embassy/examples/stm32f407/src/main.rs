@@ -21,7 +21,7 @@ use swim_embassy::swim_protocol::Config;
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
 use swim_embassy::{Endpoint, Options, Resources, Swim};
 
-/// The address of any cluster member, such as `swim agent` on a server or another microcontroller.
+/// The address of any cluster member, such as a server or another microcontroller.
 const SEED: Endpoint = Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
 /// The name of this member, which must be unique in the cluster.
 const NAME: &str = "stm32-1";

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs this example on Renode's model of an STM32F407, in a cluster with three real agents.
+"""Runs swim-embassy/examples/stm32f407 on Renode's model of the chip, with three real agents.
 
 renode.py --renode PREFIX --swim PATH --firmware PATH [--key-file PATH]
 
@@ -23,7 +23,7 @@ import threading
 import time
 from pathlib import Path
 
-# SEED and NAME in src/main.rs.
+# SEED and NAME in the example's src/main.rs.
 HOST = '192.168.1.10'
 SEED_PORT = 7946
 DEVICE = 'stm32-1'

@@ -1,0 +1,84 @@
+//! The messages that a device receives.
+
+use swim_messages::{Body, NamedEvent, PayloadKind, QueryRequest};
+use swim_protocol::NodeId;
+
+/// A message from another member, or a notification that messages were lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+#[non_exhaustive]
+pub enum Message<'b> {
+    /// Raw bytes that were sent to all members with [`broadcast`](crate::Messenger::broadcast).
+    Bytes {
+        /// The sender.
+        from: NodeId,
+        /// The message body.
+        bytes: &'b [u8],
+    },
+    /// A named event that was sent to all members with
+    /// [`broadcast_event`](crate::Messenger::broadcast_event).
+    Event {
+        /// The sender.
+        from: NodeId,
+        /// The name of the event.
+        name: &'b str,
+        /// Opaque application data.
+        payload: &'b [u8],
+    },
+    /// A named message that was sent only to this node with [`send`](crate::Messenger::send).
+    Direct {
+        /// The sender.
+        from: NodeId,
+        /// The name of the message.
+        name: &'b str,
+        /// Opaque application data.
+        payload: &'b [u8],
+    },
+    /// A query from a server. Respond to it with [`reply`](crate::Messenger::reply).
+    Query(IncomingQuery<'b>),
+    /// Messages from a member were lost, either because this node was partitioned for too long or
+    /// because they exceed the `LEN` parameter of its [`MessageMemory`](crate::MessageMemory).
+    Missed {
+        /// The sender.
+        from: NodeId,
+        /// The total length of the lost messages, including up to 8 bytes of overhead each, or
+        /// `None` if it is unknown.
+        bytes: Option<u64>,
+    },
+}
+
+/// A query received from another member. Respond to it with [`reply`](crate::Messenger::reply).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+pub struct IncomingQuery<'b> {
+    /// The sender.
+    pub from: NodeId,
+    /// The name of the query, which identifies what is being asked.
+    pub name: &'b str,
+    /// Opaque application data.
+    pub payload: &'b [u8],
+    pub(crate) seq: u32,
+}
+
+impl<'b> Message<'b> {
+    /// Decodes a message. Returns `None` if it is malformed or not meant for the application.
+    pub(crate) fn decode(
+        from: NodeId,
+        kind: PayloadKind,
+        is_direct: bool,
+        bytes: &'b [u8],
+    ) -> Option<Self> {
+        Some(match Body::read(kind, bytes)? {
+            Body::Bytes(bytes) => Self::Bytes { from, bytes },
+            Body::Event(NamedEvent { name, payload }) if is_direct => {
+                Self::Direct { from, name, payload }
+            }
+            Body::Event(NamedEvent { name, payload }) => Self::Event { from, name, payload },
+            Body::Query(QueryRequest { seq, name, payload, .. }) => {
+                Self::Query(IncomingQuery { from, name, payload, seq })
+            }
+            // A query response, or a message kind added by a newer release of the messaging layer.
+            _ => return None,
+        })
+    }
+}
