@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Prints how much flash and static RAM swim takes on a Cortex-M3, in bytes. Requires the tools listed
-# in README.md, and `size` (binutils).
+# Prints how much flash and static RAM swim takes on a Cortex-M3, in bytes. Requires the tools
+# listed in README.md, and `size` (binutils).
 set -euo pipefail
 [ -z "${CARGO_TARGET_DIR:-}" ] || export CARGO_TARGET_DIR=$(realpath -m "$CARGO_TARGET_DIR")
 cd "$(dirname "$0")"

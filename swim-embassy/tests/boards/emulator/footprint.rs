@@ -37,8 +37,8 @@ pub struct Footprint {
     pub stack: usize,
 }
 
-/// Boots `image` in the network 127.0.`subnet`.0, with servers from `start_member`. The board joins,
-/// goes through `exercise`, refutes its death and detects a crash.
+/// Boots `image` in the network 127.0.`subnet`.0, with servers from `start_member`. The board
+/// joins, goes through `exercise`, refutes its death and detects a crash.
 pub fn measure(
     image: &Path,
     subnet: u8,
