@@ -5,64 +5,74 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use embassy_time::{Duration, Timer, with_timeout};
-use swim_embassy::swim_messages::{
-    self, CAPABILITY, Event, Filter, HeapMemory, Messages, MessagesConfig, NamedEvent, PayloadKind,
+use swim_embassy::{LayerHandle, Options, Remote, Resources, Runner, Swim, Transport, demux};
+use swim_embassy_messages::{Message, MessageMemory, Messenger, SendError};
+use swim_messages::{
+    CAPABILITY, Event, Filter, HeapMemory, Messages, MessagesConfig, NamedEvent, PayloadKind,
     QueryResponse,
 };
-use swim_embassy::swim_protocol::storage::Fixed;
-use swim_embassy::swim_protocol::{Config, Identity, Instant, Node, NodeId};
-use swim_embassy::{
-    FixedMemory, Message, Options, Remote, Resources, SendError, Swim, Transport, demux,
-};
+use swim_protocol::storage::Fixed;
+use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 
 use crate::clock;
+use crate::reports::Reports;
 use crate::world::{PORT, World, endpoint, id, ip, secs};
 
-type Memory = FixedMemory<16, 72, 256>;
+type Handle<const MEMBERS: usize> = Messenger<'static, MEMBERS, 0, MessageMemory<16, 72, 256>>;
+type BoardRunner<const MEMBERS: usize> = Runner<'static, demux::Socket<'static>, MEMBERS, 0>;
 
 /// A board that records the messages it receives, and responds to queries with its number.
+#[derive(Clone)]
 struct Talker<const MEMBERS: usize> {
-    swim: Swim<'static, MEMBERS, 0, Memory>,
+    swim: Swim<'static, MEMBERS, 0>,
+    messenger: Handle<MEMBERS>,
     heard: Rc<RefCell<Vec<Heard>>>,
 }
 
 type Heard = (NodeId, String);
 
 fn talker<const MEMBERS: usize>(world: &mut World, number: u8) -> Talker<MEMBERS> {
-    let swim = start(world, number);
-    let heard = Rc::default();
-    world.spawn(number, listen(swim, Rc::clone(&heard)));
-    Talker { swim, heard }
+    let board = start(world, number, number.into());
+    world.spawn(number, listen(board.clone()));
+    board
 }
 
 /// Starts a board that is not receiving messages yet.
-fn start<const MEMBERS: usize>(world: &mut World, number: u8) -> Swim<'static, MEMBERS, 0, Memory> {
-    let (_, attachment) =
-        world.attached_stack(number, Resources::<MEMBERS, 0, 1_400, Memory>::new());
+fn start<const MEMBERS: usize>(world: &mut World, number: u8, secret: u128) -> Talker<MEMBERS> {
+    let (board, runner) = create(world, number, secret);
+    let messenger = board.messenger;
+    world.spawn(number, async move { runner.run_with(messenger).await });
+    board
+}
+
+/// Creates a board that joins board 1 once its runner runs.
+fn create<const MEMBERS: usize>(
+    world: &mut World,
+    number: u8,
+    secret: u128,
+) -> (Talker<MEMBERS>, BoardRunner<MEMBERS>) {
+    let (_, attachment) = world.attached_stack(number, Resources::<MEMBERS, 0>::new());
     let identity = Identity::new(id(number), endpoint(number));
-    let options = Options::default();
-    let (swim, runner) = attachment.create(identity, options, number.into()).unwrap();
-    world.spawn(number, async move { runner.run().await });
+    let (swim, runner) = attachment.create(identity, Options::default(), secret).unwrap();
+    let messenger = Messenger::new(Box::leak(Box::default()), swim, MessagesConfig::embedded());
     if number > 1 {
         swim.join(endpoint(1)).unwrap();
     }
-    swim
+    (Talker { swim, messenger, heard: Rc::default() }, runner)
 }
 
-async fn listen<const MEMBERS: usize>(
-    swim: Swim<'static, MEMBERS, 0, Memory>,
-    heard: Rc<RefCell<Vec<Heard>>>,
-) {
+async fn listen<const MEMBERS: usize>(board: Talker<MEMBERS>) {
+    let Talker { swim, messenger, heard } = board;
     let mut buffer = [0; 72];
     loop {
-        let note = match swim.receive(&mut buffer).await {
+        let note = match messenger.receive(&mut buffer).await {
             Message::Bytes { from, bytes } => (from, String::from_utf8_lossy(bytes).into()),
             Message::Event { from, name, payload } => (from, format!("{name} {payload:?}")),
             Message::Direct { from, name, payload } => (from, format!("{name} {payload:?} alone")),
             Message::Missed { from, bytes } => (from, format!("missed {bytes:?}")),
             Message::Query(question) => {
                 let answer = swim.id().to_string();
-                swim.reply(&question, answer).await.unwrap();
+                messenger.reply(&question, answer).await.unwrap();
                 (question.from, format!("{}?", question.name))
             }
             other => panic!("{other:?}"),
@@ -184,8 +194,8 @@ fn boards_and_a_server_exchange_messages_although_packets_are_lost() {
         world.hub.loss = 10;
         let valve = NamedEvent { name: "valve", payload: &[1] };
         server.borrow_mut().broadcast(PayloadKind::Event, valve.write(&mut [0; 99]).unwrap());
-        boards[0].swim.broadcast(b"21 C").unwrap();
-        boards[2].swim.broadcast_event("door", [7]).unwrap();
+        boards[0].messenger.broadcast(b"21 C").unwrap();
+        boards[2].messenger.broadcast_event("door", [7]).unwrap();
         let sent = [(id(1), "21 C"), (id(3), "door [7]"), (id(SERVER), "valve [1]")];
         world.run_for(secs(30));
         let heard_by = |receiver, mut heard: Vec<Heard>| {
@@ -229,19 +239,19 @@ fn consecutive_direct_messages_are_acknowledged() {
     let plain = world.board(9, Options::default());
     plain.swim.join(endpoint(1)).unwrap();
     world.run_until(secs(20), || boards.iter().all(|board| board.swim.live_count() == 6));
-    let (swim, is_over) = (boards[0].swim, Rc::new(Cell::new(false)));
+    let (messenger, is_over) = (boards[0].messenger, Rc::new(Cell::new(false)));
     let over = Rc::clone(&is_over);
     world.spawn(1, async move {
         for number in 2..=5 {
-            assert_eq!(swim.send(id(number), "hello", [1]).await, Ok(()), "to {number}");
+            assert_eq!(messenger.send(id(number), "hello", [1]).await, Ok(()), "to {number}");
         }
         let refused = |error| Err(SendError::Rejected(error));
         assert_eq!(
-            swim.send(id(9), "?", "").await,
+            messenger.send(id(9), "?", "").await,
             refused(swim_messages::SendError::NotSupported)
         );
         assert_eq!(
-            swim.send(id(8), "?", "").await,
+            messenger.send(id(8), "?", "").await,
             refused(swim_messages::SendError::NoSuchMember)
         );
         over.set(true);
@@ -256,9 +266,9 @@ fn sending_to_a_dead_board_times_out() {
     let boards: Vec<_> = (1..=2).map(|number| talker::<32>(&mut world, number)).collect();
     world.run_until(secs(20), || boards.iter().all(|board| board.swim.live_count() == 2));
     world.hub.unplug(2);
-    let (swim, outcome) = (boards[0].swim, Rc::new(Cell::new(None)));
+    let (messenger, outcome) = (boards[0].messenger, Rc::new(Cell::new(None)));
     let noted = Rc::clone(&outcome);
-    world.spawn(1, async move { noted.set(Some(swim.send(id(2), "hello", "").await)) });
+    world.spawn(1, async move { noted.set(Some(messenger.send(id(2), "hello", "").await)) });
     world.run_until(secs(20), || outcome.get().is_some());
     assert_eq!(outcome.get(), Some(Err(SendError::TimedOut)));
 }
@@ -271,9 +281,9 @@ fn a_board_with_a_small_table_hears_all_and_is_heard() {
     world.run_until(secs(60), || boards.iter().all(|board| board.swim.live_count() == 12));
     assert!(small.swim.has_partial_view());
     world.hub.loss = 5;
-    small.swim.broadcast(b"small").unwrap();
+    small.messenger.broadcast(b"small").unwrap();
     for board in &boards {
-        board.swim.broadcast(b"large").unwrap();
+        board.messenger.broadcast(b"large").unwrap();
     }
     world.run_for(secs(60));
     let mut heard = small.heard();
@@ -298,7 +308,7 @@ fn forty_boards_with_twelve_rows_are_one_cluster() {
     world.run_for(secs(60));
     assert!((1..=40).all(|number| listings(number) > 0));
 
-    boards[39].swim.broadcast(b"hello").unwrap();
+    boards[39].messenger.broadcast(b"hello").unwrap();
     world.run_until(secs(30), || boards[..39].iter().all(|board| board.heard().len() == 1));
 
     world.power_off(40);
@@ -324,12 +334,12 @@ fn an_oversized_message_is_rejected_or_missed() {
     let mut world = World::new(5);
     let boards: Vec<_> = (1..=2).map(|number| talker::<32>(&mut world, number)).collect();
     world.run_until(secs(20), || boards.iter().all(|board| board.swim.live_count() == 2));
-    let swim = boards[0].swim;
+    let messenger = boards[0].messenger;
     let too_long = |len, max_len| Err(swim_messages::SendError::TooLong { len, max_len });
-    assert_eq!(swim.broadcast(&[0; 300]), too_long(300, 248));
-    assert_eq!(swim.broadcast_event("valve", [0; 240]), too_long(245, 240));
-    swim.broadcast(&[0; 100]).unwrap();
-    swim.broadcast(b"short").unwrap();
+    assert_eq!(messenger.broadcast(&[0; 300]), too_long(300, 248));
+    assert_eq!(messenger.broadcast_event("valve", [0; 240]), too_long(245, 240));
+    messenger.broadcast(&[0; 100]).unwrap();
+    messenger.broadcast(b"short").unwrap();
     world.run_for(secs(20));
     let [missed, short] = <[Heard; 2]>::try_from(boards[1].heard()).unwrap();
     assert!(missed.1.starts_with("missed Some(10"), "{missed:?}");
@@ -343,9 +353,9 @@ fn what_a_board_sends_before_it_leaves_arrives() {
         let boards: Vec<_> = (1..=4).map(|number| talker::<32>(&mut world, number)).collect();
         world.run_until(secs(20), || boards.iter().all(|board| board.swim.live_count() == 4));
         world.hub.loss = 5;
-        let swim = boards[2].swim;
+        let Talker { swim, messenger, .. } = boards[2];
         world.spawn(3, async move {
-            swim.broadcast(b"bye").unwrap();
+            messenger.broadcast(b"bye").unwrap();
             swim.leave().await;
         });
         world.run_for(secs(30));
@@ -361,14 +371,16 @@ fn what_a_board_sends_before_it_sleeps_arrives() {
     let mut world = World::new(9);
     let boards: Vec<_> = (1..=4).map(|number| talker::<32>(&mut world, number)).collect();
     world.run_until(secs(20), || boards.iter().all(|board| board.swim.live_count() == 4));
-    let (swim, is_asleep) = (boards[2].swim, Rc::new(Cell::new(false)));
+    let Talker { swim, messenger, .. } = boards[2];
+    let is_asleep = Rc::new(Cell::new(false));
     let noted = Rc::clone(&is_asleep);
     world.spawn(3, async move {
-        swim.broadcast_event("temperature", [21]).unwrap();
+        messenger.broadcast_event("temperature", [21]).unwrap();
         swim.sleep_until(embassy_time::Instant::now() + Duration::from_secs(60)).await.unwrap();
         noted.set(true);
     });
-    world.run_until(secs(5), || is_asleep.get());
+    let waited = world.run_until(secs(5), || is_asleep.get());
+    assert!(waited >= secs(1), "asleep after {waited:?}");
     world.hub.unplug(3);
     world.run_for(secs(20));
     for number in [0, 1, 3] {
@@ -379,16 +391,16 @@ fn what_a_board_sends_before_it_sleeps_arrives() {
 #[test]
 fn a_board_that_only_sends_does_not_ask_for_messages_again_and_again() {
     let mut world = World::new(7);
-    let mute = start::<32>(&mut world, 1);
+    let mute = start::<32>(&mut world, 1, 1);
     let boards: Vec<_> = (2..=4).map(|number| talker::<32>(&mut world, number)).collect();
     world.run_until(secs(20), || boards.iter().all(|board| board.swim.live_count() == 4));
     for _ in 0..10 {
-        boards[0].swim.broadcast(&[7; 40]).unwrap();
+        boards[0].messenger.broadcast(&[7; 40]).unwrap();
         world.run_for(secs(2));
     }
     world.run_for(secs(60));
     assert_eq!(boards[1].heard().len(), 10);
-    let pulls = mute.message_stats().pulls;
+    let pulls = mute.messenger.stats().pulls;
     assert!(pulls <= 5, "{pulls} questions");
 }
 
@@ -398,11 +410,11 @@ fn a_message_flood_does_not_delay_membership() {
     let boards: Vec<_> = (1..=6).map(|number| talker::<32>(&mut world, number)).collect();
     world.run_until(secs(20), || boards.iter().all(|board| board.swim.live_count() == 6));
     for board in &boards {
-        let swim = board.swim;
+        let Talker { swim, messenger, .. } = *board;
         world.spawn(swim.id().number() as u8, async move {
             loop {
                 // Broadcasting fails while the send buffer is full.
-                let _ = swim.broadcast(&[0; 60]);
+                let _ = messenger.broadcast(&[0; 60]);
                 Timer::after_millis(20).await;
             }
         });
@@ -413,4 +425,55 @@ fn a_message_flood_does_not_delay_membership() {
         assert_eq!((stats.probes_failed, stats.died), (0, 0), "{:?}", board.swim);
         assert!(board.heard().len() > 100, "{} messages", board.heard().len());
     }
+}
+
+/// Firmware often passes a constant or the chip's serial number as the secret.
+#[test]
+fn no_message_is_lost_after_a_restart_with_the_same_secret() {
+    const RESTARTED: u8 = 99;
+    for second_secret in [6, 5] {
+        let mut world = World::new(7);
+        let first = talker::<32>(&mut world, 1);
+        for (secret, messages) in [(5, 0..5), (second_secret, 5..10)] {
+            let board = start::<32>(&mut world, RESTARTED, secret);
+            for message in messages {
+                world.run_for(secs(3));
+                board.messenger.broadcast(message.to_string().as_bytes()).unwrap();
+            }
+            world.run_for(secs(20));
+            world.power_off(RESTARTED);
+        }
+        let mut heard = first.heard();
+        heard.retain(|(_, text)| !text.starts_with("missed"));
+        let expected: Vec<_> = (0..10).map(|it| (id(RESTARTED), it.to_string())).collect();
+        assert_eq!(heard, expected, "secrets 5 and {second_secret}");
+    }
+}
+
+#[test]
+fn nothing_is_accepted_once_a_leave_has_been_requested() {
+    let mut world = World::new(10);
+    let boards: Vec<_> = (1..=2).map(|number| talker::<32>(&mut world, number)).collect();
+    world.run_until(secs(20), || boards.iter().all(|board| board.swim.live_count() == 2));
+    assert!(embassy_futures::poll_once(boards[0].swim.leave()).is_pending());
+    assert_eq!(boards[0].messenger.broadcast(b"late"), Err(swim_messages::SendError::Leaving));
+}
+
+#[test]
+fn an_own_layer_runs_beside_messages() {
+    let mut world = World::new(11);
+    let [(sender, sender_reports), (receiver, receiver_reports)] = [1, 2].map(|number| {
+        let (board, runner) = create::<32>(&mut world, number, number.into());
+        let reports = LayerHandle::new(board.swim, Box::leak(Box::<RefCell<Reports>>::default()));
+        let layers = (board.messenger, reports);
+        world.spawn(number, async move { runner.run_with(layers).await });
+        world.spawn(number, listen(board.clone()));
+        (board, reports)
+    });
+    world.run_for(secs(20));
+    sender.messenger.broadcast(b"hello").unwrap();
+    sender_reports.call(|reports, _| reports.send(id(2), 7, now()));
+    world.run_for(secs(5));
+    assert_eq!(receiver.heard(), [(id(1), "hello".into())]);
+    assert_eq!(receiver_reports.call(|reports, _| reports.received.pop_front()), Some((id(1), 7)));
 }

@@ -2,20 +2,27 @@
 
 use core::fmt::Display;
 
-use swim_embassy::Message;
 use swim_embassy::swim_protocol::NodeId;
+use swim_embassy_messages::Message;
+use swim_firmware::startup::Swim;
+use swim_firmware::{console, console_println};
 
-use crate::startup::Swim;
-use crate::uart::console_println;
+use crate::Messenger;
+
+const HELP: &str = "\
+broadcast TEXT      broadcasts one word to all members
+event NAME          sends an event to all members
+send ID             sends a greeting to one member, prints whether it was delivered";
 
 const GREETING: &str = "hello";
 const QUERY_RESPONSE: &str = "fine";
 
 /// Prints each incoming message on its own line, and responds to every query.
-pub async fn print_incoming(swim: Swim) {
+#[embassy_executor::task]
+pub async fn print_incoming(messenger: Messenger) {
     let mut buffer = [0; 72];
     loop {
-        match swim.receive(&mut buffer).await {
+        match messenger.receive(&mut buffer).await {
             Message::Bytes { from, bytes } => {
                 console_println!("message from={from} bytes={}", utf8_or_placeholder(bytes))
             }
@@ -30,7 +37,7 @@ pub async fn print_incoming(swim: Swim) {
             }
             Message::Query(query) => {
                 console_println!("message from={} query={}", query.from, query.name);
-                print_send_result("responded", swim.reply(&query, QUERY_RESPONSE).await);
+                print_send_result("responded", messenger.reply(&query, QUERY_RESPONSE).await);
             }
             Message::Missed { from, bytes } => {
                 console_println!("missed from={from} bytes={bytes:?}")
@@ -40,16 +47,17 @@ pub async fn print_incoming(swim: Swim) {
     }
 }
 
-/// Executes the console command `broadcast`, `event` or `send`. Returns `None` if its argument is
-/// invalid.
-pub async fn execute_send_command(swim: Swim, verb: &str, argument: &str) -> Option<()> {
+/// Like [`console::execute`], with the commands for messages.
+pub async fn execute(swim: Swim, messenger: Messenger, verb: &str, argument: &str) -> Option<()> {
     match verb {
-        "broadcast" => print_send_result("sent", swim.broadcast(argument.as_bytes())),
-        "event" => print_send_result("sent", swim.broadcast_event(argument, "")),
-        _ => {
+        "help" => console_println!("{HELP}\n{}", console::HELP),
+        "broadcast" => print_send_result("sent", messenger.broadcast(argument.as_bytes())),
+        "event" => print_send_result("sent", messenger.broadcast_event(argument, "")),
+        "send" => {
             let id = u64::from_str_radix(argument, 16).ok()?;
-            print_send_result("sent", swim.send(NodeId::new(id), GREETING, "").await);
+            print_send_result("sent", messenger.send(NodeId::new(id), GREETING, "").await);
         }
+        _ => return console::execute(swim, verb, argument).await,
     }
     Some(())
 }
