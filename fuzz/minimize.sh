@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Merges new inputs (from fuzz/found, or FUZZ_KEEP) into the corpus of every target, or of the named
 # targets, and minimizes it while preserving coverage. The test vectors for `decode` are kept.
-# To regenerate the recorded traces: cargo run -p swim-fuzz -F corpus --example trace_corpus
 set -euo pipefail
 cd "$(dirname "$0")"
 . ./cargo_fuzz.sh
