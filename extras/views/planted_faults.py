@@ -42,7 +42,8 @@ def failing_tests(workspace):
     command = ['cargo', 'test', '--package', 'swim-views', '--lib', '--config',
                'profile.dev.package.swim-views.opt-level=0', '--target-dir',
                ROOT / 'target/planted', '--', '--skip', 'exhaustive', '--skip', 'hostile']
-    result = subprocess.run(command, cwd=workspace, capture_output=True, text=True, check=False)
+    result = subprocess.run(command, cwd=pathlib.Path(workspace, 'extras'), capture_output=True,
+                            text=True, check=False)
     if 'test result:' not in result.stdout:
         sys.exit(result.stderr)
     return re.findall(r'^test \S*::(\w+) \.\.\. FAILED', result.stdout, re.MULTILINE)
