@@ -8,7 +8,7 @@ const MILLION: u64 = 1_000_000;
 
 /// Converts between simulation time and the local time of one process.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct DriftingClock {
+pub struct DriftingClock {
     /// The local time at the start of the simulation, in microseconds.
     epoch: u64,
     /// The number of local microseconds per simulated second.
@@ -20,24 +20,24 @@ pub(super) struct DriftingClock {
 impl DriftingClock {
     /// Creates a clock that starts at `epoch` microseconds and runs fast by `drift_ppm` parts per
     /// million.
-    pub fn new(epoch: u64, drift_ppm: i32) -> Self {
+    pub(super) fn new(epoch: u64, drift_ppm: i32) -> Self {
         Self { epoch, rate: MILLION.saturating_add_signed(drift_ppm.into()), latest: Instant::ZERO }
     }
 
     /// Moves the clock forward by `by`.
-    pub fn jump_forward(&mut self, by: Duration) {
+    pub(super) fn jump_forward(&mut self, by: Duration) {
         self.epoch += by.as_micros() as u64;
     }
 
     /// Moves the clock backward by `by` at simulation time `at`. The epoch saturates at zero.
-    pub fn jump_backward(&mut self, by: Duration, at: Instant) {
+    pub(super) fn jump_backward(&mut self, by: Duration, at: Instant) {
         self.latest = self.latest.max(self.to_local_time(at));
         self.epoch = self.epoch.saturating_sub(by.as_micros() as u64);
     }
 
     /// Returns whether the clock has jumped backward and has not yet caught up at simulation time
     /// `at`.
-    pub fn is_catching_up(self, at: Instant) -> bool {
+    pub(super) fn is_catching_up(self, at: Instant) -> bool {
         self.to_local_time(at) < self.latest
     }
 

@@ -39,8 +39,10 @@ impl Cluster {
             ScheduledEvent::Wake { process } => {
                 (process as usize, self.resume_process(process as usize))
             }
-            ScheduledEvent::SaveDone { process } => {
-                (process as usize, self.complete_disk_write(process as usize))
+            ScheduledEvent::Callback { number } => {
+                let (node, callback) = self.queue.take_callback(number);
+                callback(self);
+                (node, Ok(()))
             }
             ScheduledEvent::Attack { adversary } => (0, self.send_attack_packet(adversary)),
             ScheduledEvent::Deadline { process } => {
@@ -260,17 +262,15 @@ impl Cluster {
         while self.poll_event(index)? {
             outputs.next().ok_or(Violation::EndlessOutput)?;
         }
-        self.processes[index].collect_message_events(self.now);
-        self.poll_and_check_views(index)
+        self.notify_application_of_input(index)
     }
 
     /// Sends the node's next packet. Returns `false` if the node has nothing to send.
     fn transmit_next(&mut self, index: usize) -> Result<bool, Violation> {
         let process = &mut self.processes[index];
         let now = process.clock.to_local_time(self.now);
-        let Some(transmit) = process.poll_transmit((now, self.now), &mut self.buffer) else {
-            return Ok(false);
-        };
+        let Some(node) = &mut process.node else { return Ok(false) };
+        let Some(transmit) = node.poll_transmit(now, &mut self.buffer) else { return Ok(false) };
         check_packet_len(transmit.len, self.buffer.len())?;
         process.load.packets_out += 1;
         process.load.bytes_out += transmit.len as u64;

@@ -1,11 +1,15 @@
 //! The event queue of the discrete-event simulation.
 
 use core::cmp::Ordering;
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, HashMap};
 
 use swim_protocol::Instant;
 
+use super::cluster::Cluster;
 use super::scenario::{SimAddress, address};
+
+/// Code that an application has [scheduled](super::Host::schedule).
+type Callback = Box<dyn FnOnce(&mut Cluster)>;
 
 /// An event that is scheduled for a future simulation time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,8 +20,8 @@ pub(super) enum ScheduledEvent {
     DelayedRead(PacketId),
     /// A frozen or blocked process may be due to resume.
     Wake { process: u32 },
-    /// A voter's disk write completes.
-    SaveDone { process: u32 },
+    /// A callback of the application is due.
+    Callback { number: u32 },
     /// An adversary sends its next packet.
     Attack { adversary: u32 },
     /// A node's timer may be due.
@@ -30,7 +34,7 @@ impl ScheduledEvent {
     const fn tie_break_order(self) -> u64 {
         match self {
             Self::Arrival(_) | Self::DelayedRead(_) => 0,
-            Self::Wake { .. } | Self::SaveDone { .. } | Self::Attack { .. } => 1,
+            Self::Wake { .. } | Self::Callback { .. } | Self::Attack { .. } => 1,
             Self::Deadline { .. } => 2,
         }
     }
@@ -58,13 +62,15 @@ impl PacketId {
 }
 
 /// Holds all scheduled events and in-flight packets.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct EventQueue {
     entries: BinaryHeap<QueueEntry>,
     sequence: u64,
     packets: Vec<InFlightPacket>,
     /// The slots of packets that are no longer in flight, whose buffers are reused.
     free_slots: Vec<PacketId>,
+    /// The pending callbacks by number, each with the index of its node.
+    callbacks: HashMap<u32, (usize, Callback)>,
 }
 
 impl EventQueue {
@@ -73,6 +79,18 @@ impl EventQueue {
         self.sequence += 1;
         let rank = event.tie_break_order() << 60 | self.sequence;
         self.entries.push(QueueEntry { at, rank, event });
+    }
+
+    /// Schedules a callback on behalf of `node`.
+    pub fn push_callback(&mut self, at: Instant, node: usize, callback: Callback) {
+        let number = self.sequence as u32;
+        self.callbacks.insert(number, (node, callback));
+        self.push(at, ScheduledEvent::Callback { number });
+    }
+
+    /// Removes a callback that is due, and returns it with the index of its node.
+    pub fn take_callback(&mut self, number: u32) -> (usize, Callback) {
+        self.callbacks.remove(&number).expect("a callback is scheduled once")
     }
 
     /// Adds an in-flight packet. The caller must [schedule](Self::push) its arrival.

@@ -7,7 +7,7 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use swim_protocol::__private::STABLE_AFTER_PROBES;
+use swim_protocol::internals::STABLE_AFTER_PROBES;
 use swim_protocol::{Event, Instant, NodeId, Status};
 
 use super::cluster::Cluster;

@@ -7,7 +7,7 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use swim_protocol::__private::{MAX_TRANSMITS, STABLE_AFTER_PROBES};
+use swim_protocol::internals::{MAX_TRANSMITS, STABLE_AFTER_PROBES};
 use swim_protocol::{Config, Event, Lifecycle, Node, Stats, Status};
 
 use super::cluster::Cluster;

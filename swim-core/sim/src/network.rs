@@ -232,7 +232,7 @@ impl Network {
 
     /// Returns whether packets from node `from` to node `to` are never lost at random, and take
     /// less than `max_latency`. The link may still be blocked.
-    pub(super) fn is_reliable(&self, from: usize, to: usize, max_latency: Duration) -> bool {
+    pub fn is_reliable(&self, from: usize, to: usize, max_latency: Duration) -> bool {
         let link = self.link_between(from, to);
         link.is_lossless()
             && link.max_latency < max_latency

@@ -3,28 +3,21 @@
 use core::ops::Range;
 use core::time::Duration;
 
-use swim_messages::{FixedMemory, Messages};
-use swim_protocol::storage::Storage;
+use swim_protocol::driver::ICMP_CAPABILITY;
 use swim_protocol::{Identity, Incarnation, Instant, Layered, Node, NodeId};
-use swim_state::{Replica, ReplicaConfig};
-use swim_trace::{NodeRecorder, Traced};
 
 use super::cluster::Cluster;
 use super::cluster_key_cipher::nonce_params;
 use super::drifting_clock::DriftingClock;
 use super::event_queue::ScheduledEvent;
-use super::messaging::capability_bits;
-use super::messaging_layer::MessagingLayer;
 use super::oracle::Violation;
 use super::process::{LayeredNode, Process};
 use super::run_report::LoggedStep;
-use super::scenario::{SimAddress, address, address_number};
-use super::storage::{SimLimits, SimStorage};
+use super::scenario::{SimAddress, SimNode, address, address_number};
+use super::storage::SimStorage;
 
 /// The time within which all members learn a node's new address.
 const ADDRESS_PROPAGATION_TIME: Duration = Duration::from_secs(30);
-/// The Unix time at the start of a run.
-pub(super) const START_UNIX_TIME: Duration = Duration::from_secs(1_800_000_000);
 /// Each clock starts at a random offset below 2^`EPOCH_BITS` microseconds (about 12 days).
 const EPOCH_BITS: u32 = 40;
 
@@ -81,7 +74,7 @@ impl Cluster {
     }
 
     /// Kills a process but leaves its host running. The host responds to packets for the process
-    /// with ICMP [port unreachable](Traced::handle_port_unreachable) errors, which can themselves
+    /// with ICMP [port unreachable](Node::handle_port_unreachable) errors, which can themselves
     /// be lost.
     pub fn kill_process(&mut self, node: usize) {
         self.stop_process(node, true);
@@ -163,7 +156,7 @@ impl Cluster {
         self.recorder.log_step(self.now, node, LoggedStep::Froze);
     }
 
-    /// Makes a node announce a planned [sleep](Traced::sleep), and returns whether it accepted the
+    /// Makes a node announce a planned [sleep](Node::sleep), and returns whether it accepted the
     /// command. After [`Event::Asleep`](swim_protocol::Event::Asleep), the node only responds to
     /// incoming packets until it is [powered off](Self::power_off).
     pub fn sleep(&mut self, node: usize, duration: Duration) -> bool {
@@ -204,8 +197,8 @@ impl Cluster {
         self.processes[node].read_delay_range = None;
     }
 
-    /// Makes a node send the pending data of its protocol layers, such as messaging, and then leave
-    /// the cluster. Its process keeps running until it is crashed.
+    /// Makes a node send the pending data of its layer, and then leave the cluster. Its process
+    /// keeps running until it is crashed.
     pub fn leave(&mut self, node: usize) {
         self.allow_false_deaths_after_address_change();
         self.list_oracle.record_leave(node, self.id(node), self.now);
@@ -239,7 +232,7 @@ impl Cluster {
     pub fn with_node<R>(
         &mut self,
         node: usize,
-        method: impl FnOnce(&mut Traced<SimAddress, SimStorage>, Instant) -> R,
+        method: impl FnOnce(&mut SimNode, Instant) -> R,
     ) -> Option<R> {
         self.with_layered_node(node, |layered, now| method(&mut layered.node, now))
     }
@@ -264,7 +257,10 @@ impl Cluster {
     fn stop_process(&mut self, node: usize, host_is_up: bool) {
         self.allow_false_deaths_after_address_change();
         self.list_oracle.record_node_fault(node, self.now);
-        self.interrupt_disk_write(node);
+        if self.processes[node].node.is_some() {
+            let (application, mut host) = self.application_and_host(node);
+            application.stop(&mut host);
+        }
         let process = &mut self.processes[node];
         while let Some(packet_id) = process.next_inbound() {
             self.queue.remove_packet(packet_id);
@@ -314,58 +310,39 @@ impl Cluster {
     }
 
     pub(super) fn start_with_identity(&mut self, index: usize, identity: Identity<'_, SimAddress>) {
-        let capabilities = capability_bits(&self.scenario);
-        let identity = identity.with_capabilities(capabilities);
-        let drift_range = self.scenario.max_drift_ppm as usize * 2 + 1;
-        let drift_ppm = self.rng.below(drift_range) as i32 - self.scenario.max_drift_ppm as i32;
-        let clock = DriftingClock::new(self.rng.next_u64() >> (64 - EPOCH_BITS), drift_ppm);
-        let storage = self.processes[index].storage;
-        let (secret, now) = (self.rng.next_u64().into(), clock.to_local_time(self.now));
-        let recording = self.trace.clone().map(|trace| NodeRecorder::new(trace, index as u32));
-        let config = self.scenario.config;
-        let node = Traced::new(identity, config, storage, secret, now, recording).ok();
-        let outcome =
-            match node.and_then(|node| self.install_keys(node, index, now)) {
-                Some(node) => {
-                    self.record_id_conflict(index);
-                    let run = (node.id(), node.local().generation);
-                    let messages =
-                        self.scenario.messaging.map(|messaging| {
-                            let (settings, memory) = messaging(index);
-                            let secret = self.rng.next_u64();
-                            match self.processes[index].storage.limits() {
-                                SimLimits::Server => MessagingLayer::Heap(Box::new(Messages::new(
-                                    settings, memory, run, secret, now,
-                                ))),
-                                SimLimits::Embedded => MessagingLayer::Fixed(Box::new(
-                                    Messages::new(settings, FixedMemory, run, secret, now),
-                                )),
-                            }
-                        });
-                    let replica = self.scenario.state.map(|limits| {
-                        let config = ReplicaConfig::default().with_limits(limits);
-                        let unix_time =
-                            START_UNIX_TIME + self.now.saturating_duration_since(Instant::ZERO);
-                        Replica::new(&node, config, self.rng.next_u64(), unix_time, now)
-                    });
-                    let views = self.start_views(index, &node, now);
-                    let layers = (messages, (replica, views));
-                    self.processes[index].start(Layered::new(node, layers), clock);
-                    self.recorder.log_step(self.now, index, LoggedStep::Started);
-                    self.drain_output(index).and_then(|()| self.check_and_schedule_deadline(index))
-                }
-                None => Err(Violation::InvalidConfig),
-            };
+        let outcome = self.try_start(index, identity);
         self.record_first_violation(index, outcome);
     }
 
-    /// Installs the scenario's encryption keys on a node.
-    fn install_keys(
+    fn try_start(
         &mut self,
-        mut node: Traced<SimAddress, SimStorage>,
         index: usize,
-        now: Instant,
-    ) -> Option<Traced<SimAddress, SimStorage>> {
+        identity: Identity<'_, SimAddress>,
+    ) -> Result<(), Violation> {
+        let identity =
+            identity.with_capabilities(ICMP_CAPABILITY | self.application.capabilities());
+        let drift_range = self.scenario.max_drift_ppm as usize * 2 + 1;
+        let drift_ppm = self.rng.below(drift_range) as i32 - self.scenario.max_drift_ppm as i32;
+        let epoch = self.rng.next_u64() >> (64 - EPOCH_BITS);
+        self.processes[index].clock = DriftingClock::new(epoch, drift_ppm);
+        let now = self.local_time(index);
+        let secret = self.rng.next_u64().into();
+        let storage = self.processes[index].storage;
+        let node = Node::new(identity, self.scenario.config, storage, secret, now).ok();
+        let node = node.and_then(|node| self.install_keys(node, index, now));
+        let node = node.ok_or(Violation::InvalidConfig)?;
+        self.record_id_conflict(index);
+
+        let (application, mut host) = self.application_and_host(index);
+        let layer = application.start(&mut host, &node);
+        self.processes[index].start(Layered::new(node, layer));
+        self.recorder.log_step(self.now, index, LoggedStep::Started);
+        self.drain_output(index)?;
+        self.check_and_schedule_deadline(index)
+    }
+
+    /// Installs the scenario's encryption keys on a node.
+    fn install_keys(&mut self, mut node: SimNode, index: usize, now: Instant) -> Option<SimNode> {
         let Some(keys) = self.scenario.keys else { return Some(node) };
         let (ring, encryption_mode) = keys(index);
         self.key_holder.set_keys_if_missing(&ring, self.now);

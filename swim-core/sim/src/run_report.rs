@@ -199,7 +199,7 @@ impl fmt::Display for Failure {
             writeln!(f, "  {} s  node {node}  {step:?}", format_seconds(*at))?;
         }
         let seed = report.seed;
-        write!(f, "replay: SWIM_SEED={seed} cargo test -p swim-clusters {test}")
+        write!(f, "replay: SWIM_SEED={seed} cargo test {test}")
     }
 }
 
@@ -366,7 +366,7 @@ mod tests {
         for part in [
             "at 1.500000 s, node 3 (id ab): a timer keeps firing at the same instant",
             "1.250000 s  node 3  TimedOut",
-            "replay: SWIM_SEED=42 cargo test -p swim-clusters a_test",
+            "replay: SWIM_SEED=42 cargo test a_test",
         ] {
             assert!(text.contains(part), "{text}");
         }

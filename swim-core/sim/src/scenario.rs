@@ -2,19 +2,18 @@
 
 use core::net::{Ipv4Addr, SocketAddrV4};
 
-use swim_protocol::Config;
 use swim_protocol::encryption::{EncryptionMode, KeyRing};
-
-use swim_state::Limits;
+use swim_protocol::{Config, Node};
 
 use super::link::Link;
-use super::messaging::MessagingConfigFn;
 use super::storage::SimStorage;
-use super::views::ViewScenario;
 use super::wan::Wan;
 
 /// The address type of the simulated network. It has the same wire size as a real IPv4 address.
 pub type SimAddress = SocketAddrV4;
+
+/// The state machine of a simulated node.
+pub type SimNode = Node<SimAddress, SimStorage>;
 
 const BASE_ADDRESS: u32 = 0x0a00_0000;
 const PORT: u16 = 7_946;
@@ -57,13 +56,6 @@ pub struct Scenario {
     /// Returns the keys and encryption mode for the node with the given index. Called each time the
     /// node starts. Default: no encryption.
     pub keys: Option<fn(usize) -> (KeyRing, EncryptionMode)>,
-    /// Returns the messaging configuration for the node with the given index. Default: messaging is
-    /// disabled.
-    pub messaging: Option<MessagingConfigFn>,
-    /// The size limits for each node's replicated state. Default: the state layer is disabled.
-    pub state: Option<Limits>,
-    /// The configuration for consistent views and leases. Default: the views layer is disabled.
-    pub views: Option<ViewScenario>,
     /// The default link between nodes.
     pub link: Link,
     /// The wide area network to spread the nodes over. If set, it determines all latencies, while
@@ -95,9 +87,6 @@ impl Scenario {
             config: Config::lan(),
             storage,
             keys: None,
-            messaging: None,
-            state: None,
-            views: None,
             link: Link::lan(),
             wan: None,
             max_drift_ppm: 0,

@@ -6,11 +6,11 @@ use std::path::Path;
 
 use plotters::prelude::*;
 
-use crate::Error;
 use crate::common_options::parse_duration;
 use crate::format_results::round_to_six_decimals;
 use crate::metric_aggregation::{Metric, Unit};
 use crate::parallel_runner::{ExperimentResult, PlannedExperiment, invalid_value_error};
+use crate::{Error, Task};
 
 const SIZE: (u32, u32) = (680, 340);
 const FONT: (&str, u32) = ("sans-serif", 17);
@@ -49,8 +49,10 @@ struct Axis {
 impl Chart {
     /// Checks that the planned experiments have an x axis, before they take minutes to run.
     pub fn new(planned: &[PlannedExperiment]) -> Result<Self, Error> {
-        let options = planned[0].arguments.command.experiment_and_options();
-        let metric_keys = options.map(|(_, it)| it.metric.clone()).unwrap_or_default();
+        let metric_keys = match &planned[0].task {
+            Task::Experiment(_, options) => options.metric.clone(),
+            Task::Check(_) => Vec::new(),
+        };
         let mut chart = Self { x_label: String::new(), columns: Vec::new(), metric_keys };
         for column in planned {
             let first = column.settings.first();

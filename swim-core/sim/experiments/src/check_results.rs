@@ -9,9 +9,9 @@ use crate::chart::Chart;
 use crate::format_results::round_to_six_decimals;
 use crate::metric_aggregation::Metric;
 use crate::parallel_runner::{
-    ExperimentResult, expand_option_combinations, run_command_line, run_planned_experiments,
+    ExperimentResult, expand_option_combinations, run_planned_experiments,
 };
-use crate::{Error, markdown_tables};
+use crate::{Error, Program, markdown_tables};
 
 const CHART_MARKER: &str = "<!-- chart:";
 const HEADER: &str = "command,figure,value";
@@ -33,9 +33,8 @@ const HEADER: &str = "command,figure,value";
 /// `<!-- chart: COMMAND -->`.
 #[derive(clap::Args)]
 pub struct CheckResultsCommand {
-    /// Files that contain the committed results.
-    #[arg(value_name = "FILE",
-        default_values = ["swim-core/sim/headline.csv", "swim-core/sim/RESULTS.md"])]
+    /// Files that contain the committed results. [default: headline.csv and RESULTS.md]
+    #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
 
     /// Also run the slow rows, which takes minutes and several GB of memory.
@@ -61,28 +60,36 @@ impl RegeneratedFile {
     pub fn compare_metric(&mut self, command: &str, metric: &str, old: &str, new: &str) {
         self.count += 1;
         if old != new {
-            self.differences.push(format!("swim-sim {command}: {metric} {old} -> {new}"));
+            self.differences.push(format!("{command}: {metric} {old} -> {new}"));
         }
     }
 }
 
 /// Caches experiment results by command, so that each command runs only once.
-#[derive(Default)]
-pub(crate) struct ResultCache(HashMap<String, ExperimentResult>);
+pub(crate) struct ResultCache {
+    program: Program,
+    results: HashMap<String, ExperimentResult>,
+}
 
 impl ResultCache {
+    pub fn new(program: Program) -> Self {
+        Self { program, results: HashMap::new() }
+    }
+
     /// Returns the metric with the JSON key `key`, running `command` first if its result is not
     /// cached.
     pub fn get_or_measure(&mut self, command: &str, key: &str) -> Result<&Metric, String> {
-        if !self.0.contains_key(command) {
-            let columns =
-                run_command_line(command).map_err(|error| format!("`{command}`: {error}"))?;
+        if !self.results.contains_key(command) {
+            let columns = self
+                .program
+                .run_command_line(command)
+                .map_err(|error| format!("`{command}`: {error}"))?;
             let Ok([column]) = <[ExperimentResult; 1]>::try_from(columns) else {
                 return Err(format!("`{command}` must have only one value for each option"));
             };
-            self.0.insert(command.to_owned(), column);
+            self.results.insert(command.to_owned(), column);
         }
-        let metric = self.0[command].metrics.iter().find(|metric| metric.json_key() == key);
+        let metric = self.results[command].metrics.iter().find(|metric| metric.json_key() == key);
         metric.ok_or_else(|| format!("`{command}` has no metric {key}; `--json` lists the metrics"))
     }
 }
@@ -94,11 +101,13 @@ impl CheckResultsCommand {
     ///
     /// Returns [`Error::Failed`] if a file cannot be read or written, if a line names an unknown
     /// command or metric, or if a metric differs and `--write` was not given.
-    pub(crate) fn run(&self) -> Result<String, Error> {
-        let mut cache = ResultCache::default();
+    pub(crate) fn run(&self, program: Program) -> Result<String, Error> {
+        let default_files: Vec<_> = program.result_files.iter().map(PathBuf::from).collect();
+        let files = if self.files.is_empty() { &default_files } else { &self.files };
+        let mut cache = ResultCache::new(program);
         let mut report = String::new();
         let mut has_failed = false;
-        for file in &self.files {
+        for file in files {
             let path = file.display();
             let failed = |reason: String| Error::Failed(format!("{path}: {reason}"));
             let old = fs::read_to_string(file).map_err(|error| failed(error.to_string()))?;
@@ -109,7 +118,7 @@ impl CheckResultsCommand {
             };
             let mut regenerated = regenerated.map_err(failed)?;
             if self.all {
-                self.redraw_charts(file, &old, &mut regenerated)?;
+                self.redraw_charts(program, file, &old, &mut regenerated)?;
             }
             let RegeneratedFile { text, count, differences } = regenerated;
             if self.write {
@@ -128,8 +137,8 @@ impl CheckResultsCommand {
         }
         if has_failed {
             return Err(Error::Failed(format!(
-                "{report}if the change is meant to alter behavior, run \
-                 `swim-sim check --all --write`"
+                "{report}if the change is meant to alter behavior, run `{} check --all --write`",
+                program.name
             )));
         }
         Ok(report)
@@ -137,6 +146,7 @@ impl CheckResultsCommand {
 
     fn redraw_charts(
         &self,
+        program: Program,
         file: &Path,
         text: &str,
         regenerated: &mut RegeneratedFile,
@@ -149,8 +159,8 @@ impl CheckResultsCommand {
             let path = file.with_file_name(image);
             let args: Vec<_> =
                 command.trim_end_matches("-->").split_whitespace().map(str::to_owned).collect();
-            let columns = expand_option_combinations(&args)?;
-            let svg = Chart::new(&columns)?.render(&run_planned_experiments(columns)?)?;
+            let columns = expand_option_combinations(program, &args)?;
+            let svg = Chart::new(&columns)?.render(&run_planned_experiments(program, columns)?)?;
             regenerated.count += 1;
             if !fs::read_to_string(&path).is_ok_and(|old| old == svg) {
                 regenerated.differences.push(format!("{}: the chart differs", path.display()));

@@ -8,6 +8,7 @@ use swim_protocol::Config;
 // This struct has no doc comment, because clap would show it instead of the experiment's help text.
 #[derive(clap::Args)]
 #[command(next_help_heading = "Common options")]
+#[allow(missing_docs)]
 pub struct CommonOptions {
     /// Number of nodes in the cluster. [default: 128 in most experiments]
     #[arg(long, global = true, value_name = "N",
@@ -67,10 +68,6 @@ pub struct CommonOptions {
     /// The metrics that --plot draws, named as in --json. [default: the first metric]
     #[arg(long, global = true, value_name = "NAME", value_delimiter = ',')]
     pub metric: Vec<String>,
-
-    /// Record a trace of all nodes in the first run to a new file, for `swim replay`.
-    #[arg(long, global = true, value_name = "FILE")]
-    pub trace: Option<PathBuf>,
 }
 
 /// An experiment's default values for the common options.
@@ -134,7 +131,11 @@ impl CommonOptions {
 }
 
 /// Parses a duration argument such as `250ms`, `1.5s`, `2m` or `1h`.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+///
+/// # Errors
+///
+/// Returns a message for the user if `text` is not a duration.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let expected = "expected a duration such as 250ms, 1.5s, 2m or 1h";
     humantime::parse_duration(text).map_err(|error| format!("{expected}: {error}"))
 }

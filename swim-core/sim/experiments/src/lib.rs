@@ -2,14 +2,14 @@
 //!
 //! An experiment defines a scenario and what to measure in it. The scenario runs once per random
 //! seed, in parallel on all CPUs, and the measurements are aggregated into [`Metric`]s with
-//! confidence intervals. [`run_command_line`] runs an experiment from a command line. Each option
-//! accepts several comma-separated values, and every combination of values produces one
-//! [`ExperimentResult`].
+//! confidence intervals. [`SWIM_SIM`] runs an experiment from a command line. Each option accepts
+//! several comma-separated values, and every combination of values produces one
+//! [`ExperimentResult`]. Another crate can define a [`Program`] with its own [`Experiment`]s.
 //!
 //! ```
-//! use swim_experiments::run_command_line;
+//! use swim_experiments::SWIM_SIM;
 //!
-//! let columns = run_command_line("crash --nodes 8,16 --seeds 3")?;
+//! let columns = SWIM_SIM.run_command_line("crash --nodes 8,16 --seeds 3")?;
 //! assert_eq!(columns.len(), 2);
 //! let first_detection = columns[0].metric_value("first_detection_p50_s");
 //! assert!(first_detection < columns[0].metric_value("full_dissemination_max_s"));
@@ -29,7 +29,6 @@
 //! Unless an experiment says otherwise, it starts from a converged cluster that has run for at
 //! least a minute, with clocks that drift by up to 200 ppm.
 
-mod broadcast_experiment;
 mod change_debouncing;
 mod chart;
 mod check_results;
@@ -47,35 +46,38 @@ mod parallel_runner;
 mod partial_views;
 mod phi_accrual;
 mod process_pauses;
+mod program;
 mod radio_link;
-mod rapid_and_failover;
 mod seed_name;
 mod steady_state;
 mod table_convergence;
 mod testbed;
-mod trace_file;
 mod wait_for_convergence;
-
-use std::cell::Cell;
-use std::ffi::OsString;
-use std::fmt;
 
 use clap::Parser;
 use swim_protocol::Config;
 use swim_sim::Failure;
-use swim_trace::Trace;
 
-use chart::Chart;
-use check_results::CheckResultsCommand;
-use common_options::{CommonOptions, ExperimentDefaults};
-
+pub use check_results::CheckResultsCommand;
+pub use common_options::{CommonOptions, ExperimentDefaults, Profile, parse_duration};
 pub use confidence_intervals::Estimate;
 pub use metric_aggregation::{MeasuredValue, Measurement, Metric, Unit};
-pub use parallel_runner::{ExperimentResult, run_command_line};
+pub use parallel_runner::ExperimentResult;
+pub use partial_views::{Fleet, PartialViewsExperiment};
+pub use program::{Error, Program, Task, WithCommonOptions};
+pub use seed_name::SeedNameExperiment;
+pub use testbed::Testbed;
+
+/// The `swim-sim` command.
+pub const SWIM_SIM: Program = Program {
+    name: "swim-sim",
+    parse: |line| Ok(Arguments::try_parse_from(line)?.command.into_task()),
+    result_files: &["swim-core/sim/headline.csv", "swim-core/sim/RESULTS.md"],
+};
 
 /// A scenario and the measurements to take in it. The fields of an implementing type are the
 /// options of its subcommand.
-trait Experiment: Sync {
+pub trait Experiment: Sync {
     /// Returns this experiment's defaults for the common options.
     fn defaults(&self) -> ExperimentDefaults {
         ExperimentDefaults::default()
@@ -97,16 +99,15 @@ trait Experiment: Sync {
 }
 
 /// The parameters of one run of an experiment. Identical trials produce identical measurements.
-struct Trial {
+pub struct Trial {
     /// The configuration of every node.
-    config: Config,
-    nodes: usize,
-    loss_permille: u16,
+    pub config: Config,
+    /// The number of nodes in the cluster.
+    pub nodes: usize,
+    /// The packet loss, in permille.
+    pub loss_permille: u16,
     /// The seed for all random number generators.
-    seed: u64,
-    /// The trace that records the first cluster that this trial creates. Later clusters are not
-    /// recorded, because their node indices would collide with those of the first cluster.
-    trace: Cell<Option<Trace>>,
+    pub seed: u64,
 }
 
 /// Measure simulated clusters: detection time, false deaths, convergence and traffic.
@@ -128,7 +129,6 @@ Examples:
   swim-sim crash --nodes 8,32,128 --seeds 20 --plot crash.svg
   swim-sim pauses --pause 2s,3s,4s --pause-tolerance 1s,2.5s
   swim-sim views partition --duration 10m --nodes 50
-  swim-sim crash --nodes 16 --seeds 1 --trace crash.trace    then: swim replay crash.trace
   swim-sim check
 
 Exit status: 0 success, 1 a file could not be read or written, an invariant of the simulator was
@@ -147,105 +147,30 @@ enum Command {
     Phi(WithCommonOptions<phi_accrual::PhiAccrualExperiment>),
     Views(WithCommonOptions<table_convergence::ConvergenceExperiment>),
     PartialViews(WithCommonOptions<partial_views::PartialViewsExperiment>),
-    Rapid(WithCommonOptions<rapid_and_failover::RapidPaperExperiment>),
-    Failover(WithCommonOptions<rapid_and_failover::FailoverExperiment>),
     Idle(WithCommonOptions<steady_state::IdleExperiment>),
     Regions(WithCommonOptions<multi_region::MultiRegionExperiment>),
     Radio(WithCommonOptions<radio_link::RadioExperiment>),
-    Messages(WithCommonOptions<broadcast_experiment::BroadcastExperiment>),
     Check(CheckResultsCommand),
 }
 
-// This struct has no doc comment, because clap would show it instead of the experiment's help text.
-#[derive(clap::Args)]
-struct WithCommonOptions<T: clap::Args> {
-    #[command(flatten)]
-    experiment: T,
-    #[command(flatten)]
-    options: CommonOptions,
-}
-
 impl Command {
-    /// Returns the experiment and the common options, or `None` for the `check` subcommand.
-    fn experiment_and_options(&self) -> Option<(&dyn Experiment, &CommonOptions)> {
-        fn split_experiment_and_options<T: clap::Args + Experiment>(
-            it: &WithCommonOptions<T>,
-        ) -> (&dyn Experiment, &CommonOptions) {
-            (&it.experiment, &it.options)
-        }
-        Some(match self {
-            Self::Crash(command) => split_experiment_and_options(command),
-            Self::Spread(command) => split_experiment_and_options(command),
-            Self::SeedName(command) => split_experiment_and_options(command),
-            Self::Outage(command) => split_experiment_and_options(command),
-            Self::Pauses(command) => split_experiment_and_options(command),
-            Self::Flaps(command) => split_experiment_and_options(command),
-            Self::Batches(command) => split_experiment_and_options(command),
-            Self::Loss(command) => split_experiment_and_options(command),
-            Self::Phi(command) => split_experiment_and_options(command),
-            Self::Views(command) => split_experiment_and_options(command),
-            Self::PartialViews(command) => split_experiment_and_options(command),
-            Self::Rapid(command) => split_experiment_and_options(command),
-            Self::Failover(command) => split_experiment_and_options(command),
-            Self::Idle(command) => split_experiment_and_options(command),
-            Self::Regions(command) => split_experiment_and_options(command),
-            Self::Radio(command) => split_experiment_and_options(command),
-            Self::Messages(command) => split_experiment_and_options(command),
-            Self::Check(_) => return None,
-        })
-    }
-}
-
-/// The error returned when a `swim-sim` command fails.
-#[derive(Debug)]
-pub enum Error {
-    /// The command line is invalid or requests help.
-    Usage(Box<clap::Error>),
-    /// A file could not be read or written, an invariant was violated, or `check` found a metric
-    /// that differs.
-    Failed(String),
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn into_task(self) -> Task {
         match self {
-            Self::Usage(error) => write!(f, "{error}"),
-            Self::Failed(reason) => f.write_str(reason),
-        }
-    }
-}
-
-impl std::error::Error for Error {}
-
-/// Runs a `swim-sim` command and returns its output. `args` must not include the program name.
-///
-/// # Errors
-///
-/// Returns [`Error::Usage`] if the arguments are invalid, and [`Error::Failed`] if the command
-/// fails.
-pub fn run_command(args: impl IntoIterator<Item = OsString>) -> Result<String, Error> {
-    let mut args = args.into_iter().map(|arg| arg.to_string_lossy().into_owned());
-    let args: Vec<_> = args.by_ref().collect();
-    let columns = parallel_runner::expand_option_combinations(&args)?;
-    match &columns[0].arguments.command {
-        Command::Check(check) => check.run(),
-        command => {
-            let is_json = command.experiment_and_options().is_some_and(|(_, options)| options.json);
-            let path = command.experiment_and_options().and_then(|(_, it)| it.plot.clone());
-            let chart = path.as_ref().map(|_| Chart::new(&columns)).transpose()?;
-            let columns = parallel_runner::run_planned_experiments(columns)?;
-            let text = if is_json {
-                format_results::format_json(&columns)
-            } else {
-                format_results::format_table(&columns)
-            };
-            if let Some((path, chart)) = path.zip(chart) {
-                // The results may have taken minutes, so they are part of the error.
-                chart
-                    .save(&columns, &path)
-                    .map_err(|error| Error::Failed(format!("{error}\n{text}")))?;
-            }
-            Ok(text)
+            Self::Crash(command) => command.into(),
+            Self::Spread(command) => command.into(),
+            Self::Outage(command) => command.into(),
+            Self::SeedName(command) => command.into(),
+            Self::Pauses(command) => command.into(),
+            Self::Flaps(command) => command.into(),
+            Self::Batches(command) => command.into(),
+            Self::Loss(command) => command.into(),
+            Self::Phi(command) => command.into(),
+            Self::Views(command) => command.into(),
+            Self::PartialViews(command) => command.into(),
+            Self::Idle(command) => command.into(),
+            Self::Regions(command) => command.into(),
+            Self::Radio(command) => command.into(),
+            Self::Check(command) => Task::Check(command),
         }
     }
 }

@@ -93,6 +93,7 @@ fn format_number(number: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::SWIM_SIM;
 
     fn document(fast: &str, slow: &str) -> String {
         format!(
@@ -108,7 +109,7 @@ mod tests {
     #[test]
     fn only_measured_cells_change_and_slow_rows_only_on_demand() {
         let old = document("3 | ", "4 | 5 %");
-        let mut cache = ResultCache::default();
+        let mut cache = ResultCache::new(SWIM_SIM);
         let fast = remeasure_markdown_tables(&old, false, &mut cache).expect("a valid table");
         assert_eq!(fast.text, document("0 | 0 %", "4 | 5 %"));
         let all = remeasure_markdown_tables(&old, true, &mut cache).expect("a valid table");
@@ -127,7 +128,7 @@ mod tests {
             let result = remeasure_markdown_tables(
                 &valid.replace(from, to),
                 false,
-                &mut ResultCache::default(),
+                &mut ResultCache::new(SWIM_SIM),
             );
             let error = result.err().expect(reason);
             assert!(error.contains(reason), "{error}");

@@ -1,19 +1,16 @@
 //! Expands a command line into one experiment per combination of option values, and runs the seeds
 //! of each in parallel.
 
-use std::cell::Cell;
 use std::io::{IsTerminal, Write};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fs, thread};
 
-use clap::Parser;
 use clap::error::ErrorKind;
 
 use crate::common_options::CommonOptions;
 use crate::metric_aggregation::{Measurement, Metric, aggregate_metrics};
-use crate::trace_file::with_trace_file;
-use crate::{Arguments, Error, Experiment, Trial};
+use crate::{Error, Experiment, Program, Task, Trial};
 
 /// Estimates of a cluster's memory use. Measurements showed 78 bytes per table row in an idle 4
 /// 000-node cluster, and 147 KB per node while 1 000 nodes join.
@@ -46,32 +43,23 @@ impl ExperimentResult {
 
 /// A parsed command line for one combination of option values that has not run yet.
 pub(crate) struct PlannedExperiment {
-    pub arguments: Arguments,
+    pub task: Task,
     args: Vec<String>,
     /// The value of each option that was given several.
     pub settings: Vec<(String, String)>,
 }
 
-/// Runs the experiment given by a command line, such as `crash --nodes 8,128 --seeds 20`.
-///
-/// # Errors
-///
-/// Returns [`Error::Usage`] if `line` is not a valid experiment, and [`Error::Failed`] if a
-/// simulator invariant was violated or the trace could not be written.
-pub fn run_command_line(line: &str) -> Result<Vec<ExperimentResult>, Error> {
-    run_planned_experiments(expand_option_combinations(
-        &line.split_whitespace().map(str::to_owned).collect::<Vec<_>>(),
-    )?)
-}
-
 /// Expands comma-separated option values into one planned experiment per combination. Always
 /// returns at least one experiment.
-pub(crate) fn expand_option_combinations(args: &[String]) -> Result<Vec<PlannedExperiment>, Error> {
+pub(crate) fn expand_option_combinations(
+    program: Program,
+    args: &[String],
+) -> Result<Vec<PlannedExperiment>, Error> {
     let mut lines = vec![(Vec::new(), Vec::new())];
     for (index, arg) in args.iter().enumerate() {
         let option = index.checked_sub(1).and_then(|before| args[before].strip_prefix("--"));
-        let option = option
-            .filter(|option| !["trace", "plot", "metric"].contains(option) && arg.contains(','));
+        let option =
+            option.filter(|option| !["plot", "metric"].contains(option) && arg.contains(','));
         let values: Vec<_> = option.map_or(vec![arg.as_str()], |_| arg.split(',').collect());
         let extended = lines.iter().flat_map(|(args, settings)| {
             values.iter().map(|&value| {
@@ -83,12 +71,12 @@ pub(crate) fn expand_option_combinations(args: &[String]) -> Result<Vec<PlannedE
         lines = extended.collect();
     }
     let planned = lines.into_iter().map(|(args, settings)| {
-        let line = [&["swim-sim".to_owned()], &args[..]].concat();
-        let arguments = Arguments::try_parse_from(line).map_err(usage_error)?;
-        if let Some((experiment, options)) = arguments.command.experiment_and_options() {
-            validate_options(experiment, options).map_err(invalid_value_error)?;
+        let line = [&[program.name.to_owned()], &args[..]].concat();
+        let task = (program.parse)(line).map_err(usage_error)?;
+        if let Task::Experiment(experiment, options) = &task {
+            validate_options(experiment.as_ref(), options).map_err(invalid_value_error)?;
         }
-        Ok(PlannedExperiment { arguments, args, settings })
+        Ok(PlannedExperiment { task, args, settings })
     });
     planned.collect()
 }
@@ -116,21 +104,27 @@ pub(crate) fn invalid_value_error(reason: String) -> Error {
 }
 
 pub(crate) fn run_planned_experiments(
+    program: Program,
     columns: Vec<PlannedExperiment>,
 ) -> Result<Vec<ExperimentResult>, Error> {
     let count = columns.len();
-    columns.into_iter().enumerate().map(|column| run_experiment(column, count)).collect()
+    columns
+        .into_iter()
+        .enumerate()
+        .map(|(index, column)| run_experiment(program, column, index, count))
+        .collect()
 }
 
 fn run_experiment(
-    (index, planned): (usize, PlannedExperiment),
+    program: Program,
+    planned: PlannedExperiment,
+    index: usize,
     count: usize,
 ) -> Result<ExperimentResult, Error> {
-    let PlannedExperiment { arguments, args, mut settings } = planned;
-    let (experiment, options) = arguments
-        .command
-        .experiment_and_options()
-        .ok_or_else(|| invalid_value_error("not an experiment".into()))?;
+    let PlannedExperiment { task, args, mut settings } = planned;
+    let Task::Experiment(experiment, options) = task else {
+        return Err(invalid_value_error("not an experiment".into()));
+    };
     let defaults = experiment.defaults();
     let config = options.config(&defaults).map_err(invalid_value_error)?;
     let (nodes, runs) = (options.nodes(&defaults), options.seeds.unwrap_or(defaults.seeds));
@@ -142,21 +136,9 @@ fn run_experiment(
     }
     let (command, title) = (args.join(" "), format!("column {} of {count}", index + 1));
     let run = |run| {
-        let trial = Trial {
-            config,
-            nodes: nodes as usize,
-            loss_permille,
-            seed: options.first_seed + run,
-            trace: Cell::new(None),
-        };
-        match options.trace.as_deref().filter(|_| (index, run) == (0, 0)) {
-            Some(path) => with_trace_file(path, |trace| {
-                trial.trace.set(Some(trace));
-                run_trial(experiment, &trial, &command)
-            })
-            .map_err(Error::Failed)?,
-            None => run_trial(experiment, &trial, &command),
-        }
+        let seed = options.first_seed + run;
+        let trial = Trial { config, nodes: nodes as usize, loss_permille, seed };
+        run_trial(experiment.as_ref(), &trial, &format!("{} {command}", program.name))
     };
     let measurements = run_in_parallel(runs, thread_count(nodes), &title, run)?;
     Ok(ExperimentResult { metrics: aggregate_metrics(&measurements), command, settings, runs })
@@ -170,8 +152,8 @@ fn run_trial(
     experiment.run(trial).map_err(|failure| {
         let (violation, report, seed) = (failure.violation, failure.report, trial.seed);
         Error::Failed(format!(
-            "invariant violated: {violation}\n  {report}\n  to reproduce: swim-sim {command} \
-             --seeds 1 --first-seed {seed}"
+            "invariant violated: {violation}\n  {report}\n  to reproduce: {command} --seeds 1 \
+             --first-seed {seed}"
         ))
     })
 }

@@ -2,11 +2,9 @@
 
 use core::time::Duration;
 
-use swim_messages::{HeapMemory, MessagesConfig, PayloadKind, Queries};
 use swim_protocol::Event;
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
-use swim_protocol::internals::fnv1a;
-use swim_sim::{Failure, Link, MessageEventKind, OverlayGraph, storage};
+use swim_sim::{Cluster, Failure, Link, OverlayGraph, storage};
 
 use crate::common_options::{ExperimentDefaults, parse_duration};
 use crate::metric_aggregation::Measurement;
@@ -19,20 +17,14 @@ const MINUTE: Duration = Duration::from_secs(60);
 const SEED: usize = 0;
 /// The time from the first join to the last.
 const JOIN_TIME: Duration = Duration::from_secs(20);
-/// The lengths of the broadcasts in bytes. Short messages are pushed, and long ones are pulled.
-const BROADCAST_LENS: [usize; 6] = [40, 200, 40, 200, 40, 200];
-/// How long a broadcast may take, and how long survivors have to reconnect.
+/// How long survivors have to reconnect.
 const DEADLINE: Duration = Duration::from_secs(30);
 const CRASHES: usize = 10;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often the application on a device looks for a query.
-const QUERY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Measure a fleet of devices whose member tables are smaller than the cluster.
 ///
-/// The devices have the limits and the fixed message memory of a microcontroller. Without a fault,
-/// the experiment measures an idle minute, broadcasts, a query and direct messages from the last
-/// server, and ten crashes. With a fault, it measures the recovery and a later set of broadcasts.
+/// The devices have the limits of a microcontroller. Without a fault, the experiment measures an
+/// idle minute and ten crashes. With a fault, it measures the recovery.
 ///
 /// Members are connected if a chain of table rows leads from each to every other. A member's
 /// neighbors are the devices that list it.
@@ -80,31 +72,39 @@ impl Experiment for PartialViewsExperiment {
     }
 
     fn run(&self, trial: &Trial) -> Result<Vec<Measurement>, Failure> {
-        let mut fleet = self.start_fleet(trial)?;
-        if self.inject_fault(&mut fleet.testbed)? {
-            fleet.measure_recovery()?;
-            fleet.measure_broadcasts()?;
-        } else {
-            fleet.measure_idle_minute()?;
-            fleet.measure_broadcasts()?;
-            if let Some(server) = fleet.servers.checked_sub(1) {
-                fleet.measure_query(server)?;
-                fleet.measure_direct_messages(server)?;
-            }
-            fleet.measure_crashes()?;
-        }
-        Ok(fleet.testbed.finish_with_common_measurements(fleet.measurements))
+        self.run_with(trial, |_| {}, |_| Ok(()))
     }
 }
 
 impl PartialViewsExperiment {
-    fn start_fleet(&self, trial: &Trial) -> Result<Fleet, Failure> {
+    /// Runs the experiment with a layer. `install` is called with the empty cluster, and
+    /// `measure_layer` after the idle minute or the recovery.
+    pub fn run_with(
+        &self,
+        trial: &Trial,
+        install: fn(&mut Cluster),
+        measure_layer: fn(&mut Fleet) -> Result<(), Failure>,
+    ) -> Result<Vec<Measurement>, Failure> {
+        let mut fleet = self.start_fleet(trial, install)?;
+        fleet.had_fault = self.inject_fault(&mut fleet.testbed)?;
+        if fleet.had_fault {
+            fleet.measure_recovery()?;
+            measure_layer(&mut fleet)?;
+        } else {
+            fleet.measure_idle_minute()?;
+            measure_layer(&mut fleet)?;
+            fleet.measure_crashes()?;
+        }
+        Ok(fleet.testbed.finish_with_common_measurements(fleet.measurements))
+    }
+
+    fn start_fleet(&self, trial: &Trial, install: fn(&mut Cluster)) -> Result<Fleet, Failure> {
         let mut scenario = trial.scenario(Link::lan());
-        scenario.messaging = Some(|_| (MessagesConfig::embedded(), HeapMemory::default()));
         if self.encrypted {
             scenario.keys = Some(|_| (KeyRing::new(Key::new([7; 32])), EncryptionMode::Require));
         }
         let mut testbed = Testbed::empty(trial, scenario);
+        install(&mut testbed.cluster);
         let servers = self.servers.min(trial.nodes - 1);
         for node in 0..trial.nodes {
             match node < servers {
@@ -115,7 +115,7 @@ impl PartialViewsExperiment {
             testbed.run_for(JOIN_TIME / trial.nodes as u32)?;
         }
         testbed.run_for(self.age)?;
-        Ok(Fleet { testbed, servers, measurements: Vec::new() })
+        Ok(Fleet { testbed, servers, had_fault: false, measurements: Vec::new() })
     }
 
     fn join(&self, testbed: &mut Testbed, node: usize) {
@@ -152,10 +152,14 @@ impl PartialViewsExperiment {
     }
 }
 
-/// A running cluster whose first `servers` nodes have full tables.
-struct Fleet {
-    testbed: Testbed,
-    servers: usize,
+/// The running cluster of a [`PartialViewsExperiment`].
+pub struct Fleet {
+    /// The cluster.
+    pub testbed: Testbed,
+    /// The number of nodes with full tables. They have the lowest indices.
+    pub servers: usize,
+    /// Whether a fault has been injected.
+    pub had_fault: bool,
     measurements: Vec<Measurement>,
 }
 
@@ -195,68 +199,6 @@ impl Fleet {
         Ok(())
     }
 
-    fn measure_broadcasts(&mut self) -> Result<(), Failure> {
-        let nodes: Vec<_> = self.testbed.cluster.live_nodes().collect();
-        let mut sent = Vec::new();
-        for len in BROADCAST_LENS {
-            let sender = nodes[self.testbed.rng.below(nodes.len())];
-            sent.push((self.broadcast(sender, len)?, self.testbed.now()));
-            self.testbed.run_for(2 * SECOND)?;
-        }
-        self.testbed.run_for(DEADLINE)?;
-        let mut delays = Vec::new();
-        for event in nodes.iter().flat_map(|&it| self.testbed.cluster.take_message_events(it)) {
-            let broadcast = sent.iter().find(|(kind, _)| *kind == event.kind);
-            delays.extend(broadcast.map(|&(_, at)| event.at.saturating_duration_since(at)));
-        }
-        for (name, limit) in [("reached in 1 s", SECOND), ("reached in 30 s", DEADLINE)] {
-            let reached = delays.iter().filter(|&&delay| delay <= limit).count();
-            self.record_share(name, reached, sent.len() * (nodes.len() - 1));
-        }
-        Ok(())
-    }
-
-    /// Broadcasts a query from `server`, to which every device responds.
-    fn measure_query(&mut self, server: usize) -> Result<(), Failure> {
-        let devices = self.devices();
-        let ids: Vec<_> = devices.iter().map(|&it| self.testbed.cluster.id(it)).collect();
-        let mut queries = Queries::default();
-        self.testbed.cluster.with_messaging_layer(server, |_, _, now| {
-            queries.open(0, ids, REQUEST_TIMEOUT, (), now);
-        });
-        let query = self.broadcast(server, 20)?;
-        while queries.poll_timeout().is_some() {
-            self.testbed.run_for(QUERY_POLL_INTERVAL)?;
-            for &device in &devices {
-                if self.count_message_events(device, query) > 0 {
-                    self.send(device, server, PayloadKind::Response);
-                }
-            }
-            for event in self.testbed.cluster.take_message_events(server) {
-                let is_response = matches!(event.kind, MessageEventKind::Message(..));
-                queries.handle_response((0, event.from), |()| is_response);
-            }
-            self.testbed.cluster.with_messaging_layer(server, |messages, _, now| {
-                messages.run_query_timers(&mut queries, now);
-            });
-        }
-        let responses = queries.get(0).map_or(0, |query| devices.len() - query.missing.len());
-        self.record_share("responses to a query", responses, devices.len());
-        Ok(())
-    }
-
-    fn measure_direct_messages(&mut self, server: usize) -> Result<(), Failure> {
-        let devices = self.devices();
-        for &device in &devices {
-            self.send(server, device, PayloadKind::Message);
-            self.testbed.run_for(Duration::from_millis(1))?;
-        }
-        self.testbed.run_for(REQUEST_TIMEOUT)?;
-        let confirmed = self.count_message_events(server, MessageEventKind::Delivered);
-        self.record_share("confirmed messages", confirmed, devices.len());
-        Ok(())
-    }
-
     fn measure_crashes(&mut self) -> Result<(), Failure> {
         let mut crashes = Vec::new();
         for _ in 0..CRASHES.min(self.devices().len() / 2) {
@@ -289,31 +231,13 @@ impl Fleet {
         Ok(())
     }
 
-    fn devices(&self) -> Vec<usize> {
+    /// Returns the running nodes that are not servers.
+    pub fn devices(&self) -> Vec<usize> {
         self.testbed.cluster.live_nodes().filter(|&node| node >= self.servers).collect()
     }
 
-    /// Broadcasts `len` random bytes, and returns the event that their receivers report.
-    fn broadcast(&mut self, sender: usize, len: usize) -> Result<MessageEventKind, Failure> {
-        let message: Vec<_> = (0..len).map(|_| self.testbed.rng.next_u64() as u8).collect();
-        let is_sent = self.testbed.cluster.broadcast(sender, &message).is_ok();
-        self.testbed.cluster.expect("a member can broadcast", is_sent)?;
-        Ok(MessageEventKind::Message(len, fnv1a(&message)))
-    }
-
-    fn send(&mut self, from: usize, to: usize, kind: PayloadKind) {
-        let to = self.testbed.cluster.id(to);
-        // A rejected message counts as a missing one.
-        let _ = self.testbed.cluster.with_messaging_layer(from, |messages, node, now| {
-            messages.send_to(node, to, (kind, &[0; 60]), REQUEST_TIMEOUT, now)
-        });
-    }
-
-    fn count_message_events(&mut self, node: usize, kind: MessageEventKind) -> usize {
-        self.testbed.cluster.take_message_events(node).iter().filter(|it| it.kind == kind).count()
-    }
-
-    fn record_share(&mut self, name: &'static str, hits: usize, total: usize) {
+    /// Adds the measurement that `hits` out of `total` attempts succeeded.
+    pub fn record_share(&mut self, name: &'static str, hits: usize, total: usize) {
         self.measurements.push(Measurement::proportion(name, hits as u64, total as u64));
     }
 }

@@ -3,8 +3,7 @@
 
 use core::time::Duration;
 
-use swim_sim::{Cluster, Failure, Link, Scenario, VIRTUAL_ADDRESS};
-use swim_state::{EntryUpdate, Limits};
+use swim_sim::{Cluster, Failure, Link, VIRTUAL_ADDRESS};
 
 use crate::common_options::ExperimentDefaults;
 use crate::metric_aggregation::Measurement;
@@ -12,8 +11,6 @@ use crate::testbed::Testbed;
 use crate::{Experiment, Trial};
 
 const NAME: &str = "peers";
-/// The key that each half writes.
-const KEYS: [&str; 2] = ["first", "second"];
 /// Long enough for the frequent revisits after a join to end.
 const SETTLING_TIME: Duration = Duration::from_secs(40);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -23,7 +20,7 @@ const IDLE_TIME: Duration = Duration::from_secs(60);
 
 /// Measure how two clusters merge once their common seed name leads to both.
 ///
-/// Each half of the nodes first resolves the name to its own members, and writes a value.
+/// Each half of the nodes first resolves the name to its own members.
 #[derive(clap::Args)]
 pub struct SeedNameExperiment {
     /// Resolve the name to a load balancer instead of to all members.
@@ -41,16 +38,41 @@ impl Experiment for SeedNameExperiment {
     }
 
     fn run(&self, trial: &Trial) -> Result<Vec<Measurement>, Failure> {
-        let scenario = Scenario { state: Some(Limits::default()), ..trial.scenario(Link::lan()) };
-        let mut testbed = Testbed::empty(trial, scenario);
-        testbed.cluster.dns.max_records = self.records;
-        let nodes: Vec<_> = (0..trial.nodes).map(|_| testbed.add_node()).collect();
-        for (half, key) in nodes.chunks(trial.nodes.div_ceil(2)).zip(KEYS) {
-            start_separate_cluster(&mut testbed.cluster, half, key)?;
+        let mut testbed = Testbed::empty(trial, trial.scenario(Link::lan()));
+        for half in Self::add_halves(&mut testbed, trial) {
+            testbed.cluster.fill_tables_of(&half);
+            half.iter().for_each(|&node| Self::join_half(&mut testbed.cluster, node, &half));
         }
+        self.measure_merge(testbed, Cluster::all_tables_complete)
+    }
+}
+
+impl SeedNameExperiment {
+    /// Adds the nodes, and returns their two halves.
+    pub fn add_halves(testbed: &mut Testbed, trial: &Trial) -> [Vec<usize>; 2] {
+        let mut first: Vec<_> = (0..trial.nodes).map(|_| testbed.add_node()).collect();
+        let second = first.split_off(trial.nodes.div_ceil(2));
+        [first, second]
+    }
+
+    /// Makes `node` join through the seed name, which leads only to the nodes in `half`.
+    pub fn join_half(cluster: &mut Cluster, node: usize, half: &[usize]) {
+        let records = half.iter().map(|&node| cluster.address(node)).collect();
+        cluster.dns.set_records_for(node, NAME, records);
+        cluster.join_name(node, NAME);
+    }
+
+    /// Lets the name lead to all nodes, and measures the time until `is_merged` returns `true`.
+    pub fn measure_merge(
+        &self,
+        mut testbed: Testbed,
+        is_merged: fn(&Cluster) -> bool,
+    ) -> Result<Vec<Measurement>, Failure> {
+        testbed.cluster.dns.max_records = self.records;
         testbed.run_for(SETTLING_TIME)?;
 
-        let mut records: Vec<_> = nodes.iter().map(|&it| testbed.cluster.address(it)).collect();
+        let mut records: Vec<_> =
+            (0..testbed.cluster.len()).map(|it| testbed.cluster.address(it)).collect();
         if self.virtual_address {
             testbed.cluster.set_backends(records);
             records = vec![VIRTUAL_ADDRESS];
@@ -76,27 +98,4 @@ impl Experiment for SeedNameExperiment {
             Measurement::mean("joins per second", joins),
         ]))
     }
-}
-
-fn start_separate_cluster(
-    cluster: &mut Cluster,
-    nodes: &[usize],
-    key: &str,
-) -> Result<(), Failure> {
-    cluster.fill_tables_of(nodes);
-    let records: Vec<_> = nodes.iter().map(|&node| cluster.address(node)).collect();
-    for &node in nodes {
-        cluster.dns.set_records_for(node, NAME, records.clone());
-        cluster.join_name(node, NAME);
-        cluster.with_replica(node, |replica, _, _| replica.bootstrap());
-    }
-    let written = cluster.update_kv(nodes[0], &[EntryUpdate { key, value: Some(b"value") }]);
-    cluster.expect("a value is written", written.is_ok())
-}
-
-/// Returns whether every node has the members and the values of both halves.
-fn is_merged(cluster: &Cluster) -> bool {
-    let mut replicas = cluster.live_nodes().filter_map(|node| cluster.replica(node));
-    replicas.all(|replica| KEYS.iter().all(|key| replica.kv().get(key).is_some()))
-        && cluster.all_tables_complete()
 }

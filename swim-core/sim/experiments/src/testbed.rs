@@ -38,13 +38,15 @@ pub(crate) struct DeathReport {
 
 /// A simulated cluster under test. It tracks which nodes are faulty, and records death reports,
 /// false suspicions and traffic.
-pub(crate) struct Testbed {
+pub struct Testbed {
+    /// The cluster.
     pub cluster: Cluster,
+    /// The random numbers of the experiment, which are independent of the cluster's.
     pub rng: Rng,
     ids: HashMap<NodeId, usize>,
     is_faulty: Vec<bool>,
     /// All death reports so far, in chronological order.
-    pub deaths: Vec<DeathReport>,
+    pub(crate) deaths: Vec<DeathReport>,
     /// The number of suspicions of members whose process was running, even if it was slow or
     /// paused.
     false_suspicions: u64,
@@ -74,12 +76,8 @@ impl Testbed {
 
     /// Creates a testbed without any nodes.
     pub fn empty(trial: &Trial, scenario: Scenario) -> Self {
-        let mut cluster = Cluster::new(scenario);
-        if let Some(trace) = trial.trace.take() {
-            cluster.enable_trace_recording(trace);
-        }
         Self {
-            cluster,
+            cluster: Cluster::new(scenario),
             rng: Rng::new(trial.seed ^ RNG_STREAM),
             ids: HashMap::new(),
             is_faulty: Vec::new(),
@@ -139,8 +137,8 @@ impl Testbed {
         Ok(())
     }
 
-    /// Runs the cluster for `duration`, which must not exceed [`EVENT_POLL_INTERVAL`], and returns
-    /// the events that occurred.
+    /// Runs the cluster for `duration`, which must not exceed a second, and returns the events that
+    /// occurred.
     pub fn step_and_take_events(&mut self, duration: Duration) -> Result<Vec<NodeEvent>, Failure> {
         self.cluster.run_for(duration)?;
         let events = self.cluster.take_events();
@@ -153,6 +151,7 @@ impl Testbed {
         self.run_for(end.saturating_duration_since(self.now()))
     }
 
+    /// Returns the simulation time.
     pub fn now(&self) -> Instant {
         self.cluster.now()
     }
@@ -211,6 +210,7 @@ impl Testbed {
         (0..self.is_faulty.len()).filter(|&node| !self.is_faulty[node])
     }
 
+    /// Returns whether `node` is not marked as faulty.
     pub fn is_healthy(&self, node: usize) -> bool {
         !self.is_faulty[node]
     }
@@ -283,7 +283,7 @@ impl Testbed {
 
 impl Trial {
     /// Returns the scenario for this trial, with the trial's packet loss applied to `link`.
-    pub(crate) fn scenario(&self, link: Link) -> Scenario {
+    pub fn scenario(&self, link: Link) -> Scenario {
         let storage = storage::server(MAX_MEMBERS, MAX_METADATA_LEN);
         Scenario {
             config: self.config,

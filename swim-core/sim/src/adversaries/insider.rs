@@ -7,7 +7,7 @@ use swim_protocol::wire::{
     Ack, DigestComparison, IdClaim, KnownTargetState, Message, Nack, NackReason, Packet, Page,
     Ping, PingRequest, Pull, Sync, SyncReply, Update,
 };
-use swim_protocol::{Instant, MemberState, NodeId};
+use swim_protocol::{MemberState, NodeId};
 
 use super::packet_forger::{PacketForger, alive_update};
 use super::{KnownMember, to_known_member};
@@ -15,9 +15,6 @@ use super::{KnownMember, to_known_member};
 /// Maximum number of updates to generate for one packet. The limit is higher than the number that
 /// fits in a datagram.
 const MAX_UPDATES: usize = 128;
-
-/// The resolution of log timestamps, in microseconds.
-const TIMESTAMP_UNIT_MICROS: u64 = 10_000;
 
 /// A Byzantine member that holds the cluster key. Alongside the attack, its node keeps running
 /// normally: it tracks members, acks probes and refutes suspicions.
@@ -30,7 +27,7 @@ pub struct Insider {
 }
 
 /// The way in which a Byzantine member misbehaves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub enum InsiderAttack {
     /// Sends alive updates about all members with inflated incarnations.
     InflateIncarnations(IncarnationSkew),
@@ -55,10 +52,9 @@ pub enum InsiderAttack {
         /// The index of the victim.
         victim: usize,
     },
-    /// Attacks the message and state layers. Announces fake members that use these layers, and
-    /// forges claims about the logs of all members: their lengths, positions, start offsets and
-    /// ages, and the replicated state that they contain.
-    ForgeLogs,
+    /// Sends the packets that a function builds, for example to attack a layer. The function gets
+    /// the insider and the recipient, and returns a cleartext packet.
+    Custom(fn(&mut PacketForger<'_>, KnownMember, KnownMember) -> Vec<u8>),
 }
 
 /// How much a Byzantine member inflates the incarnation numbers in its forged updates.
@@ -86,15 +82,13 @@ impl Cluster {
             InsiderAttack::Impersonate { victim } => self.own_member_record(victim),
             _ => None,
         };
-        let timestamp =
-            |at: Instant| ((at.as_micros() / TIMESTAMP_UNIT_MICROS) as u16).to_le_bytes();
-        let processes = self.processes.iter().filter(|_| insider.fault == InsiderAttack::ForgeLogs);
-        let timestamps =
-            processes.map(|it| (it.id, timestamp(it.clock.to_local_time(self.now)))).collect();
         let config = self.scenario.config;
         let to = others[self.adversaries.rng.below(others.len())];
         let mut forger = PacketForger::new(&mut self.adversaries.rng, &others, &config);
-        forger.timestamps = timestamps;
+        if let InsiderAttack::Custom(_) = insider.fault {
+            let clocks = self.processes.iter().map(|it| (it.id, it.clock.to_local_time(self.now)));
+            forger.local_times = clocks.collect();
+        }
         let packet = match insider.fault {
             InsiderAttack::SuppressProbes { victim } => {
                 self.build_probe_suppression_packet(to, victim).map(|it| it.bytes)
@@ -211,7 +205,7 @@ fn build_insider_packet(
         InsiderAttack::Impersonate { .. } => {
             return Some(impersonation_packet(forger, local, victim?, to));
         }
-        InsiderAttack::ForgeLogs => return Some(forger.forged_layer_packet(local, to)),
+        InsiderAttack::Custom(forge) => return Some(forge(forger, local, to)),
         InsiderAttack::AckAll | InsiderAttack::NackAll | InsiderAttack::SuppressProbes { .. } => {
             return None;
         }

@@ -4,7 +4,6 @@
 //! member that has the key. Adversaries use a separate random number generator, so that they do not
 //! change the cluster's random numbers.
 
-mod forged_layer_messages;
 mod insider;
 mod missing_member_tracker;
 mod outsider;
@@ -27,6 +26,7 @@ use super::scenario::{SimAddress, address};
 pub use insider::{IncarnationSkew, Insider, InsiderAttack};
 pub use missing_member_tracker::MissingMemberTracker;
 pub use outsider::{Outsider, OutsiderAttack, SourceAddressChoice};
+pub use packet_forger::PacketForger;
 pub use reflection::{ForgedMemberStatus, ReflectionAttack, TargetAddressSpread};
 
 use outsider::CapturedPacket;
@@ -41,13 +41,17 @@ const RNG_STREAM: u64 = 0x6d61_6c69_6365;
 
 /// What an adversary knows about a member.
 #[derive(Clone, Copy, Debug)]
-struct KnownMember {
-    id: NodeId,
-    address: SimAddress,
-    incarnation: Incarnation,
-    generation: u16,
+pub struct KnownMember {
+    /// The member's ID.
+    pub id: NodeId,
+    /// The member's address.
+    pub address: SimAddress,
+    /// The member's incarnation.
+    pub incarnation: Incarnation,
+    /// The generation of the member's process.
+    pub generation: u16,
     /// The probe period to put in forged packets. A new node starts at period 0.
-    period: u16,
+    pub period: u16,
 }
 
 /// Converts a member table row to a [`KnownMember`], or returns `None` if the member's address is

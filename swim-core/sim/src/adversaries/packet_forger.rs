@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::scenario::{SimAddress, address};
-use swim_protocol::__private::{MAX_ACCUSERS, MAX_INCARNATION_SKEW};
 use swim_protocol::internals::Rng;
+use swim_protocol::internals::{MAX_ACCUSERS, MAX_INCARNATION_SKEW};
 use swim_protocol::wire::{
     Ack, Busy, Cookie, Digest, DigestComparison, ENCRYPTION_OVERHEAD, Header, IdClaim,
     Introduction, Join, JoinReject, KnownTargetState, Message, MonitorPing, Nack, NackReason,
@@ -12,7 +12,7 @@ use swim_protocol::wire::{
     Sync, SyncReply, TableCoverage, Update, Welcome,
 };
 use swim_protocol::{
-    Accuser, Accusers, Config, Incarnation, Label, MemberState, NodeId, NodeInfo, Status,
+    Accuser, Accusers, Config, Incarnation, Instant, Label, MemberState, NodeId, NodeInfo, Status,
 };
 
 use super::KnownMember;
@@ -32,26 +32,30 @@ const PERIODS_PER_SECOND: u64 = 8;
 const FAKE_ID_COUNT: usize = 1 << 8;
 
 /// Builds forged packets about the members that an adversary knows.
-pub(super) struct PacketForger<'a> {
+pub struct PacketForger<'a> {
+    /// The adversaries' random number generator.
     pub rng: &'a mut Rng,
     contacts: &'a [KnownMember],
+    /// The cluster's label.
     pub label: Label,
+    /// The maximum length of a packet before encryption, in bytes.
     pub max_len: usize,
-    /// The current time on each member's clock, encoded as a log timestamp.
-    pub timestamps: Vec<(NodeId, [u8; 2])>,
+    /// The current time on each member's clock. Only a [custom](super::InsiderAttack::Custom)
+    /// attack knows the clocks.
+    pub local_times: Vec<(NodeId, Instant)>,
 }
 
 impl<'a> PacketForger<'a> {
     /// Creates a forger that knows the members in `contacts`.
-    pub fn new(rng: &'a mut Rng, contacts: &'a [KnownMember], config: &Config) -> Self {
+    pub(super) fn new(rng: &'a mut Rng, contacts: &'a [KnownMember], config: &Config) -> Self {
         let max_len = usize::from(config.max_datagram_len).saturating_sub(ENCRYPTION_OVERHEAD);
         let label = config.label;
-        Self { rng, contacts, label, max_len, timestamps: Vec::new() }
+        Self { rng, contacts, label, max_len, local_times: Vec::new() }
     }
 
     /// Builds a random packet from `sender` or from a fake member. Some packets have the label of
     /// another cluster.
-    pub fn random_packet(&mut self, sender: KnownMember) -> Vec<u8> {
+    pub(super) fn random_packet(&mut self, sender: KnownMember) -> Vec<u8> {
         let mut sender = sender;
         if self.rng.below(8) == 0 {
             sender = self.fake_member(sender.address);
@@ -92,7 +96,7 @@ impl<'a> PacketForger<'a> {
     }
 
     /// Builds a packet from `sender` that announces a dozen fake members.
-    pub fn fake_members_packet(&mut self, sender: KnownMember) -> Vec<u8> {
+    pub(super) fn fake_members_packet(&mut self, sender: KnownMember) -> Vec<u8> {
         let fake_update = |_| {
             let address = self.unused_address();
             alive_update(self.fake_member(address))
@@ -104,7 +108,7 @@ impl<'a> PacketForger<'a> {
     /// Builds a packet, spoofed as coming from `sender`, whose probe period number is chosen so
     /// that `to` does not select `victim` as its probe target. The forged protocol period number
     /// increases with `second`, so the recipient always accepts it as newer than its own.
-    pub fn probe_suppression_packet(
+    pub(super) fn probe_suppression_packet(
         &self,
         sender: KnownMember,
         to: NodeId,
@@ -142,7 +146,7 @@ impl<'a> PacketForger<'a> {
     }
 
     /// Returns `member` with its incarnation raised by the given skew.
-    pub fn with_skewed_incarnation(
+    pub(super) fn with_skewed_incarnation(
         &mut self,
         member: KnownMember,
         ahead: IncarnationSkew,
@@ -172,7 +176,7 @@ impl<'a> PacketForger<'a> {
     }
 
     /// Builds an update that declares a member suspect or dead, with up to four random accusers.
-    pub fn forge_accusation(
+    pub(super) fn forge_accusation(
         &mut self,
         subject: NodeId,
         incarnation: Incarnation,
@@ -186,7 +190,7 @@ impl<'a> PacketForger<'a> {
     }
 
     /// Returns a digest that does not match any node's member table.
-    pub fn mismatched_digest(&mut self) -> Digest {
+    pub(super) fn mismatched_digest(&mut self) -> Digest {
         let members = self.contacts.len() as u32 + 1 + self.rng.below(2) as u32;
         Digest { members, fingerprint: self.rng.next_u32() }
     }
@@ -200,7 +204,7 @@ impl<'a> PacketForger<'a> {
 
     /// Returns one of the following at random: the known incarnation, a slightly higher one, one
     /// just within or beyond the skew limit, the maximum, or an arbitrary one.
-    pub fn random_incarnation(&mut self, known: Incarnation) -> Incarnation {
+    pub(super) fn random_incarnation(&mut self, known: Incarnation) -> Incarnation {
         let ahead = |by: u32| Incarnation::new(known.number().wrapping_add(by));
         match self.rng.below(8) {
             0 | 1 => known,

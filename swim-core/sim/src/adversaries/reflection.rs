@@ -15,8 +15,8 @@ use super::packet_forger::PacketForger;
 /// The /24 prefix of all of the third party's addresses.
 const THIRD_PARTY_NETWORK: [u8; 3] = [203, 0, 113];
 const PORT: u16 = 9_000;
-/// The capability bits of the message and state layers.
-const ALL_LAYERS: u8 = 3;
+/// The capability bits of fake members, which make layers send packets to them.
+const CAPABILITIES: u8 = 3;
 const SLEEP: Duration = Duration::from_secs(20);
 
 /// The parameters of a reflection attack on a third party. See [`Cluster::reflected_bytes`].
@@ -68,7 +68,7 @@ pub(super) fn is_reflection_target(address: SimAddress) -> bool {
 impl PacketForger<'_> {
     /// Builds a packet, spoofed as coming from `sender`, that announces members at the third
     /// party's addresses.
-    pub fn reflection_packet(
+    pub(super) fn reflection_packet(
         &mut self,
         sender: KnownMember,
         reflection: ReflectionAttack,
@@ -80,7 +80,7 @@ impl PacketForger<'_> {
             let KnownMember { id, generation, .. } = self.fake_member(address);
             let incarnation = Incarnation::new(1);
             let info = NodeInfo::new(incarnation, generation, address);
-            let alive = Update::alive(id, NodeInfo { capabilities: ALL_LAYERS, ..info });
+            let alive = Update::alive(id, NodeInfo { capabilities: CAPABILITIES, ..info });
             match reflection.claim {
                 ForgedMemberStatus::Alive => updates.push(alive),
                 ForgedMemberStatus::Asleep => updates.push(alive.with_remaining_sleep(SLEEP)),
@@ -106,7 +106,7 @@ impl PacketForger<'_> {
 
     /// Builds a packet in which a fake member announces itself at the third-party address selected
     /// by `index`. Returns that address and the packet.
-    pub fn spoofed_self_announcement(
+    pub(super) fn spoofed_self_announcement(
         &mut self,
         spread: TargetAddressSpread,
         index: u8,
@@ -114,7 +114,7 @@ impl PacketForger<'_> {
     ) -> (SimAddress, Vec<u8>) {
         let sender = self.fake_member(reflection_target_address(spread, index));
         let info = NodeInfo::new(sender.incarnation, sender.generation, sender.address);
-        let alive = Update::alive(sender.id, NodeInfo { capabilities: ALL_LAYERS, ..info });
+        let alive = Update::alive(sender.id, NodeInfo { capabilities: CAPABILITIES, ..info });
         let seq = index.into();
         let ack = Ack::new(seq);
         let message = if is_join { Message::Join(Join { seq }) } else { Message::Ack(ack) };

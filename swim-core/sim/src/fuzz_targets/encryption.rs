@@ -2,8 +2,8 @@
 
 use core::time::Duration;
 
-use swim_protocol::__private::REPLAY_WINDOW;
 use swim_protocol::encryption::{EncryptionMode, KeyError, KeyRing, MAX_KEYS, NonceParams};
+use swim_protocol::internals::REPLAY_WINDOW;
 use swim_protocol::internals::{DecryptedPacket, DecryptionError, PacketCrypto};
 use swim_protocol::wire::{
     ENCRYPTION_OVERHEAD, EncryptionHeader, Header, KeyId, OuterHeader, PacketWriter,

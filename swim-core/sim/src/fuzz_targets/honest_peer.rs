@@ -6,7 +6,6 @@ use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::limits::MAX_DATAGRAM_LEN;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
-use swim_test_node::TestNode;
 
 use super::key_fixtures::enable_encryption;
 
@@ -17,7 +16,7 @@ const MAX_MEMBERS: usize = 300;
 
 /// A correct node that talks to the node under test. Its address and its ID are the same number.
 pub(super) struct HonestPeer {
-    node: TestNode,
+    node: Node<u16, Growable>,
     packets: VecDeque<Vec<u8>>,
     buffer: Vec<u8>,
 }

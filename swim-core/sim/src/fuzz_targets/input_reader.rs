@@ -4,23 +4,27 @@ use swim_protocol::internals::mix;
 
 /// The unread part of the fuzzer's input. Reads past the end return zeros.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct FuzzInput<'b>(&'b [u8]);
+pub struct FuzzInput<'b>(&'b [u8]);
 
 impl<'b> FuzzInput<'b> {
+    /// Starts reading at the first byte.
     pub fn new(bytes: &'b [u8]) -> Self {
         Self(bytes)
     }
 
+    /// Returns whether all bytes have been read.
     pub fn is_empty(self) -> bool {
         self.0.is_empty()
     }
 
+    /// Reads one byte.
     pub fn read_u8(&mut self) -> u8 {
         let Some((first, rest)) = self.0.split_first() else { return 0 };
         self.0 = rest;
         *first
     }
 
+    /// Reads two bytes as a little-endian number.
     pub fn read_u16(&mut self) -> u16 {
         u16::from_le_bytes([self.read_u8(), self.read_u8()])
     }

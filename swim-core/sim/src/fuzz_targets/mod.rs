@@ -8,14 +8,11 @@
 // Fuzz targets report failures by panicking, as tests do.
 #![allow(clippy::expect_used, clippy::panic)]
 
-mod consistent_views;
 mod encryption;
 mod fault_schedule;
 mod honest_peer;
 mod input_reader;
 mod key_fixtures;
-mod kv;
-mod messages;
 mod node_invariant_checker;
 mod packet_generator;
 mod parsers;
@@ -23,23 +20,18 @@ mod phi_monitor_checker;
 mod random_config;
 mod recent_packets;
 mod replay_attacks;
+mod replay_probe;
 mod reply_invariants;
 mod single_node;
 mod snapshot;
-mod trace_replay;
 
-pub use consistent_views::fuzz_consistent_views;
 pub use encryption::fuzz_encryption;
 pub use fault_schedule::{fuzz_cluster, fuzz_cluster_with_stats};
-pub use kv::fuzz_kv_store;
-pub use messages::fuzz_messaging;
+pub use input_reader::FuzzInput;
 pub use parsers::fuzz_parsers;
-pub use replay_attacks::fuzz_replay_attacks;
+pub use replay_attacks::{MessageCarrier, fuzz_replay_attacks, fuzz_replay_attacks_on};
 pub use single_node::{fuzz_node, fuzz_node_with_stats};
 pub use snapshot::fuzz_snapshot_restore;
-pub use trace_replay::fuzz_trace_replay;
-
-use input_reader::FuzzInput;
 
 /// A fuzz target.
 #[derive(Clone, Copy, Debug)]
@@ -60,10 +52,6 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget { name: "node", run: fuzz_node },
     FuzzTarget { name: "cluster", run: fuzz_cluster },
     FuzzTarget { name: "encrypted", run: fuzz_encryption },
-    FuzzTarget { name: "messages", run: fuzz_messaging },
     FuzzTarget { name: "replay_attacks", run: fuzz_replay_attacks },
     FuzzTarget { name: "snapshot", run: fuzz_snapshot_restore },
-    FuzzTarget { name: "trace", run: fuzz_trace_replay },
-    FuzzTarget { name: "kv", run: fuzz_kv_store },
-    FuzzTarget { name: "views", run: fuzz_consistent_views },
 ];

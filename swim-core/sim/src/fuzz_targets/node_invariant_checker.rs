@@ -221,9 +221,8 @@ mod tests {
     use swim_protocol::storage::Growable;
     use swim_protocol::wire::{Header, PacketWriter};
     use swim_protocol::{Config, Identity, Instant, Label};
-    use swim_test_node::TestNode;
 
-    fn node(number: u16) -> TestNode {
+    fn node(number: u16) -> Node<u16, Growable> {
         let identity = Identity::new(NodeId::new(number.into()), number);
         Node::new(identity, Config::lan(), Growable::new(4, 0), 1, Instant::ZERO).unwrap()
     }

@@ -5,13 +5,13 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use swim_messages::{CAPABILITY, Event, HeapMemory, Messages, MessagesConfig, PayloadKind};
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
+use swim_protocol::layer::{APPLICATION_CAPABILITY, Layer};
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId, Transmit};
-use swim_test_node::TestNode;
 
 use super::input_reader::FuzzInput;
+use super::replay_probe::ReplayProbe;
 
 const MEMBERS: usize = 4;
 const MAX_STEPS: usize = 300;
@@ -20,6 +20,28 @@ const MAX_RECORDED: usize = 4_096;
 const MAX_PACKETS_AT_ONCE: usize = 10_000;
 /// The margin of error in a member's estimate of the age of another member's message.
 const CLOCK_MARGIN: Duration = Duration::from_millis(1_100);
+
+/// A layer that carries the messages of [`fuzz_replay_attacks_on`]. It may drop a message that it
+/// cannot send.
+pub trait MessageCarrier {
+    /// Returns the layer, which the harness drives together with its node.
+    fn layer(&mut self) -> &mut dyn Layer<u16, Growable>;
+
+    /// Sends `message` to the member `to`, or to all other members if `to` is `None`.
+    fn send(
+        &mut self,
+        node: &Node<u16, Growable>,
+        to: Option<NodeId>,
+        message: &[u8],
+        now: Instant,
+    );
+
+    /// Returns the next received message, of which only the first four bytes matter.
+    fn poll_message(&mut self) -> Option<Vec<u8>>;
+}
+
+/// Creates the layer of a node that starts at the given time.
+type StartCarrier = fn(&Node<u16, Growable>, Instant) -> Box<dyn MessageCarrier>;
 
 /// Fuzzes replay attacks. Members send messages and restart while the attacker replays captured
 /// packets. No member may deliver a duplicate, a message addressed to another member, or a
@@ -30,8 +52,18 @@ const CLOCK_MARGIN: Duration = Duration::from_millis(1_100);
 ///
 /// Panics if an invariant is violated.
 pub fn fuzz_replay_attacks(bytes: &[u8]) {
+    fuzz_replay_attacks_on(APPLICATION_CAPABILITY, |_, now| Box::new(ReplayProbe::new(now)), bytes);
+}
+
+/// Like [`fuzz_replay_attacks`], but with the layer that `start_carrier` creates. Nodes start with
+/// the given `capabilities`.
+///
+/// # Panics
+///
+/// Panics if an invariant is violated.
+pub fn fuzz_replay_attacks_on(capabilities: u8, start_carrier: StartCarrier, bytes: &[u8]) {
     let mut input = FuzzInput::new(bytes);
-    let mut cluster = ReplayAttackCluster::new();
+    let mut cluster = ReplayAttackCluster::new(capabilities, start_carrier);
     for _ in 0..MAX_STEPS {
         if input.is_empty() {
             break;
@@ -50,8 +82,8 @@ pub fn fuzz_replay_attacks(bytes: &[u8]) {
 }
 
 struct Member {
-    node: TestNode,
-    messages: Messages<HeapMemory>,
+    node: Node<u16, Growable>,
+    messages: Box<dyn MessageCarrier>,
     started_at: Instant,
     delivered: BTreeSet<u32>,
 }
@@ -69,6 +101,8 @@ struct SentMessage {
 }
 
 struct ReplayAttackCluster {
+    capabilities: u8,
+    start_carrier: StartCarrier,
     members: Vec<Member>,
     now: Instant,
     starts: u64,
@@ -79,9 +113,11 @@ struct ReplayAttackCluster {
 }
 
 impl ReplayAttackCluster {
-    fn new() -> Self {
+    fn new(capabilities: u8, start_carrier: StartCarrier) -> Self {
         let now = Instant::from_secs(1_000);
         let mut cluster = Self {
+            capabilities,
+            start_carrier,
             members: Vec::new(),
             now,
             starts: 0,
@@ -102,8 +138,8 @@ impl ReplayAttackCluster {
     fn start_member(&mut self, index: usize) -> Member {
         self.starts += 1;
         let (now, address) = (self.now, index as u16 + 1);
-        let identity =
-            Identity::new(NodeId::new(address.into()), address).with_capabilities(CAPABILITY);
+        let identity = Identity::new(NodeId::new(address.into()), address)
+            .with_capabilities(self.capabilities);
         let (storage, secret) = (Growable::new(16, 0), u128::from(self.starts) << 64 | 1);
         let node = Node::new(identity, Config::lan(), storage, secret, now);
         let mut node = node.expect("the settings are valid");
@@ -113,9 +149,7 @@ impl ReplayAttackCluster {
         node.set_keys(ring, EncryptionMode::Require, nonces, now).expect("there is no metadata");
         let seed = if index == 0 { 2 } else { 1 };
         node.join(seed, now).expect("the seed list is not full");
-        let run = (node.id(), node.local().generation);
-        let (settings, memory) = (MessagesConfig::lan(), HeapMemory::default());
-        let messages = Messages::new(settings, memory, run, node.layer_secret(), now);
+        let messages = (self.start_carrier)(&node, now);
         Member { node, messages, started_at: now, delivered: BTreeSet::new() }
     }
 
@@ -151,17 +185,16 @@ impl ReplayAttackCluster {
 
     fn broadcast(&mut self, from: usize, len: usize) {
         let (now, message) = (self.now, self.new_message(None, len));
-        // Ignore the error, which occurs while the log is full.
-        let _ = self.members[from].messages.broadcast(&message, now);
+        let Member { node, messages, .. } = &mut self.members[from];
+        messages.send(node, None, &message, now);
         self.deliver_until_idle(from);
     }
 
     fn send_direct(&mut self, from: usize, to: usize, len: usize) {
         let (now, message) = (self.now, self.new_message(Some(to), len));
-        let (id, timeout) = (self.members[to].node.id(), Duration::from_secs(5));
+        let id = self.members[to].node.id();
         let Member { node, messages, .. } = &mut self.members[from];
-        // Ignore the error, which occurs if the recipient is not known yet or is the sender itself.
-        let _ = messages.send_to(node, id, (PayloadKind::Message, &message), timeout, now);
+        messages.send(node, Some(id), &message, now);
         self.deliver_until_idle(from);
     }
 
@@ -179,7 +212,7 @@ impl ReplayAttackCluster {
             self.now = self.now.saturating_add(time);
             for index in 0..self.members.len() {
                 let Member { node, messages, .. } = &mut self.members[index];
-                Layered::new(node, messages).handle_timeout(self.now);
+                Layered::new(node, messages.layer()).handle_timeout(self.now);
                 self.deliver_until_idle(index);
             }
         }
@@ -199,7 +232,7 @@ impl ReplayAttackCluster {
 
     fn receive(&mut self, Packet { from, to, mut bytes }: Packet) {
         let Some(Member { node, messages, .. }) = self.members.get_mut(to) else { return };
-        let _ = Layered::new(node, messages).handle_datagram(from, &mut bytes, self.now);
+        let _ = Layered::new(node, messages.layer()).handle_datagram(from, &mut bytes, self.now);
     }
 
     fn poll_member(&mut self, index: usize) {
@@ -208,7 +241,7 @@ impl ReplayAttackCluster {
         let (mut buffer, now) = ([0; 1_400], self.now);
         loop {
             let Member { node, messages, .. } = &mut *member;
-            let next = Layered::new(node, messages).poll_transmit(now, &mut buffer);
+            let next = Layered::new(node, messages.layer()).poll_transmit(now, &mut buffer);
             let Some(Transmit { to, len, .. }) = next else { return };
             let (from, to, bytes) = (index as u16 + 1, usize::from(to) - 1, &buffer[..len]);
             self.in_flight.push_back(Packet { from, to, bytes: bytes.to_vec() });
@@ -222,8 +255,7 @@ impl ReplayAttackCluster {
 impl Member {
     fn drain_and_check_events(&mut self, index: usize, sent: &BTreeMap<u32, SentMessage>) {
         while self.node.poll_event().is_some() {}
-        while let Some(event) = self.messages.poll_event() {
-            let Event::Message { bytes, .. } = event else { continue };
+        while let Some(bytes) = self.messages.poll_message() {
             let number =
                 u32::from_le_bytes(*bytes.first_chunk().expect("the message has a number"));
             let SentMessage { at, recipient } = &sent[&number];

@@ -2,10 +2,10 @@
 
 use core::time::Duration;
 
-use swim_protocol::__private::MAX_INCARNATION_SKEW;
 use swim_protocol::driver::{AddressPredicate, Decision, SavedPeers};
 use swim_protocol::encryption::{ENCRYPTION_OVERHEAD, EncryptionMode, MAX_KEYS};
 use swim_protocol::error::PacketError;
+use swim_protocol::internals::MAX_INCARNATION_SKEW;
 use swim_protocol::internals::PacketCrypto;
 use swim_protocol::limits::MAX_DATAGRAM_LEN;
 use swim_protocol::storage::{Fixed, Storage};

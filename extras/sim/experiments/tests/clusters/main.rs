@@ -1,0 +1,17 @@
+//! Messages, state and views in simulated clusters. Every run is determined by its seed.
+
+#[path = "../../../../../swim-core/tests/clusters/support/mod.rs"]
+#[allow(dead_code, reason = "the membership tests use the rest")]
+mod support;
+
+mod corpus;
+mod endurance;
+mod experiments;
+mod isolation;
+mod layers;
+mod lease_liveness;
+mod leases;
+mod messages;
+mod partial_views;
+mod reflection;
+mod state;

@@ -1,0 +1,281 @@
+//! Messages among devices whose member table is smaller than the cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use proptest::prelude::*;
+use swim_extras_sim::{Layers, MessageEventKind, Messaging};
+use swim_protocol::Config;
+use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
+use swim_sim::{
+    CheckLevel, Cluster, ClusterAction, Failure, Link, Scenario, storage, test_rng_seeds,
+};
+use swim_test_support::random_cases;
+
+use crate::support::plan::{Plan, large_plan, to_test_result};
+
+type Outcome = Result<(), Failure>;
+
+const SECOND: Duration = Duration::from_secs(1);
+const DEVICE_ROWS: usize = 8;
+const FAILURES: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../proptest-regressions/partial_views.txt");
+
+#[test]
+fn more_senders_than_logs_reach_every_device_once() -> Outcome {
+    let name = "more_senders_than_logs_reach_every_device_once";
+    let scenario = Scenario::new(name, 1, storage::embedded(32, 16));
+    let mut cluster = with_messages(Scenario { link: Link::lan().with_loss(10), ..scenario }, 100)?;
+    [SECOND, SECOND, 5 * SECOND]
+        .into_iter()
+        .try_for_each(|gap| check_broadcasts(&mut cluster, 30, gap))
+}
+
+#[test]
+fn a_broadcast_is_split_into_encrypted_radio_packets() -> Outcome {
+    let name = "a_broadcast_is_split_into_encrypted_radio_packets";
+    let mut scenario = Scenario::new(name, 1, storage::embedded(32, 16));
+    scenario.config = Config::radio();
+    scenario.keys = Some(|_| (KeyRing::new(Key::new([7; 32])), EncryptionMode::Require));
+    check_broadcasts(&mut with_messages(scenario, 5)?, 4, 2 * SECOND)
+}
+
+/// The burst overflows the announcement queues, so anti-entropy must deliver the rest.
+#[test]
+fn simultaneous_broadcasts_arrive_in_small_datagrams() -> Outcome {
+    check_burst("simultaneous_broadcasts_arrive_in_small_datagrams", false)
+}
+
+#[test]
+fn simultaneous_broadcasts_arrive_in_small_encrypted_datagrams() -> Outcome {
+    check_burst("simultaneous_broadcasts_arrive_in_small_encrypted_datagrams", true)
+}
+
+fn check_burst(name: &'static str, has_key: bool) -> Outcome {
+    // With seed 6 and a key, two devices at first know only each other and the seed.
+    for seed in test_rng_seeds(4..7) {
+        for rows in [32, DEVICE_ROWS] {
+            let mut cluster = with_small_datagrams(name, seed, rows, has_key)?;
+            check_broadcasts(&mut cluster, 16, Duration::ZERO)?;
+            cluster.run_for(300 * SECOND)?;
+            // By now, a device with a partial view has discarded the logs of unlisted members, so
+            // it cannot rule out that it has missed some of their messages.
+            let possible_losses = deliver_broadcasts(&mut cluster, 16, Duration::ZERO)?;
+            assert!(possible_losses == 0 || rows == DEVICE_ROWS);
+        }
+    }
+    Ok(())
+}
+
+/// Each device keeps only the idle logs of the members that it lists, so no two devices agree.
+#[test]
+fn idle_logs_do_not_multiply_the_cost_of_a_broadcast() -> Outcome {
+    let name = "idle_logs_do_not_multiply_the_cost_of_a_broadcast";
+    for has_key in [false, true] {
+        let mut cluster = with_small_datagrams(name, 1, DEVICE_ROWS, has_key)?;
+        let before = bytes_sent_during_broadcast(&mut cluster)?;
+        check_broadcasts(&mut cluster, 16, 5 * SECOND)?;
+        cluster.run_for(600 * SECOND)?;
+        let after = bytes_sent_during_broadcast(&mut cluster)?;
+        assert!(after < before * 3 / 2, "{before} bytes, then {after}; key: {has_key}");
+    }
+    Ok(())
+}
+
+fn bytes_sent_during_broadcast(cluster: &mut Cluster) -> Result<u64, Failure> {
+    let before = cluster.sum_stat(|stats| stats.bytes_sent);
+    check_broadcasts(cluster, 1, Duration::ZERO)?;
+    Ok(cluster.sum_stat(|stats| stats.bytes_sent) - before)
+}
+
+/// Creates 16 devices that send datagrams of at most 127 bytes and have a log for every member.
+fn with_small_datagrams(
+    name: &'static str,
+    seed: u64,
+    rows: usize,
+    has_key: bool,
+) -> Result<Cluster, Failure> {
+    let mut scenario = Scenario::new(name, seed, storage::embedded(rows, 16));
+    scenario.config = Config::lan().with_max_datagram_len(127);
+    if has_key {
+        scenario.keys = Some(|_| (KeyRing::new(Key::new([7; 32])), EncryptionMode::Require));
+    }
+    with_messages(scenario, 16)
+}
+
+fn with_messages(mut scenario: Scenario, devices: usize) -> Result<Cluster, Failure> {
+    scenario.checks = CheckLevel::Light;
+    let mut cluster = Layers::default().with_embedded_messaging().cluster(scenario);
+    cluster.add_nodes(devices);
+    cluster.join_all(0);
+    cluster.run_for(180 * SECOND)?;
+    Ok(cluster)
+}
+
+/// Lets the first `senders` nodes broadcast in turn, and checks that each message arrives once.
+fn check_broadcasts(cluster: &mut Cluster, senders: usize, gap: Duration) -> Outcome {
+    let possible_losses = deliver_broadcasts(cluster, senders, gap)?;
+    cluster.expect("no node reports a loss", possible_losses == 0)
+}
+
+/// Like [`check_broadcasts`], but allows `Missed` events of unknown size and returns their number.
+fn deliver_broadcasts(
+    cluster: &mut Cluster,
+    senders: usize,
+    gap: Duration,
+) -> Result<usize, Failure> {
+    let mut possible_losses = 0;
+    for sender in 0..senders {
+        cluster.broadcast(sender, &[sender as u8; 200]).unwrap();
+        cluster.run_for(gap)?;
+    }
+    cluster.run_for(40 * SECOND)?;
+    for node in 0..cluster.len() {
+        let (missed, events): (Vec<_>, Vec<_>) = cluster
+            .take_message_events(node)
+            .into_iter()
+            .partition(|it| it.kind == MessageEventKind::Missed(None));
+        possible_losses += missed.len();
+        assert!(
+            events.iter().all(|it| matches!(it.kind, MessageEventKind::Message(..))),
+            "{events:?}"
+        );
+        let distinct = BTreeSet::from_iter(events.iter().map(|it| it.from)).len();
+        let expected = senders - usize::from(node < senders);
+        assert_eq!((events.len(), distinct), (expected, expected), "node {node}, gap {gap:?}");
+    }
+    Ok(possible_losses)
+}
+
+proptest! {
+    #![proptest_config(random_cases(50, FAILURES))]
+
+    #[test]
+    fn a_broadcast_reaches_partial_views_after_any_schedule(
+        plan in large_plan(),
+        is_encrypted: bool,
+    ) {
+        to_test_result(broadcast_after_schedule(&plan, is_encrypted))?;
+    }
+}
+
+fn broadcast_after_schedule(plan: &Plan, is_encrypted: bool) -> Outcome {
+    let mut cluster = plan.run_with_partial_views(is_encrypted, |cluster| {
+        Layers::default().with_embedded_messaging().install(cluster);
+    })?;
+    let members: Vec<_> = cluster.live_nodes().collect();
+    let Some((&sender, receivers)) = members.split_last() else { return Ok(()) };
+    cluster.broadcast(sender, b"hello").expect("the send buffer is empty");
+    cluster.run_for(30 * SECOND)?;
+    let is_told = receivers.iter().all(|&node| cluster.take_message_events(node).len() == 1);
+    cluster.expect("a broadcast is delivered or reported as missed", is_told)
+}
+
+#[test]
+fn a_relay_that_pinged_an_old_address_confirms_the_suspicion() -> Outcome {
+    use ClusterAction::*;
+    let plan = Plan {
+        seed: 13855108847256165386,
+        count: 23,
+        starts_formed: true,
+        distant: Some(0),
+        multi_homed: None,
+        actions: vec![
+            Freeze(224, 12129),
+            Freeze(14, 3227),
+            Wait(875),
+            ReuseAddress(14, 23, 114),
+            Wait(37414),
+            CrashAllBut(222, 234),
+            RestartFromSnapshot(100),
+            AddDuplicateId(201, 77),
+        ],
+    };
+    broadcast_after_schedule(&plan, false)
+}
+
+#[test]
+fn a_member_that_restarts_unnoticed_by_partial_views_gets_broadcasts() -> Outcome {
+    use ClusterAction::*;
+    let plan = Plan {
+        seed: 6249178020587980643,
+        count: 25,
+        starts_formed: true,
+        distant: None,
+        multi_homed: None,
+        actions: vec![Restart(10, 219)],
+    };
+    broadcast_after_schedule(&plan, true)
+}
+
+#[test]
+fn failed_probes_of_suspects_count_toward_a_sweep() -> Outcome {
+    use ClusterAction::*;
+    let plan = Plan {
+        seed: 163607225071654012,
+        count: 27,
+        starts_formed: true,
+        distant: Some(0),
+        multi_homed: None,
+        actions: vec![CrashAllBut(0, 1)],
+    };
+    broadcast_after_schedule(&plan, false)
+}
+
+/// The table of one node is full, but it has missed the only join that did not fit. It therefore
+/// does not know yet that its view is partial, nor that the sender is a member.
+#[test]
+fn a_node_with_a_full_table_receives_the_broadcast_of_an_unknown_member() -> Outcome {
+    use ClusterAction::*;
+    let plan = Plan {
+        seed: 15285546913407138160,
+        count: 13,
+        starts_formed: false,
+        distant: None,
+        multi_homed: None,
+        actions: vec![Partition(4134901243166622945), Wait(0), Wait(3083), Heal, Wait(500)],
+    };
+    broadcast_after_schedule(&plan, false)
+}
+
+#[test]
+fn a_sweep_without_a_result_is_repeated_after_one_more_failure() -> Outcome {
+    use ClusterAction::*;
+    let plan = Plan {
+        seed: 9554880790640702170,
+        count: 27,
+        starts_formed: true,
+        distant: None,
+        multi_homed: None,
+        actions: vec![
+            ReuseAddress(20, 49, 35),
+            Wait(16275),
+            OutlastTombstones,
+            CrashAllBut(94, 204),
+            Wait(10376),
+        ],
+    };
+    broadcast_after_schedule(&plan, false)
+}
+
+#[test]
+fn partial_views_stay_connected_when_an_observer_misses_a_move() -> Outcome {
+    use ClusterAction::*;
+    let plan = Plan {
+        seed: 12125688325675186959,
+        count: 29,
+        starts_formed: true,
+        distant: None,
+        multi_homed: None,
+        actions: vec![
+            Wait(5921),
+            AddDuplicateId(114, 184),
+            Kill(128),
+            OutlastTombstones,
+            ChangeAddress(138),
+            RestartAtAnotherAddress(129, 215),
+            Wait(2801),
+        ],
+    };
+    broadcast_after_schedule(&plan, false)
+}

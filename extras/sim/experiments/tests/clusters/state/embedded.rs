@@ -1,0 +1,132 @@
+//! Per-node state between a server and an embedded device without a heap.
+
+use core::time::Duration;
+
+use swim_messages::{Event, FixedMemory, LayerKind, Messages, MessagesConfig};
+use swim_protocol::storage::{Fixed, Growable};
+use swim_protocol::{Config, Identity, Instant, Node, NodeId};
+use swim_state::{EntryUpdate, Limits, State, StatePublisher, decode_record};
+
+type Server = (Node<u16, Growable>, State);
+/// A device with capacity for 4 remote logs of 200 bytes each and a local log of 200 bytes.
+type Device = (Node<u16, Fixed<8, 16>>, Messages<FixedMemory<4, 200, 200>>);
+
+/// The addresses of the two nodes.
+const SERVER: u16 = 1;
+const DEVICE: u16 = 2;
+
+struct NodePair {
+    now: Instant,
+    server: Server,
+    device: Device,
+    /// The entries that the device has read.
+    read: Vec<(String, Option<Vec<u8>>)>,
+    missed: usize,
+}
+
+fn identity(address: u16) -> Identity<'static, u16> {
+    let capabilities = LayerKind::State.capability();
+    Identity::new(NodeId::new(address.into()), address).with_capabilities(capabilities)
+}
+
+impl NodePair {
+    fn new() -> Self {
+        let now = Instant::from_secs(9);
+        let node = Node::new(identity(SERVER), Config::lan(), Growable::new(9, 16), 1, now);
+        let node = node.unwrap();
+        let run = (node.id(), node.local().generation);
+        let server = (node, State::new(Limits::default(), run, 3, now));
+        let mut node = Node::new(identity(DEVICE), Config::lan(), Fixed::new(), 2, now).unwrap();
+        node.join(SERVER, now).unwrap();
+        let run = (node.id(), node.local().generation);
+        let settings = MessagesConfig::embedded().with_layer(LayerKind::State);
+        let device = (node, Messages::new(settings, FixedMemory, run, 4, now));
+        Self { now, server, device, read: Vec::new(), missed: 0 }
+    }
+
+    fn run_for_secs(&mut self, secs: u64) {
+        let end = self.now.saturating_add(Duration::from_secs(secs));
+        while self.now < end {
+            self.now = self.now.saturating_add(Duration::from_millis(10));
+            self.server.0.handle_timeout(self.now);
+            self.server.1.handle_timeout(&self.server.0, self.now);
+            self.device.0.handle_timeout(self.now);
+            self.device.1.handle_timeout(&self.device.0, self.now);
+            while self.exchange() {}
+        }
+    }
+
+    /// Delivers one pending packet from each node. Returns `false` if neither had one.
+    fn exchange(&mut self) -> bool {
+        let (mut buffer, now) = ([0; 1_400], self.now);
+        let (node, state) = &mut self.server;
+        let sent = node.poll_transmit(now, &mut buffer).or_else(|| {
+            state.poll_transmit(now, |to, fill| node.write_layer_packet(to, now, &mut buffer, fill))
+        });
+        if let Some(sent) = sent {
+            let (node, messages) = &mut self.device;
+            if let Ok(received) = node.handle_datagram(SERVER, &mut buffer[..sent.len], now) {
+                messages.handle_frames(node, &received, now);
+            }
+        }
+        let (node, messages) = &mut self.device;
+        while let Some(event) = messages.poll_event() {
+            match event {
+                Event::Record { bytes, .. } => self.read.extend(
+                    decode_record(bytes)
+                        .map(|entry| (entry.key.to_owned(), entry.value.map(<[u8]>::to_vec))),
+                ),
+                _ => self.missed += 1,
+            }
+        }
+        let reply = node.poll_transmit(now, &mut buffer).or_else(|| {
+            messages
+                .poll_transmit(now, |to, fill| node.write_layer_packet(to, now, &mut buffer, fill))
+        });
+        if let Some(reply) = reply {
+            let (node, state) = &mut self.server;
+            if let Ok(received) = node.handle_datagram(DEVICE, &mut buffer[..reply.len], now) {
+                state.handle_frames(node, &received, now);
+            }
+        }
+        sent.is_some() || reply.is_some()
+    }
+
+    fn publish(&mut self, published: &mut StatePublisher, entries: &[(&str, &[u8])]) {
+        let entries = entries.iter().map(|&(key, value)| EntryUpdate { key, value: Some(value) });
+        let messages = &mut self.device.1;
+        published.replace(messages, entries, &mut [0; 80], self.now).unwrap();
+    }
+
+    /// Returns the server's copy of the device's entries.
+    fn device_entries(&self) -> Vec<(&str, &[u8])> {
+        let entries = self.server.1.entries(NodeId::new(DEVICE.into()), "");
+        entries.map(|(key, value)| (&**key, &**value)).collect()
+    }
+}
+
+#[test]
+fn a_server_has_the_latest_entries_of_a_device() {
+    let (mut pair, mut published) = (NodePair::new(), StatePublisher::default());
+    pair.publish(&mut published, &[("temperature", b"21"), ("battery", b"97")]);
+    pair.run_for_secs(5);
+    assert_eq!(pair.device_entries(), [("battery", &b"97"[..]), ("temperature", b"21")]);
+    // Publish many more updates than the device's log can hold.
+    for temperature in 0..100 {
+        pair.publish(&mut published, &[("temperature", &[temperature])]);
+        pair.run_for_secs(1);
+        assert_eq!(pair.device_entries(), [("temperature", &[temperature][..])]);
+    }
+}
+
+#[test]
+fn a_device_reads_the_entries_that_fit_and_reports_others_once() {
+    let mut pair = NodePair::new();
+    let entry = |key, value| [EntryUpdate { key, value: Some(value) }];
+    pair.server.1.update(&entry("leader", b"db-1"), pair.now).unwrap();
+    pair.run_for_secs(5);
+    assert_eq!(pair.read, [("leader".to_owned(), Some(b"db-1".to_vec()))]);
+    pair.server.1.update(&entry("plan", &[7; 300]), pair.now).unwrap();
+    pair.run_for_secs(300);
+    assert_eq!((pair.read.len(), pair.missed), (1, 1));
+}

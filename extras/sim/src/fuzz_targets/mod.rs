@@ -1,0 +1,22 @@
+//! The fuzz targets of the layers, in the style of [`swim_sim::fuzz_targets`]. The binaries in
+//! `extras/fuzz` call them, and tests use them to replay the corpus.
+
+mod consistent_views;
+mod kv;
+mod messages;
+mod replay_attacks;
+
+use swim_sim::fuzz_targets::FuzzTarget;
+
+pub use consistent_views::fuzz_consistent_views;
+pub use kv::fuzz_kv_store;
+pub use messages::fuzz_messaging;
+pub use replay_attacks::fuzz_replay_attacks;
+
+/// All fuzz targets of the layers.
+pub const TARGETS: &[FuzzTarget] = &[
+    FuzzTarget { name: "messages", run: fuzz_messaging },
+    FuzzTarget { name: "replay_attacks", run: fuzz_replay_attacks },
+    FuzzTarget { name: "kv", run: fuzz_kv_store },
+    FuzzTarget { name: "views", run: fuzz_consistent_views },
+];

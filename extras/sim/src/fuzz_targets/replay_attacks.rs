@@ -1,0 +1,57 @@
+//! Fuzzes replay attacks on the messaging layer.
+
+use core::time::Duration;
+
+use swim_messages::{CAPABILITY, Event, HeapMemory, Messages, MessagesConfig, PayloadKind};
+use swim_protocol::layer::Layer;
+use swim_protocol::storage::Growable;
+use swim_protocol::{Instant, Node, NodeId};
+use swim_sim::fuzz_targets::{MessageCarrier, fuzz_replay_attacks_on};
+
+const DIRECT_MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs [`swim_sim::fuzz_targets::fuzz_replay_attacks`] with the messaging layer.
+///
+/// # Panics
+///
+/// Panics if an invariant is violated.
+pub fn fuzz_replay_attacks(bytes: &[u8]) {
+    fuzz_replay_attacks_on(CAPABILITY, start_carrier, bytes);
+}
+
+fn start_carrier(node: &Node<u16, Growable>, now: Instant) -> Box<dyn MessageCarrier> {
+    let run = (node.id(), node.local().generation);
+    let (config, memory) = (MessagesConfig::lan(), HeapMemory::default());
+    Box::new(Carrier(Messages::new(config, memory, run, node.layer_secret(), now)))
+}
+
+struct Carrier(Messages<HeapMemory>);
+
+impl MessageCarrier for Carrier {
+    fn layer(&mut self) -> &mut dyn Layer<u16, Growable> {
+        &mut self.0
+    }
+
+    fn send(
+        &mut self,
+        node: &Node<u16, Growable>,
+        to: Option<NodeId>,
+        message: &[u8],
+        now: Instant,
+    ) {
+        let payload = (PayloadKind::Message, message);
+        // Sending fails if the log is full, or if the recipient is unknown or the sender itself.
+        match to {
+            Some(to) => _ = self.0.send_to(node, to, payload, DIRECT_MESSAGE_TIMEOUT, now),
+            None => _ = self.0.broadcast(message, now),
+        }
+    }
+
+    fn poll_message(&mut self) -> Option<Vec<u8>> {
+        loop {
+            if let Event::Message { bytes, .. } = self.0.poll_event()? {
+                return Some(bytes.to_vec());
+            }
+        }
+    }
+}

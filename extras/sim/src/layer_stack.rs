@@ -1,0 +1,98 @@
+//! The layers of one simulated process, combined into a single layer.
+
+use swim_messages::Event as MessagesEvent;
+use swim_protocol::internals::fnv1a;
+use swim_protocol::layer::{Layer, WritePacket};
+use swim_protocol::{AcceptedPacket, Event, Instant, NodeId, Transmit};
+use swim_sim::{SimAddress, SimNode, SimStorage};
+use swim_state::Replica;
+use swim_views::Views;
+
+use crate::messaging::{MessageEvent, MessageEventKind};
+use crate::messaging_layer::MessagingLayer;
+
+/// Runs the layers in the order of its fields, reads their events and counts their traffic.
+pub(crate) struct LayerStack {
+    pub messages: Option<MessagingLayer>,
+    pub replica: Option<Replica>,
+    pub views: Option<Views>,
+    message_events: Vec<(NodeId, MessageEventKind)>,
+    bytes_sent: u64,
+}
+
+impl LayerStack {
+    pub fn new(
+        messages: Option<MessagingLayer>,
+        replica: Option<Replica>,
+        views: Option<Views>,
+    ) -> Self {
+        Self { messages, replica, views, message_events: Vec::new(), bytes_sent: 0 }
+    }
+
+    /// Returns the events of the messaging layer since the last call, with the timestamp `at`.
+    pub fn take_message_events(&mut self, at: Instant) -> impl Iterator<Item = MessageEvent> {
+        self.read_events();
+        self.message_events.drain(..).map(move |(from, kind)| MessageEvent { at, from, kind })
+    }
+
+    /// Returns the number of bytes sent since the last call.
+    pub fn take_bytes_sent(&mut self) -> u64 {
+        core::mem::take(&mut self.bytes_sent)
+    }
+
+    fn read_events(&mut self) {
+        while self.replica.as_mut().is_some_and(|replica| replica.poll_event().is_some()) {}
+        let Some(messages) = &mut self.messages else { return };
+        while let Some(event) = messages.poll_event() {
+            self.message_events.push(match event {
+                MessagesEvent::Message { from, bytes, .. } => {
+                    (from, MessageEventKind::Message(bytes.len(), fnv1a(bytes)))
+                }
+                MessagesEvent::Missed { from, bytes } => (from, MessageEventKind::Missed(bytes)),
+                MessagesEvent::Delivered(receipt) => (receipt.to, MessageEventKind::Delivered),
+                MessagesEvent::TimedOut(receipt) => (receipt.to, MessageEventKind::TimedOut),
+                _ => continue,
+            });
+        }
+    }
+
+    fn layers(&mut self) -> impl Layer<SimAddress, SimStorage> {
+        (&mut self.messages, (&mut self.replica, &mut self.views))
+    }
+}
+
+impl Layer<SimAddress, SimStorage> for LayerStack {
+    fn handle_packet(&mut self, node: &mut SimNode, received: &AcceptedPacket<'_>, now: Instant) {
+        self.layers().handle_packet(node, received, now);
+    }
+
+    fn handle_event(&mut self, node: &SimNode, event: &Event<SimAddress>) {
+        self.layers().handle_event(node, event);
+    }
+
+    fn handle_timeout(&mut self, node: &mut SimNode, now: Instant) {
+        self.layers().handle_timeout(node, now);
+    }
+
+    fn poll_transmit(
+        &mut self,
+        now: Instant,
+        write: &mut WritePacket<'_, SimAddress>,
+    ) -> Option<Transmit<SimAddress>> {
+        // A message is only acknowledged and advertised to peers after the application has read it.
+        self.read_events();
+        let transmit = self.layers().poll_transmit(now, write)?;
+        self.bytes_sent += transmit.len as u64;
+        Some(transmit)
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        let layers: [&dyn Layer<SimAddress, SimStorage>; 3] =
+            [&self.messages, &self.replica, &self.views];
+        layers.into_iter().filter_map(Layer::poll_timeout).min()
+    }
+
+    fn flush(&mut self, node: &SimNode, requested_at: Instant, now: Instant) -> Option<Instant> {
+        self.layers().flush(node, requested_at, now)
+    }
+}

@@ -1,0 +1,138 @@
+//! Commands and local faults that overlap, on a healthy network. Unlike a fault schedule, this
+//! exempts no member, so the outcome can be checked exactly.
+
+use std::time::Duration;
+
+use proptest::prelude::*;
+use swim_protocol::{Event, Lifecycle, Status};
+use swim_sim::{Cluster, ClusterAction, Failure, Scenario, SimStorage, storage};
+
+use swim_test_support::random_cases;
+
+const SECOND: Duration = Duration::from_secs(1);
+const MEMBERS: u8 = 4;
+const FAILURES: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../proptest-regressions/commands.txt");
+
+proptest! {
+    #![proptest_config(random_cases(100, FAILURES))]
+
+    #[test]
+    fn the_latest_command_takes_effect_whatever_preceded_it(
+        seed: u64,
+        storage in any_storage(),
+        commands in prop::collection::vec((command(), prop_oneof![0..3u16, 0..3_000u16]), 1..12),
+    ) {
+        let outcome = run_commands(formed(seed, storage, MEMBERS), &commands);
+        outcome.map_err(|failure| TestCaseError::fail(failure.to_string()))?;
+    }
+
+    /// Many rules restart a timer. None may do so forever.
+    #[test]
+    fn a_crash_is_reported_while_all_survivors_are_disturbed(
+        seed: u64,
+        storage in any_storage(),
+        survivors in 1..MEMBERS,
+        pattern in prop::collection::vec((disturbance(), 1_000..3_000u16), 1..3),
+    ) {
+        let outcome = disturb_until_reported(formed(seed, storage, survivors + 1), &pattern);
+        outcome.map_err(|failure| TestCaseError::fail(failure.to_string()))?;
+    }
+}
+
+fn any_storage() -> impl Strategy<Value = SimStorage> {
+    prop::sample::select(vec![storage::server(64, 16), storage::embedded(8, 8)])
+}
+
+/// Returns a command for node 0.
+fn command() -> impl Strategy<Value = ClusterAction> {
+    prop_oneof![
+        Just(ClusterAction::Leave(0)),
+        Just(ClusterAction::Rejoin(0)),
+        Just(ClusterAction::Wake(0)),
+        any::<u8>().prop_map(|seconds| ClusterAction::Sleep(0, seconds)),
+        any::<u8>().prop_map(|byte| ClusterAction::SetMetadata(0, byte)),
+    ]
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Disturbance {
+    Stall(u16),
+    ClockJump(i32),
+    Sleep,
+    NewMetadata,
+}
+
+fn disturbance() -> impl Strategy<Value = Disturbance> {
+    prop_oneof![
+        2 => (100..3_000u16).prop_map(Disturbance::Stall),
+        1 => (-500..3_000).prop_map(Disturbance::ClockJump),
+        1 => Just(Disturbance::Sleep),
+        1 => Just(Disturbance::NewMetadata),
+    ]
+}
+
+fn formed(seed: u64, storage: SimStorage, members: u8) -> Cluster {
+    let mut cluster = Cluster::new(Scenario::new("commands", seed, storage));
+    cluster.add_nodes(members.into());
+    cluster.join_all(0);
+    cluster.run_until_formed().unwrap_or_else(|failure| panic!("{failure}"));
+    cluster
+}
+
+/// Runs each command and the pause after it, in milliseconds.
+fn run_commands(mut cluster: Cluster, commands: &[(ClusterAction, u16)]) -> Result<(), Failure> {
+    let mut is_member = true;
+    for &(command, pause) in commands {
+        match command {
+            ClusterAction::Leave(_) => is_member = false,
+            ClusterAction::Rejoin(_) => is_member = true,
+            _ => {}
+        }
+        cluster.apply_action(command)?;
+        cluster.apply_action(ClusterAction::Wait(pause))?;
+    }
+    if is_member {
+        cluster.apply_action(ClusterAction::Wake(0))?;
+        cluster.expect_within(3 * SECOND, "all see the member", Cluster::all_see_the_truth)?;
+    } else {
+        cluster.expect_within(3 * SECOND, "the leave completes", |cluster| {
+            cluster.node(0).is_some_and(|node| node.lifecycle() == Lifecycle::Left)
+                && cluster.statuses_seen_by_peers(0).all(|(_, it)| it == Some(Status::Left))
+        })?;
+    }
+    cluster.run_for(10 * SECOND)?;
+    let is_failure = |event| matches!(event, Event::MemberSuspected(_) | Event::MemberDead(_));
+    cluster.expect("nothing fails", !cluster.events().iter().any(|it| is_failure(it.event)))
+}
+
+/// Crashes the last member, and repeats `pattern` on all others. Each disturbance is followed by
+/// that many quiet milliseconds.
+fn disturb_until_reported(
+    mut cluster: Cluster,
+    pattern: &[(Disturbance, u16)],
+) -> Result<(), Failure> {
+    let crashed = cluster.len() - 1;
+    cluster.crash_host(crashed);
+    let end = cluster.now().saturating_add(180 * SECOND);
+    for (round, &(disturbance, quiet)) in pattern.iter().cycle().enumerate() {
+        if (0..crashed).all(|node| cluster.status_seen_by(node, crashed) == Some(Status::Dead)) {
+            break;
+        }
+        cluster.expect("the crash is reported", cluster.now() < end)?;
+        let mut millis = 0;
+        for node in 0..crashed as u8 {
+            let action;
+            (action, millis) = match disturbance {
+                Disturbance::Stall(millis) => (ClusterAction::Freeze(node, millis), millis),
+                Disturbance::ClockJump(millis) => (ClusterAction::JumpClock(node, millis), 0),
+                // A node sleeps for a second, and must then stay awake for a whole probe.
+                Disturbance::Sleep => (ClusterAction::Sleep(node, 0), 3_000),
+                Disturbance::NewMetadata => (ClusterAction::SetMetadata(node, round as u8), 0),
+            };
+            cluster.apply_action(action)?;
+        }
+        cluster.apply_action(ClusterAction::Wait(millis + quiet))?;
+    }
+    Ok(())
+}

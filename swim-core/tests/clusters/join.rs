@@ -1,0 +1,137 @@
+//! Short convergence tests: simultaneous joins, a late join, lost rows, a restart of all nodes, and
+//! a partition that outlasts the tombstone timeout.
+
+use std::time::Duration;
+
+use swim_experiments::{ExperimentResult, SWIM_SIM};
+use swim_protocol::{Config, Node};
+use swim_sim::{CheckLevel, Cluster, Failure, Scenario, storage, test_rng_seeds};
+
+type Outcome = Result<(), Failure>;
+
+const fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+fn run_experiment(line: &str) -> Vec<ExperimentResult> {
+    SWIM_SIM.run_command_line(line).expect("an experiment")
+}
+
+/// Returns the longest time until all member tables were correct.
+fn max_convergence_time(column: &ExperimentResult) -> f64 {
+    let max_convergence_time = column.metric_value("all_views_correct_max_s");
+    println!("{}: {max_convergence_time:?} s", column.command);
+    max_convergence_time.unwrap_or(f64::INFINITY)
+}
+
+#[test]
+fn a_hundred_nodes_join_through_one_seed() {
+    let columns = run_experiment("views joins --loss 0,50,300 --limit 30s --nodes 101 --seeds 3");
+    for (column, limit) in columns.iter().zip([6.0, 8.0, 25.0]) {
+        assert!(max_convergence_time(column) <= limit);
+        assert_eq!(column.metric_value("false_deaths"), Some(0.0));
+    }
+}
+
+/// The nodes that join first must not depend on gossip to learn of the last ones.
+#[test]
+fn sixteen_nodes_that_start_at_once_converge_in_half_a_second() {
+    let columns = run_experiment("views joins --within 100ms --limit 30s --nodes 16 --seeds 21");
+    let median = columns[0].metric_value("all_views_correct_p50_s");
+    assert!(median.is_some_and(|median| median <= 0.5), "{median:?}");
+}
+
+#[test]
+fn two_nodes_join_with_small_datagrams() -> Outcome {
+    let name = "two_nodes_join_with_small_datagrams";
+    for seed in test_rng_seeds(1..4) {
+        for (nodes, max_datagram_len) in [(2, 1_400), (2, 127), (33, 127)] {
+            let config = Config::lan().with_max_datagram_len(max_datagram_len);
+            let scenario = Scenario::new(name, seed, storage::server(64, 0));
+            let mut cluster = Cluster::new(Scenario { config, ..scenario });
+            cluster.add_nodes(nodes);
+            cluster.join_all(0);
+            let met = cluster.run_until(seconds(30), Cluster::all_tables_complete)?;
+            cluster.expect("all know all", met.is_some())?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_joining_node_knows_the_cluster_before_the_cluster_knows_it() -> Outcome {
+    let name = "a_joining_node_knows_the_cluster_before_the_cluster_knows_it";
+    for seed in test_rng_seeds(1..4) {
+        let mut cluster = Cluster::new(Scenario::new(name, seed, storage::server(128, 0)));
+        cluster.add_nodes(100);
+        cluster.fill_tables();
+        cluster.run_for(seconds(60))?;
+        cluster.add_nodes(1);
+        cluster.join(100, 17);
+        let knows_all = |cluster: &Cluster| cluster.node(100).map_or(0, Node::live_count) == 101;
+        let own = cluster.run_until(seconds(2), knows_all)?;
+        cluster.expect("it knows the cluster within two seconds", own.is_some())?;
+        // More than a hundred rows of 20 bytes have arrived.
+        let bytes = cluster.node_traffic(100).bytes_in;
+        cluster.expect("it has a copy of the table", (2_000..100_000).contains(&bytes))?;
+        let all = cluster.run_until(seconds(20), Cluster::all_tables_complete)?;
+        cluster.expect("the cluster knows it", all.is_some())?;
+    }
+    Ok(())
+}
+
+#[test]
+fn lost_table_rows_are_restored() {
+    let line = "views lost-rows --rows 5 --forgetful 3 --limit 10s --nodes 64 --seeds 3";
+    let max_convergence_time = max_convergence_time(&run_experiment(line)[0]);
+    assert!(max_convergence_time > 0.0, "nothing was wrong");
+    assert!(max_convergence_time <= 10.0);
+}
+
+#[test]
+fn after_a_restart_of_all_nodes_only_the_current_processes_are_known() {
+    for (options, limit) in [("", 5.0), ("--gone 3", 30.0), ("--gone 3 --port-unreachable", 30.0)] {
+        let line = format!("views restarts {options} --limit 30s --nodes 60 --seeds 3");
+        assert!(max_convergence_time(&run_experiment(&line)[0]) <= limit);
+    }
+}
+
+#[test]
+fn nodes_that_crashed_together_find_each_other_through_their_snapshots() {
+    let columns = run_experiment("views outage --gone 4 --limit 1m --nodes 40 --seeds 3");
+    assert!(max_convergence_time(&columns[0]) <= 60.0);
+}
+
+#[test]
+fn halves_merge_after_their_tombstones_expired() -> Outcome {
+    let name = "halves_merge_after_their_tombstones_expired";
+    for seed in test_rng_seeds(1..3) {
+        for minority in [20, 4] {
+            let config = Config::lan().with_tombstone_timeout(seconds(30));
+            let scenario = Scenario::new(name, seed, storage::server(64, 0));
+            let checks = CheckLevel::Light;
+            let mut cluster = Cluster::new(Scenario { config, checks, ..scenario });
+            cluster.add_nodes(40);
+            (0..3).for_each(|seed| cluster.join_all(seed * 13));
+            cluster.run_for(seconds(60))?;
+            cluster.network.partition(&[&Vec::from_iter(0..minority)]);
+            cluster.run_for(seconds(120))?;
+            let rows = |node| cluster.node(node).map_or(0, |node| node.members().count());
+            let is_forgotten = rows(0) == minority && rows(39) == 40 - minority;
+            cluster.expect("no half remembers the other one", is_forgotten)?;
+            cluster.network.heal_partitions();
+            let met = cluster.run_until(seconds(120), Cluster::all_tables_agree)?;
+            println!("seed {seed}, {minority} in the minority: equal after {met:?}");
+            cluster.expect("they are one cluster again", met.is_some())?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn sync_traffic_scales_with_the_number_of_changes() {
+    let columns = run_experiment("idle --changes 0,1 --duration 1m --nodes 50 --seeds 1");
+    let [quiet, busy] = [0, 1]
+        .map(|column| columns[column].metric_value("bytes_per_node_and_second").unwrap_or(0.0));
+    assert!(quiet > 20.0 && busy > 2.0 * quiet, "{quiet} {busy}");
+}

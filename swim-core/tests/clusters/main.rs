@@ -1,0 +1,40 @@
+//! Simulated clusters in virtual time, with network faults, host faults and faulty members. Every
+//! run is determined by its seed.
+
+mod support;
+
+mod accuracy;
+mod attacks;
+mod commands;
+mod constrained_paths;
+mod corpus;
+mod decisions;
+mod detection;
+mod dissemination;
+mod encrypted_port_unreachable;
+mod endurance;
+mod exhaustive_faults;
+mod experiments;
+mod fault_injection;
+mod faults;
+mod fill_tables;
+mod flapping;
+mod histories;
+mod id_conflicts;
+mod invariants;
+mod isolation;
+mod join;
+mod merge;
+mod missed_departures;
+mod mixed_limits;
+mod monitors;
+mod partial_views;
+mod paused;
+mod radio;
+mod recovery;
+mod reflection;
+mod restarts;
+mod seeds;
+mod sleep;
+mod snapshots;
+mod wan;
