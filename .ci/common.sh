@@ -85,8 +85,8 @@ require_property_modules() {
 test_properties() {
     local seed=${PROPTEST_RNG_SEED:-$((RANDOM << 15 | RANDOM))}
     echo "properties: PROPTEST_RNG_SEED=$seed PROPTEST_CASES=$1"
-    PROPTEST_RNG_SEED=$seed PROPTEST_CASES=$1 $TEST_COMMAND --tests --no-fail-fast -- \
-        "${PROPERTY_MODULES[@]}" --skip the_fuzz_corpus
+    PROPTEST_RNG_SEED=$seed PROPTEST_CASES=$1 $TEST_COMMAND --no-fail-fast \
+        "${PROPERTY_TARGETS[@]}" -- "${PROPERTY_MODULES[@]}" --skip the_fuzz_corpus
 }
 
 # Checks the formatting of the workspaces in WORKSPACES.

@@ -76,7 +76,7 @@ jobs:
           - .ci/run long_sockets
           - .ci/run long_results
           - .ci/run examples sizes chips
-          - .ci/run msrv_rest packages
+          - .ci/run msrv_rest big_endian packages
           - extras/.ci/run long_clusters long_results
           - extras/.ci/run long_properties
           - extras/.ci/run long_fuzz
@@ -89,7 +89,7 @@ jobs:
           - extras/.ci/run long_soak
           - extras/.ci/run long_serf serf_clusters
           - extras/.ci/run benches raft transports
-          - extras/.ci/run platforms msrv_rest
+          - extras/.ci/run platforms renode msrv_rest
           - extras/.ci/run packages dist
     runs-on: ubuntu-latest
     timeout-minutes: 360
@@ -115,7 +115,7 @@ jobs:
   advisories:
     strategy:
       matrix:
-        workspace: [., extras, extras/c, swim-embassy/firmware]
+        workspace: [., extras, extras/c, extras/embassy-messages/firmware, swim-embassy/firmware]
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v5

@@ -5,7 +5,7 @@
 //! cargo run -p swim-protocol --example event_loop -F alloc -- 127.0.0.1:7002 127.0.0.1:7001
 //! ```
 //!
-//! The first command bootstraps a cluster, and the second joins it. A `swim agent` can also serve
+//! The first command bootstraps a cluster, and the second joins it. Any other member can also serve
 //! as the seed. `SWIM_NAME` sets the member's name, and `SWIM_KEY_FILE` the path of the cluster's
 //! key file. Type `leave` to leave gracefully. Ctrl-C acts as a crash, which the other members
 //! detect.

@@ -251,7 +251,8 @@ pub type WritePacket<'w, A> =
 ///
 /// `A` and `S` are the address and storage types of the [`Node`]. A layer that is generic over both
 /// runs unchanged under every driver: a hand-written loop, `swim-tokio`, `swim-embassy` and the
-/// simulator.
+/// simulator. To call a method such as `poll_timeout` on such a layer yourself, name the types, as
+/// in `Layer::<A, S>::poll_timeout(&layer)`.
 ///
 /// This trait is also implemented for `()` (no layer), for `Option` (a layer that can be disabled),
 /// for pairs of layers, and for mutable references and boxes, including `Box<dyn Layer<A, S>>`.

@@ -11,8 +11,8 @@ use super::{KEY_LEN, Key, KeyError, KeyRing};
 const MAX_DECODED_LEN: usize = 96;
 
 impl KeyRing {
-    /// Parses the contents of a key file, as written by `swim keygen`. The file has one
-    /// Base64-encoded key per line, starting with the primary key, and `#` starts a comment.
+    /// Parses the contents of a key file. The file has one Base64-encoded key per line, starting
+    /// with the primary key, and `#` starts a comment. `openssl rand -base64 32` prints a new key.
     /// Zeroize `text` once you no longer need it.
     ///
     /// ```
@@ -53,7 +53,9 @@ impl KeyRing {
 #[non_exhaustive]
 pub enum KeyTextError {
     /// A line is not valid Base64, or is far too long.
-    #[error("line {line} is not {KEY_LEN} bytes in Base64; create a key with `swim keygen`")]
+    #[error(
+        "line {line} is not {KEY_LEN} bytes in Base64; create a key with `openssl rand -base64 32`"
+    )]
     Malformed {
         /// The line number, starting at 1.
         line: usize,

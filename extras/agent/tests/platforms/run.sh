@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
-# Runs the code on other platforms, in emulators: `run.sh [windows] [arm] [powerpc]`.
+# Runs the code on other platforms, in emulators: `run.sh [windows] [arm]`.
 #
-#   windows, arm  runs an agent under Wine or for ARMv7 with native agents: see mixed.py
-#   powerpc       checks the wire format test vectors on a 32-bit big-endian CPU
+# Each runs an agent under Wine or for ARMv7 with native agents: see mixed.py.
 #
-# Requires root, and the Debian packages that the step `platforms` of .ci/run installs.
+# Requires root, and the Debian packages that the step `platforms` of extras/.ci/run installs.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-cd "$here/../../../.."
-target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+cd "$here/../../.."
+target=$(realpath -m "${CARGO_TARGET_DIR:-../target}")
 
 try_windows() {
     local build=$target/x86_64-pc-windows-gnu/debug
@@ -21,13 +20,6 @@ try_arm() {
     local triple=armv7-unknown-linux-gnueabihf
     CARGO_TARGET_ARMV7_UNKNOWN_LINUX_GNUEABIHF_LINKER=arm-linux-gnueabihf-gcc build_agents "$triple"
     try_mixed qemu-arm -L /usr/arm-linux-gnueabihf "$target/$triple/debug/swim"
-}
-
-try_powerpc() {
-    rustup target add powerpc-unknown-linux-gnu
-    CARGO_TARGET_POWERPC_UNKNOWN_LINUX_GNU_LINKER=powerpc-linux-gnu-gcc \
-        CARGO_TARGET_POWERPC_UNKNOWN_LINUX_GNU_RUNNER="qemu-ppc -L /usr/powerpc-linux-gnu" \
-        cargo test --package swim-core-tests --test wire --target powerpc-unknown-linux-gnu
 }
 
 # Builds the native agent and the agent for the given target.
@@ -44,7 +36,7 @@ try_mixed() {
         "$here/mixed.py" "$target/debug/swim" "$@"
 }
 
-[ $# -gt 0 ] || set -- windows arm powerpc
+[ $# -gt 0 ] || set -- windows arm
 for platform in "$@"; do
     "try_$platform"
 done

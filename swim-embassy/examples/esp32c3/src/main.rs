@@ -79,7 +79,7 @@ async fn main(spawner: Spawner) {
         println!("{NAME} has address {address}, joining {SEED}");
     }
     if let Some(text) = KEYS {
-        let keys = KeyRing::from_text(text).expect("keys from `swim keygen`");
+        let keys = KeyRing::from_text(text).expect("one Base64 key per line");
         // This device has no wall clock, so it adopts the time of the other members.
         let nonces = NonceParams { salt: hardware_random_u64(), seconds: 0 };
         swim.set_keys(keys, EncryptionMode::Require, nonces).expect("short metadata");
