@@ -9,7 +9,7 @@ use swim_protocol::storage::Growable;
 use swim_protocol::{AcceptedPacket, Event, Instant, Transmit};
 use tokio::sync::oneshot;
 
-use crate::layer::Extension;
+use super::extension::Extension;
 use crate::shared::Node;
 
 /// A layer that can be boxed, and downcast by its handle.

@@ -7,10 +7,10 @@ use swim_protocol::layer::Layer;
 use swim_protocol::{Instant, Layered};
 use tokio::task;
 
-use crate::layer::Extension;
 use crate::network::{DatagramInfo, PortUnreachable};
 
 use super::Runner;
+use super::extension::Extension;
 
 /// The number of datagrams to read before yielding to other tasks.
 const BATCH_LEN: usize = 128;
