@@ -11,8 +11,8 @@ mod quic;
 use std::error::Error;
 use std::net::SocketAddr;
 
-use swim_tokio::net::{Inbox, Transport};
-use swim_tokio::{Config, Swim};
+use swim_cluster::net::{Inbox, Transport};
+use swim_cluster::{Config, Swim};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 use quic::QuicTransport;
