@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
@@ -33,7 +33,8 @@ async fn member(name: &str, seeds: &[String]) -> Result {
             let mut names: Vec<_> =
                 members.iter().map(|it| it.display_name().to_string()).collect();
             names.sort();
-            println!("{}", names.join(" "));
+            // Writing fails only if the demo is gone, and then this member is about to leave.
+            let _ = writeln!(io::stdout(), "{}", names.join(" "));
         }
     });
 
