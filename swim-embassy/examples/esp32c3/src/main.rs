@@ -22,7 +22,7 @@ use swim_embassy::{Endpoint, Options, Resources, Swim};
 
 const NETWORK: &str = "my-network";
 const PASSWORD: &str = "my-password";
-/// The address of any cluster member, such as `swim agent` on a server or another microcontroller.
+/// The address of any cluster member, such as a server or another microcontroller.
 const SEED: Endpoint = Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
 /// The name of this member, which must be unique in the cluster.
 const NAME: &str = "esp32-1";
@@ -79,7 +79,7 @@ async fn main(spawner: Spawner) {
         println!("{NAME} has address {address}, joining {SEED}");
     }
     if let Some(text) = KEYS {
-        let keys = KeyRing::from_text(text).expect("keys from `swim keygen`");
+        let keys = KeyRing::from_text(text).expect("one Base64 key per line");
         // This device has no wall clock, so it adopts the time of the other members.
         let nonces = NonceParams { salt: hardware_random_u64(), seconds: 0 };
         swim.set_keys(keys, EncryptionMode::Require, nonces).expect("short metadata");
