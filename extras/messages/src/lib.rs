@@ -1,8 +1,9 @@
 //! Reliable broadcasts, direct messages and queries for the members of a SWIM cluster.
 //!
 //! [`Messages`] is a sans-IO state machine that runs alongside a [`Node`](swim_protocol::Node) and
-//! uses only its public API. It needs no sockets, clock, threads or allocator. `swim-tokio` and
-//! `swim-embassy` already include it, so you only need this crate if you write your own event loop.
+//! uses only its public API. It needs no sockets, clock, threads or allocator. `swim-cluster` and
+//! `swim-embassy-messages` already include it, so you only need this crate if you write your own
+//! event loop.
 //!
 //! - **Broadcast** ([`Messages::broadcast`]): every member that stays alive delivers the message
 //!   once, in the order in which it was sent, or reports [`Event::Missed`].

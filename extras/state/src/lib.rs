@@ -6,7 +6,7 @@
 //! are no conflicts. The *KV store* holds values that any member can write and that outlive their
 //! writer.
 //!
-//! `swim-tokio` includes this crate, so you only need to use it directly if you write your own
+//! `swim-cluster` includes this crate, so you only need to use it directly if you write your own
 //! event loop.
 //!
 //! # The loop

@@ -37,7 +37,7 @@
 //!
 //! A new cluster has no view until an operator [bootstraps](Views::bootstrap) it, which is needed
 //! only once. **Never restore a voter's data directory from a backup**, because a voter that has
-//! forgotten a vote can elect a second leader. See `docs/consensus.md` in the repository for
+//! forgotten a vote can elect a second leader. See `extras/docs/consensus.md` in the repository for
 //! operations, and [`swim_views`] for the protocol and its guarantees.
 
 mod driver;
