@@ -120,7 +120,7 @@ impl<A: Address, S: Storage, L: Layer<A, S>, N: BorrowMut<Node<A, S>>> Layered<A
     /// Returns the node's next event, like [`Node::poll_event`].
     ///
     /// This method also delivers the event to the layers, so call it after every input even if the
-    /// application ignores events.
+    /// application ignores events. A layer may queue packets in response, so poll those afterward.
     #[must_use]
     pub fn poll_event(&mut self) -> Option<Event<A>> {
         let node = self.node.borrow_mut();
@@ -360,8 +360,8 @@ pub trait Layer<A: Address, S: Storage> {
 
     /// Flushes pending data ahead of a leave that the application requested at `requested_at`.
     ///
-    /// Returns `None` if the layer has nothing left to send or has given up. Otherwise, returns a
-    /// time after `now` at which to call this method again.
+    /// Returns `None` if the layer has nothing left to send or has given up. Otherwise, returns the
+    /// time at which to call this method again.
     fn flush(&mut self, node: &Node<A, S>, requested_at: Instant, now: Instant) -> Option<Instant> {
         None
     }

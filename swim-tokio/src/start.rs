@@ -119,8 +119,8 @@ impl Builder {
         Ok((swim, runner))
     }
 
-    /// Binds the socket now instead of at the start. Call [`bind`](Self::bind) or
-    /// [`transport`](Self::transport) first.
+    /// Binds the socket now instead of at the start. A later call of [`bind`](Self::bind) or
+    /// [`transport`](Self::transport) closes it again.
     ///
     /// Call this method before you read the state for [`resume`](Self::resume). Once this member
     /// has the port, its previous process has stopped, and can no longer save a later incarnation.
@@ -185,11 +185,10 @@ impl Builder {
             node.set_address_filter(predicate);
         }
         #[cfg(feature = "crypto")]
-        if let Some(keys) = self.keys.clone() {
+        if let Some((keys, mode)) = self.encryption.clone() {
             let nonces = crate::random::new_nonce_params(clock.unix_time())
                 .map_err(BindError::NoRandomness)?;
-            node.set_keys(keys, self.encryption_mode, nonces, now)
-                .map_err(BindError::MetadataTooLong)?;
+            node.set_keys(keys, mode, nonces, now).map_err(BindError::MetadataTooLong)?;
         }
         Ok(node)
     }

@@ -67,7 +67,7 @@ impl Builder {
         allow(networks: impl IntoIterator<Item = Network>);
         transport(transport: Transport);
         keys(keys: KeyRing);
-        encryption_mode(mode: EncryptionMode);
+        keys_with_mode(keys: KeyRing, mode: EncryptionMode);
         join(seed: impl Into<Seed>);
         join_all(seeds: impl IntoIterator<Item = impl Into<Seed>>);
         join_timeout(timeout: Duration);

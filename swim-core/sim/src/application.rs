@@ -40,7 +40,7 @@ pub trait Application: Any {
     /// Creates the layer of a process that is starting or restarting.
     fn start(&mut self, host: &mut Host<'_>, node: &SimNode) -> Box<dyn SimLayer>;
 
-    /// Is called after each input or command, once the node's packets and events have been polled.
+    /// Called after each input or command, once the node's packets and events have been polled.
     /// `layer` is the value that [`start`](Self::start) returned.
     ///
     /// # Errors
@@ -50,7 +50,7 @@ pub trait Application: Any {
         Ok(())
     }
 
-    /// Is called when a running process crashes or is killed.
+    /// Called when a running process crashes or is killed.
     fn stop(&mut self, host: &mut Host<'_>) {}
 }
 

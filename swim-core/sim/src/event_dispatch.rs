@@ -259,7 +259,13 @@ impl Cluster {
         while self.transmit_next(index)? {
             outputs.next().ok_or(Violation::EndlessOutput)?;
         }
+        let mut has_events = false;
         while self.poll_event(index)? {
+            outputs.next().ok_or(Violation::EndlessOutput)?;
+            has_events = true;
+        }
+        // A layer may have queued packets in response to the events.
+        while has_events && self.transmit_next(index)? {
             outputs.next().ok_or(Violation::EndlessOutput)?;
         }
         self.notify_application_of_input(index)

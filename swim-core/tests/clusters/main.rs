@@ -24,6 +24,7 @@ mod id_conflicts;
 mod invariants;
 mod isolation;
 mod join;
+mod layers;
 mod merge;
 mod missed_departures;
 mod mixed_limits;

@@ -52,6 +52,16 @@ fn a_layer_is_announced_and_receives_events() {
 }
 
 #[test]
+fn a_layer_can_send_at_once_in_response_to_an_event() {
+    let (mut world, [(swim, leaver), (_, other)]) = two_boards();
+    result_of(&mut world, 1, swim.leave());
+    for _ in 0..1_000 {
+        world.run_for(AT_ONCE);
+        assert!(!leaver.call(|it, _| it.awaits_poll) && !other.call(|it, _| it.awaits_poll));
+    }
+}
+
+#[test]
 fn a_leave_waits_for_the_layer() {
     let (mut world, [(swim, sender), (other, receiver)]) = two_boards();
     sender.call(|reports, _| reports.send(id(2), 7, swim_embassy::now() + secs(3)));

@@ -18,6 +18,8 @@ pub struct Reports {
     pub received: VecDeque<(NodeId, u32)>,
     /// The members whose joins the node has reported.
     pub joined: Vec<NodeId>,
+    /// Whether the layer has not been asked for packets since the last event.
+    pub awaits_poll: bool,
     outgoing: Option<(NodeId, u32)>,
     /// When `outgoing` may be sent, or `None` once that time has come.
     held_until: Option<Instant>,
@@ -46,6 +48,7 @@ impl<A: Address, S: Storage> Layer<A, S> for Reports {
     }
 
     fn handle_event(&mut self, _: &Node<A, S>, event: &Event<A>) {
+        self.awaits_poll = true;
         if let Event::MemberJoined(_) = event {
             self.joined.extend(event.member());
         }
@@ -56,6 +59,7 @@ impl<A: Address, S: Storage> Layer<A, S> for Reports {
     }
 
     fn poll_transmit(&mut self, _: Instant, write: &mut WritePacket<'_, A>) -> Option<Transmit<A>> {
+        self.awaits_poll = false;
         if self.held_until.is_some() {
             return None;
         }

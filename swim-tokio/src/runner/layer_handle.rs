@@ -51,8 +51,11 @@ impl<L: 'static> LayerHandle<L> {
     /// `poll` runs in the member's task, at once and then after each round of datagrams, timers and
     /// calls. It must be quick. To queue packets, use [`call`](Self::call) instead.
     ///
-    /// If the future is dropped after `poll` has returned a value, that value is lost. In a
-    /// `select!`, therefore only wait for the output to exist, and then take it with `call`.
+    /// # Cancel safety
+    ///
+    /// If the future is dropped after `poll` has returned a value, that value is lost. To use this
+    /// method in `select!` or with a timeout, let `poll` only check that there is output, and take
+    /// the output with `call` afterward.
     ///
     /// # Errors
     ///

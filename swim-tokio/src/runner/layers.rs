@@ -78,19 +78,27 @@ impl Layer<SocketAddr, Growable> for Layers {
     }
 
     fn handle_packet(&mut self, node: &mut Node, received: &AcceptedPacket<'_>, now: Instant) {
-        self.iter_mut().for_each(|layer| layer.handle_packet(node, received, now));
+        for layer in self.iter_mut() {
+            layer.handle_packet(node, received, now);
+        }
     }
 
     fn handle_event(&mut self, node: &Node, event: &Event<SocketAddr>) {
-        self.iter_mut().for_each(|layer| layer.handle_event(node, event));
+        for layer in self.iter_mut() {
+            layer.handle_event(node, event);
+        }
     }
 
     fn handle_timeout(&mut self, node: &mut Node, now: Instant) {
-        self.iter_mut().for_each(|layer| layer.handle_timeout(node, now));
+        for layer in self.iter_mut() {
+            layer.handle_timeout(node, now);
+        }
     }
 
     fn handle_port_unreachable(&mut self, node: &mut Node, address: SocketAddr, now: Instant) {
-        self.iter_mut().for_each(|layer| layer.handle_port_unreachable(node, address, now));
+        for layer in self.iter_mut() {
+            layer.handle_port_unreachable(node, address, now);
+        }
     }
 
     fn poll_transmit(
@@ -106,7 +114,11 @@ impl Layer<SocketAddr, Growable> for Layers {
     }
 
     fn flush(&mut self, node: &Node, requested_at: Instant, now: Instant) -> Option<Instant> {
-        self.iter_mut().filter_map(|layer| layer.flush(node, requested_at, now)).min()
+        let mut check_times = Vec::new();
+        for layer in self.iter_mut() {
+            check_times.extend(layer.flush(node, requested_at, now));
+        }
+        check_times.into_iter().min()
     }
 }
 
@@ -129,6 +141,7 @@ impl Waiters {
             // A call that has been canceled must not take the output that is meant for the next.
             let Some(caller) = reply.take_if(|caller| !caller.is_closed()) else { return false };
             match poll(layers.get_mut(key)) {
+                // Sending fails only if the caller has canceled the call since the check above.
                 Some(value) => _ = caller.send(value),
                 None => reply = Some(caller),
             }

@@ -319,7 +319,8 @@ impl IncomingQuery {
         let response = QueryResponse { seq: self.seq, payload };
         let message = encode_message_body(payload.len(), |buffer| response.write(buffer));
         let queued = self.driver.call(move |driver, member| driver.respond(member, to, message));
-        queued.await??.await.map_err(|_| SendError::Closed)?
+        let delivery = queued.await??;
+        delivery.await.map_err(|_| SendError::Closed)?
     }
 }
 

@@ -17,6 +17,9 @@ use crate::random::RandomSource;
 use crate::shared::mailbox::{self, Receiver, Sender};
 use crate::shared::{Clock, Closed, MemberInfo};
 
+/// The upper limit of [`Builder::subscriber_capacity`](crate::Builder::subscriber_capacity).
+const MAX_SUBSCRIBER_CAPACITY: usize = 1 << 20;
+
 /// A message from another member, or a notification that messages were lost. All subscribers share
 /// the same payload allocation.
 ///
@@ -167,7 +170,7 @@ pub(crate) struct SharedMessaging {
 
 impl SharedMessaging {
     pub(crate) fn new(options: &Options, random: RandomSource) -> Self {
-        let capacity = options.subscriber_capacity.clamp(1, 1 << 20);
+        let capacity = options.subscriber_capacity.clamp(1, MAX_SUBSCRIBER_CAPACITY);
         Self {
             driver: OnceLock::new(),
             subscribers: MessageSubscribers::new(capacity, options.messages.is_some()),

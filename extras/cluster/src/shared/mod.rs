@@ -85,9 +85,9 @@ impl SharedState {
             None => self.live.lock().remove(&id),
         };
         self.version.fetch_add(1, Ordering::Release);
-        match replica.filter(|_| previous != health) {
-            Some(replica) => replica.notify_watches((id, None)),
-            None => self.notifier.notify(),
+        match replica {
+            Some(replica) if previous != health => replica.notify_watches((id, None)),
+            _ => self.notifier.notify(),
         }
     }
 }

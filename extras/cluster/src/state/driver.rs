@@ -167,8 +167,8 @@ impl Extension for StateDriver {
         if let Some(data_writer) = &mut self.data_writer {
             data_writer.write_if_due(member);
         }
-        // Member watches read those of `swim-tokio`, which learn of a change only after
-        // `member_changed`. A watch on another thread may therefore have been woken too early.
+        // Wake the watches again, because `swim-tokio` publishes a change only after
+        // `member_changed` returns. A watch on another thread may have been woken too early.
         if std::mem::take(&mut self.has_member_changed) {
             self.shared.table.notifier.notify();
         }
