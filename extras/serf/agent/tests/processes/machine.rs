@@ -28,7 +28,8 @@ pub fn swim_program() -> &'static Path {
         let profile = if name == "debug" { "dev" } else { name };
         let status = Command::new(env!("CARGO"))
             .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))
-            .args(["build", "--package", "swim-agent", "--profile", profile, "--target-dir"])
+            // These are the targets of `cargo test` with its features, so nothing is built twice.
+            .args(["build", "--bins", "--examples", "--profile", profile, "--target-dir"])
             .arg(folder.parent().unwrap())
             .status();
         assert!(status.unwrap().success(), "swim cannot be built");
