@@ -93,7 +93,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Adds a member that is known from a previous run. The member is pinged soon, and then
-    /// periodically until it acks or [`LOST_PEER_TIMEOUT`] expires.
+    /// periodically until it acks, for up to 24 hours.
     ///
     /// Returns `false` if the member is known to be alive or to have left, is this node itself, or
     /// has a disallowed address. Also returns `false` if the list already holds
@@ -125,7 +125,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// Peers that were added or found to be alive are removed from `saved_peers`. While this node
     /// [is alone](Self::is_alone), added peers stay in `saved_peers` and are retried. All peers are
-    /// removed after [`LOST_PEER_TIMEOUT`].
+    /// removed after 24 hours.
     #[cfg(feature = "alloc")]
     pub fn add_saved_peers(&mut self, saved_peers: &mut SavedPeers<A>, now: Instant) {
         let now = self.advance_clock(now);
