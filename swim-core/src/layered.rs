@@ -329,7 +329,9 @@ pub trait Layer<A: Address, S: Storage> {
     ) {
     }
 
-    /// Handles an event from the node before the application receives it.
+    /// Handles an event from the node before the application receives it. Packets that are
+    /// queued here are sent at once, so start their timers in
+    /// [`poll_transmit`](Self::poll_transmit).
     fn handle_event(&mut self, node: &Node<A, S>, event: &Event<A>) {}
 
     /// Handles the layer's expired timers. This may also be called before the layer's deadline.
@@ -361,7 +363,9 @@ pub trait Layer<A: Address, S: Storage> {
     /// Flushes pending data ahead of a leave that the application requested at `requested_at`.
     ///
     /// Returns `None` if the layer has nothing left to send or has given up. Otherwise, returns the
-    /// time at which to call this method again.
+    /// time at which to call this method again. It is not called earlier, even if a packet
+    /// completes the work, so return a short polling interval instead of your final deadline.
+    /// The layer must give up by itself, because nothing else limits the wait.
     fn flush(&mut self, node: &Node<A, S>, requested_at: Instant, now: Instant) -> Option<Instant> {
         None
     }

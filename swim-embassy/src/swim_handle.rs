@@ -177,7 +177,8 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, A: Address> Swim<'d, MEMBE
 
     /// Leaves the cluster gracefully, so that other members list this node as left instead of dead.
     /// Completes once the announcement has been fully transmitted, or after `leave_timeout`. It
-    /// first waits for the runner's layer, if any, to [flush](Layer::flush) its data.
+    /// first waits for the runner's layer, if any, to [flush](Layer::flush) its data, which that
+    /// timeout does not limit.
     ///
     /// The announcement is not acknowledged. A datagram counts as sent even if the transport
     /// drops it. While the link is down, the announcement stays queued.
