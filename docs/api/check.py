@@ -13,6 +13,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+DIRECTORY = Path(__file__).resolve().parent
 LIBRARIES = ["swim_protocol", "swim_tokio", "swim_embassy"]
 # The crates whose types may appear in the public API of `swim-tokio`. Exposing any other crate
 # would make upgrading it a breaking change. `futures_core` has the `Stream` trait.
@@ -38,7 +39,7 @@ def check(directory, libraries, allowed):
     for library in libraries:
         signatures = read_signatures(pages / library)
         if library in allowed:
-            problems += foreign_types(signatures, pages, allowed[library])
+            problems += foreign_types(signatures, directory, allowed[library])
         lines = [f"{item}: {plain(signature)}\n" for item, signature in signatures]
         listing = directory / f"{library.replace('_', '-')}.txt"
         if "--write" in sys.argv:
@@ -75,11 +76,13 @@ def plain(signature):
     return " ".join(html.unescape(re.sub(r"<[^>]*>", "", signature)).split())
 
 
-def foreign_types(signatures, pages, allowed):
+def foreign_types(signatures, directory, allowed):
     # Whether these are links depends on the order in which the crates were documented.
-    local_types = {"Self"}
-    for crate in (it for it in allowed if it.startswith("swim_")):
-        local_types |= {item.split("::")[-1] for _, item in read_items(pages / crate)}
+    items = {item for item, _ in signatures}
+    for listing in [*DIRECTORY.glob("*.txt"), *directory.glob("*.txt")]:
+        if listing.stem.replace("-", "_") in allowed:
+            items |= {line.split(": ")[0] for line in listing.read_text().splitlines()}
+    local_types = {"Self"} | {item.split("::")[-1] for item in items}
     problems = []
     for item, signature in signatures:
         crates = set(re.findall(r'title="\w+ (\w+)::', signature))
@@ -96,4 +99,4 @@ def foreign_types(signatures, pages, allowed):
 
 
 if __name__ == "__main__":
-    check(Path(__file__).resolve().parent, LIBRARIES, {"swim_tokio": ALLOWED})
+    check(DIRECTORY, LIBRARIES, {"swim_tokio": ALLOWED})

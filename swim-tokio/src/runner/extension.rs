@@ -85,8 +85,8 @@ pub trait Extension: Layer<SocketAddr, Growable> + Any + Send {
     fn after_send(&mut self, member: &mut Context<'_>) {}
 
     /// Called when a row of [`Swim::members`](crate::Swim::members) has changed or been removed,
-    /// before any watch or event reports that. The last call marks the local member as dead when the
-    /// runner is dropped, which is after [`close`](Self::close).
+    /// before any watch or event reports that. The last call marks the local member as dead when
+    /// the runner is dropped, which is after [`close`](Self::close).
     fn member_changed(&mut self, id: NodeId, member: Option<&MemberInfo>) {}
 
     /// Called when the application wants to leave, and then in each round until it returns `true`.

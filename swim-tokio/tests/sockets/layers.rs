@@ -169,12 +169,12 @@ async fn an_extension_sees_every_datagram_and_every_change_of_a_member() {
     let gate = runner.extend(Gate::default());
     tokio::spawn(runner.run());
     sleep(SETTLE).await;
-    a.leave().await.unwrap();
-    sleep(SETTLE).await;
-
-    let expected = BTreeMap::from([(a.id(), Some(Status::Left)), (b.id(), Some(Status::Alive))]);
-    assert_eq!(gate.call(|gate, _| gate.statuses.clone()).await, Ok(expected));
     let counts = gate.call(|gate, member| (gate.datagrams, member.node().stats().packets_received));
     let (seen, received) = counts.await.unwrap();
     assert_eq!(seen as u64, received);
+
+    a.leave().await.unwrap();
+    sleep(SETTLE).await;
+    let expected = BTreeMap::from([(a.id(), Some(Status::Left)), (b.id(), Some(Status::Alive))]);
+    assert_eq!(gate.call(|gate, _| gate.statuses.clone()).await, Ok(expected));
 }
