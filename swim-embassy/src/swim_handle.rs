@@ -8,6 +8,8 @@ use heapless::Vec;
 use swim_protocol::driver::Discovery;
 use swim_protocol::error::{InvalidAddress, MetadataTooLong, SleepError, TagsError};
 use swim_protocol::health::{HealthFilter, MemberHealth};
+use swim_protocol::layer::Layer;
+use swim_protocol::storage::Storage;
 use swim_protocol::{
     Address, DisplayName, Endpoint, Incarnation, Instant, Layered, Lifecycle, Member, NodeId,
     Stats, Status, Tags, TagsBuf,
@@ -16,7 +18,6 @@ use swim_protocol::{
 use crate::clock;
 use crate::error::{JoinError, TooManySubscribers};
 use crate::event_subscription::Events;
-use crate::feature_profile::{MessagingHandle, NoMessages, Profile};
 use crate::shared_state::{Node, RunningDiscovery, SharedNodeState};
 use crate::socket_stats::SocketStats;
 
@@ -24,23 +25,24 @@ use crate::socket_stats::SocketStats;
 ///
 /// Methods that are not `async` return immediately.
 #[derive(Clone, Copy)]
-pub struct Swim<
-    'd,
-    const MEMBERS: usize,
-    const METADATA: usize,
-    M: Profile = NoMessages,
-    A: Address = Endpoint,
-> {
+pub struct Swim<'d, const MEMBERS: usize, const METADATA: usize, A: Address = Endpoint> {
     pub(crate) shared: SharedNodeState<'d, MEMBERS, METADATA, A>,
-    pub(crate) messaging: M::MessagingHandle<'d>,
 }
 
-impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
-    Swim<'d, MEMBERS, METADATA, M, A>
-{
+impl<'d, const MEMBERS: usize, const METADATA: usize, A: Address> Swim<'d, MEMBERS, METADATA, A> {
     /// Returns the local node's ID.
     pub fn id(self) -> NodeId {
         self.shared.with_node(|node| node.id())
+    }
+
+    /// Calls `read` with the protocol's state machine, for example to create a
+    /// [layer](crate::LayerHandle).
+    ///
+    /// # Panics
+    ///
+    /// Panics if `read` calls a method of this handle that changes the node.
+    pub fn with_node<R>(self, read: impl FnOnce(&Node<MEMBERS, METADATA, A>) -> R) -> R {
+        self.shared.with_node(read)
     }
 
     /// Returns the local node's entry in the member table.
@@ -174,9 +176,9 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
     }
 
     /// Leaves the cluster gracefully, so that other members list this node as left instead of dead.
-    /// Completes once the announcement has been fully transmitted, or after `leave_timeout`. If
-    /// this node has recently broadcast a message, it first waits up to ten seconds for other
-    /// members to fetch it.
+    /// Completes once the announcement has been fully transmitted, or after `leave_timeout`. It
+    /// first waits for the runner's layer, if any, to [flush](Layer::flush) its data, which that
+    /// timeout does not limit.
     ///
     /// The announcement is not acknowledged. A datagram counts as sent even if the transport
     /// drops it. While the link is down, the announcement stays queued.
@@ -184,7 +186,7 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
     /// The runner must be running, and keeps running afterward. Dropping the future does not cancel
     /// the leave.
     pub async fn leave(self) {
-        self.shared.modify_node(|node| Layered::new(node, self.messaging).leave(clock::now()));
+        self.shared.modify_node(|node| Layered::new(node, DeferToRunner).leave(clock::now()));
         let is_leaving = |node: &Node<_, _, _>| {
             node.is_leave_pending() || node.lifecycle() == Lifecycle::Leaving
         };
@@ -199,10 +201,8 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
 
     /// Announces that this node will be silent until `at`, so that other members do not suspect it.
     /// Completes once the announcement has been fully transmitted, or after `leave_timeout`. The
-    /// device may then sleep, as long as the embassy-time clock keeps running.
-    ///
-    /// If this node has just broadcast a message, the announcement is delayed until one second
-    /// after that broadcast. One second may not be enough to deliver a long message.
+    /// device may then sleep, as long as the embassy-time clock keeps running. A layer can
+    /// [delay](crate::LayerHandle::delay_sleep) the announcement.
     ///
     /// The announcement is not acknowledged. A datagram counts as sent even if the transport
     /// drops it. While the link is down, the announcement stays queued, and this node will
@@ -217,7 +217,9 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
     /// Returns a [`SleepError`] if the sleep is longer than `MAX_SLEEP`, `at` is in the past, or
     /// this node is leaving or has left. The call then has no effect.
     pub async fn sleep_until(self, at: embassy_time::Instant) -> Result<(), SleepError> {
-        self.messaging.wait_for_broadcast_delivery().await;
+        if let Some(awake_until) = self.shared.signals.awake_until.get() {
+            clock::sleep_until(Some(awake_until)).await;
+        }
         let (now, until) = (clock::now(), clock::from_embassy(at));
         let sleeps = self.shared.sleep_count();
         self.shared.modify_node(|node| node.sleep(until.saturating_duration_since(now), now))?;
@@ -292,12 +294,27 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address>
     }
 }
 
-impl<const MEMBERS: usize, const METADATA: usize, M: Profile, A: Address> fmt::Debug
-    for Swim<'_, MEMBERS, METADATA, M, A>
+impl<const MEMBERS: usize, const METADATA: usize, A: Address> fmt::Debug
+    for Swim<'_, MEMBERS, METADATA, A>
 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = self.id();
         f.debug_struct("Swim").field("id", &id).finish_non_exhaustive()
+    }
+}
+
+/// Stands in for the runner's layer, which a handle cannot reach. A leave then becomes pending at
+/// once, so the node refuses new work, and the runner flushes the real layer in its next turn.
+struct DeferToRunner;
+
+impl<A: Address, S: Storage> Layer<A, S> for DeferToRunner {
+    fn flush(
+        &mut self,
+        _: &swim_protocol::Node<A, S>,
+        _: Instant,
+        now: Instant,
+    ) -> Option<Instant> {
+        Some(now)
     }
 }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use swim_tokio::Status;
-use swim_tokio::encryption::EncryptionMode;
+use swim_cluster::Status;
+use swim_cluster::encryption::EncryptionMode;
 
 /// A timestamped event: one line of the output of `swim agent --json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,8 +126,6 @@ pub enum AgentEvent {
     Ready,
     /// The agent is no longer ready, or is still not ready a few seconds after its start.
     NotReady { reason: String },
-    /// Trace recording has stopped. The agent keeps running.
-    TraceStopped { reason: String },
     /// The keys in use. Reported at startup and after each change to the key file.
     Keys {
         /// The IDs of the keys. The first is the primary key, which encrypts outgoing packets.

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use swim_tokio::Swim;
-use swim_tokio::net::{Inbox, Transport};
+use swim_cluster::Swim;
+use swim_cluster::net::{Inbox, Transport};
 use tokio::time::sleep;
 use turmoil::net::UdpSocket;
 
@@ -81,7 +81,7 @@ async fn partition_and_heal(observed: Rc<RefCell<Observed>>) -> turmoil::Result 
     let links = || NAMES[..3].iter().flat_map(|&left| NAMES[3..].iter().map(move |&it| (left, it)));
     sleep(Duration::from_secs(10)).await;
     let members = Vec::from_iter(observed.borrow().members.values().cloned());
-    let live_counts = || Vec::from_iter(members.iter().map(Swim::live_count));
+    let live_counts = || Vec::from_iter(members.iter().map(|swim| swim.live_count()));
 
     links().for_each(|(left, right)| turmoil::partition(left, right));
     sleep(Duration::from_secs(30)).await;

@@ -11,13 +11,12 @@ use embassy_sync::channel::Channel;
 use embassy_time::{Duration, Timer};
 use swim_embassy::swim_protocol::{Config, NodeId, Status};
 use swim_embassy::{
-    JoinError, NoMessages, Options, Remote, Resources, Swim, Transport, TransportError,
-    UdpTransport,
+    JoinError, Options, Remote, Resources, Swim, Transport, TransportError, UdpTransport,
 };
 
 use crate::world::{PORT, World, endpoint, ip, secs, udp_socket};
 
-type Member<A> = Swim<'static, 32, 16, NoMessages, A>;
+type Member<A> = Swim<'static, 32, 16, A>;
 
 const BOARDS: u8 = 6;
 
@@ -224,7 +223,7 @@ fn start<T: Transport + 'static>(
 ) -> Member<T::Address> {
     let transport = connect(world, number);
     world.run_for(secs(0));
-    let resources = Box::leak(Box::new(Resources::<32, 16, 1_400, _, _>::new()));
+    let resources = Box::leak(Box::new(Resources::<32, 16, 1_400, _>::new()));
     let (name, options) = (format!("board-{number}"), Options::new(config).unwrap());
     let started =
         poll_once(swim_embassy::start(resources, transport, &name, options, number.into()));

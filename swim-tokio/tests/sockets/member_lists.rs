@@ -4,7 +4,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use swim_tokio::net::JoinFailure;
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Config, MemberInfo, MemberWatch, Swim};
@@ -88,15 +87,11 @@ async fn a_lone_survivor_with_a_zero_timeout_takes_over_within_20_s() {
     for seed in seeds() {
         let config = Config::lan().with_isolation_timeout(Duration::ZERO);
         let (_network, members) = start(seed, 6, config).await;
-        members[1].kv().set("old", "kept").await.unwrap();
-        sleep(SECOND).await;
         shut_down(&members[1..]).await;
         sleep(20 * SECOND).await;
         let survivor = &members[0];
         assert_eq!(survivor.watch(|_| true).len(), 1);
         assert!(survivor.is_isolated());
-        assert!(survivor.kv().set("new", "has no second replica").await.is_err());
-        assert!(survivor.kv().get("old").is_some());
         survivor.shutdown().await;
     }
 }
@@ -118,32 +113,13 @@ async fn a_mute_member_knows_that_it_is_isolated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_query_after_join_accounts_for_every_member() {
-    for seed in seeds() {
-        let (network, members) = start(seed, 20, Config::lan()).await;
-        let tool = network.builder("tool").start().await.unwrap();
-        assert!(tool.join(["n0"]).await[0].1.is_ok());
-        let mut query = tool.query("", "version", "").await.unwrap();
-        // No member reads its messages, so all of them must be reported as missing.
-        assert!(query.next().await.is_none());
-        assert_eq!(query.missing().len(), 20);
-        tool.shutdown().await;
-        shut_down(&members).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_synchronized_member_has_the_complete_list_despite_loss() {
     for seed in seeds() {
         let (network, mut members) = start(seed, 20, Config::lan()).await;
         network.set_loss(0.2);
         for number in 20..30 {
             let new = network.builder(&format!("n{number}")).join("n0").start().await.unwrap();
-            if number % 2 == 0 {
-                new.wait_synchronized().await.unwrap();
-            } else {
-                new.entries().wait_synchronized().await.unwrap();
-            }
+            new.wait_synchronized().await.unwrap();
             assert!(members[..20].iter().all(|it| new.member(it.id()).is_some()));
             members.push(new);
         }
@@ -155,24 +131,9 @@ async fn a_synchronized_member_has_the_complete_list_despite_loss() {
 async fn a_join_that_is_admitted_but_lacks_the_list_has_an_error_of_its_own() {
     let (network, _members) = start(1, 20, Config::lan()).await;
     network.set_delay(SECOND / 10..=SECOND / 10);
-    let builder = network.builder("tool").options(|it| it.join_timeout = SECOND * 3 / 10);
+    let builder = network.builder("tool").join_timeout(SECOND * 3 / 10);
     let tool = builder.start().await.unwrap();
     assert_eq!(tool.join(["n0"]).await[0].1, Err(JoinFailure::SyncTimedOut));
     tool.wait_synchronized().await.unwrap();
     assert_eq!(tool.live_count(), 21);
-}
-
-#[tokio::test(start_paused = true)]
-async fn events_messages_and_responses_are_streams() {
-    let (_network, members) = start(1, 3, Config::lan()).await;
-    let events = members[0].events().map(|update| update.to_string());
-    let messages = members[0].messages();
-    members[1].broadcast("one").await.unwrap();
-    members[1].broadcast("two").await.unwrap();
-    // No member responds, so the stream ends at the timeout.
-    assert_eq!(members[0].query("", "version", "").await.unwrap().count().await, 0);
-    members[2].leave().await.unwrap();
-    members[0].shutdown().await;
-    assert_eq!(messages.count().await, 2);
-    assert!(events.collect::<Vec<_>>().await.iter().any(|line| line.contains("left")));
 }

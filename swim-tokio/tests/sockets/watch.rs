@@ -1,22 +1,17 @@
-//! Watches of live members, and the example that uses one.
-
-#[path = "../../examples/cache_router.rs"]
-#[allow(dead_code, reason = "the tests do not call its `main`")]
-mod cache_router;
+//! Watches of live members.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 
-use cache_router::CacheShard;
 use swim_tokio::error::Closed;
 use swim_tokio::{MemberWatch, NodeId, Swim};
 
 use crate::common::{completes, eventually, fast, member_address};
 
 async fn member(name: &str, role: &str, seed: Option<&Swim>) -> Swim {
-    let seed = seed.map(Swim::advertised_addr);
+    let seed = seed.map(|it| it.advertised_addr());
     let builder = Swim::builder(name).bind(member_address()).config(fast()).tag("role", role);
     builder.join_all(seed).start().await.expect("it starts")
 }
@@ -70,13 +65,6 @@ async fn a_watch_follows_the_members_that_pass_its_filter() {
     assert_eq!(completes("the watch", caches.changed()).await, Err(Closed));
 }
 
-#[test]
-fn the_part_for_raft_in_the_guide_is_that_of_the_example() {
-    let guide = include_str!("../../../docs/consensus.md");
-    assert!(guide.contains(include_str!("../../../extras/raft-kv/src/voter_management.rs")));
-    assert!(guide.contains(include_str!("../../../extras/raft-kv/src/leader_monitor.rs")));
-}
-
 #[tokio::test]
 async fn what_was_waited_for_is_reported_as_well() {
     let first = member("cache-1", "cache", None).await;
@@ -98,28 +86,6 @@ async fn a_slow_watch_catches_up() {
     completes("a change", caches.changed()).await.expect("it runs");
     assert_eq!(caches.list()[0].tag("number"), Some("299"));
     assert!(!has_changed(&mut caches).await, "all changes are reported once");
-}
-
-#[tokio::test]
-async fn the_next_cache_responds_for_one_that_has_failed() {
-    let first = member("cache-1", "cache", None).await;
-    let others = [
-        member("cache-2", "cache", Some(&first)).await,
-        member("cache-3", "cache", Some(&first)).await,
-    ];
-    others.iter().for_each(|swim| _ = tokio::spawn(CacheShard::new(swim.clone()).serve_lookups()));
-    let mut caches = first.watch(|member| member.tag("role") == Some("cache")).with_suspected();
-    until(&mut caches, &["cache-1", "cache-2", "cache-3"]).await;
-    let cache = CacheShard::new(first.clone());
-    others[0].shutdown().await;
-    // The list still has the member that has failed.
-    let is_of = |key: &String, rank: usize, of: &Swim| caches.owners(key, 2)[rank].id == of.id();
-    let keys = (0..).map(|key: u32| key.to_string());
-    let key = { keys }.find(|key| is_of(key, 0, &others[0]) && is_of(key, 1, &others[1])).unwrap();
-    for how in ["loaded", "cached"] {
-        let answer = completes("an answer", cache.look_up(&caches, &key)).await;
-        assert_eq!(answer, format!("{key}: {how} by {}", others[1].advertised_addr()));
-    }
 }
 
 #[tokio::test]

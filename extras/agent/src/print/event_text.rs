@@ -16,8 +16,8 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
-use swim_tokio::Status;
-use swim_tokio::encryption::EncryptionMode;
+use swim_cluster::Status;
+use swim_cluster::encryption::EncryptionMode;
 
 use crate::agent_event::{AgentEvent, MemberRecord};
 use crate::terminal::needs_escaping;
@@ -308,9 +308,6 @@ fn format_local_agent_event(event: &AgentEvent) -> String {
         AgentEvent::Ready => "= ready".to_owned(),
         AgentEvent::NotReady { reason } => format!("! not ready: {reason}"),
         AgentEvent::DataError { reason } => format!("! data directory: {reason}"),
-        AgentEvent::TraceStopped { reason } => {
-            format!("! trace recording stopped (the agent keeps running): {reason}")
-        }
         AgentEvent::Notice { text } => format!("* {}", escape_unprintable(text)),
         AgentEvent::AllProbesFailing => "! all probes are failing, so this agent cannot detect \
                                          failures: check this machine's network, firewall and keys"

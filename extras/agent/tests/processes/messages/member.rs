@@ -4,9 +4,9 @@ use std::env;
 use std::time::{Duration, UNIX_EPOCH};
 
 use fastrand::Rng;
-use swim_tokio::Swim;
-use swim_tokio::config::MessageOptions;
-use swim_tokio::messages::{Message, SendError};
+use swim_cluster::Swim;
+use swim_cluster::config::MessageOptions;
+use swim_cluster::messages::{Message, SendError};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 /// The environment variable that holds the member's own address and the address of a seed.
@@ -34,7 +34,7 @@ fn program() {
 async fn run(local_address: &str, seed: &str) {
     let messages = Some(MessageOptions::default().with_max_local_len(MEMORY));
     let builder = Swim::builder(local_address).bind(local_address).join(seed);
-    let builder = builder.options(|options| options.messages = messages);
+    let builder = builder.message_options(messages);
     let swim = builder.start().await.expect("it starts");
     let (mut events, mut messages) = (swim.events(), swim.messages());
     // The test harness may have printed a partial line.

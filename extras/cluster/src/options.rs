@@ -1,0 +1,216 @@
+//! The settings of the layers, and the errors that can occur at startup.
+
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use swim_protocol::NodeId;
+use thiserror::Error;
+
+/// What the layers need to know of the settings in a [`Builder`](crate::Builder).
+#[derive(Debug)]
+pub(crate) struct Options {
+    /// The member's ID, or `None` if it is random.
+    pub id: Option<NodeId>,
+    pub subscriber_capacity: usize,
+    pub messages: Option<MessageOptions>,
+    pub entries: Option<EntryOptions>,
+    pub views: Option<swim_views::ViewsConfig>,
+    pub data_dir: Option<PathBuf>,
+    pub data_interval: Duration,
+}
+
+impl Options {
+    pub(crate) fn new(id: Option<NodeId>) -> Self {
+        Self {
+            id,
+            subscriber_capacity: 1_024,
+            messages: Some(MessageOptions::default()),
+            entries: Some(EntryOptions::default()),
+            views: None,
+            data_dir: None,
+            data_interval: Duration::from_secs(5),
+        }
+    }
+
+    /// Returns the capability bits of the enabled layers.
+    pub(crate) fn capabilities(&self) -> u8 {
+        self.messages.map_or(0, |_| swim_messages::CAPABILITY)
+            | self.entries.map_or(0, |_| swim_state::Replica::CAPABILITIES)
+            | self.views.map_or(0, |_| swim_views::CAPABILITY)
+    }
+}
+
+/// Defines a `const` method for each field that returns the struct with that field replaced.
+macro_rules! setters {
+    ($($method:ident($field:ident: $type:ty);)*) => {$(
+        #[doc = concat!("Sets `", stringify!($field), "`.")]
+        #[must_use]
+        pub const fn $method(mut self, $field: $type) -> Self {
+            self.$field = $field;
+            self
+        }
+    )*};
+}
+
+/// The memory limits and timeouts for messages. Members of the same cluster may use different
+/// values. See [`Builder::message_options`](crate::Builder::message_options).
+///
+/// ```
+/// use swim_cluster::config::MessageOptions;
+/// use swim_cluster::Swim;
+///
+/// // Messages of up to 64 MiB. Members with a lower limit miss the larger ones.
+/// let messages =
+///     MessageOptions::new().with_max_local_len(64 << 20).with_max_remote_len(256 << 20);
+/// let builder = Swim::builder("db-1").message_options(Some(messages));
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MessageOptions {
+    /// The memory for this member's outgoing messages, in bytes. This is also the maximum length of
+    /// a message that the member can send or receive. Default: 4 MiB.
+    ///
+    /// A member evicts an old outgoing message when a new one needs the space, but keeps each
+    /// message for at least 5 s. Members that are still fetching an evicted message receive
+    /// `Message::Missed`. A member that sends a large file in chunks therefore needs enough memory
+    /// for all chunks, but the recipients do not.
+    pub max_local_len: usize,
+    /// The total memory for messages from other members, in bytes. Outgoing direct messages and
+    /// responses must also be shorter than this. Default: 16 MiB.
+    pub max_remote_len: usize,
+    /// How long messages are retained for members that are partitioned. Maximum: 150 s. Default: 2
+    /// min.
+    pub retention: Duration,
+    /// How long `Swim::send` waits for an acknowledgment, and `Swim::query` waits for responses.
+    /// Default: 10 s.
+    pub timeout: Duration,
+}
+
+impl MessageOptions {
+    /// Returns the defaults.
+    pub const fn new() -> Self {
+        Self {
+            max_local_len: 4 << 20,
+            max_remote_len: 16 << 20,
+            retention: Duration::from_secs(120),
+            timeout: Duration::from_secs(10),
+        }
+    }
+
+    setters! {
+        with_max_local_len(max_local_len: usize);
+        with_max_remote_len(max_remote_len: usize);
+        with_retention(retention: Duration);
+        with_timeout(timeout: Duration);
+    }
+}
+
+impl Default for MessageOptions {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+/// The size limits for per-node state entries. See
+/// [`Builder::entry_options`](crate::Builder::entry_options).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EntryOptions {
+    /// The maximum total size of this member's entries, in bytes. Each entry counts as its key and
+    /// value plus 8 bytes. Default: 1 MiB.
+    ///
+    /// This member also rejects a peer's entries if they exceed this limit or the default,
+    /// whichever is larger. To raise the limit, raise it on all members. The KV store has a
+    /// separate limit.
+    pub max_local_len: usize,
+    /// The total memory for other members' entries, in bytes. Default: 64 MiB.
+    ///
+    /// Each entry is charged the length of its key and value plus 136 bytes of overhead. A KV value
+    /// is charged as two entries. The replication logs can use the same amount of memory again.
+    /// When the limit is reached, the entries of the member that uses the most memory are rejected.
+    pub max_remote_len: usize,
+    /// How long a member without seeds waits before it bootstraps a new cluster. See
+    /// [`Entries::wait_synchronized`](crate::state::Entries::wait_synchronized). Default: 3 s.
+    ///
+    /// The delay is needed because the member may be the restarted seed of a running cluster, whose
+    /// members have yet to notice the restart. Only set the delay to zero in tests.
+    pub bootstrap_delay: Duration,
+}
+
+impl EntryOptions {
+    /// Returns the defaults.
+    pub const fn new() -> Self {
+        Self {
+            max_local_len: 1 << 20,
+            max_remote_len: 64 << 20,
+            bootstrap_delay: Duration::from_secs(3),
+        }
+    }
+
+    setters! {
+        with_max_local_len(max_local_len: usize);
+        with_max_remote_len(max_remote_len: usize);
+        with_bootstrap_delay(bootstrap_delay: Duration);
+    }
+}
+
+impl Default for EntryOptions {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+/// The error returned when a member cannot be started. No socket is left open.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum BindError {
+    /// The socket cannot be bound, or a setting of the membership protocol is invalid.
+    #[error(transparent)]
+    Base(#[from] swim_tokio::error::BindError),
+    /// An entry passed to [`Builder::entry`](crate::Builder::entry) was rejected.
+    #[error("cannot set an initial entry")]
+    Entry(#[source] swim_state::UpdateError),
+    /// The data directory cannot be used because the path is invalid, permission was denied, or the
+    /// member has neither a name nor an ID. A full or read-only disk is reported by
+    /// [`Diagnostics::data_error`](crate::diagnostics::Diagnostics::data_error) instead.
+    #[error("cannot save the state of this member in {directory}")]
+    DataDir {
+        /// The data directory.
+        directory: PathBuf,
+        /// The underlying I/O error.
+        source: io::Error,
+    },
+    /// Views are enabled, but the other settings do not meet their requirements.
+    #[error(transparent)]
+    Views(#[from] swim_views::StartError),
+    /// A member that may vote has no data directory.
+    #[error("a voter must save its votes; set a data directory, or make this member a non-voter")]
+    VoterWithoutDataDir,
+    /// Another process is running a member with views that has the same name and the same data
+    /// directory.
+    #[error("{directory} is in use by another member with this name; stop that one first")]
+    DataDirLocked {
+        /// The data directory.
+        directory: PathBuf,
+    },
+    /// The file with the saved votes exists, but cannot be read.
+    #[error("cannot read the votes in {path}; fix the file, or delete it to start as a new voter")]
+    VoterFile {
+        /// The path of the file.
+        path: PathBuf,
+        /// The underlying I/O error.
+        source: io::Error,
+    },
+    /// The saved votes are from a cluster with another key or label, or from another member. The
+    /// file is unchanged.
+    #[error(
+        "the votes in {path} were saved with another key, label or ID; restore that setting. \
+         To replace a key, start once with the new key first and the old key second. Delete the \
+         file only if this member is moving to another cluster"
+    )]
+    ForeignVotes {
+        /// The path of the file.
+        path: PathBuf,
+    },
+}

@@ -1,0 +1,177 @@
+//! Reliable broadcasts, direct messages and queries for the members of a SWIM cluster.
+//!
+//! [`Messages`] is a sans-IO state machine that runs alongside a [`Node`](swim_protocol::Node) and
+//! uses only its public API. It needs no sockets, clock, threads or allocator. `swim-cluster` and
+//! `swim-embassy-messages` already include it, so you only need this crate if you write your own
+//! event loop.
+//!
+//! - **Broadcast** ([`Messages::broadcast`]): every member that stays alive delivers the message
+//!   once, in the order in which it was sent, or reports [`Event::Missed`].
+//! - **Direct message** ([`Messages::send_to`]): the message goes to a single member, and the
+//!   sender is told whether it was [delivered](Event::Delivered) or [timed out](Event::TimedOut).
+//! - **Query**: a node broadcasts a [`QueryRequest`], and each matching member sends back a
+//!   [`QueryResponse`]. `Queries` tracks which members have not responded yet.
+//!
+//! # Example
+//!
+//! Combine the node and the messaging layer in a [`Layered`](swim_protocol::Layered), and drive the
+//! pair like a plain node. Poll events before packets, so that a message is confirmed and announced
+//! to other members only after the application has read it.
+//!
+//! ```
+//! use swim_protocol::storage::Fixed;
+//! use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
+//! use swim_messages::{FixedMemory, Messages, MessagesConfig};
+//!
+//! # fn receive() -> Option<(u16, &'static mut [u8])> { None }
+//! # fn send(_to: u16, _bytes: &[u8]) {}
+//! # fn wait_until(_deadline: Option<Instant>) {}
+//! # fn clock() -> Instant { Instant::ZERO }
+//! # fn random() -> u128 { 42 }
+//! let identity = Identity::new(NodeId::from_name("db-1"), 1u16);
+//! let node = Node::new(identity, Config::lan(), Fixed::<32, 16>::new(), random(), clock())?;
+//! // Capacity for 16 remote logs of 72 bytes each, and for 256 bytes of outgoing broadcasts.
+//! let memory = FixedMemory::<16, 72, 256>;
+//! let local = (node.id(), node.local().generation);
+//! let config = MessagesConfig::embedded();
+//! let messages = Messages::new(config, memory, local, random() as u64, clock());
+//! let mut member = Layered::new(node, messages);
+//! let mut buffer = [0; 1_400];
+//! member.layers.broadcast(b"hello", clock())?;
+//! # let mut steps = 0..3;
+//! while steps.next().is_some() {
+//!     match receive() {
+//!         Some((from, datagram)) => drop(member.handle_datagram(from, datagram, clock())),
+//!         None => member.handle_timeout(clock()),
+//!     }
+//!     while let Some(event) = member.poll_event() {
+//!         println!("{event:?}");
+//!     }
+//!     while let Some(event) = member.layers.poll_event() {
+//!         println!("{event:?}");
+//!     }
+//!     while let Some(transmit) = member.poll_transmit(clock(), &mut buffer) {
+//!         send(transmit.to, &buffer[..transmit.len]);
+//!     }
+//!     wait_until(member.poll_timeout());
+//! }
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! # How it works
+//!
+//! Each member appends the messages that it sends to a *log*, and is called the *owner* of that
+//! log. The owner announces the new end of the log, and the other members (the *readers*) pull the
+//! missing bytes from the owner or from each other. As a result, a large message reaches each
+//! member only once, bursts are cheap, and both sides of a partition catch up when it heals.
+//! Periodic anti-entropy with random members repairs anything that the announcements missed.
+//!
+//! `WIRE.md` in this crate specifies the frames and how a node must handle them.
+//!
+//! # Failure handling
+//!
+//! - **A packet is lost.** An announcement is retransmitted to the node's successor in a ring of
+//!   all members until the successor confirms it. A reader requests a missing range again, from the
+//!   peer that announced it or from the owner. Anti-entropy recovers data that both mechanisms
+//!   miss.
+//! - **The owner of a log restarts.** The new process starts new logs, because a log's ID includes
+//!   the owner's generation. Members keep forwarding the old log, and discard it about two minutes
+//!   after its last message becomes older than [`MessagesConfig::retention`]. The old per-node
+//!   state is discarded when the new process publishes its state, or 3 s after the restart
+//!   is detected.
+//! - **A third member lies about the end of a log.** The false claim cannot change data that has
+//!   already been read. If the claimed end is too high, the reader requests the extra bytes until
+//!   the owner responds that they do not exist. A claimed end that is too low is ignored. If the
+//!   claim shows different contents for a state log, the reader asks the owner, whose response is
+//!   authoritative.
+//! - **A third member lies about the start of a log.** As long as the owner responds, the reader
+//!   trusts only the owner. If the owner is dead, the reader skips the missing bytes and reports
+//!   [`Event::Missed`].
+//! - **Forged bytes arrive.** Forged messages are delivered, because messages are not signed.
+//!   However, each request overlaps the last bytes of the local copy, so the next genuine response
+//!   reveals the forgery.
+//!
+//! # Limits
+//!
+//! | resource | limit | when the limit is exceeded |
+//! |---|---|---|
+//! | send buffer | [`Memory`] | [`SendError::Full`] for up to [`MessagesConfig::min_retention`] |
+//! | message size | [`Memory`] | [`SendError::TooLong`]; members with less memory miss it |
+//! | received messages | [`Memory`] | the oldest are evicted; slow members pull from the sender |
+//! | remote logs | [`Memory`] | the log that has been idle the longest is evicted |
+//! | message age | [`MessagesConfig::retention`] | members partitioned for longer miss messages |
+//! | concurrent fetches or announcements | [`Memory`] | counted; anti-entropy catches up later |
+//! | unconfirmed direct messages | [`Memory`] | [`SendError::TooManyOpen`] |
+//! | direct messages per recipient | half of what others leave free | [`SendError::TooManyOpen`] |
+//! | queued frames | [`Memory`] | dropped and counted; later frames make up for them |
+//! | open queries | 1 024 | [`SendError::TooManyOpen`] |
+//!
+//! # Cargo features
+//!
+//! - `alloc`: enables `HeapMemory`, which stores logs on the heap, and `Queries`.
+#![cfg_attr(not(test), no_std)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
+#![forbid(unsafe_code)]
+#![cfg_attr(not(test), warn(unreachable_pub))]
+#![cfg_attr(
+    not(test),
+    deny(
+        clippy::arithmetic_side_effects,
+        clippy::expect_used,
+        clippy::indexing_slicing,
+        clippy::panic,
+        clippy::unwrap_used
+    )
+)]
+
+#[cfg(feature = "alloc")]
+extern crate alloc;
+
+mod advertisement_comparison;
+mod config;
+mod event;
+mod event_and_query_payloads;
+mod fetch_policy;
+mod fetch_table;
+mod fetch_window;
+mod frame;
+mod layer_kind;
+mod list;
+mod log_buffer;
+mod log_id;
+mod log_record;
+mod log_store;
+mod messages;
+mod outbox;
+mod peer_sessions;
+mod pending_announcement;
+#[cfg(feature = "alloc")]
+mod query_tracker;
+mod rate_limit;
+mod replicated_log;
+mod stats;
+mod storage_backends;
+#[cfg(test)]
+mod tests;
+mod timestamp;
+
+pub use config::MessagesConfig;
+pub use event::{Event, Receipt, SendError};
+pub use event_and_query_payloads::{Body, Filter, NamedEvent, QueryRequest, QueryResponse};
+pub use layer_kind::{CAPABILITY, LayerKind};
+pub use log_record::PayloadKind;
+pub use messages::Messages;
+#[cfg(feature = "alloc")]
+pub use query_tracker::{Queries, Query};
+#[doc(hidden)] // for swim-state
+pub use rate_limit::RateLimiter;
+pub use stats::Stats;
+#[cfg(feature = "alloc")]
+pub use storage_backends::HeapMemory;
+pub use storage_backends::{FixedMemory, Memory};
+pub use swim_protocol::layer::{Members, Peer};
+
+/// Compiles the example in the README as a doctest.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -1,0 +1,328 @@
+//! The [`Messages`] state machine: its fields, construction, event polling and timers.
+
+mod announcer;
+mod anti_entropy;
+mod broadcast;
+mod direct_message;
+mod fetcher;
+mod frame_handlers;
+mod layer_impl;
+mod log_conflicts;
+mod node_state_logs;
+mod peer_selection;
+mod pull_responder;
+mod transmit;
+
+use core::fmt;
+use swim_protocol::CompactDuration as Duration;
+use swim_protocol::layer::Members;
+use swim_protocol::{Instant, NodeId};
+
+use crate::config::{ClampedConfig, MessagesConfig};
+use crate::event::Event;
+use crate::fetch_table::FetchTable;
+use crate::layer_kind::LayerKind;
+use crate::list::List;
+use crate::log_id::{LogId, WireLogId, mix_bits};
+use crate::log_record::{PayloadKind, RecordInfo};
+use crate::log_store::{CLOCK_MARGIN, LogStore};
+use crate::outbox::{Outbox, QueuedFrame, UnencodedFrame};
+use crate::peer_sessions::PeerSessions;
+use crate::pending_announcement::PendingAnnouncement;
+use crate::rate_limit::RateLimiter;
+use crate::stats::Counter;
+use crate::stats::Stats;
+use crate::storage_backends::{Memory, PendingList};
+use crate::timestamp::Timestamp;
+
+use announcer::UNVERIFIED_RATE_LIMIT;
+use anti_entropy::{DIGEST_LIMITERS, DigestRateLimiters, SuccessorTracker};
+use direct_message::UnconfirmedMessage;
+use log_conflicts::VERIFICATIONS_PER_SECOND;
+use node_state_logs::InitialSyncProgress;
+use pull_responder::SEARCHES_PER_SECOND;
+
+/// Upper bound of a retry timeout that is derived from measured response times.
+const MAX_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval between two sweeps that discard expired messages.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The messaging state machine of one node. See the [crate documentation](crate) for an event loop
+/// that drives it.
+pub struct Messages<M: Memory> {
+    config: ClampedConfig,
+    id: NodeId,
+    generation: u16,
+    started_at: Instant,
+    /// The time of the most recent input.
+    now: Instant,
+    logs: LogStore<M>,
+    /// Downloads in progress, for logs of which peers have more data.
+    fetches: FetchTable<M>,
+    /// Announcements that have not been sent or confirmed yet.
+    announcements: PendingList<M, PendingAnnouncement>,
+    /// Direct messages that are awaiting confirmation.
+    unconfirmed: PendingList<M, UnconfirmedMessage>,
+    /// Number of direct messages sent so far.
+    direct_sent_count: u64,
+    /// The highest end position of any local direct log. A new direct log starts at this position,
+    /// so that no position is ever reused.
+    direct_end: u64,
+    /// When the latest broadcast was sent, or last requested by a peer.
+    broadcast_active_at: Option<Instant>,
+    /// When the latest broadcast was sent, or `None` once a peer has confirmed its announcement.
+    broadcast_unconfirmed_since: Option<Instant>,
+    outbox: Outbox<M>,
+    /// Notifications that the application has not polled yet, oldest first.
+    pending_events: PendingList<M, Event<'static>>,
+    timers: Timers,
+    successor: SuccessorTracker,
+    /// Toggles on each random peer selection, so that every other selection prefers a member with a
+    /// verified address.
+    pick_verified: bool,
+    senders: PeerSessions<M>,
+    random: SplitMix64,
+    /// A random offset that hides the local clock in request IDs.
+    request_id_secret: u16,
+    digest_limiters: DigestRateLimiters,
+    initial_sync: InitialSyncProgress<M>,
+    /// Limits the requests that verify a local copy with the log's owner.
+    verification_limiter: RateLimiter,
+    /// Limits retransmitted announcements to unverified members. The limit does not apply when this
+    /// node announces its own logs to the members after an unresponsive ring successor.
+    unverified_limiter: RateLimiter,
+    /// Limits how often a log is scanned to find where a peer should start reading it.
+    search_limiter: RateLimiter,
+    stats: Stats,
+}
+
+/// Deadlines and timestamps for the layer's periodic work.
+#[derive(Clone, Copy, Debug, Default)]
+struct Timers {
+    /// When to announce new messages.
+    announce_at: Option<Instant>,
+    /// When broadcasts were last announced.
+    announced_at: Instant,
+    /// When to run the next anti-entropy round.
+    anti_entropy_at: Option<Instant>,
+    /// When an anti-entropy round should next include the idle logs.
+    compare_idle_at: Instant,
+    /// When any log last grew.
+    last_growth_at: Instant,
+    expire_at: Option<Instant>,
+}
+
+impl<M: Memory> Messages<M> {
+    /// Creates the messaging layer for a node, with no messages stored.
+    ///
+    /// `id` and `generation` must be those of the node: see
+    /// [`Node::local`](swim_protocol::Node::local). `secret` must be 64 random bits, generated anew
+    /// each time the process starts.
+    // Inlining avoids a move, which would put a copy of the whole struct on a microcontroller's
+    // stack.
+    #[cfg_attr(target_pointer_width = "32", inline(always))]
+    pub fn new(
+        config: MessagesConfig,
+        memory: M,
+        (id, generation): (NodeId, u16),
+        secret: u64,
+        now: Instant,
+    ) -> Self {
+        let layer = if M::STATE { config.layer } else { LayerKind::Messages };
+        let config = ClampedConfig::from(MessagesConfig { layer, ..config });
+        let anti_entropy_at = (config.layer == LayerKind::State).then_some(now);
+        Self {
+            started_at: now,
+            now,
+            logs: LogStore::new(memory, now, config.retention),
+            fetches: FetchTable::default(),
+            announcements: Default::default(),
+            unconfirmed: Default::default(),
+            direct_sent_count: 0,
+            direct_end: 0,
+            broadcast_active_at: None,
+            broadcast_unconfirmed_since: None,
+            outbox: Outbox::default(),
+            pending_events: Default::default(),
+            timers: Timers { anti_entropy_at, last_growth_at: now, ..Timers::default() },
+            successor: SuccessorTracker::default(),
+            pick_verified: false,
+            senders: PeerSessions::new(memory),
+            random: SplitMix64(secret),
+            request_id_secret: mix_bits(!secret) as u16,
+            digest_limiters: DIGEST_LIMITERS,
+            // The message layer has no initial sync, so it starts out synchronized.
+            initial_sync: InitialSyncProgress::new(config.layer == LayerKind::Messages, now),
+            verification_limiter: RateLimiter::new(
+                VERIFICATIONS_PER_SECOND,
+                VERIFICATIONS_PER_SECOND,
+            ),
+            unverified_limiter: RateLimiter::new(UNVERIFIED_RATE_LIMIT.0, UNVERIFIED_RATE_LIMIT.1),
+            search_limiter: RateLimiter::new(SEARCHES_PER_SECOND, SEARCHES_PER_SECOND),
+            stats: Stats::default(),
+            config,
+            id,
+            generation,
+        }
+    }
+
+    /// Returns the next received message or notification. After every input, call this method until
+    /// it returns `None`.
+    #[must_use]
+    pub fn poll_event(&mut self) -> Option<Event<'_>> {
+        if let Some(event) = self.pending_events.remove(0) {
+            return Some(event);
+        }
+        let (id, record) = loop {
+            let (id, record) = self.logs.read_next_record()?;
+            if id.is_state::<M>() || self.admit_record(id, &record) {
+                break (id, record);
+            }
+        };
+        let (from, generation, is_direct) = (id.owner, id.generation, id.kind.is_direct());
+        let log = self.logs.get(id)?;
+        let Some(bytes) = log.payload(&record) else {
+            self.fetches.clear_out_of_order(id);
+            return Some(Event::Missed { from, bytes: Some(record.len()) });
+        };
+        if !id.is_state::<M>() {
+            self.stats.delivered.inc();
+            return Some(Event::Message { from, kind: record.kind, is_direct, bytes });
+        }
+        let is_latest = record.end == log.next_position() && self.fetches.get(id).is_none();
+        // Compaction and filler records contain no entries. They are reported anyway, because the
+        // application would treat a gap between two records as a reset of the member's state.
+        let bytes = if matches!(record.kind, PayloadKind::Start | PayloadKind::Filler) {
+            &[]
+        } else {
+            bytes
+        };
+        let (first, start, end) = (log.first_position(), record.start, record.end);
+        Some(Event::Record { from, generation, first, start, end, is_latest, bytes })
+    }
+
+    /// Decides whether the next record of a message log is delivered to the application.
+    fn admit_record(&mut self, id: LogId, record: &RecordInfo) -> bool {
+        if record.kind == PayloadKind::Filler {
+            return false;
+        }
+        if !id.kind.is_broadcast() {
+            return true;
+        }
+        // A peer that lacks the first messages can report a wrong start position, so filter out
+        // messages that predate this process.
+        let run_time = self.now.duration_since(self.started_at).saturating_add(CLOCK_MARGIN);
+        let now = Timestamp::new(self.now);
+        self.logs.update_remote_log(id, |log| log.admit_broadcast(record, run_time, now))
+            == Some(true)
+    }
+
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) next, or `None` if no timer is
+    /// running.
+    #[must_use]
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        let Timers { announce_at, anti_entropy_at, expire_at, .. } = self.timers;
+        let announcements = self.announcements.as_slice().iter().filter(|it| !it.is_confirmed());
+        let sends = self.unconfirmed.as_slice().iter().map(|send| send.receipt.deadline);
+        let deadlines = announcements.map(|announcement| announcement.deadline).chain(sends);
+        let fetch = self.fetches.earliest_due_fetch(self.is_at_fetch_limit());
+        let fetch_at = fetch.map(|fetch| fetch.deadline.max(self.now));
+        let others = [fetch_at, announce_at, anti_entropy_at, expire_at];
+        deadlines.chain(others.into_iter().flatten()).min()
+    }
+
+    /// Handles all expired timers: announcements, retransmissions, anti-entropy and message expiry.
+    pub fn handle_timeout(&mut self, members: &dyn Members, now: Instant) {
+        self.now = now;
+        if self.timers.expire_at.is_some_and(|at| at <= now) {
+            self.run_expiry_sweep(members);
+        }
+        self.expire_direct_messages(members);
+        if self.timers.announce_at.is_some_and(|at| at <= now) {
+            self.send_announcements(members);
+        }
+        self.retransmit_announcements(members);
+        self.retransmit_requests(members);
+        if self.timers.anti_entropy_at.is_some_and(|at| at <= now) {
+            self.run_anti_entropy(members);
+        }
+    }
+
+    /// Returns the layer's counters.
+    pub fn stats(&self) -> &Stats {
+        &self.stats
+    }
+
+    /// Returns the end position of the local state log.
+    #[cfg(test)]
+    pub(crate) fn local_state_end(&self) -> u64 {
+        self.logs.end_position(self.local_log_id(crate::log_id::LogKind::State))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_log(&self, id: LogId) -> bool {
+        self.logs.get(id).is_some()
+    }
+
+    /// Returns the total number of bytes stored in remote logs.
+    #[cfg(test)]
+    pub(crate) fn total_remote_bytes(&self) -> usize {
+        self.logs.total_remote_bytes()
+    }
+
+    fn run_expiry_sweep(&mut self, members: &dyn Members) {
+        let lateness =
+            self.timers.expire_at.map_or(Duration::ZERO, |at| self.now.duration_since(at));
+        if lateness > self.config.retention {
+            self.logs.expire_all_remote();
+        }
+        self.logs.expire_messages_and_logs(Timestamp::new(self.now), |log| {
+            log.is_owner_generation_current(members)
+        });
+        self.senders.clear_idle_replay_windows(self.now);
+        let expire_at = self.now.saturating_add(EXPIRY_INTERVAL);
+        self.timers.expire_at = (!self.logs.is_empty()).then_some(expire_at);
+    }
+
+    fn queue_frame(&mut self, to: NodeId, content: UnencodedFrame) {
+        self.stats.outbox_full.inc_if(!self.outbox.push(QueuedFrame { to, content }));
+    }
+
+    fn queue_event(&mut self, event: Event<'static>) {
+        self.stats.events_dropped.inc_if(self.pending_events.push(event).is_err());
+    }
+
+    /// Decodes a log ID received from the member `from`. Returns `None` if the ID is invalid or
+    /// belongs to the other layer.
+    fn resolve_log_id(&self, log: WireLogId, from: NodeId) -> Option<LogId> {
+        log.resolve(from, self.id).filter(|id| id.kind.is_state() == self.is_state_layer())
+    }
+
+    /// Returns `true` if this instance replicates per-node state rather than messages.
+    fn is_state_layer(&self) -> bool {
+        M::STATE && self.config.layer == LayerKind::State
+    }
+
+    /// Returns how long to wait for a response from the member `to` before retransmitting.
+    fn retry_timeout(&self, members: &dyn Members, to: NodeId) -> Duration {
+        let rtt = members.rtt(to).map_or(Duration::ZERO, Duration::from_std);
+        let usual = self.senders.response_time(to).max(rtt);
+        self.config.retry_timeout.max(usual.saturating_mul(3).min(MAX_RETRY_TIMEOUT))
+    }
+}
+
+impl<M: Memory> fmt::Debug for Messages<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Messages").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+/// A SplitMix64 pseudorandom number generator.
+pub(crate) struct SplitMix64(pub u64);
+
+impl SplitMix64 {
+    pub(crate) fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        mix_bits(self.0)
+    }
+}

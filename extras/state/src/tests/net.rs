@@ -1,0 +1,234 @@
+//! A simulated network of members that loses and delays packets, in virtual time.
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+
+use swim_messages::LayerKind;
+use swim_protocol::internals::Rng;
+use swim_protocol::storage::Growable;
+use swim_protocol::{Config, Identity, Instant, Node, NodeId};
+
+use crate::{Change, EntryUpdate, KV_CAPABILITY, KvStore, Limits, SeedCount, State};
+
+pub type Member = (Node<u16, Growable>, State);
+type Flight = (u16, u16, Vec<u8>);
+
+pub const ROWS: usize = 4_096;
+/// The initial time of all clocks, in milliseconds since the Unix epoch.
+pub const UNIX_TIME: u64 = 1_800_000_000_000;
+
+pub fn id(address: u16) -> NodeId {
+    NodeId::new(address.into())
+}
+
+/// Members by address. One step is 1 ms.
+pub struct Net {
+    pub now: Instant,
+    config: Config,
+    pub members: BTreeMap<u16, Member>,
+    /// The packets in flight, keyed by arrival time and sequence number.
+    flights: BTreeMap<(Instant, u64), Flight>,
+    number: u64,
+    starts: u64,
+    /// The members that can neither send nor receive packets.
+    pub partitioned: BTreeSet<u16>,
+    pub loss_percent: usize,
+    /// In milliseconds.
+    pub latency: u64,
+    pub jitter: usize,
+    rng: Rng,
+    /// The number of packets sent by the state layer.
+    pub sent: usize,
+    /// The bytes sent by the state layer, per sender.
+    pub bytes_sent: BTreeMap<u16, usize>,
+    pub changes: Vec<(u16, Change)>,
+    /// The KV stores of the members that run one.
+    pub kv_stores: BTreeMap<u16, KvStore>,
+    /// The Unix time at [`Instant::ZERO`], and how far each member's clock is ahead, in
+    /// milliseconds.
+    pub epoch: u64,
+    pub ahead: BTreeMap<u16, i64>,
+    seeds: BTreeMap<u16, Vec<u16>>,
+}
+
+impl Net {
+    /// Creates members 1 to `count`, which all know each other.
+    pub fn new(count: u16) -> Self {
+        Self::with(Config::lan(), count)
+    }
+
+    pub fn with(config: Config, count: u16) -> Self {
+        let mut net = Self {
+            now: Instant::from_secs(1_000),
+            config,
+            members: BTreeMap::new(),
+            flights: BTreeMap::new(),
+            number: 0,
+            starts: 0,
+            partitioned: BTreeSet::new(),
+            loss_percent: 0,
+            latency: 1,
+            jitter: 1,
+            rng: Rng::new(1),
+            sent: 0,
+            bytes_sent: BTreeMap::new(),
+            changes: Vec::new(),
+            kv_stores: BTreeMap::new(),
+            epoch: UNIX_TIME,
+            ahead: BTreeMap::new(),
+            seeds: BTreeMap::new(),
+        };
+        (1..=count).for_each(|address| net.start(address, Limits::default(), ROWS));
+        net.pass(10_000);
+        assert!(net.members.values().all(|(node, _)| node.live_count() == count.into()));
+        net
+    }
+
+    /// Starts a member whose table has `rows` rows, and joins it to the first member.
+    pub fn start(&mut self, address: u16, limits: Limits, rows: usize) {
+        self.start_with_seeds(address, limits, rows, if address > 1 { &[1] } else { &[] });
+    }
+
+    pub fn start_with_seeds(&mut self, address: u16, limits: Limits, rows: usize, seeds: &[u16]) {
+        self.starts += 1;
+        let capabilities = LayerKind::State.capability() | KV_CAPABILITY;
+        let identity = Identity::new(id(address), address).with_capabilities(capabilities);
+        let secret = u128::from(self.starts) << 64 | 5;
+        let storage = Growable::new(rows, 64);
+        let mut node = Node::new(identity, self.config, storage, secret, self.now).unwrap();
+        let run = (node.id(), node.local().generation);
+        let state = State::new(limits, run, node.layer_secret(), self.now);
+        for seed in seeds {
+            node.join(*seed, self.now).unwrap();
+        }
+        self.seeds.insert(address, seeds.to_vec());
+        self.kv_stores.insert(address, KvStore::new(self.now));
+        self.members.insert(address, (node, state));
+        self.poll(address);
+    }
+
+    pub fn pass(&mut self, millis: u64) {
+        let mut rest = millis;
+        while rest > 0 {
+            let step = self.idle_millis().clamp(1, rest);
+            rest -= step;
+            self.now = self.now.saturating_add(Duration::from_millis(step));
+            let now = self.now;
+            while let Some(flight) = self.flights.first_entry().filter(|it| it.key().0 <= now) {
+                let (from, to, mut bytes) = flight.remove();
+                let Some((node, state)) = self.members.get_mut(&to) else { continue };
+                if let Ok(received) = node.handle_datagram(from, &mut bytes, now) {
+                    state.handle_frames(node, &received, now);
+                }
+                self.poll(to);
+            }
+            for address in self.members.keys().copied().collect::<Vec<_>>() {
+                if self.deadline(address).is_some_and(|at| at <= now) {
+                    let (node, state) = self.members.get_mut(&address).unwrap();
+                    node.handle_timeout(now);
+                    state.handle_timeout(node, now);
+                    self.poll(address);
+                }
+            }
+        }
+    }
+
+    /// Returns the whole milliseconds until the next packet arrives or a timer is due.
+    fn idle_millis(&self) -> u64 {
+        let arrival = self.flights.first_key_value().map(|((at, _), _)| *at);
+        let timers = self.members.keys().filter_map(|address| self.deadline(*address));
+        timers
+            .chain(arrival)
+            .min()
+            .map_or(u64::MAX, |at| at.saturating_duration_since(self.now).as_millis() as u64)
+    }
+
+    fn deadline(&self, address: u16) -> Option<Instant> {
+        let (node, state) = &self.members[&address];
+        let values = self.kv_stores.get(&address).and_then(KvStore::poll_timeout);
+        [node.poll_timeout(), state.poll_timeout(), values].into_iter().flatten().min()
+    }
+
+    /// Returns the time on a member's system clock.
+    pub fn unix_time(&self, at: u16) -> Duration {
+        let ahead = self.ahead.get(&at).copied().unwrap_or_default();
+        self.now.saturating_duration_since(Instant::ZERO)
+            + Duration::from_millis(self.epoch.saturating_add_signed(ahead))
+    }
+
+    /// Passes a member's events and changes to its KV store.
+    fn poll_events(&mut self, address: u16) {
+        let (unix_time, now) = (self.unix_time(address), self.now);
+        let (node, state) = self.members.get_mut(&address).unwrap();
+        if !state.is_synchronized() {
+            let seeds = &self.seeds[&address];
+            let is_live =
+                |seed: &&u16| node.member(id(**seed)).is_some_and(|it| it.status.is_live());
+            let joined = seeds.iter().filter(is_live).count();
+            let seeds = SeedCount { joined, missing: seeds.len() - joined, includes_self: false };
+            state.try_bootstrap(node, seeds, crate::BOOTSTRAP_DELAY, now);
+        }
+        let mut values = self.kv_stores.get_mut(&address);
+        while let Some(event) = node.poll_event() {
+            if let (Some(values), Some(member)) = (&mut values, event.member()) {
+                values.handle_member_change(state, member);
+            }
+        }
+        while let Some(change) = state.poll_change() {
+            if !values.as_mut().is_some_and(|it| it.handle_change(state, &change, unix_time, now)) {
+                self.changes.push((address, change));
+            }
+        }
+        if let Some(values) = &mut values {
+            values.send_acks(state, now);
+        }
+        if let Some(values) = values.filter(|it| it.poll_timeout().is_some_and(|at| at <= now)) {
+            values.handle_timeout(state, node, unix_time, now);
+        }
+    }
+
+    pub fn poll(&mut self, address: u16) {
+        let (mut buffer, now) = ([0; 1_400], self.now);
+        loop {
+            self.poll_events(address);
+            let (node, state) = self.members.get_mut(&address).unwrap();
+            let sent = node.poll_transmit(now, &mut buffer).or_else(|| {
+                self.sent += 1;
+                let sent = state.poll_transmit(now, |to, fill| {
+                    node.write_layer_packet(to, now, &mut buffer, fill)
+                })?;
+                *self.bytes_sent.entry(address).or_default() += sent.len;
+                Some(sent)
+            });
+            let Some(sent) = sent else { return self.sent -= 1 };
+            let is_cut = self.partitioned.contains(&address) != self.partitioned.contains(&sent.to);
+            if is_cut || self.rng.below(100) < self.loss_percent {
+                continue;
+            }
+            self.number += 1;
+            let delay = self.latency + self.rng.below(self.jitter) as u64;
+            let at = now.saturating_add(Duration::from_millis(delay));
+            self.flights.insert((at, self.number), (address, sent.to, buffer[..sent.len].to_vec()));
+        }
+    }
+
+    pub fn update(&mut self, at: u16, entries: &[(&str, Option<&[u8]>)]) {
+        let changes: Vec<_> =
+            entries.iter().map(|&(key, value)| EntryUpdate { key, value }).collect();
+        let now = self.now;
+        self.members.get_mut(&at).unwrap().1.update(&changes, now).unwrap();
+        self.poll(at);
+    }
+
+    pub fn get(&self, at: u16, of: u16, key: &str) -> Option<Vec<u8>> {
+        self.members[&at].1.get(id(of), key).map(|value| value.to_vec())
+    }
+
+    pub fn count(&self, at: u16, of: u16) -> usize {
+        self.members[&at].1.entries(id(of), "").count()
+    }
+
+    pub fn is_synchronized(&self, at: u16) -> bool {
+        self.members[&at].1.is_synchronized()
+    }
+}
