@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 
 use swim_protocol::driver::Discovery;
-use swim_protocol::layer::Layer;
 use swim_protocol::{Instant, Layered};
 use tokio::task;
 
@@ -35,8 +34,7 @@ impl Runner {
         self.read_join_responses();
         self.read_broadcasts();
         for (peer, quote) in errors {
-            self.node.handle_quoted_port_unreachable(peer, &quote, read_until);
-            self.layers.handle_port_unreachable(&mut self.node, peer, read_until);
+            self.layered().handle_quoted_port_unreachable(peer, &quote, read_until);
             self.monitors.handle_port_unreachable(&mut self.node, peer, read_until);
             self.flush_node_output();
         }
