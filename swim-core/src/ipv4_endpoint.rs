@@ -14,8 +14,6 @@ use crate::address::{Address, MAX_BUILTIN_ADDRESS_LEN};
 /// gossips members with that address, and therefore has a partial view of the cluster; see
 /// [`Node::has_partial_view`](crate::Node::has_partial_view).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-// Alignment lets a microcontroller copy and compare whole words, which saves 1 KB of flash.
-#[repr(align(4))]
 pub struct Endpoint(SocketAddrV4);
 
 impl Endpoint {
@@ -131,13 +129,12 @@ impl<'de> Deserialize<'de> for Endpoint {
     }
 }
 
-/// The binary encoding of a [`SocketAddr`]. The IPv6 address is split into groups of four bytes to
-/// save flash, because serde unrolls arrays.
+/// The binary encoding of a [`SocketAddr`].
 #[derive(Deserialize)]
 #[expect(dead_code, reason = "an IPv6 address is only skipped")]
 enum EncodedSocketAddr {
     V4([u8; 4], u16),
-    V6([[u8; 4]; 4], u16),
+    V6([u8; 16], u16),
 }
 
 #[cfg(test)]

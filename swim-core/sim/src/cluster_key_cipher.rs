@@ -71,6 +71,10 @@ pub(super) fn encrypt_to_vec(
 
 /// Returns the nonce parameters for a process that starts at `now`.
 pub(super) fn nonce_params(salt: u64, now: Instant) -> NonceParams {
-    let seconds = START_UNIX_SECS + (now.as_micros() / 1_000_000) as u32;
-    NonceParams { salt, seconds }
+    NonceParams { salt, seconds: unix_seconds(now) }
+}
+
+/// Returns the wall-clock time at the simulation time `now`.
+pub(super) fn unix_seconds(now: Instant) -> u32 {
+    START_UNIX_SECS + (now.as_micros() / 1_000_000) as u32
 }

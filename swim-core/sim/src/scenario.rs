@@ -40,6 +40,22 @@ pub enum CheckLevel {
     Light,
 }
 
+/// Where a process gets the [epoch](swim_protocol::Identity::epoch) with which it starts. A process
+/// that restarts from a snapshot takes at least the saved epoch plus one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EpochSource {
+    /// A clock on servers, and a boot counter on devices.
+    Typical,
+    /// The Unix time in seconds, so two starts within a second have the same epoch.
+    Clock,
+    /// The number of starts of this node. A copy on another machine counts its own.
+    BootCounter,
+    /// A number that exceeds every epoch that any process has reached.
+    Increasing,
+    /// Always this number, as with a clock that is wrong or a counter that is corrupt.
+    Constant(u32),
+}
+
 /// The configuration of a simulation run. Start with [`Scenario::new`] and override individual
 /// fields.
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +72,8 @@ pub struct Scenario {
     /// Returns the keys and encryption mode for the node with the given index. Called each time the
     /// node starts. Default: no encryption.
     pub keys: Option<fn(usize) -> (KeyRing, EncryptionMode)>,
+    /// The source of every process's epoch. Default: [`EpochSource::Typical`].
+    pub epochs: EpochSource,
     /// The default link between nodes.
     pub link: Link,
     /// The wide area network to spread the nodes over. If set, it determines all latencies, while
@@ -87,6 +105,7 @@ impl Scenario {
             config: Config::lan(),
             storage,
             keys: None,
+            epochs: EpochSource::Typical,
             link: Link::lan(),
             wan: None,
             max_drift_ppm: 0,

@@ -5,7 +5,6 @@
 //! interval is enough: the member that acks refutes its own death, and the table reconciliation
 //! that follows prompts the other members on its side to do the same.
 
-use crate::member::NodeId;
 use crate::rng::Rng;
 use crate::storage::List;
 use crate::time::{Duration, Instant};
@@ -20,7 +19,7 @@ const MAX_OUTSTANDING_PINGS: usize = 4;
 
 /// The schedule of reconnect pings, and the pings that are still waiting for an ack.
 #[derive(Debug)]
-pub(crate) struct ReconnectSchedule<A> {
+pub(crate) struct ReconnectSchedule {
     /// When the next ping is due.
     pub next_at: Instant,
     /// Pings left in the current burst.
@@ -29,22 +28,13 @@ pub(crate) struct ReconnectSchedule<A> {
     /// in nanoseconds because the delay grows in small increments.
     delay_ns: u64,
     outstanding_seqs: heapless::Vec<u32, MAX_OUTSTANDING_PINGS, u8>,
-    /// The member that most recently acked a probe, and the address that the ack came from. Gossip
-    /// from other nodes cannot overwrite this value.
-    pub last_ack: Option<(NodeId, A)>,
 }
 
-impl<A: Copy> ReconnectSchedule<A> {
+impl ReconnectSchedule {
     /// Creates a schedule whose first ping is due at `first_at`.
     pub(crate) const fn new(first_at: Instant) -> Self {
         let outstanding_seqs = heapless::Vec::new();
-        Self {
-            next_at: first_at,
-            burst_remaining: 0,
-            delay_ns: 0,
-            outstanding_seqs,
-            last_ack: None,
-        }
+        Self { next_at: first_at, burst_remaining: 0, delay_ns: 0, outstanding_seqs }
     }
 
     /// Starts a burst of `attempts` pings, the first of which is due no later than `first_at`.
@@ -113,7 +103,7 @@ mod tests {
 
     #[test]
     fn attempts_are_spread_around_the_interval() {
-        let mut reconnect = ReconnectSchedule::<u16>::new(Instant::ZERO);
+        let mut reconnect = ReconnectSchedule::new(Instant::ZERO);
         let (mut rng, interval) = (Rng::new(1), Duration::from_secs(10));
         let mut drawn = [Duration::ZERO; 100].map(|_| {
             reconnect.schedule_next(interval, &mut rng, Instant::ZERO);
@@ -129,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_node_without_peers_pings_often_and_then_less_often() {
-        let mut reconnect = ReconnectSchedule::<u16>::new(Instant::from_secs(60));
+        let mut reconnect = ReconnectSchedule::new(Instant::from_secs(60));
         let mut rng = Rng::new(1);
         reconnect.start_burst(MAX_LOST_PEERS, Instant::from_millis(50));
         let mut now = reconnect.next_at;
@@ -153,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_burst_ends_after_its_pings() {
-        let mut reconnect = ReconnectSchedule::<u16>::new(Instant::ZERO);
+        let mut reconnect = ReconnectSchedule::new(Instant::ZERO);
         assert!(!reconnect.take_burst_ping());
         reconnect.start_burst(MAX_LOST_PEERS, Instant::ZERO);
         assert_eq!((0..100).filter(|_| reconnect.take_burst_ping()).count(), MAX_LOST_PEERS);
@@ -161,7 +151,7 @@ mod tests {
 
     #[test]
     fn an_ack_counts_once_and_only_for_recent_pings() {
-        let mut reconnect = ReconnectSchedule::<u16>::new(Instant::ZERO);
+        let mut reconnect = ReconnectSchedule::new(Instant::ZERO);
         (1..=5).for_each(|seq| reconnect.record_ping(seq));
         assert!(!reconnect.handle_ack(1) && !reconnect.handle_ack(8));
         assert!(reconnect.handle_ack(3) && !reconnect.handle_ack(3) && reconnect.handle_ack(5));

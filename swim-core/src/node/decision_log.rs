@@ -44,7 +44,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         false
     }
 
-    #[inline(always)]
     pub(super) fn log_decision(&self, _: impl FnOnce(&Self) -> Decision<A>) {}
 }
 

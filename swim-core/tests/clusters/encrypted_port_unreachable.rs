@@ -26,7 +26,7 @@ fn introduce(node: &mut Member) {
     let header = Header { label: Label::default(), sender, incarnation, period: 0 };
     let mut packet = [0; 200];
     let mut writer = PacketWriter::new(&mut packet, &header).unwrap();
-    assert!(writer.write_update(&Update::alive(sender, NodeInfo::new(incarnation, 0, MEMBER))));
+    assert!(writer.write_update(&Update::alive(sender, NodeInfo::new(incarnation, MEMBER))));
     let len = writer.finish();
     node.handle_datagram(MEMBER, &mut packet[..len], Instant::ZERO).unwrap();
 }

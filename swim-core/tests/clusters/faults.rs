@@ -355,14 +355,17 @@ fn a_restarted_member_exceeds_its_former_incarnation() -> Outcome {
         cluster.run_for(seconds(10))?;
         cluster.rejoin(4);
         cluster.run_for(seconds(10))?;
-        let former = cluster.node(4).map(|node| node.incarnation().number());
-        cluster.expect("its first life ends above incarnation 0", former > Some(0))?;
+        let former = cluster.node(4).map(|node| node.incarnation());
+        cluster.expect(
+            "its first life ends above incarnation 0",
+            former.is_some_and(|it| it.number() > 0),
+        )?;
         let (restarted, restarted_at) = (cluster.id(4), cluster.now());
         cluster.restart(4);
         cluster.join(4, 0);
         let agreed = cluster.run_until(seconds(30), Cluster::all_tables_agree)?;
         cluster.expect("all views agree", agreed.is_some())?;
-        let latter = cluster.node(4).map(|node| node.incarnation().number());
+        let latter = cluster.node(4).map(|node| node.incarnation());
         cluster.expect("the new life outranks the old one", latter > former)?;
         let mut told = vec![false; cluster.len()];
         for heard in events_since(&cluster, restarted_at, |heard| {
@@ -468,9 +471,10 @@ fn one_of_two_nodes_with_the_same_id_goes_silent() -> Outcome {
         cluster.run_for(seconds(120))?;
         let loser = usize::from(silenced[1]);
         let sent_later = cluster.node(duplicates[loser]).map(|node| node.stats().packets_sent);
-        // The loser checks whether the winner is still there once per `reconnect_interval` (10 s).
+        // The loser checks whether the winner is still there once per `reconnect_interval` (10 s),
+        // directly and through a relay.
         let pings = sent_later.zip(packets[loser]).map(|(later, before)| later - before);
-        let sent_only_pings = pings.is_some_and(|pings| (11..=13).contains(&pings));
+        let sent_only_pings = pings.is_some_and(|pings| (22..=26).contains(&pings));
         cluster.expect("the loser says nothing more to the others", sent_only_pings)?;
         let reached_later =
             duplicates.map(|node| cluster.node(node).map(|node| node.incarnation()));

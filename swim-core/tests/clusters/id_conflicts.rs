@@ -1,5 +1,5 @@
-//! Conflicts between two live nodes with the same ID, after random histories. The node that most
-//! members communicate with must keep the ID at all members.
+//! Conflicts between two live nodes with the same ID, after random histories. A clone must give up,
+//! and otherwise the later node must keep the ID at all members.
 
 use std::time::Duration;
 
@@ -164,13 +164,7 @@ impl ConflictScenario {
                 self.start(seed);
             }
         }
-        let is_first = match history {
-            History::Clone => true,
-            History::Partitioned | History::SeparateClusters => {
-                self.site_members.len() > self.rest.len()
-            }
-            History::Suspended | History::SuspendedTwice => false,
-        };
+        let is_first = history == History::Clone;
         Ok(if is_first { first } else { self.duplicates[self.duplicates.len() - 1] })
     }
 
@@ -228,14 +222,14 @@ fn a_node_that_was_suspended_and_replaced_loses_its_id() -> Result<(), Failure> 
 }
 
 #[test]
-fn after_a_partition_the_node_with_more_members_keeps_the_id() -> Result<(), Failure> {
-    let name = "after_a_partition_the_node_with_more_members_keeps_the_id";
+fn after_a_partition_the_later_node_keeps_the_id() -> Result<(), Failure> {
+    let name = "after_a_partition_the_later_node_keeps_the_id";
     check_conflict_resolution(name, History::Partitioned, (0, 0))
 }
 
 #[test]
-fn when_clusters_merge_the_node_in_the_larger_one_keeps_the_id() -> Result<(), Failure> {
-    let name = "when_clusters_merge_the_node_in_the_larger_one_keeps_the_id";
+fn when_clusters_merge_the_later_node_keeps_the_id() -> Result<(), Failure> {
+    let name = "when_clusters_merge_the_later_node_keeps_the_id";
     check_conflict_resolution(name, History::SeparateClusters, (0, 0))
 }
 

@@ -466,9 +466,7 @@ struct TestUpdate {
 fn any_update() -> impl Strategy<Value = TestUpdate> {
     use Status::{Alive, Dead, Left, Suspect};
     let status = prop::sample::select(vec![Alive, Suspect, Dead, Left]);
-    // All updates use one generation, because a live member is pinged before a different process at
-    // another address may replace it.
-    let record = (Just(0u16), 10..12u32, prop::collection::vec(0..2u8, 0..2));
+    let record = (0..3u16, 10..12u32, prop::collection::vec(0..2u8, 0..2));
     (2..2 + MEMBERS, 0..4u32, status, record, 50..56u64).prop_map(
         |(id, incarnation, status, (generation, address, metadata), accuser)| TestUpdate {
             id,
@@ -491,10 +489,10 @@ impl TestUpdate {
 
     fn update(&self, first: u32) -> Update<'_, SimAddress> {
         let id = NodeId::new(self.id);
-        let incarnation = Incarnation::new(first.wrapping_add(self.incarnation));
-        let (generation, metadata) = (self.generation, &self.metadata);
+        let incarnation = Incarnation::new(first, self.generation, self.incarnation as u16);
+        let metadata = &self.metadata;
         let address = address(self.address);
-        let info = NodeInfo { metadata, ..NodeInfo::new(incarnation, generation, address) };
+        let info = NodeInfo { metadata, ..NodeInfo::new(incarnation, address) };
         match self.status {
             Status::Alive => Update::alive(id, info),
             Status::Suspect => {
@@ -510,7 +508,7 @@ impl TestUpdate {
 }
 
 /// Returns a node that knows all members and has then received all `updates` at the same instant.
-/// Their incarnations are offsets from `first`.
+/// Their epoch is `first`.
 fn node_after_updates(
     seed: u64,
     first: u32,
@@ -519,8 +517,6 @@ fn node_after_updates(
     let (identity, now) = (Identity::new(NodeId::new(1), address(1)), Instant::ZERO);
     let node = Node::new(identity, Config::lan(), storage::server(64, 16), seed.into(), now);
     let mut node = node.expect("settings are valid");
-    // The members do not exist, so their addresses cannot be verified.
-    node.trust_unverified_addresses(true);
     let all: Vec<_> = (2..2 + MEMBERS).map(TestUpdate::first).collect();
     for update in all.iter().chain(updates) {
         let (label, sender) = (Label::default(), NodeId::new(99));
@@ -568,7 +564,7 @@ proptest! {
     }
 
     /// SWIM, section 4.2: the highest incarnation wins, and at equal incarnations the worst status
-    /// wins. This also holds when the incarnation wraps around (RFC 1982).
+    /// wins.
     #[test]
     fn the_latest_update_about_a_member_wins(
         updates in prop::collection::vec(any_update(), 0..24),
@@ -578,11 +574,11 @@ proptest! {
         let node = node_after_updates(1, first, &updates);
         for id in 2..2 + MEMBERS {
             let about = updates.iter().filter(|update| update.id == id);
-            let latest = about.map(|update| (update.incarnation, update.status)).max();
+            let latest = about.map(|update| (update.generation, update.incarnation, update.status)).max();
             let member = node.member(NodeId::new(id)).expect("a known member");
             let status = node.gossiped_status(member.id).expect("not presumed dead");
-            let listed = (member.incarnation.number().wrapping_sub(first), status);
-            prop_assert_eq!(listed, latest.unwrap_or((0, Status::Alive)));
+            let listed = (member.incarnation.generation(), member.incarnation.number().into(), status);
+            prop_assert_eq!(listed, latest.unwrap_or((0, 0, Status::Alive)));
         }
     }
 

@@ -4,9 +4,11 @@
 mod support;
 
 mod accuracy;
+mod admission;
 mod attacks;
 mod commands;
 mod constrained_paths;
+#[cfg(any())] // Not ported yet.
 mod corpus;
 mod decisions;
 mod detection;

@@ -303,7 +303,7 @@ impl Observer {
         let header = Header { label: Label::default(), sender, incarnation, period: 0 };
         let mut packet = [0; 200];
         let mut writer = PacketWriter::new(&mut packet, &header).unwrap();
-        let info = NodeInfo::new(incarnation, 0, address(member));
+        let info = NodeInfo::new(incarnation, address(member));
         assert!(writer.write_update(&Update::alive(sender, info)));
         let len = writer.finish();
         self.node.handle_datagram(address(member), &mut packet[..len], self.now).unwrap();

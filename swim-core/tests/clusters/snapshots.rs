@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use swim_protocol::Incarnation;
 use swim_sim::{Cluster, Failure, Scenario, storage};
 
 #[test]
@@ -14,7 +13,7 @@ fn a_lone_survivor_of_a_crash_finds_the_others_again() -> Result<(), Failure> {
     let before = cluster.saved_incarnation(3);
     cluster.restart_from_snapshot(3);
     let now = cluster.node(3).map(|node| node.incarnation());
-    assert_eq!(now, before.map(Incarnation::next));
+    assert!(before.is_some() && now > before);
     let met = cluster.run_until(Duration::from_secs(30), Cluster::all_tables_agree)?;
     assert!(met.is_some());
     cluster.save_snapshot(3);

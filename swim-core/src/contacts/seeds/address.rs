@@ -1,16 +1,12 @@
-//! The join requests to one address of a seed, and the two ways in which they escape a stale NAT
-//! flow: a new source port and a quiet period. See `docs/decisions/040-stale-flows.md`.
+//! The join requests to one address of a seed. Some come from a new source port, to escape a stale
+//! NAT flow. See `docs/decisions/040-stale-flows.md`.
 
-use crate::contacts::lost_peers::QUIET_PERIOD;
 use crate::member::NodeId;
 use crate::time::{Duration, Instant};
 use crate::wire::RejectReason;
 
 /// How long an address may be silent before it counts as unresponsive.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
-
-/// How long requests go to a silent address before each [`QUIET_PERIOD`].
-const ACTIVE_PERIOD: Duration = Duration::from_secs(300);
 
 /// One address of a seed.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +58,7 @@ impl<A> SeedAddress<A> {
     }
 
     /// Returns whether the last request should come from a new source port.
-    pub(crate) const fn uses_new_port(&self) -> bool {
+    pub(super) const fn uses_new_port(&self) -> bool {
         self.uses_new_port
     }
 
@@ -80,11 +76,6 @@ impl<A> SeedAddress<A> {
 
     pub(super) fn is_unresponsive(&self, now: Instant) -> bool {
         now.duration_since(self.silent_since) >= RESPONSE_TIMEOUT
-    }
-
-    pub(super) fn is_in_quiet_period(&self, now: Instant) -> bool {
-        const CYCLE_SECS: u64 = ACTIVE_PERIOD.saturating_add(QUIET_PERIOD).as_secs();
-        now.duration_since(self.silent_since).as_secs() % CYCLE_SECS >= ACTIVE_PERIOD.as_secs()
     }
 
     pub(super) fn record_request(&mut self, kind: RequestKind, now: Instant) {
@@ -112,7 +103,7 @@ impl<A> SeedAddress<A> {
         self.silent_since = Instant::MAX;
     }
 
-    /// Ends any quiet period, and forgets an admission so that the next one is reported.
+    /// Forgets any silence, and any admission so that the next one is reported.
     pub(super) fn restart(&mut self) {
         self.silent_since = Instant::MAX;
         self.response.take_if(|it| matches!(it, JoinResponse::Admitted { .. }));

@@ -1,5 +1,6 @@
 //! What SWIM does not tell apart: exits, pauses, sleep, flapping, isolation and mass failures.
 
+mod absence;
 pub(super) mod flap_damping;
 pub(super) mod isolation;
 pub(super) mod port_unreachable;

@@ -1,7 +1,7 @@
 //! The state of one sync session: its peer, its outstanding request and its progress.
 
 use crate::time::Instant;
-use crate::wire::ReceiverBinding;
+use crate::wire::Receiver;
 
 /// Maximum number of pages in one pull, which is enough for a million members with server-sized
 /// packets. This bounds how long a peer can keep a session busy.
@@ -25,8 +25,8 @@ pub(crate) struct SyncSession<A> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SyncPeer<A> {
     pub address: A,
-    /// Binds the requests to the peer's ID, or is [`ReceiverBinding::NONE`] if the ID is unknown.
-    pub receiver: ReceiverBinding,
+    /// Binds the requests to the peer's ID, or is [`Receiver::Any`] if the ID is unknown.
+    pub receiver: Receiver,
     /// The cookie that proves the local node's address to the peer, or 0 until the peer has issued
     /// one.
     pub cookie: u32,

@@ -1,11 +1,11 @@
 use super::state::MAX_PAGES;
 use super::*;
 use crate::storage::{MAX_SYNC_SESSIONS as MAX_SESSIONS, ServerLimits};
-use crate::wire::{Digest, HashHalf, ReceiverBinding};
+use crate::wire::{Digest, HashHalf, Receiver};
 
 type Small = SyncScheduler<u16, ServerLimits>;
 
-const PEER: SyncPeer<u16> = SyncPeer { address: 7, receiver: ReceiverBinding::NONE, cookie: 0 };
+const PEER: SyncPeer<u16> = SyncPeer { address: 7, receiver: Receiver::Any, cookie: 0 };
 const PERSISTENCE_TIME: Duration = Duration::from_secs(2);
 const BACKOFF: SyncBackoff =
     SyncBackoff { timeout: milliseconds(100), min_delay: milliseconds(20), max_delay: MAX_DELAY };

@@ -14,7 +14,7 @@ use crate::rng::Rng;
 use crate::storage::{Fixed, Growable, Storage};
 use crate::sync::session::SyncPeer;
 use crate::time::Instant;
-use crate::wire::{Header, Packet, PacketWriter, ReceiverBinding, Update};
+use crate::wire::{Header, Packet, PacketWriter, Receiver, Update};
 
 type Server = Node<SocketAddrV4, Growable>;
 
@@ -25,7 +25,7 @@ fn address(number: u32) -> SocketAddrV4 {
 }
 
 fn peer(number: u32) -> SyncPeer<SocketAddrV4> {
-    SyncPeer { address: address(number), receiver: ReceiverBinding::NONE, cookie: 0 }
+    SyncPeer { address: address(number), receiver: Receiver::Any, cookie: 0 }
 }
 
 fn server(number: u32, rng: &mut Rng, max_len: u16) -> Server {
@@ -48,10 +48,11 @@ fn fill(node: &mut Node<SocketAddrV4, impl Storage>, numbers: Range<u32>, rng: &
         let header = Header {
             label: Label::default(),
             sender: id,
-            incarnation: Incarnation::new(0),
+            incarnation: Incarnation::new(0, 0, 0),
             period: 0,
         };
-        let info = NodeInfo::new(Incarnation::new(0), rng.next_u32() as u16, address(100 + number));
+        let info =
+            NodeInfo::new(Incarnation::new(0, 0, 0), rng.next_u32() as u16, address(100 + number));
         let mut buffer = [0; 127];
         let mut writer = PacketWriter::new(&mut buffer, &header).unwrap();
         let before = writer.remaining();
@@ -162,7 +163,7 @@ fn chosen_ids_do_not_fill_the_table() {
     let neighbors = (0..18).map(|place| id_of_sort_key(0xfeed_0000_0000_0000 + place));
     let neighbors: Vec<_> = neighbors.collect();
     for (number, id) in (0..).zip(&neighbors) {
-        let info = NodeInfo::new(Incarnation::new(0), 0, address(100 + number));
+        let info = NodeInfo::new(Incarnation::new(0, 0, 0), 0, address(100 + number));
         node.merge_update(&Update::alive(*id, info), false);
     }
     assert_eq!((node.live_count(), node.has_partial_view()), (19, false));

@@ -357,7 +357,7 @@ pub fn encoded_len<A: Address>(update: &Update<'_, A>) -> usize {
     let header = Header {
         label: Label::default(),
         sender: NodeId::new(0),
-        incarnation: Incarnation::new(0),
+        incarnation: Incarnation::new(0, 0, 0),
         period: 0,
     };
     let mut writer = PacketWriter::new(&mut buffer, &header).expect("capacity");

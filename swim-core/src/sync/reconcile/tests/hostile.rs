@@ -33,7 +33,7 @@ fn packet(len: usize, rng: &mut Rng) -> Vec<u8> {
     let header = Header {
         label: Label::default(),
         sender: NodeId::new(1),
-        incarnation: Incarnation::new(0),
+        incarnation: Incarnation::new(0, 0, 0),
         period: 0,
     };
     let mut writer = PacketWriter::new(&mut buffer, &header).unwrap();
