@@ -123,7 +123,6 @@ fn a_leave_during_an_isolation_is_not_reported_as_a_death() {
     assert!(deaths == [0, 0], "deaths (server, embedded): {deaths:?}");
 }
 
-/// A failed validation must not start a quiet period for a process that is still the same.
 #[test]
 fn a_multi_homed_member_returns_soon_after_a_one_way_outage() -> Result<(), Failure> {
     let name = "a_multi_homed_member_returns_soon_after_a_one_way_outage";

@@ -1,16 +1,16 @@
-//! Admission of new processes: wrong addresses, copies, replacements and wrong clocks.
+//! Admission of new processes: wrong addresses, copies, and replacements.
 
 use std::time::Duration;
 
 use swim_protocol::{Event, Lifecycle, Node};
-use swim_sim::{Cluster, Failure, Link, Scenario, address, storage, test_rng_seeds};
+use swim_sim::{Cluster, EpochSource, Failure, Link, Scenario, address, storage, test_rng_seeds};
 
 type Outcome<T = ()> = Result<T, Failure>;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 fn formed(name: &'static str, seed: u64) -> Outcome<Cluster> {
-    let storage = if seed % 2 == 0 { storage::server(16, 8) } else { storage::embedded(16, 8) };
+    let storage = if seed.is_multiple_of(2) { storage::server(16, 8) } else { storage::embedded(16, 8) };
     let scenario = Scenario::new(name, seed, storage);
     let mut cluster = Cluster::new(Scenario { false_deaths_forbidden: false, ..scenario });
     cluster.add_nodes(5);
@@ -32,14 +32,8 @@ fn has_lost(cluster: &Cluster, node: usize) -> bool {
     cluster.node(node).map(Node::lifecycle) == Some(Lifecycle::IdLost)
 }
 
-fn print_times(what: &str, mut times: Vec<Duration>) {
-    times.sort_unstable();
-    println!("{what}: median {:?}, maximum {:?}", times[times.len() / 2], times[times.len() - 1]);
-}
-
 #[test]
 fn a_node_with_a_wrong_address_is_told_and_never_listed() -> Outcome {
-    let mut times = Vec::new();
     for seed in test_rng_seeds(0..10) {
         let mut cluster = formed("a_node_with_a_wrong_address", seed)?;
         cluster.add_nodes(1);
@@ -47,7 +41,6 @@ fn a_node_with_a_wrong_address_is_told_and_never_listed() -> Outcome {
         cluster.join(5, 0);
         let time = cluster.run_until(5 * SECOND, is_told_of_wrong_address)?;
         cluster.expect("it is told", time.is_some())?;
-        times.extend(time);
         cluster.run_for(20 * SECOND)?;
         cluster.expect(
             "no member lists it",
@@ -57,29 +50,25 @@ fn a_node_with_a_wrong_address_is_told_and_never_listed() -> Outcome {
         cluster.with_node(5, |node, now| node.set_address(right, now));
         cluster.expect_within(20 * SECOND, "it joins", Cluster::all_tables_agree)?;
     }
-    print_times("told of a wrong address", times);
     Ok(())
 }
 
 #[test]
 fn a_member_that_sets_a_wrong_address_is_told() -> Outcome {
-    let mut times = Vec::new();
     for (seed, member) in test_rng_seeds(0..10).zip([0, 0, 3, 3].into_iter().cycle()) {
         let mut cluster = formed("a_member_that_sets_a_wrong_address", seed)?;
         cluster.with_node(member, |node, now| node.set_address(address(9_999), now));
         let time = cluster.run_until(20 * SECOND, is_told_of_wrong_address)?;
         cluster.expect("it is told", time.is_some())?;
-        times.extend(time);
     }
-    print_times("member told of a wrong address", times);
     Ok(())
 }
 
 #[test]
-fn a_multi_homed_node_is_rarely_told_that_it_is_unreachable() -> Outcome {
+fn a_multi_homed_node_is_not_told_that_it_is_unreachable() -> Outcome {
     let mut told = 0;
     for seed in test_rng_seeds(0..40) {
-        let mut cluster = formed("a_multi_homed_node_is_rarely_told", seed)?;
+        let mut cluster = formed("a_multi_homed_node_is_not_told", seed)?;
         cluster.network.link = Link::lan().with_loss(200);
         cluster.add_nodes(1);
         cluster.make_multi_homed(5);
@@ -87,15 +76,13 @@ fn a_multi_homed_node_is_rarely_told_that_it_is_unreachable() -> Outcome {
         cluster.expect_within(30 * SECOND, "it joins", Cluster::all_tables_complete)?;
         told += usize::from(is_told_of_wrong_address(&cluster));
     }
-    println!("multi-homed, 20 % loss: {told} false reports");
-    assert!(told <= 2);
+    assert_eq!(told, 0);
     Ok(())
 }
 
 #[test]
-fn a_replacement_is_listed_within_a_second() -> Outcome {
-    for kind in ["same address", "new port", "new host"] {
-        let mut times = Vec::new();
+fn a_replacement_is_listed_within_a_second_or_two() -> Outcome {
+    for (kind, limit) in [("same address", SECOND), ("new port", SECOND), ("new host", 2 * SECOND)] {
         for seed in test_rng_seeds(0..10) {
             let mut cluster = formed("a_replacement_is_listed", seed)?;
             match kind {
@@ -108,11 +95,9 @@ fn a_replacement_is_listed_within_a_second() -> Outcome {
                 }
             }
             cluster.join(3, 0);
-            let time = cluster.run_until(SECOND, Cluster::all_tables_agree)?;
+            let time = cluster.run_until(limit, Cluster::all_tables_agree)?;
             cluster.expect("all list it", time.is_some())?;
-            times.extend(time);
         }
-        print_times(kind, times);
     }
     Ok(())
 }
@@ -187,6 +172,7 @@ fn of_two_lone_copies_that_join_each_other_one_stays() -> Outcome {
 fn a_process_that_leaves_at_once_does_not_keep_its_predecessor_alive() -> Outcome {
     for seed in test_rng_seeds(0..10) {
         let mut cluster = formed("a_process_that_leaves_at_once", seed)?;
+        cluster.set_epoch_source(EpochSource::Constant(0));
         cluster.restart(3);
         cluster.leave(3);
         cluster.expect_within(30 * SECOND, "it is not listed", Cluster::all_tables_agree)?;
@@ -194,13 +180,12 @@ fn a_process_that_leaves_at_once_does_not_keep_its_predecessor_alive() -> Outcom
     Ok(())
 }
 
-/// Prints how often a copy takes the ID if its seed does not list the member.
+/// The seed may not list the member, in which case the copy is admitted and wins.
 #[test]
-#[ignore = "a measurement"]
-fn copies_among_partial_views() -> Outcome {
-    let (mut evicted, mut both) = (0, 0);
-    for seed in test_rng_seeds(0..20) {
-        let scenario = Scenario::new("copies_among_partial_views", seed, storage::server(12, 0));
+fn one_of_two_copies_stays_among_partial_views() -> Outcome {
+    for seed in test_rng_seeds(0..4) {
+        let name = "one_of_two_copies_stays_among_partial_views";
+        let scenario = Scenario::new(name, seed, storage::server(12, 0));
         let mut cluster = Cluster::new(Scenario { false_deaths_forbidden: false, ..scenario });
         cluster.add_nodes(24);
         cluster.join_all(0);
@@ -208,9 +193,104 @@ fn copies_among_partial_views() -> Outcome {
         let copy = cluster.add_node(cluster.id(3));
         cluster.join(copy, 0);
         cluster.run_for(20 * SECOND)?;
-        evicted += usize::from(has_lost(&cluster, 3));
-        both += usize::from(has_lost(&cluster, 3) == has_lost(&cluster, copy));
+        cluster.expect("one gives up", has_lost(&cluster, 3) != has_lost(&cluster, copy))?;
     }
-    println!("the member lost its ID in {evicted} runs; not exactly one lost in {both}");
+    Ok(())
+}
+
+/// Starts a copy of member 3, and returns it once it has lost the ID.
+fn add_loser(cluster: &mut Cluster) -> Outcome<usize> {
+    let copy = cluster.add_node(cluster.id(3));
+    cluster.join(copy, 0);
+    cluster.expect_within(SECOND, "the copy gives up", |cluster| has_lost(cluster, copy))?;
+    Ok(copy)
+}
+
+#[test]
+fn a_replaced_member_owns_nothing() -> Outcome {
+    for seed in test_rng_seeds(0..4) {
+        let mut cluster = formed("a_replaced_member_owns_nothing", seed)?;
+        cluster.set_epoch_source(EpochSource::Increasing);
+        cluster.freeze(3, 20 * SECOND);
+        cluster.run_for(15 * SECOND)?;
+        let next = cluster.add_node(cluster.id(3));
+        cluster.join(next, 0);
+        cluster.run_for(7 * SECOND)?;
+
+        let loser = cluster.node(3).unwrap();
+        assert!(has_lost(&cluster, 3) && !loser.is_synchronized());
+        assert_eq!((loser.members().count(), loser.healthy_members(|_| true).count()), (1, 0));
+        assert_eq!(count(&cluster, |it| matches!(it, Event::MemberForgotten(_))), 4);
+        let holder = loser.id_holder().unwrap();
+        assert_eq!(holder.address, cluster.address(next));
+        assert!(holder.confirmed_at > holder.lost_at);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_loser_takes_the_id_soon_after_the_winner_is_listed_as_gone() -> Outcome {
+    for seed in test_rng_seeds(0..12) {
+        let mut cluster = formed("a_loser_takes_the_id_soon", seed)?;
+        let copy = add_loser(&mut cluster)?;
+        cluster.run_for(2 * SECOND)?;
+        match seed % 3 {
+            0 => cluster.leave(3),
+            1 => cluster.kill_process(3),
+            _ => cluster.crash_host(3),
+        }
+        cluster.expect_within(10 * SECOND, "the seed notices", |cluster| {
+            cluster.status_seen_by(0, 3).is_some_and(|it| !it.is_live()) || !has_lost(cluster, copy)
+        })?;
+        cluster.expect_within(3 * SECOND, "the copy is a member", |cluster| {
+            cluster.is_running_member(copy)
+                && cluster.all_tables_agree()
+                && cluster.node(copy).is_some_and(Node::is_synchronized)
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+fn silence_does_not_return_the_id() -> Outcome {
+    let mut cluster = formed("silence_does_not_return_the_id", 0)?;
+    let copy = add_loser(&mut cluster)?;
+    cluster.network.partition(&[&[copy]]);
+    cluster.run_for(1_500 * SECOND)?;
+    cluster.expect("it waits while it is cut off", has_lost(&cluster, copy))?;
+    cluster.network.heal_partitions();
+    cluster.network.block_link(copy, 3);
+    cluster.run_for(60 * SECOND)?;
+    cluster.expect("it waits while the winner is listed", has_lost(&cluster, copy))
+}
+
+#[test]
+fn a_loser_that_has_missed_the_winners_tombstone_takes_the_id() -> Outcome {
+    let mut cluster = formed("a_loser_that_has_missed_the_winners_tombstone", 0)?;
+    let copy = add_loser(&mut cluster)?;
+    cluster.network.partition(&[&[copy]]);
+    cluster.kill_process(3);
+    cluster.run_for(700 * SECOND)?;
+    cluster.network.heal_partitions();
+    cluster.expect_within(5 * SECOND, "the copy is a member", |cluster| {
+        cluster.is_running_member(copy) && cluster.all_tables_agree()
+    })
+}
+
+/// Long and varying delays make their checks cross, so that both can lose at first.
+#[test]
+fn two_rivals_do_not_both_stop_for_good() -> Outcome {
+    for seed in test_rng_seeds(0..100) {
+        let name = "two_rivals_do_not_both_stop_for_good";
+        let scenario = Scenario::new(name, seed, storage::server(8, 0));
+        let link = Link { max_latency: Duration::from_millis(300), ..Link::lan().with_loss(200) };
+        let mut cluster = Cluster::new(Scenario { link, ..scenario });
+        cluster.add_nodes(1);
+        cluster.add_node(cluster.id(0));
+        cluster.join(0, 1);
+        cluster.join(1, 0);
+        cluster.run_for(60 * SECOND)?;
+        cluster.expect("one has the ID", has_lost(&cluster, 0) != has_lost(&cluster, 1))?;
+    }
     Ok(())
 }

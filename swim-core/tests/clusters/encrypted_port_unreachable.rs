@@ -22,7 +22,7 @@ fn node() -> Member {
 }
 
 fn introduce(node: &mut Member) {
-    let (sender, incarnation) = (NodeId::new(2), Incarnation::new(0));
+    let (sender, incarnation) = (NodeId::new(2), Incarnation::new(0, 0, 0));
     let header = Header { label: Label::default(), sender, incarnation, period: 0 };
     let mut packet = [0; 200];
     let mut writer = PacketWriter::new(&mut packet, &header).unwrap();
@@ -52,7 +52,7 @@ fn ping(node: &mut Member) -> (Vec<u8>, Instant) {
 
 /// Returns an outsider's packet that is long enough to elicit a key hint.
 fn junk() -> Vec<u8> {
-    let (sender, incarnation) = (NodeId::new(99), Incarnation::new(0));
+    let (sender, incarnation) = (NodeId::new(99), Incarnation::new(0, 0, 0));
     let header = Header { label: Label::default(), sender, incarnation, period: 0 };
     let mut packet = [0; 200];
     let mut writer = PacketWriter::new(&mut packet, &header).unwrap();

@@ -471,11 +471,10 @@ fn one_of_two_nodes_with_the_same_id_goes_silent() -> Outcome {
         cluster.run_for(seconds(120))?;
         let loser = usize::from(silenced[1]);
         let sent_later = cluster.node(duplicates[loser]).map(|node| node.stats().packets_sent);
-        // The loser checks whether the winner is still there once per `reconnect_interval` (10 s),
-        // directly and through a relay.
-        let pings = sent_later.zip(packets[loser]).map(|(later, before)| later - before);
-        let sent_only_pings = pings.is_some_and(|pings| (22..=26).contains(&pings));
-        cluster.expect("the loser says nothing more to the others", sent_only_pings)?;
+        // Once a second, the loser asks its seed and the winner who has the ID.
+        let queries = sent_later.zip(packets[loser]).map(|(later, before)| later - before);
+        let sent_only_queries = queries.is_some_and(|queries| (238..=242).contains(&queries));
+        cluster.expect("the loser says nothing more to the others", sent_only_queries)?;
         let reached_later =
             duplicates.map(|node| cluster.node(node).map(|node| node.incarnation()));
         cluster.expect("incarnations stay where they are", reached_later == reached)?;

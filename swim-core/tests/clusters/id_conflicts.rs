@@ -36,7 +36,7 @@ struct ConflictScenario {
     /// The members that are suspended or partitioned together with the first duplicate.
     site_members: Vec<usize>,
     duplicates: Vec<usize>,
-    /// Whether a node exits when it loses the ID, as the agent does.
+    /// Whether a node exits when it loses the ID.
     losers_exit: bool,
 }
 
@@ -51,11 +51,10 @@ impl ConflictScenario {
         Self { cluster, rng, rest, site_members, duplicates, losers_exit }
     }
 
-    /// Adds members to both groups. The sizes always differ, because a tie has no correct winner.
+    /// Adds members to both groups.
     fn populate(&mut self, max_mates: usize) {
         let rest = 3 + self.rng.below(10);
         let mates = self.rng.below(max_mates.min(rest + 4) + 1);
-        let mates = if mates == rest { mates - 1 } else { mates };
         self.cluster.add_nodes(rest + mates);
         self.rest = (0..rest).collect();
         self.site_members = (rest..rest + mates).collect();

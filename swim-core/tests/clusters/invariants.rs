@@ -455,7 +455,7 @@ const MEMBERS: u64 = 5;
 #[derive(Clone, Debug)]
 struct TestUpdate {
     id: u64,
-    incarnation: u32,
+    incarnation: u16,
     status: Status,
     generation: u16,
     address: u32,
@@ -467,7 +467,7 @@ fn any_update() -> impl Strategy<Value = TestUpdate> {
     use Status::{Alive, Dead, Left, Suspect};
     let status = prop::sample::select(vec![Alive, Suspect, Dead, Left]);
     let record = (0..3u16, 10..12u32, prop::collection::vec(0..2u8, 0..2));
-    (2..2 + MEMBERS, 0..4u32, status, record, 50..56u64).prop_map(
+    (2..2 + MEMBERS, 0..4u16, status, record, 50..56u64).prop_map(
         |(id, incarnation, status, (generation, address, metadata), accuser)| TestUpdate {
             id,
             incarnation,
@@ -487,9 +487,9 @@ impl TestUpdate {
         Self { id, incarnation: 0, status, generation: 0, address, metadata: vec![], accuser: 0 }
     }
 
-    fn update(&self, first: u32) -> Update<'_, SimAddress> {
+    fn update(&self, epoch: u32) -> Update<'_, SimAddress> {
         let id = NodeId::new(self.id);
-        let incarnation = Incarnation::new(first, self.generation, self.incarnation as u16);
+        let incarnation = Incarnation::new(epoch, self.generation, self.incarnation);
         let metadata = &self.metadata;
         let address = address(self.address);
         let info = NodeInfo { metadata, ..NodeInfo::new(incarnation, address) };
@@ -508,10 +508,9 @@ impl TestUpdate {
 }
 
 /// Returns a node that knows all members and has then received all `updates` at the same instant.
-/// Their epoch is `first`.
 fn node_after_updates(
     seed: u64,
-    first: u32,
+    epoch: u32,
     updates: &[TestUpdate],
 ) -> Node<SimAddress, SimStorage> {
     let (identity, now) = (Identity::new(NodeId::new(1), address(1)), Instant::ZERO);
@@ -520,10 +519,10 @@ fn node_after_updates(
     let all: Vec<_> = (2..2 + MEMBERS).map(TestUpdate::first).collect();
     for update in all.iter().chain(updates) {
         let (label, sender) = (Label::default(), NodeId::new(99));
-        let header = Header { label, sender, incarnation: Incarnation::new(0), period: 0 };
+        let header = Header { label, sender, incarnation: Incarnation::new(0, 0, 0), period: 0 };
         let mut buffer = [0; 256];
         let mut writer = PacketWriter::new(&mut buffer, &header).expect("the header fits");
-        assert!(writer.write_update(&update.update(first)));
+        assert!(writer.write_update(&update.update(epoch)));
         let len = writer.finish();
         node.handle_datagram(address(99), &mut buffer[..len], now).expect("it is a packet");
     }
@@ -568,17 +567,18 @@ proptest! {
     #[test]
     fn the_latest_update_about_a_member_wins(
         updates in prop::collection::vec(any_update(), 0..24),
-        first in prop::sample::select(vec![0, (1 << 31) - 2, u32::MAX - 1]),
+        epoch in prop::sample::select(vec![0, 1 << 31, u32::MAX]),
     ) {
         let updates: Vec<_> = updates.into_iter().filter(|it| it.status != Status::Dead).collect();
-        let node = node_after_updates(1, first, &updates);
+        let node = node_after_updates(1, epoch, &updates);
         for id in 2..2 + MEMBERS {
             let about = updates.iter().filter(|update| update.id == id);
-            let latest = about.map(|update| (update.generation, update.incarnation, update.status)).max();
+            let latest = about.map(|it| it.update(epoch).state);
+            let latest = latest.map(|state| (state.incarnation, state.status)).max();
             let member = node.member(NodeId::new(id)).expect("a known member");
             let status = node.gossiped_status(member.id).expect("not presumed dead");
-            let listed = (member.incarnation.generation(), member.incarnation.number().into(), status);
-            prop_assert_eq!(listed, latest.unwrap_or((0, 0, Status::Alive)));
+            let first = (Incarnation::new(epoch, 0, 0), Status::Alive);
+            prop_assert_eq!((member.incarnation, status), latest.unwrap_or(first));
         }
     }
 
@@ -700,8 +700,7 @@ fn check_repair(mut scenario: Scenario, count: usize, repair: Repair) -> Result<
             cluster.network.partition(&[&[1, 2]]);
             cluster.run_for(scenario.config.tombstone_timeout + 60 * SECOND)?;
             cluster.network.heal_partitions();
-            // This includes a quiet period, in which a silent address is left alone.
-            300 * SECOND
+            100 * SECOND
         }
     };
     cluster.expect_within(limit, "one mechanism repairs the tables", Cluster::all_see_the_truth)
@@ -901,7 +900,7 @@ fn the_loser_of_an_id_conflict_notices_that_the_winner_has_restarted() -> Result
 }
 
 #[test]
-fn the_loser_of_an_id_conflict_reports_no_member_as_unreachable() -> Result<(), Failure> {
+fn a_cluster_with_two_copies_comes_to_rest() -> Result<(), Failure> {
     use ClusterAction::*;
     let plan = Plan {
         seed: 18442825457605706918,
@@ -1001,10 +1000,9 @@ fn a_device_does_not_replace_a_live_process_with_an_earlier_one() -> Result<(), 
     plan.run_encrypted(Config::lan(), SMALL_STORAGE)
 }
 
-/// The failed validation begins a quiet period. The second restart has no seed, so only pings to
-/// the lost peer can reconnect the two members.
+/// The second restart has no seed, so only pings to the lost peer can reconnect the two members.
 #[test]
-fn pings_resume_after_the_quiet_period_of_a_failed_validation() -> Result<(), Failure> {
+fn a_member_that_restarts_without_a_seed_is_found_after_a_one_way_outage() -> Result<(), Failure> {
     use ClusterAction::*;
     let plan = Plan {
         seed: 6912052776074859795,

@@ -6,6 +6,7 @@ mod support;
 mod accuracy;
 mod admission;
 mod attacks;
+mod churn;
 mod commands;
 mod constrained_paths;
 #[cfg(any())] // Not ported yet.
@@ -15,6 +16,7 @@ mod detection;
 mod dissemination;
 mod encrypted_port_unreachable;
 mod endurance;
+mod epochs;
 mod exhaustive_faults;
 mod experiments;
 mod fault_injection;

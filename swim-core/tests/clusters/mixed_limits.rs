@@ -29,7 +29,6 @@ fn a_partition_heals() -> Outcome {
     Ok(())
 }
 
-/// A device validates only one address at a time.
 #[test]
 fn a_device_soon_learns_the_new_addresses_of_many_members() -> Outcome {
     for seed in test_rng_seeds(0..4) {

@@ -299,7 +299,7 @@ impl Observer {
     }
 
     fn introduce(&mut self, member: u32) {
-        let (sender, incarnation) = (NodeId::new(member.into()), Incarnation::new(0));
+        let (sender, incarnation) = (NodeId::new(member.into()), Incarnation::new(0, 0, 0));
         let header = Header { label: Label::default(), sender, incarnation, period: 0 };
         let mut packet = [0; 200];
         let mut writer = PacketWriter::new(&mut packet, &header).unwrap();

@@ -163,8 +163,7 @@ proptest! {
             apply(&mut cluster, service, step)?;
         }
         heal(&mut cluster, service);
-        // One quiet period, and the usual time to converge.
-        cluster.expect_within(320 * SECOND, "one cluster", Cluster::all_tables_agree)?;
+        cluster.expect_within(120 * SECOND, "one cluster", Cluster::all_tables_agree)?;
     }
 }
 
