@@ -34,7 +34,8 @@ fn member_lists_stay_right_and_converge_under_churn() -> Result<(), Failure> {
         }
         Ok(())
     })?;
-    assert_eq!(failed.into_inner().unwrap(), [], "the seeds that fail");
+    let failed = failed.into_inner().unwrap();
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
     Ok(())
 }
 
