@@ -83,7 +83,10 @@ fn new_node(socket: &UdpSocket) -> Result<Node<SocketAddr, Growable>, Box<dyn Er
     let tags = TagsBuf::<512>::new(&name)?.with("loop", "mio")?;
     // Peers ask this node to confirm that a process has exited only if it can read ICMP errors.
     let reads_icmp = system::enable_icmp_errors(socket);
+    let seconds = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs().try_into()?;
     let identity = Identity::new(NodeId::from_name(&name), address)
+        // The wall clock orders this process after earlier ones with the same name.
+        .with_epoch(seconds)
         .with_metadata(tags.as_bytes())
         .with_capabilities(if reads_icmp { ICMP_CAPABILITY } else { 0 });
     let config = Config::lan().with_host_pings(reads_icmp);
@@ -91,7 +94,6 @@ fn new_node(socket: &UdpSocket) -> Result<Node<SocketAddr, Growable>, Box<dyn Er
     let mut node = Node::new(identity, config, Growable::default(), secret, now())?;
     if let Some(path) = env::var_os("SWIM_KEY_FILE") {
         let keys = KeyRing::from_text(&fs::read_to_string(path)?)?;
-        let seconds = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs().try_into()?;
         let nonces = NonceParams { salt: getrandom::u64()?, seconds };
         node.set_keys(keys, EncryptionMode::Require, nonces, now())?;
     }

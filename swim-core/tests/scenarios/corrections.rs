@@ -84,7 +84,7 @@ fn an_unconfirmed_accuser_accepts_acks_forwarded_by_others() {
 /// about it.
 fn relay_with_newer_state() -> World {
     let mut world = alone_with(idle(), &[B, C]);
-    let info = NodeInfo::new(at(2), C, NEW_ADDRESS);
+    let info = NodeInfo::new(at(2), NEW_ADDRESS);
     world.gossip(A, &[Update::alive(id(C), info)]);
     world.run(5_000);
     assert_eq!(world.poll_gossip(A).updates(), []);
@@ -184,14 +184,14 @@ fn a_relay_without_newer_state_pings_the_requested_address() {
 #[test]
 fn a_member_that_moved_is_found_through_the_relays() {
     let mut world = cluster(exact(), &first(5));
-    let elsewhere = Identity::new(id(F), NEW_ADDRESS).with_incarnation(at(1));
+    let elsewhere = Identity::new(id(F), NEW_ADDRESS).with_epoch(1);
     world.start_as(NEW_ADDRESS, elsewhere);
     world.fill_tables(&[B, C, D, E, NEW_ADDRESS]);
     world.introduce(A, &[F]);
     world.lose(|sent| sent.from == NEW_ADDRESS && sent.to == A);
     world.next(|sent| sent.from == A && sent.to == F && sent.ping().is_some());
     world.run(20_000);
-    assert_eq!(world.known(A, F), Some((Status::Alive, 1)));
+    assert_eq!(world.status(A, F), Some(Status::Alive));
     assert_eq!(world.node(A).member(F).unwrap().address, Some(NEW_ADDRESS));
     assert_eq!(world.events(A), [Event::MemberRestarted(id(F))]);
     for member in first(5) {

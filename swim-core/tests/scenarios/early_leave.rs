@@ -81,8 +81,7 @@ fn a_node_with_a_duplicate_id_cannot_make_the_member_leave() {
     world.until(50, Event::LeftCluster);
     world.kill(50);
     let events = events_about_b(&mut world);
-    let conflict = Event::MemberConflict { id: id(B), other_address: 50 };
-    assert!(events.iter().flatten().all(|event| *event == conflict), "{events:?}");
+    assert!(events.iter().all(Vec::is_empty), "{events:?}");
     assert_eq!(world.status(A, B), Some(Status::Alive));
 }
 

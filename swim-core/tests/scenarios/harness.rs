@@ -3,6 +3,8 @@
 //! Each node runs twice, with [`Fixed`] and [`Growable`] storage of the same capacity and with
 //! server limits. Every call must give the same result on both, byte for byte. Packets arrive
 //! instantly. Packets to an address without a node are only recorded.
+//!
+//! The first process with each ID has generation 0 in epoch 0, like the records that tests forge.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -13,9 +15,9 @@ use swim_protocol::error::{
 };
 use swim_protocol::storage::MAX_OUTBOX_LEN;
 use swim_protocol::storage::{Fixed, Growable, ServerLimits, WithLimits};
-use swim_protocol::wire::{Header, KnownTargetState, Message, Ping, Update};
+use swim_protocol::wire::{Header, Message, Update};
 use swim_protocol::{
-    Config, Event, Identity, Instant, Lifecycle, Member, Node, NodeId, NodeInfo, Stats, Status,
+    Config, Event, IdHolder, Identity, Instant, Lifecycle, Member, Node, NodeId, NodeInfo, Stats, Status,
     Transmit,
 };
 
@@ -29,6 +31,21 @@ const MAX_EVENTS_PER_DRAIN: usize = 10_000;
 const MAX_STEPS_PER_INSTANT: usize = 10_000;
 /// The maximum time to wait for an expected packet or event.
 const MAX_WAIT: Duration = Duration::from_secs(86_000);
+
+/// Secrets from which a node derives generation 0. They were found by trying all numbers in turn.
+#[rustfmt::skip]
+const FIRST_SECRETS: [u32; 48] = [
+    286376, 374521, 390148, 392294, 655310, 817611, 932435, 1128544, 1364142, 1407850, 1426074,
+    1514411, 1533160, 1578689, 1783058, 1853284, 1892914, 1902599, 1915095, 1960618, 2068348,
+    2106073, 2129077, 2163380, 2189183, 2226113, 2277520, 2321300, 2682282, 2685019, 2708455,
+    2713746, 2715000, 2762719, 2764126, 2866312, 3013071, 3041765, 3262357, 3372368, 3389788,
+    3468083, 3636125, 3674238, 3939073, 3959989, 3988525, 4047679,
+];
+
+/// Returns a secret that gives a node generation 0.
+pub fn first_secret(index: usize) -> u128 {
+    FIRST_SECRETS[index % FIRST_SECRETS.len()].into()
+}
 
 /// Returns the LAN configuration without anti-entropy.
 pub fn quiet() -> Config {
@@ -174,8 +191,9 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
         both!(self, poll_timeout())
     }
 
+    /// Returns the number of the incarnation, without its epoch and generation.
     pub fn incarnation(&self) -> u32 {
-        both!(self, incarnation()).number()
+        both!(self, incarnation()).number().into()
     }
 
     pub fn lifecycle(&self) -> Lifecycle {
@@ -232,8 +250,8 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
         both!(self, local())
     }
 
-    pub fn advertised_by(&self, node: u16) -> Option<u16> {
-        both!(self, advertised_address(id(node)))
+    pub fn id_holder(&self) -> Option<IdHolder<u16>> {
+        both!(self, id_holder())
     }
 
     pub fn member(&self, member: u16) -> Option<Member<'_, u16>> {
@@ -285,7 +303,9 @@ pub struct World<const MEMBERS: usize = 16, const METADATA: usize = 32> {
     in_flight: VecDeque<Sent>,
     sent: Vec<Sent>,
     events: BTreeMap<u16, Vec<Event<u16>>>,
-    seed: u64,
+    /// How many processes have been started with each ID.
+    starts: BTreeMap<NodeId, u32>,
+    seed: usize,
 }
 
 /// Creates an empty world with the default table size.
@@ -324,6 +344,7 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
             in_flight: VecDeque::new(),
             sent: Vec::new(),
             events: BTreeMap::new(),
+starts: BTreeMap::new(),
             seed: 1,
         }
     }
@@ -333,9 +354,16 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         self.start_as(member, Identity::new(id(member), member));
     }
 
+    /// Starts a process. A later one with the same ID has a random generation, and counts as its
+    /// epoch how many came before it.
     pub fn start_as(&mut self, address: u16, identity: Identity<'_, u16>) {
         self.seed += 1;
-        self.start_with_secret(address, identity, self.seed.into());
+        let epoch = *self.starts.entry(identity.id).and_modify(|starts| *starts += 1).or_default();
+        if epoch > 0 {
+            return self.start_with_secret(address, identity.with_epoch(epoch), self.seed as u128);
+        }
+        self.start_with_secret(address, identity, first_secret(self.seed));
+        assert_eq!(self.nodes[&address].local().generation, 0, "`FIRST_SECRETS` is outdated");
     }
 
     /// Starts a node whose random choices, including its generation, derive from `secret`.
@@ -407,18 +435,18 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         for &node in members {
             for &other in members.iter().filter(|&&other| other != node) {
                 let info = self.nodes[&other].local();
-                let Member { id, incarnation, generation, capabilities, address, metadata, .. } =
+                let Member { id, incarnation, capabilities, address, metadata, .. } =
                     info;
                 let metadata = metadata.to_vec();
                 let address = address.expect("a local address");
                 let info = NodeInfo {
                     metadata: &metadata,
                     capabilities,
-                    ..NodeInfo::new(incarnation, generation, address)
+                    ..NodeInfo::new(incarnation, address)
                 };
                 let header = self.header(UNKNOWN_NODE);
                 let bytes = forge(&header, last_page(0), &[Update::alive(id, info)]);
-                self.inject_trusted(node, UNKNOWN_NODE, &bytes).expect("a page");
+                self.inject_bytes(node, UNKNOWN_NODE, &bytes).expect("a page");
             }
             self.events(node);
         }
@@ -437,7 +465,7 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         updates: &[Update<'_, u16>],
     ) -> Result<(), PacketError> {
         let bytes = forge(&self.header(from), message, updates);
-        self.inject_trusted(node, from, &bytes)
+        self.inject_bytes(node, from, &bytes)
     }
 
     /// Delivers gossip from an unknown node to `node`.
@@ -450,21 +478,6 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         self.inject(node, from, None, updates).expect("gossip");
     }
 
-    /// Delivers a packet whose members `node` admits without verifying them, because most of them
-    /// do not exist.
-    pub fn inject_trusted(
-        &mut self,
-        node: u16,
-        from: u16,
-        bytes: &[u8],
-    ) -> Result<(), PacketError> {
-        self.act(node, |twin, now| {
-            both!(twin, trust_unverified_addresses(true));
-            let outcome = twin.handle_datagram(from, bytes, now);
-            both!(twin, trust_unverified_addresses(false));
-            outcome
-        })
-    }
 
     pub fn inject_bytes(&mut self, node: u16, from: u16, bytes: &[u8]) -> Result<(), PacketError> {
         self.act(node, |twin, now| twin.handle_datagram(from, bytes, now))
@@ -488,18 +501,23 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         assert!(members.iter().all(|&member| self.status(node, member) == Some(Status::Dead)));
     }
 
-    /// Pings `node` from an unknown node and returns the ack, which carries all pending gossip.
+    /// Returns a packet of `node` with all its pending gossip. Replies to an unknown node carry
+    /// none, so this has `node` relay a ping to that node.
     pub fn poll_gossip(&mut self, node: u16) -> Sent {
-        let start = self.sent.len();
-        let local = self.nodes[&node].local();
-        let known_state =
-            Some(KnownTargetState { incarnation: local.incarnation, status: Status::Alive });
-        let ping = Ping { seq: 4_711, target: local.id, known_state, digest: None };
-        // Pad the ping, because an unknown node receives no more bytes than it sends.
-        let bytes = forge_padded(&self.header(UNKNOWN_NODE), Some(Message::Ping(ping)));
-        self.inject_bytes(node, UNKNOWN_NODE, &bytes).expect("a ping");
-        let ack = self.sent[start..].iter().find(|sent| sent.to == UNKNOWN_NODE).cloned();
-        ack.expect("an ack")
+        let header = self.header(UNKNOWN_NODE);
+        // The length of the request limits that of the ping.
+        let bytes = forge_padded(&header, request(4_711, UNKNOWN_NODE, 0));
+        let twin = self.nodes.get_mut(&node).expect("a running node");
+        twin.handle_datagram(UNKNOWN_NODE, &bytes, self.now).expect("a request");
+        let mut bytes = vec![0; self.config.max_datagram_len.into()];
+        let len = twin.poll_transmit(self.now, &mut bytes).expect("a ping").len;
+bytes.truncate(len);
+        let ping = Sent { at: self.now, from: node, to: UNKNOWN_NODE, bytes };
+        let ack = forge(&header, ack(ping.ping().expect("a ping").seq), &[]);
+        twin.handle_datagram(UNKNOWN_NODE, &ack, self.now).expect("an ack");
+        twin.poll_transmit(self.now, &mut [0; 100]).expect("the forwarded ack");
+        self.drain(node);
+        ping
     }
 
     /// Calls a method on a node and drains its output.
@@ -590,7 +608,7 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
     pub fn known(&self, node: u16, member: u16) -> Option<(Status, u32)> {
         let listed = self.nodes[&node].member(member)?;
         let status = self.nodes[&node].gossiped_status(member).unwrap_or(listed.status);
-        Some((status, listed.incarnation.number()))
+        Some((status, listed.incarnation.number().into()))
     }
 
     /// Delivers one packet or handles the next timers. Returns `false` if there is nothing to do

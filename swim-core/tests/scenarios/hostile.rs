@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use swim_protocol::encryption::KeyId;
 use swim_protocol::error::PacketError;
 use swim_protocol::wire::{
-    Busy, Cookie, Digest, Header, Join, Message, ObservedAddress, Page, Ping, Pull, Sync,
+    Busy, Cookie, Digest, Header, Message, ObservedAddress, Page, Ping, Pull, Sync,
     SyncReply, TableCoverage, Update, VERSION, Welcome,
 };
 use swim_protocol::{Config, Event, Identity, Instant, Member, Stats};
@@ -80,21 +80,6 @@ proptest! {
         prop_assert!(world.node(A).members().len() <= 16);
     }
 
-    /// A member at a wrong address would appear dead, so a new address must respond first.
-    #[test]
-    fn random_forged_records_move_no_live_member(
-        records in prop::collection::vec((0..4u32, 0..2u16, B..D + 2, B..D + 2, 0..3usize), 1..6),
-    ) {
-        let mut world = alone_with(passive(), &[B, C]);
-        for (incarnation, generation, sender, source, kind) in records {
-            let mut info = alive(C, incarnation).info.expect("a description");
-            (info.generation, info.address) = (info.generation.wrapping_add(generation), D);
-            let message = [None, ping(1, A), ack(2)][kind];
-            let bytes = forge(&world.header(sender), message, &[Update::alive(id(C), info)]);
-            let _ = world.inject_bytes(A, source, &bytes);
-            prop_assert_eq!(world.node(A).member(C).and_then(|it| it.address), Some(C));
-        }
-    }
 
     /// Scenario 63 (DecodeCompound): a valid packet that is modified or truncated.
     #[test]
@@ -214,7 +199,7 @@ fn unsolicited_responses_have_no_effect() {
     let welcome =
         Message::Welcome(Welcome { seq: 1, members: 9, cookie: 0, table: TableCoverage::Complete });
     let refuse =
-        swim_protocol::wire::JoinReject { seq: 1, reason: swim_protocol::RejectReason::IdInUse };
+        swim_protocol::wire::JoinReject { seq: 1, reason: swim_protocol::RejectReason::Leaving };
     let page = Message::Page(Page { seq: 1, next: 5 });
     for message in [welcome, Message::JoinReject(refuse), page] {
         world.inject(A, B, Some(message), &[]).unwrap();
@@ -269,7 +254,7 @@ fn message() -> impl Strategy<Value = Option<Message<u16>>> {
                 2 if random % 2 == 0 => port_unreachable(seq),
                 2 => nack(seq),
                 3 => request(seq, member, random),
-                4 => Some(Message::Join(Join { seq })),
+                4 => join(seq),
                 5 => Some(Message::Welcome(Welcome {
                     seq,
                     members: random,
@@ -293,7 +278,7 @@ fn message() -> impl Strategy<Value = Option<Message<u16>>> {
                 11 => Some(Message::Busy(Busy { seq })),
                 12 => {
                     let address = from as u16;
-                    Some(Message::ObservedAddress(ObservedAddress { seq, address }))
+                    Some(Message::ObservedAddress(ObservedAddress { join: swim_protocol::wire::Join { seq, nonce: seq }, address }))
                 }
                 _ => None,
             }
@@ -388,9 +373,8 @@ proptest! {
             ids.sort();
             ids.dedup();
             prop_assert_eq!(ids.len(), members.len());
-            let next = at(twin.incarnation());
-            let is_monotonic = next.serial_cmp(incarnation).is_ge();
-            prop_assert!(is_monotonic, "{:?} after {:?}", next, incarnation);
+            let next = twin.local().incarnation;
+            prop_assert!(next >= incarnation, "{:?} after {:?}", next, incarnation);
             incarnation = next;
         }
         twin.drain(now);

@@ -134,16 +134,15 @@ fn sixteen_nodes_chained_by_their_joins_all_see_sixteen() {
 }
 
 #[test]
-fn a_seed_with_the_same_id_rejects_the_join() {
+fn a_seed_with_the_same_id_keeps_it() {
     let mut world = world(quiet());
     world.start(A);
     world.run(20_000);
     world.start_as(50, Identity::new(id(A), 50));
     world.join(50, A);
     world.run(0);
-    let refused = Event::JoinRejected { seed: A, reason: RejectReason::IdInUse };
-    assert_eq!(world.events(50), [refused, Event::Conflict { other_address: A, won: false }]);
-    assert_eq!((world.node(A).live_count(), world.stats(A).rejected_local_id), (1, 1));
+    assert_eq!(world.events(50), [Event::Conflict { other_address: A, won: false }]);
+    assert_eq!(world.events(A), [Event::Conflict { other_address: 50, won: true }]);
 }
 
 #[test]

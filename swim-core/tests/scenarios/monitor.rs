@@ -227,7 +227,7 @@ fn a_refutation_piggybacks_on_every_ack_to_a_monitor_and_is_still_gossiped() {
 #[test]
 fn a_ping_to_a_suspect_is_long_enough_for_the_refutation() {
     let mut pair = Pair::new();
-    let incarnation = pair.subject.incarnation().number();
+    let incarnation = pair.subject.incarnation().number().into();
     let accusation = [suspect(B, incarnation, A)];
     pair.forge(C, None, &accusation);
     let mut packet = forge(&header(C), None, &accusation);
@@ -348,7 +348,6 @@ impl Pair {
         pair.subject.join(A, now).unwrap();
         pair.run(2_000);
         assert_eq!((pair.phi(), pair.monitor.awaited_ack()), (Phi::ZERO, None));
-        pair.observer.trust_unverified_addresses(true);
         pair
     }
 

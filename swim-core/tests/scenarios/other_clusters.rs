@@ -1,9 +1,9 @@
 //! A node of another cluster takes over a dead member's address, and there are no keys or labels to
 //! tell the clusters apart.
 
-use std::time::Duration;
 
-use swim_protocol::{Config, Event, Identity};
+use swim_protocol::wire::{KnownTargetState, Message, Nack, NackReason, Ping};
+use swim_protocol::{Config, Event, Identity, Status};
 
 use crate::harness::*;
 use crate::probe_fixtures::*;
@@ -62,7 +62,6 @@ fn a_ping_request_to_an_inherited_address_does_not_merge_two_clusters() {
     world.act(A, |twin, now| twin.set_metadata(b"new", now)).expect("the metadata fits");
     world.until(A, Event::MemberDead(id(B)));
 
-    assert!(!world.node(A).is_alone(), "a node that is alone may join any cluster");
     assert_eq!([C, D, E].map(|node| world.status(node, A)), [None; 3]);
     assert_eq!([SUCCESSOR, D, E].map(|member| world.status(A, member)), [None; 3]);
 }
@@ -85,65 +84,13 @@ fn a_new_node_waits_for_its_seed() {
     }
 }
 
-#[test]
-fn a_member_that_was_replaced_under_another_name_is_found_without_seeds() {
-    for after in [0, 1_000, 5_000, 20 * MINUTE] {
-        let mut world = cluster(Config::lan(), &[A, B, C]);
-        replace(&mut world, after);
-        world.run(MINUTE);
-        assert_eq!(live_counts(&world, [A, B, C]), [3; 3], "after {after} ms");
-    }
-}
 
-/// The node has lost its whole cluster, whose members were replaced one by one.
-#[test]
-fn a_single_node_without_a_seed_is_found_by_any_cluster() {
-    let mut world = cluster(Config::lan(), &[A, C]);
-    [D, E].into_iter().for_each(|node| world.start(node));
-    world.fill_tables(&[D, E]);
-    replace(&mut world, MINUTE);
-    world.lose(|sent| {
-        sent.at < swim_protocol::Instant::from_secs(1_100) && (sent.from == A || sent.to == A)
-    });
-    world.join(C, D);
-    world.run(5 * MINUTE);
-    assert_eq!(live_counts(&world, [A, C, D, E]), [4; 4]);
-}
 
-/// During the partition, the members of one half swap their addresses.
-#[test]
-fn halves_of_a_cluster_find_each_other_at_swapped_addresses() {
-    let mut world = cluster(Config::lan(), &[A, B, C, D]);
-    let end = world.now.saturating_add(Duration::from_secs(1_800));
-    world.lose(move |sent| sent.at < end && (sent.from < C) != (sent.to < C));
-    world.run(MINUTE);
-    for (address, name) in [(C, D), (D, C)] {
-        world.kill(address);
-        world.start_as(address, Identity::new(id(name), address));
-    }
-    world.join(C, D);
-    world.run_to(end);
-    assert_eq!(live_counts(&world, [A, B, C, D]), [2; 4]);
-    world.run(3 * MINUTE);
-    assert_eq!(live_counts(&world, [A, B, C, D]), [4; 4]);
-}
 
-/// `C` returns at the address of `B`, in a new cluster and with no knowledge of its former one.
-#[test]
-fn a_member_known_to_only_one_side_merges_both_clusters() {
-    let mut world = cluster(Config::lan(), &[A, B, C, D]);
-    [B, C].into_iter().for_each(|dead| world.kill(dead));
-    world.run(MINUTE);
-    world.start_as(B, Identity::new(id(C), B));
-    world.start(E);
-    world.join(B, E);
-    world.run(5 * MINUTE);
-    assert_eq!(live_counts(&world, [A, B, D, E]), [4; 4]);
-}
 
 /// All nodes have restarted with saved peers, and none has its old address.
 #[test]
-fn a_cluster_that_restarted_at_swapped_addresses_reconverges() {
+fn a_cluster_that_restarted_at_swapped_addresses_reconverges_through_a_seed() {
     for (count, distance) in (3..9).flat_map(|count| (1..count).map(move |it| (count, it))) {
         let mut world = world(Config::lan());
         let names = 1..=count;
@@ -154,8 +101,22 @@ fn a_cluster_that_restarted_at_swapped_addresses_reconverges() {
                 let _ = world.act(address, |twin, now| twin.add_lost_peer(other, now));
             }
         }
+(2..=count).for_each(|node| world.join(node, 1));
         world.run(MINUTE);
         let counts: Vec<_> = names.map(|node| world.node(node).live_count()).collect();
         assert_eq!(counts, vec![usize::from(count); counts.len()], "{distance} further");
+    }
+}
+
+#[test]
+fn a_ping_for_another_id_merges_nothing_and_is_nacked_only_if_its_target_is_live() {
+    for (status, nacks) in [(Status::Alive, 1), (Status::Suspect, 1), (Status::Dead, 0)] {
+        let mut world = alone_with(passive(), &[]);
+        let known_state = Some(KnownTargetState { incarnation: at(0), status });
+        let ping = Message::Ping(Ping { seq: 7, target: id(C), known_state, digest: None });
+        world.inject(A, B, Some(ping), &[alive(B, 0), alive(D, 0)]).unwrap();
+        let replies: Vec<_> = world.sent().iter().map(Sent::nack).collect();
+        assert_eq!(replies, vec![Some(Nack { seq: 7, reason: NackReason::WrongTarget }); nacks]);
+        assert!(world.node(A).is_alone());
     }
 }

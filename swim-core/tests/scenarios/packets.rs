@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swim_protocol::wire::{
-    Ack, Header, IdClaim, Message, MonitorPing, Nack, NackReason, Packet, PacketWriter, Page, Ping,
+    Ack, Header, Join, Message, MonitorPing, Nack, NackReason, Packet, PacketWriter, Page, Ping,
     PingRequest,
 };
 use swim_protocol::wire::{Pull, Update};
@@ -24,8 +24,14 @@ pub fn id(member: u16) -> NodeId {
     NodeId::new(member.into())
 }
 
-pub fn at(incarnation: u32) -> Incarnation {
-    Incarnation::new(incarnation)
+/// Returns the incarnation that a process of generation 0 has after `steps` changes of its record.
+pub fn at(steps: u32) -> Incarnation {
+    Incarnation::new(steps >> 16, 0, steps as u16)
+}
+
+/// Returns the record of a later process of `member`, which runs at `address`.
+pub fn successor(member: u16, address: u16) -> Update<'static, u16> {
+    Update::alive(id(member), NodeInfo::new(Incarnation::new(1, 500, 0), address))
 }
 
 pub fn millis(from: Instant, to: Instant) -> u128 {
@@ -45,7 +51,7 @@ pub fn alive(member: u16, incarnation: u32) -> Update<'static, u16> {
 }
 
 pub fn alive_with(member: u16, incarnation: u32, metadata: &[u8]) -> Update<'_, u16> {
-    let info = NodeInfo { metadata, ..NodeInfo::new(at(incarnation), member, member) };
+    let info = NodeInfo { metadata, ..NodeInfo::new(at(incarnation), member) };
     Update::alive(id(member), info)
 }
 
@@ -78,7 +84,7 @@ pub fn reported_dead(member: u16, incarnation: u32, reporters: &[u16]) -> Update
 pub fn with_grace_period(member: u16, incarnation: u32, wanted: Duration) -> Update<'static, u16> {
     let info = NodeInfo {
         grace_period: GracePeriod::from_duration_ceil(wanted),
-        ..NodeInfo::new(at(incarnation), member, member)
+        ..NodeInfo::new(at(incarnation), member)
     };
     Update::alive(id(member), info)
 }
@@ -105,12 +111,10 @@ pub fn ack(seq: u32) -> Option<Message<u16>> {
     Some(Message::Ack(Ack::new(seq)))
 }
 
-pub fn conflict_ping(seq: u32, score: u16) -> Option<Message<u16>> {
-    Some(Message::ConflictPing(IdClaim { seq, score }))
-}
 
-pub fn conflict_ack(seq: u32, score: u16) -> Option<Message<u16>> {
-    Some(Message::ConflictAck(IdClaim { seq, score }))
+
+pub fn join(seq: u32) -> Option<Message<u16>> {
+    Some(Message::Join(Join { seq, nonce: 0 }))
 }
 
 pub fn nack(seq: u32) -> Option<Message<u16>> {
@@ -194,11 +198,14 @@ impl Sent {
         self.message()?.as_ping()
     }
 
-    pub fn conflict_ping(&self) -> Option<IdClaim> {
-        self.message().and_then(|message| match message {
-            Message::ConflictPing(claim) => Some(claim),
-            _ => None,
-        })
+
+    pub fn join(&self) -> Option<Join> {
+        if let Message::Join(join) = self.message()? { Some(join) } else { None }
+    }
+
+    /// Returns the sequence number of an ID query.
+    pub fn id_query(&self) -> Option<u32> {
+        if let Message::IdQuery(query) = self.message()? { Some(query.seq) } else { None }
     }
 
     pub fn ack(&self) -> Option<Ack> {

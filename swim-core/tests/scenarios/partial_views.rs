@@ -71,7 +71,7 @@ fn one_host_gets_one_row_whichever_ids_it_chooses() {
     for fake in 1_000..3_000 {
         let record = Update::alive(id(fake), alive(ATTACKER, 0).info.unwrap());
         let bytes = forge(&world.header(fake), None, &[record]);
-        world.inject_trusted(A, ATTACKER, &bytes).unwrap();
+        world.inject_bytes(A, ATTACKER, &bytes).unwrap();
     }
     assert_eq!(members(&world).len(), 2);
 }

@@ -48,18 +48,12 @@ pub fn nack_all(world: &mut World, requests: &[Sent]) {
     }
 }
 
-/// Delivers empty packets with the given `period` from two members to `node`.
+/// Delivers an empty packet with the given `period` to `node`.
 pub fn inject_period(world: &mut World, node: u16, period: u16) {
-    for member in [B, C, D].into_iter().filter(|&member| member != node).take(2) {
-        inject_period_from(world, node, member, period);
-    }
+    let header = Header { period, ..world.header(UNKNOWN_NODE) };
+    world.inject_bytes(node, UNKNOWN_NODE, &forge(&header, None, &[])).unwrap();
 }
 
-/// Delivers an empty packet with the given `period` from `member` to `node`.
-pub fn inject_period_from(world: &mut World, node: u16, member: u16, period: u16) {
-    let header = Header { period, ..world.header(member) };
-    world.inject_bytes(node, member, &forge(&header, None, &[])).unwrap();
-}
 
 /// Runs until the next verification ping to `member`, and returns it.
 pub fn next_verification(world: &mut World, member: u16) -> Sent {

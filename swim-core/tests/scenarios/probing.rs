@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swim_protocol::wire::{Ack, Digest, DigestComparison, Introduction, Message, Nack, NackReason};
-use swim_protocol::{Event, Identity, Incarnation, Status};
+use swim_protocol::{Event, Identity, Status};
 
 use crate::harness::*;
 use crate::probe_fixtures::*;
@@ -123,7 +123,7 @@ fn a_restarted_node_adopts_the_period_of_the_others() {
     world.run(30_000);
     let before = periods(&world.sent()).into_keys().max().unwrap();
     world.kill(B);
-    let again = Identity::new(id(B), B).with_incarnation(Incarnation::new(1));
+    let again = Identity::new(id(B), B);
     world.start_as(B, again);
     world.join(B, A);
     let ping = world.next(|sent| sent.from == B && sent.ping().is_some());
@@ -623,7 +623,7 @@ fn a_process_that_restarts_between_two_probes_is_not_declared_dead() {
     world.run(10_000);
     world.kill(B);
     world.close_port(B);
-    let again = Identity::new(id(B), B).with_incarnation(Incarnation::new(1));
+    let again = Identity::new(id(B), B);
     let ping = world.next(|sent| sent.to == B && sent.ping().is_some());
     world.intercept();
     world.unreachable(ping.from, B);

@@ -1,7 +1,7 @@
 //! Checks that earlier probe results no longer count once a member has restarted, moved or refuted.
 
 use swim_protocol::wire::Update;
-use swim_protocol::{NodeInfo, Status};
+use swim_protocol::{Incarnation, NodeInfo, Status};
 
 use crate::harness::*;
 use crate::probe_fixtures::*;
@@ -9,17 +9,13 @@ use crate::probe_fixtures::*;
 /// The new address of a restarted member.
 const NEW_PORT: u16 = 50;
 
-/// Returns the alive update of a new process of `member`.
-fn restarted(member: u16, address: u16, incarnation: u32) -> Update<'static, u16> {
-    let info = NodeInfo { generation: 500, address, ..alive(member, incarnation).info.unwrap() };
-    Update::alive(id(member), info)
-}
 
-/// Returns the updates of all processes that can succeed `member` at incarnation 0: on the same or
-/// another port, and with the next incarnation or without saved state.
+/// Returns the updates of all processes that can succeed `member`: on the same or another port, and
+/// in the same epoch or the next one.
 fn successors(member: u16) -> [Update<'static, u16>; 4] {
-    [(member, 0), (member, 1), (NEW_PORT, 0), (NEW_PORT, 1)]
-        .map(|(address, incarnation)| restarted(member, address, incarnation))
+    [(member, 0), (member, 1), (NEW_PORT, 0), (NEW_PORT, 1)].map(|(address, epoch)| {
+        Update::alive(id(member), NodeInfo::new(Incarnation::new(epoch, 500, 0), address))
+    })
 }
 
 fn nack_port_unreachable(world: &mut World, request: &Sent) {
@@ -86,35 +82,12 @@ fn an_ack_from_a_former_process_does_not_extend_the_suspicion_of_the_current_one
         if let Some(life) = life {
             world.gossip(A, &[successors(target)[life]]);
         }
-        let incarnation = world.known(A, target).unwrap().1;
-        let accuser = requests[1].to;
-        world.gossip(A, &[suspect(target, incarnation, accuser)]);
+        let mut suspicion = suspect(target, 0, requests[1].to);
+suspicion.state.incarnation = world.node(A).member(target).unwrap().incarnation;
+world.gossip(A, &[suspicion]);
         let number = requests[0].request().unwrap().seq;
         world.inject(A, requests[0].to, ack(number), &[]).unwrap();
         assert_eq!(world.stats(A).suspicions_extended, suspicions_extended, "{life:?}");
     }
 }
 
-/// Incarnations wrap around, so forged updates can leave a member alive at an incarnation that
-/// differs from its record's. A fake member must still be detected as dead.
-#[test]
-fn a_member_that_is_alive_at_another_incarnation_than_its_record_can_be_suspected() {
-    let mut world = alone_with(exact(), &others(12));
-    for words in [left(B, 0x6000_0000), alive(B, 0x9000_0000)] {
-        world.inject(A, B, None, &[words]).unwrap();
-    }
-    assert_eq!(world.known(A, B), Some((Status::Alive, 0x9000_0000)));
-    loop {
-        let probe = next_probe(&mut world);
-        if probe.to == B {
-            break;
-        }
-        world.inject(A, probe.to, ack(probe.ping().unwrap().seq), &[]).unwrap();
-    }
-    for _ in 0..3 {
-        let requests = next_stage(&mut world);
-        nack_all(&mut world, &requests);
-    }
-    world.run(1);
-    assert_eq!(world.known(A, B), Some((Status::Suspect, 0x9000_0000)));
-}

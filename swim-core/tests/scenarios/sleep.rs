@@ -8,6 +8,7 @@ use swim_protocol::wire::{KnownTargetState, Message, PingRequest};
 use swim_protocol::{Event, Identity, Instant, Lifecycle, Status};
 
 use crate::harness::*;
+use crate::id_conflicts::lose_id;
 use crate::probe_fixtures::*;
 
 const SLEEP_TIME: Duration = Duration::from_secs(30);
@@ -219,15 +220,11 @@ fn a_sleep_includes_its_last_microsecond() {
     assert_eq!(asleep(&world, A, C), Some(true));
 }
 
-/// The new process restores the same incarnation from its snapshot, but is awake.
 #[test]
-fn a_restarted_process_at_the_same_incarnation_is_awake() {
+fn the_successor_of_a_sleeping_process_is_awake() {
     let mut world = alone_with(exact(), &[B]);
     world.gossip(A, &[alive(C, 1).with_remaining_sleep(SLEEP_TIME)]);
-    let mut again = alive(C, 1);
-    again.info.as_mut().expect("a card").generation = C + 1;
-    world.gossip(A, &[again]);
-    assert_eq!(world.node(A).member(C).map(|member| member.generation), Some(C + 1));
+world.gossip(A, &[successor(C, C)]);
     assert_eq!(asleep(&world, A, C), Some(false));
     world.sent();
     world.run(10_000);
@@ -259,15 +256,7 @@ fn a_node_that_lost_its_id_asleep_is_awake_after_rejoining() {
     world.act(50, |twin, now| twin.sleep(Duration::from_secs(3_000), now)).expect("a sleep");
     world.until(50, Event::Asleep);
     world.sent();
-    let mut duplicate = alive(A, world.node(50).incarnation());
-    let info = duplicate.info.as_mut().expect("a card");
-    (info.generation, info.address) = (u16::MAX, 51);
-    world.gossip(50, &[duplicate, alive(C, 0)]);
-    let asked = world.sent().into_iter().find(|sent| sent.to == 51).expect("a conflict check");
-    let claim = conflict_ack(asked.conflict_ping().expect("a ping").seq, u16::MAX);
-    let reply = forge(&world.header(A), claim, &[duplicate]);
-    world.inject_bytes(50, 51, &reply).expect("an ack");
-    assert_eq!(world.node(50).lifecycle(), Lifecycle::IdLost);
+lose_id(&mut world, 50);
     world.act(50, |twin, now| twin.rejoin(now));
     world.sent();
     world.run(30_000);

@@ -14,11 +14,21 @@ use swim_protocol::{
 /// Longer than any packet of these tests.
 const BUFFER_LEN: usize = 1 << 16;
 
+/// An epoch from a wall clock.
+pub const EPOCH: u32 = 1_700_000_000;
+
+/// The greatest incarnation, which has the longest encoding.
+pub const LAST: Incarnation = Incarnation::new(u32::MAX, u16::MAX, u16::MAX);
+
+/// Returns an incarnation of a process with a boot counter.
+pub const fn at(number: u16) -> Incarnation {
+    Incarnation::new(9, 7, number)
+}
+
 /// An owned description of a packet.
 #[derive(Clone, Debug)]
 pub struct Draft<A> {
     pub header: Header,
-    pub is_sender_standalone: bool,
     pub message: Option<Message<A>>,
     pub entries: Vec<OwnedEntry>,
     pub updates: Vec<OwnedUpdate<A>>,
@@ -46,7 +56,6 @@ pub struct OwnedUpdate<A> {
 /// The record that a member sends about itself.
 #[derive(Clone, Debug)]
 pub struct OwnedInfo<A> {
-    pub generation: u16,
     pub grace_period: GracePeriod,
     pub capabilities: u8,
     pub address: A,
@@ -58,7 +67,6 @@ impl<A> Draft<A> {
     pub fn new(header: Header) -> Self {
         Self {
             header,
-            is_sender_standalone: false,
             message: None,
             entries: Vec::new(),
             updates: Vec::new(),
@@ -103,9 +111,6 @@ impl<A: Address> Draft<A> {
     /// Writes as much as fits. Returns the length, and whether everything fit.
     pub fn write(&self, buffer: &mut [u8]) -> Option<(usize, bool)> {
         let mut writer = PacketWriter::new(buffer, &self.header)?;
-        if self.is_sender_standalone {
-            writer.mark_sender_standalone();
-        }
         let complete = self.write_body(&mut writer);
         if self.min_len > 0 {
             writer.pad(self.min_len);
@@ -126,7 +131,6 @@ impl<A: Address> Draft<A> {
     pub fn is_read_from(&self, bytes: &[u8]) -> bool {
         Packet::<A>::parse(bytes).is_ok_and(|packet| {
             packet.header == self.header
-                && packet.is_sender_standalone == self.is_sender_standalone
                 && packet.message == self.message
                 && packet.sync_entries().eq(self.entries())
                 && packet.updates().eq(self.updates())
@@ -177,11 +181,10 @@ impl<A: Address> OwnedUpdate<A> {
         match &self.said {
             None => Update::from_state(self.id, self.state),
             Some(words) => {
-                let OwnedInfo { generation, grace_period, capabilities, address, .. } = *words;
+                let OwnedInfo { grace_period, capabilities, address, .. } = *words;
                 let (incarnation, metadata) = (self.state.incarnation, &words.metadata);
                 let info = NodeInfo {
                     incarnation,
-                    generation,
                     grace_period,
                     capabilities,
                     address,
@@ -224,25 +227,23 @@ impl<A> OwnedUpdate<A> {
 
 pub fn alive<A>(
     id: NodeId,
-    incarnation: u32,
-    generation: u16,
+    incarnation: Incarnation,
     address: A,
     metadata: &[u8],
 ) -> OwnedUpdate<A> {
-    let state = MemberState::new(Incarnation::new(incarnation), Status::Alive);
+    let state = MemberState::new(incarnation, Status::Alive);
     let (grace_period, metadata, asleep) = (GracePeriod::NONE, metadata.to_vec(), Duration::ZERO);
-    let said = OwnedInfo { generation, grace_period, capabilities: 0, address, metadata, asleep };
+    let said = OwnedInfo { grace_period, capabilities: 0, address, metadata, asleep };
     OwnedUpdate { id, state, said: Some(said) }
 }
 
 pub fn state<A>(
     id: NodeId,
-    incarnation: u32,
+    incarnation: Incarnation,
     status: Status,
     accusers: &[NodeId],
 ) -> OwnedUpdate<A> {
     let accusers = accusers_of(accusers);
-    let incarnation = Incarnation::new(incarnation);
     OwnedUpdate { id, state: MemberState { incarnation, status, accusers }, said: None }
 }
 
@@ -273,7 +274,7 @@ pub fn header() -> Header {
     Header {
         label: Label::new("prod"),
         sender: NodeId::from_name("db-1"),
-        incarnation: Incarnation::new(3),
+        incarnation: Incarnation::new(EPOCH, 0xbeef, 3),
         period: 0,
     }
 }
@@ -283,7 +284,7 @@ pub fn radio_header() -> Header {
     Header {
         label: Label::new(""),
         sender: NodeId::new(5),
-        incarnation: Incarnation::new(0),
+        incarnation: Incarnation::new(0, 0x0102, 0),
         period: 0x1234,
     }
 }
@@ -293,7 +294,7 @@ pub fn longest_header() -> Header {
     Header {
         label: Label::new("prod"),
         sender: NodeId::new(u64::MAX),
-        incarnation: Incarnation::new(u32::MAX),
+        incarnation: LAST,
         period: u16::MAX,
     }
 }

@@ -12,6 +12,7 @@ use swim_protocol::wire::Packet;
 use swim_protocol::{Config, Identity, Instant, Label, Node, NodeId};
 
 use super::specification::{hex, table_rows, text_of, vectors};
+use super::split::{PERIOD_LEN, incarnation_len, varint_len};
 use super::vectors::v4;
 
 const SALT: u64 = 0x1122_3344_5566;
@@ -37,11 +38,8 @@ fn cipher() -> XChaCha20Poly1305 {
 
 /// The length of sender, incarnation and period.
 fn sender_fields_len(bytes: &[u8]) -> usize {
-    let mut len = 0;
-    for _ in 0..2 {
-        len += bytes[len..].iter().position(|byte| byte & 0x80 == 0).unwrap() + 1;
-    }
-    len + 2
+    let id_len = varint_len(bytes);
+    id_len + incarnation_len(&bytes[id_len..]) + PERIOD_LEN
 }
 
 fn sender(bytes: &[u8]) -> u64 {

@@ -2,12 +2,12 @@
 
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{
-    Ack, Digest, DigestComparison, Header, KnownTargetState, Message, Packet, Ping,
+    Ack, Digest, DigestComparison, Header, Message, Packet, Ping,
     ReceiverBinding, SortKeyRange,
 };
 use swim_protocol::{Config, Identity, Incarnation, Instant, Label, Node, NodeId, Status};
 
-use super::draft::{Draft, OwnedUpdate, alive, radio_header, state};
+use super::draft::{Draft, OwnedUpdate, alive, at, radio_header, state};
 use super::specification::{hex, table_rows};
 use super::split::HEADER_FIXED_LEN;
 
@@ -20,10 +20,9 @@ pub fn mix(number: u64) -> u64 {
 }
 
 /// The hash of a row, as specified.
-pub fn row_hash(id: NodeId, incarnation: u32, generation: u16) -> u64 {
-    let incarnation = u64::from(incarnation).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let generation = u64::from(generation).wrapping_mul(0xd6e8_feb8_6659_fd93);
-    mix(mix(id.number()) ^ incarnation ^ generation)
+pub fn row_hash(id: NodeId, incarnation: Incarnation) -> u64 {
+    let bits = u64::from(incarnation.epoch()) << 32 | u64::from(incarnation.generation()) << 16 | u64::from(incarnation.number());
+    mix(mix(id.number()) ^ bits.wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
 /// The hash of a name, from which IDs and labels are taken.
@@ -40,7 +39,7 @@ fn accusers_are_the_upper_half_of_the_sort_key() {
     for row in rows {
         let id = row[0].parse().expect("an id");
         assert_eq!(format!("{:016x}", mix(id)), row[1], "{id}");
-        let update = state::<u16>(NodeId::new(1), 0, Status::Suspect, &[NodeId::new(id)]);
+        let update = state::<u16>(NodeId::new(1), at(0), Status::Suspect, &[NodeId::new(id)]);
         let bytes = Draft::new(radio_header()).with_updates(vec![update]).bytes();
         assert_eq!(hex(&bytes[bytes.len() - 4..]), row[2], "{id}");
         assert_eq!(bytes[bytes.len() - 4..], ((mix(id) >> 32) as u32).to_le_bytes());
@@ -97,11 +96,11 @@ fn row_hashes_are_those_of_the_specification() {
     assert!(rows.len() >= 4, "{rows:?}");
     for row in rows {
         let id = NodeId::new(row[0].parse().expect("an id"));
-        let incarnation = row[1].parse().expect("an incarnation");
-        let generation = row[2].parse().expect("a boot");
-        assert_eq!(format!("{:016x}", row_hash(id, incarnation, generation)), row[3], "{row:?}");
-        let known = [alive(id, incarnation, generation, 77, b"whatever").grace_period(1)];
-        check_digests(&known, row_hash(id, incarnation, generation));
+let [generation, number] = [2, 3].map(|cell| row[cell].parse().expect("a number"));
+let incarnation = Incarnation::new(row[1].parse().expect("an epoch"), generation, number);
+        assert_eq!(format!("{:016x}", row_hash(id, incarnation)), row[4], "{row:?}");
+        let known = [alive(id, incarnation, 77, b"whatever").grace_period(1)];
+        check_digests(&known, row_hash(id, incarnation));
     }
 }
 
@@ -109,24 +108,24 @@ fn row_hashes_are_those_of_the_specification() {
 fn a_digest_covers_live_members_at_the_incarnations_of_their_records() {
     let [three, four, five] = [3, 4, 5].map(NodeId::new);
     let known = [
-        alive(three, 6, 7, 3, b""),
-        state(three, 9, Status::Suspect, &[five]),
-        alive(four, 1, 2, 4, b""),
-        state(four, 1, Status::Left, &[]),
-        state(five, 0, Status::Dead, &[]),
+        alive(three, at(6), 3, b""),
+        state(three, at(9), Status::Suspect, &[five]),
+        alive(four, at(1), 4, b""),
+        state(four, at(1), Status::Left, &[]),
+        state(five, at(0), Status::Dead, &[]),
     ];
-    check_digests(&known, row_hash(three, 6, 7));
+    check_digests(&known, row_hash(three, at(6)));
 }
 
 /// Both halves of the fingerprint of a node that knows these members, itself and the requester.
 fn check_digests(known: &[OwnedUpdate<u16>], sum: u64) {
     let (asking, asked) = (NodeId::from_name("asking"), NodeId::from_name("asked"));
     let mut asker = DigestRequester::new(asking, asked);
-    let local = alive(asking, 0, 0, 1, b"");
+    let local = alive(asking, at(0), 1, b"");
     let updates: Vec<_> = [local].into_iter().chain(known.iter().cloned()).collect();
     asker.send_updates(updates);
-    let own = asker.generation();
-    let sum = sum.wrapping_add(row_hash(asking, 0, 0)).wrapping_add(row_hash(asked, 0, own));
+    let own = asker.node.incarnation();
+    let sum = sum.wrapping_add(row_hash(asking, at(0))).wrapping_add(row_hash(asked, own));
     for (number, fingerprint) in [(10, sum as u32), (11, (sum >> 32) as u32)] {
         let equal = Digest { members: 3, fingerprint };
         let other = Digest { members: 3, fingerprint: !fingerprint };
@@ -155,7 +154,7 @@ impl DigestRequester {
     }
 
     fn header(&self) -> Header {
-        Header { sender: self.id, incarnation: Incarnation::new(0), ..radio_header() }
+        Header { sender: self.id, incarnation: at(0), ..radio_header() }
     }
 
     /// Sends the updates from the address in the first record.
@@ -164,22 +163,6 @@ impl DigestRequester {
         self.node.handle_datagram(1, &mut bytes, Instant::ZERO).expect("a packet it takes");
     }
 
-    /// Returns the generation in the node's Alive update, which it sends to a peer with outdated
-    /// state.
-    fn generation(&mut self) -> u16 {
-        let known_state = Some(KnownTargetState {
-            incarnation: Incarnation::new(u32::MAX),
-            status: Status::Alive,
-        });
-        let (seq, target) = (1, self.target);
-        let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
-        let responses = self.exchange(Draft::new(self.header()).with_message(ping));
-        let updates = responses.iter().flat_map(|response| {
-            Packet::<u16>::parse(response).expect("a packet").updates().collect::<Vec<_>>()
-        });
-        let own = updates.filter(|update| update.id == target).find_map(|update| update.info);
-        own.expect("its own card").generation
-    }
 
     fn ping(&mut self, seq: u32, digest: Digest) -> Ack {
         let ping = Ping { seq, target: self.target, known_state: None, digest: Some(digest) };
@@ -193,10 +176,9 @@ impl DigestRequester {
         acks.next().expect("an ack")
     }
 
-    /// Sends this packet and returns all packets that the node sends in response. The packet is
-    /// padded, because no response may be longer than its request.
+    /// Sends this packet and returns all packets that the node sends in response.
     fn exchange(&mut self, draft: Draft<u16>) -> Vec<Vec<u8>> {
-        let mut bytes = draft.padded(1_000).bytes();
+        let mut bytes = draft.bytes();
         self.node.handle_datagram(1, &mut bytes, Instant::ZERO).expect("a packet it takes");
         let mut buffer = vec![0; 2_000];
         let mut packets = Vec::new();

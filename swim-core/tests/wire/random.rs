@@ -7,9 +7,9 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use swim_protocol::wire::{
-    Ack, Busy, Cookie, Digest, DigestComparison, Header, IdClaim, Introduction, Join, JoinReject,
+    Ack, Busy, Cookie, Digest, DigestComparison, Header, IdQuery, IdStatus, Challenge, ChallengeResponse, Holder, JoinRequired, Introduction, Join, JoinReject,
     KnownTargetState, MAX_ENTRY_VALUES, Message, MonitorPing, Nack, NackReason, ObservedAddress,
-    Packet, PacketWriter, Page, ParseError, Ping, PingRequest, Pull, RecordRequest, RejectReason,
+    Packet, PacketWriter, Page, ParseError, Ping, PingRequest, Pull, RejectReason,
     Sync, SyncReply, TableCoverage, Welcome,
 };
 use swim_protocol::{Address, Incarnation, Label, MemberState, NodeId, Status};
@@ -18,14 +18,14 @@ use super::draft::{
     Draft, OwnedEntry, OwnedInfo, OwnedUpdate, accusers_of, differing, fingerprints,
     grace_period_of, hashes, header, reencoded, tenths_of, wanted,
 };
-use super::split::{HEADER_FIXED_LEN, PERIOD_LEN, SplitPacket, longer_varints};
+use super::split::{HEADER_FIXED_LEN, PERIOD_LEN, SplitPacket, longer_id_and_incarnation, longer_varints};
 use swim_test_support::random_cases;
 
 /// The kinds in the specification.
-const MESSAGE_KINDS: RangeInclusive<u8> = 1..=14;
+const MESSAGE_KINDS: RangeInclusive<u8> = 1..=15;
 const PADDING_KIND: u8 = 16;
 /// The key hint, and the messages that follow it.
-const FURTHER_KINDS: RangeInclusive<u8> = 18..=22;
+const FURTHER_KINDS: RangeInclusive<u8> = 18..=23;
 const ENTRY_KINDS: RangeInclusive<u8> = 24..=27;
 const UPDATE_KINDS: RangeInclusive<u8> = 32..=37;
 
@@ -34,7 +34,7 @@ fn id() -> impl Strategy<Value = NodeId> {
 }
 
 fn incarnation() -> impl Strategy<Value = Incarnation> {
-    prop_oneof![0..300u32, any::<u32>()].prop_map(Incarnation::new)
+    (prop_oneof![0..300u32, any::<u32>()], any::<u16>(), prop_oneof![0..300u16, any::<u16>()]).prop_map(|(epoch, generation, number)| Incarnation::new(epoch, generation, number))
 }
 
 fn status() -> impl Strategy<Value = Status> {
@@ -66,7 +66,6 @@ fn known_state() -> impl Strategy<Value = Option<KnownTargetState>> {
 fn reject_reason() -> impl Strategy<Value = RejectReason> {
     prop::sample::select(vec![
         RejectReason::OtherCluster,
-        RejectReason::IdInUse,
         RejectReason::Leaving,
         RejectReason::TableFull,
     ])
@@ -97,7 +96,7 @@ fn digest_result() -> impl Strategy<Value = DigestComparison> {
 fn message<A: Address>(
     address: impl Strategy<Value = A> + Clone + 'static,
 ) -> impl Strategy<Value = Message<A>> {
-    prop_oneof![probe_message(address), join_message(), anti_entropy_message()]
+    prop_oneof![probe_message(address.clone()), join_message(address), anti_entropy_message()]
 }
 
 fn probe_message<A: Address>(
@@ -105,7 +104,7 @@ fn probe_message<A: Address>(
 ) -> impl Strategy<Value = Message<A>> {
     let number = any::<u32>;
     let introductions =
-        vec![Introduction::NotNeeded, Introduction::UnknownSender, Introduction::DisputedSender];
+        vec![Introduction::NotNeeded, Introduction::UnknownSender];
     let reasons = vec![NackReason::Timeout, NackReason::PortUnreachable, NackReason::WrongTarget];
     prop_oneof![
         (number(), id(), known_state(), prop::option::of(digest())).prop_map(
@@ -120,9 +119,6 @@ fn probe_message<A: Address>(
                 digest_result
             })
         ),
-        (number(), address.clone()).prop_map(|(seq, address)| {
-            Message::ObservedAddress(ObservedAddress { seq, address })
-        }),
         (number(), id(), address, known_state(), any::<u32>()).prop_map(
             |(seq, target, address, known_state, nack_after_ms)| {
                 let request = PingRequest { seq, target, address, known_state, nack_after_ms };
@@ -133,17 +129,22 @@ fn probe_message<A: Address>(
             .prop_map(|(seq, reason)| Message::Nack(Nack { seq, reason })),
         (number(), id())
             .prop_map(|(seq, target)| Message::MonitorPing(MonitorPing { seq, target })),
-        (number(), id(), any::<Option<u32>>()).prop_map(|(seq, target, supersede)| {
-            let supersede = supersede.map(Incarnation::new);
-            Message::RecordRequest(RecordRequest { seq, target, supersede })
-        }),
     ]
 }
 
-fn join_message<A: Address>() -> impl Strategy<Value = Message<A>> {
+fn join_message<A: Address>(address: impl Strategy<Value = A> + Clone + 'static) -> impl Strategy<Value = Message<A>> {
     let number = any::<u32>;
+    let join = || any::<(u32, u32)>().prop_map(|(seq, nonce)| Join { seq, nonce });
+    let holder = (incarnation(), address.clone()).prop_map(|(incarnation, address)| Holder { incarnation, address });
     prop_oneof![
-        number().prop_map(|seq| Message::Join(Join { seq })),
+        join().prop_map(Message::Join),
+        Just(Message::JoinRequired(JoinRequired)),
+        (join(), prop::option::of(holder))
+            .prop_map(|(join, holder)| Message::Challenge(Challenge { join, holder })),
+        number().prop_map(|seq| Message::ChallengeResponse(ChallengeResponse { seq })),
+        (join(), address).prop_map(|(join, address)| {
+            Message::ObservedAddress(ObservedAddress { join, address })
+        }),
         (number(), any::<u32>(), any::<u32>(), table_coverage()).prop_map(
             |(seq, members, cookie, table)| {
                 Message::Welcome(Welcome { seq, members, cookie, table })
@@ -151,8 +152,9 @@ fn join_message<A: Address>() -> impl Strategy<Value = Message<A>> {
         ),
         (number(), reject_reason())
             .prop_map(|(seq, reason)| Message::JoinReject(JoinReject { seq, reason })),
-        any::<(u32, u16)>().prop_map(|(seq, score)| Message::ConflictPing(IdClaim { seq, score })),
-        any::<(u32, u16)>().prop_map(|(seq, score)| Message::ConflictAck(IdClaim { seq, score })),
+        number().prop_map(|seq| Message::IdQuery(IdQuery { seq })),
+        (number(), known_state())
+            .prop_map(|(seq, state)| Message::IdStatus(IdStatus { seq, state })),
     ]
 }
 
@@ -207,9 +209,8 @@ fn owned_update<A: Address>(
     let metadata = prop_oneof![9 => vec(any::<u8>(), 0..24), 1 => vec(any::<u8>(), 100..400)];
     let grace_period = any::<u16>().prop_map(grace_period_of);
     let asleep = prop_oneof![3 => Just(0), 1 => 1..1u32 << 28].prop_map(tenths_of);
-    let said = (any::<u16>(), grace_period, any::<u8>(), address, metadata, asleep).prop_map(
-        |(generation, grace_period, capabilities, address, metadata, asleep)| OwnedInfo {
-            generation,
+    let said = (grace_period, any::<u8>(), address, metadata, asleep).prop_map(
+        |(grace_period, capabilities, address, metadata, asleep)| OwnedInfo {
             grace_period,
             capabilities,
             address,
@@ -405,12 +406,12 @@ proptest! {
     #[test]
     fn non_canonical_encodings_are_read_as_the_same(
         header in any_header(),
-        (seq, target, known_state) in (any::<u32>(), id(), known_state()),
+        (seq, target) in (any::<u32>(), id()),
         (range, value) in (range(), any::<u32>()),
         (gone, incarnation) in (id(), incarnation()),
         lens in vec(0..=10usize, 8),
     ) {
-        let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
+        let ping = Message::Ping(Ping { seq, target, known_state: None, digest: None });
         let state = MemberState::new(incarnation, Status::Left);
         let left = OwnedUpdate { id: gone, state, said: None };
         let draft = Draft::<u16>::new(header).with_message(ping).with_updates(vec![left]);
@@ -419,15 +420,15 @@ proptest! {
         let mut split = SplitPacket::new(&bytes);
         let speaker_end = split.header.len() - PERIOD_LEN;
         let speaker = &split.header[HEADER_FIXED_LEN..speaker_end];
-        let speaker = longer_varints(speaker, &[lens[0], lens[1].min(5)]);
+        let speaker = longer_id_and_incarnation(speaker, &lens);
         split.header.splice(HEADER_FIXED_LEN..speaker_end, speaker);
         let [asked, stated, told] = [0, 1, 2].map(|frame| &split.frames[frame].1);
         let number_len = size_of_val(&seq);
         let (number, rest) = asked.split_at(number_len);
-        let asked = [number, &longer_varints(rest, &[lens[2], lens[3], lens[6].min(5)])].concat();
+        let asked = [number, &longer_varints(rest, &[lens[2], 1, lens[6].min(5)])].concat();
         let (numbers, value) = stated.split_at(stated.len() - size_of_val(&value));
         let stated = [&longer_varints(numbers, &[lens[7], lens[6].min(5)]), value].concat();
-        let told = longer_varints(told, &[lens[4], lens[5].min(5)]);
+        let told = longer_id_and_incarnation(told, &lens[3..]);
         for (frame, body) in split.frames.iter_mut().zip([asked, stated, told]) {
             frame.1 = body;
         }

@@ -7,14 +7,14 @@ use swim_protocol::internals::MAX_ACCUSERS;
 use swim_protocol::limits::MIN_DATAGRAM_LEN;
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{
-    Ack, Busy, Cookie, Digest, DigestComparison, Join, JoinReject, KnownTargetState,
+    Ack, Busy, Challenge, ChallengeResponse, Holder, IdQuery, IdStatus, JoinRequired, Cookie, Digest, DigestComparison, Join, JoinReject, KnownTargetState,
     MAX_ENTRY_VALUES, Message, Nack, NackReason, ObservedAddress, Page, Ping, PingRequest, Pull,
     RejectReason, Sync, SyncReply, TableCoverage, Welcome,
 };
 use swim_protocol::{Config, Identity, Incarnation, Instant, Node, NodeId, Status};
 
 use super::draft::{
-    Draft, OwnedEntry, OwnedUpdate, alive, differing, fingerprints, hashes, header, longest_header,
+    Draft, EPOCH, LAST, OwnedEntry, OwnedUpdate, alive, differing, fingerprints, hashes, header, longest_header,
     state, wanted,
 };
 use super::specification::table_rows;
@@ -22,6 +22,9 @@ use super::vectors::v6;
 
 const SEQ: u32 = u32::MAX;
 const COOKIE: u32 = u32::MAX;
+
+const JOIN: Join = Join { seq: SEQ, nonce: u32::MAX };
+const TYPICAL: Incarnation = Incarnation::new(EPOCH, u16::MAX, 1);
 
 /// A range with few of a million members.
 const RANGE: u64 = 1 << 20;
@@ -49,12 +52,13 @@ fn entry_len(statement: OwnedEntry) -> usize {
     frame_len(&Draft::new(header()).with_entries(vec![statement]))
 }
 
-/// Sizes with a 56-bit ID of eight bytes, incarnations below 32, two bytes of members, ports of
+/// Sizes with a 56-bit ID of eight bytes, epochs of five, two bytes of members, ports of
 /// three bytes and ranges of three.
 fn measured_sizes() -> BTreeMap<&'static str, usize> {
     let mut sizes = probe_sizes();
     sizes.extend(anti_entropy_sizes());
     sizes.extend(update_sizes());
+sizes.extend(admission_sizes());
     sizes
 }
 
@@ -72,7 +76,7 @@ fn probe_sizes() -> BTreeMap<&'static str, usize> {
     let (seq, target) = (SEQ, id());
     let v4 = SocketAddr::from(([192, 0, 2, 7], 50_000));
     let known_state =
-        Some(KnownTargetState { incarnation: Incarnation::new(1), status: Status::Alive });
+        Some(KnownTargetState { incarnation: TYPICAL, status: Status::Alive });
     let request = |address| {
         let nack_after_ms = 500;
         message_len(Message::PingRequest(PingRequest {
@@ -108,9 +112,8 @@ fn anti_entropy_sizes() -> BTreeMap<&'static str, usize> {
     let (seq, cookie, members, max_len) = (SEQ, COOKIE, 1_000, 1_400);
     let pull = Pull { seq, cookie, from: u64::MAX, last: u64::MAX, max_len };
     let all = [u32::MAX; MAX_ENTRY_VALUES];
-    let v4 = SocketAddr::from(([192, 0, 2, 7], 50_000));
     BTreeMap::from([
-        ("Join", message_len(Message::Join(Join { seq }))),
+        ("Join", message_len(Message::Join(JOIN))),
         (
             "Welcome",
             message_len(Message::Welcome(Welcome {
@@ -133,10 +136,6 @@ fn anti_entropy_sizes() -> BTreeMap<&'static str, usize> {
         ),
         ("Cookie", message_len(Message::Cookie(Cookie { seq, cookie }))),
         ("Busy", message_len(Message::Busy(Busy { seq }))),
-        (
-            "ObservedAddress, IPv4",
-            message_len(Message::ObservedAddress(ObservedAddress { seq, address: v4 })),
-        ),
         ("Fingerprints, 1", entry_len(fingerprints(RANGE, &all[..1]))),
         ("Fingerprints, 32 of everything", entry_len(fingerprints(1, &all))),
         ("Hashes, none", entry_len(hashes(RANGE, &[]))),
@@ -147,24 +146,40 @@ fn anti_entropy_sizes() -> BTreeMap<&'static str, usize> {
     ])
 }
 
+fn admission_sizes() -> [(&'static str, usize); 7] {
+    let (seq, join, address) = (SEQ, JOIN, SocketAddr::from(([192, 0, 2, 7], 50_000)));
+    let holder = Some(Holder { incarnation: TYPICAL, address });
+    let state = Some(KnownTargetState { incarnation: TYPICAL, status: Status::Alive });
+    [
+        ("JoinRequired", Message::JoinRequired(JoinRequired)),
+        ("Challenge", Message::Challenge(Challenge { join, holder: None })),
+        ("Challenge, IPv4 holder", Message::Challenge(Challenge { join, holder })),
+        ("ChallengeResponse", Message::ChallengeResponse(ChallengeResponse { seq })),
+        ("ObservedAddress, IPv4", Message::ObservedAddress(ObservedAddress { join, address })),
+        ("IdQuery", Message::IdQuery(IdQuery { seq })),
+        ("IdStatus", Message::IdStatus(IdStatus { seq, state })),
+    ]
+    .map(|(name, message)| (name, message_len(message)))
+}
+
 fn update_sizes() -> BTreeMap<&'static str, usize> {
     let id = id();
     let v4 = SocketAddr::from(([192, 0, 2, 7], 50_000));
     let suspect = |accusers: u64| {
         let accusers: Vec<_> = (0..accusers).map(NodeId::new).collect();
-        update_len(state(id, 1, Status::Suspect, &accusers))
+        update_len(state(id, TYPICAL, Status::Suspect, &accusers))
     };
     BTreeMap::from([
-        ("Alive, IPv4", update_len(alive(id, 1, u16::MAX, v4, b""))),
-        ("Alive, IPv6", update_len(alive(id, 1, u16::MAX, v6(), b""))),
-        ("Asleep, IPv4, 30 s", update_len(alive(id, 1, u16::MAX, v4, b"").asleep(300))),
+        ("Alive, IPv4", update_len(alive(id, TYPICAL, v4, b""))),
+        ("Alive, IPv6", update_len(alive(id, TYPICAL, v6(), b""))),
+        ("Asleep, IPv4, 30 s", update_len(alive(id, TYPICAL, v4, b"").asleep(300))),
         ("Suspect, 1 accuser", suspect(1)),
         ("Suspect, 2 accusers", suspect(2)),
         ("Suspect, 3 accusers", suspect(3)),
         ("Suspect, 4 accusers", suspect(4)),
-        ("Dead", update_len(state(id, 1, Status::Dead, &[]))),
-        ("Dead, 3 judges", update_len(state(id, 1, Status::Dead, &[1, 2, 3].map(NodeId::new)))),
-        ("Left", update_len(state(id, 1, Status::Left, &[]))),
+        ("Dead", update_len(state(id, TYPICAL, Status::Dead, &[]))),
+        ("Dead, 3 judges", update_len(state(id, TYPICAL, Status::Dead, &[1, 2, 3].map(NodeId::new)))),
+        ("Left", update_len(state(id, TYPICAL, Status::Left, &[]))),
     ])
 }
 
@@ -197,7 +212,7 @@ fn longest(datagram_len: u16) -> Vec<Draft<SocketAddr>> {
     let pull = Pull { seq, cookie, from: u64::MAX, last: u64::MAX, max_len: datagram_len };
     let accusers: Vec<_> = (0..MAX_ACCUSERS as u64).map(NodeId::new).collect();
     let row = || {
-        alive(target, u32::MAX, u16::MAX, v6(), b"").grace_period(u16::MAX).asleep((1 << 28) - 1)
+        alive(target, LAST, v6(), b"").grace_period(u16::MAX).asleep((1 << 28) - 1)
     };
     let says = |message| Draft::new(longest_header()).with_message(message);
     vec![
@@ -205,9 +220,10 @@ fn longest(datagram_len: u16) -> Vec<Draft<SocketAddr>> {
             .with_updates(vec![row()]),
         says(Message::Ack(Ack { digest_result, ..Ack::new(seq) })).with_updates(vec![row()]),
         says(Message::PingRequest(request)),
-        says(Message::Join(Join { seq })).with_updates(vec![row()]),
+        says(Message::Join(JOIN)).with_updates(vec![row()]),
         says(Message::Welcome(Welcome { seq, members, cookie, table: TableCoverage::Complete }))
             .with_updates(vec![row()]),
+says(Message::Challenge(Challenge { join: JOIN, holder: Some(Holder { incarnation, address: v6() }) })),
         says(Message::Pull(pull)),
         says(Message::Page(Page { seq, next: u64::MAX })).with_updates(vec![row()]),
         says(longest_sync(datagram_len)).with_updates(vec![row()]),
@@ -215,8 +231,7 @@ fn longest(datagram_len: u16) -> Vec<Draft<SocketAddr>> {
         says(Message::Cookie(Cookie { seq, cookie })),
         says(Message::Busy(Busy { seq })).with_updates(vec![row()]),
         Draft::new(longest_header()).with_updates(vec![state(
-            target,
-            u32::MAX,
+            target, LAST,
             Status::Suspect,
             &accusers,
         )]),
@@ -248,7 +263,7 @@ fn the_largest_messages_fit_the_smallest_datagram() {
 #[test]
 fn the_first_range_of_a_step_fits_every_datagram() {
     for datagram_len in MIN_DATAGRAM_LEN..=1_500 {
-        let count = ((datagram_len - 38) / 8).min(MAX_ENTRY_VALUES);
+        let count = ((datagram_len - 43) / 8).min(MAX_ENTRY_VALUES);
         let values = vec![u32::MAX; count];
         let powers = &values[..1 << count.ilog2()];
         let deep = NARROWEST >> powers.len().ilog2();
@@ -288,7 +303,7 @@ fn the_longest_metadata_fits_a_page_with_the_largest_messages() {
         let too_long = vec![0x61; usize::from(max_datagram_len)];
         let error = node.set_metadata(&too_long, Instant::ZERO).expect_err("too long");
         let metadata = &too_long[..error.max_len];
-        let row = alive(id, u32::MAX, u16::MAX, v6(), metadata).grace_period(u16::MAX);
+        let row = alive(id, LAST, v6(), metadata).grace_period(u16::MAX);
         let page = Message::Page(Page { seq: SEQ, next: u64::MAX });
         let max_len = max_datagram_len;
         for message in [page, longest_sync(max_len), longest_sync_reply(max_len)] {

@@ -10,6 +10,8 @@ pub const HEADER_FIXED_LEN: usize = 6;
 /// Bytes of the header after the incarnation: the period.
 pub const PERIOD_LEN: usize = 2;
 
+const GENERATION_LEN: usize = 2;
+
 /// A packet split into its header and frames, as specified.
 #[derive(Clone, Debug)]
 pub struct SplitPacket {
@@ -20,7 +22,7 @@ pub struct SplitPacket {
 impl SplitPacket {
     pub fn new(bytes: &[u8]) -> Self {
         let sender_end = HEADER_FIXED_LEN + varint_len(&bytes[HEADER_FIXED_LEN..]);
-        let header_end = sender_end + varint_len(&bytes[sender_end..]) + PERIOD_LEN;
+        let header_end = sender_end + incarnation_len(&bytes[sender_end..]) + PERIOD_LEN;
         let (header, mut rest) = bytes.split_at(header_end);
         let mut frames = Vec::new();
         while !rest.is_empty() {
@@ -60,6 +62,20 @@ impl SplitPacket {
 
 pub fn varint_len(bytes: &[u8]) -> usize {
     1 + bytes.iter().position(|byte| byte & 0x80 == 0).expect("the end of a varint")
+}
+
+pub fn incarnation_len(bytes: &[u8]) -> usize {
+    let generation_end = varint_len(bytes) + GENERATION_LEN;
+    generation_end + varint_len(&bytes[generation_end..])
+}
+
+/// Like [`longer_varints`], for an ID and the two varints of the incarnation that follows it.
+pub fn longer_id_and_incarnation(bytes: &[u8], lens: &[usize]) -> Vec<u8> {
+    let id_len = varint_len(bytes);
+    let (head, rest) = bytes.split_at(id_len + varint_len(&bytes[id_len..]));
+    let (generation, number) = rest.split_at(GENERATION_LEN);
+    let head = longer_varints(head, &[lens[0], lens[1].min(5)]);
+    [&head, generation, &longer_varints(number, &[lens[2].min(3)])].concat()
 }
 
 /// Re-encodes the same varints with the given lengths, or with their minimum length if that is

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 
 use swim_protocol::wire::{
-    Ack, Busy, Cookie, Digest, DigestComparison, HashHalf, Header, IdClaim, Introduction, Join,
+    Ack, Busy, Cookie, Digest, DigestComparison, HashHalf, Header, IdQuery, IdStatus, Challenge, ChallengeResponse, Holder, JoinRequired, Introduction, Join,
     JoinReject, KnownTargetState, Message, MonitorPing, Nack, NackReason, ObservedAddress, Packet,
-    Page, ParseError, Ping, PingRequest, Pull, RecordRequest, RejectReason, Sync, SyncReply,
+    Page, ParseError, Ping, PingRequest, Pull, RejectReason, Sync, SyncReply,
     TableCoverage, Welcome,
 };
-use swim_protocol::{Address, Incarnation, NodeId, Status};
+use swim_protocol::{Address, NodeId, Status};
 
 use super::draft::{
-    Draft, OwnedUpdate, alive, differing, fingerprints, hashes, header, radio_header, reencoded,
+    Draft, LAST, OwnedUpdate, alive, at, differing, fingerprints, hashes, header, radio_header, reencoded,
     state, wanted,
 };
 use super::hashes::{mix, row_hash};
@@ -21,6 +21,7 @@ use super::split::SplitPacket;
 
 const SEQ: u32 = 0x0123_4567;
 const RADIO_SEQ: u32 = 0x89ab_cdef;
+const NONCE: u32 = 0x7654_3210;
 const COOKIE: u32 = 0x6b5a_4932;
 
 type Named<A> = (&'static str, Draft<A>);
@@ -60,34 +61,30 @@ fn probe_drafts() -> Vec<Named<SocketAddr>> {
         draft_with(Message::Ack(Ack { seq, introduction, digest_result }))
     };
     let nack = |reason| draft_with(Message::Nack(Nack { seq, reason }));
-    let request_record =
-        |supersede| draft_with(Message::RecordRequest(RecordRequest { seq, target, supersede }));
     let asks = |address, known_state, nack_after_ms| {
         let request = PingRequest { seq, target, address, known_state, nack_after_ms };
         draft_with(Message::PingRequest(request))
     };
     let suspect =
-        Some(KnownTargetState { incarnation: Incarnation::new(300), status: Status::Suspect });
+        Some(KnownTargetState { incarnation: at(300), status: Status::Suspect });
     let alive_at_2 =
-        Some(KnownTargetState { incarnation: Incarnation::new(2), status: Status::Alive });
+        Some(KnownTargetState { incarnation: at(2), status: Status::Alive });
     let differs = DigestComparison::Differs { digest: digest(&table()[..2]), cookie: COOKIE };
     vec![
         ("empty", Draft::new(header())),
         ("empty-period", Draft::new(Header { period: 0xfffe, ..header() })),
-        ("empty-standalone", Draft { is_sender_standalone: true, ..Draft::new(header()) }),
         ("ping", ping(None, None)),
         ("ping-known-state", ping(suspect, None)),
         ("ping-digest", ping(alive_at_2, Some(digest(&table())))),
         ("ack", ack(Introduction::NotNeeded, DigestComparison::NotCompared)),
         ("ack-unknown-sender", ack(Introduction::UnknownSender, DigestComparison::NotCompared)),
-        ("ack-disputed-sender", ack(Introduction::DisputedSender, DigestComparison::NotCompared)),
         ("ack-equal", ack(Introduction::NotNeeded, DigestComparison::Equal)),
         ("ack-differs", ack(Introduction::NotNeeded, differs)),
         (
             "ack-with-gossip",
             ack(Introduction::NotNeeded, DigestComparison::NotCompared).with_updates(vec![
-                state(db_2(), 3, Status::Suspect, &accusers_of()[..1]),
-                alive(db_3(), 0, 7, v4(), b""),
+                state(db_2(), at(3), Status::Suspect, &accusers_of()[..1]),
+                alive(db_3(), at(0), v4(), b""),
             ]),
         ),
         ("ping-request-v4", asks(v4(), suspect, 500)),
@@ -96,29 +93,32 @@ fn probe_drafts() -> Vec<Named<SocketAddr>> {
         ("nack-port-unreachable", nack(NackReason::PortUnreachable)),
         ("nack-wrong-target", nack(NackReason::WrongTarget)),
         ("monitor-ping", draft_with(Message::MonitorPing(MonitorPing { seq, target }))),
-        ("record-request", request_record(None)),
-        ("record-request-supersede", request_record(Some(Incarnation::new(300)))),
     ]
 }
 
 fn join_drafts() -> Vec<Named<SocketAddr>> {
     let seq = SEQ;
     let refuses = |reason| draft_with(Message::JoinReject(JoinReject { seq, reason }));
-    let claim = |message| {
-        draft_with(message).with_updates(vec![alive(header().sender, 3, 0xbeef, v4(), b"")])
-    };
+let join = Join { seq, nonce: NONCE };
+let challenge = |holder| draft_with(Message::Challenge(Challenge { join, holder }));
+let response = Message::ChallengeResponse(ChallengeResponse { seq });
+let status = |state| draft_with(Message::IdStatus(IdStatus { seq, state }));
     let welcome = Welcome { seq, members: 1_000, cookie: COOKIE, table: TableCoverage::Complete };
     vec![
-        ("join", draft_with(Message::Join(Join { seq })).with_updates(vec![local()]).padded(256)),
+        ("join", draft_with(Message::Join(join)).with_updates(vec![local()]).padded(256)),
         ("welcome", draft_with(Message::Welcome(welcome))),
         ("join-reject-other-cluster", refuses(RejectReason::OtherCluster)),
-        ("join-reject-id-in-use", refuses(RejectReason::IdInUse)),
         ("join-reject-leaving", refuses(RejectReason::Leaving)),
         ("join-reject-table-full", refuses(RejectReason::TableFull)),
-        ("join-reject-implausible", refuses(RejectReason::ImplausibleIncarnation)),
         ("join-reject-other-reason", refuses(RejectReason::Other)),
-        ("conflict-ping", claim(Message::ConflictPing(IdClaim { seq, score: 0x0a03 }))),
-        ("conflict-ack", claim(Message::ConflictAck(IdClaim { seq, score: 1 }))),
+("join-required", draft_with(Message::JoinRequired(JoinRequired))),
+("challenge", challenge(None)),
+("challenge-holder", challenge(Some(Holder { incarnation: at(2), address: v4() }))),
+("challenge-response", draft_with(response).with_updates(vec![local()])),
+("observed-address", draft_with(Message::ObservedAddress(ObservedAddress { join, address: v4() }))),
+("id-query", draft_with(Message::IdQuery(IdQuery { seq }))),
+("id-status", status(Some(KnownTargetState { incarnation: at(2), status: Status::Left }))),
+("id-status-unlisted", status(None)),
     ]
 }
 
@@ -130,9 +130,9 @@ fn anti_entropy_drafts() -> Vec<Named<SocketAddr>> {
     let page = |next| draft_with(Message::Page(Page { seq, next }));
     let sync = |cookie, step| draft_with(Message::Sync(Sync { seq, cookie, step, max_len }));
     let reply = |step| draft_with(Message::SyncReply(SyncReply { seq, step, members: 3, max_len }));
-    let wanted_row = half(row_hash(db_2(), 2, 7));
-    let older = alive(db_2(), 1, 7, v4(), b"");
-    let newer = alive(db_2(), 2, 7, v4(), b"");
+    let wanted_row = half(row_hash(db_2(), at(2)));
+    let older = alive(db_2(), at(1), v4(), b"");
+    let newer = alive(db_2(), at(2), v4(), b"");
     let states = |statement| Draft::new(header()).with_entries(vec![statement]);
     vec![
         ("pull", pull(0, 0, (1 << 62) - 1)),
@@ -141,7 +141,7 @@ fn anti_entropy_drafts() -> Vec<Named<SocketAddr>> {
             "page",
             page(0).with_updates(vec![
                 newer.clone(),
-                state(db_2(), 3, Status::Suspect, &accusers_of()[..1]),
+                state(db_2(), at(3), Status::Suspect, &accusers_of()[..1]),
             ]),
         ),
         ("page-next", page(from)),
@@ -154,10 +154,6 @@ fn anti_entropy_drafts() -> Vec<Named<SocketAddr>> {
         ("sync-reply-last", reply(3)),
         ("cookie", draft_with(Message::Cookie(Cookie { seq, cookie: COOKIE }))),
         ("busy", draft_with(Message::Busy(Busy { seq })).with_updates(vec![local()])),
-        (
-            "observed-address",
-            draft_with(Message::ObservedAddress(ObservedAddress { seq, address: v4() })),
-        ),
         ("fingerprints", states(fingerprints(5, &[1, 0, 3, u32::MAX]))),
         ("fingerprint", states(fingerprints(1 << 20, &[0x0102_0304]))),
         ("fingerprint-narrowest", states(fingerprints(u64::MAX, &[0x0102_0304]))),
@@ -167,7 +163,7 @@ fn anti_entropy_drafts() -> Vec<Named<SocketAddr>> {
         ("differing", states(differing(300, 0b1_0001_0010))),
         ("differing-32", states(differing(5, (1 << 32) | (1 << 31) | 1))),
         ("differing-narrowest", states(differing(u64::MAX, 0b11))),
-        ("padding", Draft::new(header()).padded(23)),
+        ("padding", Draft::new(header()).padded(30)),
     ]
 }
 
@@ -176,18 +172,18 @@ fn update_drafts() -> Vec<Named<SocketAddr>> {
     let accusers = accusers_of();
     vec![
         ("alive-v4", tells(local())),
-        ("alive-v6", tells(alive(db_2(), u32::MAX, 1, v6(), b""))),
-        ("alive-long", tells(alive(db_2(), 0, 0, v4(), &[0x61; 120]))),
-        ("alive-grace-period", tells(alive(db_2(), 4, 7, v4(), b"").grace_period(150))),
-        ("alive-capable", tells(alive(db_2(), 4, 7, v4(), b"").with_capabilities(0x81))),
-        ("asleep", tells(alive(db_2(), 5, 7, v4(), b"").asleep(300))),
-        ("suspect", tells(state(db_2(), 3, Status::Suspect, &accusers[..1]))),
-        ("suspect-2", tells(state(db_2(), 3, Status::Suspect, &accusers[..2]))),
-        ("suspect-4", tells(state(db_2(), 3, Status::Suspect, &accusers))),
-        ("paused", tells(state(db_2(), 3, Status::Suspect, &accusers[..1]).paused())),
-        ("dead", tells(state(db_2(), 3, Status::Dead, &[]))),
-        ("dead-2", tells(state(db_2(), 3, Status::Dead, &accusers[..2]))),
-        ("left", tells(state(db_3(), 128, Status::Left, &[]))),
+        ("alive-v6", tells(alive(db_2(), LAST, v6(), b""))),
+        ("alive-long", tells(alive(db_2(), at(0), v4(), &[0x61; 120]))),
+        ("alive-grace-period", tells(alive(db_2(), at(4), v4(), b"").grace_period(150))),
+        ("alive-capable", tells(alive(db_2(), at(4), v4(), b"").with_capabilities(0x81))),
+        ("asleep", tells(alive(db_2(), at(5), v4(), b"").asleep(300))),
+        ("suspect", tells(state(db_2(), at(3), Status::Suspect, &accusers[..1]))),
+        ("suspect-2", tells(state(db_2(), at(3), Status::Suspect, &accusers[..2]))),
+        ("suspect-4", tells(state(db_2(), at(3), Status::Suspect, &accusers))),
+        ("paused", tells(state(db_2(), at(3), Status::Suspect, &accusers[..1]).paused())),
+        ("dead", tells(state(db_2(), at(3), Status::Dead, &[]))),
+        ("dead-2", tells(state(db_2(), at(3), Status::Dead, &accusers[..2]))),
+        ("left", tells(state(db_3(), at(128), Status::Left, &[]))),
     ]
 }
 
@@ -199,7 +195,7 @@ fn radio_drafts() -> Vec<Named<u16>> {
     let request =
         PingRequest { seq, target, address: 0x1234, known_state: None, nack_after_ms: 4_000 };
     let known_state =
-        Some(KnownTargetState { incarnation: Incarnation::new(0), status: Status::Alive });
+        Some(KnownTargetState { incarnation: at(0), status: Status::Alive });
     let sync = Sync { seq, cookie: COOKIE, step: 2, max_len: 127 };
     vec![
         ("radio-ping", draft_with(Message::Ping(Ping { seq, target, known_state, digest: None }))),
@@ -211,8 +207,8 @@ fn radio_drafts() -> Vec<Named<u16>> {
                 fingerprints(5, &[0x0506_0708, 0x090a_0b0c]),
             ]),
         ),
-        ("radio-alive", tells(alive(target, 1, 0x0102, 0x1234, b"t1"))),
-        ("radio-suspect", tells(state(target, 1, Status::Suspect, &[NodeId::new(5)]))),
+        ("radio-alive", tells(alive(target, at(1), 0x1234, b"t1"))),
+        ("radio-suspect", tells(state(target, at(1), Status::Suspect, &[NodeId::new(5)]))),
     ]
 }
 
@@ -233,7 +229,7 @@ fn accusers_of() -> [NodeId; 4] {
 }
 
 fn local() -> OwnedUpdate<SocketAddr> {
-    alive(header().sender, 3, 0xbeef, v4(), b"zone=a")
+    alive(header().sender, header().incarnation, v4(), b"zone=a")
 }
 
 pub fn v4() -> SocketAddr {
@@ -246,9 +242,9 @@ pub fn v6() -> SocketAddr {
 
 /// The hashes of the rows in the table of the vectors, by ascending sort key.
 fn table() -> [u64; 3] {
-    let mut rows = [(header().sender, 3, 0xbeef), (db_2(), 2, 7), (db_3(), 0, 7)];
+    let mut rows = [(header().sender, header().incarnation), (db_2(), at(2)), (db_3(), at(0))];
     rows.sort_by_key(|(id, ..)| mix(id.number()));
-    rows.map(|(id, incarnation, generation)| row_hash(id, incarnation, generation))
+    rows.map(|(id, incarnation)| row_hash(id, incarnation))
 }
 
 fn digest(rows: &[u64]) -> Digest {
@@ -267,11 +263,9 @@ fn half(hash: u64) -> u32 {
 #[test]
 fn every_message_body_can_be_extended_at_its_end() {
     const PADDING: u8 = 16;
-    // Only packets of layers have this frame, which a unit test of the node extends.
-    const GENERATION: u8 = 17;
     // The body of a key hint is ignored.
     const KEY_HINT: u8 = 18;
-    let mut grown = BTreeSet::from([PADDING, GENERATION, KEY_HINT]);
+    let mut grown = BTreeSet::from([PADDING, KEY_HINT]);
     for (name, bytes) in vectors("### Packets") {
         let reencoded =
             if name.starts_with("radio") { reencoded::<u16> } else { reencoded::<SocketAddr> };
@@ -321,8 +315,9 @@ fn packets_of_other_versions_are_handled_as_specified() {
         ("frame-length-three-bytes", Err(ParseError::TruncatedFrame)),
         ("two-messages", Err(ParseError::MultipleMessages)),
         ("body-short", body(4)),
-        ("introduction-3", body(2)),
-        ("known-state-too-large", body(1)),
+        ("introduction-2", body(2)),
+        ("number-too-large", body(1)),
+("status-4", body(1)),
         ("known-state-long", Ok("ping-known-state")),
         ("digest-missing", body(1)),
         ("digest-cut", body(1)),

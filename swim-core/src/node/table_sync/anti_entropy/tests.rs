@@ -52,7 +52,7 @@ fn fill(node: &mut Node<SocketAddrV4, impl Storage>, numbers: Range<u32>, rng: &
             period: 0,
         };
         let info =
-            NodeInfo::new(Incarnation::new(0, 0, 0), rng.next_u32() as u16, address(100 + number));
+            NodeInfo::new(Incarnation::new(0, rng.next_u32() as u16, 0), address(100 + number));
         let mut buffer = [0; 127];
         let mut writer = PacketWriter::new(&mut buffer, &header).unwrap();
         let before = writer.remaining();
@@ -107,7 +107,7 @@ fn table_transfer_cost(max_len: u16) -> f64 {
     let mut rng = Rng::new(u64::from(max_len));
     let (mut empty, mut full) = (server(1, &mut rng, max_len), server(2, &mut rng, max_len));
     let rows_len = fill(&mut full, 0..10_000, &mut rng);
-    let met = Update::alive(full.id(), NodeInfo::new(full.incarnation(), 0, full.address()));
+    let met = Update::alive(full.id(), NodeInfo::new(full.incarnation(), full.address()));
     empty.merge_update(&met, false);
     empty.maybe_start_sync(peer(2), 10_001);
     let bytes = exchange_packets(&mut empty, &mut full, START);
@@ -163,7 +163,7 @@ fn chosen_ids_do_not_fill_the_table() {
     let neighbors = (0..18).map(|place| id_of_sort_key(0xfeed_0000_0000_0000 + place));
     let neighbors: Vec<_> = neighbors.collect();
     for (number, id) in (0..).zip(&neighbors) {
-        let info = NodeInfo::new(Incarnation::new(0, 0, 0), 0, address(100 + number));
+        let info = NodeInfo::new(Incarnation::new(0, 0, 0), address(100 + number));
         node.merge_update(&Update::alive(*id, info), false);
     }
     assert_eq!((node.live_count(), node.has_partial_view()), (19, false));

@@ -42,12 +42,15 @@ impl Record {
         Self { id, incarnation: 0, generation, status, metadata, introduced: true }
     }
 
+    fn full_incarnation(&self) -> Incarnation {
+Incarnation::new(self.incarnation, self.generation, 0)
+}
+
     pub fn info(&self) -> NodeInfo<'_, Ip> {
         NodeInfo {
             metadata: &self.metadata,
             ..NodeInfo::new(
-                Incarnation::new(self.incarnation),
-                self.generation,
+                self.full_incarnation(),
                 address_of(self.id),
             )
         }
@@ -125,7 +128,7 @@ impl<S: Storage> Side<S> {
             self.apply(&Update::alive(record.id, record.info()));
         }
         if record.status != Status::Alive {
-            let state = MemberState::new(Incarnation::new(record.incarnation), record.status);
+            let state = MemberState::new(record.full_incarnation(), record.status);
             self.apply(&Update::from_state(record.id, state));
         }
         while self.table.poll_member_event().is_some() {}
@@ -349,7 +352,7 @@ impl<S: Storage, T: Storage> Pair<S, T> {
 /// Returns `true` if `live` is the suspicion caused by the reported death.
 fn is_disputed(live: Row<'_, Ip>, dead: Row<'_, Ip>) -> bool {
     let ended = dead.status() == Status::Dead && live.status() == Status::Suspect;
-    ended && live.node_info_unchecked().incarnation.distance_ahead_of(dead.state().incarnation) == 0
+    ended && live.node_info_unchecked().incarnation == dead.state().incarnation
 }
 
 pub fn encoded_len<A: Address>(update: &Update<'_, A>) -> usize {

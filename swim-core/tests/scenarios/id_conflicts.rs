@@ -1,0 +1,341 @@
+//! ID conflicts: the check of a rival, and the wait of a node that has lost its ID.
+
+use std::time::Duration;
+
+use swim_protocol::wire::{IdQuery, IdStatus, KnownTargetState, Message, Page, TableCoverage, Welcome};
+use swim_protocol::{Config, Event, Identity, Lifecycle, Status};
+
+use crate::harness::*;
+
+/// Creates member `C` and two nodes with the ID of `A`, at addresses 50 and 51, and runs until
+/// their conflict is resolved.
+fn resolved_conflict() -> World {
+    let mut world = world(Config::lan());
+    for address in [50, 51] {
+        world.start_as(address, Identity::new(id(A), address));
+    }
+    world.start(C);
+    world.join(50, C);
+    world.run(1_000);
+    world.join(51, C);
+    world.run(120_000);
+    world
+}
+
+/// Returns the addresses of the winner and the loser.
+fn winner_and_loser(world: &World) -> (u16, u16) {
+    match [50, 51].map(|address| world.node(address).lifecycle()) {
+        [Lifecycle::Alive, Lifecycle::IdLost] => (50, 51),
+        [Lifecycle::IdLost, Lifecycle::Alive] => (51, 50),
+        scores => panic!("{scores:?}"),
+    }
+}
+
+#[test]
+fn an_id_conflict_is_reported_on_both_sides() {
+    let mut world = resolved_conflict();
+    let (winner, loser) = winner_and_loser(&world);
+    let conflicts = |events: Vec<Event<u16>>| -> Vec<_> {
+        events.into_iter().filter(|event| matches!(event, Event::Conflict { .. })).collect()
+    };
+    let of_winner = conflicts(world.events(winner));
+    let of_loser = conflicts(world.events(loser));
+    assert_eq!(of_winner, [Event::Conflict { other_address: loser, won: true }]);
+    assert_eq!(of_loser, [Event::Conflict { other_address: winner, won: false }]);
+    assert!(world.node(winner).incarnation() <= 8, "{}", world.node(winner).incarnation());
+    assert_eq!(world.node(C).member(A).unwrap().address, Some(winner));
+    assert_eq!(world.status(C, A), Some(Status::Alive));
+}
+
+#[test]
+fn a_resolved_id_conflict_stays_resolved() {
+    let mut world = resolved_conflict();
+    let (winner, _) = winner_and_loser(&world);
+    let incarnation = world.node(winner).incarnation();
+    world.events(winner);
+    world.run(300_000);
+    assert_eq!(world.node(winner).incarnation(), incarnation);
+    assert_eq!(world.events(winner), []);
+    assert_eq!(world.node(C).member(A).unwrap().address, Some(winner));
+}
+
+/// This holds regardless of which node has the greater generation.
+#[test]
+fn a_new_node_does_not_take_the_id_of_a_member() {
+    for seed in 0..8 {
+        let mut world = world(Config::lan());
+        (0..seed).for_each(|_| world.start(C));
+        world.start(C);
+        world.start_as(50, Identity::new(id(A), 50));
+        world.join(50, C);
+        world.run(20_000);
+        world.start_as(51, Identity::new(id(A), 51));
+        world.join(51, C);
+        world.run(30_000);
+        assert_eq!(winner_and_loser(&world), (50, 51), "{seed}");
+        assert_eq!(world.node(C).member(A).unwrap().address, Some(50));
+    }
+}
+
+#[test]
+fn an_id_conflict_is_resolved_even_if_the_generations_are_equal() {
+    let mut world = cluster(Config::lan(), &[B, C]);
+    for (address, seed) in [(50, B), (51, C)] {
+        world.start_with_secret(address, Identity::new(id(A), address), 1_000);
+        world.join(address, seed);
+        world.run(20_000);
+    }
+    assert_eq!(world.node(50).local().generation, world.node(51).local().generation);
+    assert_eq!(winner_and_loser(&world), (50, 51));
+    assert_eq!(world.node(C).member(A).unwrap().address, Some(50));
+}
+
+/// The ID does not stay unused when the winner crashes.
+#[test]
+fn the_loser_of_an_id_conflict_rejoins_when_the_winner_is_gone() {
+    let mut world = resolved_conflict();
+    let (winner, loser) = winner_and_loser(&world);
+    world.kill(winner);
+    world.events(loser);
+    let gone = world.until(C, Event::MemberDead(id(A)));
+    world.until(loser, Event::Conflict { other_address: winner, won: true });
+    assert!(
+        world.now.saturating_duration_since(gone) <= Duration::from_secs(1),
+        "{:?}",
+        world.now.saturating_duration_since(gone)
+    );
+    world.run(5_000);
+    assert_eq!(world.node(loser).lifecycle(), Lifecycle::Alive);
+    let known = world.node(C).member(A).unwrap();
+    assert_eq!((known.address, known.status), (Some(loser), Status::Alive));
+}
+
+#[test]
+fn a_conflict_is_resolved_again_after_the_loser_has_taken_the_id_of_a_paused_winner() {
+    let mut world = resolved_conflict();
+    let (winner, loser) = winner_and_loser(&world);
+    world.pause(winner, 60_000);
+    assert_eq!(world.node(loser).lifecycle(), Lifecycle::Alive);
+    world.run(30_000);
+    let (winner, _) = winner_and_loser(&world);
+    assert_eq!(world.node(C).member(A).unwrap().address, Some(winner));
+}
+
+#[test]
+fn one_of_two_nodes_that_join_at_once_gets_the_id_of_a_crashed_member() {
+    let mut world = cluster(Config::lan(), &[A, C]);
+    world.kill(A);
+    for address in [50, 51] {
+        world.start_as(address, Identity::new(id(A), address));
+        world.join(address, C);
+    }
+    world.run(10_000);
+    let (winner, _) = winner_and_loser(&world);
+    assert_eq!(world.node(C).member(A).unwrap().address, Some(winner));
+}
+
+/// The two nodes meet again after a temporary partition, and one of them goes silent again.
+#[test]
+fn an_id_does_not_alternate_when_the_winner_was_only_unreachable() {
+    let mut world = resolved_conflict();
+    let (winner, loser) = winner_and_loser(&world);
+    let until = world.now.saturating_add(Duration::from_secs(45));
+    world.lose(move |sent| {
+        sent.at < until && [sent.from, sent.to].iter().all(|&at| at == winner || at == loser)
+    });
+    world.run(60_000);
+    world.run(60_000);
+    let (winner, _) = winner_and_loser(&world);
+    [50, 51].iter().for_each(|&node| drop(world.events(node)));
+    world.run(120_000);
+    assert_eq!(winner_and_loser(&world).0, winner);
+    for node in [50, 51] {
+        let events = world.events(node);
+        assert!(!events.iter().any(|event| matches!(event, Event::Conflict { .. })), "{events:?}");
+    }
+}
+
+/// The address of the process that takes the ID of `A` in [`lose_id`].
+const WINNER: u16 = 51;
+
+/// Returns a response to an ID query, which lists the process at [`WINNER`] with `status`.
+fn id_status(seq: u32, status: Option<Status>) -> Option<Message<u16>> {
+    let incarnation = successor(A, WINNER).state.incarnation;
+    let state = status.map(|status| KnownTargetState { incarnation, status });
+    Some(Message::IdStatus(IdStatus { seq, state }))
+}
+
+/// Runs until the next ID query to `address`, and returns its sequence number.
+fn next_query(world: &mut World, address: u16) -> u32 {
+    world.next(|sent| sent.to == address && sent.id_query().is_some()).id_query().unwrap()
+}
+
+/// Makes `node` lose its ID to a later process at [`WINNER`].
+pub fn lose_id(world: &mut World, node: u16) {
+    world.gossip_from(B, node, &[successor(A, WINNER)]);
+    let seq = next_query(world, WINNER);
+    let response = forge(&world.header(A), id_status(seq, Some(Status::Alive)), &[]);
+    world.inject_bytes(node, WINNER, &response).unwrap();
+    assert_eq!(world.node(node).lifecycle(), Lifecycle::IdLost);
+    world.sent();
+}
+
+#[test]
+fn the_relay_decides_a_check_if_the_rival_is_out_of_reach() {
+    type Response = fn(u32) -> Option<Message<u16>>;
+    let cases: [(Response, _, _); 3] =
+        [(ack, Lifecycle::IdLost, 0), (nack, Lifecycle::Alive, 2), (|_| None, Lifecycle::Alive, 0)];
+    for (response, lifecycle, epoch) in cases {
+        let mut world = alone_with(passive(), &[B]);
+        world.gossip_from(B, A, &[successor(A, WINNER)]);
+        let request = world.sent().iter().find_map(Sent::request).unwrap();
+        assert_eq!((request.target, request.address), (id(A), WINNER));
+        world.inject(A, B, response(request.seq), &[]).unwrap();
+        world.run(10_000);
+        let node = world.node(A);
+        assert_eq!((node.lifecycle(), node.local().incarnation.epoch()), (lifecycle, epoch));
+    }
+}
+
+#[test]
+fn a_member_responds_to_an_id_query_with_its_row_of_the_sender() {
+    let mut world = alone_with(passive(), &[B, C]);
+    world.gossip(A, &[left(C, 3)]);
+    let listed = |steps, status| Some(KnownTargetState { incarnation: at(steps), status });
+    for (sender, state) in [(B, listed(0, Status::Alive)), (C, listed(3, Status::Left)), (D, None)] {
+        let query = Some(Message::IdQuery(IdQuery { seq: 7 }));
+        world.inject_bytes(A, 50, &forge(&world.header(sender), query, &[alive(E, 0)])).unwrap();
+        let reply = world.sent().pop().unwrap();
+        assert_eq!(reply.message(), Some(Message::IdStatus(IdStatus { seq: 7, state })));
+        assert_eq!(world.status(A, E), None, "nothing is merged");
+    }
+}
+
+#[test]
+fn the_loser_forgets_its_members_and_is_not_synchronized() {
+    let mut world = alone_with(quiet(), &[B, C]);
+    lose_id(&mut world, A);
+    let events = world.events(A);
+    assert!([B, C].iter().all(|&member| events.contains(&Event::MemberForgotten(id(member)))));
+    let node = world.node(A);
+    assert_eq!((node.members().len(), node.local().status), (1, Status::Left));
+    assert_eq!(node.id_holder().map(|holder| holder.address), Some(WINNER));
+    assert!(!node.is_synchronized());
+}
+
+#[test]
+fn only_a_death_or_leave_in_the_current_round_returns_the_id() {
+    for end in [Status::Dead, Status::Left] {
+        let mut world = alone_with(quiet(), &[B]);
+        lose_id(&mut world, A);
+        let old = next_query(&mut world, B);
+        // Silence does not return the ID either.
+        world.run(1_000_000);
+        let seq = next_query(&mut world, B);
+        let ignored = [(old, Some(end)), (seq, Some(Status::Suspect)), (seq, Some(Status::Alive)), (seq, None)];
+        for (seq, status) in ignored {
+            world.inject(A, B, id_status(seq, status), &[]).unwrap();
+            assert_eq!(world.node(A).lifecycle(), Lifecycle::IdLost, "{status:?}");
+        }
+        world.inject(A, B, id_status(seq, Some(end)), &[]).unwrap();
+        assert_eq!(world.node(A).lifecycle(), Lifecycle::Alive);
+    }
+}
+
+#[test]
+fn an_unlisted_id_returns_once_the_tombstone_of_its_holder_can_have_expired() {
+    let mut world = alone_with(quiet(), &[B]);
+    lose_id(&mut world, A);
+    for lifecycle in [Lifecycle::IdLost, Lifecycle::Alive] {
+        world.run(world.config.tombstone_timeout.as_millis() as u64 * 2 / 3);
+        let seq = next_query(&mut world, B);
+        world.inject(A, B, id_status(seq, None), &[]).unwrap();
+        assert_eq!(world.node(A).lifecycle(), lifecycle);
+    }
+}
+
+#[test]
+fn the_loser_sends_only_three_queries_a_second_and_asks_all_its_contacts() {
+    let mut world = alone_with(quiet(), &[B, C, D, E, F]);
+    lose_id(&mut world, A);
+    for message in [ping(1, A), ack(1), nack(1), request(1, C, 5), join(1), last_page(1)] {
+        world.inject(A, C, message, &[suspect(A, 9, C)]).unwrap();
+    }
+    world.run(9_999);
+    let sent = world.sent();
+    assert!(sent.iter().all(|sent| sent.id_query().is_some() && sent.updates().is_empty()));
+    assert_eq!(sent.len(), 31, "the join gets a query too");
+    assert!([B, C, D, E, F, WINNER].iter().all(|&to| sent.iter().any(|sent| sent.to == to)));
+}
+
+/// The node goes silent in the middle of probes, relayed pings and table transfers.
+#[test]
+fn the_loser_of_an_id_conflict_drops_its_pending_work() {
+    let mut world = world(quiet());
+    world.start_as(50, Identity::new(id(A), 50));
+    world.introduce(50, &[B, C]);
+    world.join(50, B);
+    let joined = world.next(|sent| sent.to == B);
+    world.intercept();
+    let Some(Message::Join(join)) = joined.message() else { panic!("a join") };
+    let welcome = Welcome { seq: join.seq, members: 9, cookie: 0, table: TableCoverage::Complete };
+    world.inject(50, B, Some(Message::Welcome(welcome)), &[]).unwrap();
+    let pull = world.intercept().pop().unwrap().pull().unwrap();
+    world.inject(50, B, request(7, C, 400), &[]).unwrap();
+    let relayed = world.intercept().pop().unwrap().ping().unwrap();
+    lose_id(&mut world, 50);
+    world.inject(50, C, ack(relayed.seq), &[]).unwrap();
+    let page = Page { seq: pull.seq, next: u64::MAX / 2 };
+    world.inject(50, B, Some(Message::Page(page)), &[alive(D, 0)]).unwrap();
+    let spoken = world.sent();
+    assert_eq!(spoken.len(), 0, "{:?}", spoken[0].message());
+}
+
+#[test]
+fn the_application_can_rejoin_the_loser_when_the_winner_is_gone() {
+    let mut world = resolved_conflict();
+    let (winner, loser) = winner_and_loser(&world);
+    world.kill(winner);
+    world.until(C, Event::MemberDead(id(A)));
+    world.events(loser);
+    world.act(loser, |twin, now| twin.rejoin(now));
+    assert_eq!(world.node(loser).lifecycle(), Lifecycle::Alive);
+    world.run(30_000);
+    let known = world.node(C).member(A).unwrap();
+    assert_eq!((known.address, known.status), (Some(loser), Status::Alive));
+    assert_eq!(world.node(loser).lifecycle(), Lifecycle::Alive);
+    let events = world.events(loser);
+    assert!(!events.iter().any(|event| matches!(event, Event::Conflict { .. })), "{events:?}");
+}
+
+#[test]
+fn the_loser_that_returns_too_early_loses_again() {
+    let mut world = resolved_conflict();
+    let (winner, loser) = winner_and_loser(&world);
+    world.act(loser, |twin, now| twin.rejoin(now));
+    world.run(30_000);
+    assert_eq!(winner_and_loser(&world), (winner, loser));
+}
+
+
+#[test]
+fn a_rival_at_a_forbidden_address_is_not_checked() {
+    let mut world = cluster(quiet(), &[A, B, C]);
+    world.act(A, |twin, _| twin.allow(|&address| address < 100));
+    world.gossip_from(B, A, &[successor(A, 200)]);
+    world.run(10_000);
+    assert!(world.sent().iter().all(|sent| sent.to != 200));
+}
+
+#[test]
+fn a_duplicate_is_resolved_even_if_the_metadata_of_the_holder_is_longer_than_a_join() {
+    let mut world = World::<16, 1_024>::empty(Config::lan());
+    world.start(C);
+    world.start_as(50, Identity::new(id(A), 50).with_metadata(&[7; 400]));
+    world.join(50, C);
+    world.run(15_000);
+    world.start_as(51, Identity::new(id(A), 51));
+    world.join(51, C);
+    world.run(30_000);
+    assert_eq!(world.node(51).lifecycle(), Lifecycle::IdLost);
+}
