@@ -279,9 +279,6 @@ impl GuaranteeChecker<'_> {
         self.cluster.join(member, seed);
         let limit = self.duration_of_probe_intervals(1) + self.max_gossip_time();
         self.cluster.expect_within(limit, "a restarted member is back", are_tables_up_to_date)?;
-        // For a few seconds, nodes distrust death reports about the member's previous process (rule
-        // R9).
-        self.cluster.run_for(self.duration_of_probe_intervals(OBSERVED_PERIODS))?;
         self.settle_and_forbid_deaths()
     }
 

@@ -121,8 +121,8 @@ fn a_complete_cluster_contacts_no_lost_peers() -> Outcome {
     let before = cluster.sum_stat(|stats| stats.reconnects);
     cluster.run_for(seconds(1_000))?;
     let attempts = cluster.sum_stat(|stats| stats.reconnects) - before;
-    // Each of 19 nodes makes one attempt every 10 s, except for 200 s in every 600 s.
-    cluster.expect("one attempt per node and interval", (1_100..1_450).contains(&attempts))?;
+    // Each of 19 nodes makes one attempt every 10 s.
+    cluster.expect("one attempt per node and interval", (1_750..2_050).contains(&attempts))?;
     cluster.restart(7);
     cluster.join(7, 0);
     cluster.run_for(seconds(60))?;
