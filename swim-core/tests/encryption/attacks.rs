@@ -8,10 +8,8 @@ use swim_protocol::error::PacketError;
 use swim_protocol::wire::{EncryptionHeader, OuterHeader};
 use swim_protocol::{Config, Event, NodeId};
 
-use crate::harness::{Sent, TestNode, World, id, key, ring};
+use crate::harness::{OUTSIDER, Sent, TestNode, World, id, key, ring};
 use crate::nonces;
-
-const OUTSIDER: u16 = 66;
 
 /// Runs the cluster while an attacker replays one packet to all members twenty times per second.
 fn run_with_replays(world: &mut World, recording: &[u8], seconds: u64) {
@@ -339,7 +337,7 @@ fn members_join_although_each_packet_is_replayed_from_another_address_first() {
 
 /// Runs the cluster while an attacker immediately forges an ICMP port unreachable message for every
 /// packet to `victim`. Returns how many of these messages were accepted.
-fn run_with_forged_icmp(world: &mut World, victim: u16, millis: u64) -> usize {
+pub fn run_with_forged_icmp(world: &mut World, victim: u16, millis: u64) -> usize {
     let mut accepted = 0;
     for _ in 0..millis {
         for sent in std::mem::take(&mut world.recorded) {
@@ -420,10 +418,7 @@ fn an_eavesdropper_cannot_redirect_the_packets_of_a_member() {
         }
         world.run_millis(1);
     }
-    let moved = |(_, event): &&(u16, Event<u16>)| {
-        matches!(event, Event::AddressUnreachable { .. } | Event::MemberUnreachable { .. })
-    };
-    assert_eq!(world.events.iter().find(moved), None);
+    world.expect_no_unreachable_address();
     world.expect_all_alive();
     world.expect_no_suspicion();
 }

@@ -5,11 +5,17 @@ use std::time::Duration;
 
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_protocol::error::PacketError;
+use swim_protocol::internals::PacketCrypto;
 use swim_protocol::storage::Growable;
-use swim_protocol::wire::{Header, PacketWriter};
+use swim_protocol::wire::{Header, Message, Packet, PacketWriter};
 use swim_protocol::{Config, Event, Identity, Instant, Node, NodeId, Stats};
 
 pub type TestNode = Node<u16, Growable>;
+
+/// The attacker's own address.
+pub const OUTSIDER: u16 = 66;
+
+const START: Instant = Instant::from_secs(1_000);
 
 /// The latency of the only slow path.
 const FAR_LATENCY: Duration = Duration::from_millis(20);
@@ -21,6 +27,16 @@ pub struct Sent {
     pub from: u16,
     pub to: u16,
     pub bytes: Vec<u8>,
+}
+
+impl Sent {
+    /// Returns the message in a packet that is encrypted with the first key.
+    pub fn message(&self) -> Option<Message<u16>> {
+        let (mut crypto, mut bytes) = (PacketCrypto::default(), self.bytes.clone());
+        let nonces = NonceParams { salt: 0, seconds: 0 };
+        crypto.set_keys(ring(&[1]), EncryptionMode::Require, nonces, self.at);
+        Packet::parse(crypto.decrypt(&mut bytes, self.at).unwrap().packet).unwrap().message
+    }
 }
 
 pub struct World {
@@ -66,7 +82,7 @@ impl World {
 
     pub fn with(config: Config) -> Self {
         Self {
-            now: Instant::from_secs(1_000),
+            now: START,
             nodes: BTreeMap::new(),
             recorded: Vec::new(),
             events: Vec::new(),
@@ -111,8 +127,21 @@ impl World {
 
     /// Starts a process with the ID of `member` at `address`.
     pub fn start_at(&mut self, member: u16, address: u16) -> &mut TestNode {
+        self.start_with(Identity::new(id(member), address))
+    }
+
+    /// Starts a process that requires the first key, and whose clock shows the cluster's time.
+    pub fn start_in_epoch(&mut self, member: u16, address: u16, epoch: u32) {
+        let now = self.now;
+        let seconds = 1_000_000 + now.saturating_duration_since(START).as_secs() as u32;
+        let nonces = NonceParams { salt: self.starts, seconds };
+        let node = self.start_with(Identity::new(id(member), address).with_epoch(epoch));
+        node.set_keys(ring(&[1]), EncryptionMode::Require, nonces, now).unwrap();
+    }
+
+    fn start_with(&mut self, identity: Identity<'_, u16>) -> &mut TestNode {
         self.starts += 1;
-        let identity = Identity::new(id(member), address);
+        let address = identity.address;
         let storage = Growable::new(64, 64);
         let node = Node::new(identity, self.config, storage, self.starts.into(), self.now).unwrap();
         self.nodes.insert(address, node);
@@ -154,6 +183,13 @@ impl World {
         let outcome = self.node(to).handle_datagram(from, &mut bytes.to_vec(), now).map(drop);
         self.drain(to);
         outcome.map(drop)
+    }
+
+    /// Like `inject`, but returns the packets that the receiver sends at once.
+    pub fn provoke(&mut self, to: u16, from: u16, bytes: &[u8]) -> Vec<Sent> {
+        let before = self.recorded.len();
+        let _ = self.inject(to, from, bytes);
+        self.recorded[before..].to_vec()
     }
 
     /// Delivers a forged ICMP port unreachable message about `address` to node `to`. Returns `true`
@@ -250,6 +286,12 @@ impl World {
     pub fn expect_no_suspicion(&self) {
         for member in self.nodes.keys() {
             assert_eq!((self.stats(*member).suspected, self.stats(*member).refutations), (0, 0));
+        }
+    }
+
+    pub fn expect_no_unreachable_address(&self) {
+        for (member, event) in &self.events {
+            assert!(!matches!(event, Event::AddressUnreachable { .. }), "{member}: {event:?}");
         }
     }
 

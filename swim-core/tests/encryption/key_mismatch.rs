@@ -161,9 +161,9 @@ fn packets_with_fake_keys_do_not_suppress_reports_of_the_missing_key() {
 }
 
 /// Limits the bytes that unknown nodes receive from members that encrypt but still accept
-/// cleartext.
+/// cleartext. The request counts as if it were encrypted too.
 #[test]
-fn replies_to_cleartext_are_longer_by_the_encryption_overhead_at_most() {
+fn encrypted_replies_to_cleartext_are_amplified_at_most_threefold() {
     let mut world = World::new();
     let now = world.now;
     world.start(1).set_keys(ring(&[1]), EncryptionMode::Send, nonces(5), now).unwrap();
@@ -172,7 +172,11 @@ fn replies_to_cleartext_are_longer_by_the_encryption_overhead_at_most() {
         cleartext_packet(|writer| assert!(writer.write_message::<u16>(&Message::Ping(ping))));
     world.inject(1, 66, &packet).unwrap();
     let reply_len = world.recorded.last().unwrap().bytes.len();
-    assert!(reply_len <= packet.len() + ENCRYPTION_OVERHEAD, "{reply_len} for {}", packet.len());
+    assert!(
+        reply_len <= 3 * (packet.len() + ENCRYPTION_OVERHEAD),
+        "{reply_len} for {}",
+        packet.len()
+    );
 }
 
 /// A packet from an unknown node gets no hint, but a packet from a member that missed a key

@@ -1,7 +1,7 @@
 //! Encryption between nodes: key rotation, replays and clocks.
 
+mod admission;
 mod attacks;
-mod cleartext;
 mod clocks;
 mod harness;
 mod key_mismatch;
@@ -352,7 +352,7 @@ fn a_member_whose_clock_is_ahead_moves_the_time_of_the_cluster() {
 
 #[test]
 fn metadata_that_leaves_no_space_for_the_encryption_overhead_is_rejected() {
-    let config = Config::lan().with_max_datagram_len(127);
+    let config = Config::lan().with_max_datagram_len(135);
     let mut world = World::with(config);
     let now = world.now;
     let node = world.start(1);

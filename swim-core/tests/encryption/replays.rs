@@ -115,7 +115,7 @@ fn a_replay_from_a_later_time_moves_the_clock_of_a_cluster_without_harm() {
     world.run(3_600);
     world.nodes.clear();
     world.clear_traffic();
-    (1..=3).for_each(|member| world.start_encrypted(member, &[1], 1_003_600));
+    (1..=3).for_each(|member| world.start_in_epoch(member, member, 1));
     world.join_all();
     assert_eq!(world.inject(1, old.from, &old.bytes), Ok(()));
     world.run(60);
