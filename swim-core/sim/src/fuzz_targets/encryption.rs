@@ -232,7 +232,8 @@ impl CryptoEndpoint {
 /// Builds a packet with a valid header followed by arbitrary bytes.
 fn random_plaintext(bytes: &mut FuzzInput<'_>) -> Vec<u8> {
     let (label, sender) = (Label::default(), NodeId::new(bytes.read_u64_from_byte()));
-    let incarnation = Incarnation::new(bytes.read_u64_from_byte() as u32);
+    let bits = bytes.read_u64_from_byte();
+    let incarnation = Incarnation::new(bits as u32, (bits >> 32) as u16, (bits >> 48) as u16);
     let header = Header { label, sender, incarnation, period: bytes.read_u8().into() };
     let mut packet = vec![0; header.encoded_len()];
     PacketWriter::new(&mut packet, &header).expect("the header fits");

@@ -7,7 +7,7 @@ use crate::oracle::{LastObservedRow, check_no_regression, check_table_counts};
 use swim_protocol::driver::SnapshotRecord;
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::Packet;
-use swim_protocol::{Event, Incarnation, Member, Node, NodeId, Status, Transmit};
+use swim_protocol::{Event, Incarnation, Lifecycle, Member, Node, NodeId, Status, Transmit};
 
 use super::parsers::canonical_encoding;
 use super::random_config::is_address_allowed;
@@ -69,10 +69,6 @@ impl InvariantChecker {
         let reported = self.reported.entry(id).or_default();
         *reported =
             reported.state_after(event).unwrap_or_else(|| panic!("{event:?} after {reported:?}"));
-        // These warnings can precede the event that reports a change in the member's row.
-        if matches!(event, Event::MemberConflict { .. } | Event::MemberUnreachable { .. }) {
-            return;
-        }
         let Some(member) = node.member(id) else { return };
         let Member { generation, address, metadata, .. } = member;
         let read = ReadAtEvent { generation, address, metadata: metadata.to_vec() };
@@ -121,7 +117,6 @@ impl InvariantChecker {
         sound.unwrap_or_else(|violation| panic!("{violation}"));
         for member in node.members() {
             assert_eq!(node.member(member.id), Some(member));
-            assert!(member.address.is_none() || node.advertised_address(member.id).is_some());
         }
         let mut sorted: Vec<_> = node.members_after(None).map(|member| member.id).collect();
         ids.sort_unstable();
@@ -135,15 +130,15 @@ impl InvariantChecker {
     fn check_rows_monotonic<S: Storage>(&mut self, node: &Node<u16, S>) {
         let stats = node.stats().widened();
         let rows_gone = stats.reaped + stats.evicted + stats.members_replaced;
-        if core::mem::replace(&mut self.rows_gone, rows_gone) != rows_gone {
+        // A node that loses its ID also removes its tombstones, without an event.
+        let has_lost_id = node.lifecycle() == Lifecycle::IdLost;
+        if core::mem::replace(&mut self.rows_gone, rows_gone) != rows_gone || has_lost_id {
             self.rows.clear();
         }
         for member in node.members() {
             let status = node.gossiped_status(member.id);
             let known = LastObservedRow { incarnation: member.incarnation, status };
-            if let Some(before) = self.rows.insert(member.id, known)
-                && !has_incarnation_wrapped(before, known)
-            {
+            if let Some(before) = self.rows.insert(member.id, known) {
                 let outcome = check_no_regression(member.id, before, known);
                 outcome.unwrap_or_else(|violation| panic!("{violation}"));
             }
@@ -194,14 +189,6 @@ fn copy_row(member: Member<'_, u16>) -> CopiedRow {
     (member.status, member.incarnation, member.address, member.metadata.to_vec(), member.asleep)
 }
 
-/// Returns whether an incarnation has wrapped around. A single packet can cause this by raising the
-/// incarnation twice.
-fn has_incarnation_wrapped(before: LastObservedRow, after: LastObservedRow) -> bool {
-    const QUARTER: u32 = 1 << 30;
-    let raised = after.incarnation.number().wrapping_sub(before.incarnation.number());
-    (QUARTER..=QUARTER * 3).contains(&raised)
-}
-
 /// Checks that each record of the node's snapshot survives a serialization round trip, and that a
 /// restart would not look for a member that has left.
 fn check_snapshot_round_trip<S: Storage>(node: &Node<u16, S>) {
@@ -229,7 +216,7 @@ mod tests {
 
     fn empty_packet(sender: u64) -> Vec<u8> {
         let (label, sender) = (Label::default(), NodeId::new(sender));
-        let header = Header { label, sender, incarnation: Incarnation::new(0), period: 0 };
+        let header = Header { label, sender, incarnation: Incarnation::default(), period: 0 };
         let mut packet = vec![0; header.encoded_len()];
         PacketWriter::new(&mut packet, &header).unwrap();
         packet

@@ -5,10 +5,11 @@ use core::time::Duration;
 
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::{
-    Ack, Busy, Cookie, Digest, DigestComparison, HashList, Header, IdClaim, Introduction, Join,
-    JoinReject, KnownTargetState, Message, MonitorPing, Nack, NackReason, ObservedAddress,
-    PacketWriter, Page, Ping, PingRequest, Pull, RecordRequest, RejectReason, SortKeyRange,
-    SubrangeSet, Sync, SyncRangeEntry, SyncReply, TableCoverage, Update, Welcome,
+    Ack, Busy, Challenge, ChallengeResponse, Cookie, Digest, DigestComparison, HashList, Header,
+    Holder, IdQuery, IdStatus, Introduction, Join, JoinReject, JoinRequired, KnownTargetState,
+    Message, MonitorPing, Nack, NackReason, ObservedAddress, PacketWriter, Page, Ping, PingRequest,
+    Pull, RejectReason, SortKeyRange, SubrangeSet, Sync, SyncRangeEntry, SyncReply, TableCoverage,
+    Update, Welcome,
 };
 use swim_protocol::{
     Accuser, Accusers, GracePeriod, Incarnation, Label, MemberState, Node, NodeId, NodeInfo, Status,
@@ -56,12 +57,11 @@ impl<S: Storage> PacketGenerator<'_, S> {
             byte @ 0..=239 => byte.into(),
             byte => u16::from(byte) << 12,
         };
+        let incarnation =
+            if bytes.read_u8() >= 224 { of_other_process(incarnation) } else { incarnation };
         let header = Header { label, sender, incarnation, period };
         let mut buffer = vec![0; MAX_PACKET_LEN];
         let mut writer = PacketWriter::new(&mut buffer, &header).expect("the header fits");
-        if bytes.read_u8() >= 224 {
-            writer.mark_sender_standalone();
-        }
         if let Some(message) = message {
             writer.write_message(&message);
         }
@@ -72,7 +72,7 @@ impl<S: Storage> PacketGenerator<'_, S> {
         for _ in 0..if is_sync { bytes.read_below(MAX_ENTRIES + 1) } else { 0 } {
             self.write_random_sync_entry(bytes, &mut writer);
         }
-        if matches!(message, Some(Message::Join(_))) {
+        if matches!(message, Some(Message::Join(_) | Message::ChallengeResponse(_))) {
             writer.pad(256);
         }
         let len = writer.finish();
@@ -85,14 +85,14 @@ impl<S: Storage> PacketGenerator<'_, S> {
     pub fn many_members_packet(&self, bytes: &mut FuzzInput<'_>, sender: NodeId) -> Vec<u8> {
         let (first, count) = (u16::from(bytes.read_u8()), u16::from(bytes.read_u8()));
         let (incarnation, status) =
-            (Incarnation::new(bytes.read_below(2) as u32), random_status(bytes));
+            (Incarnation::new(0, 0, bytes.read_below(2) as u16), random_status(bytes));
         let header = Header { label: Label::default(), sender, incarnation, period: 0 };
         let mut buffer = vec![0; 2 * MAX_PACKET_LEN];
         let mut writer = PacketWriter::new(&mut buffer, &header).expect("the header fits");
         for address in (first..first + count).filter(is_address_allowed) {
             let id = NodeId::new(address.into());
             writer.write_update(&match status {
-                Status::Alive => Update::alive(id, NodeInfo::new(incarnation, 0, address)),
+                Status::Alive => Update::alive(id, NodeInfo::new(incarnation, address)),
                 _ => Update::from_state(id, MemberState::new(incarnation, status)),
             });
         }
@@ -113,12 +113,13 @@ impl<S: Storage> PacketGenerator<'_, S> {
     fn random_message(&self, bytes: &mut FuzzInput<'_>) -> Option<Message<u16>> {
         let kind = bytes.read_below(19);
         let seq = self.random_seq(bytes);
+        let join = Join { seq, nonce: self.recent.nonce };
         Some(match kind {
             0 => Message::Ping(self.random_ping(bytes, seq)),
             1 => Message::Ack(self.random_ack(bytes, seq)),
             2 => Message::PingRequest(self.random_ping_request(bytes, seq)),
             3 => Message::Nack(random_nack(bytes, seq)),
-            4 => Message::Join(Join { seq }),
+            4 => Message::Join(join),
             5 => Message::Welcome(self.random_welcome(bytes, seq)),
             6 => Message::JoinReject(random_join_reject(bytes, seq)),
             7 => Message::Pull(self.random_pull(bytes, seq)),
@@ -128,12 +129,16 @@ impl<S: Storage> PacketGenerator<'_, S> {
             11 => Message::Cookie(Cookie { seq, cookie: bytes.read_u8().into() }),
             12 => Message::Busy(Busy { seq }),
             13 => {
-                Message::ObservedAddress(ObservedAddress { seq, address: bytes.read_u8().into() })
+                Message::ObservedAddress(ObservedAddress { join, address: bytes.read_u8().into() })
             }
             14 => Message::MonitorPing(MonitorPing { seq, target: self.random_target(bytes) }),
-            15 => Message::RecordRequest(self.random_record_request(bytes, seq)),
-            16 => Message::ConflictPing(random_id_claim(bytes, seq)),
-            17 => Message::ConflictAck(random_id_claim(bytes, seq)),
+            15 => match bytes.read_below(3) {
+                0 => Message::JoinRequired(JoinRequired),
+                1 => Message::Challenge(self.random_challenge(bytes, join)),
+                _ => Message::ChallengeResponse(ChallengeResponse { seq }),
+            },
+            16 => Message::IdQuery(IdQuery { seq }),
+            17 => Message::IdStatus(self.random_id_status(bytes, seq)),
             _ => return None,
         })
     }
@@ -149,13 +154,11 @@ impl<S: Storage> PacketGenerator<'_, S> {
         let seq_error = u32::from(bytes.read_u8().saturating_sub(223)) << 8;
         Some(match (request, choice) {
             (
-                Message::Ping(Ping { seq, .. })
-                | Message::MonitorPing(MonitorPing { seq, .. })
-                | Message::RecordRequest(RecordRequest { seq, .. }),
+                Message::Ping(Ping { seq, .. }) | Message::MonitorPing(MonitorPing { seq, .. }),
                 _,
             ) => Message::Ack(self.random_ack(bytes, seq ^ seq_error)),
-            (Message::ConflictPing(IdClaim { seq, .. }), _) => {
-                Message::ConflictAck(random_id_claim(bytes, seq ^ seq_error))
+            (Message::IdQuery(IdQuery { seq }), _) => {
+                Message::IdStatus(self.random_id_status(bytes, seq ^ seq_error))
             }
             (Message::PingRequest(PingRequest { seq, .. }), 0) => {
                 Message::Ack(self.random_ack(bytes, seq ^ seq_error))
@@ -163,14 +166,26 @@ impl<S: Storage> PacketGenerator<'_, S> {
             (Message::PingRequest(PingRequest { seq, .. }), _) => {
                 Message::Nack(random_nack(bytes, seq ^ seq_error))
             }
-            (Message::Join(Join { seq }), 0) => {
-                Message::JoinReject(random_join_reject(bytes, *seq))
+            (
+                Message::Join(Join { seq, .. })
+                | Message::ChallengeResponse(ChallengeResponse { seq }),
+                0,
+            ) => Message::JoinReject(random_join_reject(bytes, *seq)),
+            (&Message::Join(join), 1) => match bytes.read_u8() {
+                128.. => Message::Challenge(self.random_challenge(bytes, join)),
+                address => {
+                    Message::ObservedAddress(ObservedAddress { join, address: address.into() })
+                }
+            },
+            (
+                Message::Join(Join { seq, .. })
+                | Message::ChallengeResponse(ChallengeResponse { seq }),
+                _,
+            ) => Message::Welcome(self.random_welcome(bytes, *seq)),
+            (Message::JoinRequired(_), _) => Message::Join(Join { seq: seq_error, nonce: 0 }),
+            (Message::Challenge(Challenge { join, .. }), _) => {
+                Message::ChallengeResponse(ChallengeResponse { seq: join.seq })
             }
-            (Message::Join(Join { seq }), 1) => {
-                let address = bytes.read_u8().into();
-                Message::ObservedAddress(ObservedAddress { seq: *seq, address })
-            }
-            (Message::Join(Join { seq }), _) => Message::Welcome(self.random_welcome(bytes, *seq)),
             (Message::Pull(Pull { seq, .. }), 0) => {
                 Message::Page(Page { seq: *seq, next: bytes.read_u64_from_byte() })
             }
@@ -190,7 +205,7 @@ impl<S: Storage> PacketGenerator<'_, S> {
                 Message::Pull(self.random_pull(bytes, *seq))
             }
             (
-                Message::Ack(_) | Message::Nack(_) | Message::Welcome(_) | Message::ConflictAck(_),
+                Message::Ack(_) | Message::Nack(_) | Message::Welcome(_) | Message::IdStatus(_),
                 _,
             )
             | (Message::JoinReject(_) | Message::Busy(_) | Message::ObservedAddress(_), _) => {
@@ -206,17 +221,20 @@ impl<S: Storage> PacketGenerator<'_, S> {
 
     /// Returns an incarnation close to the known one, or a boundary value.
     fn random_incarnation(&self, bytes: &mut FuzzInput<'_>, id: NodeId) -> Incarnation {
-        const MAX_SKEW: u32 = 1 << 28;
-        let known = self.node.member(id).map_or(0, |member| member.incarnation.number());
-        Incarnation::new(match bytes.read_u8() {
+        let known = self.node.member(id).map(|member| member.incarnation).unwrap_or_default();
+        let (epoch, generation, number) = (known.epoch(), known.generation(), known.number());
+        match bytes.read_u8() {
             0..=127 => known,
-            128..=191 => known.wrapping_add(1),
-            byte @ 192..=223 => known.wrapping_add(byte.into()).wrapping_sub(200),
-            224..=235 => known.wrapping_add(MAX_SKEW),
-            236..=239 => known.wrapping_add(MAX_SKEW + 1),
-            240..=243 => known.wrapping_add(1 << 31),
-            byte => u32::MAX - u32::from(byte - 244),
-        })
+            128..=191 => known.next(),
+            byte @ 192..=223 => {
+                let number = number.wrapping_add(byte.into()).wrapping_sub(200);
+                Incarnation::new(epoch, generation, number)
+            }
+            224..=235 => Incarnation::new(epoch.saturating_add(1), generation ^ 1, 0),
+            236..=239 => Incarnation::new(epoch.saturating_sub(1), generation ^ 1, 0),
+            240..=251 => Incarnation::new(epoch, generation, u16::MAX),
+            byte => Incarnation::new(u32::MAX - u32::from(byte & 1), generation, u16::MAX),
+        }
     }
 
     fn random_known_target_state(
@@ -234,10 +252,20 @@ impl<S: Storage> PacketGenerator<'_, S> {
         if bytes.read_u8() < 224 { self.node.id() } else { self.random_id(bytes) }
     }
 
-    fn random_record_request(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> RecordRequest {
-        let target = self.random_target(bytes);
-        let supersede = bytes.read_bool().then(|| self.random_incarnation(bytes, target));
-        RecordRequest { seq, target, supersede }
+    fn random_challenge(&self, bytes: &mut FuzzInput<'_>, join: Join) -> Challenge<u16> {
+        let holder = bytes.read_bool().then(|| Holder {
+            incarnation: of_other_process(self.random_incarnation(bytes, self.node.id())),
+            address: bytes.read_u8().into(),
+        });
+        Challenge { join, holder }
+    }
+
+    fn random_id_status(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> IdStatus {
+        let mut state = self.random_known_target_state(bytes, self.node.id());
+        if let Some(state) = &mut state {
+            state.incarnation = of_other_process(state.incarnation);
+        }
+        IdStatus { seq, state }
     }
 
     fn random_ping(&self, bytes: &mut FuzzInput<'_>, seq: u32) -> Ping {
@@ -250,7 +278,7 @@ impl<S: Storage> PacketGenerator<'_, S> {
         let introduction = bytes.choose(&[
             Introduction::NotNeeded,
             Introduction::UnknownSender,
-            Introduction::DisputedSender,
+            Introduction::NotNeeded,
         ]);
         let digest_result = match bytes.read_below(3) {
             0 => DigestComparison::NotCompared,
@@ -327,11 +355,11 @@ impl<S: Storage> PacketGenerator<'_, S> {
         let grace_period =
             GracePeriod::from_duration_ceil(Duration::from_millis(bytes.read_u8() as u64 * 500));
         let asleep = Duration::from_secs(bytes.read_u8().saturating_sub(200).into());
-        let (generation, metadata_len) =
-            (bytes.read_u8() as u16 % 4, bytes.read_below(MAX_METADATA_LEN + 1));
+        let incarnation =
+            if bytes.read_below(4) == 3 { of_other_process(incarnation) } else { incarnation };
+        let metadata_len = bytes.read_below(MAX_METADATA_LEN + 1);
         let metadata = bytes.take(metadata_len);
-        let info =
-            NodeInfo { grace_period, metadata, ..NodeInfo::new(incarnation, generation, address) };
+        let info = NodeInfo { grace_period, metadata, ..NodeInfo::new(incarnation, address) };
         writer.write_update(&Update::alive(id, info).with_remaining_sleep(asleep));
     }
 
@@ -395,8 +423,9 @@ fn random_nack(bytes: &mut FuzzInput<'_>, seq: u32) -> Nack {
     Nack { seq, reason: bytes.choose(&reasons) }
 }
 
-fn random_id_claim(bytes: &mut FuzzInput<'_>, seq: u32) -> IdClaim {
-    IdClaim { seq, score: bytes.choose(&[0, 1, 2, 255, 256, 1_000, u16::MAX]) }
+/// Returns the same incarnation with another generation.
+fn of_other_process(incarnation: Incarnation) -> Incarnation {
+    Incarnation::new(incarnation.epoch(), incarnation.generation() ^ 2, incarnation.number())
 }
 
 fn random_digest(bytes: &mut FuzzInput<'_>) -> Digest {
@@ -418,10 +447,8 @@ fn random_max_packet_len(bytes: &mut FuzzInput<'_>) -> u16 {
 fn random_join_reject(bytes: &mut FuzzInput<'_>, seq: u32) -> JoinReject {
     let reasons = [
         RejectReason::OtherCluster,
-        RejectReason::IdInUse,
         RejectReason::Leaving,
         RejectReason::TableFull,
-        RejectReason::ImplausibleIncarnation,
         RejectReason::Other,
     ];
     JoinReject { seq, reason: bytes.choose(&reasons) }

@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 
 use swim_protocol::Transmit;
 use swim_protocol::wire::{
-    IdClaim, Join, Message, Packet, Ping, PingRequest, Pull, RecordRequest, SortKeyRange, Sync,
-    SyncRangeEntry,
+    IdQuery, Join, Message, Packet, Ping, PingRequest, Pull, SortKeyRange, Sync, SyncRangeEntry,
 };
 
 use super::reply_invariants::reply_cookie;
@@ -32,6 +31,8 @@ pub(super) struct RecentPackets {
     pub values: Vec<[u8; 4]>,
     /// The most recent cookie.
     pub cookie: u32,
+    /// The nonce of the most recent join request.
+    pub nonce: u32,
 }
 
 impl RecentPackets {
@@ -40,13 +41,15 @@ impl RecentPackets {
     pub fn record(&mut self, transmit: Transmit<u16>, bytes: &[u8], packet: &Packet<'_, u16>) {
         let (message, bytes) = (packet.message, bytes.to_vec());
         push_recent(&mut self.packets, SentPacket { transmit, message, bytes });
+        if let Some(Message::Join(join)) = message {
+            self.nonce = join.nonce;
+        }
         match message {
             Some(
                 Message::Ping(Ping { seq, .. })
-                | Message::RecordRequest(RecordRequest { seq, .. })
-                | Message::ConflictPing(IdClaim { seq, .. })
+                | Message::IdQuery(IdQuery { seq })
                 | Message::PingRequest(PingRequest { seq, .. })
-                | Message::Join(Join { seq })
+                | Message::Join(Join { seq, .. })
                 | Message::Pull(Pull { seq, .. })
                 | Message::Sync(Sync { seq, .. }),
             ) => push_recent(&mut self.seqs, seq),

@@ -1,13 +1,16 @@
-//! Checks the request/reply invariants: sequence numbers match, and there is no amplification.
+//! Checks the request/reply invariants: sequence numbers match, and amplification is limited.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use swim_protocol::encryption::ENCRYPTION_OVERHEAD;
-use swim_protocol::wire::{Ack, DigestComparison, Message, Packet};
+use swim_protocol::wire::{Ack, DigestComparison, Message, Packet, Pull, Sync};
 use swim_protocol::{NodeId, Stats};
 
 /// All pings that belong to the same probe have sequence numbers that differ only in these bits.
 const PING_BITS: u32 = 0b11;
+
+/// A reply to an address that is not listed for the sender is at most this multiple of the request.
+pub(super) const MAX_AMPLIFICATION: usize = 3;
 
 /// A packet that the node receives.
 pub(super) struct InboundPacket<'p> {
@@ -28,14 +31,8 @@ pub(super) struct RequestTracker {
     pinged: BTreeMap<u32, BTreeSet<NodeId>>,
     /// The sequence numbers of the probes for which the node has sent ping requests.
     relayed: BTreeSet<u32>,
-    /// The sequence numbers and cookies that the node has sent, which an off-path attacker cannot
-    /// see.
-    secrets: BTreeSet<u32>,
-    /// The addresses that have proved that they know the encryption key, or a sequence number or
-    /// cookie sent by the node.
-    verified: BTreeSet<u16>,
-    /// The longest reply that any packet from each address has paid for.
-    max_reply_lens: BTreeMap<u16, usize>,
+    /// The cookies that the node has sent, with the address that each went to.
+    cookies: BTreeSet<(u16, u32)>,
     /// Whether the node may have outstanding requests that the driver has not seen.
     has_missed_packets: bool,
     /// Whether the fuzzer may have guessed sequence numbers or cookies that the node never sent.
@@ -46,10 +43,10 @@ pub(super) struct RequestTracker {
 struct ReceivedRequest {
     from: u16,
     message: Message<u16>,
-    /// Maximum length of a reply, unless the source address `from` has been proven not to be
-    /// spoofed.
+    /// The maximum length of a reply.
     max_len: usize,
-    is_from_member: bool,
+    /// Whether the request has returned a cookie that the node sent to its source address.
+    has_cookie: bool,
     /// Whether the target of this ping-req has acked a ping from the node since the request
     /// arrived.
     is_acked: bool,
@@ -62,9 +59,7 @@ impl RequestTracker {
             requests: Vec::new(),
             pinged: BTreeMap::new(),
             relayed: BTreeSet::new(),
-            secrets: BTreeSet::new(),
-            verified: BTreeSet::new(),
-            max_reply_lens: BTreeMap::new(),
+            cookies: BTreeSet::new(),
             has_missed_packets: false,
             may_guess_secrets: false,
         }
@@ -84,20 +79,16 @@ impl RequestTracker {
     /// encrypted.
     pub fn record_received(&mut self, inbound: &InboundPacket<'_>, has_keys: bool) {
         let &InboundPacket { from, len, is_encrypted, is_from_member, packet } = inbound;
-        let max_len = if has_keys && !is_encrypted { len + ENCRYPTION_OVERHEAD } else { len };
-        let longest = self.max_reply_lens.entry(from).or_default();
-        *longest = max_len.max(*longest);
+        let len = if has_keys && !is_encrypted { len + ENCRYPTION_OVERHEAD } else { len };
+        let max_len = if is_from_member { usize::MAX } else { MAX_AMPLIFICATION * len };
         let Some(message) = packet.message else { return };
         let message = message.as_ping().map_or(message, Message::Ping);
-        let secret = match message {
-            Message::Ack(ack) => Some(ack.seq),
-            Message::Pull(pull) => Some(pull.cookie),
-            Message::Sync(sync) => Some(sync.cookie),
-            _ => None,
+        let has_cookie = match message {
+            Message::Pull(Pull { cookie, .. }) | Message::Sync(Sync { cookie, .. }) => {
+                self.may_guess_secrets || self.cookies.contains(&(from, cookie))
+            }
+            _ => false,
         };
-        if is_encrypted || secret.is_some_and(|secret| self.secrets.contains(&secret)) {
-            self.verified.insert(from);
-        }
         let sender = packet.header.sender;
         if let Message::Ack(ack) = message
             && (self.may_guess_secrets || self.has_pinged(ack.seq, sender))
@@ -107,13 +98,7 @@ impl RequestTracker {
                     matches!(request.message, Message::PingRequest(it) if it.target == sender);
             }
         }
-        self.requests.push(ReceivedRequest {
-            from,
-            message,
-            max_len,
-            is_from_member,
-            is_acked: false,
-        });
+        self.requests.push(ReceivedRequest { from, message, max_len, has_cookie, is_acked: false });
     }
 
     /// Checks that the node counted a packet as an ack or a nack only if its sequence number
@@ -154,15 +139,16 @@ impl RequestTracker {
         match message.as_ping().map_or(message, Message::Ping) {
             Message::Ping(ping) => {
                 self.pinged.entry(ping.seq & !PING_BITS).or_default().insert(ping.target);
-                self.secrets.insert(ping.seq);
             }
             Message::PingRequest(request) => {
                 self.relayed.insert(request.seq & !PING_BITS);
             }
-            Message::Join(_) | Message::Pull(_) | Message::Sync(_) | Message::ConflictPing(_) => {}
+            Message::Join(_) | Message::Pull(_) | Message::Sync(_) | Message::IdQuery(_) => {}
+            // This also responds to gossip, which has no message.
+            Message::JoinRequired(_) => {}
             reply => {
                 self.check_reply(to, len, &reply);
-                self.secrets.extend(reply_cookie(&reply));
+                self.cookies.extend(reply_cookie(&reply).map(|cookie| (to, cookie)));
             }
         }
     }
@@ -177,19 +163,11 @@ impl RequestTracker {
         let requests = self.requests.iter();
         let mut requests = requests.filter(|it| self.is_reply_to(it, to, reply)).peekable();
         assert!(requests.peek().is_some(), "{reply:?} to {to} does not match any request");
-        if self.may_guess_secrets || self.verified.contains(&to) {
-            return;
+        if let Message::Page(_) | Message::SyncReply(_) = reply {
+            return assert!(requests.any(|it| it.has_cookie), "{reply:?} to {to} without a cookie");
         }
-        let is_short = requests.any(|request| match request.message {
-            // The reply to a ping request from a member may be longer than the request, because it
-            // can piggyback gossip like any probe message.
-            Message::PingRequest(it) if request.is_from_member && it.target != self.local => true,
-            // A reply that waits for an address validation may be paid for by any packet from the
-            // same source.
-            Message::Join(_) => len <= self.max_reply_lens[&request.from],
-            _ => len <= request.max_len,
-        });
-        assert!(is_short, "amplification: {reply:?} in {len} bytes to the unverified address {to}");
+        let is_short = requests.any(|request| len <= request.max_len || request.has_cookie);
+        assert!(is_short, "amplification: {reply:?} in {len} bytes to the unlisted address {to}");
     }
 
     /// Returns whether `reply` matches the kind and sequence number of `request`, and is addressed
@@ -199,15 +177,19 @@ impl RequestTracker {
         let (seq, reply_seq) = match (request.message, *reply) {
             (Ping(it), Ack(ack)) if it.target == self.local => (it.seq, ack.seq),
             (Ping(it), Nack(nack)) if it.target != self.local => (it.seq, nack.seq),
-            (Ping(it), ObservedAddress(observed)) => (it.seq, observed.seq),
             (PingRequest(it), Ack(ack)) if it.target == self.local || request.is_acked => {
                 (it.seq, ack.seq)
             }
             (PingRequest(it), Nack(nack)) if it.target != self.local => (it.seq, nack.seq),
-            (ConflictPing(it), ConflictAck(ack)) => (it.seq, ack.seq),
+            (IdQuery(it), IdStatus(status)) => (it.seq, status.seq),
             (Join(it), Welcome(welcome)) => (it.seq, welcome.seq),
             (Join(it), JoinReject(reject)) => (it.seq, reject.seq),
-            (Join(it), ObservedAddress(observed)) => (it.seq, observed.seq),
+            (Join(it), ObservedAddress(report)) if it == report.join => (it.seq, it.seq),
+            // A challenge goes to the address that the joining node advertises.
+            (Join(it), Challenge(challenge)) => return it == challenge.join,
+            (Challenge(it), ChallengeResponse(response)) => (it.join.seq, response.seq),
+            (ChallengeResponse(it), Welcome(welcome)) => (it.seq, welcome.seq),
+            (ChallengeResponse(it), JoinReject(reject)) => (it.seq, reject.seq),
             (Pull(it), Page(page)) => (it.seq, page.seq),
             (Pull(it), Cookie(cookie)) => (it.seq, cookie.seq),
             (Pull(it), Busy(busy)) => (it.seq, busy.seq),
@@ -216,9 +198,7 @@ impl RequestTracker {
             (Sync(it), Busy(busy)) => (it.seq, busy.seq),
             _ => return false,
         };
-        // A joining node may advertise an address other than its source address, and receives the
-        // reply at the advertised one.
-        seq == reply_seq && (request.from == to || matches!(request.message, Join(_)))
+        seq == reply_seq && request.from == to
     }
 
     fn has_pinged(&self, seq: u32, target: NodeId) -> bool {

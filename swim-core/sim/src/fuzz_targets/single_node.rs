@@ -5,7 +5,6 @@ use core::time::Duration;
 use swim_protocol::driver::{AddressPredicate, Decision, SavedPeers};
 use swim_protocol::encryption::{ENCRYPTION_OVERHEAD, EncryptionMode, MAX_KEYS};
 use swim_protocol::error::PacketError;
-use swim_protocol::internals::MAX_INCARNATION_SKEW;
 use swim_protocol::internals::PacketCrypto;
 use swim_protocol::limits::MAX_DATAGRAM_LEN;
 use swim_protocol::storage::{Fixed, Storage};
@@ -22,7 +21,7 @@ use super::packet_generator::PacketGenerator;
 use super::phi_monitor_checker::PhiMonitorChecker;
 use super::random_config::{is_address_allowed, random_config, random_encryption_mode};
 use super::recent_packets::RecentPackets;
-use super::reply_invariants::{InboundPacket, RequestTracker};
+use super::reply_invariants::{InboundPacket, MAX_AMPLIFICATION, RequestTracker};
 use crate::cluster_key_cipher::encrypt_to_vec;
 use crate::storage;
 
@@ -248,15 +247,7 @@ impl<S: Storage> NodeDriver<S> {
         let packet = generator.random_packet(bytes, sender);
         let overhead_len = self.node.keys().map_or(0, |_| ENCRYPTION_OVERHEAD);
         self.spoofed_len += packet.len() + overhead_len;
-        let before = other_member_rows(&self.node);
         self.receive(VICTIM, &packet);
-        for (id, .., status, address) in before {
-            let member = self.node.member(id).filter(|_| status.is_live() && address.is_some());
-            assert!(
-                member.is_none_or(|it| it.address == address),
-                "a spoofed packet has moved {id}"
-            );
-        }
     }
 
     /// Adds many members at once to the node, the peer or both. Adding them one by one would
@@ -298,7 +289,7 @@ impl<S: Storage> NodeDriver<S> {
             return;
         };
         let target = match sent.message {
-            Some(Message::ConflictPing(_)) => Some(self.node.id()),
+            Some(Message::IdQuery(_)) => Some(self.node.id()),
             request => request.and_then(|it| it.as_ping()).map(|ping| ping.target),
         };
         let sender = match (bytes.read_u8(), target) {
@@ -372,7 +363,7 @@ impl<S: Storage> NodeDriver<S> {
         let packet = Packet::<u16>::parse(&cleartext).ok();
         let rows = other_member_rows(&self.node);
         let stats = self.node.stats().widened();
-        let incarnation = self.node.incarnation();
+        let is_from_member = packet.is_some_and(|it| self.is_listed_at(it.header.sender, from));
 
         let mut copy = datagram.to_vec();
         let outcome = self.node.handle_datagram(from, &mut copy, self.now);
@@ -382,8 +373,8 @@ impl<S: Storage> NodeDriver<S> {
             self.outputs.push(RecordedOutput::Rejected(rejected));
         }
         let Some(packet) = packet else { return assert!(outcome.is_err()) };
-        let sender = self.node.member(packet.header.sender);
-        let is_from_member = sender.is_some_and(|member| member.address == Some(from));
+        // The packet's own updates can change the address that is listed for its sender.
+        let is_from_member = is_from_member || self.is_listed_at(packet.header.sender, from);
         let inbound = InboundPacket {
             from,
             len: datagram.len(),
@@ -397,26 +388,33 @@ impl<S: Storage> NodeDriver<S> {
         if let Ok(received) = &outcome {
             self.phi.handle_packet(received, &packet, &self.requests, self.now);
         }
-        if outcome.is_ok() && stats_after.refutations_deferred == stats.refutations_deferred {
-            self.check_refutation(&packet, incarnation);
+        // Updates are counted only if the packet was admitted.
+        let is_merged = stats_after.updates_received > stats.updates_received;
+        if is_merged && stats_after.refutations_deferred == stats.refutations_deferred {
+            self.check_refutation(&packet);
         }
     }
 
-    /// Checks that a single refutation supersedes an accusation (SWIM, section 4.2). `before` is
-    /// the node's incarnation before it handled the packet.
-    fn check_refutation(&self, packet: &Packet<'_, u16>, before: Incarnation) {
-        // Updates from a conflicting node, and updates in a join rejection, need no refutation:
-        // they describe a different node that has the same ID.
-        let is_about_conflicting_node = packet.header.sender == self.node.id()
-            || matches!(packet.message, Some(Message::JoinReject(_)));
-        if is_about_conflicting_node || self.node.lifecycle() != Lifecycle::Alive {
+    fn is_listed_at(&self, id: NodeId, address: u16) -> bool {
+        self.node.member(id).is_some_and(|member| member.address == Some(address))
+    }
+
+    /// Checks that a single refutation supersedes an accusation (SWIM, section 4.2).
+    fn check_refutation(&self, packet: &Packet<'_, u16>) {
+        if self.node.lifecycle() != Lifecycle::Alive {
             return;
         }
-        let raised = self.node.incarnation().number().wrapping_sub(before.number());
+        let own = self.node.incarnation();
         for update in packet.updates().filter(|update| update.id == self.node.id()) {
-            let ahead = update.state.incarnation.number().wrapping_sub(before.number());
-            if update.state.status != Status::Alive && ahead <= MAX_INCARNATION_SKEW {
-                assert!(raised > ahead, "{update:?} is not refuted: {:?}", self.node);
+            let accused = update.state.incarnation;
+            // A suspicion of another process waits for the check of a rival.
+            let is_due = match update.state.status {
+                Status::Alive => false,
+                Status::Suspect => accused.generation() == own.generation(),
+                Status::Dead | Status::Left => true,
+            };
+            if is_due && accused.epoch() < u32::MAX {
+                assert!(own > accused, "{update:?} is not refuted: {:?}", self.node);
             }
         }
     }
@@ -548,7 +546,10 @@ impl<S: Storage> NodeDriver<S> {
             if transmit.to == VICTIM {
                 self.reflected_len += transmit.len;
                 let (spoofed, reflected) = (self.spoofed_len, self.reflected_len);
-                assert!(reflected <= spoofed, "amplification: {reflected} bytes for {spoofed}");
+                assert!(
+                    reflected <= MAX_AMPLIFICATION * spoofed,
+                    "amplification: {reflected} bytes for {spoofed}"
+                );
             } else {
                 self.recent.record(transmit, packet, &parsed);
             }

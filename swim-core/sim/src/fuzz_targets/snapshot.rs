@@ -31,7 +31,7 @@ fn check_restart_from_snapshot<A: Address>(bytes: &[u8], address: A) {
         match record {
             SnapshotRecord::Local { id, incarnation, grace_period } => {
                 (identity.id, identity.grace_period) = (id, grace_period);
-                identity.incarnation = incarnation.next();
+                identity.epoch = incarnation.epoch().saturating_add(1);
             }
             SnapshotRecord::Member { id, address } => members.push((id, address)),
         }
@@ -45,7 +45,7 @@ fn check_restart_from_snapshot<A: Address>(bytes: &[u8], address: A) {
     let local = kept.next().expect("the snapshot starts with the local node");
     check_round_trip(local);
     let same = matches!(local, SnapshotRecord::Local { id, incarnation, .. }
-        if (id, incarnation) == (identity.id, identity.incarnation));
+        if (id, incarnation) == (identity.id, node.incarnation()));
     assert!(same, "{local:?} of {identity:?}");
     let mut count = 0;
     for record in kept {
