@@ -9,7 +9,6 @@ mod attacks;
 mod churn;
 mod commands;
 mod constrained_paths;
-#[cfg(any())] // Not ported yet.
 mod corpus;
 mod decisions;
 mod detection;
@@ -37,7 +36,6 @@ mod partial_views;
 mod paused;
 mod radio;
 mod recovery;
-mod reflection;
 mod restarts;
 mod seeds;
 mod sleep;

@@ -1,14 +1,13 @@
 //! Adversaries, which inject packets that no correct [`Node`] would send.
 //!
-//! An [`Outsider`] is an attacker without the cluster key, while an [`Insider`] is a Byzantine
-//! member that has the key. Adversaries use a separate random number generator, so that they do not
-//! change the cluster's random numbers.
+//! An [`Outsider`] is an attacker without the cluster key, while an [`Insider`] is a member that
+//! forges packets to test the defenses of a layer. Adversaries use a separate random number
+//! generator, so that they do not change the cluster's random numbers.
 
 mod insider;
 mod missing_member_tracker;
 mod outsider;
 mod packet_forger;
-mod reflection;
 
 use core::time::Duration;
 
@@ -19,15 +18,13 @@ use swim_protocol::{Incarnation, Member, Node, NodeId};
 use super::cluster::Cluster;
 use super::event_queue::ScheduledEvent;
 use super::oracle::Violation;
-use super::process::Process;
 use super::run_report::NodeTraffic;
 use super::scenario::{SimAddress, address};
 
-pub use insider::{IncarnationSkew, Insider, InsiderAttack};
+pub use insider::{Insider, InsiderAttack};
 pub use missing_member_tracker::MissingMemberTracker;
 pub use outsider::{Outsider, OutsiderAttack, SourceAddressChoice};
 pub use packet_forger::PacketForger;
-pub use reflection::{ForgedMemberStatus, ReflectionAttack, TargetAddressSpread};
 
 use outsider::CapturedPacket;
 
@@ -48,8 +45,6 @@ pub struct KnownMember {
     pub address: SimAddress,
     /// The member's incarnation.
     pub incarnation: Incarnation,
-    /// The generation of the member's process.
-    pub generation: u16,
     /// The probe period to put in forged packets. A new node starts at period 0.
     pub period: u16,
 }
@@ -57,8 +52,8 @@ pub struct KnownMember {
 /// Converts a member table row to a [`KnownMember`], or returns `None` if the member's address is
 /// unknown.
 fn to_known_member(member: Member<'_, SimAddress>) -> Option<KnownMember> {
-    let Member { id, incarnation, generation, .. } = member;
-    Some(KnownMember { id, address: member.address?, incarnation, generation, period: 0 })
+    let Member { id, incarnation, .. } = member;
+    Some(KnownMember { id, address: member.address?, incarnation, period: 0 })
 }
 
 /// An outsider or an insider.
@@ -91,7 +86,6 @@ pub(super) struct Adversaries {
     /// The number of stopped adversaries. They are the first entries of `all`.
     stopped: usize,
     captured: Vec<CapturedPacket>,
-    reflected_bytes: u64,
     rng: Rng,
 }
 
@@ -99,19 +93,11 @@ impl Adversaries {
     /// Creates an empty set of adversaries.
     pub fn new(seed: u64) -> Self {
         let rng = Rng::new(seed ^ RNG_STREAM);
-        Self { all: Vec::new(), stopped: 0, captured: Vec::new(), reflected_bytes: 0, rng }
+        Self { all: Vec::new(), stopped: 0, captured: Vec::new(), rng }
     }
 
     fn iter_active(&self) -> impl Iterator<Item = &Adversary> {
         self.all.iter().skip(self.stopped)
-    }
-
-    /// Returns the active attack of `node`, if it is an insider.
-    fn insider_attack_of(&self, node: usize) -> Option<Insider> {
-        self.iter_active().find_map(|adversary| match *adversary {
-            Adversary::Insider(member, insider) if member == node => Some(insider),
-            Adversary::Insider(..) | Adversary::Outsider(_) => None,
-        })
     }
 
     /// Returns whether any active outsider captures packets.
@@ -157,12 +143,6 @@ impl Cluster {
         self.outsider_load
     }
 
-    /// Returns the number of bytes that members have sent to the third party targeted by a
-    /// [`ReflectionAttack`].
-    pub fn reflected_bytes(&self) -> u64 {
-        self.adversaries.reflected_bytes
-    }
-
     /// Sends an adversary's next packet and schedules the one after it.
     pub(super) fn send_attack_packet(&mut self, number: u32) -> Result<(), Violation> {
         let index = number as usize;
@@ -181,11 +161,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Counts a packet if it is addressed to an outsider or to the target of a reflection attack.
+    /// Counts a packet if it is addressed to an outsider.
     pub(super) fn count_outsider_traffic(&mut self, to: SimAddress, len: usize) {
-        if reflection::is_reflection_target(to) {
-            self.adversaries.reflected_bytes += len as u64;
-        }
         let mut outsiders = self.adversaries.all.iter().filter_map(Adversary::as_outsider);
         if outsiders.any(|outsider| outsider.address == Some(to)) {
             self.outsider_load.packets_in += 1;
@@ -208,18 +185,8 @@ impl Cluster {
     /// Returns the ID, address and current state of every running node. Attackers are assumed to
     /// know this information.
     fn running_members(&self) -> Vec<KnownMember> {
-        let contact = |process: &Process| {
-            let node = process.node.as_ref()?;
-            let (id, address, generation) = (process.id, process.address, node.local().generation);
-            Some(KnownMember {
-                id,
-                address,
-                incarnation: node.incarnation(),
-                generation,
-                period: 0,
-            })
-        };
-        self.processes.iter().filter_map(contact).collect()
+        let nodes = self.processes.iter().filter_map(|process| process.node.as_ref());
+        nodes.filter_map(|node| to_known_member(node.local())).collect()
     }
 
     /// Returns the live members in the table of `node`, excluding the node itself.

@@ -9,7 +9,7 @@ use swim_protocol::Instant;
 use swim_protocol::internals::Rng;
 
 use super::packet_forger::PacketForger;
-use super::{KnownMember, MAX_CAPTURED, ReflectionAttack, TargetAddressSpread};
+use super::{KnownMember, MAX_CAPTURED};
 
 /// Maximum length of a random packet.
 const MAX_NOISE_LEN: usize = 1_400;
@@ -46,25 +46,6 @@ pub enum OutsiderAttack {
     },
     /// Resends captured packets after truncating them, extending them or flipping bits.
     Mangle,
-    /// Sends forged packets that each announce a dozen fake members at unused addresses.
-    FakeMembers,
-    /// Sends forged packets that announce members at the addresses of a third party.
-    Reflection(ReflectionAttack),
-    /// Sends packets to the first member, in which fake members announce themselves at the
-    /// addresses of a third party. With [`SourceAddressChoice::Original`], the packets are also
-    /// spoofed to come from those addresses.
-    SelfAnnouncements {
-        /// How the addresses of the fake members are distributed.
-        spread: TargetAddressSpread,
-        /// Whether the packets are join requests. Otherwise they are acks.
-        is_join: bool,
-    },
-    /// Tries to keep the victim from being probed, by spoofing the protocol period numbers from
-    /// which members derive their probe targets.
-    SuppressProbes {
-        /// The index of the victim.
-        victim: usize,
-    },
 }
 
 impl OutsiderAttack {
@@ -105,11 +86,11 @@ pub(super) struct CapturedPacket {
 }
 
 /// An attack packet that is ready to send.
-pub(super) struct AttackPacket {
+struct AttackPacket {
     /// The address of the sender that the packet claims to come from.
     from: SimAddress,
     to: SimAddress,
-    pub bytes: Vec<u8>,
+    bytes: Vec<u8>,
 }
 
 impl Cluster {
@@ -170,30 +151,6 @@ impl Cluster {
                 let mut forger = PacketForger::new(rng, contacts, &self.scenario.config);
                 Some(AttackPacket { from: sender.address, to, bytes: forger.random_packet(sender) })
             }
-            OutsiderAttack::FakeMembers => {
-                let sender = pick_random_member(rng, contacts)?;
-                let mut forger = PacketForger::new(rng, contacts, &self.scenario.config);
-                Some(AttackPacket {
-                    from: sender.address,
-                    to,
-                    bytes: forger.fake_members_packet(sender),
-                })
-            }
-            OutsiderAttack::Reflection(reflection) => {
-                let sender = pick_random_member(rng, contacts)?;
-                let mut forger = PacketForger::new(rng, contacts, &self.scenario.config);
-                let bytes = forger.reflection_packet(sender, reflection);
-                Some(AttackPacket { from: sender.address, to, bytes })
-            }
-            OutsiderAttack::SelfAnnouncements { spread, is_join } => {
-                let index = rng.next_u32() as u8;
-                let mut forger = PacketForger::new(rng, contacts, &self.scenario.config);
-                let (from, bytes) = forger.spoofed_self_announcement(spread, index, is_join);
-                Some(AttackPacket { from, to: contacts.first()?.address, bytes })
-            }
-            OutsiderAttack::SuppressProbes { victim } => {
-                self.build_probe_suppression_packet(receiver, victim)
-            }
             OutsiderAttack::Replay { after } => {
                 let copy = pick_random(rng, &self.adversaries.captured)?;
                 if self.now.saturating_duration_since(copy.at) < after {
@@ -209,22 +166,6 @@ impl Cluster {
                 Some(AttackPacket { from, to, bytes })
             }
         }
-    }
-
-    /// Builds a packet, spoofed as coming from a random member, with a probe period in which `to`
-    /// would not probe the victim.
-    pub(super) fn build_probe_suppression_packet(
-        &mut self,
-        to: KnownMember,
-        victim: usize,
-    ) -> Option<AttackPacket> {
-        let (contacts, victim) = (self.running_members(), self.processes[victim].id);
-        let second = self.now.saturating_duration_since(Instant::ZERO).as_secs();
-        let rng = &mut self.adversaries.rng;
-        let sender = pick_random_member(rng, &contacts)?;
-        let forger = PacketForger::new(rng, &contacts, &self.scenario.config);
-        let bytes = forger.probe_suppression_packet(sender, to.id, victim, second);
-        Some(AttackPacket { from: sender.address, to: to.address, bytes })
     }
 }
 

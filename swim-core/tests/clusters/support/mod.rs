@@ -4,5 +4,4 @@
 pub mod corpus;
 pub mod endurance;
 pub mod plan;
-pub mod reflection;
 pub mod schedule;
