@@ -1,4 +1,5 @@
-//! What SWIM does not tell apart: exits, pauses, sleep, flapping, isolation and mass failures.
+//! What SWIM does not tell apart: exits, pauses, sleep, long absences, flapping, isolation and mass
+//! failures.
 
 mod absence;
 pub(super) mod flap_damping;
