@@ -3,10 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swim_cluster::Status;
 use swim_cluster::encryption::EncryptionMode;
+
+/// An agent that has lost its name exits once the winner has responded for this long. Until then,
+/// the winner may be a predecessor that is about to leave.
+pub const NAME_WAIT: Duration = Duration::from_secs(30);
 
 /// A timestamped event: one line of the output of `swim agent --json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,7 +77,7 @@ pub enum AgentEvent {
     MemberRestarted(MemberRecord),
     /// The tags or the address of a member changed.
     MemberUpdated(MemberRecord),
-    /// A member was evicted to add another one, because the member table is full.
+    /// A member was removed from the table, because the table is full or the agent lost its name.
     MemberForgotten(MemberRecord),
     /// The phi-accrual suspicion level of a member watched with `--monitor` reached the threshold.
     /// The member's status is unchanged.
@@ -93,8 +98,10 @@ pub enum AgentEvent {
     /// The agent refuted a claim that it had failed. The claim may have been about the agent's
     /// process from before a restart.
     Refuted {
-        /// The incarnation number that the agent used to refute the claim.
-        incarnation: u32,
+        /// The epoch of the refutation. It and the next two fields are as in [`MemberRecord`].
+        epoch: u32,
+        generation: u16,
+        incarnation: u16,
         /// The status that the other members claimed.
         #[serde(with = "StatusDef")]
         claimed: Status,
@@ -106,16 +113,10 @@ pub enum AgentEvent {
     /// Tombstones have expired, and `members` dead or departed members were removed from the table.
     TombstonesExpired { members: u64 },
     /// Another live node has the same name as this agent. `won` is `true` if this agent keeps the
-    /// name.
+    /// name. Otherwise the agent serves nothing until it regains the name or exits.
     Conflict { other_address: SocketAddr, won: bool },
-    /// A node was not admitted because a live member already has its name.
-    MemberConflict {
-        #[serde(flatten)]
-        member: MemberRecord,
-        other_address: SocketAddr,
-    },
-    /// A node was not admitted because it does not respond at its advertised address.
-    MemberUnreachable { id: String, advertised: SocketAddr, observed: SocketAddr },
+    /// The node that had won this agent's name is dead or has left, so the agent rejoins.
+    NameRegained { other_address: SocketAddr },
     /// Other members cannot reach this agent at its advertised address.
     AddressUnreachable { advertised: SocketAddr, observed: SocketAddr },
     /// The agent's advertised address changed.
@@ -241,8 +242,12 @@ pub struct MemberRecord {
     pub name: String,
     /// The member's address, or `null` if it was already dead when this agent learned of it.
     pub address: Option<SocketAddr>,
+    /// Usually the Unix time in seconds at which the member's process started. Of two records with
+    /// the same ID, the cluster prefers the greater `(epoch, generation, incarnation)`. The parts
+    /// are separate because many JSON parsers round 64-bit integers.
+    pub epoch: u32,
     /// The incarnation number, which the member increases with each refutation.
-    pub incarnation: u32,
+    pub incarnation: u16,
     /// A number that changes each time the member's process restarts.
     pub generation: u16,
     /// Whether the member has announced that it is sleeping and will not respond for a while.
@@ -291,6 +296,7 @@ mod tests {
             id: "c0ffee".into(),
             name: "db-1".into(),
             address: Some("10.0.0.1:7946".parse().unwrap()),
+            epoch: 9,
             incarnation: 2,
             generation: 7,
             asleep: false,
@@ -306,7 +312,7 @@ mod tests {
             TimestampedEvent { t_ms: 42, unix_ms: 1_000, event: AgentEvent::MemberDead(db_1()) };
         let member = r#""id":"c0ffee","name":"db-1","address":"10.0.0.1:7946""#;
         let head = r#""t_ms":42,"unix_ms":1000,"event":"member_dead""#;
-        let state = r#""incarnation":2,"generation":7,"asleep":false,"paused":false"#;
+        let state = r#""epoch":9,"incarnation":2,"generation":7,"asleep":false,"paused":false"#;
         let expected = format!("{{{head},{member},{state}}}");
         assert_eq!(serde_json::to_string(&report).unwrap(), expected);
     }

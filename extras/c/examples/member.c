@@ -1,5 +1,6 @@
 /* member NAME ADDRESS [SEED], for example: member c 127.0.0.1:7001 127.0.0.1:7946
- * Prints every cluster event. Ctrl-C leaves the cluster. Set SWIM_KEY_FILE to enable encryption. */
+ * Prints every cluster event. Ctrl-C leaves the cluster. Set SWIM_KEY_FILE to enable encryption.
+ * Set SWIM_EPOCH_FILE to keep restarts in order on a machine without a reliable clock. */
 #include <poll.h>
 #include <signal.h>
 #include <stdio.h>
@@ -30,9 +31,28 @@ static void print_members(const swim_node *node) {
     }
 }
 
+static uint32_t load_epoch(const char *path) {
+    unsigned long epoch = 0;
+    FILE *file = path ? fopen(path, "r") : NULL;
+    if (!file) return 0;
+    if (fscanf(file, "%lu", &epoch) != 1) epoch = 0;
+    fclose(file);
+    return (uint32_t)epoch;
+}
+
+/* A failed write is harmless: the cluster then tells the next run which epoch it needs. */
+static void save_epoch(const char *path, uint32_t epoch) {
+    FILE *file = path ? fopen(path, "w") : NULL;
+    if (!file) return;
+    fprintf(file, "%lu\n", (unsigned long)epoch);
+    fclose(file);
+}
+
 int main(int argc, char **argv) {
     if (argc < 3) check(SWIM_NODE_INVALID_ARGUMENT, "usage: member NAME ADDRESS [SEED]");
-    struct swim_node_settings settings = {.name = argv[1]};
+    const char *epoch_file = getenv("SWIM_EPOCH_FILE");
+    uint32_t epoch = load_epoch(epoch_file);
+    struct swim_node_settings settings = {.name = argv[1], .epoch = epoch + 1};
     check(swim_node_parse_address(argv[2], &settings.address), argv[2]);
     size_t size = swim_node_size(1000); /* capacity in members */
     swim_node *node = malloc(size);
@@ -50,6 +70,10 @@ int main(int argc, char **argv) {
     for (;;) {
         if (is_interrupted) swim_node_leave(node, swim_node_udp_now());
         int wait = swim_node_udp_process(node, udp);
+        if (swim_node_epoch(node) != epoch) {
+            epoch = swim_node_epoch(node);
+            save_epoch(epoch_file, epoch);
+        }
         struct swim_node_event event;
         while (swim_node_poll_event(node, &event)) {
             char text[512];

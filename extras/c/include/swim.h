@@ -68,7 +68,7 @@ enum swim_node_preset {
     SWIM_NODE_LAN_FAST,
     SWIM_NODE_WAN,
     SWIM_NODE_LOCAL,
-    SWIM_NODE_RADIO /* 127-byte datagrams: names of up to 37 bytes, and no space for encryption */
+    SWIM_NODE_RADIO /* 127-byte datagrams: names of up to 29 bytes, and no space for encryption */
 };
 
 enum swim_node_flag {
@@ -93,6 +93,11 @@ struct swim_node_settings {
      * 0 selects the preset's value (30 s, or 300 s for radio), 1 reports the deaths at once, and
      * UINT64_MAX means no limit. */
     uint64_t isolation_timeout;
+    /* Orders this run after earlier runs with the same name: one more than the last swim_node_epoch
+     * that you saved, or the Unix time in seconds. Any value is safe, but with one that does not
+     * exceed that of the previous run, the node can appear suspect or left for a moment. */
+    uint32_t epoch;
+    uint32_t reserved; /* must be 0 */
 };
 
 /* Returns the number of bytes that a node needs to track `members` members, including itself. The
@@ -154,11 +159,22 @@ bool swim_node_is_isolated(const swim_node *node);
 /* Returns true once the node has received the complete member list, which is a few round trips
  * after a seed has admitted it. Check this after each datagram. */
 bool swim_node_is_synchronized(const swim_node *node);
+/* Returns true while another running process has this node's name. The node then owns nothing: it
+ * has forgotten all members and lists itself as left. Keep driving it, and it rejoins as soon as a
+ * member lists the other process as dead or left. */
+bool swim_node_has_lost_name(const swim_node *node);
+/* Returns the epoch that the node has reached. It rises above the one in the settings if the
+ * cluster remembers a later run, so check it after driving the node, and save it if it changed. */
+uint32_t swim_node_epoch(const swim_node *node);
 
 enum swim_node_status { SWIM_NODE_ALIVE = 1, SWIM_NODE_SUSPECT, SWIM_NODE_DEAD, SWIM_NODE_LEFT };
 
 struct swim_node_member {
     uint64_t id;
+    /* The version of the member's record, with the epoch in the upper 32 bits. Of two processes
+     * with one name, the cluster prefers the greater value. That is not always the process that
+     * started later, and the value is not a fencing token. */
+    uint64_t incarnation;
     struct swim_node_address address; /* all zero if unknown */
     uint32_t status;                  /* an enum swim_node_status, or 0 if only the id is known */
     /* Unique among the members. If the id is not the hash of the name that the member claims, this
@@ -186,8 +202,8 @@ enum swim_node_event_kind {
     SWIM_NODE_MEMBER_LEFT,
     SWIM_NODE_MEMBER_RESTARTED,
     SWIM_NODE_MEMBER_UPDATED,   /* the member's tags or address changed */
-    SWIM_NODE_MEMBER_FORGOTTEN, /* evicted from a full table; only the id of `member` is set */
-    SWIM_NODE_NAME_LOST,        /* another node took this node's name; it is no longer a member */
+    SWIM_NODE_MEMBER_FORGOTTEN, /* the table is full or the name is lost; only `id` is set */
+    SWIM_NODE_NAME_LOST,        /* see swim_node_has_lost_name */
     SWIM_NODE_LEFT_CLUSTER,     /* leaving is complete, so the process may exit */
     SWIM_NODE_ISOLATED,         /* see swim_node_is_isolated; only in a cluster of three or more */
     SWIM_NODE_ISOLATION_ENDED

@@ -27,6 +27,7 @@
 #include "swim.h"
 
 /* Like swim_node_start, but generates the secret and binds a socket to the address in `settings`.
+ * The epoch is at least the Unix time, so only a machine with an unreliable clock has to save it.
  * Returns the socket, which the caller must close, or a negative enum swim_node_error. */
 static inline int swim_node_udp_start(swim_node *node, size_t size,
                                       const struct swim_node_settings *settings);
@@ -224,6 +225,8 @@ static inline int swim_node_udp_start(swim_node *node, size_t size,
     union swim_node_udp_sockaddr address;
     socklen_t address_size = swim_node_udp_to_sockaddr(&settings->address, &address);
     if (getentropy(completed.secret, sizeof completed.secret) < 0) return SWIM_NODE_SYSTEM;
+    uint32_t seconds = (uint32_t)time(NULL);
+    if (completed.epoch < seconds) completed.epoch = seconds;
     int udp = socket(address.any.sa_family, SOCK_DGRAM, 0);
     if (udp < 0) return SWIM_NODE_SYSTEM;
     if (swim_node_udp_enable_errors(udp, address.any.sa_family)) {

@@ -53,6 +53,7 @@ impl Address {
 #[repr(C)]
 pub struct Member {
     id: u64,
+    incarnation: u64,
     address: Address,
     /// An `enum swim_node_status`, or 0 if only the ID is known or iteration has not started yet.
     status: u32,
@@ -62,9 +63,15 @@ pub struct Member {
 impl Member {
     /// Converts a member to its C representation. If `known` is `None`, only the ID is set.
     pub fn new(id: NodeId, known: Option<swim_protocol::Member<'_, PeerAddress>>) -> Self {
-        let mut member =
-            Self { id: id.number(), address: Address::default(), status: 0, name: [0; NAME_SIZE] };
+        let mut member = Self {
+            id: id.number(),
+            incarnation: 0,
+            address: Address::default(),
+            status: 0,
+            name: [0; NAME_SIZE],
+        };
         let Some(known) = known else { return member };
+        member.incarnation = known.incarnation.to_bits();
         member.address = known.address.map(Address::from_socket_addr).unwrap_or_default();
         member.status = match known.status {
             Status::Alive => 1,

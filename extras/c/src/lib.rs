@@ -240,6 +240,18 @@ pub unsafe extern "C" fn swim_node_is_synchronized(handle: *const NodeHandle) ->
 }
 
 #[unsafe(no_mangle)]
+pub unsafe extern "C" fn swim_node_has_lost_name(handle: *const NodeHandle) -> bool {
+    // SAFETY: the caller passes a valid node pointer.
+    unsafe { NodeHandle::get(handle) }.is_ok_and(|started| started.node.id_holder().is_some())
+}
+
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn swim_node_epoch(handle: *const NodeHandle) -> u32 {
+    // SAFETY: the caller passes a valid node pointer.
+    unsafe { NodeHandle::get(handle) }.map_or(0, |started| started.node.local().incarnation.epoch())
+}
+
+#[unsafe(no_mangle)]
 pub unsafe extern "C" fn swim_node_key_score(key: *const c_void, len: usize, id: u64) -> u64 {
     // SAFETY: the caller passes `len` readable bytes.
     KeyHash::new(unsafe { borrow_bytes(key, len) }).score(NodeId::new(id))

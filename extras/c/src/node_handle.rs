@@ -74,6 +74,7 @@ impl NodeHandle {
         let identity =
             Identity::new(NodeId::from_name(name), to_peer_address(Some(&settings.address))?)
                 .with_metadata(tags.as_bytes())
+                .with_epoch(settings.epoch)
                 .with_capabilities(if settings.has_flag(READS_ICMP) { ICMP_CAPABILITY } else { 0 });
         let max_datagram_len = protocol.max_datagram_len();
         let setup = Setup::new(identity, protocol, BumpStorage::new(tables))?;
@@ -135,6 +136,8 @@ pub struct StartSettings {
     preset: u32,
     flags: u32,
     isolation_timeout: u64,
+    epoch: u32,
+    reserved: u32,
 }
 
 impl StartSettings {
@@ -149,7 +152,7 @@ impl StartSettings {
         }
         // SAFETY: `known` has the size of the struct, and any bytes are valid for its fields.
         let settings: Self = unsafe { ptr::read_unaligned(known.as_ptr().cast()) };
-        if settings.flags & !(READS_ICMP | DISTRUST_ICMP) != 0 {
+        if settings.flags & !(READS_ICMP | DISTRUST_ICMP) != 0 || settings.reserved != 0 {
             return Err(Error::InvalidArgument);
         }
         Ok(settings)

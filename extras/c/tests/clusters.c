@@ -167,6 +167,41 @@ static void events_have_the_numbers_of_the_header(void) {
     EXPECT(nodes[4].events[SWIM_NODE_NAME_LOST], 1);
 }
 
+/* The incarnation at which node `i` lists `name`, or 0. */
+static uint64_t incarnation_at(int i, const char *name) {
+    struct swim_node_member member = {0};
+    while (swim_node_next_member(nodes[i].node, &member)) {
+        if (strcmp(member.name, name) == 0) return member.incarnation;
+    }
+    return 0;
+}
+
+static void a_run_with_a_lost_epoch_reaches_a_later_one(void) {
+    start(2, 0, NULL);
+    add((struct swim_node_settings){.name = "pump", .epoch = 7}, NULL);
+    run(5);
+    EXPECT(swim_node_epoch(nodes[2].node), 7);
+    uint64_t before = incarnation_at(0, "pump");
+    EXPECT(before >> 32, 7);
+    nodes[2].process = KILLED;
+    add((struct swim_node_settings){.name = "pump", .epoch = 1}, NULL);
+    run(10);
+    EXPECT(swim_node_epoch(nodes[3].node), 8);
+    EXPECT(incarnation_at(0, "pump") > before, true);
+}
+
+static void a_copy_gets_the_name_when_the_member_has_left(void) {
+    start(3, 0, NULL);
+    add((struct swim_node_settings){.name = "n2", .epoch = 9}, NULL);
+    run(10);
+    EXPECT(swim_node_has_lost_name(nodes[2].node), false);
+    EXPECT(swim_node_has_lost_name(nodes[3].node), true);
+    EXPECT(swim_node_leave(nodes[2].node, now), 0);
+    run(5);
+    EXPECT(swim_node_has_lost_name(nodes[3].node), false);
+    EXPECT(incarnation_at(0, "n2") >> 32, 9);
+}
+
 static void isolate_the_first_of_four(uint64_t timeout) {
     stop();
     while (count < 4) add((struct swim_node_settings){.isolation_timeout = timeout}, NULL);
@@ -216,6 +251,8 @@ int main(void) {
     an_error_with_an_empty_quote_kills_no_member();
     keys_and_labels_keep_other_nodes_out();
     events_have_the_numbers_of_the_header();
+    a_run_with_a_lost_epoch_reaches_a_later_one();
+    a_copy_gets_the_name_when_the_member_has_left();
     an_isolated_node_reports_no_death_before_its_timeout();
     a_cluster_larger_than_its_tables_survives_damaged_datagrams();
     stop();

@@ -24,6 +24,8 @@ static void not_started(swim_node *node) {
     EXPECT(swim_node_poll_event(node, &event), 0);
     EXPECT(swim_node_event_to_string(node, text, sizeof text), 0);
     EXPECT(swim_node_poll_timeout(node), UINT64_MAX);
+    EXPECT(swim_node_epoch(node), 0);
+    EXPECT(swim_node_has_lost_name(node), 0);
     EXPECT(swim_node_next_member(node, &member), 0);
     EXPECT(swim_node_get_tag(node, 1, "a", text, sizeof text), 0);
 }
@@ -55,6 +57,7 @@ static void start(swim_node *node, size_t size) {
     EXPECT_START(secret[0] = 0, SWIM_NODE_INVALID_ARGUMENT);
     EXPECT_START(preset = SWIM_NODE_RADIO + 1, SWIM_NODE_INVALID_ARGUMENT);
     EXPECT_START(flags = 8, SWIM_NODE_INVALID_ARGUMENT);
+    EXPECT_START(reserved = 1, SWIM_NODE_INVALID_ARGUMENT);
     EXPECT_START(address.port = 0, SWIM_NODE_INVALID_ADDRESS);
     EXPECT_START(address.ip[12] = 224, SWIM_NODE_INVALID_ADDRESS);
     EXPECT(swim_node_start_sized(node, size, &good, sizeof good - 1, 1),

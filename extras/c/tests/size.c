@@ -18,11 +18,16 @@ static void radio_send(const struct swim_node_address *to, const void *buffer, s
 
 static uint64_t clock_us(void) { return RADIO[3]; }
 
+/* Stands for a word of flash or EEPROM. */
+static uint32_t load_epoch(void) { return RADIO[1]; }
+static void save_epoch(uint32_t epoch) { RADIO[1] = epoch; }
+
 static uint64_t memory[2048], buffer[1232 / 8];
 
 int main(void) {
     swim_node *node = (swim_node *)memory;
     struct swim_node_settings settings = {.name = "pump-1", .address = {.port = 7946}};
+    settings.epoch = load_epoch() + 1;
     if (swim_node_start(node, sizeof memory, &settings, clock_us())) return 1;
     swim_node_join(node, &settings.address, clock_us());
     swim_node_set_tag(node, "role", "pump", clock_us());
@@ -31,6 +36,7 @@ int main(void) {
         struct swim_node_event event;
         struct swim_node_member member = {0};
         size_t size;
+        if (swim_node_epoch(node) != load_epoch()) save_epoch(swim_node_epoch(node));
         while ((size = swim_node_poll_transmit(node, &peer, buffer, sizeof buffer, clock_us())))
             radio_send(&peer, buffer, size);
         while (swim_node_poll_event(node, &event)) RADIO[0] = event.kind;

@@ -13,7 +13,7 @@ use super::{
     metrics_endpoint, monitor, phi, query, remove, services, state, stats, tags, ui, views, why,
 };
 use crate::control::extractors::ApiError;
-use crate::daemon::Agent;
+use crate::daemon::{Agent, EventFeed};
 
 /// An HTTP method and path, with its handler.
 #[derive(Serialize)]
@@ -83,6 +83,26 @@ const ROUTES: &[Route] = &[
     Route { request: "GET /readyz", handler: || get(health_endpoints::handle_readyz) },
 ];
 
+/// The paths that work while the agent is without its name, because they describe or control only
+/// the agent itself. The lease requests are among them so that `swim lead` keeps waiting: the views
+/// grant no lease to such an agent.
+const PATHS_WITHOUT_NAME: &[&str] = &[
+    "/v1",
+    "/v1/info",
+    "/v1/events",
+    "/v1/events/{level}",
+    "/v1/join",
+    "/v1/lead",
+    "/v1/lead/poll",
+    "/v1/lead/resign",
+    "/v1/ui",
+    "/v1/leave",
+    "/",
+    "/ui/{name}",
+    "/metrics",
+    "/healthz",
+];
+
 /// Returns the router that serves the control API of `agent`.
 pub fn router(agent: Agent) -> Router {
     let unknown = async || ApiError::not_found("there is no such path; see /v1");
@@ -92,11 +112,25 @@ pub fn router(agent: Agent) -> Router {
         .iter()
         .fold(Router::new(), |router, route| {
             let check = from_fn_with_state(route, validate_query_params);
-            router.route(route.path(), (route.handler)().route_layer(check))
+            let mut handler = (route.handler)();
+            if !PATHS_WITHOUT_NAME.contains(&route.path()) {
+                handler = handler.route_layer(from_fn_with_state(agent.feed.clone(), require_name));
+            }
+            router.route(route.path(), handler.route_layer(check))
         })
         .fallback(unknown)
         .method_not_allowed_fallback(wrong_method)
         .with_state(agent)
+}
+
+/// Responds with status 503 while another node has the agent's name.
+async fn require_name(
+    State(feed): State<EventFeed>,
+    request: extract::Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    let response = feed.serve_with_name(next.run(request)).await;
+    response.map_err(|reason| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason))
 }
 
 /// Rejects unknown and duplicate query parameters. A misspelled parameter would otherwise be

@@ -376,7 +376,11 @@ pub async fn handle_watch(
         let mut is_complete = false;
         loop {
             let (changes, is_last) = tokio::select! {
-                changes = values.changed() => (changes, false),
+                changes = agent.feed.serve_with_name(values.changed()) => {
+                    // End the stream, because it would miss all further changes.
+                    let Ok(changes) = changes else { return };
+                    (changes, false)
+                }
                 () = agent.feed.wait_synchronized(), if !is_complete => {
                     (Ok(values.take_changes()), true)
                 }

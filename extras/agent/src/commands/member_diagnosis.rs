@@ -1,13 +1,10 @@
 //! Diagnoses a member's status from its recorded history, for `swim why`.
 
-use std::net::SocketAddr;
-
 use serde::{Deserialize, Serialize};
 use swim_cluster::diagnostics::Decision;
 use swim_cluster::{MemberInfo, Status};
 
 use crate::daemon::{HistoryEntry, HistoryEvent};
-use crate::print::unreachable_address_advice;
 
 /// The most likely reason for a member's status or a service's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,8 +35,6 @@ pub enum Diagnosis {
     Stalled,
     /// The member is alive, but has announced that it is flapping.
     Unstable,
-    /// The node is running, but does not respond at its advertised address.
-    Unreachable,
     /// Packets from the member's address are encrypted with a different key than this agent's.
     KeyMismatch,
     /// The member is dead, and another member now uses its address.
@@ -60,11 +55,6 @@ impl Diagnosis {
         is_isolated: bool,
     ) -> Self {
         match member.map(|member| (member.status, member.generation)) {
-            None | Some((Status::Dead | Status::Left, _))
-                if unreachable_addresses(entries).is_some() =>
-            {
-                Self::Unreachable
-            }
             Some((Status::Dead | Status::Left, _)) if has_key_mismatch(entries) => {
                 Self::KeyMismatch
             }
@@ -111,11 +101,7 @@ impl Diagnosis {
     }
 
     /// Returns an explanation of the diagnosis and advice for the operator.
-    pub fn explain(
-        self,
-        member: Option<&MemberInfo>,
-        entries: &[HistoryEntry],
-    ) -> (&'static str, String) {
+    pub fn explain(self, member: Option<&MemberInfo>) -> (&'static str, String) {
         let address = member.and_then(|member| member.address);
         let host = address.map_or_else(|| "its host".to_owned(), |it| it.ip().to_string());
         match self {
@@ -162,12 +148,6 @@ impl Diagnosis {
             Self::Stalled => (
                 "The member is alive, but its process stalled: it was suspended or starved of CPU.",
                 format!("Check the load on {host} at that time."),
-            ),
-            Self::Unreachable => (
-                "The node is running, but was not admitted because it does not respond at its \
-                 advertised address.",
-                unreachable_addresses(entries)
-                    .map_or_else(String::new, |(at, from)| unreachable_address_advice(at, from)),
             ),
             Self::KeyMismatch => (
                 "The member does not respond, and packets from its address are encrypted with a \
@@ -219,15 +199,6 @@ impl Diagnosis {
             ),
         }
     }
-}
-
-/// Returns the node's advertised address and the source address of its packets, if the advertised
-/// address has been unreachable since the node was last alive.
-fn unreachable_addresses(entries: &[HistoryEntry]) -> Option<(SocketAddr, SocketAddr)> {
-    history_since_last_alive(entries).find_map(|step| match step {
-        HistoryEvent::Unreachable { advertised, observed } => Some((advertised, observed)),
-        _ => None,
-    })
 }
 
 /// Returns whether the node's encryption key has differed from this agent's since the node was last
@@ -320,10 +291,6 @@ mod tests {
             by: a,
         });
         let restarted = HistoryEntry { event: HistoryEvent::Restarted, ..refused };
-        let [advertised, observed] =
-            [7946, 1024].map(|port| SocketAddr::from(([10, 0, 0, 4], port)));
-        let elsewhere =
-            HistoryEntry { event: HistoryEvent::Unreachable { advertised, observed }, ..refused };
         let other_key =
             HistoryEntry { event: HistoryEvent::KeyMismatch(Key::new([1; 32]).id()), ..refused };
         for (status, generation, entries, diagnosis) in [
@@ -337,8 +304,6 @@ mod tests {
             (Status::Dead, 1, vec![paused, joined, silent], Diagnosis::NoResponse),
             (Status::Left, 1, vec![joined], Diagnosis::Left),
             (Status::Left, 1, vec![joined, refused], Diagnosis::Removed),
-            (Status::Dead, 1, vec![joined, elsewhere, silent], Diagnosis::Unreachable),
-            (Status::Dead, 1, vec![elsewhere, joined, silent], Diagnosis::NoResponse),
             (Status::Dead, 1, vec![joined, other_key, silent], Diagnosis::KeyMismatch),
             (Status::Left, 1, vec![joined, silent, other_key], Diagnosis::KeyMismatch),
             (Status::Dead, 1, vec![other_key, joined, silent], Diagnosis::NoResponse),

@@ -282,7 +282,11 @@ pub async fn handle_watch(
         let mut is_complete = false;
         loop {
             let (changes, is_last) = tokio::select! {
-                changes = entries.changed() => (changes, false),
+                changes = feed.serve_with_name(entries.changed()) => {
+                    // End the stream instead of reporting that all entries were removed.
+                    let Ok(changes) = changes else { return };
+                    (changes, false)
+                }
                 () = feed.wait_synchronized(), if !is_complete => {
                     (Ok(entries.take_changes()), true)
                 }

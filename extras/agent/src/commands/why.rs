@@ -109,7 +109,7 @@ pub async fn handle_why(
     }
     let members = swim.members();
     let id = DisplayName::parse_id(&name);
-    // A node that was not admitted has a history, but is not in the member table.
+    // A node that was rejected or forgotten has a history, but is not in the member table.
     let member = members.iter().find(|member| member.id == id);
     let entries = feed.member_history(id);
     if member.is_none() && entries.is_empty() {
@@ -124,7 +124,7 @@ pub async fn handle_why(
         Diagnosis::NoResponse if successor.is_some() => Diagnosis::Replaced,
         other => other,
     };
-    let (explanation, mut advice) = diagnosis.explain(member, &entries);
+    let (explanation, mut advice) = diagnosis.explain(member);
     match (diagnosis, feed.readiness.isolation_cause(&reasons.0)) {
         (Diagnosis::Isolated, Some(reason)) => advice = format!("Cause: {reason}."),
         (Diagnosis::Replaced, _) => {
@@ -140,9 +140,6 @@ pub async fn handle_why(
         HistoryEvent::Decision(decision) => reasons.describe(decision),
         HistoryEvent::Joined => "joined".to_owned(),
         HistoryEvent::Restarted => "restarted".to_owned(),
-        HistoryEvent::Unreachable { advertised, observed } => {
-            format!("not admitted: no response at {advertised}; packets come from {observed}")
-        }
         HistoryEvent::KeyMismatch(key) => {
             format!("encrypts with key {key}, which cannot be decrypted here")
         }

@@ -91,8 +91,8 @@ const UNSUPPORTED_ROUTES: &[(&[&str], &str)] = &[
 ///
 /// # Errors
 ///
-/// Returns an error if the client is not authorized, the endpoint is unsupported, or the request is
-/// invalid.
+/// Returns an error if the client is not authorized, the endpoint is unsupported, the request is
+/// invalid, or the agent has lost its name.
 pub async fn handle_request(
     api: &Arc<ApiState>,
     request: Request,
@@ -107,7 +107,18 @@ pub async fn handle_request(
             return Err(ConsulError::bad_request("swim has no namespaces and no partitions"));
         }
     }
-    let request = Request::from_parts(head, body);
+    let response = dispatch(api, path, parameters, Request::from_parts(head, body));
+    // Clients of Consul retry after status 500, and keep their previous list.
+    let unavailable = |reason| ConsulError::new(StatusCode::INTERNAL_SERVER_ERROR, reason);
+    api.agent.feed.serve_with_name(response).await.map_err(unavailable)?
+}
+
+async fn dispatch(
+    api: &Arc<ApiState>,
+    path: String,
+    parameters: QueryParameters,
+    request: Request,
+) -> Result<Response, ConsulError> {
     // Applications often join a base path and a name that both contain the slash. Consul redirects
     // such paths, but swim merges the slashes instead, because many clients repeat a redirected PUT
     // as a GET.

@@ -63,8 +63,8 @@ impl<N: NameResolver> DecisionFormatter<N> {
                 after, incarnation, accusers, host_responded, by, ..
             } => {
                 let (status, by) = (self.describe_status(after, &accusers), self.name(by));
-                let (host, at) = (host_responded_note(host_responded), incarnation.number());
-                format!("{status}{host}, reported by {by} (incarnation {at})")
+                let host = host_responded_note(host_responded);
+                format!("{status}{host}, reported by {by} (incarnation {incarnation})")
             }
             Decision::DeathDowngraded { by, .. } => {
                 format!(
@@ -85,10 +85,10 @@ impl<N: NameResolver> DecisionFormatter<N> {
             }
             Decision::Refuted { claimed, incarnation, accusers, by } => {
                 let accusers = self.accuser_names(&accusers, by).join(", ");
-                let (by, at) = (self.name(by), incarnation.number());
+                let by = self.name(by);
                 format!(
                     "refuted a claim that this node is {claimed}: reported by {accusers}, received \
-                     from {by} (incarnation {at})"
+                     from {by} (incarnation {incarnation})"
                 )
             }
             Decision::Stalled { lateness } => {

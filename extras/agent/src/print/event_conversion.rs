@@ -57,14 +57,7 @@ fn convert_event(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Opti
             AgentEvent::SeedLeaving { seed: *seed }
         }
         Event::JoinRejected { seed, reason } => {
-            let reason = match reason {
-                RejectReason::IdInUse => {
-                    "a live member already has this agent's name (names are case-insensitive); \
-                     choose another --name"
-                }
-                reason => &reason.to_string(),
-            };
-            AgentEvent::JoinRejected { seed: *seed, reason: reason.to_owned() }
+            AgentEvent::JoinRejected { seed: *seed, reason: reason.to_string() }
         }
         Event::MemberJoined(id) => AgentEvent::MemberJoined(record_for(id)),
         Event::MemberSuspected(id) => AgentEvent::MemberSuspected(record_for(id)),
@@ -74,9 +67,6 @@ fn convert_event(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Opti
         Event::MemberRestarted(id) => AgentEvent::MemberRestarted(record_for(id)),
         Event::MemberUpdated(id) => AgentEvent::MemberUpdated(record_for(id)),
         Event::MemberForgotten(id) => AgentEvent::MemberForgotten(record_for(id)),
-        Event::MemberConflict { id, other_address } => {
-            AgentEvent::MemberConflict { member: record_for(id), other_address: *other_address }
-        }
         Event::ClockBehind { seconds, id } => {
             AgentEvent::ClockBehind { seconds: *seconds, by: record_for(id).name }
         }
@@ -94,9 +84,6 @@ fn convert_event(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Opti
 fn convert_address_event(event: &Event<SocketAddr>) -> Option<AgentEvent> {
     Some(match *event {
         Event::Conflict { other_address, won } => AgentEvent::Conflict { other_address, won },
-        Event::MemberUnreachable { id, advertised, observed } => {
-            AgentEvent::MemberUnreachable { id: id.to_string(), advertised, observed }
-        }
         Event::AddressUnreachable { advertised, observed } => {
             AgentEvent::AddressUnreachable { advertised, observed }
         }
@@ -152,6 +139,7 @@ pub fn to_member_record(member: &MemberInfo) -> MemberRecord {
         name: member_name(member),
         id: member.id.to_string(),
         address: member.address,
+        epoch: member.incarnation.epoch(),
         incarnation: member.incarnation.number(),
         generation: member.generation,
         asleep: member.asleep,

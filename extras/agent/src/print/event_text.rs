@@ -6,7 +6,7 @@
 //! - `-`: a member left
 //! - `x`: a member is dead
 //! - `?`: a member is suspected or unresponsive
-//! - `~`: a member was evicted from the table
+//! - `~`: a member was removed from the table
 //! - `*`: the current state of a member, or a notice
 //! - `>`: a message from a member
 //! - `=`: the status of this agent
@@ -16,10 +16,10 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
-use swim_cluster::Status;
+use swim_cluster::{Incarnation, Status};
 use swim_cluster::encryption::EncryptionMode;
 
-use crate::agent_event::{AgentEvent, MemberRecord};
+use crate::agent_event::{AgentEvent, MemberRecord, NAME_WAIT};
 use crate::terminal::needs_escaping;
 
 /// Formats an event without its timestamp, as in `+ db-2  10.0.0.2:7946  joined`.
@@ -42,7 +42,7 @@ fn format_member_event(event: &AgentEvent) -> Option<String> {
         AgentEvent::MemberLeft(member) => ('-', member, "left"),
         AgentEvent::MemberRestarted(member) => ('+', member, "restarted"),
         AgentEvent::MemberUpdated(member) => ('*', member, "updated"),
-        AgentEvent::MemberForgotten(member) => ('~', member, "evicted (member table full)"),
+        AgentEvent::MemberForgotten(member) => ('~', member, "forgotten"),
         AgentEvent::MemberUnresponsive(member) => ('?', member, "unresponsive"),
         AgentEvent::MemberResponsive(member) => ('+', member, "responsive"),
         AgentEvent::MemberKnown { status, member } => ('*', member, &*status.to_string()),
@@ -107,39 +107,27 @@ fn format_address_event(event: &AgentEvent) -> Option<String> {
             "! name conflict: the node at {other_address} has the same name as this agent, which \
              keeps the name. Give the other node a different --name (names are case-insensitive)"
         ),
-        AgentEvent::Conflict { other_address, won: false } => {
-            format!("! name conflict: this agent lost its name to the node at {other_address}")
+        AgentEvent::Conflict { other_address, won: false } => format!(
+            "! name conflict: the node at {other_address} has this agent's name (names are \
+             case-insensitive). This agent serves nothing until that node is gone, and exits if \
+             the node keeps responding for {} s",
+            NAME_WAIT.as_secs()
+        ),
+        AgentEvent::NameRegained { other_address } => {
+            format!("= the node at {other_address} is gone; this agent has its name and rejoins")
         }
-        AgentEvent::MemberConflict { member, other_address } => format!(
-            "! the node at {other_address} cannot join: it has the same name as the live member \
-             {}. Give the node a different --name (names are case-insensitive)",
-            quote_if_needed(&member.name)
-        ),
-        AgentEvent::MemberUnreachable { id, advertised, observed } => format!(
-            "! node {id} cannot join: it does not respond at its advertised address {advertised}. \
-             {}",
-            unreachable_address_advice(*advertised, *observed)
-        ),
         AgentEvent::AddressUnreachable { advertised, observed } => format!(
-            "! other members cannot reach this agent at {advertised}. {}",
-            unreachable_address_advice(*advertised, *observed)
+            "! other members cannot reach this agent at {advertised}. Its packets come from \
+             {observed}: restart it with --advertise {observed}, or forward {advertised} to it. If \
+             forwarding is already set up, a stale NAT entry still sends packets to a previous \
+             process: run `conntrack -D -p udp --dport {}` on the forwarding host",
+            advertised.port()
         ),
         AgentEvent::AddressChanged { address, previous } => {
             format!("= advertising {address} instead of {previous}")
         }
         _ => return None,
     })
-}
-
-/// Returns troubleshooting advice for an agent that does not respond at its advertised address.
-pub fn unreachable_address_advice(advertised: SocketAddr, observed: SocketAddr) -> String {
-    format!(
-        "Its packets come from {observed}: restart it with --advertise {observed}, or forward \
-         {advertised} to it. If forwarding is already set up, a stale NAT entry still sends \
-         packets to a previous process: wait ten minutes, or run `conntrack -D -p udp --dport {}` \
-         on the forwarding host",
-        advertised.port()
-    )
 }
 
 fn format_key_event(event: &AgentEvent) -> Option<String> {
@@ -268,7 +256,8 @@ fn format_local_agent_event(event: &AgentEvent) -> String {
             "! dropped {missed} events because the output was not read in time; the current member \
              list follows"
         ),
-        AgentEvent::Refuted { incarnation, claimed, by } => {
+        AgentEvent::Refuted { epoch, generation, incarnation, claimed, by } => {
+            let incarnation = Incarnation::new(*epoch, *generation, *incarnation);
             let by: Vec<_> = by.iter().map(|name| quote_if_needed(name)).collect();
             // After a restart, other members may still be gossiping about the previous process.
             let (marker, description) = match claimed {

@@ -178,37 +178,47 @@ fn an_unresponsive_seed_is_reported_and_retried() {
 
 #[cfg(unix)]
 #[test]
-fn a_restarted_agent_reports_that_it_refuted_its_death() {
-    let mut a = Agent::start("a", &[]);
+fn an_agent_that_was_declared_dead_reports_its_refutation() {
+    let mut a = Agent::start("a", &["--profile", "local", "--no-host-pings"]);
     let seed = a.address.to_string();
-    let mut b = Agent::start("b", &["--join", &seed]);
-    a.wait_for("member_joined");
-    b.process.kill().unwrap();
+    let mut b = Agent::start("b", &["--profile", "local", "--join", &seed]);
+    let joined = a.wait_for("member_joined");
+    let pid = b.process.id().to_string();
+    let signal = |name: &str| Command::new("kill").args([name, &pid]).status().unwrap().success();
+    assert!(signal("-STOP"));
     a.wait_for("member_dead");
-    let mut again = Agent::start("b", &["--join", &seed]);
-    assert!(again.wait_for("refuted")["incarnation"].as_u64() > Some(0));
-    for agent in [&mut a, &mut again] {
+    assert!(signal("-CONT"));
+    let refuted = b.wait_for("refuted");
+    assert_eq!((&refuted["epoch"], &refuted["generation"]), (&joined["epoch"], &joined["generation"]));
+    assert!(refuted["incarnation"].as_u64() > joined["incarnation"].as_u64());
+    for agent in [&mut a, &mut b] {
         agent.close_stdin();
         assert_eq!(agent.wait_for_exit().code(), Some(0));
     }
 }
 
+/// Returns the epoch at which a new member lists `agent`.
+fn epoch_of(agent: &Agent) -> u64 {
+    let mut observer = Agent::start("observer", &["--join", &agent.address.to_string()]);
+    let epoch = observer.wait_for("member_joined")["epoch"].as_u64().unwrap();
+    observer.close_stdin();
+    assert_eq!(observer.wait_for_exit().code(), Some(0));
+    epoch
+}
+
 #[test]
-fn an_agent_with_a_data_directory_restarts_with_a_higher_incarnation() {
+fn an_agent_with_a_data_directory_restarts_with_a_later_epoch() {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("state-of-agents");
     let _ = fs::remove_dir_all(&directory);
     let keeping = ["--data-dir", directory.to_str().unwrap()];
     let mut first = Agent::start("a", &keeping);
+    let before = epoch_of(&first);
     first.process.kill().unwrap();
     first.wait_for_exit();
     let mut second = Agent::start("a", &keeping);
-    let seed = second.address.to_string();
-    let mut observer = Agent::start("b", &["--join", &seed]);
-    assert_eq!(observer.wait_for("member_joined")["incarnation"], 1);
-    for agent in [&mut second, &mut observer] {
-        agent.close_stdin();
-        assert_eq!(agent.wait_for_exit().code(), Some(0));
-    }
+    assert!(epoch_of(&second) > before);
+    second.close_stdin();
+    assert_eq!(second.wait_for_exit().code(), Some(0));
 
     let file = state_file(&directory);
     fs::write(&file, "torn").unwrap();

@@ -17,12 +17,12 @@ use crate::machine::Machine;
 
 /// The address of an agent's Consul API.
 #[derive(Clone, Copy)]
-struct Api(SocketAddr);
+pub struct Api(pub SocketAddr);
 
-struct HttpResponse {
-    status: u16,
-    index: u64,
-    body: String,
+pub struct HttpResponse {
+    pub status: u16,
+    pub index: u64,
+    pub body: String,
 }
 
 impl Api {
@@ -34,7 +34,7 @@ impl Api {
 
     /// Sends a request. `request` is a method and a path below `/v1/`, and `more` holds extra
     /// header lines.
-    fn send(self, request: &str, more: &str, body: &str) -> TcpStream {
+    pub fn send(self, request: &str, more: &str, body: &str) -> TcpStream {
         let mut client = TcpStream::connect(self.0).unwrap();
         client.set_read_timeout(Some(TIMEOUT)).unwrap();
         let request = request.replacen(' ', " /v1/", 1);
@@ -43,7 +43,7 @@ impl Api {
         client
     }
 
-    fn call(self, request: &str, body: &str) -> HttpResponse {
+    pub fn call(self, request: &str, body: &str) -> HttpResponse {
         HttpResponse::read_from(self.send(request, "", body))
     }
 
@@ -76,7 +76,7 @@ impl Api {
 }
 
 impl HttpResponse {
-    fn read_from(mut client: TcpStream) -> Self {
+    pub fn read_from(mut client: TcpStream) -> Self {
         let mut response = String::new();
         client.read_to_string(&mut response).unwrap();
         let (head, body) = response.split_once("\r\n\r\n").unwrap();

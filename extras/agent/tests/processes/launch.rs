@@ -103,6 +103,17 @@ impl Agent {
         }
     }
 
+    /// Waits until the agent reports that another process has won its name.
+    #[cfg(unix)]
+    pub fn wait_for_name_loss(&mut self) {
+        loop {
+            let line: Value = serde_json::from_str(&self.lines.recv_timeout(TIMEOUT).unwrap()).unwrap();
+            if line["event"] == "conflict" && line["won"] == false {
+                return;
+            }
+        }
+    }
+
     /// The other live members that the agent has reported so far.
     pub fn members(&mut self) -> &BTreeMap<String, String> {
         while let Ok(line) = self.lines.try_recv() {

@@ -59,8 +59,12 @@ impl Machine {
 
     /// Starts an agent, and returns its address and its subsequent events.
     pub fn start_and_read(&mut self, name: &str, args: &[&str]) -> (String, Receiver<String>) {
-        let bind = member_address().to_string();
-        let agent = ["agent", "--json", "--profile", "local", "--bind", &bind, "--name"];
+        self.start_on(&member_address().to_string(), name, args)
+    }
+
+    /// Like [`Self::start_and_read`], at a given address.
+    pub fn start_on(&mut self, bind: &str, name: &str, args: &[&str]) -> (String, Receiver<String>) {
+        let agent = ["agent", "--json", "--profile", "local", "--bind", bind, "--name"];
         let mut process = self.command(&agent).arg(name).args(args).spawn().unwrap();
         let lines = lines_of(BufReader::new(process.stdout.take().unwrap()));
         self.agents.push(process);
@@ -82,6 +86,12 @@ impl Machine {
     pub fn kill(&mut self, index: usize) {
         self.agents[index].kill().unwrap();
         self.agents[index].wait().unwrap();
+    }
+
+    /// Sends a signal such as `STOP` to the agent at this position in the order of startup.
+    pub fn signal(&self, index: usize, name: &str) {
+        let pid = self.agents[index].id().to_string();
+        assert!(Command::new("kill").args(["-s", name, &pid]).status().unwrap().success());
     }
 
     pub fn wait_for_members(&self, agent: &str, count: usize) {

@@ -12,7 +12,7 @@ use crate::network::{Agent, Machine, Network};
 
 /// Far longer than a join or the detection of a failure takes, even on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum time until one of two agents with the same name exits.
+/// Maximum time until one of two agents with the same name gives it up.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to observe agents that should report no events.
 const QUIET_TIME: Duration = Duration::from_secs(2);
@@ -202,7 +202,7 @@ fn a_machine_with_a_new_address_advertises_it(network: &Network, quiet: Duration
     power_off(&c, "c", &[&first, &second]);
 }
 
-/// Both sides report the reason once. Other members report nothing.
+/// The agent reports the reason once. The members report nothing.
 fn an_agent_with_a_wrong_advertised_address_is_rejected_with_the_reason(
     network: &Network,
     quiet: Duration,
@@ -225,7 +225,7 @@ fn an_agent_with_a_wrong_advertised_address_is_rejected_with_the_reason(
         agent
     });
     thread::sleep(quiet);
-    assert_eq!(first.events_since(start).len(), refused.len());
+    assert_eq!(first.events_since(start).len(), 0);
     assert_eq!(second.events_since(start).len(), 0);
     for agent in refused {
         assert_eq!(agent.events().len(), 2, "that it listens, and why it is rejected");
@@ -380,15 +380,15 @@ fn nightly_fifty_replacements_keep_their_names_after_partitions_of_any_length() 
 }
 
 /// Isolates an agent, starts another one with the same name, and reconnects the first one after
-/// `delay`. Returns the time from then until the first one exited.
+/// `delay`. Returns the time from then until the first one lost its name.
 fn replace_isolated(network: &Network, delay: Duration) -> Duration {
     let [a, b, c, d, e] = [1, 2, 3, 4, 5].map(|it| network.machine(&format!("10.0.0.{it}/24")));
     let seed = ["--join", "10.0.0.1"];
     let others = [a.agent("a", &[]), b.agent("b", &seed), c.agent("c", &seed)];
-    let mut replaced = d.agent("x", &seed);
+    let replaced = d.agent("x", &seed);
     wait_until_joined(&[&others[0], &others[1], &others[2], &replaced]);
     network.disconnect(&d);
-    let mut replacement = e.agent("x", &seed);
+    let replacement = e.agent("x", &seed);
     for other in &others {
         let moved = |event: &Value| event["name"] == "x" && event["address"] == "10.0.0.5:7946";
         assert!(other.wait_for(TIMEOUT, moved).is_some(), "{} does not know it", other.name);
@@ -396,15 +396,14 @@ fn replace_isolated(network: &Network, delay: Duration) -> Duration {
     thread::sleep(delay);
     let start = Instant::now();
     network.reconnect(&d);
-    let ended = replaced.wait_for_exit(TIMEOUT).expect("one of the two ends");
+    let has_lost = |event: &Value| event["event"] == "conflict" && event["won"] == false;
+    assert!(replaced.wait_for(TIMEOUT, has_lost).is_some(), "it keeps its name");
     let taken = start.elapsed();
-    assert_eq!(ended.code(), Some(1));
-    assert_eq!(replacement.wait_for_exit(Duration::ZERO), None);
+    assert_eq!(replacement.wait_for(Duration::ZERO, has_lost), None);
     for other in &others {
         assert_eq!(address_of("x", other), "10.0.0.5:7946");
         let events = other.events_since(start);
-        assert!(events.iter().all(|event| event["event"] == "member_conflict"), "{events:?}");
-        assert!(events.len() <= 1, "{events:?}");
+        assert!(events.is_empty(), "{events:?}");
     }
     taken
 }

@@ -6,6 +6,8 @@ mod machine;
 #[cfg(target_os = "linux")]
 mod network;
 
+#[cfg(target_os = "linux")]
+mod admission;
 mod broadcast;
 mod command;
 #[cfg(target_os = "linux")]

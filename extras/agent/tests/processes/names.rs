@@ -97,7 +97,6 @@ fn names_that_differ_only_in_case_conflict() {
     let printed = lines_of(BufReader::new(duplicate.stdout.take().unwrap()));
     let errors = lines_of(BufReader::new(duplicate.stderr.take().unwrap()));
     cluster.machine.agents.push(duplicate);
-    assert_eq!(next(&cluster.events, "member_conflict")["name"], "db");
     wait_until(|| {
         printed.try_iter().chain(errors.try_iter()).any(|line| line.contains("case-insensitive"))
     });

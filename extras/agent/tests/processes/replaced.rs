@@ -2,14 +2,13 @@
 
 #![cfg(unix)]
 
-use std::io::Read;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::launch::{Agent, wait};
+use crate::launch::Agent;
 
-/// Maximum time until one of two agents with the same name exits.
+/// Maximum time until one of two agents with the same name gives it up.
 const LIMIT: Duration = Duration::from_secs(10);
 
 #[test]
@@ -31,7 +30,7 @@ fn nightly_fifty_replacements_keep_their_names_after_pauses_of_any_length() {
 }
 
 /// Resumes a paused agent `pause` after its replacement was admitted. Returns the time until the
-/// paused agent exited.
+/// paused agent lost its name.
 fn replace(pause: Duration) -> Duration {
     let first = Agent::start("b", &[]);
     let seed = [first.address.clone()];
@@ -47,11 +46,8 @@ fn replace(pause: Duration) -> Duration {
     thread::sleep(pause);
     let start = Instant::now();
     signal(&replaced, "-CONT");
-    assert_eq!(wait(&mut replaced.process).code(), Some(1));
+    replaced.wait_for_name_loss();
     let taken = start.elapsed();
-    let mut reason = String::new();
-    replaced.process.stderr.take().unwrap().read_to_string(&mut reason).unwrap();
-    assert!(reason.contains("has the same name; choose a different"), "{reason}");
     assert_eq!(replacement.process.try_wait().unwrap(), None);
     assert!(others.iter_mut().all(|agent| is_replaced(agent.members())));
     taken

@@ -30,11 +30,6 @@ impl Machine {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
-
-    fn signal(&self, agent: usize, name: &str) {
-        let pid = self.agents[agent].id().to_string();
-        assert!(Command::new("kill").args(["-s", name, &pid]).status().unwrap().success());
-    }
 }
 
 /// Returns the last entry of a history, or an empty string.

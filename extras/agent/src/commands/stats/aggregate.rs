@@ -1,14 +1,14 @@
 //! Merges the reports of all agents into cluster-wide statistics.
 //!
-//! An incident is one suspicion or death. All agents agree on its member, generation and
-//! incarnation, so these three values identify the incident without comparing times. Sums use
-//! floating point so that they cannot overflow.
+//! An incident is one suspicion or death. All agents agree on its member and incarnation, so these
+//! values identify the incident without comparing times. Sums use floating point so that they
+//! cannot overflow.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use swim_cluster::{DisplayName, NodeId};
+use swim_cluster::{DisplayName, Incarnation, NodeId};
 
 use super::StatsQueryParams;
 use super::collect::{AgentStatsReport, EventTimeBounds, MemberCoverage};
@@ -115,8 +115,8 @@ pub struct MemberFalsePositives {
     pub sole_observer: Option<String>,
 }
 
-/// Identifies a suspicion or death by the member's ID, generation and incarnation.
-type IncidentKey = (NodeId, u16, u32);
+/// Identifies a suspicion or death by the member's ID and incarnation.
+type IncidentKey = (NodeId, Incarnation);
 
 /// The time at which each agent learned of a suspicion or death, keyed by the agent's position in
 /// the list of reports.
@@ -157,11 +157,10 @@ impl ClusterStats {
 
 fn merge_incidents(reports: &[AgentStatsReport]) -> BTreeMap<IncidentKey, MergedIncident<'_>> {
     let mut incidents = BTreeMap::<_, MergedIncident<'_>>::new();
-    let mut inherited = Vec::new();
     for (agent, report) in reports.iter().enumerate() {
         for incident in &report.response.incidents {
             let id = DisplayName::parse_id(&incident.member);
-            let key = (id, incident.generation, incident.incarnation);
+            let key = (id, Incarnation::new(incident.epoch, incident.generation, incident.incarnation));
             let merged = incidents.entry(key).or_default();
             merged.member = &incident.member;
             merged
@@ -171,19 +170,6 @@ fn merge_incidents(reports: &[AgentStatsReport]) -> BTreeMap<IncidentKey, Merged
                 .dead
                 .extend(incident.dead_age_ms.map(|ms| (agent, report.age_to_local_time(ms))));
             merged.is_refuted |= incident.outcome == IncidentOutcome::Refuted;
-            if let IncidentOutcome::Restarted(successor) = incident.outcome
-                && successor != incident.generation
-            {
-                inherited.push((id, successor, incident.incarnation));
-            }
-        }
-    }
-    // Discard false positives that are caused by a restart. Gossip about a failure does not include
-    // the generation, so an agent that already knows the restarted process applies the old failure
-    // to it. That agent then sees a refutation, even though the failure was real.
-    for key in inherited {
-        if incidents.get(&key).is_some_and(|incident| incident.is_refuted) {
-            incidents.remove(&key);
         }
     }
     merge_duplicate_deaths(&mut incidents);
@@ -194,7 +180,8 @@ fn merge_incidents(reports: &[AgentStatsReport]) -> BTreeMap<IncidentKey, Merged
 /// only once, but agents that missed an update report the death at an older incarnation.
 fn merge_duplicate_deaths(incidents: &mut BTreeMap<IncidentKey, MergedIncident<'_>>) {
     let mut deaths = BTreeMap::<_, &mut ObservationTimes>::new();
-    for (&(id, generation, _), incident) in incidents {
+    for (&(id, incarnation), incident) in incidents {
+        let generation = incarnation.generation();
         if incident.is_refuted || incident.dead.is_empty() {
             continue;
         }

@@ -23,6 +23,7 @@ fn report(name: &str, incidents: impl IntoIterator<Item = Incident>) -> AgentSta
 fn death(member: &str, age_ms: u64, outcome: IncidentOutcome) -> Incident {
     Incident {
         member: member.to_owned(),
+        epoch: 5,
         generation: 7,
         incarnation: 0,
         suspect_age_ms: None,
@@ -31,7 +32,7 @@ fn death(member: &str, age_ms: u64, outcome: IncidentOutcome) -> Incident {
     }
 }
 
-fn suspicion(member: &str, incarnation: u32, outcome: IncidentOutcome) -> Incident {
+fn suspicion(member: &str, incarnation: u16, outcome: IncidentOutcome) -> Incident {
     let death = death(member, 0, outcome);
     Incident { incarnation, suspect_age_ms: Some(1_000), dead_age_ms: None, ..death }
 }
@@ -68,12 +69,11 @@ fn a_suspicion_counts_once_however_many_agents_report_it() {
 }
 
 #[test]
-fn a_restart_is_not_a_false_death_even_if_the_new_process_refutes_it() {
-    let inherited = Incident { generation: 8, ..death("x", 900, IncidentOutcome::Refuted) };
-    let restarted = report("a", [death("x", 1_000, IncidentOutcome::Restarted(8))]);
-    let stats = summary(&[restarted, report("b", [inherited.clone()])]);
+fn a_restart_is_not_a_false_death() {
+    let stats = summary(&[report("a", [death("x", 1_000, IncidentOutcome::Restarted)])]);
     assert_eq!((stats.deaths.count, stats.false_positives.deaths), (1, 0));
-    assert_eq!(summary(&[report("b", [inherited])]).false_positives.deaths, 1);
+    let stats = summary(&[report("a", [death("x", 1_000, IncidentOutcome::Refuted)])]);
+    assert_eq!(stats.false_positives.deaths, 1);
 }
 
 #[test]

@@ -69,6 +69,7 @@ impl ZoneResolver {
     pub fn lookup(&mut self, name: &str) -> Result<Arc<NameRecords>, LookupError> {
         let (name, kind) = name.rsplit_once('.').unwrap_or(("", name));
         if kind == "addr"
+            && !self.feed.has_forgotten_members()
             && let Some(records) = self.lookup_encoded_ip_name(name)
         {
             return Ok(Arc::new(records));

@@ -1,13 +1,15 @@
 //! Tracks whether the agent has received the state entries of the other members.
 //!
 //! Right after startup, the agent knows only its own services. A load balancer would mistake that
-//! list for the complete list and remove all other servers.
+//! list for the complete list and remove all other servers. An agent that loses its name forgets
+//! all members, so it starts over.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_cluster::Swim;
 use swim_cluster::net::JoinFailure;
-use tokio::sync::SetOnce;
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 /// How long after startup a request for cluster-wide data, such as the service list, waits for the
@@ -19,33 +21,92 @@ pub const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_millis(3_500);
 const PEER_SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
 /// The interval between checks for other members.
 const PEER_SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+/// How often an agent without its name checks whether it has regained the name.
+const NAME_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-#[derive(Default)]
-pub struct InitialSyncTracker {
-    /// Set once the agent is synchronized, that is, has all state that the other members had when
-    /// it joined.
-    pub synchronized: SetOnce<()>,
-    /// Set once the service catalog can be served: the agent is synchronized, or there appear to be
-    /// no other members.
-    pub catalog_ready: SetOnce<()>,
+/// How much of the cluster's state the agent has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SyncState {
+    #[default]
+    Starting,
+    /// The node at this address has the agent's name.
+    NameLost(SocketAddr),
+    /// The agent has regained its name, but not yet the state of the other members.
+    Rejoining,
+    /// There appear to be no other members, so the agent serves the services that it knows.
+    Alone,
+    /// The agent has all state that the other members had when it joined.
+    Synchronized,
 }
 
+impl SyncState {
+    pub const fn is_catalog_ready(self) -> bool {
+        matches!(self, Self::Alone | Self::Synchronized)
+    }
+
+    /// Returns `true` if members are missing only because the agent has lost its name.
+    pub const fn has_forgotten_members(self) -> bool {
+        matches!(self, Self::NameLost(_) | Self::Rejoining)
+    }
+}
+
+#[derive(Default)]
+pub struct InitialSyncTracker(watch::Sender<SyncState>);
+
 impl InitialSyncTracker {
-    /// Follows the initial sync, and sets `synchronized` and `catalog_ready` when each becomes
-    /// true. Returns once the agent is synchronized or has stopped.
-    pub async fn track(&self, swim: &Swim) {
-        tokio::select! {
-            () = self.wait_for_sync(swim) => {}
-            () = self.mark_catalog_ready_on_timeout(swim) => {}
+    pub fn state(&self, swim: &Swim) -> SyncState {
+        // Ask the node, because its lists are empty before the event about the loss is read.
+        if let Some(holder) = swim.id_holder() {
+            self.set_state(SyncState::NameLost(holder.address));
+        }
+        *self.0.borrow()
+    }
+
+    pub fn set_state(&self, state: SyncState) {
+        self.0.send_if_modified(|current| std::mem::replace(current, state) != state);
+    }
+
+    /// Waits until the state is `wanted`. Cancel safe.
+    pub async fn wait_for(&self, swim: &Swim, wanted: impl Fn(SyncState) -> bool) {
+        let mut changes = self.0.subscribe();
+        while !wanted(self.state(swim)) {
+            // This cannot fail, because `self` is the sender.
+            let _ = changes.changed().await;
         }
     }
 
-    async fn wait_for_sync(&self, swim: &Swim) {
-        if swim.entries().wait_synchronized().await.is_ok() {
-            // Setting a flag fails only if it is already set.
-            let _ = self.synchronized.set(());
-            let _ = self.catalog_ready.set(());
+    /// Follows the initial sync, and repeats it whenever the agent regains its name. Never returns.
+    pub async fn track(&self, swim: &Swim) {
+        loop {
+            tokio::select! {
+                biased;
+                () = self.wait_for(swim, |state| matches!(state, SyncState::NameLost(_))) => {}
+                () = self.follow_sync(swim) => {}
+            }
+            while swim.id_holder().is_some() {
+                sleep(NAME_CHECK_INTERVAL).await;
+            }
+            self.set_state(SyncState::Rejoining);
         }
+    }
+
+    /// Records the progress of one sync. Never returns.
+    async fn follow_sync(&self, swim: &Swim) {
+        let entries = swim.entries();
+        tokio::select! {
+            Ok(()) = entries.wait_synchronized() => self.advance_to(SyncState::Synchronized),
+            () = self.mark_catalog_ready_on_timeout(swim) => {}
+        }
+        std::future::pending().await
+    }
+
+    /// Changes the state, unless another thread has just noticed that the name is lost.
+    fn advance_to(&self, state: SyncState) {
+        self.0.send_modify(|current| {
+            if !matches!(current, SyncState::NameLost(_)) {
+                *current = state;
+            }
+        });
     }
 
     /// Marks the catalog as ready after [`PEER_SEARCH_TIMEOUT`] without a synchronized member.
@@ -60,7 +121,7 @@ impl InitialSyncTracker {
                 searched += PEER_SEARCH_INTERVAL;
             }
         }
-        let _ = self.catalog_ready.set(());
+        self.advance_to(SyncState::Alone);
         std::future::pending().await
     }
 }

@@ -34,11 +34,6 @@ pub enum HistoryEvent {
     Decision(Decision<SocketAddr>),
     Joined,
     Restarted,
-    /// A node with this ID was not admitted, because it does not respond at its advertised address.
-    Unreachable {
-        advertised: SocketAddr,
-        observed: SocketAddr,
-    },
     /// The member's packets are encrypted with a key that this agent does not have or no longer
     /// uses.
     KeyMismatch(KeyId),
@@ -77,11 +72,6 @@ impl HistoryEvent {
             }
             Update::Event { event: Event::MemberRestarted(_), member } => {
                 (member.as_ref()?, Self::Restarted)
-            }
-            &Update::Event {
-                event: Event::MemberUnreachable { id, advertised, observed }, ..
-            } => {
-                return Some((id, 0, Self::Unreachable { advertised, observed }));
             }
             _ => return None,
         };

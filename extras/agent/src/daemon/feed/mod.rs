@@ -5,8 +5,11 @@ pub mod member_history;
 mod readiness;
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
+use std::task::Poll;
 use std::time::Instant;
 
 use swim_cluster::diagnostics::Decision;
@@ -19,6 +22,7 @@ use crate::agent_event::{AgentEvent, TimestampedEvent, json_len};
 use crate::print::{fallback_name, member_name, to_agent_events};
 use crate::unix_time::{duration_to_ms, now_unix_ms};
 pub use initial_state_sync::INITIAL_SYNC_TIMEOUT;
+use initial_state_sync::SyncState;
 use member_history::{HistoryEntry, HistoryEvent, MemberHistory};
 use readiness::Readiness;
 
@@ -102,6 +106,9 @@ impl EventFeed {
         if let Update::Event { event, .. } = update {
             self.record_key_mismatch(event);
         }
+        if let Update::Event { event: Event::Conflict { other_address, won: false }, .. } = update {
+            self.readiness.initial_sync.set_state(SyncState::NameLost(*other_address));
+        }
         let members = match update {
             Update::Event { member: Some(member), .. } => std::slice::from_ref(member),
             Update::Lagged { members, .. } => members,
@@ -179,24 +186,65 @@ impl EventFeed {
 
     /// Waits until the agent has all state that the other members had when it joined. Cancel safe.
     pub async fn wait_synchronized(&self) {
-        self.readiness.initial_sync.synchronized.wait().await;
+        self.wait_for_state(|state| state == SyncState::Synchronized).await;
     }
 
     /// Returns `true` if [`Self::wait_synchronized`] would return immediately.
     pub fn is_synchronized(&self) -> bool {
-        self.readiness.initial_sync.synchronized.initialized()
+        self.sync_state() == SyncState::Synchronized
     }
 
     /// Waits until the service catalog can be served: either the agent is
     /// [synchronized](Self::wait_synchronized), or there appear to be no other members. Cancel
     /// safe.
     pub async fn wait_catalog_ready(&self) {
-        self.readiness.initial_sync.catalog_ready.wait().await;
+        self.wait_for_state(SyncState::is_catalog_ready).await;
     }
 
     /// Returns `true` if [`Self::wait_catalog_ready`] would return immediately.
     pub fn is_catalog_ready(&self) -> bool {
-        self.readiness.initial_sync.catalog_ready.initialized()
+        self.sync_state().is_catalog_ready()
+    }
+
+    /// Returns `true` from the loss of the agent's name until the agent has regained both the name
+    /// and the state of the other members.
+    pub fn has_forgotten_members(&self) -> bool {
+        self.sync_state().has_forgotten_members()
+    }
+
+    /// Waits until [`Self::has_forgotten_members`] is `false`. Cancel safe.
+    pub async fn wait_for_forgotten_members(&self) {
+        self.wait_for_state(|state| !state.has_forgotten_members()).await;
+    }
+
+    /// Runs `work`, but cancels it with the reason as soon as the agent is without its name.
+    pub async fn until_name_lost<T>(&self, work: impl Future<Output = T>) -> Result<T, String> {
+        let mut work = pin!(work);
+        let mut loss = pin!(self.wait_for_state(|state| matches!(state, SyncState::NameLost(_))));
+        poll_fn(|context| {
+            // `work` may have been woken by the loss itself, before any task has recorded it.
+            self.readiness.ensure_has_name(&self.swim)?;
+            if loss.as_mut().poll(context).is_ready() {
+                return Poll::Ready(Err("another node has taken this agent's name".to_owned()));
+            }
+            work.as_mut().poll(context).map(Ok)
+        })
+        .await
+    }
+
+    /// Like [`Self::until_name_lost`], but also discards a result that the loss may have affected.
+    pub async fn serve_with_name<T>(&self, work: impl Future<Output = T>) -> Result<T, String> {
+        let result = self.until_name_lost(work).await?;
+        self.readiness.ensure_has_name(&self.swim)?;
+        Ok(result)
+    }
+
+    fn sync_state(&self) -> SyncState {
+        self.readiness.initial_sync.state(&self.swim)
+    }
+
+    async fn wait_for_state(&self, wanted: impl Fn(SyncState) -> bool) {
+        self.readiness.initial_sync.wait_for(&self.swim, wanted).await;
     }
 
     /// Waits until the KV store can be read and written: either the agent is synchronized, or it

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use swim_cluster::net::{JoinFailure, SeedStatus};
 use swim_cluster::{Event, Status, Swim, Update};
 
-use super::initial_state_sync::InitialSyncTracker;
+use super::initial_state_sync::{InitialSyncTracker, SyncState};
 use crate::agent_event::AgentEvent;
 use crate::daemon::lock;
 
@@ -59,8 +59,8 @@ impl Readiness {
             || (swim.live_count() <= 1 && (has_lost() || self.isolation_cause(swim).is_some()))
     }
 
-    /// Checks whether the agent is ready: synchronized, not leaving, and with an accepted key.
-    /// Everything that reports readiness uses this function.
+    /// Checks whether the agent is ready: synchronized, not leaving, and with its name and an
+    /// accepted key. Everything that reports readiness uses this function.
     ///
     /// # Errors
     ///
@@ -69,10 +69,11 @@ impl Readiness {
         if self.is_leaving.load(Ordering::Relaxed) {
             return Err("the agent is leaving the cluster".to_owned());
         }
+        self.ensure_has_name(swim)?;
         if let Some(reason) = self.key_rejection_message() {
             return Err(reason);
         }
-        if self.initial_sync.synchronized.initialized() {
+        if self.initial_sync.state(swim) == SyncState::Synchronized {
             return Ok(());
         }
         if !swim.entries().awaits_bootstrap() {
@@ -91,8 +92,27 @@ impl Readiness {
             .to_owned())
     }
 
-    /// Explains why the agent has no contact with other members, if its keys or seeds show why.
+    /// Checks that no other node has this agent's name.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason and the remedy if one has. The agent must then serve nothing.
+    pub fn ensure_has_name(&self, swim: &Swim) -> Result<(), String> {
+        match self.initial_sync.state(swim) {
+            SyncState::NameLost(holder) => Err(format!(
+                "the node at {holder} has this agent's name; stop that node, or choose a different \
+                 --name"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Explains why the agent has no contact with other members, if its name, keys or seeds show
+    /// why.
     pub fn isolation_cause(&self, swim: &Swim) -> Option<String> {
+        if let Err(reason) = self.ensure_has_name(swim) {
+            return Some(reason);
+        }
         if let Some(reason) = self.key_rejection_message() {
             return Some(reason);
         }
@@ -122,7 +142,11 @@ mod tests {
         let readiness = Readiness::default();
         assert!(readiness.check(&swim).is_err());
         swim.bootstrap().await.unwrap();
-        readiness.initial_sync.track(&swim).await;
+        let tracker = &readiness.initial_sync;
+        tokio::select! {
+            () = tracker.track(&swim) => {}
+            () = tracker.wait_for(&swim, |state| state == SyncState::Synchronized) => {}
+        }
         assert_eq!(readiness.check(&swim), Ok(()));
         readiness.record_agent_event(&AgentEvent::Leaving);
         assert_eq!(readiness.check(&swim), Err("the agent is leaving the cluster".to_owned()));

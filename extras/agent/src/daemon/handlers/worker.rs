@@ -1,6 +1,6 @@
 //! The worker task that runs one handler.
 
-use std::future::ready;
+use std::future::{pending, ready};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -57,13 +57,18 @@ impl Worker {
         // event.
         let mut before_complete = None;
         loop {
+            self.feed.wait_for_forgotten_members().await;
             if before_complete.take_if(|marks| self.is_drained_to(*marks)).is_some() {
                 self.handle_events(vec![HandlerEvent::Complete]).await;
             }
             // Membership events have priority because they are rare. State entries can change
             // constantly and would delay all other events.
+            let feed = self.feed.clone();
             let events = tokio::select! {
                 biased;
+                // The watches are not read while the agent is without its name. They would report
+                // every member as failed, and a script would empty its load balancer.
+                Err(_) = feed.until_name_lost(pending::<()>()) => continue,
                 Some(events) = next_member_events(&mut self.members) => events,
                 message = self.messages.next() => match message {
                     Some(Ok(event)) => vec![event],
@@ -85,6 +90,7 @@ impl Worker {
                 Some(event) = next_kv_event(&mut self.values) => vec![event],
             };
             self.handle_events(events).await;
+            self.feed.wait_for_forgotten_members().await;
             // Also deliver one state change, so that a steady stream of other events cannot hide a
             // service failure from the handler.
             tokio::select! {
@@ -149,6 +155,7 @@ impl Worker {
             if !self.handler.matches(event.event_type(), event.name()) {
                 continue;
             }
+            self.feed.wait_for_forgotten_members().await;
             let output = match self.swim.member(self.swim.id()) {
                 Some(local) => self.run_command(&event, &local).await,
                 None => None,

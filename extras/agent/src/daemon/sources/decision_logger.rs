@@ -83,8 +83,13 @@ impl DecisionLogger {
         let Decision::Refuted { claimed, incarnation, accusers, by } = *decision else {
             return None;
         };
-        let (by, incarnation) = (self.reasons.accuser_names(&accusers, by), incarnation.number());
-        Some(AgentEvent::Refuted { incarnation, claimed, by })
+        Some(AgentEvent::Refuted {
+            epoch: incarnation.epoch(),
+            generation: incarnation.generation(),
+            incarnation: incarnation.number(),
+            claimed,
+            by: self.reasons.accuser_names(&accusers, by),
+        })
     }
 
     /// Formats a decision, prefixed with the name of the member that it concerns.

@@ -32,7 +32,6 @@ pub struct FalsePositives {
 struct IncidentRecord {
     id: NodeId,
     name: String,
-    generation: u16,
     incarnation: Incarnation,
     suspect_at_ms: Option<u64>,
     dead_at_ms: Option<u64>,
@@ -79,11 +78,11 @@ impl IncidentLog {
         (incidents, is_truncated)
     }
 
-    /// Finds or creates the record for the current generation and incarnation of `member`.
+    /// Finds or creates the record for the current incarnation of `member`.
     fn find_or_insert(&mut self, member: &MemberInfo) -> &mut IncidentRecord {
-        let key = (member.id, member.generation, member.incarnation);
+        let key = (member.id, member.incarnation);
         let known =
-            self.records.iter().rposition(|it| (it.id, it.generation, it.incarnation) == key);
+            self.records.iter().rposition(|it| (it.id, it.incarnation) == key);
         if let Some(index) = known {
             return &mut self.records[index];
         }
@@ -119,7 +118,6 @@ impl IncidentRecord {
             id: member.id,
             // A longer name would make the whole response invalid.
             name: if name.len() <= MAX_NAME_LEN { name } else { fallback_name(member.id) },
-            generation: member.generation,
             incarnation: member.incarnation,
             suspect_at_ms: None,
             dead_at_ms: None,
@@ -128,17 +126,14 @@ impl IncidentRecord {
     }
 
     fn outcome_for(&self, member: &MemberInfo) -> IncidentOutcome {
-        let is_same_process = member.generation == self.generation;
-        let is_newer = member.incarnation.serial_cmp(self.incarnation).is_gt();
+        let is_same_process = member.incarnation.generation() == self.incarnation.generation();
+        let is_newer = member.incarnation > self.incarnation;
         match member.status {
             Status::Left => IncidentOutcome::Left,
             Status::Alive | Status::Suspect if !is_same_process => {
-                IncidentOutcome::Restarted(member.generation)
+                IncidentOutcome::Restarted
             }
-            Status::Alive if is_newer => IncidentOutcome::Refuted,
-            // A suspicion at a higher incarnation does not show that the member refuted this
-            // incident. Suspicions do not carry a generation, so the suspicion may concern a
-            // restarted process.
+            Status::Alive | Status::Suspect if is_newer => IncidentOutcome::Refuted,
             Status::Alive | Status::Suspect | Status::Dead => IncidentOutcome::Open,
         }
     }
@@ -150,7 +145,8 @@ impl IncidentRecord {
     fn to_incident(&self, now_ms: u64) -> Incident {
         Incident {
             member: self.name.clone(),
-            generation: self.generation,
+            epoch: self.incarnation.epoch(),
+            generation: self.incarnation.generation(),
             incarnation: self.incarnation.number(),
             suspect_age_ms: self.suspect_at_ms.map(|at_ms| now_ms.saturating_sub(at_ms)),
             dead_age_ms: self.dead_at_ms.map(|at_ms| now_ms.saturating_sub(at_ms)),
@@ -165,11 +161,11 @@ mod tests {
 
     use super::*;
 
-    fn update(status: Status, generation: u16, incarnation: u32) -> Update {
+    fn update(status: Status, generation: u16, number: u16) -> Update {
         let mut member = MemberInfo::named("db", &[]).unwrap();
         member.status = status;
         member.generation = generation;
-        member.incarnation = Incarnation::new(incarnation);
+        member.incarnation = Incarnation::new(5, generation, number);
         let event = match status {
             Alive => Event::MemberJoined(member.id),
             Suspect => Event::MemberSuspected(member.id),
@@ -187,7 +183,7 @@ mod tests {
     fn only_the_same_process_at_a_higher_incarnation_refutes_a_death() {
         for (next, outcome) in [
             (update(Alive, 7, 1), IncidentOutcome::Refuted),
-            (update(Alive, 8, 1), IncidentOutcome::Restarted(8)),
+            (update(Alive, 8, 1), IncidentOutcome::Restarted),
             (update(Left, 7, 1), IncidentOutcome::Left),
             (update(Alive, 7, 0), IncidentOutcome::Open),
         ] {
@@ -198,6 +194,7 @@ mod tests {
             log.record_update(&next, 6_000);
             let expected = Incident {
                 member: "db".to_owned(),
+                epoch: 5,
                 generation: 7,
                 incarnation: 0,
                 suspect_age_ms: Some(9_000),
@@ -225,7 +222,7 @@ mod tests {
     #[test]
     fn lost_incidents_truncate_only_the_windows_that_contain_them() {
         let mut log = IncidentLog::default();
-        for incarnation in 0..=MAX_INCIDENTS as u32 {
+        for incarnation in 0..=MAX_INCIDENTS as u16 {
             log.record_update(&update(Suspect, 7, incarnation), 1_000);
         }
         assert_eq!(log.records.len(), MAX_INCIDENTS);

@@ -46,15 +46,15 @@ pub struct StatsResponse {
     pub is_truncated: bool,
 }
 
-/// A suspicion, a death or both, for one generation and incarnation of a member, as observed by one
-/// agent.
+/// A suspicion, a death or both, for one incarnation of a member, as observed by one agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
     /// The member's display name. The receiver derives the member ID from this name, so an
     /// untrusted response cannot pair a name with the wrong ID.
     pub member: String,
+    pub epoch: u32,
     pub generation: u16,
-    pub incarnation: u32,
+    pub incarnation: u16,
     /// How long ago the agent learned of the suspicion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspect_age_ms: Option<u64>,
@@ -73,8 +73,8 @@ pub enum IncidentOutcome {
     /// The member was later seen alive at a higher incarnation without having restarted, so the
     /// incident was a false positive.
     Refuted,
-    /// The member restarted with this generation.
-    Restarted(u16),
+    /// The member restarted.
+    Restarted,
     /// The member left or was removed.
     Left,
 }
@@ -149,11 +149,12 @@ mod tests {
     fn longest() -> StatsResponse {
         let incident = Incident {
             member: "\u{1}".repeat(MAX_NAME_LEN),
+            epoch: u32::MAX,
             generation: u16::MAX,
-            incarnation: u32::MAX,
+            incarnation: u16::MAX,
             suspect_age_ms: Some(MAX_UPTIME_MS),
             dead_age_ms: Some(MAX_UPTIME_MS),
-            outcome: IncidentOutcome::Restarted(u16::MAX),
+            outcome: IncidentOutcome::Restarted,
         };
         assert!(serde_json::to_vec(&incident).unwrap().len() < MAX_INCIDENT_LEN);
         let incidents = vec![incident; REQUEST.max_incidents];

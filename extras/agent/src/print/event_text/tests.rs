@@ -1,5 +1,5 @@
 use swim_cluster::net::RejectReason;
-use swim_cluster::{Event, NodeId, Update};
+use swim_cluster::{Event, Update};
 
 use super::*;
 use crate::print::event_conversion::to_agent_events;
@@ -10,6 +10,7 @@ fn a_member_line_has_name_address_event_and_tags() {
         id: "c0ffee".into(),
         name: "db-2".into(),
         address: Some("10.0.0.2:7946".parse().unwrap()),
+        epoch: 0,
         incarnation: 0,
         generation: 7,
         asleep: false,
@@ -46,18 +47,13 @@ fn the_first_line_has_the_bound_address_and_the_advertised_one_if_it_differs() {
 #[test]
 fn an_unreachable_address_is_reported_with_the_option_that_fixes_it() {
     let (advertised, observed) = ("10.0.0.9:1".parse().unwrap(), "10.0.0.3:2".parse().unwrap());
-    let id = NodeId::new(0xc0ffee);
-    for event in [
-        Event::AddressUnreachable { advertised, observed },
-        Event::MemberUnreachable { id, advertised, observed },
-    ] {
-        let events = to_agent_events(&Update::Event { event, member: None });
-        let [line] = &events.iter().map(format_event).collect::<Vec<_>>()[..] else {
-            panic!("one line: {event:?}")
-        };
-        for part in ["10.0.0.9:1", "--advertise 10.0.0.3:2"] {
-            assert!(line.contains(part), "{line}");
-        }
+    let event = Event::AddressUnreachable { advertised, observed };
+    let events = to_agent_events(&Update::Event { event, member: None });
+    let [line] = &events.iter().map(format_event).collect::<Vec<_>>()[..] else {
+        panic!("one line: {event:?}")
+    };
+    for part in ["10.0.0.9:1", "--advertise 10.0.0.3:2", "conntrack -D"] {
+        assert!(line.contains(part), "{line}");
     }
 }
 
@@ -166,10 +162,10 @@ fn seed_errors_and_refutations_are_one_line() {
         "! seed 127.0.0.1:9999: cannot resolve: no such host; retrying"
     );
     let by = vec!["db-2".to_owned(), "db 3".to_owned()];
-    let refuted = AgentEvent::Refuted { incarnation: 3, claimed: Status::Suspect, by };
+    let refuted = AgentEvent::Refuted { epoch: 8, generation: 0x3c1, incarnation: 3, claimed: Status::Suspect, by };
     assert_eq!(
         format_event(&refuted),
-        "! db-2, \"db 3\" reported this agent as failed; refuted (incarnation 3)"
+        "! db-2, \"db 3\" reported this agent as failed; refuted (incarnation 8.03c1.3)"
     );
 }
 
