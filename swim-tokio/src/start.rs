@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use swim_protocol::driver::ICMP_CAPABILITY;
+#[cfg(feature = "crypto")]
+use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::limits::MAX_SEED_NAMES;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Identity, NodeId};
@@ -64,12 +66,15 @@ impl Builder {
     pub async fn build(mut self) -> Result<(Swim, Runner), BindError> {
         let channel = self.take_channel()?;
         let local_addr = channel.udp_socket().map_or(self.bind, |udp| udp.local_addr);
-        let allow = IpAllowList::new(self.allow.as_deref());
+        let allow = self.allow_list(local_addr);
         let advertised = AdvertisedAddress::new(local_addr, self.advertise, allow.clone());
         let address = advertised.address;
         // An empty list asks for a member that stays alone.
         if self.allow != Some(Vec::new()) && !allow.permits(address) {
-            return Err(BindError::NotAllowed { advertised: address });
+            return Err(match allow.is_socket_default() {
+                true => BindError::PublicAddress { advertised: address },
+                false => BindError::NotAllowed { advertised: address },
+            });
         }
         let clock = Clock::start(self.test_start_time);
         let node = self.new_node(address, &allow, clock)?;
@@ -100,10 +105,10 @@ impl Builder {
             self.commands,
         );
         runner.layers = self.layers;
-        // Return seed errors now, because `Swim::seeds` does not list a broadcast seed whose setup
-        // failed.
+        // Return seed errors now, because `Swim::seeds` does not list a public IP address, or a
+        // broadcast seed whose setup failed.
         for (seed, result) in runner.add_seeds(self.seeds, true).0 {
-            if let Err(source @ JoinFailure::Discovery(_)) = result {
+            if let Err(source @ (JoinFailure::Discovery(_) | JoinFailure::PublicAddress)) = result {
                 return Err(BindError::Seed { seed, source });
             }
         }
@@ -111,7 +116,7 @@ impl Builder {
             shared,
             commands: runner.command_sender.clone(),
             _token: runner.handles.subscribe(),
-            is_synchronized: runner.is_synchronized.subscribe(),
+            local_state: runner.local_state.subscribe(),
             leave_state: runner.leave_state.subscribe(),
             seeds: runner.seed_status.subscribe(),
             join_timeout: self.join_timeout,
@@ -160,6 +165,18 @@ impl Builder {
         })
     }
 
+    fn allow_list(&self, local_addr: SocketAddr) -> IpAllowList {
+        #[cfg(feature = "crypto")]
+        let accepts_cleartext = !matches!(self.encryption, Some((_, EncryptionMode::Require)));
+        #[cfg(not(feature = "crypto"))]
+        let accepts_cleartext = true;
+        match &self.allow {
+            Some(networks) => IpAllowList::from_networks(networks),
+            None if self.transport.is_some() => IpAllowList::All,
+            None => IpAllowList::for_socket(local_addr, accepts_cleartext),
+        }
+    }
+
     fn new_node(
         &self,
         address: SocketAddr,
@@ -170,10 +187,11 @@ impl Builder {
         let id = self.id.unwrap_or_else(|| NodeId::from_random(random.next_u64()));
         let reads_icmp = icmp_errors::IS_SUPPORTED && self.transport.is_none();
         let icmp = if reads_icmp { ICMP_CAPABILITY } else { 0 };
+        let unix_seconds = u32::try_from(clock.unix_time().as_secs()).unwrap_or(u32::MAX);
         let identity = Identity::new(id, address)
             .with_metadata(&self.metadata)
             .with_capabilities(self.capabilities | icmp)
-            .with_incarnation(self.incarnation)
+            .with_epoch(unix_seconds.max(self.min_epoch))
             .with_grace_period(self.grace_period);
         let config = self.config.with_host_pings(self.config.host_pings && reads_icmp);
         let storage = Growable::new(self.max_members, MAX_METADATA_LEN);
@@ -181,9 +199,7 @@ impl Builder {
         let now = clock.now();
         let mut node = Node::new(identity, config, storage, secret, now)?;
         node.track_changes();
-        if let Some(predicate) = allow.predicate() {
-            node.set_address_filter(predicate);
-        }
+        node.set_address_filter(allow.predicate());
         #[cfg(feature = "crypto")]
         if let Some((keys, mode)) = self.encryption.clone() {
             let nonces = crate::random::new_nonce_params(clock.unix_time())

@@ -38,7 +38,8 @@ impl AdvertisedAddress {
         let wanted = normalize_address(advertise.unwrap_or(local));
         let port = if wanted.port() == 0 { local.port() } else { wanted.port() };
         let is_wildcard = wanted.ip().is_unspecified();
-        let ip = if is_wildcard { default_advertised_ip(wanted.ip(), &allow) } else { wanted.ip() };
+        let ip =
+            if is_wildcard { choose_ip(wanted.ip(), &host_ips(), &allow) } else { wanted.ip() };
         Self {
             address: SocketAddr::new(ip, port),
             is_configured: advertise.is_some() && !is_wildcard,
@@ -100,21 +101,26 @@ impl AdvertisedAddress {
     }
 }
 
-/// Returns the IP address to advertise before any peer is known. In order of preference, this is
-/// the source address of the default route, an interface address, or loopback.
-fn default_advertised_ip(unspecified: IpAddr, allow: &IpAllowList) -> IpAddr {
+/// Returns the IP address to advertise before any peer is known: the first of the host's addresses
+/// that is allowed, or else loopback. If the default filter rejects them all, the result is one of
+/// them, so that the start fails instead of leaving a member that no other host can reach.
+fn choose_ip(unspecified: IpAddr, host_ips: &[IpAddr], allow: &IpAllowList) -> IpAddr {
+    let is_v4 = unspecified.is_ipv4();
+    let loopback: IpAddr =
+        if is_v4 { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
+    let mut candidates = host_ips.iter().copied().filter(|ip| !is_v4 || ip.is_ipv4());
+    let rejected = candidates.clone().next().filter(|_| allow.is_socket_default());
+    candidates.find(|ip| allow.permits(SocketAddr::new(*ip, 0))).or(rejected).unwrap_or(loopback)
+}
+
+/// Returns the addresses of this host except loopback. The source addresses of the default routes
+/// come first.
+pub(super) fn host_ips() -> Vec<IpAddr> {
     // These addresses are reserved for documentation, so they are never on a local network.
     let external_v4 = SocketAddr::from((Ipv4Addr::new(198, 51, 100, 1), 9));
     let external_v6 = SocketAddr::from((Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1), 9));
-    let is_v4 = unspecified.is_ipv4();
-    let (external, loopback) = match is_v4 {
-        true => (&[external_v4][..], IpAddr::from(Ipv4Addr::LOCALHOST)),
-        false => (&[external_v4, external_v6][..], IpAddr::from(Ipv6Addr::LOCALHOST)),
-    };
-    let routed = external.iter().copied().filter_map(source_ip_for);
-    let interface_addresses = interface_ips().into_iter().filter(|ip| !is_v4 || ip.is_ipv4());
-    let mut candidates = routed.chain(interface_addresses);
-    candidates.find(|ip| allow.permits(SocketAddr::new(*ip, 0))).unwrap_or(loopback)
+    let routed = [external_v4, external_v6].into_iter().filter_map(source_ip_for);
+    routed.chain(interface_ips()).collect()
 }
 
 /// Returns the source address that this host uses for packets to `peer`, or `None` if there is no

@@ -2,36 +2,84 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ipnet::{IpNet, Ipv4Net};
 use swim_protocol::driver::AddressPredicate;
 
+use super::private_addresses::PrivateAddresses;
 use super::{Network, normalize_address};
 
 /// The prefix length of IPv4-mapped IPv6 addresses (RFC 4291, section 2.5.5.2).
 const IPV4_MAPPED_BITS: u8 = 96;
 
-/// The allowed networks. `None` allows all addresses.
+/// What to do about an address that the default filter rejects.
+pub(crate) const PUBLIC_ADDRESS_HINT: &str =
+    "require encryption with a key, or list the allowed networks explicitly";
+
+/// The addresses that this member may communicate with. Clones share their state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct IpAllowList(Option<Arc<[IpNet]>>);
+pub(crate) enum IpAllowList {
+    #[default]
+    All,
+    Networks(Arc<[IpNet]>),
+    /// Only private addresses while the member accepts cleartext, and all addresses otherwise.
+    PrivateIfCleartext(Arc<CleartextFilter>),
+}
+
+#[derive(Debug)]
+pub(crate) struct CleartextFilter {
+    accepts_cleartext: AtomicBool,
+    private: PrivateAddresses,
+}
 
 impl IpAllowList {
-    pub(crate) fn new(networks: Option<&[Network]>) -> Self {
-        Self(networks.map(|networks| networks.iter().map(|it| normalize_network(it.0)).collect()))
+    pub(crate) fn from_networks(networks: &[Network]) -> Self {
+        Self::Networks(networks.iter().map(|it| normalize_network(it.0)).collect())
+    }
+
+    /// Returns the default list for a UDP socket that is bound to `local`.
+    pub(crate) fn for_socket(local: SocketAddr, accepts_cleartext: bool) -> Self {
+        Self::PrivateIfCleartext(Arc::new(CleartextFilter {
+            accepts_cleartext: accepts_cleartext.into(),
+            private: PrivateAddresses::new(local.ip().to_canonical()),
+        }))
+    }
+
+    /// Returns `true` if the list is the default for a socket, so it rejects only public addresses.
+    pub(crate) fn is_socket_default(&self) -> bool {
+        matches!(self, Self::PrivateIfCleartext(_))
+    }
+
+    #[cfg(feature = "crypto")]
+    pub(crate) fn set_accepts_cleartext(&self, accepts_cleartext: bool) {
+        if let Self::PrivateIfCleartext(filter) = self {
+            filter.accepts_cleartext.store(accepts_cleartext, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns `true` if `address` is allowed only as long as encryption is required.
+    #[cfg(feature = "crypto")]
+    pub(crate) fn needs_encryption(&self, address: SocketAddr) -> bool {
+        matches!(self, Self::PrivateIfCleartext(filter) if !filter.private.contains(address.ip()))
     }
 
     /// Returns `true` if packets from and to `address` are allowed.
     pub(crate) fn permits(&self, address: SocketAddr) -> bool {
         let ip = normalize_address(address).ip();
-        self.0.as_ref().is_none_or(|networks| networks.iter().any(|network| network.contains(&ip)))
+        match self {
+            Self::All => true,
+            Self::Networks(networks) => networks.iter().any(|network| network.contains(&ip)),
+            Self::PrivateIfCleartext(filter) => {
+                !filter.accepts_cleartext.load(Ordering::Relaxed) || filter.private.contains(ip)
+            }
+        }
     }
 
-    /// Returns the allow list as a predicate that the protocol applies to advertised addresses, or
-    /// `None` if all addresses are allowed.
-    pub(crate) fn predicate(&self) -> Option<AddressPredicate<SocketAddr>> {
+    /// Returns the allow list as a predicate that the protocol applies to advertised addresses.
+    pub(crate) fn predicate(&self) -> AddressPredicate<SocketAddr> {
         let list = self.clone();
-        let permits = move |address: &SocketAddr| list.permits(*address);
-        self.0.is_some().then(|| AddressPredicate::from_closure(permits))
+        AddressPredicate::from_closure(move |address| list.permits(*address))
     }
 }
 
@@ -54,7 +102,7 @@ mod tests {
         let networks: Option<Vec<Network>> =
             networks.map(|list| list.iter().map(|text| text.parse().unwrap()).collect());
         let address = SocketAddr::new(ip.parse().unwrap(), 7_946);
-        IpAllowList::new(networks.as_deref()).permits(address)
+        networks.map_or(IpAllowList::All, |list| IpAllowList::from_networks(&list)).permits(address)
     }
 
     #[test]

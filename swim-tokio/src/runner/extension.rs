@@ -120,7 +120,7 @@ impl Runner {
     /// order in which they were added, and before the layers from the builder.
     ///
     /// The node exists by now, so a new [capability](Layer::capabilities) raises its incarnation.
-    /// If you save the incarnation, pass the extension's bits to
+    /// To announce it from the first packet, pass the extension's bits to
     /// [`Builder::capabilities`](crate::Builder::capabilities) instead.
     pub fn extend<E: Extension>(&mut self, mut extension: E) -> LayerHandle<E> {
         for member in self.shared.table.members() {

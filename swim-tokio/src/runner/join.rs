@@ -33,7 +33,7 @@ impl Runner {
     }
 
     fn add_seed(&mut self, seed: &Seed) -> Result<KeepRetryingFlag, JoinFailure> {
-        if !self.is_node_alive() {
+        if !self.is_node_alive() && self.node.id_holder().is_none() {
             return Err(JoinFailure::NotAlive);
         }
         seed.parse_target().map_err(JoinFailure::Malformed)?;
@@ -115,7 +115,8 @@ impl Runner {
 
     /// Publishes the status of the seeds to the handles, if it has changed.
     pub(crate) fn publish_seed_status(&mut self) {
-        let is_changed = self.seeds.refresh(|status| match &self.broadcasts {
+        let id_holder = self.node.id_holder().map(|holder| holder.address);
+        let is_changed = self.seeds.refresh(id_holder, |status| match &self.broadcasts {
             Some(open) if status.addresses == [open.address] => {
                 Some(discovery_status(&self.node, self.discovery_started_at?, self.clock.now()))
             }
@@ -126,17 +127,22 @@ impl Runner {
         }
         let seeds: Vec<_> = self.seeds.iter().cloned().collect();
         let previous = self.seed_status.send_replace(seeds.clone());
-        for seed in newly_unresponsive_seeds(&previous, seeds) {
-            self.publish_update(Update::SeedUnresponsive { seed });
+        for status in seeds {
+            let is_known =
+                |it: &SeedStatus| it.seed == status.seed && it.last_error == status.last_error;
+            if previous.iter().any(is_known) {
+                continue;
+            }
+            let seed = status.seed;
+            match status.last_error {
+                Some(JoinFailure::NoResponse) => {
+                    self.publish_update(Update::SeedUnresponsive { seed })
+                }
+                Some(JoinFailure::PublicAddress) => {
+                    self.publish_update(Update::PublicSeedSkipped { seed })
+                }
+                _ => {}
+            }
         }
     }
-}
-
-/// Returns the seeds that are unresponsive now but were not unresponsive in `previous`.
-fn newly_unresponsive_seeds(previous: &[SeedStatus], mut seeds: Vec<SeedStatus>) -> Vec<Seed> {
-    let is_unresponsive = |status: &SeedStatus| status.last_error == Some(JoinFailure::NoResponse);
-    let was_unresponsive =
-        |seed: &Seed| previous.iter().any(|it| it.seed == *seed && is_unresponsive(it));
-    seeds.retain(|status| is_unresponsive(status) && !was_unresponsive(&status.seed));
-    seeds.into_iter().map(|status| status.seed).collect()
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use swim_protocol::NodeId;
 
 use super::Runner;
-use crate::shared::{MemberInfo, Node, SharedMemberTable};
+use crate::shared::{IdHolder, LocalState, MemberInfo, Node, SharedMemberTable};
 
 impl Runner {
     /// Copies a member's state into the member table that `Swim` handles read, and returns the
@@ -35,9 +35,20 @@ impl Runner {
     pub(super) fn refresh_shared_local_state(&mut self) {
         self.shared.table.health_score.store(self.node.health_score(), Ordering::Relaxed);
         self.shared.table.is_isolated.store(self.node.is_isolated(), Ordering::Relaxed);
+        // Only `flush_node_output` can tell when the handles have all members.
+        let was_synchronized = self.local_state.borrow().is_synchronized;
+        self.publish_local_state(was_synchronized && self.node.is_synchronized());
         self.copy_member_if_changed(self.node.id());
         if let Some(id) = self.node.last_acked_member() {
             copy_rtt_to_shared_table(id, &self.node, &self.shared.table);
+        }
+    }
+
+    pub(super) fn publish_local_state(&self, is_synchronized: bool) {
+        let id_holder = self.node.id_holder().map(IdHolder::new);
+        let state = LocalState { lifecycle: self.node.lifecycle(), id_holder, is_synchronized };
+        if *self.local_state.borrow() != state {
+            self.local_state.send_replace(state);
         }
     }
 
@@ -77,13 +88,13 @@ mod tests {
     use crate::Builder;
 
     /// Makes `node` receive a packet in which member 1 reports itself alive at `incarnation`.
-    fn introduce(node: &mut Node, incarnation: u32) {
+    fn introduce(node: &mut Node, incarnation: u16) {
         let (id, address) = (NodeId::new(1), SocketAddr::from(([127, 0, 0, 1], 1)));
-        let incarnation = Incarnation::new(incarnation);
+        let incarnation = Incarnation::new(0, 7, incarnation);
         let header = Header { label: Label::new(""), sender: id, incarnation, period: 0 };
         let mut packet = [0; 128];
         let mut writer = PacketWriter::new(&mut packet, &header).unwrap();
-        assert!(writer.write_update(&Update::alive(id, NodeInfo::new(incarnation, 7, address))));
+        assert!(writer.write_update(&Update::alive(id, NodeInfo::new(incarnation, address))));
         let len = writer.finish();
         node.handle_datagram(address, &mut packet[..len], Instant::ZERO).unwrap();
     }

@@ -36,10 +36,7 @@ impl Runner {
         }
         // This comes last, so that a task that it wakes finds all members in the table.
         self.update_expects_seeds();
-        let is_synchronized = self.node.is_synchronized();
-        if *self.is_synchronized.borrow() != is_synchronized {
-            self.is_synchronized.send_replace(is_synchronized);
-        }
+        self.publish_local_state(self.node.is_synchronized());
     }
 
     /// Sends the packet in `send_buffer`. Returns `false` if the socket's send buffer is full.
@@ -109,8 +106,6 @@ fn log_update(update: &Update) {
         }
         Event::JoinRejected { .. }
         | Event::Conflict { .. }
-        | Event::MemberConflict { .. }
-        | Event::MemberUnreachable { .. }
         | Event::AddressUnreachable { .. }
         | Event::UnknownKey { .. }
         | Event::PacketsRejected { .. }

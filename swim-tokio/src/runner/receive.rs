@@ -1,12 +1,14 @@
 //! Receives datagrams and ICMP "port unreachable" errors, and passes them to the node.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use swim_protocol::driver::Discovery;
 use swim_protocol::{Instant, Layered};
 use tokio::task;
 
 use crate::network::{DatagramInfo, PortUnreachable};
+use crate::shared::Update;
 
 use super::Runner;
 use super::extension::Extension;
@@ -18,6 +20,8 @@ const BATCH_LEN: usize = 128;
 const MAX_DATAGRAMS_PER_ITERATION: usize = 64 * BATCH_LEN;
 /// The maximum number of ICMP errors to read per iteration of the event loop.
 const MAX_ICMP_ERRORS: usize = 128;
+/// The minimum interval between two reports of a packet from a public address.
+const DROP_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Runner {
     /// Reads all pending datagrams and ICMP errors, so that a probe does not time out when its ack
@@ -85,7 +89,7 @@ impl Runner {
 
     fn handle_datagram(&mut self, DatagramInfo { len, from, is_broadcast }: DatagramInfo) {
         if !self.shared.local.allow.permits(from) {
-            return self.shared.counters.lock().datagrams_denied += 1;
+            return self.record_denied_datagram(from);
         }
         let datagram = self.recv_buffer.get_mut(..len).unwrap_or_default();
         let is_discovery = Discovery::<SocketAddr>::is_discovery(datagram);
@@ -108,16 +112,26 @@ impl Runner {
             Layered::new(&mut self.node, &mut self.layers).handle_datagram(from, datagram, now);
         if let Ok(received) = &accepted {
             self.monitors.handle_packet(received, now);
-        }
-        if let Ok(sender) = accepted.map(|received| received.sender) {
-            self.update_address_for_peer(from, was_alone);
-            if let Some(advertised) = self.node.advertised_address(sender) {
+            // The sender may not be listed yet, but its challenge needs a route.
+            let listed = || self.node.member(received.sender)?.address;
+            if let Some(advertised) = received.advertised_address().or_else(listed) {
                 self.shared.local.routes.record_observed_source(advertised, from);
             }
+            self.update_address_for_peer(from, was_alone);
         }
         self.flush_node_output();
         // This comes after the membership events, because one may concern the sender of a frame.
         self.call_extensions(Extension::after_datagram);
+    }
+
+    fn record_denied_datagram(&mut self, from: SocketAddr) {
+        self.shared.counters.lock().datagrams_denied += 1;
+        let now = self.clock.now();
+        // Whoever has written an allow list expects packets to be dropped.
+        if self.shared.local.allow.is_socket_default() && now >= self.next_drop_report_at {
+            self.next_drop_report_at = now.saturating_add(DROP_REPORT_INTERVAL);
+            self.publish_update(Update::PublicPacketDropped { from });
+        }
     }
 
     /// Drains the ICMP error queue and returns the "port unreachable" errors.

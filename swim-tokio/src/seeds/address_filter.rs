@@ -25,7 +25,7 @@ impl SeedAddressFilter {
         &self,
         found: Vec<SocketAddr>,
     ) -> Result<Vec<SocketAddr>, JoinFailure> {
-        use JoinFailure::{LocalAddress, NotAllowed, Unresolved};
+        use JoinFailure::{LocalAddress, Unresolved};
         let advertised = |address| self.routes.strip_scope_id(normalize_address(address));
         let mut addresses = found.into_iter().map(advertised).collect();
         let is_real = |it: &SocketAddr| it.port() != 0 && !it.ip().is_unspecified();
@@ -36,7 +36,7 @@ impl SeedAddressFilter {
             Unresolved(ResolveError::AddressFamilyMismatch),
         )?;
         retain_or_fail(&mut addresses, |it| !self.matches_local_address(*it), LocalAddress)?;
-        retain_or_fail(&mut addresses, |it| self.allow.permits(*it), NotAllowed)?;
+        retain_or_fail(&mut addresses, |it| self.allow.permits(*it), self.denial())?;
         Ok(addresses.into_iter().collect())
     }
 
@@ -46,9 +46,17 @@ impl SeedAddressFilter {
             return Err(JoinFailure::Unresolved(ResolveError::AddressFamilyMismatch));
         }
         if !self.allow.permits(address) {
-            return Err(JoinFailure::NotAllowed);
+            return Err(self.denial());
         }
         Ok(())
+    }
+
+    /// Returns the failure for a seed that the allow list rejects.
+    fn denial(&self) -> JoinFailure {
+        match self.allow.is_socket_default() {
+            true => JoinFailure::PublicAddress,
+            false => JoinFailure::NotAllowed,
+        }
     }
 
     /// Returns `true` if a seed address refers to this member.

@@ -9,7 +9,7 @@ use swim_protocol::encryption::KeyId;
 use swim_protocol::{NodeId, RejectReason};
 use thiserror::Error;
 
-use crate::network::DiscoveryError;
+use crate::network::{DiscoveryError, PUBLIC_ADDRESS_HINT};
 
 use super::{ResolveError, Seed, SeedError, SeedStatus};
 
@@ -74,6 +74,18 @@ pub enum JoinFailure {
     /// later, but an IP address is not retried.
     #[error("outside the allowed networks")]
     NotAllowed,
+    /// The seed has only public addresses, which are not [allowed](crate::Builder::allow) by
+    /// default while this member accepts cleartext. A host name is resolved again later, but an IP
+    /// address is not retried.
+    #[error("its address is public, and cleartext is accepted; {PUBLIC_ADDRESS_HINT}")]
+    PublicAddress,
+    /// Another process has this member's ID. This member joins once that process is gone. See
+    /// [`Swim::id_holder`](crate::Swim::id_holder).
+    #[error("the node at {other_address} has this member's ID; stop it, or use another name")]
+    IdLost {
+        /// The address of the conflicting node.
+        other_address: SocketAddr,
+    },
     /// The string is not a valid seed address. The seed is not retried.
     #[error(transparent)]
     Malformed(SeedError),
@@ -83,9 +95,9 @@ pub enum JoinFailure {
     /// The limit on the number of seeds has been reached. The seed is not retried.
     #[error("too many seeds at once")]
     TooManySeeds,
-    /// This member has left the cluster or lost its ID, so no seed is contacted. Call
+    /// This member has left the cluster, so no seed is contacted. Call
     /// [`Swim::rejoin`](crate::Swim::rejoin) first.
-    #[error("this member has left its cluster, or lost its ID")]
+    #[error("this member has left its cluster")]
     NotAlive,
     /// The member has shut down, so no seed is contacted.
     #[error("this member has stopped")]

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use swim_protocol::error::{InitError, MetadataTooLong, TagsError};
 use thiserror::Error;
 
+use crate::network::PUBLIC_ADDRESS_HINT;
 use crate::seeds::{JoinFailure, Seed};
 
 /// The error returned when a member cannot be started. No socket is left open.
@@ -56,6 +57,16 @@ pub enum BindError {
     /// members with the same list would ignore it.
     #[error("the allowed networks do not include this member's address, {advertised}")]
     NotAllowed {
+        /// The address that this member would advertise.
+        advertised: SocketAddr,
+    },
+    /// The member accepts cleartext and would advertise a public address, which is not
+    /// [allowed](crate::Builder::allow) by default.
+    #[error(
+        "this member's address, {advertised}, is public, and cleartext is accepted; \
+         use a private or loopback address, {PUBLIC_ADDRESS_HINT}"
+    )]
+    PublicAddress {
         /// The address that this member would advertise.
         advertised: SocketAddr,
     },

@@ -21,6 +21,37 @@ pub enum SetKeysError {
     /// The system's random number generator failed.
     #[error("the system's random number generator failed: {0}")]
     NoRandomness(std::io::ErrorKind),
+    /// The mode accepts cleartext, and this member advertises a public address, which is then not
+    /// [allowed](crate::Builder::allow) by default.
+    #[error(
+        "this member's address, {advertised}, is public, so it cannot accept cleartext; {hint}",
+        hint = crate::network::PUBLIC_ADDRESS_HINT
+    )]
+    PublicAddress {
+        /// The address that this member advertises.
+        advertised: SocketAddr,
+    },
+}
+
+/// The error returned when this member cannot expect to receive the member list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum SyncError {
+    /// Another process has this member's ID, and [is staying](crate::IdHolder::is_staying).
+    #[error("the node at {other_address} has this member's ID; stop it, or use another name")]
+    IdLost {
+        /// The address of the conflicting node.
+        other_address: SocketAddr,
+    },
+    /// This member has stopped.
+    #[error("this member has stopped")]
+    Closed,
+}
+
+impl From<Closed> for SyncError {
+    fn from(Closed: Closed) -> Self {
+        Self::Closed
+    }
 }
 
 /// The error returned when the cluster could not be informed that this member is leaving.

@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 
 use swim_protocol::{DisplayName, Event};
 
-use crate::seeds::Seed;
+use crate::network::PUBLIC_ADDRESS_HINT;
+use crate::seeds::{JoinFailure, Seed};
 
 use super::MemberInfo;
 
-/// A membership event, or a notification about an unresponsive seed or missed events.
+/// A membership event, or a notification about a seed, dropped packets or missed events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Update {
@@ -27,6 +28,19 @@ pub enum Update {
     SeedUnresponsive {
         /// The seed.
         seed: Seed,
+    },
+    /// The host name of a seed has only public addresses, which are not
+    /// [allowed](crate::Builder::allow) by default while this member accepts cleartext.
+    PublicSeedSkipped {
+        /// The seed.
+        seed: Seed,
+    },
+    /// A packet from a public address was dropped, because this member accepts cleartext and has no
+    /// [allow list](crate::Builder::allow). This update is reported at most once a minute, and
+    /// [`datagrams_denied`](crate::diagnostics::SocketStats::datagrams_denied) counts all packets.
+    PublicPacketDropped {
+        /// The source address of the packet.
+        from: SocketAddr,
     },
     /// The subscriber fell behind, and its oldest events were dropped. The events that follow are
     /// either newer than the `members` snapshot or already reflected in it.
@@ -47,6 +61,14 @@ impl fmt::Display for Update {
                 event.describe(DisplayName::unnamed(event.member().unwrap_or_default())).fmt(f)
             }
             Self::SeedUnresponsive { seed } => write!(f, "seed {seed} is not responding"),
+            Self::PublicSeedSkipped { seed } => {
+                write!(f, "seed {seed} is skipped: {}", JoinFailure::PublicAddress)
+            }
+            Self::PublicPacketDropped { from } => write!(
+                f,
+                "dropped a packet from the public address {from}, because cleartext is accepted; \
+                 if that is a member, {PUBLIC_ADDRESS_HINT}"
+            ),
             Self::Lagged { missed, members } => {
                 write!(f, "{missed} events were missed; {} members are known", members.len())
             }
