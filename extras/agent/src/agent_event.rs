@@ -3,15 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swim_cluster::Status;
 use swim_cluster::encryption::EncryptionMode;
-
-/// An agent that has lost its name exits once the winner has responded for this long. Until then,
-/// the winner may be a predecessor that is about to leave.
-pub const NAME_WAIT: Duration = Duration::from_secs(30);
 
 /// A timestamped event: one line of the output of `swim agent --json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +58,9 @@ pub enum AgentEvent {
     SeedHairpin { seed: String },
     /// The agent does not use this seed.
     SeedSkipped { seed: String, reason: String },
+    /// A packet from a public address was dropped, because the agent accepts cleartext and has no
+    /// `--allow`. Reported at most once a minute.
+    PublicPacketDropped { from: SocketAddr },
     /// A member joined, either for the first time or after it had died or left.
     MemberJoined(MemberRecord),
     /// A member is suspected of having failed.

@@ -34,6 +34,11 @@ pub fn to_agent_events(update: &Update) -> Vec<AgentEvent> {
         Update::SeedUnresponsive { seed } => {
             vec![AgentEvent::SeedUnresponsive { seed: seed.to_string() }]
         }
+        // `StatusPoller` reports this, like the other failures of seeds.
+        Update::PublicSeedSkipped { .. } => Vec::new(),
+        Update::PublicPacketDropped { from } => {
+            vec![AgentEvent::PublicPacketDropped { from: *from }]
+        }
         Update::Lagged { missed, members } => {
             let known = members.iter().map(|member| AgentEvent::MemberKnown {
                 status: member.status,

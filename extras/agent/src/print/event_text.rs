@@ -16,11 +16,15 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
-use swim_cluster::{Incarnation, Status};
 use swim_cluster::encryption::EncryptionMode;
+use swim_cluster::{IdHolder, Incarnation, Status};
 
-use crate::agent_event::{AgentEvent, MemberRecord, NAME_WAIT};
+use crate::agent_event::{AgentEvent, MemberRecord};
 use crate::terminal::needs_escaping;
+
+/// What to do about a public address, which an agent that accepts cleartext rejects by default.
+pub const PUBLIC_ADDRESS_ADVICE: &str =
+    "use --key-file with --encryption require, or list the cluster's networks with --allow";
 
 /// Formats an event without its timestamp, as in `+ db-2  10.0.0.2:7946  joined`.
 pub fn format_event(event: &AgentEvent) -> String {
@@ -111,7 +115,7 @@ fn format_address_event(event: &AgentEvent) -> Option<String> {
             "! name conflict: the node at {other_address} has this agent's name (names are \
              case-insensitive). This agent serves nothing until that node is gone, and exits if \
              the node keeps responding for {} s",
-            NAME_WAIT.as_secs()
+            IdHolder::MAX_HANDOVER.as_secs()
         ),
         AgentEvent::NameRegained { other_address } => {
             format!("= the node at {other_address} is gone; this agent has its name and rejoins")
@@ -122,6 +126,10 @@ fn format_address_event(event: &AgentEvent) -> Option<String> {
              forwarding is already set up, a stale NAT entry still sends packets to a previous \
              process: run `conntrack -D -p udp --dport {}` on the forwarding host",
             advertised.port()
+        ),
+        AgentEvent::PublicPacketDropped { from } => format!(
+            "! dropped a packet from the public address {from}, because this agent accepts \
+             cleartext. If that is a member, {PUBLIC_ADDRESS_ADVICE}"
         ),
         AgentEvent::AddressChanged { address, previous } => {
             format!("= advertising {address} instead of {previous}")

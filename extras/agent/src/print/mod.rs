@@ -17,7 +17,7 @@ pub use event_conversion::{
     payload_to_string, to_agent_events, to_member_record,
 };
 pub use event_text::{
-    escape_unprintable, format_event, quote_if_needed, status_suffix,
+    PUBLIC_ADDRESS_ADVICE, escape_unprintable, format_event, quote_if_needed, status_suffix,
 };
 
 /// The output format of events.

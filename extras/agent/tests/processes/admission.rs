@@ -10,9 +10,7 @@ use simple_dns::{RCODE, TYPE};
 
 use crate::consul::{Api, HttpResponse};
 use crate::discovery::query_dns;
-use crate::launch::{
-    free_address, json_lines, member_address, wait, wait_for_value, wait_until,
-};
+use crate::launch::{free_address, json_lines, member_address, wait, wait_for_value, wait_until};
 use crate::machine::{Machine, next};
 
 /// The `NAME ADDRESS` of each member that `agent` lists as alive, sorted by name.
@@ -191,6 +189,15 @@ fn eight_agents_that_swap_addresses_find_each_other_through_a_seed() {
         }
         (0..AGENTS).for_each(|index| machine.kill(shift * AGENTS + index));
     }
+}
+
+#[test]
+fn without_a_key_a_public_address_needs_an_allow_list() {
+    let mut machine = Machine::new("public-address");
+    let agent = ["agent", "--bind", "127.0.0.1:0", "--advertise", "1.1.1.1"];
+    let reason = machine.failure(&agent, 1);
+    assert!(reason.contains("--key-file") && reason.contains("--allow"), "{reason}");
+    machine.start("a", &["--advertise", "1.1.1.1", "--allow", "1.1.1.0/24"]);
 }
 
 #[test]

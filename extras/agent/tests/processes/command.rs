@@ -189,7 +189,10 @@ fn an_agent_that_was_declared_dead_reports_its_refutation() {
     a.wait_for("member_dead");
     assert!(signal("-CONT"));
     let refuted = b.wait_for("refuted");
-    assert_eq!((&refuted["epoch"], &refuted["generation"]), (&joined["epoch"], &joined["generation"]));
+    assert_eq!(
+        (&refuted["epoch"], &refuted["generation"]),
+        (&joined["epoch"], &joined["generation"])
+    );
     assert!(refuted["incarnation"].as_u64() > joined["incarnation"].as_u64());
     for agent in [&mut a, &mut b] {
         agent.close_stdin();

@@ -35,46 +35,44 @@ fn a_killed_agent_leaves_a_complete_state_file() {
     fs::write(&file, earlier_state(silent.local_addr().unwrap())).unwrap();
 
     let kills = std::env::var("SWIM_KILLS").ok().and_then(|kills| kills.parse().ok());
-    let (mut incarnation, mut halfway, mut writes) = (0, 0, 0);
+    let (mut epoch, mut halfway, mut writes) = (0, 0, 0);
     for kill in 0..kills.unwrap_or(KILLS) {
         let (mut agent, address) = start(&directory);
-        let started_at = incarnation_in(&file);
-        assert!(started_at > incarnation, "kill {kill}: each run starts with a higher incarnation");
+        let started_at = epoch_in(&file);
+        assert!(started_at > epoch, "kill {kill}: each run starts with a later epoch");
         suspect(address, started_at, Duration::from_millis(5 + kill as u64 * 7 % 50));
         // On a busy disk, no write completes in that time, so the first run gets as long as it
         // needs.
         let deadline = Instant::now() + TIMEOUT;
-        while kill == 0 && incarnation_in(&file) == started_at && Instant::now() < deadline {
+        while kill == 0 && epoch_in(&file) == started_at && Instant::now() < deadline {
             suspect(address, started_at, Duration::from_millis(20));
         }
         agent.kill().unwrap();
         wait(&mut agent);
-        incarnation = incarnation_in(&file);
-        writes += u32::from(incarnation > started_at);
+        epoch = epoch_in(&file);
+        writes += u32::from(epoch > started_at);
         halfway += usize::from(file.with_extension("state.new").exists());
         assert!(!file.with_extension("state.damaged").exists(), "kill {kill}");
     }
-    println!(
-        "{writes} runs wrote the file, {halfway} ended during a write; incarnation {incarnation}"
-    );
+    println!("{writes} runs wrote the file, {halfway} ended during a write; epoch {epoch}");
     assert!(writes > 0, "no run has written the file");
 }
 
 fn earlier_state(address: SocketAddr) -> String {
-    let mut text = "swim-data 1\nincarnation 1\ngrace_period_us 0\n".to_owned();
+    let mut text = "swim-data 1\nepoch 1\ngrace_period_us 0\n".to_owned();
     (1..=SAVED_MEMBERS).for_each(|id| text += &format!("member {id:x} {address}\n"));
     let checksum = crc32fast::hash(text.as_bytes());
     format!("{text}crc32 {checksum:08x}\n")
 }
 
-/// The incarnation in a complete file.
-fn incarnation_in(file: &Path) -> u32 {
+/// The epoch in a complete file.
+fn epoch_in(file: &Path) -> u32 {
     let text = fs::read_to_string(file).unwrap();
     let (checked, checksum) = text.split_at(text.rfind("crc32 ").expect("a complete file"));
     assert_eq!(checksum, format!("crc32 {:08x}\n", crc32fast::hash(checked.as_bytes())));
     assert_eq!(checked.matches("\nmember ").count() as u64, SAVED_MEMBERS);
-    let incarnation = checked.lines().find_map(|line| line.strip_prefix("incarnation "));
-    incarnation.unwrap().parse().unwrap()
+    let epoch = checked.lines().find_map(|line| line.strip_prefix("epoch "));
+    epoch.unwrap().parse().unwrap()
 }
 
 /// Starts an agent that writes each change immediately.
@@ -103,16 +101,16 @@ fn start(directory: &Path) -> (Child, SocketAddr) {
     (process, listening["address"].as_str().unwrap().parse().unwrap())
 }
 
-/// Suspects the agent repeatedly, so that it raises its incarnation.
+/// Suspects the agent repeatedly, so that it raises its epoch.
 fn suspect(agent: SocketAddr, first: u32, duration: Duration) {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let started = Instant::now();
     let mut buffer = [0; 1_400];
-    for incarnation in first.. {
+    for epoch in first.. {
         let (label, sender) = (Label::default(), NodeId::new(0x99));
-        let header = Header { label, sender, incarnation: Incarnation::new(0), period: 0 };
+        let header = Header { label, sender, incarnation: Incarnation::default(), period: 0 };
         let mut writer = PacketWriter::new(&mut buffer, &header).unwrap();
-        let state = MemberState::new(Incarnation::new(incarnation), Status::Suspect);
+        let state = MemberState::new(Incarnation::new(epoch, u16::MAX, u16::MAX), Status::Suspect);
         assert!(
             writer.write_update(&Update::<SocketAddr>::from_state(NodeId::from_name(NAME), state))
         );

@@ -107,7 +107,8 @@ impl Agent {
     #[cfg(unix)]
     pub fn wait_for_name_loss(&mut self) {
         loop {
-            let line: Value = serde_json::from_str(&self.lines.recv_timeout(TIMEOUT).unwrap()).unwrap();
+            let line: Value =
+                serde_json::from_str(&self.lines.recv_timeout(TIMEOUT).unwrap()).unwrap();
             if line["event"] == "conflict" && line["won"] == false {
                 return;
             }

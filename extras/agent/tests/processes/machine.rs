@@ -63,7 +63,12 @@ impl Machine {
     }
 
     /// Like [`Self::start_and_read`], at a given address.
-    pub fn start_on(&mut self, bind: &str, name: &str, args: &[&str]) -> (String, Receiver<String>) {
+    pub fn start_on(
+        &mut self,
+        bind: &str,
+        name: &str,
+        args: &[&str],
+    ) -> (String, Receiver<String>) {
         let agent = ["agent", "--json", "--profile", "local", "--bind", bind, "--name"];
         let mut process = self.command(&agent).arg(name).args(args).spawn().unwrap();
         let lines = lines_of(BufReader::new(process.stdout.take().unwrap()));

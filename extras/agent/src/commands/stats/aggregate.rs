@@ -160,7 +160,8 @@ fn merge_incidents(reports: &[AgentStatsReport]) -> BTreeMap<IncidentKey, Merged
     for (agent, report) in reports.iter().enumerate() {
         for incident in &report.response.incidents {
             let id = DisplayName::parse_id(&incident.member);
-            let key = (id, Incarnation::new(incident.epoch, incident.generation, incident.incarnation));
+            let key =
+                (id, Incarnation::new(incident.epoch, incident.generation, incident.incarnation));
             let merged = incidents.entry(key).or_default();
             merged.member = &incident.member;
             merged

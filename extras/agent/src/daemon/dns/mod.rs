@@ -90,7 +90,8 @@ impl BoundServer {
     /// seeds.
     pub async fn serve(self, catalog: Catalog, feed: EventFeed, max_connections: usize) {
         // Wait for the initial sync. Meanwhile, queries queue up in the socket buffers.
-        let _ = timeout(INITIAL_SYNC_TIMEOUT, feed.until_name_lost(feed.wait_catalog_ready())).await;
+        let _ =
+            timeout(INITIAL_SYNC_TIMEOUT, feed.until_name_lost(feed.wait_catalog_ready())).await;
         let mut names = ZoneResolver::new(catalog, feed);
         let lookup: LookupFn = Box::new(move |name| names.lookup(name));
         let zone = Arc::new(Mutex::new(Zone::new(self.domains, self.max_addresses, lookup)));

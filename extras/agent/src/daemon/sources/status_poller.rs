@@ -15,6 +15,7 @@ use super::new_poll_interval;
 use crate::agent_event::AgentEvent;
 use crate::daemon::feed::EventFeed;
 use crate::daemon::handlers::reap_orphans;
+use crate::print::PUBLIC_ADDRESS_ADVICE;
 
 /// Detects changes by comparing the node's status with the last reported status.
 pub struct StatusPoller {
@@ -137,7 +138,14 @@ fn seed_failure_event(seed: &Seed, error: &JoinFailure) -> Option<AgentEvent> {
         | JoinFailure::UnknownKey(_)
         | JoinFailure::PacketsRejected(_)
         | JoinFailure::AddressUnreachable { .. }
+        | JoinFailure::IdLost { .. }
         | JoinFailure::NoResponse => None,
+        JoinFailure::PublicAddress => Some(AgentEvent::SeedSkipped {
+            seed,
+            reason: format!(
+                "its address is public, and this agent accepts cleartext; {PUBLIC_ADDRESS_ADVICE}"
+            ),
+        }),
         JoinFailure::LocalAddress => Some(AgentEvent::SeedIsSelf { seed }),
         JoinFailure::Hairpin => Some(AgentEvent::SeedHairpin { seed }),
         JoinFailure::BoundToLoopback(_) => Some(AgentEvent::SeedSendFailed {

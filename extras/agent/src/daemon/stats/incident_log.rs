@@ -81,8 +81,7 @@ impl IncidentLog {
     /// Finds or creates the record for the current incarnation of `member`.
     fn find_or_insert(&mut self, member: &MemberInfo) -> &mut IncidentRecord {
         let key = (member.id, member.incarnation);
-        let known =
-            self.records.iter().rposition(|it| (it.id, it.incarnation) == key);
+        let known = self.records.iter().rposition(|it| (it.id, it.incarnation) == key);
         if let Some(index) = known {
             return &mut self.records[index];
         }
@@ -130,9 +129,7 @@ impl IncidentRecord {
         let is_newer = member.incarnation > self.incarnation;
         match member.status {
             Status::Left => IncidentOutcome::Left,
-            Status::Alive | Status::Suspect if !is_same_process => {
-                IncidentOutcome::Restarted
-            }
+            Status::Alive | Status::Suspect if !is_same_process => IncidentOutcome::Restarted,
             Status::Alive | Status::Suspect if is_newer => IncidentOutcome::Refuted,
             Status::Alive | Status::Suspect | Status::Dead => IncidentOutcome::Open,
         }

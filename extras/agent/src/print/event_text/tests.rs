@@ -162,7 +162,13 @@ fn seed_errors_and_refutations_are_one_line() {
         "! seed 127.0.0.1:9999: cannot resolve: no such host; retrying"
     );
     let by = vec!["db-2".to_owned(), "db 3".to_owned()];
-    let refuted = AgentEvent::Refuted { epoch: 8, generation: 0x3c1, incarnation: 3, claimed: Status::Suspect, by };
+    let refuted = AgentEvent::Refuted {
+        epoch: 8,
+        generation: 0x3c1,
+        incarnation: 3,
+        claimed: Status::Suspect,
+        by,
+    };
     assert_eq!(
         format_event(&refuted),
         "! db-2, \"db 3\" reported this agent as failed; refuted (incarnation 8.03c1.3)"
