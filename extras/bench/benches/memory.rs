@@ -76,10 +76,10 @@ fn print_type_size<T>(name: &str) {
 fn report_churn_allocations() {
     const MEMBERS: u32 = 1_000;
     let mut bench = BenchNode::with_settled_members(MEMBERS, 0);
-    let fresh = [1, 2, 3].map(|incarnation| {
+    let fresh = [1, 2, 3].map(|number| {
         bench.count_allocations(|bench| {
             split_into_batches(1..MEMBERS).for_each(|batch| {
-                bench.receive_alive(batch, incarnation);
+                bench.receive_alive(batch, number);
                 bench.drain_pending_gossip();
             });
         })
@@ -119,13 +119,8 @@ impl BenchNode {
     /// Creates a node that knows `members` members and has no updates left to gossip.
     fn with_settled_members(members: u32, metadata_len: usize) -> Self {
         let identity = Identity::new(id(0), address(0));
-        let (config, storage) = (
-            Config::lan().with_tuning(|tuning| tuning.max_new_members_per_second = u16::MAX),
-            Growable::default(),
-        );
-        let mut node = Node::new(identity, config, storage, 1, Instant::ZERO)
+        let node = Node::new(identity, Config::lan(), Growable::default(), 1, Instant::ZERO)
             .expect("the configuration is valid");
-        node.trust_unverified_addresses(true);
         let metadata = vec![7; metadata_len];
         let mut bench = Self { node, now: Instant::ZERO, metadata, buffer: [0; DATAGRAM_LEN] };
         split_into_batches(1..members).for_each(|batch| {
@@ -136,14 +131,14 @@ impl BenchNode {
         bench
     }
 
-    fn receive_alive(&mut self, members: Range<u32>, incarnation: u32) {
-        let incarnation = Incarnation::new(incarnation);
+    fn receive_alive(&mut self, members: Range<u32>, number: u16) {
+        let incarnation = incarnation(number);
         let metadata = std::mem::take(&mut self.metadata);
         self.receive_updates(members, |member| {
             let (address, metadata) = (address(member), &metadata[..]);
             Update::alive(
                 id(member),
-                NodeInfo { metadata, ..NodeInfo::new(incarnation, 1, address) },
+                NodeInfo { metadata, ..NodeInfo::new(incarnation, address) },
             )
         });
         self.metadata = metadata;
@@ -151,7 +146,7 @@ impl BenchNode {
 
     fn receive_left(&mut self, members: Range<u32>) {
         self.receive_updates(members, |member| {
-            Update::from_state(id(member), MemberState::new(Incarnation::new(3), Status::Left))
+            Update::from_state(id(member), MemberState::new(incarnation(3), Status::Left))
         });
     }
 
@@ -160,7 +155,7 @@ impl BenchNode {
         mut members: Range<u32>,
         update: impl Fn(u32) -> Update<'u, SocketAddrV4>,
     ) {
-        let header = header(id(u32::MAX), Incarnation::new(0));
+        let header = header(id(u32::MAX), incarnation(0));
         while !members.is_empty() {
             let mut writer = PacketWriter::new(&mut self.buffer, &header).expect("the header fits");
             while members.start < members.end && writer.write_update(&update(members.start)) {
@@ -211,6 +206,11 @@ impl BenchNode {
         work(self);
         ALLOCATOR.allocations() - before
     }
+}
+
+/// Returns an incarnation whose epoch is a Unix time, like that of a server.
+fn incarnation(number: u16) -> Incarnation {
+    Incarnation::new(1_800_000_000, 1, number)
 }
 
 fn header(sender: NodeId, incarnation: Incarnation) -> Header {

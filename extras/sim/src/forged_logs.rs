@@ -47,7 +47,7 @@ fn forged_layer_packet(
         return forger.build_packet(local, None, fakes);
     }
     let mut packet = vec![0; forger.max_len];
-    let label = ReceiverBinding::new(to.id, to.generation).xor_into_label(forger.label);
+    let label = ReceiverBinding::new(to.id, to.incarnation.generation()).xor_into_label(forger.label);
     let header = Header { label, sender: sender.id, incarnation: sender.incarnation, period: 0 };
     let Some(writer) = PacketWriter::new(&mut packet, &header) else { return Vec::new() };
     let mut writer = writer.bind_to_generation(0);
@@ -70,7 +70,7 @@ fn fake_layered_member_update(
 ) -> Update<'static, SimAddress> {
     let address = if forger.rng.below(2) == 0 { local_address } else { forger.unused_address() };
     let fake = forger.fake_member(address);
-    let info = NodeInfo::new(fake.incarnation, fake.generation, address);
+    let info = NodeInfo::new(fake.incarnation, address);
     Update::alive(fake.id, NodeInfo { capabilities: 3, ..info })
 }
 
@@ -83,7 +83,7 @@ fn write_forged_frame(
 ) -> bool {
     let log_kind = forger.rng.below(4) as u8;
     let layer = if log_kind == STATE_LOG_KIND { STATE_KIND_OFFSET } else { 0 };
-    let log: WireLogId = (owner.id, owner.generation.to_le_bytes(), log_kind);
+    let log: WireLogId = (owner.id, owner.incarnation.generation().to_le_bytes(), log_kind);
     let (first, end) = (random_log_position(forger), random_log_position(forger));
     let (cookie, number) = (random_bytes::<4>(forger), random_bytes::<2>(forger));
     let reply = (number, cookie);

@@ -64,6 +64,11 @@ impl BootstrapTimer {
         }
     }
 
+    /// Starts all timers again.
+    pub(crate) fn restart(&mut self, now: Instant) {
+        *self = Self { saved_members: core::mem::take(&mut self.saved_members), ..Self::new(now) };
+    }
+
     pub(crate) fn is_due(
         &mut self,
         seeds: SeedCount,

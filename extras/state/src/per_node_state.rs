@@ -565,6 +565,12 @@ impl State {
         }
     }
 
+    /// Makes the node unsynchronized, like a process that has just started.
+    pub(crate) fn restart_initial_sync(&mut self, now: Instant) {
+        self.messages.restart_initial_sync(now);
+        self.bootstrap.restart(now);
+    }
+
     /// Makes the next timeout look for the entries of processes that are gone.
     pub(crate) const fn schedule_sweep(&mut self) {
         self.sweep_at = Instant::ZERO;

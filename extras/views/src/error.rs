@@ -61,8 +61,8 @@ pub enum BootstrapError {
     /// The member has not been able to save its state to disk.
     #[error("this member cannot save its votes; check its disk, and try again")]
     DiskUnavailable,
-    /// The member is leaving, or has left.
-    #[error("this member is leaving the cluster; bootstrap on another one")]
+    /// The member is leaving, has left or has lost its ID.
+    #[error("this member is leaving the cluster or has lost its ID; bootstrap on another one")]
     Leaving,
 }
 

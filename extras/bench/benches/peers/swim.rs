@@ -14,8 +14,7 @@ use swim_protocol::{
 
 use super::{Datagram, LibraryAdapter, MAX_DATAGRAM_LEN, address, local_address};
 
-/// The number of members added per `LOADING_INTERVAL`. This is the most that the rate limit on new
-/// members allows.
+/// The number of members added per `LOADING_INTERVAL`. Their updates must fit in one datagram.
 const LOADING_BATCH_SIZE: usize = 50;
 const LOADING_INTERVAL: Duration = Duration::from_millis(1);
 const GOSSIP_INTERVAL: Duration = Config::lan().gossip_interval;
@@ -33,10 +32,7 @@ impl SwimAdapter {
     pub fn new(members: usize) -> Self {
         let identity = Identity::new(id(usize::MAX), local_address());
         let storage = Growable::new(members + 1, 0);
-        let config =
-            Config::lan().with_tuning(|tuning| tuning.max_new_members_per_second = u16::MAX);
-        let mut node = Node::new(identity, config, storage, 1, Instant::ZERO).expect("a node");
-        node.trust_unverified_addresses(true);
+        let node = Node::new(identity, Config::lan(), storage, 1, Instant::ZERO).expect("a node");
         let buffer = [0; MAX_DATAGRAM_LEN];
         let mut swim = Self { node, now: Instant::ZERO, received: buffer, buffer, sent: None };
         let all: Vec<_> = (0..members).map(|member| (member, 0)).collect();
@@ -131,6 +127,11 @@ fn id(member: usize) -> NodeId {
     NodeId::from_random((member as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
+/// Returns an incarnation in epoch 0, because 50 updates with a Unix time exceed a datagram.
+fn incarnation(number: u16) -> Incarnation {
+    Incarnation::new(0, 0, number)
+}
+
 fn encode_datagram(
     (sender, from): (NodeId, SocketAddr),
     message: &Message<SocketAddr>,
@@ -138,12 +139,11 @@ fn encode_datagram(
 ) -> Datagram {
     let mut bytes = vec![0; MAX_DATAGRAM_LEN];
     let header =
-        Header { label: Label::default(), sender, incarnation: Incarnation::new(0), period: 0 };
+        Header { label: Label::default(), sender, incarnation: incarnation(0), period: 0 };
     let mut writer = PacketWriter::new(&mut bytes, &header).expect("the header fits");
     assert!(writer.write_message(message));
-    for &(member, incarnation) in updates {
-        let incarnation = Incarnation::new(incarnation.into());
-        let info = NodeInfo::new(incarnation, 0, address(member));
+    for &(member, number) in updates {
+        let info = NodeInfo::new(incarnation(number), address(member));
         assert!(writer.write_update(&Update::alive(id(member), info)), "too many updates");
     }
     let len = writer.finish();

@@ -61,10 +61,10 @@ impl LoadedStateFile {
         Ok(Some(Self { path, contents }))
     }
 
-    /// Continues the incarnation and the grace period of the previous run, if they were saved.
+    /// Starts in a later epoch than the previous run and with its grace period, if they were saved.
     pub(crate) fn resume(&self, builder: swim_tokio::Builder) -> swim_tokio::Builder {
         let Some(Ok(SavedState { local, .. })) = &self.contents else { return builder };
-        builder.resume(local.incarnation, local.grace_period)
+        builder.resume(local.epoch, local.grace_period)
     }
 }
 
@@ -317,7 +317,7 @@ impl DataDirWriter {
 
 fn capture_local_state(node: &Node, was_synchronized: bool) -> SavedLocalState {
     SavedLocalState {
-        incarnation: node.incarnation(),
+        epoch: node.incarnation().epoch(),
         grace_period: node.grace_period(),
         address: Some(node.address()),
         was_synchronized,

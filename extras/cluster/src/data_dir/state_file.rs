@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use swim_protocol::{Incarnation, NodeId};
+use swim_protocol::NodeId;
 
 use crate::disk::data_error::DataError;
 use crate::disk::private_file;
@@ -62,7 +62,8 @@ pub(crate) enum SavedMemberStatus {
 /// The saved state of the local node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SavedLocalState {
-    pub incarnation: Incarnation,
+    /// The [epoch](swim_protocol::Incarnation::epoch) that the local node has reached.
+    pub epoch: u32,
     pub grace_period: Duration,
     /// The address of the local node, or `None` in files written by earlier versions.
     pub address: Option<SocketAddr>,
@@ -95,11 +96,11 @@ impl SavedState {
     }
 
     pub(crate) fn encode(&self) -> String {
-        let incarnation = self.local.incarnation.number();
+        let epoch = self.local.epoch;
         let grace_period_us =
             u64::try_from(self.local.grace_period.as_micros()).unwrap_or(u64::MAX);
         let mut text = format!(
-            "{FORMAT_HEADER}\nincarnation {incarnation}\ngrace_period_us {grace_period_us}\n"
+            "{FORMAT_HEADER}\nepoch {epoch}\ngrace_period_us {grace_period_us}\n"
         );
         if let Some(address) = self.local.address {
             // Writing to a string never fails.
@@ -136,7 +137,8 @@ impl SavedState {
             return Err(WRONG_CHECKSUM);
         }
         let local = SavedLocalState {
-            incarnation: Incarnation::new(parse_value(checked, "incarnation ")?),
+            // Any epoch is safe, so a file without one is still worth its members.
+            epoch: parse_value(checked, "epoch ").unwrap_or(0),
             grace_period: Duration::from_micros(parse_value(checked, "grace_period_us ")?),
             address: parse_value(checked, "address ").ok(),
             was_synchronized: parse_value(checked, "synchronized ").unwrap_or(false),
@@ -195,7 +197,7 @@ mod tests {
 
     fn state() -> SavedState {
         let local = SavedLocalState {
-            incarnation: Incarnation::new(17),
+            epoch: 17,
             grace_period: Duration::from_micros(2_500_001),
             address: Some(([10, 0, 0, 9], 7).into()),
             was_synchronized: true,
@@ -216,14 +218,13 @@ mod tests {
     fn the_file_is_as_documented_and_reads_back_the_same() {
         let text = state().encode();
         assert!(text.starts_with(
-            "swim-data 1\nincarnation 17\ngrace_period_us 2500001\n\
+            "swim-data 1\nepoch 17\ngrace_period_us 2500001\n\
              address 10.0.0.9:7\nsynchronized true\nmember ab 10.0.0.1:7 65535\n\
              member cd [2001:db8::1]:7946\nleft ef 10.0.0.2:7\ncrc32 "
         ));
         assert_eq!(SavedState::decode(text.as_bytes()), Ok(state()));
-        let incarnation = Incarnation::new(u32::MAX);
         let local = SavedLocalState {
-            incarnation,
+            epoch: u32::MAX,
             grace_period: Duration::ZERO,
             address: None,
             was_synchronized: false,
@@ -256,8 +257,15 @@ mod tests {
     fn keys_and_fields_of_later_versions_are_skipped() {
         let text = "swim-data 1\nzone eu\nsynchronized true\nmember ab 10.0.0.1:7 65535 eu\n\
                     member cd [2001:db8::1]:7946 eu\nleft ef 10.0.0.2:7 eu\n\
-                    address 10.0.0.9:7\ngrace_period_us 2500001\nincarnation 17\n";
+                    address 10.0.0.9:7\ngrace_period_us 2500001\nepoch 17\n";
         assert_eq!(SavedState::decode(with_checksum(text).as_bytes()), Ok(state()));
+    }
+
+    #[test]
+    fn a_file_without_an_epoch_is_read_as_epoch_0() {
+        let text = with_checksum("swim-data 1\ngrace_period_us 0\nleft ef 10.0.0.2:7\n");
+        let state = SavedState::decode(text.as_bytes()).unwrap();
+        assert_eq!((state.local.epoch, state.members.len()), (0, 1));
     }
 
     #[test]
@@ -286,17 +294,15 @@ mod tests {
 
     #[test]
     fn an_unknown_format_is_rejected() {
-        for text in ["swim-state 2\n", "", "swim-data 1\nincarnation 17\n", "#!/bin/sh\n"] {
+        for text in ["swim-state 2\n", "", "swim-data 1\nepoch 17\n", "#!/bin/sh\n"] {
             assert_eq!(
                 SavedState::decode(with_checksum(text).as_bytes()),
                 Err(UNKNOWN_FORMAT),
                 "{text:?}"
             );
         }
-        let many = "swim-data 1\nincarnation 4294967296\ngrace_period_us 0\n";
-        assert_eq!(SavedState::decode(with_checksum(many).as_bytes()), Err(UNKNOWN_FORMAT));
         for member in ["", "ab", "xy 10.0.0.1:7", "ab db-1:7946"] {
-            let text = format!("swim-data 1\nincarnation 1\ngrace_period_us 0\nmember {member}\n");
+            let text = format!("swim-data 1\nepoch 1\ngrace_period_us 0\nmember {member}\n");
             assert_eq!(
                 SavedState::decode(with_checksum(&text).as_bytes()),
                 Err(UNKNOWN_FORMAT),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use swim_protocol::driver::SeedCount;
 use swim_protocol::layer::{Layer, WritePacket};
 use swim_protocol::storage::Growable;
-use swim_protocol::{AcceptedPacket, Event, Instant, NodeId, Transmit};
+use swim_protocol::{AcceptedPacket, Event, Instant, Lifecycle, NodeId, Transmit};
 use swim_state::{KvUpdateError, WriteId};
 use swim_tokio::layer::{Closing, Context, Extension};
 
@@ -80,6 +80,9 @@ impl StateDriver {
     /// Bootstraps the KV store on an operator's command, without waiting for a synchronized member
     /// or for dead members.
     pub(super) fn force_kv_bootstrap(&mut self, member: &Context<'_>) -> Result<(), KvError> {
+        if member.node().lifecycle() == Lifecycle::IdLost {
+            return Err(KvError::IdLost);
+        }
         if !self.shared.table.lock_replica().ok_or(KvError::Disabled)?.state().is_synchronized() {
             self.handle_new_cluster(member);
         }
@@ -96,6 +99,7 @@ impl StateDriver {
         let mut replica = self.shared.table.lock_replica().ok_or(KvError::Disabled)?;
         replica.update_kv(member.node(), changes, member.now()).map_err(|error| match error {
             KvUpdateError::Leaving => KvError::Leaving,
+            KvUpdateError::IdLost => KvError::IdLost,
             error => KvError::Update(error),
         })?;
         // A peer's acknowledgment does not replace the save, because both may lose power at once.

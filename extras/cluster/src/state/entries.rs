@@ -52,6 +52,9 @@ impl Entries {
     /// Sets one of this member's entries. Setting an unchanged value causes no network traffic. If
     /// a value changes several times within 50 ms, other members may only see the last change.
     ///
+    /// The call does not wait for other members. While this member has left or has lost its ID, the
+    /// change stays local, and is published when the member rejoins.
+    ///
     /// # Errors
     ///
     /// Returns [`EntryError::Update`] if the key is empty, is longer than 255 bytes or starts with

@@ -120,8 +120,8 @@ impl Swim {
     ///
     /// # Errors
     ///
-    /// Returns [`KvError::Disabled`] if entries are disabled, or [`KvError::Closed`] if this member
-    /// has stopped.
+    /// Returns [`KvError::Disabled`] if entries are disabled, [`KvError::IdLost`] if another
+    /// process has this member's ID, or [`KvError::Closed`] if this member has stopped.
     pub async fn bootstrap(&self) -> Result<(), KvError> {
         self.state_driver.call(|driver, member| driver.force_kv_bootstrap(member)).await?
     }
@@ -150,6 +150,7 @@ impl KvStore {
     ///   MiB, too many keys were deleted in the last hour, or the system clock is implausible. Each
     ///   value counts as its key and bytes plus 64 bytes of overhead.
     /// - [`KvError::NotSynchronized`] if this member has not synchronized in time.
+    /// - [`KvError::IdLost`] if another process has this member's ID.
     /// - [`KvError::Disabled`] if entries are disabled.
     /// - [`KvError::Leaving`] or [`KvError::Closed`] if this member is leaving or has stopped.
     pub async fn set(&self, key: &str, value: impl AsRef<[u8]>) -> Result<(), KvError> {
@@ -187,6 +188,9 @@ impl KvStore {
         changes: impl IntoIterator<Item = (K, Option<V>)>,
     ) -> Result<(), KvError> {
         let changes = to_owned_changes(changes);
+        if self.0.shared.table.lock_replica().is_some_and(|replica| replica.has_lost_id()) {
+            return Err(KvError::IdLost);
+        }
         if !self.is_synchronized() && !self.has_saved_values() {
             let synchronized = timeout(SYNCHRONIZATION_TIMEOUT, self.wait_synchronized()).await;
             synchronized.map_err(|_| KvError::NotSynchronized)??;
@@ -289,7 +293,8 @@ impl KvStore {
 
     /// Returns `true` if this member has received the values that the cluster had when it joined. A
     /// member that is alone only bootstraps the cluster after a call to
-    /// [`wait_synchronized`](Self::wait_synchronized).
+    /// [`wait_synchronized`](Self::wait_synchronized). A member that loses its ID becomes
+    /// unsynchronized again.
     pub fn is_synchronized(&self) -> bool {
         self.0.shared.table.lock_replica().is_some_and(|replica| replica.is_synchronized())
     }

@@ -216,7 +216,8 @@ impl KvPersistence {
         if self.revision.is_some() {
             self.backup = None;
         }
-        if let Some(replica) = shared.table.lock_replica() {
+        // The cluster may never see the disk of a process that has lost its ID.
+        if let Some(replica) = shared.table.lock_replica().filter(|it| !it.has_lost_id()) {
             replica.mark_durable(write);
         }
     }

@@ -209,6 +209,9 @@ pub enum KvError {
     /// This member is leaving or has left, so no other member would receive the write.
     #[error("this member is leaving or has left; write to another member instead")]
     Leaving,
+    /// Another process [has this member's ID](swim_protocol::Lifecycle::IdLost).
+    #[error("another process has this member's ID; write to another member instead")]
+    IdLost,
     /// This member has neither synchronized with the cluster nor restored saved values, so a write
     /// could overwrite a value that it has never seen. Nothing was changed.
     #[error(

@@ -9,7 +9,7 @@ use swim_cluster::messages::Message;
 use swim_cluster::testing::TestNetwork;
 use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Layer, WritePacket};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Incarnation, Instant, Node, NodeId, Transmit};
+use swim_protocol::{AcceptedPacket, Address, Instant, Node, NodeId, Transmit};
 use tokio::time::{sleep, timeout};
 
 const REPORT: u8 = *APPLICATION_FRAME_KINDS.start();
@@ -75,6 +75,6 @@ async fn an_own_layer_runs_beside_messages_and_values() {
     assert!(matches!(timeout(SETTLE, messages.next()).await, Ok(Some(Message::Bytes { .. }))));
     assert!(b.kv().get("flag").is_some());
 
-    // The data directory saves the incarnation at the start, so no layer may raise it afterward.
-    assert_eq!(b.member(a.id()).unwrap().incarnation, Incarnation::default());
+    // The first record announces all layers, so none of them has to change it.
+    assert_eq!(b.member(a.id()).unwrap().incarnation.number(), 0);
 }

@@ -12,6 +12,7 @@ mod isolation;
 mod key_file;
 mod kv;
 mod layers;
+mod lost_ids;
 mod member_lists;
 mod messages;
 mod restarts_and_leaves;

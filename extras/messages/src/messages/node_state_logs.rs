@@ -293,6 +293,17 @@ impl<M: Memory> Messages<M> {
         }
     }
 
+    /// Starts the initial state sync again, for a node that has forgotten its cluster because it has
+    /// [lost its ID](swim_protocol::Lifecycle::IdLost). Only affects [`LayerKind::State`].
+    pub fn restart_initial_sync(&mut self, now: Instant) {
+        if self.is_state_layer() {
+            let lacks_capacity = self.initial_sync.lacks_capacity;
+            self.initial_sync =
+                InitialSyncProgress { lacks_capacity, ..InitialSyncProgress::new(false, now) };
+            self.timers.anti_entropy_at = Some(now);
+        }
+    }
+
     /// Returns `true` if a synchronized peer has responded recently or states are being fetched.
     pub fn is_synchronizing(&self, now: Instant) -> bool {
         let responded_at = self.initial_sync.synchronized_peer_at;

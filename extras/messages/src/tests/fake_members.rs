@@ -23,7 +23,7 @@ fn add_fake_members(cluster: &mut TestCluster, address: u16) {
         for at in cluster.members.keys().copied().collect::<Vec<_>>() {
             let packet = cluster.forge(NodeId::new(0x777), at, |writer| {
                 for member in first..first + PER_PACKET {
-                    let info = NodeInfo::new(Incarnation::new(1), 7, address);
+                    let info = NodeInfo::new(Incarnation::new(0, 7, 1), address);
                     let info = NodeInfo { capabilities: CAPABILITY, ..info };
                     assert!(writer.write_update(&Update::alive(NodeId::new(member), info)));
                 }

@@ -112,8 +112,6 @@ impl TestCluster {
         let (storage, secret) = (Growable::new(4_096, 64), u128::from(self.starts) << 64 | 5);
         let node = Node::new(identity, Config::lan(), storage, secret, self.now);
         let mut node = node.unwrap();
-        // The layer must withstand fake members, no matter how they entered the table.
-        node.trust_unverified_addresses(true);
         if self.has_key {
             let seconds =
                 1_000_000 + self.now.saturating_duration_since(Instant::ZERO).as_secs() as u32;
@@ -246,7 +244,7 @@ impl TestCluster {
     /// Forges a cleartext packet from any sender that the member `to` accepts.
     fn forge(&self, sender: NodeId, to: u16, fill: impl FnOnce(&mut PacketWriter<'_>)) -> Vec<u8> {
         let node = &self.members[&to].0;
-        let incarnation = node.member(sender).map_or(Incarnation::new(0), |it| it.incarnation);
+        let incarnation = node.member(sender).map_or(Incarnation::default(), |it| it.incarnation);
         let run = ReceiverBinding::new(node.id(), node.local().generation);
         let label = run.xor_into_label(node.config().label);
         let header = Header { label, sender, incarnation, period: 0 };
@@ -262,7 +260,7 @@ impl TestCluster {
         let header = Header {
             label: Config::lan().label,
             sender,
-            incarnation: Incarnation::new(1),
+            incarnation: Incarnation::new(0, 7, 1),
             period: 0,
         };
         let mut buffer = [0; 1_400];
@@ -273,9 +271,9 @@ impl TestCluster {
     }
 
     /// Adds a fake member with any address to the table of the member `at`.
-    fn add_fake_member(&mut self, member: NodeId, address: u16, incarnation: u32, at: u16) {
-        let incarnation = Incarnation::new(incarnation);
-        let info = NodeInfo { capabilities: CAPABILITY, ..NodeInfo::new(incarnation, 7, address) };
+    fn add_fake_member(&mut self, member: NodeId, address: u16, number: u16, at: u16) {
+        let incarnation = Incarnation::new(0, 7, number);
+        let info = NodeInfo { capabilities: CAPABILITY, ..NodeInfo::new(incarnation, address) };
         // Use another fake member as the sender, because a record about a third member is not
         // validated.
         let packet = self.forge(NodeId::new(0x777), at, |writer| {

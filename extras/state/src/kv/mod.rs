@@ -165,6 +165,9 @@ pub enum KvUpdateError {
     /// The node is leaving or has left the cluster, so no other member would receive the write.
     #[error("this member is leaving or has left the cluster; write through another member")]
     Leaving,
+    /// Another process [has the node's ID](swim_protocol::Lifecycle::IdLost).
+    #[error("another process has this member's ID; write through another member")]
+    IdLost,
     /// The write would get a timestamp that other members reject.
     #[error(
         "the write would get the implausible timestamp {time} (milliseconds since 1970); check \

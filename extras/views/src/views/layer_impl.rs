@@ -27,6 +27,7 @@ impl<A: Address, S: Storage> Layer<A, S> for Views {
         received: &AcceptedPacket<'_>,
         now: Instant,
     ) {
+        self.track_id_loss(node, now);
         let Some(frame) = received.frames().find(|frame| frame.kind == FRAME_KIND) else { return };
         let is_authentic =
             node.encryption_mode() == Some(EncryptionMode::Require) && received.sender != self.id;
@@ -45,6 +46,7 @@ impl<A: Address, S: Storage> Layer<A, S> for Views {
 
     fn handle_timeout(&mut self, node: &mut Node<A, S>, now: Instant) {
         self.advance_clock(now);
+        self.track_id_loss(node, now);
         if let Some(ring) = node.keys() {
             self.record_key_rotation(ring.primary_id());
         }
@@ -84,5 +86,23 @@ impl<A: Address, S: Storage> Layer<A, S> for Views {
             || !self.has_quorum(now)
             || now.saturating_duration_since(requested_at) >= MAX_LEAVE_WAIT;
         (!is_over).then(|| now.saturating_add(LEAVE_CHECK_INTERVAL))
+    }
+}
+
+impl Views {
+    /// Gives up all leases and stops voting as soon as the node loses its ID. A sole voter needs no
+    /// packets, so it would otherwise keep its quorum and go on choosing views.
+    fn track_id_loss<A: Address, S: Storage>(&mut self, node: &Node<A, S>, now: Instant) {
+        let has_lost_id = node.lifecycle() == Lifecycle::IdLost;
+        if has_lost_id && !self.has_lost_id {
+            self.advance_clock(now);
+            self.sync_with_node_lifecycle(false);
+            self.renewal.forget_grants();
+            self.renewal.forget_quorum();
+            self.outbox.clear();
+            self.loopback.clear();
+            self.held_frames.clear();
+        }
+        self.has_lost_id = has_lost_id;
     }
 }

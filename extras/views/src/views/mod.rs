@@ -170,6 +170,8 @@ pub struct Views {
     primary_key: KeyId,
     id: NodeId,
     run: u32,
+    /// Whether the node has lost its ID. The layer then sends nothing, not even to itself.
+    has_lost_id: bool,
     disk_id: DiskId,
     restored: RestoreOutcome,
     view: View,
@@ -294,10 +296,10 @@ impl Views {
     }
 
     /// Returns whether the local node is a voter in its current view. A member that has lost its
-    /// saved state is not a voter, even while the view still lists its ID.
+    /// saved state or its ID is not a voter, even while the view still lists the ID.
     pub fn is_voter(&self) -> bool {
         // A member that is no longer willing to vote remains a voter until it has been replaced.
-        self.is_voter_in(&self.view)
+        !self.has_lost_id && self.is_voter_in(&self.view)
     }
 
     /// Returns whether `view` lists this member, with its current saved state, as a voter.
@@ -371,6 +373,7 @@ impl Views {
             primary_key: owner.primary_key,
             id: owner.id,
             run: 0,
+            has_lost_id: false,
             disk_id: 0,
             restored: RestoreOutcome::Intact,
             view: View::empty(lease_millis(&settings)),
@@ -547,6 +550,9 @@ impl Views {
 
     fn tick(&mut self, table: &dyn MemberLookup) {
         self.tick_at = self.now.saturating_add(self.tick_interval());
+        if self.has_lost_id {
+            return;
+        }
         self.send_renewals(table);
         if self.is_voter() {
             self.report_expired_leases();

@@ -11,6 +11,7 @@ mod isolation;
 mod layers;
 mod lease_liveness;
 mod leases;
+mod lost_ids;
 mod messages;
 mod partial_views;
 mod reflection;
