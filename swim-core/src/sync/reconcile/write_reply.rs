@@ -19,7 +19,7 @@ const MIN_VALUES_PER_RANGE: usize = 4;
 const MAX_SKIPPED_ROWS: usize = 4;
 
 /// Maximum combined length of the packet header and the message, in bytes.
-const MAX_PREFIX_LEN: usize = 38;
+const MAX_PREFIX_LEN: usize = 43;
 
 /// Maximum length of a reconciliation entry in bytes, excluding the hashes or digests that it
 /// lists.
