@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use swim_protocol::error::{JoinError, PacketError};
 use swim_protocol::wire::{
-    Busy, Cookie, Digest, IdQuery, JoinReject, JoinRequired, ChallengeResponse, KnownTargetState, Message, Ping, Pull, Sync,
-    SyncReply, TableCoverage, Update, Welcome,
+    Busy, ChallengeResponse, Cookie, Digest, IdQuery, JoinReject, JoinRequired, KnownTargetState,
+    Message, Ping, Pull, Sync, SyncReply, TableCoverage, Update, Welcome,
 };
 use swim_protocol::{Config, Event, Identity, Incarnation, NodeInfo, RejectReason, Status};
 
 use crate::harness::*;
-
 
 /// Returns `true` if all nodes list each other as alive at their current incarnations and addresses.
 fn tables_agree(world: &World, members: &[u16]) -> bool {
@@ -37,15 +36,11 @@ fn assert_recovers_within(world: &mut World, members: &[u16], seconds: u64) {
     }
 }
 
-
-
-
-
-
 #[test]
 fn a_wrong_record_is_superseded_at_any_distance() {
     let far = [(0, 0, 1), (0, 0, u16::MAX), (0, 9, 0), (u32::MAX - 9, u16::MAX, u16::MAX)];
-    for wrong in far.map(|(epoch, generation, number)| Incarnation::new(epoch, generation, number)) {
+    for wrong in far.map(|(epoch, generation, number)| Incarnation::new(epoch, generation, number))
+    {
         for address in [A, VICTIM] {
             let mut world = cluster(Config::lan(), &[A, B, C]);
             world.gossip(B, &[Update::alive(id(A), NodeInfo::new(wrong, address))]);
@@ -98,9 +93,9 @@ fn every_message(seq: u32, target: u16) -> Vec<Option<Message<u16>>> {
         elsewhere,
         nack(seq),
         join(seq),
-Some(Message::JoinRequired(JoinRequired)),
-Some(Message::ChallengeResponse(ChallengeResponse { seq })),
-Some(Message::IdQuery(IdQuery { seq })),
+        Some(Message::JoinRequired(JoinRequired)),
+        Some(Message::ChallengeResponse(ChallengeResponse { seq })),
+        Some(Message::IdQuery(IdQuery { seq })),
         Some(Message::Welcome(Welcome { seq, members, cookie, table: TableCoverage::Complete })),
         Some(Message::JoinReject(JoinReject { seq, reason: RejectReason::Leaving })),
         Some(Message::Pull(whole)),
@@ -125,7 +120,6 @@ fn every_record(sender: u16) -> [Vec<Update<'static, u16>>; 6] {
         vec![successor(A, 88)],
     ]
 }
-
 
 #[test]
 fn the_replies_to_a_packet_from_an_unlisted_address_total_at_most_three_times_its_length() {
@@ -158,11 +152,6 @@ fn only_a_reply_to_the_listed_address_carries_gossip() {
         assert_eq!((ack.to, ack.about(C).iter().count()), (from, update_count));
     }
 }
-
-
-
-
-
 
 #[test]
 fn a_repeated_ping_request_gets_one_nack() {
@@ -203,9 +192,6 @@ fn two_nodes_that_suspect_each_other_exchange_refutations() {
     world.run(0);
     assert_eq!(world.known(A, B), Some((Status::Alive, incarnation + 1)));
 }
-
-
-
 
 #[test]
 fn replies_to_fake_accusers_are_rate_limited_and_short() {

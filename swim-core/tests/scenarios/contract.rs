@@ -245,7 +245,7 @@ fn metadata_that_is_too_long_is_rejected_without_effect() {
     let identity = Identity::new(id(A), A).with_metadata(&[1; 42]);
     let made = Twin::<16, 64>::new(identity, config, 1, now);
     let Err(InitError::Metadata(too_long)) = made else { panic!("{:?}", made.err()) };
-    assert_eq!((too_long.len, too_long.max_len), (42, 39));
+    assert_eq!((too_long.len, too_long.max_len), (42, 31));
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn a_node_whose_table_only_fits_itself_reports_a_full_table() {
     let refused = Event::JoinRejected { seed: A, reason: RejectReason::TableFull };
     assert_eq!(world.events(B), [refused]);
     assert_eq!(
-        world.poll_gossip(A).ack().map(|ack| ack.introduction),
+        world.poll_ack(A).ack().map(|ack| ack.introduction),
         Some(Introduction::UnknownSender)
     );
     world.run(60_000);

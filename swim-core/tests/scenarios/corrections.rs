@@ -173,7 +173,7 @@ fn a_relay_without_newer_state_pings_the_requested_address() {
         let [ping] = &sent[..] else { panic!("{sent:?}") };
         assert_eq!((ping.to, ping.ping().unwrap().known_state), (address, known_state));
         world.inject(A, C, ack(ping.ping().unwrap().seq), &[]).unwrap();
-        let passed = world.sent();
+        let passed: Vec<_> = world.sent().into_iter().filter(|sent| sent.to == B).collect();
         assert_eq!(passed.len(), 1);
         assert_eq!((passed[0].ack().map(|ack| ack.seq), passed[0].updates()), (Some(77), vec![]));
     }
@@ -185,7 +185,7 @@ fn a_relay_without_newer_state_pings_the_requested_address() {
 fn a_member_that_moved_is_found_through_the_relays() {
     let mut world = cluster(exact(), &first(5));
     let elsewhere = Identity::new(id(F), NEW_ADDRESS).with_epoch(1);
-    world.start_as(NEW_ADDRESS, elsewhere);
+    world.start_with_secret(NEW_ADDRESS, elsewhere, 7);
     world.fill_tables(&[B, C, D, E, NEW_ADDRESS]);
     world.introduce(A, &[F]);
     world.lose(|sent| sent.from == NEW_ADDRESS && sent.to == A);

@@ -207,7 +207,7 @@ fn a_prober_unknown_to_its_target_introduces_itself() {
     world.start(A);
     world.start(B);
     let words = world.node(B).local();
-        let info = swim_protocol::NodeInfo::new(words.incarnation, B);
+    let info = swim_protocol::NodeInfo::new(words.incarnation, B);
     world
         .inject(A, UNKNOWN_NODE, last_page(0), &[swim_protocol::wire::Update::alive(id(B), info)])
         .unwrap();

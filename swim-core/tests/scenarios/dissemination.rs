@@ -11,6 +11,7 @@ use crate::harness::*;
 #[test]
 fn a_new_member_becomes_known_by_gossip_alone() {
     let mut world = cluster(quiet(), &[A, B]);
+    world.run(5_000);
     let told = world.now;
     world.gossip(A, &[alive(C, 0)]);
     let heard = world.until(B, Event::MemberJoined(id(C)));
@@ -78,7 +79,7 @@ fn anti_entropy_repairs_lost_gossip() {
     assert_eq!(world.node(A).live_count(), 6);
     let waited = world.now.saturating_duration_since(start);
     let lasting = Duration::from_secs(2)..Duration::from_secs(10);
-    assert!(lasting.contains(&waited), "{waited:?}");
+    assert!(lasting.contains(&waited), "{waited:?} {:#?}", world.sent().iter().filter(|s| s.ping().is_none() && s.ack().is_none() || s.at >= start).map(|s| format!("{:?} {} {} {:?}", s.at, s.from, s.to, s.message())).collect::<Vec<_>>());
     assert!(world.stats(A).syncs + world.stats(B).syncs <= 2, "one may have gone to a puppet");
 }
 
@@ -134,7 +135,7 @@ fn packets_respect_the_maximum_length_without_losing_updates() {
     let members: Vec<u16> = (100..114).collect();
     let mut world = world(config);
     world.start(A);
-    let metadata = [7; 32];
+    let metadata = [7; 31];
     for &member in &members {
         world.gossip(A, &[alive_with(member, 1, &metadata)]);
     }

@@ -197,7 +197,6 @@ fn future_period_numbers_are_adopted() {
     assert_eq!(world.stats(A).probes_failed, 0);
 }
 
-
 /// Forged period numbers can disturb the probe order, but cannot stop the probes.
 #[test]
 fn forged_period_numbers_cannot_stop_probing() {
@@ -291,8 +290,7 @@ fn a_frozen_clock_stops_the_timers_and_nothing_else() {
     }
     assert_eq!(world.sent().len(), 0);
     assert_eq!((world.status(A, B), world.stats(A).stalls), (Some(Status::Suspect), 0));
-    world.inject(A, C, ping(1, A), &[]).unwrap();
-assert!(world.sent()[0].ack().is_some());
+    assert!(world.poll_ack(A).ack().is_some());
 }
 
 #[test]

@@ -17,8 +17,8 @@ use swim_protocol::storage::MAX_OUTBOX_LEN;
 use swim_protocol::storage::{Fixed, Growable, ServerLimits, WithLimits};
 use swim_protocol::wire::{Header, Message, Update};
 use swim_protocol::{
-    Config, Event, IdHolder, Identity, Instant, Lifecycle, Member, Node, NodeId, NodeInfo, Stats, Status,
-    Transmit,
+    Config, Event, IdHolder, Identity, Instant, Lifecycle, Member, Node, NodeId, NodeInfo, Stats,
+    Status, Transmit,
 };
 
 pub use crate::packets::*;
@@ -344,7 +344,7 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
             in_flight: VecDeque::new(),
             sent: Vec::new(),
             events: BTreeMap::new(),
-starts: BTreeMap::new(),
+            starts: BTreeMap::new(),
             seed: 1,
         }
     }
@@ -435,8 +435,7 @@ starts: BTreeMap::new(),
         for &node in members {
             for &other in members.iter().filter(|&&other| other != node) {
                 let info = self.nodes[&other].local();
-                let Member { id, incarnation, capabilities, address, metadata, .. } =
-                    info;
+                let Member { id, incarnation, capabilities, address, metadata, .. } = info;
                 let metadata = metadata.to_vec();
                 let address = address.expect("a local address");
                 let info = NodeInfo {
@@ -478,7 +477,6 @@ starts: BTreeMap::new(),
         self.inject(node, from, None, updates).expect("gossip");
     }
 
-
     pub fn inject_bytes(&mut self, node: u16, from: u16, bytes: &[u8]) -> Result<(), PacketError> {
         self.act(node, |twin, now| twin.handle_datagram(from, bytes, now))
     }
@@ -501,6 +499,13 @@ starts: BTreeMap::new(),
         assert!(members.iter().all(|&member| self.status(node, member) == Some(Status::Dead)));
     }
 
+    /// Pings `node` from an unknown node, and returns the ack.
+    pub fn poll_ack(&mut self, node: u16) -> Sent {
+        let start = self.sent.len();
+        self.inject(node, UNKNOWN_NODE, ping(4_711, node), &[]).expect("a ping");
+        self.sent[start..].iter().find(|sent| sent.ack().is_some()).expect("an ack").clone()
+    }
+
     /// Returns a packet of `node` with all its pending gossip. Replies to an unknown node carry
     /// none, so this has `node` relay a ping to that node.
     pub fn poll_gossip(&mut self, node: u16) -> Sent {
@@ -511,7 +516,7 @@ starts: BTreeMap::new(),
         twin.handle_datagram(UNKNOWN_NODE, &bytes, self.now).expect("a request");
         let mut bytes = vec![0; self.config.max_datagram_len.into()];
         let len = twin.poll_transmit(self.now, &mut bytes).expect("a ping").len;
-bytes.truncate(len);
+        bytes.truncate(len);
         let ping = Sent { at: self.now, from: node, to: UNKNOWN_NODE, bytes };
         let ack = forge(&header, ack(ping.ping().expect("a ping").seq), &[]);
         twin.handle_datagram(UNKNOWN_NODE, &ack, self.now).expect("an ack");

@@ -4,8 +4,8 @@ use proptest::prelude::*;
 use swim_protocol::encryption::KeyId;
 use swim_protocol::error::PacketError;
 use swim_protocol::wire::{
-    Busy, Cookie, Digest, Header, Message, ObservedAddress, Page, Ping, Pull, Sync,
-    SyncReply, TableCoverage, Update, VERSION, Welcome,
+    Busy, Challenge, Cookie, Digest, Header, Holder, IdQuery, IdStatus, Join, JoinRequired,
+    Message, ObservedAddress, Page, Ping, Pull, Sync, SyncReply, TableCoverage, VERSION, Welcome,
 };
 use swim_protocol::{Config, Event, Identity, Instant, Member, Stats};
 
@@ -242,7 +242,7 @@ fn incarnation() -> impl Strategy<Value = u32> {
 }
 
 fn message() -> impl Strategy<Value = Option<Message<u16>>> {
-    (0u8..14, 0u32..4, any::<u32>(), member(), any::<u64>()).prop_map(
+    (0u8..18, 0u32..4, any::<u32>(), member(), any::<u64>()).prop_map(
         |(kind, small, random, member, from)| {
             let seq = if small == 0 { random } else { small };
             match kind {
@@ -278,8 +278,18 @@ fn message() -> impl Strategy<Value = Option<Message<u16>>> {
                 11 => Some(Message::Busy(Busy { seq })),
                 12 => {
                     let address = from as u16;
-                    Some(Message::ObservedAddress(ObservedAddress { join: swim_protocol::wire::Join { seq, nonce: seq }, address }))
+                    Some(Message::ObservedAddress(ObservedAddress {
+                        join: Join { seq, nonce: seq },
+                        address,
+                    }))
                 }
+                13 => {
+                    let holder = Some(Holder { incarnation: at(random), address: from as u16 });
+                    Some(Message::Challenge(Challenge { join: Join { seq, nonce: seq }, holder }))
+                }
+                14 => Some(Message::JoinRequired(JoinRequired)),
+                15 => Some(Message::IdQuery(IdQuery { seq })),
+                16 => Some(Message::IdStatus(IdStatus { seq, state: None })),
                 _ => None,
             }
         },

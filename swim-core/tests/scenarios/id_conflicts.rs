@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use swim_protocol::wire::{IdQuery, IdStatus, KnownTargetState, Message, Page, TableCoverage, Welcome};
+use swim_protocol::wire::{
+    IdQuery, IdStatus, KnownTargetState, Message, Page, TableCoverage, Welcome,
+};
 use swim_protocol::{Config, Event, Identity, Lifecycle, Status};
 
 use crate::harness::*;
@@ -202,7 +204,8 @@ fn a_member_responds_to_an_id_query_with_its_row_of_the_sender() {
     let mut world = alone_with(passive(), &[B, C]);
     world.gossip(A, &[left(C, 3)]);
     let listed = |steps, status| Some(KnownTargetState { incarnation: at(steps), status });
-    for (sender, state) in [(B, listed(0, Status::Alive)), (C, listed(3, Status::Left)), (D, None)] {
+    for (sender, state) in [(B, listed(0, Status::Alive)), (C, listed(3, Status::Left)), (D, None)]
+    {
         let query = Some(Message::IdQuery(IdQuery { seq: 7 }));
         world.inject_bytes(A, 50, &forge(&world.header(sender), query, &[alive(E, 0)])).unwrap();
         let reply = world.sent().pop().unwrap();
@@ -232,7 +235,12 @@ fn only_a_death_or_leave_in_the_current_round_returns_the_id() {
         // Silence does not return the ID either.
         world.run(1_000_000);
         let seq = next_query(&mut world, B);
-        let ignored = [(old, Some(end)), (seq, Some(Status::Suspect)), (seq, Some(Status::Alive)), (seq, None)];
+        let ignored = [
+            (old, Some(end)),
+            (seq, Some(Status::Suspect)),
+            (seq, Some(Status::Alive)),
+            (seq, None),
+        ];
         for (seq, status) in ignored {
             world.inject(A, B, id_status(seq, status), &[]).unwrap();
             assert_eq!(world.node(A).lifecycle(), Lifecycle::IdLost, "{status:?}");
@@ -316,7 +324,6 @@ fn the_loser_that_returns_too_early_loses_again() {
     world.run(30_000);
     assert_eq!(winner_and_loser(&world), (winner, loser));
 }
-
 
 #[test]
 fn a_rival_at_a_forbidden_address_is_not_checked() {

@@ -64,22 +64,6 @@ fn a_restart_at_another_address_is_no_conflict() {
     assert!(!world.events(50).iter().any(|event| matches!(event, Event::Conflict { .. })));
 }
 
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
 #[test]
 fn a_refutation_of_the_last_number_takes_the_next_epoch() {
     let mut world = cluster(quiet(), &[A, B]);
@@ -89,7 +73,6 @@ fn a_refutation_of_the_last_number_takes_the_next_epoch() {
     assert_eq!((listed.status, listed.incarnation), (Status::Alive, Incarnation::new(1, 0, 0)));
     assert!(!world.events(B).contains(&Event::MemberRestarted(id(A))));
 }
-
 
 #[test]
 fn a_record_from_a_distant_epoch_does_not_lock_out_a_new_node() {
@@ -108,8 +91,6 @@ fn a_record_from_a_distant_epoch_does_not_lock_out_a_new_node() {
         }
     }
 }
-
-
 
 #[test]
 fn an_echoed_packet_is_counted_without_effect() {
@@ -147,7 +128,6 @@ fn a_ping_that_is_echoed_after_an_address_change_is_not_a_conflict() {
     assert_eq!(world.inject_bytes(A, B, &ping.bytes), Err(PacketError::SentBySelf));
 }
 
-
 #[test]
 fn a_suspect_that_moves_is_pinged_at_its_new_address() {
     let mut world = alone_with(quiet().with_gossip_interval(Duration::ZERO), &[B]);
@@ -160,8 +140,6 @@ fn a_suspect_that_moves_is_pinged_at_its_new_address() {
     assert_eq!(ping.ping().unwrap().known_state.unwrap().status, Status::Alive);
 }
 
-
-
 #[test]
 fn a_node_that_left_pings_no_member() {
     let mut world = alone_with(passive(), &[B, C]);
@@ -173,7 +151,3 @@ fn a_node_that_left_pings_no_member() {
     let said = world.sent();
     assert!(said.is_empty(), "{:?} to {}", said[0].message(), said[0].to);
 }
-
-
-
-

@@ -286,7 +286,7 @@ fn a_node_that_left_only_responds_that_it_left() {
     world.run(60_000);
     assert!(world.sent().iter().all(|sent| sent.from != A));
     for _ in 0..20 {
-        assert_eq!(world.poll_gossip(A).about(A), Some(left(A, 0)));
+        assert_eq!(world.poll_ack(A).about(A), Some(left(A, 0)));
     }
     world.start(C);
     world.introduce(C, &[A]);

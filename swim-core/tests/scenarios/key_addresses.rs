@@ -46,7 +46,7 @@ fn run(nodes: &mut [Node<Key, Growable>], now: &mut Instant, seconds: u32) {
 
 #[test]
 fn members_with_the_longest_addresses_join_fail_and_return_with_the_shortest_datagrams() {
-    const MAX_METADATA_LEN: usize = MIN_DATAGRAM_LEN - 64 - MAX_ADDRESS_LEN;
+    const MAX_METADATA_LEN: usize = MIN_DATAGRAM_LEN - 72 - MAX_ADDRESS_LEN;
     assert!(node(0, &[1; MAX_METADATA_LEN + 1]).is_err());
     let mut nodes = Vec::from_iter((0..6).map(|it| node(it, &[1; MAX_METADATA_LEN]).unwrap()));
     let mut now = Instant::ZERO;

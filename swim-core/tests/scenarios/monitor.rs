@@ -225,7 +225,7 @@ fn a_refutation_piggybacks_on_every_ack_to_a_monitor_and_is_still_gossiped() {
 }
 
 #[test]
-fn a_ping_to_a_suspect_is_long_enough_for_the_refutation() {
+fn the_ack_of_a_suspect_carries_its_refutation() {
     let mut pair = Pair::new();
     let incarnation = pair.subject.incarnation().number().into();
     let accusation = [suspect(B, incarnation, A)];
@@ -340,7 +340,8 @@ impl Pair {
         let config = passive().with_gossip_interval(INTERVAL);
         let [observer, subject] = [A, B].map(|member| {
             let identity = Identity::new(id(member), member);
-            Node::new(identity, config, Growable::new(4, 0), member.into(), now).unwrap()
+            Node::new(identity, config, Growable::new(4, 0), first_secret(member.into()), now)
+                .unwrap()
         });
         let monitor = Monitor::new(id(B), INTERVAL, now).unwrap();
         let mut pair =

@@ -1,7 +1,6 @@
 //! A node of another cluster takes over a dead member's address, and there are no keys or labels to
 //! tell the clusters apart.
 
-
 use swim_protocol::wire::{KnownTargetState, Message, Nack, NackReason, Ping};
 use swim_protocol::{Config, Event, Identity, Status};
 
@@ -84,10 +83,6 @@ fn a_new_node_waits_for_its_seed() {
     }
 }
 
-
-
-
-
 /// All nodes have restarted with saved peers, and none has its old address.
 #[test]
 fn a_cluster_that_restarted_at_swapped_addresses_reconverges_through_a_seed() {
@@ -101,7 +96,7 @@ fn a_cluster_that_restarted_at_swapped_addresses_reconverges_through_a_seed() {
                 let _ = world.act(address, |twin, now| twin.add_lost_peer(other, now));
             }
         }
-(2..=count).for_each(|node| world.join(node, 1));
+        (2..=count).for_each(|node| world.join(node, 1));
         world.run(MINUTE);
         let counts: Vec<_> = names.map(|node| world.node(node).live_count()).collect();
         assert_eq!(counts, vec![usize::from(count); counts.len()], "{distance} further");

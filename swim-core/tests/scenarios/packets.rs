@@ -111,8 +111,6 @@ pub fn ack(seq: u32) -> Option<Message<u16>> {
     Some(Message::Ack(Ack::new(seq)))
 }
 
-
-
 pub fn join(seq: u32) -> Option<Message<u16>> {
     Some(Message::Join(Join { seq, nonce: 0 }))
 }
@@ -197,7 +195,6 @@ impl Sent {
     pub fn ping(&self) -> Option<Ping> {
         self.message()?.as_ping()
     }
-
 
     pub fn join(&self) -> Option<Join> {
         if let Message::Join(join) = self.message()? { Some(join) } else { None }

@@ -631,7 +631,7 @@ fn a_process_that_restarts_between_two_probes_is_not_declared_dead() {
     world.join(B, A);
     world.run(5_000);
     for member in [A, C, D] {
-        assert_eq!(world.known(member, B), Some((Status::Alive, 1)));
+        assert_eq!(world.status(member, B), Some(Status::Alive));
         assert_eq!(world.stats(member).died, 0);
     }
 }

@@ -9,7 +9,6 @@ use crate::probe_fixtures::*;
 /// The new address of a restarted member.
 const NEW_PORT: u16 = 50;
 
-
 /// Returns the updates of all processes that can succeed `member`: on the same or another port, and
 /// in the same epoch or the next one.
 fn successors(member: u16) -> [Update<'static, u16>; 4] {
@@ -83,11 +82,10 @@ fn an_ack_from_a_former_process_does_not_extend_the_suspicion_of_the_current_one
             world.gossip(A, &[successors(target)[life]]);
         }
         let mut suspicion = suspect(target, 0, requests[1].to);
-suspicion.state.incarnation = world.node(A).member(target).unwrap().incarnation;
-world.gossip(A, &[suspicion]);
+        suspicion.state.incarnation = world.node(A).member(target).unwrap().incarnation;
+        world.gossip(A, &[suspicion]);
         let number = requests[0].request().unwrap().seq;
         world.inject(A, requests[0].to, ack(number), &[]).unwrap();
         assert_eq!(world.stats(A).suspicions_extended, suspicions_extended, "{life:?}");
     }
 }
-

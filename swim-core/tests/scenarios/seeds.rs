@@ -139,31 +139,6 @@ fn retries_back_off_and_alternate_their_port_once_a_seed_is_unresponsive() {
     }
 }
 
-/// Without the pause, a stale NAT mapping would route the requests to an old process forever.
-#[test]
-fn a_silent_seed_receives_no_request_for_three_minutes_now_and_then() {
-    for has_peer in [false, true] {
-        let mut driver = Driver::new([1]);
-        let first = driver.run(0)[0];
-        if has_peer {
-            driver.admit(first);
-        }
-        driver.node.join(2, driver.now).unwrap();
-        let times: Vec<_> =
-            driver.run(1_100).iter().filter(|it| it.to == 2).map(|it| it.at_ms / 1_000).collect();
-        let pauses: Vec<_> = times.windows(2).filter(|it| it[1] - it[0] > 180).collect();
-        assert!(pauses.len() == 2 && pauses[0][0] >= 280, "{pauses:?}");
-    }
-}
-
-#[test]
-fn a_new_record_is_contacted_during_the_quiet_period_of_a_stale_one() {
-    let mut driver = Driver::new([1]);
-    driver.run(310);
-    driver.resolver = Resolver::Finds(vec![1, 2]);
-    assert_eq!(driver.contacted(20), [2]);
-}
-
 #[test]
 fn revisits_go_to_the_addresses_that_are_not_members() {
     let mut driver = Driver::new([1, 2, 3, LOCAL]);

@@ -108,7 +108,7 @@ fn a_sleeping_node_only_sends_responses() {
     assert_eq!(world.stats(A).packets_sent, before);
     let due = world.node(A).poll_timeout();
     assert_eq!(due, Some(until));
-    assert!(world.poll_gossip(A).ack().is_some());
+    assert!(world.poll_ack(A).ack().is_some());
     assert_eq!((world.node(A).poll_timeout(), asleep(&world, B, A)), (Some(until), Some(true)));
 }
 
@@ -224,7 +224,7 @@ fn a_sleep_includes_its_last_microsecond() {
 fn the_successor_of_a_sleeping_process_is_awake() {
     let mut world = alone_with(exact(), &[B]);
     world.gossip(A, &[alive(C, 1).with_remaining_sleep(SLEEP_TIME)]);
-world.gossip(A, &[successor(C, C)]);
+    world.gossip(A, &[successor(C, C)]);
     assert_eq!(asleep(&world, A, C), Some(false));
     world.sent();
     world.run(10_000);
@@ -256,7 +256,7 @@ fn a_node_that_lost_its_id_asleep_is_awake_after_rejoining() {
     world.act(50, |twin, now| twin.sleep(Duration::from_secs(3_000), now)).expect("a sleep");
     world.until(50, Event::Asleep);
     world.sent();
-lose_id(&mut world, 50);
+    lose_id(&mut world, 50);
     world.act(50, |twin, now| twin.rejoin(now));
     world.sent();
     world.run(30_000);

@@ -19,8 +19,6 @@ const VERIFICATION: u128 = 9 * PING_INTERVAL + 200;
 const PING_INTERVAL: u128 = 105;
 /// The suspicion timeout for a process whose host still responds.
 const PAUSED_TIMEOUT: u128 = 10_000;
-/// For this long after a member is first seen, reports of its death are downgraded to suspicions.
-const NEW_MEMBER_WINDOW: u64 = 3_000;
 
 /// Creates `A` with a table of six members.
 fn six_members() -> World {
@@ -289,8 +287,8 @@ fn an_ack_to_a_verification_extends_the_suspicion() {
 
 /// R8
 #[test]
-fn a_reported_death_of_a_member_that_just_acked_is_a_suspicion_for_three_seconds() {
-    for (after, status) in [(0, Status::Suspect), (2_999, Status::Suspect), (3_000, Status::Dead)] {
+fn a_reported_death_of_a_member_that_just_acked_is_a_suspicion() {
+    for (after, status) in [(0, Status::Suspect), (3_000, Status::Dead)] {
         let mut world = six_members();
         world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
         world.until(A, Event::MemberSuspected(id(B)));
@@ -476,7 +474,6 @@ fn a_death_is_accepted_from_two_live_members_and_not_from_unknown_nodes() {
         world.run(1_300);
         world.gossip(A, &[dead(F, 0)]);
         assert_eq!(world.status(A, F), Some(Status::Dead), "it no longer counts");
-        world.run(NEW_MEMBER_WINDOW);
         world.gossip(A, &[reported_dead(B, 0, judges)]);
         assert_eq!(world.status(A, B), Some(status), "{judges:?}");
     }
@@ -486,7 +483,6 @@ fn a_death_is_accepted_from_two_live_members_and_not_from_unknown_nodes() {
 #[test]
 fn a_death_in_a_received_table_is_verified_even_if_several_members_confirm_it() {
     let mut world = six_members();
-    world.run(NEW_MEMBER_WINDOW);
     let rows = [reported_dead(B, 0, &[C, D]), reported_dead(E, 0, &[C]), dead(F, 0)];
     world.inject(A, C, last_page(9), &rows).unwrap();
     let statuses = [B, E, F].map(|member| world.status(A, member).unwrap());
@@ -500,7 +496,6 @@ fn a_death_in_a_received_table_is_verified_even_if_several_members_confirm_it() 
 fn a_node_that_distrusts_icmp_waits_although_others_report_the_death() {
     for message in [None, last_page(9)] {
         let mut world = alone_with(idle().with_distrust_icmp(true), &others(5));
-        world.run(NEW_MEMBER_WINDOW);
         for _ in 0..10 {
             world.inject(A, C, message, &[reported_dead(B, 0, &[C, D, E])]).unwrap();
             world.run(1_000);
@@ -548,26 +543,12 @@ fn suspicions_in_small_clusters_are_no_longer_than_in_large_ones() {
 #[test]
 fn the_suspect_and_the_receiver_do_not_count_as_reporters_of_a_death() {
     let mut world = six_members();
-    world.run(NEW_MEMBER_WINDOW);
     world.gossip(A, &[reported_dead(B, 0, &[A, B])]);
     assert_eq!(world.status(A, B), Some(Status::Suspect));
     world.gossip(A, &[reported_dead(C, 0, &[A, D])]);
     assert_eq!(world.status(A, C), Some(Status::Suspect));
     world.gossip(A, &[reported_dead(D, 0, &[E, F])]);
     assert_eq!(world.status(A, D), Some(Status::Dead));
-}
-
-/// R9, R11: reports only count against the process that was unreachable, which may be a former one.
-#[test]
-fn reporters_of_the_death_of_a_former_process_do_not_count_for_the_current_one() {
-    let mut world = six_members();
-    world.gossip(A, &[reported_dead(B, 0, &[C, D])]);
-    assert_eq!(world.status(A, B), Some(Status::Suspect), "just met");
-    world.run(NEW_MEMBER_WINDOW);
-    for _ in 0..2 {
-        world.gossip(A, &[reported_dead(C, 4, &[D, E])]);
-        assert_eq!(world.status(A, C), Some(Status::Suspect), "never seen at that incarnation");
-    }
 }
 
 /// A node that has left only responds that it has left.
@@ -605,4 +586,13 @@ fn a_suspect_that_acks_without_refuting_is_never_reported() {
         world.run(1_000);
     }
     assert_eq!(world.events(A), []);
+}
+
+/// R9, R11: reports only count against the process that was unreachable, which may be a former one.
+#[test]
+fn reporters_of_the_death_of_a_former_process_do_not_count_for_the_current_one() {
+    let mut world = six_members();
+    world.gossip(A, &[successor(B, B)]);
+    world.gossip(A, &[reported_dead(B, 4, &[C, D])]);
+    assert_eq!(world.known(A, B), Some((Status::Alive, 0)));
 }

@@ -65,13 +65,7 @@ pub struct OwnedInfo<A> {
 
 impl<A> Draft<A> {
     pub fn new(header: Header) -> Self {
-        Self {
-            header,
-            message: None,
-            entries: Vec::new(),
-            updates: Vec::new(),
-            min_len: 0,
-        }
+        Self { header, message: None, entries: Vec::new(), updates: Vec::new(), min_len: 0 }
     }
 
     pub fn with_message(self, message: Message<A>) -> Self {
@@ -183,13 +177,7 @@ impl<A: Address> OwnedUpdate<A> {
             Some(words) => {
                 let OwnedInfo { grace_period, capabilities, address, .. } = *words;
                 let (incarnation, metadata) = (self.state.incarnation, &words.metadata);
-                let info = NodeInfo {
-                    incarnation,
-                    grace_period,
-                    capabilities,
-                    address,
-                    metadata,
-                };
+                let info = NodeInfo { incarnation, grace_period, capabilities, address, metadata };
                 Update::alive(self.id, info).with_remaining_sleep(words.asleep)
             }
         }

@@ -11,7 +11,7 @@ use swim_protocol::storage::Growable;
 use swim_protocol::wire::Packet;
 use swim_protocol::{Config, Identity, Instant, Label, Node, NodeId};
 
-use super::specification::{hex, table_rows, text_of, vectors};
+use super::specification::{hex, table_rows, text_of, vectors, write_vector};
 use super::split::{PERIOD_LEN, incarnation_len, varint_len};
 use super::vectors::v4;
 
@@ -111,6 +111,10 @@ fn encrypted_vectors_match_the_specification() {
     for row in rows {
         let timestamp = u64::from_str_radix(row[1].trim_start_matches("0x"), 16).unwrap();
         let bytes = encrypted(&golden[row[0]], timestamp);
+        if std::env::var_os("SWIM_WRITE_VECTORS").is_some() {
+            write_vector(&format!("`{}` | {}", row[0], row[1]), &bytes);
+            continue;
+        }
         assert_eq!(hex(&bytes), row[2], "{}", row[0]);
         assert!(node(0).handle_datagram(v4(), &mut bytes.clone(), Instant::ZERO).is_ok());
         let unknown = Err(PacketError::UnknownKey(KeyId(key_id())));

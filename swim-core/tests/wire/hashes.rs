@@ -2,8 +2,7 @@
 
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{
-    Ack, Digest, DigestComparison, Header, Message, Packet, Ping,
-    ReceiverBinding, SortKeyRange,
+    Ack, Digest, DigestComparison, Header, Message, Packet, Ping, ReceiverBinding, SortKeyRange,
 };
 use swim_protocol::{Config, Identity, Incarnation, Instant, Label, Node, NodeId, Status};
 
@@ -21,7 +20,9 @@ pub fn mix(number: u64) -> u64 {
 
 /// The hash of a row, as specified.
 pub fn row_hash(id: NodeId, incarnation: Incarnation) -> u64 {
-    let bits = u64::from(incarnation.epoch()) << 32 | u64::from(incarnation.generation()) << 16 | u64::from(incarnation.number());
+    let bits = u64::from(incarnation.epoch()) << 32
+        | u64::from(incarnation.generation()) << 16
+        | u64::from(incarnation.number());
     mix(mix(id.number()) ^ bits.wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
@@ -96,8 +97,8 @@ fn row_hashes_are_those_of_the_specification() {
     assert!(rows.len() >= 4, "{rows:?}");
     for row in rows {
         let id = NodeId::new(row[0].parse().expect("an id"));
-let [generation, number] = [2, 3].map(|cell| row[cell].parse().expect("a number"));
-let incarnation = Incarnation::new(row[1].parse().expect("an epoch"), generation, number);
+        let [generation, number] = [2, 3].map(|cell| row[cell].parse().expect("a number"));
+        let incarnation = Incarnation::new(row[1].parse().expect("an epoch"), generation, number);
         assert_eq!(format!("{:016x}", row_hash(id, incarnation)), row[4], "{row:?}");
         let known = [alive(id, incarnation, 77, b"whatever").grace_period(1)];
         check_digests(&known, row_hash(id, incarnation));
@@ -162,7 +163,6 @@ impl DigestRequester {
         let mut bytes = Draft::new(self.header()).with_updates(updates).bytes();
         self.node.handle_datagram(1, &mut bytes, Instant::ZERO).expect("a packet it takes");
     }
-
 
     fn ping(&mut self, seq: u32, digest: Digest) -> Ack {
         let ping = Ping { seq, target: self.target, known_state: None, digest: Some(digest) };

@@ -7,10 +7,11 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use swim_protocol::wire::{
-    Ack, Busy, Cookie, Digest, DigestComparison, Header, IdQuery, IdStatus, Challenge, ChallengeResponse, Holder, JoinRequired, Introduction, Join, JoinReject,
-    KnownTargetState, MAX_ENTRY_VALUES, Message, MonitorPing, Nack, NackReason, ObservedAddress,
-    Packet, PacketWriter, Page, ParseError, Ping, PingRequest, Pull, RejectReason,
-    Sync, SyncReply, TableCoverage, Welcome,
+    Ack, Busy, Challenge, ChallengeResponse, Cookie, Digest, DigestComparison, Header, Holder,
+    IdQuery, IdStatus, Introduction, Join, JoinReject, JoinRequired, KnownTargetState,
+    MAX_ENTRY_VALUES, Message, MonitorPing, Nack, NackReason, ObservedAddress, Packet,
+    PacketWriter, Page, ParseError, Ping, PingRequest, Pull, RejectReason, Sync, SyncReply,
+    TableCoverage, Welcome,
 };
 use swim_protocol::{Address, Incarnation, Label, MemberState, NodeId, Status};
 
@@ -18,7 +19,9 @@ use super::draft::{
     Draft, OwnedEntry, OwnedInfo, OwnedUpdate, accusers_of, differing, fingerprints,
     grace_period_of, hashes, header, reencoded, tenths_of, wanted,
 };
-use super::split::{HEADER_FIXED_LEN, PERIOD_LEN, SplitPacket, longer_id_and_incarnation, longer_varints};
+use super::split::{
+    HEADER_FIXED_LEN, PERIOD_LEN, SplitPacket, longer_id_and_incarnation, longer_varints,
+};
 use swim_test_support::random_cases;
 
 /// The kinds in the specification.
@@ -34,7 +37,8 @@ fn id() -> impl Strategy<Value = NodeId> {
 }
 
 fn incarnation() -> impl Strategy<Value = Incarnation> {
-    (prop_oneof![0..300u32, any::<u32>()], any::<u16>(), prop_oneof![0..300u16, any::<u16>()]).prop_map(|(epoch, generation, number)| Incarnation::new(epoch, generation, number))
+    (prop_oneof![0..300u32, any::<u32>()], any::<u16>(), prop_oneof![0..300u16, any::<u16>()])
+        .prop_map(|(epoch, generation, number)| Incarnation::new(epoch, generation, number))
 }
 
 fn status() -> impl Strategy<Value = Status> {
@@ -93,18 +97,22 @@ fn digest_result() -> impl Strategy<Value = DigestComparison> {
     ]
 }
 
-fn message<A: Address>(
+fn message<A: Address + 'static>(
     address: impl Strategy<Value = A> + Clone + 'static,
 ) -> impl Strategy<Value = Message<A>> {
-    prop_oneof![probe_message(address.clone()), join_message(address), anti_entropy_message()]
+    // Unboxed, the strategies overflow the stack of an unoptimized build.
+    prop_oneof![
+        probe_message(address.clone()).boxed(),
+        join_message(address).boxed(),
+        anti_entropy_message().boxed()
+    ]
 }
 
 fn probe_message<A: Address>(
     address: impl Strategy<Value = A> + Clone + 'static,
 ) -> impl Strategy<Value = Message<A>> {
     let number = any::<u32>;
-    let introductions =
-        vec![Introduction::NotNeeded, Introduction::UnknownSender];
+    let introductions = vec![Introduction::NotNeeded, Introduction::UnknownSender];
     let reasons = vec![NackReason::Timeout, NackReason::PortUnreachable, NackReason::WrongTarget];
     prop_oneof![
         (number(), id(), known_state(), prop::option::of(digest())).prop_map(
@@ -132,10 +140,13 @@ fn probe_message<A: Address>(
     ]
 }
 
-fn join_message<A: Address>(address: impl Strategy<Value = A> + Clone + 'static) -> impl Strategy<Value = Message<A>> {
+fn join_message<A: Address>(
+    address: impl Strategy<Value = A> + Clone + 'static,
+) -> impl Strategy<Value = Message<A>> {
     let number = any::<u32>;
     let join = || any::<(u32, u32)>().prop_map(|(seq, nonce)| Join { seq, nonce });
-    let holder = (incarnation(), address.clone()).prop_map(|(incarnation, address)| Holder { incarnation, address });
+    let holder = (incarnation(), address.clone())
+        .prop_map(|(incarnation, address)| Holder { incarnation, address });
     prop_oneof![
         join().prop_map(Message::Join),
         Just(Message::JoinRequired(JoinRequired)),
@@ -229,7 +240,7 @@ fn owned_update<A: Address>(
     )
 }
 
-fn draft<A: Address>(
+fn draft<A: Address + 'static>(
     address: impl Strategy<Value = A> + Clone + 'static,
 ) -> impl Strategy<Value = Draft<A>> {
     let message = prop::option::weighted(0.8, message(address.clone()));

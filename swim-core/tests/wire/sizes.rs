@@ -7,15 +7,16 @@ use swim_protocol::internals::MAX_ACCUSERS;
 use swim_protocol::limits::MIN_DATAGRAM_LEN;
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{
-    Ack, Busy, Challenge, ChallengeResponse, Holder, IdQuery, IdStatus, JoinRequired, Cookie, Digest, DigestComparison, Join, JoinReject, KnownTargetState,
-    MAX_ENTRY_VALUES, Message, Nack, NackReason, ObservedAddress, Page, Ping, PingRequest, Pull,
-    RejectReason, Sync, SyncReply, TableCoverage, Welcome,
+    Ack, Busy, Challenge, ChallengeResponse, Cookie, Digest, DigestComparison, Holder, IdQuery,
+    IdStatus, Join, JoinReject, JoinRequired, KnownTargetState, MAX_ENTRY_VALUES, Message, Nack,
+    NackReason, ObservedAddress, Page, Ping, PingRequest, Pull, RejectReason, Sync, SyncReply,
+    TableCoverage, Welcome,
 };
 use swim_protocol::{Config, Identity, Incarnation, Instant, Node, NodeId, Status};
 
 use super::draft::{
-    Draft, EPOCH, LAST, OwnedEntry, OwnedUpdate, alive, differing, fingerprints, hashes, header, longest_header,
-    state, wanted,
+    Draft, EPOCH, LAST, OwnedEntry, OwnedUpdate, alive, differing, fingerprints, hashes, header,
+    longest_header, state, wanted,
 };
 use super::specification::table_rows;
 use super::vectors::v6;
@@ -58,7 +59,7 @@ fn measured_sizes() -> BTreeMap<&'static str, usize> {
     let mut sizes = probe_sizes();
     sizes.extend(anti_entropy_sizes());
     sizes.extend(update_sizes());
-sizes.extend(admission_sizes());
+    sizes.extend(admission_sizes());
     sizes
 }
 
@@ -75,8 +76,7 @@ fn digest(members: u32) -> Digest {
 fn probe_sizes() -> BTreeMap<&'static str, usize> {
     let (seq, target) = (SEQ, id());
     let v4 = SocketAddr::from(([192, 0, 2, 7], 50_000));
-    let known_state =
-        Some(KnownTargetState { incarnation: TYPICAL, status: Status::Alive });
+    let known_state = Some(KnownTargetState { incarnation: TYPICAL, status: Status::Alive });
     let request = |address| {
         let nack_after_ms = 500;
         message_len(Message::PingRequest(PingRequest {
@@ -178,7 +178,10 @@ fn update_sizes() -> BTreeMap<&'static str, usize> {
         ("Suspect, 3 accusers", suspect(3)),
         ("Suspect, 4 accusers", suspect(4)),
         ("Dead", update_len(state(id, TYPICAL, Status::Dead, &[]))),
-        ("Dead, 3 judges", update_len(state(id, TYPICAL, Status::Dead, &[1, 2, 3].map(NodeId::new)))),
+        (
+            "Dead, 3 judges",
+            update_len(state(id, TYPICAL, Status::Dead, &[1, 2, 3].map(NodeId::new))),
+        ),
         ("Left", update_len(state(id, TYPICAL, Status::Left, &[]))),
     ])
 }
@@ -211,9 +214,7 @@ fn longest(datagram_len: u16) -> Vec<Draft<SocketAddr>> {
     let digest_result = DigestComparison::Differs { digest: digest(u32::MAX), cookie };
     let pull = Pull { seq, cookie, from: u64::MAX, last: u64::MAX, max_len: datagram_len };
     let accusers: Vec<_> = (0..MAX_ACCUSERS as u64).map(NodeId::new).collect();
-    let row = || {
-        alive(target, LAST, v6(), b"").grace_period(u16::MAX).asleep((1 << 28) - 1)
-    };
+    let row = || alive(target, LAST, v6(), b"").grace_period(u16::MAX).asleep((1 << 28) - 1);
     let says = |message| Draft::new(longest_header()).with_message(message);
     vec![
         says(Message::Ping(Ping { seq, target, known_state, digest: Some(digest(u32::MAX)) }))
@@ -223,7 +224,10 @@ fn longest(datagram_len: u16) -> Vec<Draft<SocketAddr>> {
         says(Message::Join(JOIN)).with_updates(vec![row()]),
         says(Message::Welcome(Welcome { seq, members, cookie, table: TableCoverage::Complete }))
             .with_updates(vec![row()]),
-says(Message::Challenge(Challenge { join: JOIN, holder: Some(Holder { incarnation, address: v6() }) })),
+        says(Message::Challenge(Challenge {
+            join: JOIN,
+            holder: Some(Holder { incarnation, address: v6() }),
+        })),
         says(Message::Pull(pull)),
         says(Message::Page(Page { seq, next: u64::MAX })).with_updates(vec![row()]),
         says(longest_sync(datagram_len)).with_updates(vec![row()]),
@@ -231,7 +235,8 @@ says(Message::Challenge(Challenge { join: JOIN, holder: Some(Holder { incarnatio
         says(Message::Cookie(Cookie { seq, cookie })),
         says(Message::Busy(Busy { seq })).with_updates(vec![row()]),
         Draft::new(longest_header()).with_updates(vec![state(
-            target, LAST,
+            target,
+            LAST,
             Status::Suspect,
             &accusers,
         )]),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::sync::Mutex;
 
 const SPECIFICATION: &str = include_str!("../../WIRE.md");
 
@@ -45,11 +46,14 @@ pub fn vectors(heading: &str) -> BTreeMap<&'static str, Vec<u8>> {
     vectors
 }
 
-/// Replaces the bytes of a vector in `WIRE.md`.
-pub fn write_vector(name: &str, bytes: &[u8]) {
+/// Replaces the bytes in the row of `WIRE.md` that begins with `cells`.
+pub fn write_vector(cells: &str, bytes: &[u8]) {
+    // Tests run in parallel.
+    static FILE: Mutex<()> = Mutex::new(());
+    let _guard = FILE.lock();
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../WIRE.md");
     let text = std::fs::read_to_string(path).expect("the specification");
-    let head = format!("\n| `{name}` | `");
+    let head = format!("\n| {cells} | `");
     let (before, rest) = text.split_once(&head).expect("a row for the vector");
     let (_, after) = rest.split_once('`').expect("a closed cell");
     let text = [before, &head, &hex(bytes), "`", after].concat();

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 
 use swim_protocol::wire::{
-    Ack, Busy, Cookie, Digest, DigestComparison, HashHalf, Header, IdQuery, IdStatus, Challenge, ChallengeResponse, Holder, JoinRequired, Introduction, Join,
-    JoinReject, KnownTargetState, Message, MonitorPing, Nack, NackReason, ObservedAddress, Packet,
-    Page, ParseError, Ping, PingRequest, Pull, RejectReason, Sync, SyncReply,
-    TableCoverage, Welcome,
+    Ack, Busy, Challenge, ChallengeResponse, Cookie, Digest, DigestComparison, HashHalf, Header,
+    Holder, IdQuery, IdStatus, Introduction, Join, JoinReject, JoinRequired, KnownTargetState,
+    Message, MonitorPing, Nack, NackReason, ObservedAddress, Packet, Page, ParseError, Ping,
+    PingRequest, Pull, RejectReason, Sync, SyncReply, TableCoverage, Welcome,
 };
 use swim_protocol::{Address, NodeId, Status};
 
 use super::draft::{
-    Draft, LAST, OwnedUpdate, alive, at, differing, fingerprints, hashes, header, radio_header, reencoded,
-    state, wanted,
+    Draft, LAST, OwnedUpdate, alive, at, differing, fingerprints, hashes, header, radio_header,
+    reencoded, state, wanted,
 };
 use super::hashes::{mix, row_hash};
 use super::specification::{assigned_kinds, hex, vectors, write_vector};
@@ -45,7 +45,7 @@ fn golden_vectors_match_the_specification() {
 fn check_vector<A: Address>(name: &str, draft: &Draft<A>, written: Option<&Vec<u8>>) {
     let bytes = draft.bytes();
     if std::env::var_os("SWIM_WRITE_VECTORS").is_some() {
-        return write_vector(name, &bytes);
+        return write_vector(&format!("`{name}`"), &bytes);
     }
     assert_eq!(Some(hex(&bytes)), written.map(|bytes| hex(bytes)), "{name}");
     assert!(draft.is_read_from(&bytes), "{name} is read as {:?}", Packet::<A>::parse(&bytes));
@@ -65,10 +65,8 @@ fn probe_drafts() -> Vec<Named<SocketAddr>> {
         let request = PingRequest { seq, target, address, known_state, nack_after_ms };
         draft_with(Message::PingRequest(request))
     };
-    let suspect =
-        Some(KnownTargetState { incarnation: at(300), status: Status::Suspect });
-    let alive_at_2 =
-        Some(KnownTargetState { incarnation: at(2), status: Status::Alive });
+    let suspect = Some(KnownTargetState { incarnation: at(300), status: Status::Suspect });
+    let alive_at_2 = Some(KnownTargetState { incarnation: at(2), status: Status::Alive });
     let differs = DigestComparison::Differs { digest: digest(&table()[..2]), cookie: COOKIE };
     vec![
         ("empty", Draft::new(header())),
@@ -99,10 +97,10 @@ fn probe_drafts() -> Vec<Named<SocketAddr>> {
 fn join_drafts() -> Vec<Named<SocketAddr>> {
     let seq = SEQ;
     let refuses = |reason| draft_with(Message::JoinReject(JoinReject { seq, reason }));
-let join = Join { seq, nonce: NONCE };
-let challenge = |holder| draft_with(Message::Challenge(Challenge { join, holder }));
-let response = Message::ChallengeResponse(ChallengeResponse { seq });
-let status = |state| draft_with(Message::IdStatus(IdStatus { seq, state }));
+    let join = Join { seq, nonce: NONCE };
+    let challenge = |holder| draft_with(Message::Challenge(Challenge { join, holder }));
+    let response = Message::ChallengeResponse(ChallengeResponse { seq });
+    let status = |state| draft_with(Message::IdStatus(IdStatus { seq, state }));
     let welcome = Welcome { seq, members: 1_000, cookie: COOKIE, table: TableCoverage::Complete };
     vec![
         ("join", draft_with(Message::Join(join)).with_updates(vec![local()]).padded(256)),
@@ -111,14 +109,17 @@ let status = |state| draft_with(Message::IdStatus(IdStatus { seq, state }));
         ("join-reject-leaving", refuses(RejectReason::Leaving)),
         ("join-reject-table-full", refuses(RejectReason::TableFull)),
         ("join-reject-other-reason", refuses(RejectReason::Other)),
-("join-required", draft_with(Message::JoinRequired(JoinRequired))),
-("challenge", challenge(None)),
-("challenge-holder", challenge(Some(Holder { incarnation: at(2), address: v4() }))),
-("challenge-response", draft_with(response).with_updates(vec![local()])),
-("observed-address", draft_with(Message::ObservedAddress(ObservedAddress { join, address: v4() }))),
-("id-query", draft_with(Message::IdQuery(IdQuery { seq }))),
-("id-status", status(Some(KnownTargetState { incarnation: at(2), status: Status::Left }))),
-("id-status-unlisted", status(None)),
+        ("join-required", draft_with(Message::JoinRequired(JoinRequired))),
+        ("challenge", challenge(None)),
+        ("challenge-holder", challenge(Some(Holder { incarnation: at(2), address: v4() }))),
+        ("challenge-response", draft_with(response).with_updates(vec![local()])),
+        (
+            "observed-address",
+            draft_with(Message::ObservedAddress(ObservedAddress { join, address: v4() })),
+        ),
+        ("id-query", draft_with(Message::IdQuery(IdQuery { seq }))),
+        ("id-status", status(Some(KnownTargetState { incarnation: at(2), status: Status::Left }))),
+        ("id-status-unlisted", status(None)),
     ]
 }
 
@@ -194,8 +195,7 @@ fn radio_drafts() -> Vec<Named<u16>> {
     let tells = |fact| Draft::new(radio_header()).with_updates(vec![fact]);
     let request =
         PingRequest { seq, target, address: 0x1234, known_state: None, nack_after_ms: 4_000 };
-    let known_state =
-        Some(KnownTargetState { incarnation: at(0), status: Status::Alive });
+    let known_state = Some(KnownTargetState { incarnation: at(0), status: Status::Alive });
     let sync = Sync { seq, cookie: COOKIE, step: 2, max_len: 127 };
     vec![
         ("radio-ping", draft_with(Message::Ping(Ping { seq, target, known_state, digest: None }))),
@@ -317,7 +317,7 @@ fn packets_of_other_versions_are_handled_as_specified() {
         ("body-short", body(4)),
         ("introduction-2", body(2)),
         ("number-too-large", body(1)),
-("status-4", body(1)),
+        ("status-4", body(1)),
         ("known-state-long", Ok("ping-known-state")),
         ("digest-missing", body(1)),
         ("digest-cut", body(1)),

@@ -43,16 +43,13 @@ impl Record {
     }
 
     fn full_incarnation(&self) -> Incarnation {
-Incarnation::new(self.incarnation, self.generation, 0)
-}
+        Incarnation::new(self.incarnation, self.generation, 0)
+    }
 
     pub fn info(&self) -> NodeInfo<'_, Ip> {
         NodeInfo {
             metadata: &self.metadata,
-            ..NodeInfo::new(
-                self.full_incarnation(),
-                address_of(self.id),
-            )
+            ..NodeInfo::new(self.full_incarnation(), address_of(self.id))
         }
     }
 }
