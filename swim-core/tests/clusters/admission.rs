@@ -58,8 +58,11 @@ fn a_member_that_sets_a_wrong_address_is_told() -> Outcome {
     for (seed, member) in test_rng_seeds(0..10).zip([0, 0, 3, 3].into_iter().cycle()) {
         let mut cluster = formed("a_member_that_sets_a_wrong_address", seed)?;
         cluster.with_node(member, |node, now| node.set_address(address(9_999), now));
-        let time = cluster.run_until(20 * SECOND, is_told_of_wrong_address)?;
-        cluster.expect("it is told", time.is_some())?;
+        cluster.expect_within(10 * SECOND, "it is told", is_told_of_wrong_address)?;
+        let id = cluster.id(member);
+        let mut others = (0..5).filter(|&it| it != member).filter_map(|it| cluster.node(it));
+        let is_listed = others.any(|it| it.member(id).unwrap().address == Some(address(9_999)));
+        cluster.expect("no member lists the wrong address", !is_listed)?;
     }
     Ok(())
 }
@@ -275,6 +278,22 @@ fn a_loser_that_has_missed_the_winners_tombstone_takes_the_id() -> Outcome {
     cluster.expect_within(5 * SECOND, "the copy is a member", |cluster| {
         cluster.is_running_member(copy) && cluster.all_tables_agree()
     })
+}
+
+#[test]
+fn copies_that_join_through_each_other_all_give_up() -> Outcome {
+    let mut cluster = formed("copies_that_join_through_each_other", 0)?;
+    cluster.set_epoch_source(EpochSource::Increasing);
+    let copies = [0; 3].map(|_| cluster.add_node(cluster.id(3)));
+    for copy in copies {
+        cluster.join(copy, copies[0]);
+        cluster.join(copy, 0);
+    }
+    cluster.run_for(5 * SECOND)?;
+    cluster.take_events();
+    cluster.run_for(20 * SECOND)?;
+    cluster.expect("they wait", copies.iter().all(|&copy| has_lost(&cluster, copy)))?;
+    cluster.expect("nothing is reported", cluster.events().is_empty())
 }
 
 /// Long and varying delays make their checks cross, so that both can lose at first.
