@@ -35,14 +35,14 @@ fn an_ipv6_address_is_read_and_never_written() {
 fn a_packet_that_names_an_ipv6_member_is_read_whole() {
     let near = SocketAddr::from(([10, 0, 0, 7], 7_946));
     let update = |id: u64, address| {
-        let incarnation = Incarnation::new(0);
-        let info = NodeInfo { metadata: b"m", ..NodeInfo::new(incarnation, 1, address) };
+        let incarnation = Incarnation::default();
+        let info = NodeInfo { metadata: b"m", ..NodeInfo::new(incarnation, address) };
         Update::alive(NodeId::new(id), info)
     };
     let header = Header {
         label: Label::default(),
         sender: NodeId::new(1),
-        incarnation: Incarnation::new(0),
+        incarnation: Incarnation::default(),
         period: 0,
     };
     let mut buffer = [0; 256];

@@ -122,6 +122,7 @@ fn start_node(
         ConstStaticCell::new(Resources::new());
     let id = arguments.name.map_or_else(|| node_id_from_mac(stack), NodeId::from_name);
     let identity = Identity::new(id, Endpoint::new(arguments.ip, arguments.port));
+    let identity = identity.with_epoch(semihosting::unix_time());
     let tags = arguments.name.map(TagsBuf::<MAX_METADATA_LEN>::new).transpose();
     let tags = tags.map_err(|error| StartError::Init(InitError::Name(error)))?;
     let identity = identity.with_metadata(tags.as_ref().map_or(&[], TagsBuf::as_bytes));

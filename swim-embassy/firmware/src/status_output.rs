@@ -69,7 +69,7 @@ pub fn print_members(swim: Swim) {
     let mut known = 0;
     for member in swim.members() {
         let address = member.address.unwrap_or(Endpoint::UNREACHABLE);
-        let (id, status, incarnation) = (member.id, member.status, member.incarnation.number());
+        let (id, status, incarnation) = (member.id, member.status, member.incarnation);
         let (asleep, generation) = (member.asleep, member.generation);
         console_println!(
             "member id={id} status={status} asleep={asleep} incarnation={incarnation} \

@@ -226,7 +226,7 @@ fn start<T: Transport + 'static>(
     let resources = Box::leak(Box::new(Resources::<32, 16, 1_400, _>::new()));
     let (name, options) = (format!("board-{number}"), Options::new(config).unwrap());
     let started =
-        poll_once(swim_embassy::start(resources, transport, &name, options, number.into()));
+        poll_once(swim_embassy::start(resources, transport, &name, 0, options, number.into()));
     let Poll::Ready(Ok((swim, runner))) = started else { panic!("{started:?}") };
     assert_eq!((swim.id(), swim.local().name()), (NodeId::from_name(&name), Some(&*name)));
     world.spawn(number, async move { runner.run().await });

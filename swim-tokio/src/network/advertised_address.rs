@@ -211,6 +211,29 @@ mod tests {
     }
 
     #[test]
+    fn the_automatic_address_is_the_first_allowed_one() {
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+        let (any, public, private) = (ip("0.0.0.0"), ip("11.0.0.1"), ip("10.0.0.1"));
+        let choose = |host_ips: &[IpAddr], accepts_cleartext| {
+            choose_ip(any, host_ips, &IpAllowList::for_socket((any, 0).into(), accepts_cleartext))
+        };
+        assert_eq!(choose(&[public, private], true), private);
+        assert_eq!(choose(&[public, private], false), public);
+        assert_eq!(choose(&[public], true), public, "the start fails with this address");
+        assert_eq!(choose(&[], true), Ipv4Addr::LOCALHOST);
+    }
+
+    #[test]
+    fn a_public_observed_address_is_adopted_only_if_encryption_is_required() {
+        let local = address("10.0.0.1:7946");
+        for accepts_cleartext in [false, true] {
+            let allow = IpAllowList::for_socket(local, accepts_cleartext);
+            let advertised = AdvertisedAddress::new(local, None, allow);
+            assert_eq!(advertised.should_adopt_observed(address("11.0.0.1:1")), !accepts_cleartext);
+        }
+    }
+
+    #[test]
     fn the_observed_address_is_advertised_unless_one_is_configured() {
         let observed = address("192.0.2.7:4711");
         for (local, advertise, changes) in [

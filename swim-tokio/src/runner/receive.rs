@@ -150,3 +150,28 @@ impl Runner {
         errors
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::time;
+
+    use super::*;
+    use crate::Builder;
+
+    #[tokio::test(start_paused = true)]
+    async fn packets_from_public_addresses_are_counted_and_reported_once_a_minute() {
+        let (swim, mut runner) = Builder::default().bind("127.0.0.1:0").build().await.unwrap();
+        let mut events = swim.events();
+        let public = |port| SocketAddr::from(([11, 0, 0, 1], port));
+        for port in 1..=3 {
+            let datagram = DatagramInfo { len: 8, from: public(port), is_broadcast: false };
+            runner.handle_datagram(datagram);
+            time::advance(DROP_REPORT_INTERVAL * 2 / 3).await;
+        }
+        assert_eq!(swim.diagnostics().socket_stats().datagrams_denied, 3);
+        assert_eq!(runner.node.stats().rejected_malformed, 0);
+        for from in [public(1), public(3)] {
+            assert_eq!(events.next().await, Some(Update::PublicPacketDropped { from }));
+        }
+    }
+}

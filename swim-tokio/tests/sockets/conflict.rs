@@ -1,15 +1,13 @@
 //! A member that loses its ID to another live node.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use swim_tokio::error::LeaveError;
 use swim_tokio::{Event, Events, Status, Update};
 
-use crate::common::{Peer, builder, completes, event, eventually, fast};
+use crate::common::{Peer, builder, completes, event, eventually};
 
-/// Two members with the same name, and a third member that knows both. The loser soon checks
-/// whether the winner is still alive.
+/// Two members with the same name, and a third member that knows both.
 struct ConflictingMembers {
     common: Peer,
     loser: Peer,
@@ -18,10 +16,7 @@ struct ConflictingMembers {
 }
 
 async fn start_conflict() -> ConflictingMembers {
-    let twin = || {
-        let config = fast().with_reconnect_interval(Duration::from_millis(200));
-        Peer::start(builder("twin").config(config))
-    };
+    let twin = || Peer::named("twin");
     let (common, one, other) = (Peer::named("common").await, twin().await, twin().await);
     let (mut events_of_one, mut events_of_other) = (one.swim.events(), other.swim.events());
     one.join(&common).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Layer, WritePacket};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Incarnation, Instant, Node, NodeId, Transmit};
+use swim_protocol::{AcceptedPacket, Address, Instant, Node, NodeId, Transmit};
 use swim_tokio::error::Closed;
 use swim_tokio::layer::{Context, Extension, LayerHandle};
 use swim_tokio::testing::TestNetwork;
@@ -87,14 +87,14 @@ async fn a_canceled_wait_takes_no_later_output() {
 
 #[tokio::test(start_paused = true)]
 async fn a_layer_is_announced_without_raising_the_incarnation() {
-    let saved = Incarnation::new(41);
-    let mut builder = TestNetwork::new(1).builder("a").resume(saved, Duration::ZERO);
+    let mut builder = TestNetwork::new(1).builder("a");
     let reports = builder.add_layer(Reports::new(REPORT));
     builder.start().await.unwrap();
     sleep(SETTLE).await;
-    let local =
-        reports.call(|_, member| (member.node().incarnation(), member.node().local().capabilities));
-    assert_eq!(local.await, Ok((saved.next(), APPLICATION_CAPABILITY)));
+    let local = reports.call(|_, member| {
+        (member.node().incarnation().number(), member.node().local().capabilities)
+    });
+    assert_eq!(local.await, Ok((0, APPLICATION_CAPABILITY)));
 }
 
 #[tokio::test(start_paused = true)]

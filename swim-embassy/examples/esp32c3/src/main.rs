@@ -4,6 +4,9 @@
 #![no_std]
 #![no_main]
 
+#[path = "../../shared/saved_epoch.rs"]
+mod saved_epoch;
+
 use embassy_executor::Spawner;
 use embassy_futures::yield_now;
 use embassy_net::{Ipv4Address, StackResources};
@@ -14,11 +17,14 @@ use esp_hal::timer::timg::TimerGroup;
 use esp_println::println;
 use esp_radio::wifi::sta::StationConfig;
 use esp_radio::wifi::{self, AuthenticationMethodConfig, Interface, WifiController};
+use esp_storage::FlashStorage;
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
 use swim_embassy::swim_protocol::Config;
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
 use swim_embassy::{Endpoint, Options, Resources, Swim};
+
+use saved_epoch::SavedEpoch;
 
 const NETWORK: &str = "my-network";
 const PASSWORD: &str = "my-password";
@@ -26,6 +32,9 @@ const PASSWORD: &str = "my-password";
 const SEED: Endpoint = Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
 /// The name of this member, which must be unique in the cluster.
 const NAME: &str = "esp32-1";
+/// The offset of the flash sector that holds the epoch. It is the first one of the `nvs` partition
+/// in the default partition table, which this firmware does not use otherwise.
+const EPOCH_SECTOR: u32 = 0x9000;
 /// The contents of the cluster's key file. If unset, packets are not encrypted.
 const KEYS: Option<&str> = option_env!("SWIM_KEYS");
 /// The delay between attempts to connect to the access point.
@@ -47,6 +56,8 @@ esp_bootloader_esp_idf::esp_app_desc!();
 #[esp_rtos::main]
 async fn main(spawner: Spawner) {
     let chip = esp_hal::init(esp_hal::Config::default().with_cpu_clock(CpuClock::max()));
+    let mut saved_epoch = SavedEpoch::load(FlashStorage::new(chip.FLASH), EPOCH_SECTOR);
+    let epoch = saved_epoch.start_run();
     // The Wi-Fi driver needs a heap and a scheduler; SWIM needs neither. The first heap region
     // reclaims the bootloader's RAM.
     esp_alloc::heap_allocator!(#[esp_hal::ram(reclaimed)] size: 64 * 1024);
@@ -72,7 +83,7 @@ async fn main(spawner: Spawner) {
 
     let socket = socket.bind(stack, 7946);
     let secret = u128::from(hardware_random_u64()) << 64 | u128::from(hardware_random_u64());
-    let (swim, runner) = swim_embassy::start(MEMBERS.take(), socket, NAME, OPTIONS, secret)
+    let (swim, runner) = swim_embassy::start(MEMBERS.take(), socket, NAME, epoch, OPTIONS, secret)
         .await
         .expect("valid settings");
     if let Some(address) = swim.local().address {
@@ -85,6 +96,7 @@ async fn main(spawner: Spawner) {
         swim.set_keys(keys, EncryptionMode::Require, nonces).expect("short metadata");
     }
     spawner.spawn(run_swim_node(runner).expect("it runs once"));
+    spawner.spawn(save_epochs(swim, saved_epoch).expect("it runs once"));
     swim.join(SEED).expect("a valid seed");
     print_events(swim).await
 }
@@ -142,6 +154,17 @@ async fn run_network_stack(
 #[embassy_executor::task]
 async fn run_swim_node(runner: swim_embassy::Runner<'static, demux::Socket<'static>, 32, 32>) -> ! {
     runner.run().await
+}
+
+/// Saves the epoch whenever the node has had to take a greater one.
+#[embassy_executor::task]
+async fn save_epochs(
+    swim: Swim<'static, 32, 32>,
+    mut saved: SavedEpoch<FlashStorage<'static>>,
+) -> ! {
+    loop {
+        saved.save(swim.wait_epoch_above(saved.epoch()).await);
+    }
 }
 
 #[panic_handler]

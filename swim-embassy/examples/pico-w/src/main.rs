@@ -4,27 +4,36 @@
 #![no_std]
 #![no_main]
 
+#[path = "../../shared/saved_epoch.rs"]
+mod saved_epoch;
+
 use cyw43::{JoinOptions, PowerManagementMode, aligned_bytes};
 use cyw43_pio::{DEFAULT_CLOCK_DIVIDER, PioSpi};
 use embassy_executor::Spawner;
 use embassy_futures::select::select;
 use embassy_net::{Ipv4Address, Stack, StackResources};
 use embassy_rp::clocks::RoscRng;
+use embassy_rp::flash::{self, Flash};
 use embassy_rp::gpio::{Level, Output};
-use embassy_rp::peripherals::{DMA_CH0, PIO0};
+use embassy_rp::peripherals::{DMA_CH0, FLASH, PIO0};
 use embassy_rp::pio::{self, Pio};
 use embassy_rp::{bind_interrupts, dma};
 use embassy_time::{Duration, Timer};
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
 use swim_embassy::swim_protocol::Config;
-use swim_embassy::{Endpoint, Options, Resources};
+use swim_embassy::{Endpoint, Options, Resources, Swim};
+
+use saved_epoch::SavedEpoch;
 
 const NETWORK: &str = "my-network";
 const PASSWORD: &str = "my-password";
 /// The address of any cluster member, such as a server or another microcontroller.
 const SEED: Endpoint = Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
 const NAME: &str = "pico-1";
+const FLASH_LEN: usize = 2 * 1024 * 1024;
+/// The offset of the last flash sector, which holds the epoch. `memory.x` keeps it free.
+const EPOCH_SECTOR: u32 = (FLASH_LEN - flash::ERASE_SIZE) as u32;
 /// How long to wait for an IP address before reconnecting to the access point.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -33,6 +42,7 @@ static MEMBERS: ConstStaticCell<Resources<32, 32>> = ConstStaticCell::new(Resour
 static BUFFERS: ConstStaticCell<demux::Buffers> = ConstStaticCell::new(demux::Buffers::new());
 
 type Device = Demux<'static, cyw43::NetDriver<'static>>;
+type Storage = Flash<'static, FLASH, flash::Blocking, FLASH_LEN>;
 type Radio = cyw43::SpiBus<Output<'static>, PioSpi<'static, PIO0, 0>>;
 
 bind_interrupts!(struct Interrupts {
@@ -43,6 +53,8 @@ bind_interrupts!(struct Interrupts {
 #[embassy_executor::main(executor = "embassy_rp::executor::Executor", entry = "cortex_m_rt::entry")]
 async fn main(spawner: Spawner) {
     let chip = embassy_rp::init(Default::default());
+    let mut saved_epoch = SavedEpoch::load(Storage::new_blocking(chip.FLASH), EPOCH_SECTOR);
+    let epoch = saved_epoch.start_run();
     let mut pio = Pio::new(chip.PIO0, Interrupts);
     let spi = PioSpi::new(
         &mut pio.common,
@@ -76,10 +88,11 @@ async fn main(spawner: Spawner) {
     let socket = socket.bind(stack, 7946);
     let options = Options::new(Config::lan()).expect("valid settings");
     let secret = u128::from(RoscRng.next_u64()) << 64 | u128::from(RoscRng.next_u64());
-    let (swim, runner) = swim_embassy::start(MEMBERS.take(), socket, NAME, options, secret)
+    let (swim, runner) = swim_embassy::start(MEMBERS.take(), socket, NAME, epoch, options, secret)
         .await
         .expect("valid settings");
     spawner.spawn(run_swim_node(runner).expect("it runs once"));
+    spawner.spawn(save_epochs(swim, saved_epoch).expect("it runs once"));
     swim.join(SEED).expect("a valid seed");
 
     let mut events = swim.events().expect("the first subscriber");
@@ -124,6 +137,14 @@ async fn run_network_stack(mut runner: embassy_net::Runner<'static, Device>) -> 
 #[embassy_executor::task]
 async fn run_swim_node(runner: swim_embassy::Runner<'static, demux::Socket<'static>, 32, 32>) -> ! {
     runner.run().await
+}
+
+/// Saves the epoch whenever the node has had to take a greater one.
+#[embassy_executor::task]
+async fn save_epochs(swim: Swim<'static, 32, 32>, mut saved: SavedEpoch<Storage>) -> ! {
+    loop {
+        saved.save(swim.wait_epoch_above(saved.epoch()).await);
+    }
 }
 
 #[panic_handler]

@@ -4,12 +4,16 @@
 #![no_std]
 #![no_main]
 
+#[path = "../../shared/saved_epoch.rs"]
+mod saved_epoch;
+
 use core::fmt::{self, Write};
 
 use embassy_executor::Spawner;
 use embassy_futures::yield_now;
 use embassy_net::{Ipv4Address, StackResources};
 use embassy_stm32::eth::{self, Ethernet, GenericPhy, PacketQueue, Sma};
+use embassy_stm32::flash::{self, Flash};
 use embassy_stm32::mode::Blocking;
 use embassy_stm32::peripherals::{ETH, ETH_SMA, RNG};
 use embassy_stm32::rng::{self, Rng};
@@ -21,10 +25,14 @@ use swim_embassy::swim_protocol::Config;
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
 use swim_embassy::{Endpoint, Options, Resources, Swim};
 
+use saved_epoch::SavedEpoch;
+
 /// The address of any cluster member, such as a server or another microcontroller.
 const SEED: Endpoint = Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
 /// The name of this member, which must be unique in the cluster.
 const NAME: &str = "stm32-1";
+/// The offset of the last flash sector, which holds the epoch. The firmware must end before it.
+const EPOCH_SECTOR: u32 = 0xe_0000;
 /// The MAC address, which must be unique on the network. The chip has no factory-assigned address;
 /// the leading 0x02 marks this one as locally administered.
 const MAC: [u8; 6] = [0x02, 0, 0, 0, 0, 1];
@@ -51,6 +59,8 @@ bind_interrupts!(struct Interrupts {
 #[embassy_executor::main]
 async fn main(spawner: Spawner) {
     let chip = embassy_stm32::init(clock_config());
+    let mut saved_epoch = SavedEpoch::load(Flash::new_blocking(chip.FLASH), EPOCH_SECTOR);
+    let epoch = saved_epoch.start_run();
     let uart = UartTx::new_blocking(chip.USART3, chip.PD8, Default::default());
     let mut console = SerialConsole(uart.expect("a valid baud rate"));
     let mut rng = Rng::new(chip.RNG, Interrupts);
@@ -84,7 +94,7 @@ async fn main(spawner: Spawner) {
 
     let socket = socket.bind(stack, 7946);
     let secret = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
-    let (swim, runner) = swim_embassy::start(MEMBERS.take(), socket, NAME, OPTIONS, secret)
+    let (swim, runner) = swim_embassy::start(MEMBERS.take(), socket, NAME, epoch, OPTIONS, secret)
         .await
         .expect("valid settings");
     if let Some(address) = swim.local().address {
@@ -97,6 +107,7 @@ async fn main(spawner: Spawner) {
         swim.set_keys(keys, EncryptionMode::Require, nonces).expect("short metadata");
     }
     spawner.spawn(run_swim_node(runner).expect("it runs once"));
+    spawner.spawn(save_epochs(swim, saved_epoch).expect("it runs once"));
     swim.join(SEED).expect("a valid seed");
     print_events(swim, &mut console).await
 }
@@ -159,6 +170,17 @@ impl SerialConsole {
 impl Write for SerialConsole {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         self.0.blocking_write(text.as_bytes()).map_err(|_| fmt::Error)
+    }
+}
+
+/// Saves the epoch whenever the node has had to take a greater one.
+#[embassy_executor::task]
+async fn save_epochs(
+    swim: Swim<'static, 32, 32>,
+    mut saved: SavedEpoch<Flash<'static, flash::Blocking>>,
+) -> ! {
+    loop {
+        saved.save(swim.wait_epoch_above(saved.epoch()).await);
     }
 }
 

@@ -1,0 +1,126 @@
+//! What an application sees when two processes have one ID.
+
+use std::time::Duration;
+
+use swim_tokio::error::SyncError;
+use swim_tokio::net::JoinFailure;
+use swim_tokio::testing::TestNetwork;
+use swim_tokio::{Builder, Event, IdHolder, Lifecycle, Swim};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::common::event;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn cluster<const N: usize>(network: &TestNetwork, names: [&str; N]) -> [Swim; N] {
+    let mut members = Vec::new();
+    for name in names {
+        members.push(network.builder(name).join(names[0]).start().await.unwrap());
+    }
+    sleep(20 * SECOND).await;
+    members.try_into().unwrap()
+}
+
+/// A test network has one host for each name, so the second process only shares the ID.
+fn twin(network: &TestNetwork, of: &Swim) -> Builder {
+    network.builder("twin").id(of.id())
+}
+
+/// Cuts `d` off for 6 s and replaces it. Returns `a`, `c`, the old `d` and its replacement.
+async fn replace_member(network: &TestNetwork) -> [Swim; 4] {
+    let [a, _, c, old] = cluster(network, ["a", "b", "c", "d"]).await;
+    let mut events = old.events();
+    network.partition(["d"]);
+    sleep(5 * SECOND).await;
+    let new = twin(network, &old).join("a").start().await.unwrap();
+    sleep(SECOND).await;
+    network.heal();
+    event(&mut events, Event::Conflict { other_address: new.local_addr(), won: false }).await;
+    [a, c, old, new]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_has_lost_its_id_owns_nothing() {
+    let [a, c, old, new] = replace_member(&TestNetwork::new(1)).await;
+    let watch = old.watch(|_| true);
+    for _ in 0..2 {
+        assert_eq!((old.lifecycle(), old.is_synchronized()), (Lifecycle::IdLost, false));
+        assert_eq!(old.id_holder().unwrap().address, new.local_addr());
+        assert_ne!(timeout(SECOND, old.wait_synchronized()).await, Ok(Ok(())));
+        assert_eq!((watch.len(), watch.owner("key"), old.live_count()), (0, None, 0));
+        c.shutdown().await;
+        sleep(600 * SECOND).await;
+    }
+    assert_eq!(a.watch(|_| true).len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_takes_its_id_back_works_again() {
+    let [a, _, old, new] = replace_member(&TestNetwork::new(1)).await;
+    let (watch, mut events) = (old.watch(|_| true), old.events());
+    sleep(60 * SECOND).await;
+    new.leave().await.unwrap();
+    event(&mut events, Event::Conflict { other_address: new.local_addr(), won: true }).await;
+    assert_eq!(timeout(5 * SECOND, old.wait_synchronized()).await, Ok(Ok(())));
+    assert_eq!((old.lifecycle(), old.id_holder(), watch.len()), (Lifecycle::Alive, None, 4));
+    assert_eq!(old.join(["a"]).await[0].1, Ok(a.id()));
+    assert_eq!(a.member(old.id()).unwrap().address, Some(old.local_addr()));
+    assert_eq!(old.leave().await, Ok(()));
+    assert_eq!(old.lifecycle(), Lifecycle::Left);
+}
+
+#[tokio::test(start_paused = true)]
+async fn joining_with_the_id_of_a_member_reports_the_conflict_at_once() {
+    let network = TestNetwork::new(2);
+    let [_, db] = cluster(&network, ["a", "db"]).await;
+    let copy = twin(&network, &db).start().await.unwrap();
+    let conflict = JoinFailure::IdLost { other_address: db.local_addr() };
+    for _ in 0..2 {
+        let results = timeout(SECOND, copy.join(["a"])).await.unwrap();
+        assert_eq!(results[0].1, Err(conflict.clone()));
+    }
+    assert_eq!(copy.seeds()[0].last_error, Some(conflict));
+    assert_eq!(db.lifecycle(), Lifecycle::Alive);
+
+    db.leave().await.unwrap();
+    assert_eq!(timeout(5 * SECOND, copy.wait_synchronized()).await, Ok(Ok(())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_for_the_member_list_fails_once_the_holder_is_staying() {
+    let network = TestNetwork::new(3);
+    let [_, db] = cluster(&network, ["a", "db"]).await;
+    let copy = twin(&network, &db).join("a").start().await.unwrap();
+    let started_at = Instant::now();
+    let result = timeout(IdHolder::MAX_HANDOVER + 3 * SECOND, copy.wait_synchronized()).await;
+    assert_eq!(result, Ok(Err(SyncError::IdLost { other_address: db.local_addr() })));
+    assert!(started_at.elapsed() >= IdHolder::MAX_HANDOVER);
+}
+
+#[tokio::test(start_paused = true)]
+async fn silence_neither_confirms_the_holder_nor_returns_the_id() {
+    let network = TestNetwork::new(4);
+    let [_, db] = cluster(&network, ["a", "db"]).await;
+    let copy = twin(&network, &db).join("a").start().await.unwrap();
+    sleep(5 * SECOND).await;
+    network.partition(["twin"]);
+    sleep(600 * SECOND).await;
+    assert!(copy.id_holder().unwrap().confirmed_for <= 5 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replacement_is_listed_soon_after_its_predecessor_has_left() {
+    for seed in 0..10 {
+        let network = TestNetwork::new(seed);
+        let [a, old] = cluster(&network, ["a", "db"]).await;
+        let new = twin(&network, &old).join("a").start().await.unwrap();
+        sleep(2 * SECOND).await;
+        old.leave().await.unwrap();
+        old.shutdown().await;
+
+        let address = new.local_addr();
+        let watch = a.watch(move |member| member.address == Some(address));
+        let listed = timeout(5 * SECOND, watch.wait_for(|list| list.len() == 1)).await;
+        assert!(listed.is_ok(), "seed {seed}");
+    }
+}

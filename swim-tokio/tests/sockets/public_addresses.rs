@@ -1,0 +1,90 @@
+//! A member that accepts cleartext keeps away from public addresses by default. These members are
+//! bound to loopback, so no packet leaves the host.
+
+use std::future::ready;
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+
+use swim_tokio::encryption::{EncryptionMode, Key, KeyRing, SetKeysError};
+use swim_tokio::error::{BindError, CallError};
+use swim_tokio::net::{Inbox, JoinFailure, Resolver, Transport};
+use swim_tokio::{Builder, Update};
+
+use crate::common::{Peer, builder, completes};
+
+const PUBLIC: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::new(11, 0, 0, 1), 7_946));
+
+fn keys() -> KeyRing {
+    KeyRing::new(Key::new([1; 32]))
+}
+
+fn public_member() -> Builder {
+    builder("public").advertise(PUBLIC)
+}
+
+fn resolver(addresses: Vec<SocketAddr>) -> Resolver {
+    Resolver::new(move |_, _| ready(Ok(addresses.clone())))
+}
+
+#[tokio::test]
+async fn a_member_at_a_public_address_does_not_start_while_it_accepts_cleartext() {
+    let migrating = |mode| public_member().keys_with_mode(keys(), mode);
+    for member in
+        [public_member(), migrating(EncryptionMode::Accept), migrating(EncryptionMode::Send)]
+    {
+        let error = member.build().await.unwrap_err();
+        assert!(matches!(error, BindError::PublicAddress { advertised: PUBLIC }), "{error}");
+        assert!(error.to_string().contains("require encryption with a key"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_key_an_allow_list_or_a_custom_transport_lifts_the_restriction() {
+    for member in [
+        public_member().keys(keys()),
+        public_member().allow(["0.0.0.0/0".parse().unwrap()]),
+        public_member().transport(Transport::new(Inbox::new(), |_, _| Ok(()))),
+    ] {
+        let _ = member.join(SocketAddr::new(PUBLIC.ip(), 1)).build().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_public_ip_address_as_a_seed_fails_the_start() {
+    let error = builder("a").join(PUBLIC).build().await.unwrap_err();
+    assert!(matches!(error, BindError::Seed { source: JoinFailure::PublicAddress, .. }), "{error}");
+}
+
+#[tokio::test]
+async fn the_public_addresses_of_a_seed_name_are_skipped() {
+    let seed = Peer::named("seed").await;
+    let peer = Peer::start(builder("a").resolver(resolver(vec![PUBLIC, seed.addr()]))).await;
+    assert_eq!(peer.swim.join(["seeds"]).await[0].1, Ok(seed.id()));
+    assert_eq!(peer.swim.seeds()[0].addresses, [seed.addr()]);
+}
+
+#[tokio::test]
+async fn a_seed_name_with_only_public_addresses_is_reported() {
+    let peer = Peer::start(builder("a").resolver(resolver(vec![PUBLIC]))).await;
+    let mut events = peer.swim.events();
+    assert_eq!(peer.swim.join(["seeds"]).await[0].1, Err(JoinFailure::PublicAddress));
+    let skipped = Update::PublicSeedSkipped { seed: "seeds".into() };
+    assert_eq!(completes("the report", events.next()).await, Some(skipped));
+}
+
+#[tokio::test]
+async fn the_restriction_follows_the_encryption_mode() {
+    let peer = Peer::named("a").await;
+    for mode in [EncryptionMode::Send, EncryptionMode::Require, EncryptionMode::Accept] {
+        peer.swim.set_keys(keys(), mode).await.unwrap();
+        let is_allowed = peer.swim.join_in_background([PUBLIC]).await.is_empty();
+        assert_eq!(is_allowed, mode == EncryptionMode::Require, "{mode:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_member_at_a_public_address_cannot_start_accepting_cleartext() {
+    let peer = Peer::start(public_member().keys(keys())).await;
+    let refused = CallError::Rejected(SetKeysError::PublicAddress { advertised: PUBLIC });
+    assert_eq!(peer.swim.set_keys(keys(), EncryptionMode::Send).await, Err(refused));
+    assert_eq!(peer.swim.set_keys(keys(), EncryptionMode::Require).await, Ok(()));
+}
