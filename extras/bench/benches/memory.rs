@@ -136,10 +136,7 @@ impl BenchNode {
         let metadata = std::mem::take(&mut self.metadata);
         self.receive_updates(members, |member| {
             let (address, metadata) = (address(member), &metadata[..]);
-            Update::alive(
-                id(member),
-                NodeInfo { metadata, ..NodeInfo::new(incarnation, address) },
-            )
+            Update::alive(id(member), NodeInfo { metadata, ..NodeInfo::new(incarnation, address) })
         });
         self.metadata = metadata;
     }

@@ -47,7 +47,8 @@ fn forged_layer_packet(
         return forger.build_packet(local, None, fakes);
     }
     let mut packet = vec![0; forger.max_len];
-    let label = ReceiverBinding::new(to.id, to.incarnation.generation()).xor_into_label(forger.label);
+    let label =
+        ReceiverBinding::new(to.id, to.incarnation.generation()).xor_into_label(forger.label);
     let header = Header { label, sender: sender.id, incarnation: sender.incarnation, period: 0 };
     let Some(writer) = PacketWriter::new(&mut packet, &header) else { return Vec::new() };
     let mut writer = writer.bind_to_generation(0);

@@ -138,8 +138,7 @@ fn encode_datagram(
     updates: &[(usize, u16)],
 ) -> Datagram {
     let mut bytes = vec![0; MAX_DATAGRAM_LEN];
-    let header =
-        Header { label: Label::default(), sender, incarnation: incarnation(0), period: 0 };
+    let header = Header { label: Label::default(), sender, incarnation: incarnation(0), period: 0 };
     let mut writer = PacketWriter::new(&mut bytes, &header).expect("the header fits");
     assert!(writer.write_message(message));
     for &(member, number) in updates {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::task::{self, Poll, ready};
 use std::time::Duration;
 
-use swim_protocol::{Event, Instant};
+use swim_protocol::{Event, Incarnation, Instant};
 use swim_tokio::layer::Context;
 use tokio::task::JoinSet;
 use tokio::time;
@@ -64,7 +64,7 @@ impl LoadedStateFile {
     /// Starts in a later epoch than the previous run and with its grace period, if they were saved.
     pub(crate) fn resume(&self, builder: swim_tokio::Builder) -> swim_tokio::Builder {
         let Some(Ok(SavedState { local, .. })) = &self.contents else { return builder };
-        builder.resume(local.epoch, local.grace_period)
+        builder.resume(Incarnation::new(local.epoch, 0, 0), local.grace_period)
     }
 }
 

@@ -99,9 +99,8 @@ impl SavedState {
         let epoch = self.local.epoch;
         let grace_period_us =
             u64::try_from(self.local.grace_period.as_micros()).unwrap_or(u64::MAX);
-        let mut text = format!(
-            "{FORMAT_HEADER}\nepoch {epoch}\ngrace_period_us {grace_period_us}\n"
-        );
+        let mut text =
+            format!("{FORMAT_HEADER}\nepoch {epoch}\ngrace_period_us {grace_period_us}\n");
         if let Some(address) = self.local.address {
             // Writing to a string never fails.
             let _ = writeln!(text, "address {address}");

@@ -307,7 +307,9 @@ impl Layer<SocketAddr, Growable> for MessageDriver {
     }
 
     fn handle_event(&mut self, _: &Node, event: &swim_protocol::Event<SocketAddr>) {
-        use swim_protocol::Event::{Conflict, LeftCluster, MemberDead, MemberLeft, MemberRestarted};
+        use swim_protocol::Event::{
+            Conflict, LeftCluster, MemberDead, MemberLeft, MemberRestarted,
+        };
 
         if let MemberDead(id) | MemberLeft(id) | MemberRestarted(id) = event {
             // The process that received the query is gone, so its response will never arrive.

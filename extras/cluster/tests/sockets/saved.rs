@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use swim_cluster::Builder;
 use swim_cluster::error::{BindError, DataError};
@@ -28,13 +28,8 @@ async fn start(name: &str, directory: &Path) -> Peer {
     Peer::start(builder_with_data_dir(name, directory)).await
 }
 
-fn incarnation(peer: &Peer) -> u32 {
-    peer.swim.member(peer.id()).expect("it knows itself").incarnation.number()
-}
-
-/// Raises the incarnation.
-async fn change(peer: &Peer, metadata: &str) {
-    peer.swim.set_metadata(metadata.into()).await.expect("it is short");
+fn epoch(peer: &Peer) -> u32 {
+    peer.swim.member(peer.id()).expect("it knows itself").incarnation.epoch()
 }
 
 async fn shut_down(peer: Peer) {
@@ -61,13 +56,18 @@ async fn crash(peer: Peer) {
 }
 
 #[tokio::test]
-async fn every_run_has_a_higher_incarnation_than_the_last() {
+async fn every_run_has_a_later_epoch_than_the_last_even_if_the_clock_goes_back() {
     let directory = directory("lives");
+    let mut last = 0;
     for life in 0..3 {
-        let peer = start("phoenix", &directory).await;
-        assert_eq!(incarnation(&peer), life);
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000 - life * 1_000);
+        let peer =
+            Peer::start(builder_with_data_dir("phoenix", &directory).deterministic(life, now))
+                .await;
+        assert!(epoch(&peer) > last);
+        last = epoch(&peer);
         assert_eq!(peer.swim.diagnostics().data_error(), None);
-        assert!(saved_contents(&directory).contains(&format!("incarnation {life}\n")));
+        assert!(saved_contents(&directory).contains(&format!("epoch {last}\n")));
         crash(peer).await;
     }
 }
@@ -75,28 +75,29 @@ async fn every_run_has_a_higher_incarnation_than_the_last() {
 #[tokio::test]
 async fn changes_are_written_and_the_last_ones_at_shutdown() {
     let directory = directory("changes");
-    let peer = start("busy", &directory).await;
-    change(&peer, "1").await;
-    eventually("a write", || peer.swim.diagnostics().layer_stats().states_written == 1).await;
-    assert!(saved_contents(&directory).contains(&format!("incarnation {}\n", incarnation(&peer))));
-    change(&peer, "2").await;
-    let last = incarnation(&peer);
+    let data_interval = Duration::from_secs(3_600);
+    let peer =
+        Peer::start(builder_with_data_dir("busy", &directory).data_interval(data_interval)).await;
+    let is_saved = |other: &Peer| saved_contents(&directory).contains(&other.id().to_string());
+    let (first, second) = (Peer::named("first").await, Peer::named("second").await);
+    first.join(&peer).await;
+    eventually("a write", || is_saved(&first)).await;
+    second.join(&peer).await;
+    assert!(!is_saved(&second));
     shut_down(peer).await;
-    let again = start("busy", &directory).await;
-    assert_eq!(incarnation(&again), last + 1);
+    assert!(is_saved(&second));
 }
 
 #[tokio::test]
-async fn a_busy_member_writes_no_more_often_than_it_may() {
+async fn a_member_of_a_busy_cluster_writes_no_more_often_than_it_may() {
     let directory = directory("busy");
     let started = Instant::now();
     let data_interval = Duration::from_secs(1);
     let peer =
         Peer::start(builder_with_data_dir("busy", &directory).data_interval(data_interval)).await;
-    for number in 0..200 {
-        change(&peer, &number.to_string()).await;
+    for number in 0..20 {
+        Peer::named(&format!("friend-{number}")).await.join(&peer).await;
     }
-    let last = incarnation(&peer);
     let swim = peer.swim.clone();
     shut_down(peer).await;
     let max_writes = started.elapsed().as_secs() + 2;
@@ -105,17 +106,18 @@ async fn a_busy_member_writes_no_more_often_than_it_may() {
         "{:?}",
         swim.diagnostics().layer_stats()
     );
-    assert!(saved_contents(&directory).contains(&format!("incarnation {last}\n")));
 }
 
 #[tokio::test]
 async fn members_can_share_a_directory() {
     let directory = directory("shared");
-    let one = start("one", &directory).await;
-    change(&one, "1").await;
+    let tomorrow = SystemTime::now() + Duration::from_secs(86_400);
+    let one =
+        Peer::start(builder_with_data_dir("one", &directory).deterministic(1, tomorrow)).await;
+    let epoch_of_one = epoch(&one);
     shut_down(one).await;
-    let other = start("other", &directory).await;
-    assert_eq!(incarnation(&other), 0);
+    assert!(epoch(&start("other", &directory).await) < epoch_of_one);
+    assert!(epoch(&start("one", &directory).await) > epoch_of_one);
 }
 
 #[tokio::test]
@@ -130,10 +132,11 @@ async fn an_unusable_file_is_reported_and_moved_aside() {
         let error = peer.swim.diagnostics().data_error().expect("reported");
         let DataError::StateIgnored { path, moved_to, .. } = &error else { panic!("{error}") };
         assert_eq!((path, &fs::read(moved_to).expect("kept")[..]), (&file, content));
-        assert_eq!(incarnation(&peer), 0);
+        let last = epoch(&peer);
         shut_down(peer).await;
         let again = start("torn", &directory).await;
-        assert_eq!((again.swim.diagnostics().data_error(), incarnation(&again)), (None, 1));
+        assert_eq!(again.swim.diagnostics().data_error(), None);
+        assert!(epoch(&again) > last);
         shut_down(again).await;
     }
 }
@@ -164,13 +167,14 @@ async fn a_member_uses_its_saved_state_even_if_writes_fail() {
     friend.join(&peer).await;
     let line = format!("member {} {}", friend.id(), friend.addr());
     eventually("it is kept", || saved_contents(&directory).contains(&line)).await;
+    let last = epoch(&peer);
     crash(peer).await;
     let before = saved_contents(&directory);
     let obstacle = obstacle(&directory);
     fs::create_dir(&obstacle).expect("created");
     let again = start("peer", &directory).await;
     assert!(matches!(again.swim.diagnostics().data_error(), Some(DataError::WriteFailed { .. })));
-    assert!(incarnation(&again) > 0, "it outranks its former life");
+    assert!(epoch(&again) > last, "it outranks its former life");
     eventually("it finds its friend", || again.swim.live_count() == 2).await;
     assert_eq!(saved_contents(&directory), before);
     fs::remove_dir(&obstacle).expect("removed");

@@ -1,0 +1,97 @@
+//! A member that loses its ID and takes it back, on the in-memory network with a paused clock.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use swim_cluster::encryption::{Key, KeyRing};
+use swim_cluster::messages::SendError;
+use swim_cluster::state::KvError;
+use swim_cluster::testing::TestNetwork;
+use swim_cluster::views::{BootstrapMode, Voting};
+use swim_cluster::{Builder, NodeId, Swim};
+use tokio::time::{sleep, timeout};
+
+const SETTLE: Duration = Duration::from_secs(20);
+
+async fn soon<T>(future: impl Future<Output = T>) -> T {
+    timeout(Duration::from_secs(120), future).await.expect("it takes less than two minutes")
+}
+
+fn builder(network: &TestNetwork, name: &str) -> Builder {
+    network.builder(name).keys(KeyRing::new(Key::new([7; 32]))).join("a").entry("host", name)
+}
+
+/// Replaces the member `c` during a partition, which then heals. Returns the replacement.
+async fn replace(network: &TestNetwork) -> Swim {
+    network.partition(["c"]);
+    sleep(SETTLE).await;
+    let winner = builder(network, "d").id(NodeId::from_name("c")).start().await.unwrap();
+    sleep(SETTLE).await;
+    network.heal();
+    winner
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_without_its_id_serves_nothing_until_it_takes_the_id_back() {
+    let network = TestNetwork::new(1);
+    let start = async |name| builder(&network, name).start().await.unwrap();
+    let (a, _b, loser) = (start("a").await, start("b").await, start("c").await);
+    loser.kv().set("before", "1").await.unwrap();
+    let winner = replace(&network).await;
+    sleep(2 * SETTLE).await;
+
+    assert!(!loser.kv().is_synchronized());
+    assert_eq!(loser.kv().set("lost", "1").await, Err(KvError::IdLost));
+    assert_eq!(loser.bootstrap().await, Err(KvError::IdLost));
+    assert_eq!(loser.broadcast("hello").await, Err(SendError::Leaving));
+    assert!(loser.entries().members_with("host").is_empty());
+    assert!(timeout(SETTLE, loser.kv().wait_synchronized()).await.is_err());
+    loser.entries().set("host", "changed").await.unwrap();
+    a.kv().set("missed", "1").await.unwrap();
+    sleep(SETTLE).await;
+    assert_eq!(a.entries().get(loser.id(), "host").as_deref(), Some(&b"d"[..]));
+
+    winner.shutdown().await;
+    soon(loser.kv().wait_synchronized()).await.unwrap();
+    assert!(loser.kv().get("missed").is_some());
+    loser.kv().set("after", "1").await.unwrap();
+    loser.broadcast("hello").await.unwrap();
+    sleep(SETTLE).await;
+    assert!(a.kv().get("after").is_some() && a.kv().get("lost").is_none());
+    assert_eq!(a.entries().get(loser.id(), "host").as_deref(), Some(&b"changed"[..]));
+    assert_eq!(loser.entries().members_with("host").len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sole_voter_loses_its_lease_with_its_id_and_saves_the_epoch_that_it_returns_in() {
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("lost-id");
+    let _ = fs::remove_dir_all(&directory);
+    let network = TestNetwork::new(1);
+    let _a = builder(&network, "a").start().await.unwrap();
+    let voter = builder(&network, "c").data_dir(&directory).views(Voting::Voter);
+    let loser = voter.start().await.unwrap();
+    sleep(SETTLE).await;
+    let views = loser.views().unwrap();
+    views.bootstrap(BootstrapMode::First).await.unwrap();
+    let candidate = views.campaign("job").unwrap();
+    let lease = soon(candidate.lead()).await.unwrap();
+
+    let winner = replace(&network).await;
+    assert!(lease.is_valid());
+    soon(lease.lost()).await;
+    assert!(timeout(SETTLE, candidate.lead()).await.is_err());
+    assert!(!views.has_quorum());
+
+    let epoch_of = |swim: &Swim| swim.member(swim.id()).unwrap().incarnation.epoch();
+    let winner_epoch = epoch_of(&winner);
+    winner.shutdown().await;
+    assert!(soon(candidate.lead()).await.unwrap().token() > lease.token());
+    let epoch = epoch_of(&loser);
+    assert!(epoch > winner_epoch);
+    // The file is written on another thread, so a paused clock could skip the wait for it.
+    tokio::time::resume();
+    loser.shutdown().await;
+    let saved = fs::read_to_string(directory.join(format!("{}.state", loser.id()))).unwrap();
+    assert!(saved.contains(&format!("epoch {epoch}\n")), "{saved}");
+}
