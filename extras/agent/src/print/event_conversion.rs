@@ -34,6 +34,11 @@ pub fn to_agent_events(update: &Update) -> Vec<AgentEvent> {
         Update::SeedUnresponsive { seed } => {
             vec![AgentEvent::SeedUnresponsive { seed: seed.to_string() }]
         }
+        // `StatusPoller` reports this, like the other failures of seeds.
+        Update::PublicSeedSkipped { .. } => Vec::new(),
+        Update::PublicPacketDropped { from } => {
+            vec![AgentEvent::PublicPacketDropped { from: *from }]
+        }
         Update::Lagged { missed, members } => {
             let known = members.iter().map(|member| AgentEvent::MemberKnown {
                 status: member.status,
@@ -57,14 +62,7 @@ fn convert_event(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Opti
             AgentEvent::SeedLeaving { seed: *seed }
         }
         Event::JoinRejected { seed, reason } => {
-            let reason = match reason {
-                RejectReason::IdInUse => {
-                    "a live member already has this agent's name (names are case-insensitive); \
-                     choose another --name"
-                }
-                reason => &reason.to_string(),
-            };
-            AgentEvent::JoinRejected { seed: *seed, reason: reason.to_owned() }
+            AgentEvent::JoinRejected { seed: *seed, reason: reason.to_string() }
         }
         Event::MemberJoined(id) => AgentEvent::MemberJoined(record_for(id)),
         Event::MemberSuspected(id) => AgentEvent::MemberSuspected(record_for(id)),
@@ -74,9 +72,6 @@ fn convert_event(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Opti
         Event::MemberRestarted(id) => AgentEvent::MemberRestarted(record_for(id)),
         Event::MemberUpdated(id) => AgentEvent::MemberUpdated(record_for(id)),
         Event::MemberForgotten(id) => AgentEvent::MemberForgotten(record_for(id)),
-        Event::MemberConflict { id, other_address } => {
-            AgentEvent::MemberConflict { member: record_for(id), other_address: *other_address }
-        }
         Event::ClockBehind { seconds, id } => {
             AgentEvent::ClockBehind { seconds: *seconds, by: record_for(id).name }
         }
@@ -94,9 +89,6 @@ fn convert_event(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Opti
 fn convert_address_event(event: &Event<SocketAddr>) -> Option<AgentEvent> {
     Some(match *event {
         Event::Conflict { other_address, won } => AgentEvent::Conflict { other_address, won },
-        Event::MemberUnreachable { id, advertised, observed } => {
-            AgentEvent::MemberUnreachable { id: id.to_string(), advertised, observed }
-        }
         Event::AddressUnreachable { advertised, observed } => {
             AgentEvent::AddressUnreachable { advertised, observed }
         }
@@ -152,6 +144,7 @@ pub fn to_member_record(member: &MemberInfo) -> MemberRecord {
         name: member_name(member),
         id: member.id.to_string(),
         address: member.address,
+        epoch: member.incarnation.epoch(),
         incarnation: member.incarnation.number(),
         generation: member.generation,
         asleep: member.asleep,
