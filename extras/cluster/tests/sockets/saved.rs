@@ -32,6 +32,12 @@ fn epoch(peer: &Peer) -> u32 {
     peer.swim.member(peer.id()).expect("it knows itself").incarnation.epoch()
 }
 
+/// Changes the metadata, and gives the member a value to save.
+async fn change(peer: &Peer, metadata: &str) {
+    peer.swim.set_metadata(metadata.into()).await.expect("it is short");
+    peer.swim.kv().update_unacknowledged([("key", Some(metadata))]).await.expect("it is short");
+}
+
 async fn shut_down(peer: Peer) {
     completes("shutdown", peer.swim.shutdown()).await;
 }
