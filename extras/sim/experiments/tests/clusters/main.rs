@@ -14,5 +14,4 @@ mod leases;
 mod lost_ids;
 mod messages;
 mod partial_views;
-mod reflection;
 mod state;
