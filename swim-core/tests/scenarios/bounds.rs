@@ -11,7 +11,7 @@ use swim_protocol::{Config, Event, Identity, Incarnation, NodeInfo, RejectReason
 
 use crate::harness::*;
 
-/// Returns `true` if all nodes list each other as alive at their current incarnations and addresses.
+/// Returns `true` if all nodes list each other as alive with their current records.
 fn tables_agree(world: &World, members: &[u16]) -> bool {
     members.iter().all(|&node| {
         members.iter().all(|&member| {

@@ -74,12 +74,13 @@ fn anti_entropy_repairs_lost_gossip() {
     [A, B].iter().for_each(|&node| world.introduce(node, &[C, D, E]));
     world.run(15_000);
     world.introduce(B, &[F]);
+    while world.poll_gossip(B).about(F).is_some() {}
     let start = world.now;
     world.until(A, Event::MemberJoined(id(F)));
     assert_eq!(world.node(A).live_count(), 6);
     let waited = world.now.saturating_duration_since(start);
     let lasting = Duration::from_secs(2)..Duration::from_secs(10);
-    assert!(lasting.contains(&waited), "{waited:?} {:#?}", world.sent().iter().filter(|s| s.ping().is_none() && s.ack().is_none() || s.at >= start).map(|s| format!("{:?} {} {} {:?}", s.at, s.from, s.to, s.message())).collect::<Vec<_>>());
+    assert!(lasting.contains(&waited), "{waited:?}");
     assert!(world.stats(A).syncs + world.stats(B).syncs <= 2, "one may have gone to a puppet");
 }
 

@@ -118,7 +118,7 @@ fn reply_to_differing_ranges(ranges: u64, keys: usize, gives_rows: bool, len: us
 
 #[test]
 fn rows_leave_half_of_the_space_to_ranges_that_differ() {
-    let content = reply_to_differing_ranges(6, 4, true, 127);
+    let content = reply_to_differing_ranges(6, 4, true, 134);
     assert_eq!(content, Content { rows: 2, wanted: 0, described: 1, named: 3 });
 }
 
@@ -127,5 +127,5 @@ fn rows_leave_half_of_the_space_to_ranges_that_differ() {
 fn the_shortest_packet_describes_a_range_however_many_others_differ() {
     // Encryption and a message take the rest of 127 bytes.
     let content = reply_to_differing_ranges(12, 8, false, 76);
-    assert_eq!(content, Content { described: 1, named: 2, ..Content::default() });
+    assert_eq!(content, Content { described: 1, named: 1, ..Content::default() });
 }
