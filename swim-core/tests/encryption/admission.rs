@@ -196,12 +196,14 @@ fn join_requests_that_an_outsider_provokes_neither_move_nor_lock_out_a_node() {
     assert!(is_listed_at(&world, RIVAL));
 }
 
+type MessageKind = Option<Discriminant<Message<u16>>>;
+
 /// An outsider that keeps the first and the latest packet of each kind from each node, including
 /// the replies to its own replays.
 #[derive(Default)]
 struct Replayer {
     packets: Vec<[Sent; 2]>,
-    positions: HashMap<(u16, Option<Discriminant<Message<u16>>>), usize>,
+    positions: HashMap<(u16, MessageKind), usize>,
 }
 
 impl Replayer {
