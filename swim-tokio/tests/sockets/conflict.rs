@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use swim_tokio::error::LeaveError;
 use swim_tokio::{Event, Events, Status, Update};
 
-use crate::common::{Peer, builder, completes, event, eventually};
+use crate::common::{Peer, completes, event, eventually};
 
 /// Two members with the same name, and a third member that knows both.
 struct ConflictingMembers {
