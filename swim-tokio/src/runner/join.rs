@@ -33,7 +33,10 @@ impl Runner {
     }
 
     fn add_seed(&mut self, seed: &Seed) -> Result<KeepRetryingFlag, JoinFailure> {
-        if !self.is_node_alive() && self.node.id_holder().is_none() {
+        if let Some(holder) = self.node.id_holder() {
+            return Err(JoinFailure::IdLost { other_address: holder.address });
+        }
+        if !self.is_node_alive() {
             return Err(JoinFailure::NotAlive);
         }
         seed.parse_target().map_err(JoinFailure::Malformed)?;

@@ -79,8 +79,8 @@ pub enum JoinFailure {
     /// address is not retried.
     #[error("its address is public, and cleartext is accepted; {PUBLIC_ADDRESS_HINT}")]
     PublicAddress,
-    /// Another process has this member's ID. This member joins once that process is gone. See
-    /// [`Swim::id_holder`](crate::Swim::id_holder).
+    /// Another process has this member's ID. This member rejoins once that process is gone, and
+    /// accepts no new seeds until then. See [`Swim::id_holder`](crate::Swim::id_holder).
     #[error("the node at {other_address} has this member's ID; stop it, or use another name")]
     IdLost {
         /// The address of the conflicting node.
