@@ -82,6 +82,9 @@ while steps.next().is_some() {
 //! the cluster once all its seeds have reported that they are unsynchronized. See
 //! `State::try_bootstrap` for the exact rule.
 //!
+//! A node that [loses its ID](swim_protocol::Lifecycle::IdLost) becomes unsynchronized and rejects
+//! KV writes. It keeps its own entries, and synchronizes again once it has the ID back.
+//!
 //! # Embedded targets
 //!
 //! A node without an allocator runs [`Messages`](swim_messages::Messages) as the

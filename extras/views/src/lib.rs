@@ -31,6 +31,9 @@
 //! role or a key waits until then before using it, or less if the voters know that the previous
 //! holder's lease is older. A member whose lease has expired is removed from the view.
 //!
+//! A node that [loses its ID](swim_protocol::Lifecycle::IdLost) loses its leases at once and stops
+//! voting. Its candidacies become active again if it takes the ID back.
+//!
 //! # Guarantees
 //!
 //! 1. Two views with the same number are identical. This does not depend on clocks.
