@@ -293,8 +293,8 @@ impl<M: Memory> Messages<M> {
         }
     }
 
-    /// Starts the initial state sync again, for a node that has forgotten its cluster because it has
-    /// [lost its ID](swim_protocol::Lifecycle::IdLost). Only affects [`LayerKind::State`].
+    /// Starts the initial state sync again, for a node that has forgotten its cluster because it
+    /// has [lost its ID](swim_protocol::Lifecycle::IdLost). Only affects [`LayerKind::State`].
     pub fn restart_initial_sync(&mut self, now: Instant) {
         if self.is_state_layer() {
             let lacks_capacity = self.initial_sync.lacks_capacity;
