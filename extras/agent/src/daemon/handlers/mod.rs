@@ -192,10 +192,12 @@ impl Handlers {
     pub async fn finish_queued_events(&self) {
         lock(&self.running).clear();
         let mut workers = std::mem::take(&mut *lock(&self.workers));
-        let all_finished = async { while workers.join_next().await.is_some() {} };
         // After the loss of the name, the workers wait for members that will not return.
-        if !self.feed.has_forgotten_members() && timeout(CLOSE_TIMEOUT, all_finished).await.is_err()
-        {
+        if self.feed.has_forgotten_members() {
+            return workers.shutdown().await;
+        }
+        let all_finished = async { while workers.join_next().await.is_some() {} };
+        if timeout(CLOSE_TIMEOUT, all_finished).await.is_err() {
             tracing::warn!("killing the handlers that did not finish in time");
         }
         workers.shutdown().await;
