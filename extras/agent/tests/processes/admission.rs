@@ -18,7 +18,10 @@ fn alive_members(machine: &Machine, agent: &str) -> Vec<String> {
     let output = machine.output(&["members", "--status", "alive", "--json", "--agent", agent]);
     let members = json_lines(&output);
     let text = |it: &serde_json::Value| it.as_str().unwrap().to_owned();
-    members.iter().map(|it| format!("{} {}", text(&it["name"]), text(&it["address"]))).collect()
+    let line = |it: &serde_json::Value| format!("{} {}", text(&it["name"]), text(&it["address"]));
+    let mut lines: Vec<_> = members.iter().map(line).collect();
+    lines.sort();
+    lines
 }
 
 #[test]
@@ -44,7 +47,7 @@ fn a_copy_exits_after_thirty_seconds_and_the_member_stays() {
 }
 
 #[test]
-fn a_copy_leaves_on_a_signal_without_removing_the_member() {
+fn a_copy_exits_on_a_signal_without_removing_the_member() {
     let mut machine = Machine::new("copy-leaves");
     let seed = machine.start("a", &[]);
     machine.start("b", &["--join", &seed]);
@@ -53,7 +56,7 @@ fn a_copy_leaves_on_a_signal_without_removing_the_member() {
     let (_, events) = machine.start_and_read("b", &["--join", &seed, "--no-control"]);
     assert_eq!(next(&events, "conflict")["won"], false);
     machine.signal(2, "TERM");
-    assert_eq!(wait(&mut machine.agents[2]).code(), Some(0));
+    assert_eq!(wait(&mut machine.agents[2]).code(), Some(1));
     assert_eq!(alive_members(&machine, "a"), before);
 }
 
@@ -82,7 +85,7 @@ impl Server {
         let args = [&listeners[..], &["--join", &seed, "--on", &handler, "--handlers-without-key"]];
         let (_, events) = machine.start_and_read("x", &args.concat());
         next(&events, "ready");
-        machine.output(&["kv", "put", "color", "red", "--agent", "x"]);
+        machine.output(&["kv", "set", "color=red", "--agent", "x"]);
         let server = Self { machine, seed, dns, api, events };
         wait_for_value(|| server.handled(), |log| log.contains("state"));
         server.assert_serves();
@@ -119,7 +122,7 @@ impl Server {
             let response = self.get(path);
             assert!(response.contains(" 503 ") && response.contains(winner), "{response}");
         }
-        let put = self.machine.failure(&["kv", "put", "color", "blue", "--agent", "x"], 1);
+        let put = self.machine.failure(&["kv", "set", "color=blue", "--agent", "x"], 1);
         assert!(put.contains(winner), "{put}");
         assert!(self.machine.output(&["info", "--agent", "x"]).contains(winner));
         assert!(self.get("/healthz").ends_with("ok\n"));

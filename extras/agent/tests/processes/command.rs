@@ -179,9 +179,9 @@ fn an_unresponsive_seed_is_reported_and_retried() {
 #[cfg(unix)]
 #[test]
 fn an_agent_that_was_declared_dead_reports_its_refutation() {
-    let mut a = Agent::start("a", &["--profile", "local", "--no-host-pings"]);
+    let mut a = Agent::start("a", &["--no-host-pings"]);
     let seed = a.address.to_string();
-    let mut b = Agent::start("b", &["--profile", "local", "--join", &seed]);
+    let mut b = Agent::start("b", &["--join", &seed]);
     let joined = a.wait_for("member_joined");
     let pid = b.process.id().to_string();
     let signal = |name: &str| Command::new("kill").args([name, &pid]).status().unwrap().success();
