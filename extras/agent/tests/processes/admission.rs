@@ -141,8 +141,10 @@ fn a_replaced_agent_serves_nothing_until_it_regains_its_name() {
         wait_until(|| alive_members(&server.machine, agent).contains(&format!("x {winner}")));
     }
     server.machine.signal(2, "CONT");
-    let conflict = next(&server.events, "conflict");
-    assert!(conflict["won"] == false && conflict["other_address"] == *winner, "{conflict}");
+    // It may first read the queries that the replacement sent during the pause, and report a win.
+    let mut conflicts = std::iter::repeat_with(|| next(&server.events, "conflict"));
+    let lost = conflicts.find(|conflict| conflict["won"] == false).unwrap();
+    assert_eq!(lost["other_address"], *winner);
     server.assert_serves_nothing(&winner);
     assert_eq!(HttpResponse::read_from(blocked).status, 500);
 
