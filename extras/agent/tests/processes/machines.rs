@@ -243,7 +243,11 @@ fn containers_with_the_same_inner_address_are_reachable_through_their_hosts(
     let second = y.agent("y", &["--join", "10.0.0.1"]);
     let third = c.agent("c", &["--join", "10.0.0.1"]);
     wait_until_joined(&[&first, &second, &third]);
-    assert_eq!(address_of("x", &third), "10.0.0.1:7946");
+    // The seed sends no join request, so it learns its address only once it has been suspected.
+    for other in [&second, &third] {
+        let moved = |event: &Value| event["name"] == "x" && event["address"] == "10.0.0.1:7946";
+        assert!(other.wait_for(TIMEOUT, moved).is_some(), "{} does not know it", other.name);
+    }
     assert_eq!(address_of("y", &third), "10.0.0.2:7946");
     check_quiet(&[&first, &second, &third], quiet);
     power_off(&b, "y", &[&first, &third]);
