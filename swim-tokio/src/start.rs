@@ -71,9 +71,10 @@ impl Builder {
         let address = advertised.address;
         // An empty list asks for a member that stays alone.
         if self.allow != Some(Vec::new()) && !allow.permits(address) {
-            return Err(match allow.is_socket_default() {
-                true => BindError::PublicAddress { advertised: address },
-                false => BindError::NotAllowed { advertised: address },
+            return Err(if allow.is_socket_default() {
+                BindError::PublicAddress { advertised: address }
+            } else {
+                BindError::NotAllowed { advertised: address }
             });
         }
         let clock = Clock::start(self.test_start_time);

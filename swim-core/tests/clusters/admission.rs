@@ -10,7 +10,8 @@ type Outcome<T = ()> = Result<T, Failure>;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn formed(name: &'static str, seed: u64) -> Outcome<Cluster> {
-    let storage = if seed.is_multiple_of(2) { storage::server(16, 8) } else { storage::embedded(16, 8) };
+    let storage =
+        if seed.is_multiple_of(2) { storage::server(16, 8) } else { storage::embedded(16, 8) };
     let scenario = Scenario::new(name, seed, storage);
     let mut cluster = Cluster::new(Scenario { false_deaths_forbidden: false, ..scenario });
     cluster.add_nodes(5);
@@ -85,7 +86,8 @@ fn a_multi_homed_node_is_not_told_that_it_is_unreachable() -> Outcome {
 
 #[test]
 fn a_replacement_is_listed_within_a_second_or_two() -> Outcome {
-    for (kind, limit) in [("same address", SECOND), ("new port", SECOND), ("new host", 2 * SECOND)] {
+    for (kind, limit) in [("same address", SECOND), ("new port", SECOND), ("new host", 2 * SECOND)]
+    {
         for seed in test_rng_seeds(0..10) {
             let mut cluster = formed("a_replacement_is_listed", seed)?;
             match kind {
@@ -278,6 +280,35 @@ fn a_loser_that_has_missed_the_winners_tombstone_takes_the_id() -> Outcome {
     cluster.expect_within(5 * SECOND, "the copy is a member", |cluster| {
         cluster.is_running_member(copy) && cluster.all_tables_agree()
     })
+}
+
+#[test]
+fn a_seed_that_is_leaving_does_not_let_a_copy_in() -> Outcome {
+    for seed in test_rng_seeds(0..4) {
+        let mut cluster = formed("a_seed_that_is_leaving_does_not_let_a_copy_in", seed)?;
+        cluster.set_epoch_source(EpochSource::Increasing);
+        let copy = cluster.add_node(cluster.id(3));
+        cluster.leave(1);
+        cluster.join(copy, 1);
+        cluster.run_for(10 * SECOND)?;
+        let restarts = count(&cluster, |it| matches!(it, Event::MemberRestarted(_)));
+        cluster.expect("the member keeps its ID", restarts == 0 && !has_lost(&cluster, 3))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_loser_that_has_left_stays_out() -> Outcome {
+    let mut cluster = formed("a_loser_that_has_left_stays_out", 0)?;
+    let copy = add_loser(&mut cluster)?;
+    cluster.leave(copy);
+    cluster.kill_process(3);
+    let sent = cluster.node_traffic(copy).packets_out;
+    cluster.join(1, copy);
+    cluster.run_for(20 * SECOND)?;
+    assert_eq!(cluster.node(copy).unwrap().lifecycle(), Lifecycle::Left);
+    assert_eq!(cluster.node_traffic(copy).packets_out, sent);
+    Ok(())
 }
 
 #[test]

@@ -140,12 +140,14 @@ fn a_member_that_returns_after_a_long_absence_revives_no_other() -> Outcome {
             cluster.take_events();
             cluster.run_for(MINUTE)?;
 
-            let is_about_gone = |event: Event<_>| event.member().is_some_and(|it| gone.contains(&it));
+            let is_about_gone =
+                |event: Event<_>| event.member().is_some_and(|it| gone.contains(&it));
             let mut events = cluster.events().iter();
             let is_reported = events.any(|it| it.node != 7 && is_about_gone(it.event));
             cluster.expect("no other member hears of them", !is_reported)?;
             let mut others = cluster.live_nodes().filter(|&node| node != 7);
-            let has_row = others.any(|node| (1..4).any(|it| cluster.status_seen_by(node, it).is_some()));
+            let has_row =
+                others.any(|node| (1..4).any(|it| cluster.status_seen_by(node, it).is_some()));
             cluster.expect("no other table has a row for them", !has_row)?;
             cluster.expect("the member is up to date", cluster.all_tables_agree())?;
         }

@@ -127,7 +127,7 @@ impl Runner {
     fn record_denied_datagram(&mut self, from: SocketAddr) {
         self.shared.counters.lock().datagrams_denied += 1;
         let now = self.clock.now();
-        // Whoever has written an allow list expects packets to be dropped.
+        // With an explicit allow list, dropped packets are expected.
         if self.shared.local.allow.is_socket_default() && now >= self.next_drop_report_at {
             self.next_drop_report_at = now.saturating_add(DROP_REPORT_INTERVAL);
             self.publish_update(Update::PublicPacketDropped { from });

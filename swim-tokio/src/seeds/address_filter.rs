@@ -53,9 +53,10 @@ impl SeedAddressFilter {
 
     /// Returns the failure for a seed that the allow list rejects.
     fn denial(&self) -> JoinFailure {
-        match self.allow.is_socket_default() {
-            true => JoinFailure::PublicAddress,
-            false => JoinFailure::NotAllowed,
+        if self.allow.is_socket_default() {
+            JoinFailure::PublicAddress
+        } else {
+            JoinFailure::NotAllowed
         }
     }
 

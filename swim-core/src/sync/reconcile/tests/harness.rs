@@ -349,7 +349,7 @@ impl<S: Storage, T: Storage> Pair<S, T> {
 /// Returns `true` if `live` is the suspicion caused by the reported death.
 fn is_disputed(live: Row<'_, Ip>, dead: Row<'_, Ip>) -> bool {
     let ended = dead.status() == Status::Dead && live.status() == Status::Suspect;
-    ended && live.node_info_unchecked().incarnation == dead.state().incarnation
+    ended && live.node_info_unchecked().incarnation <= dead.state().incarnation
 }
 
 pub fn encoded_len<A: Address>(update: &Update<'_, A>) -> usize {
