@@ -6,6 +6,7 @@ mod support;
 mod accuracy;
 mod admission;
 mod attacks;
+mod breaker;
 mod churn;
 mod commands;
 mod constrained_paths;
