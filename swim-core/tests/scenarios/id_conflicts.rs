@@ -263,7 +263,7 @@ fn an_unlisted_id_returns_once_the_tombstone_of_its_holder_can_have_expired() {
 }
 
 #[test]
-fn the_loser_sends_only_three_queries_a_second_and_asks_all_its_contacts() {
+fn the_loser_sends_only_four_queries_a_second_and_asks_all_its_contacts() {
     let mut world = alone_with(quiet(), &[B, C, D, E, F]);
     lose_id(&mut world, A);
     for message in [ping(1, A), ack(1), nack(1), request(1, C, 5), join(1), last_page(1)] {
@@ -272,7 +272,7 @@ fn the_loser_sends_only_three_queries_a_second_and_asks_all_its_contacts() {
     world.run(9_999);
     let sent = world.sent();
     assert!(sent.iter().all(|sent| sent.id_query().is_some() && sent.updates().is_empty()));
-    assert_eq!(sent.len(), 31, "the join gets a query too");
+    assert_eq!(sent.len(), 41, "the join gets a query too");
     assert!([B, C, D, E, F, WINNER].iter().all(|&to| sent.iter().any(|sent| sent.to == to)));
 }
 

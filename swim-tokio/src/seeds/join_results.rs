@@ -51,7 +51,10 @@ pub enum JoinFailure {
     /// The seed cannot reach this member at the address set by
     /// [`Builder::advertise`](crate::Builder::advertise). See
     /// [`Event::AddressUnreachable`](swim_protocol::Event::AddressUnreachable).
-    #[error("cannot reach this member at {advertised}; its packets come from {observed}")]
+    #[error(
+        "cannot reach this member at {advertised}; its packets come from {observed}: advertise \
+         that address, or check the firewall"
+    )]
     AddressUnreachable {
         /// The address that this member advertises.
         advertised: SocketAddr,

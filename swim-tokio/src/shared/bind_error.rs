@@ -27,7 +27,7 @@ pub enum BindError {
     #[error("invalid name or tag")]
     Tags(#[source] TagsError),
     /// A seed passed to [`Builder::join`](crate::Builder::join) cannot be used.
-    #[error("the seed '{seed}' cannot be contacted")]
+    #[error("the seed '{seed}' cannot be used")]
     Seed {
         /// The seed.
         seed: Seed,

@@ -15,7 +15,7 @@ pub struct IdHolder {
 }
 
 impl IdHolder {
-    /// How long a predecessor is expected to keep running after its replacement has started.
+    /// How long a predecessor is expected to keep running after its replacement has started: 30 s.
     pub const MAX_HANDOVER: Duration = Duration::from_secs(30);
 
     /// Returns `true` if the holder has been confirmed for [`MAX_HANDOVER`](Self::MAX_HANDOVER).

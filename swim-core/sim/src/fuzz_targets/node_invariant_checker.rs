@@ -216,7 +216,7 @@ mod tests {
 
     fn empty_packet(sender: u64) -> Vec<u8> {
         let (label, sender) = (Label::default(), NodeId::new(sender));
-        let header = Header { label, sender, incarnation: Incarnation::default(), period: 0 };
+        let header = Header { label, sender, incarnation: node(1).incarnation(), period: 0 };
         let mut packet = vec![0; header.encoded_len()];
         PacketWriter::new(&mut packet, &header).unwrap();
         packet
