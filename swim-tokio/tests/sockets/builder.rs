@@ -35,7 +35,7 @@ async fn wrong_settings_are_reported_before_anything_starts() {
     let error = builder("a").bind("127.0.0.1").start().await.expect_err("no port");
     assert!(matches!(error, BindError::Address(_)), "{error:?}");
     let error = builder("a").join("db-1:http").start().await.expect_err("no port");
-    assert_eq!(error.to_string(), "the seed 'db-1:http' cannot be contacted");
+    assert_eq!(error.to_string(), "the seed 'db-1:http' cannot be used");
     let error = builder("a").join_all(vec!["127.0.0.1:1"; 65]).start().await.expect_err("65");
     assert!(matches!(error, BindError::Seed { .. }), "{error:?}");
 }
