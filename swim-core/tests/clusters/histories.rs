@@ -25,10 +25,10 @@ fn nightly_member_tables_converge_after_ten_thousand_histories() {
     run_all(1..10_001);
 }
 
-/// Regression cases in which two nodes had the same ID, by seed. Each comment describes the bug
-/// that the history exposed.
+/// Regression cases in which two nodes had the same ID, by seed. A member that knew only the
+/// loser needs another seed, and counts as a group of its own.
 const ID_CONFLICT_HISTORIES: [(u64, &[ClusterAction]); 8] = [
-    // A node's only seed lost the ID, and the node ignored the referral as foreign.
+    // A node's only seed lost the ID.
     (
         4052,
         &[
@@ -42,7 +42,7 @@ const ID_CONFLICT_HISTORIES: [(u64, &[ClusterAction]); 8] = [
             Wait(684),
         ],
     ),
-    // One duplicate knew a member that knew the other duplicate, but was not notified.
+    // One duplicate knew a member that knew the other duplicate.
     (
         408,
         &[
@@ -89,7 +89,7 @@ const ID_CONFLICT_HISTORIES: [(u64, &[ClusterAction]); 8] = [
             RestartAtAnotherAddress(1, 2),
         ],
     ),
-    // Both nodes kept the ID, because one counted requests from a former process of the other.
+    // One duplicate restarted while requests of its former process were pending.
     (
         1311,
         &[
@@ -163,8 +163,7 @@ const ID_CONFLICT_HISTORIES: [(u64, &[ClusterAction]); 8] = [
 ];
 
 #[test]
-#[ignore = "the loser of an ID no longer refers its members to the winner"]
-fn an_id_conflict_leaves_no_member_isolated() {
+fn members_that_know_of_each_other_converge_after_an_id_conflict() {
     for (seed, actions) in ID_CONFLICT_HISTORIES {
         let ending =
             FaultHistory { seed, actions: actions.to_vec() }.run().expect("no rule is broken");

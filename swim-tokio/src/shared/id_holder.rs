@@ -10,7 +10,7 @@ pub struct IdHolder {
     /// The holder's address at the time of the conflict.
     pub address: SocketAddr,
     /// The time from the loss of the ID until the holder last responded, or another member last
-    /// listed it as alive. It does not grow while this member hears from nobody.
+    /// listed it as alive. It does not grow while no node responds.
     pub confirmed_for: Duration,
 }
 
