@@ -28,7 +28,7 @@ impl EventImpliedState {
                 (is_live && self != Self::Live(Suspect), Self::Live(Suspect))
             }
             Event::MemberRecovered(_) => (is_live && self != Self::Live(Alive), Self::Live(Alive)),
-            Event::MemberDead(_) => (known && self != Self::Gone(Dead), Self::Gone(Dead)),
+            Event::MemberDead { .. } => (known && self != Self::Gone(Dead), Self::Gone(Dead)),
             Event::MemberLeft(_) => (known && self != Self::Gone(Left), Self::Gone(Left)),
             Event::MemberRestarted(_) | Event::MemberUpdated(_) => (is_live, self),
             Event::MemberForgotten(_) => (is_live, Self::Unknown),
@@ -53,7 +53,11 @@ impl EventImpliedState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use swim_protocol::NodeId;
+    use swim_protocol::{DeathCause, NodeId};
+
+    fn dead(id: NodeId) -> Event<u16> {
+        Event::MemberDead { id, cause: DeathCause::Silence }
+    }
 
     fn after(events: &[fn(NodeId) -> Event<u16>]) -> Option<EventImpliedState> {
         let id = NodeId::new(1);
@@ -67,12 +71,12 @@ mod tests {
         use Event::*;
         let is_live = Some(EventImpliedState::Live(Status::Alive));
         assert_eq!(after(&[MemberJoined, MemberSuspected, MemberRecovered]), is_live);
-        assert_eq!(after(&[MemberJoined, MemberDead, MemberJoined, MemberRestarted]), is_live);
+        assert_eq!(after(&[MemberJoined, dead, MemberJoined, MemberRestarted]), is_live);
         assert_eq!(after(&[MemberJoined, MemberForgotten, MemberJoined]), is_live);
         assert_eq!(after(&[MemberSuspected]), None);
         assert_eq!(after(&[MemberJoined, MemberJoined]), None);
         assert_eq!(after(&[MemberJoined, MemberRecovered]), None);
-        assert_eq!(after(&[MemberJoined, MemberDead, MemberDead]), None);
+        assert_eq!(after(&[MemberJoined, dead, dead]), None);
         assert_eq!(after(&[MemberJoined, MemberLeft, MemberUpdated]), None);
     }
 

@@ -1,8 +1,8 @@
 //! Liveness and accuracy checks: after any fault schedule, a cluster must behave like a new one.
 //!
 //! The oracle checks safety (nothing bad happens), whereas these checks cover liveness (something
-//! good happens in time). Their time limits are derived from the configuration and documented in
-//! `docs/invariants.md`.
+//! good happens in time). Their time limits are derived from the configuration and from the timers
+//! in `PROTOCOL.md`.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -117,7 +117,7 @@ impl GuaranteeChecker<'_> {
             },
         )?;
         // Probes that were in flight when the faults were cleared can still count toward flagging a
-        // member as unstable (rule R15).
+        // member as unstable.
         let limit =
             self.duration_of_probe_intervals(u32::from(STABLE_AFTER_PROBES) + OBSERVED_PERIODS);
         self.cluster.expect_within(limit, "unstable members recover", |cluster| {
@@ -217,7 +217,7 @@ impl GuaranteeChecker<'_> {
         self.cluster.run_for(self.max_suspicion_time())?;
         let id = self.cluster.id(member);
         let is_accurate = self.cluster.events().iter().all(|it| match it.event {
-            Event::MemberDead(_) => false,
+            Event::MemberDead { .. } => false,
             Event::MemberSuspected(suspect) => suspect == id,
             _ => true,
         });
@@ -231,20 +231,12 @@ impl GuaranteeChecker<'_> {
     /// 4.3).
     fn check_crash_detection(&mut self) -> Result<(), Failure> {
         let [member] = self.pick_random_members();
-        // After a long stall, a member asks its peers to wait longer before declaring it dead (rule
-        // R12).
-        let grace_period = self.cluster.node(member).map(Node::grace_period).unwrap_or_default();
         let crashed_at = self.cluster.now();
         self.cluster.crash_host(member);
         self.run_until_failure_reported("time-bounded detection: a crashed member is suspected")?;
-        // Each member counts a grace period from its own suspicion. If gossip misses a member, that
-        // suspicion starts only when the member's own probe fails.
-        let timeout = if grace_period > self.config.pause_tolerance {
-            grace_period + self.duration_of_probe_intervals(2 * self.members.len() as u32)
-        } else {
-            self.config.pause_tolerance
-        };
-        let limit = timeout + self.duration_of_probe_intervals(1) + self.max_gossip_time();
+        let limit = self.config.pause_tolerance
+            + self.duration_of_probe_intervals(1)
+            + self.max_gossip_time();
         self.expect_status(member, Status::Dead, limit, "time-bounded detection: declared dead")?;
         let earliest = crashed_at.saturating_add(self.config.pause_tolerance);
         let is_early = self.death_events().any(|death| death.at < earliest);
@@ -252,7 +244,7 @@ impl GuaranteeChecker<'_> {
         self.check_rejoin(member)
     }
 
-    /// Checks that a "port unreachable" error lets members skip the suspicion phase (rule R11).
+    /// Checks that a "port unreachable" error lets members skip the suspicion phase.
     fn check_port_unreachable_detection(&mut self) -> Result<(), Failure> {
         let [member] = self.pick_random_members();
         self.cluster.kill_process(member);
@@ -264,7 +256,7 @@ impl GuaranteeChecker<'_> {
 
     /// Runs until some member reports the failure of another member.
     fn run_until_failure_reported(&mut self, expectation: &'static str) -> Result<(), Failure> {
-        // A member is usually probed in every period (rule R1), and at least once every 2n - 1
+        // A member is usually probed in every period, and at least once every 2n - 1
         // periods (SWIM, section 4.3). The limit also allows time for that probe to fail.
         let limit = self.duration_of_probe_intervals(2 * self.members.len() as u32)
             + 2 * self.config.pause_tolerance;
@@ -334,12 +326,9 @@ impl GuaranteeChecker<'_> {
             let [member] = self.pick_random_members();
             self.members.retain(|&it| it != member);
             self.cluster.take_events();
-            let grace_period =
-                self.cluster.node(member).map(Node::grace_period).unwrap_or_default();
             self.cluster.crash_host(member);
             self.run_until_failure_reported("each further crash is noticed")?;
-            let limit = grace_period
-                + self.max_suspicion_time()
+            let limit = self.max_suspicion_time()
                 + self.duration_of_probe_intervals(2 * self.members.len() as u32);
             self.expect_status(member, Status::Dead, limit, "each further crash is reported")?;
             self.cluster.run_for(self.duration_of_probe_intervals(OBSERVED_PERIODS))?;
@@ -401,7 +390,7 @@ impl GuaranteeChecker<'_> {
     }
 
     fn death_events(&self) -> impl Iterator<Item = &NodeEvent> {
-        self.cluster.events().iter().filter(|it| matches!(it.event, Event::MemberDead(_)))
+        self.cluster.events().iter().filter(|it| matches!(it.event, Event::MemberDead { .. }))
     }
 
     fn stat_totals(&self) -> StatTotals {

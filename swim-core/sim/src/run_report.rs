@@ -30,6 +30,13 @@ pub struct NodeEvent {
     pub event: Event<SimAddress>,
 }
 
+impl NodeEvent {
+    /// Returns whether the event reports the death of `member`, whatever its cause.
+    pub fn is_death_of(&self, member: NodeId) -> bool {
+        matches!(self.event, Event::MemberDead { id, .. } if id == member)
+    }
+}
+
 /// One entry in the log of a run: an input to a node, an output from it, or a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoggedStep {
@@ -261,7 +268,7 @@ impl RunRecorder {
         self.hash
             .write_bytes(&postcard::to_stdvec(&event).expect("events are always serializable"));
         self.counts.suspicions += u64::from(matches!(event, Event::MemberSuspected(_)));
-        self.counts.deaths += u64::from(matches!(event, Event::MemberDead(_)));
+        self.counts.deaths += u64::from(matches!(event, Event::MemberDead { .. }));
         if self.events.len() < MAX_EVENTS {
             self.events.push(NodeEvent { at, node, event });
         } else {

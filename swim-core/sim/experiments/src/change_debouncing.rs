@@ -85,7 +85,7 @@ impl BatchingExperiment {
                 testbed.step_and_take_events(Duration::from_secs(1))?
             {
                 let has_changed = match event {
-                    Event::MemberSuspected(id) | Event::MemberDead(id) => {
+                    Event::MemberSuspected(id) | Event::MemberDead { id, .. } => {
                         // A watch that includes suspects also reports when their status changes.
                         unlisted.insert((node, id)) || self.with_suspected
                     }

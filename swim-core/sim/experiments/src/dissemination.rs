@@ -3,8 +3,8 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use swim_protocol::Event;
-use swim_sim::{Failure, Link, SimAddress};
+use swim_protocol::{Event, NodeId};
+use swim_sim::{Failure, Link, NodeEvent};
 
 use crate::common_options::{ExperimentDefaults, parse_duration};
 use crate::metric_aggregation::Measurement;
@@ -55,13 +55,13 @@ impl Experiment for DisseminationExperiment {
         if self.mute_successors {
             mute_every_second_member(&mut testbed);
         }
-        let expected = self.change.apply(&mut testbed);
+        let subject = self.change.apply(&mut testbed);
         let observers = testbed.healthy_nodes().count();
         let end = testbed.now().saturating_add(TIMEOUT);
         let mut reported_at = BTreeMap::new();
         while reported_at.len() < observers && testbed.now() < end {
             for report in testbed.step_and_take_events(POLL_INTERVAL)? {
-                if report.event == expected && testbed.is_healthy(report.node) {
+                if self.change.is_reported_by(&report, subject) && testbed.is_healthy(report.node) {
                     reported_at.entry(report.node).or_insert(report.at);
                 }
             }
@@ -79,35 +79,29 @@ impl Experiment for DisseminationExperiment {
 }
 
 impl Change {
-    /// Makes the change, and returns the event with which the other members report it.
-    fn apply(self, testbed: &mut Testbed) -> Event<SimAddress> {
+    /// Makes the change, and returns the ID of the member that it affects.
+    fn apply(self, testbed: &mut Testbed) -> NodeId {
         let node = match self {
             Self::Join => testbed.add_node(),
             _ => testbed.pick_faulty_nodes(1)[0],
         };
         testbed.mark_faulty(node);
-        let id = testbed.cluster.id(node);
         match self {
-            Self::Crash => {
-                testbed.cluster.crash_host(node);
-                Event::MemberDead(id)
-            }
-            Self::Kill => {
-                testbed.cluster.kill_process(node);
-                Event::MemberDead(id)
-            }
-            Self::Leave => {
-                testbed.cluster.leave(node);
-                Event::MemberLeft(id)
-            }
-            Self::Join => {
-                testbed.cluster.join(node, 0);
-                Event::MemberJoined(id)
-            }
-            Self::Metadata => {
-                testbed.cluster.set_metadata(node, b"changed");
-                Event::MemberUpdated(id)
-            }
+            Self::Crash => testbed.cluster.crash_host(node),
+            Self::Kill => testbed.cluster.kill_process(node),
+            Self::Leave => testbed.cluster.leave(node),
+            Self::Join => _ = testbed.cluster.join(node, 0),
+            Self::Metadata => _ = testbed.cluster.set_metadata(node, b"changed"),
+        }
+        testbed.cluster.id(node)
+    }
+
+    fn is_reported_by(self, report: &NodeEvent, subject: NodeId) -> bool {
+        match self {
+            Self::Crash | Self::Kill => report.is_death_of(subject),
+            Self::Leave => report.event == Event::MemberLeft(subject),
+            Self::Join => report.event == Event::MemberJoined(subject),
+            Self::Metadata => report.event == Event::MemberUpdated(subject),
         }
     }
 }

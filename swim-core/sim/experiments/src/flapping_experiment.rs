@@ -304,7 +304,7 @@ impl FlapTracker {
             };
             match event {
                 Event::MemberSuspected(_) => self.suspicions += 1,
-                Event::MemberDead(_) => self.deaths += 1,
+                Event::MemberDead { .. } => self.deaths += 1,
                 _ => continue,
             }
             // Rely on the suspicion event instead of the member table, because the table no longer

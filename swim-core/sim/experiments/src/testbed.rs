@@ -269,7 +269,7 @@ impl Testbed {
         for &NodeEvent { at, node: observer, ref event } in events {
             let subject = event.member().and_then(|id| self.ids.get(&id).copied());
             match (event, subject) {
-                (Event::MemberDead(_), Some(subject)) => {
+                (Event::MemberDead { .. }, Some(subject)) => {
                     self.deaths.push(DeathReport { at, observer, subject });
                 }
                 (Event::MemberSuspected(_), Some(subject)) => {

@@ -12,7 +12,7 @@ use swim_protocol::wire::{
     Update, Welcome,
 };
 use swim_protocol::{
-    Accuser, Accusers, GracePeriod, Incarnation, Label, MemberState, Node, NodeId, NodeInfo, Status,
+    Accuser, Accusers, Incarnation, Label, MemberState, Node, NodeId, NodeInfo, Status,
 };
 
 use super::FuzzInput;
@@ -352,14 +352,13 @@ impl<S: Storage> PacketGenerator<'_, S> {
         }
         let address =
             if bytes.read_u8() < 224 { id.number() as u16 } else { bytes.read_u8().into() };
-        let grace_period =
-            GracePeriod::from_duration_ceil(Duration::from_millis(bytes.read_u8() as u64 * 500));
+        let capabilities = bytes.read_u8();
         let asleep = Duration::from_secs(bytes.read_u8().saturating_sub(200).into());
         let incarnation =
             if bytes.read_below(4) == 3 { of_other_process(incarnation) } else { incarnation };
         let metadata_len = bytes.read_below(MAX_METADATA_LEN + 1);
         let metadata = bytes.take(metadata_len);
-        let info = NodeInfo { grace_period, metadata, ..NodeInfo::new(incarnation, address) };
+        let info = NodeInfo { capabilities, metadata, ..NodeInfo::new(incarnation, address) };
         writer.write_update(&Update::alive(id, info).with_remaining_sleep(asleep));
     }
 

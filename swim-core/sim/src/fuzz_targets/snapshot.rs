@@ -29,8 +29,8 @@ fn check_restart_from_snapshot<A: Address>(bytes: &[u8], address: A) {
     for record in decode_records::<A>(bytes) {
         check_round_trip(record);
         match record {
-            SnapshotRecord::Local { id, incarnation, grace_period } => {
-                (identity.id, identity.grace_period) = (id, grace_period);
+            SnapshotRecord::Local { id, incarnation } => {
+                identity.id = id;
                 identity.epoch = incarnation.epoch().saturating_add(1);
             }
             SnapshotRecord::Member { id, address } => members.push((id, address)),
@@ -44,7 +44,7 @@ fn check_restart_from_snapshot<A: Address>(bytes: &[u8], address: A) {
     let mut kept = node.snapshot();
     let local = kept.next().expect("the snapshot starts with the local node");
     check_round_trip(local);
-    let same = matches!(local, SnapshotRecord::Local { id, incarnation, .. }
+    let same = matches!(local, SnapshotRecord::Local { id, incarnation }
         if (id, incarnation) == (identity.id, node.incarnation()));
     assert!(same, "{local:?} of {identity:?}");
     let mut count = 0;
