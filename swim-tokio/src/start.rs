@@ -192,8 +192,7 @@ impl Builder {
         let identity = Identity::new(id, address)
             .with_metadata(&self.metadata)
             .with_capabilities(self.capabilities | icmp)
-            .with_epoch(unix_seconds.max(self.min_epoch))
-            .with_grace_period(self.grace_period);
+            .with_epoch(unix_seconds.max(self.min_epoch));
         let config = self.config.with_host_pings(self.config.host_pings && reads_icmp);
         let storage = Growable::new(self.max_members, MAX_METADATA_LEN);
         let secret = random.generate_secret().map_err(BindError::NoRandomness)?;

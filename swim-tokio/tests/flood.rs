@@ -116,7 +116,7 @@ async fn suspicions(events: &mut [Events]) -> usize {
     for events in events {
         while let Ok(Some(update)) = time::timeout(Duration::from_millis(10), events.next()).await {
             let Update::Event { event, .. } = update else { panic!("{update:?}") };
-            assert!(!matches!(event, Event::MemberDead(_)), "{event:?}");
+            assert!(!matches!(event, Event::MemberDead { .. }), "{event:?}");
             suspicions += usize::from(matches!(event, Event::MemberSuspected(_)));
         }
     }

@@ -68,7 +68,14 @@ pub enum AgentEvent {
     /// A suspected member refuted the suspicion.
     MemberRecovered(MemberRecord),
     /// A member was declared dead.
-    MemberDead(MemberRecord),
+    MemberDead {
+        /// `silence` if this agent's own pings went unanswered, `exit` if the member's port is
+        /// closed, `isolation` if this agent reaches no member, or `report` if another member
+        /// declared the death.
+        cause: String,
+        #[serde(flatten)]
+        member: MemberRecord,
+    },
     /// A member left the cluster.
     MemberLeft(MemberRecord),
     /// A member's process was restarted before any member suspected it.
@@ -105,6 +112,12 @@ pub enum AgentEvent {
         claimed: Status,
         /// The names of the members that made the claim.
         by: Vec<String>,
+    },
+    /// Another member had declared this running agent dead, or removed it. The agent has refuted
+    /// that, but other members may have taken over its work in the meantime.
+    DeclaredDead {
+        /// The name of the member that told the agent.
+        by: String,
     },
     /// The agent's process stalled for `ms` milliseconds. Other members may have declared it dead.
     Stalled { ms: u64 },
@@ -222,7 +235,7 @@ impl AgentEvent {
             | Self::MemberRecovered(member)
             | Self::MemberRestarted(member) => Some((member, Status::Alive)),
             Self::MemberSuspected(member) => Some((member, Status::Suspect)),
-            Self::MemberDead(member) => Some((member, Status::Dead)),
+            Self::MemberDead { member, .. } => Some((member, Status::Dead)),
             Self::MemberLeft(member) => Some((member, Status::Left)),
             Self::MemberKnown { status, member } => Some((member, *status)),
             _ => None,
@@ -306,10 +319,10 @@ mod tests {
 
     #[test]
     fn a_report_is_one_flat_json_object() {
-        let report =
-            TimestampedEvent { t_ms: 42, unix_ms: 1_000, event: AgentEvent::MemberDead(db_1()) };
+        let event = AgentEvent::MemberDead { cause: "exit".into(), member: db_1() };
+        let report = TimestampedEvent { t_ms: 42, unix_ms: 1_000, event };
         let member = r#""id":"c0ffee","name":"db-1","address":"10.0.0.1:7946""#;
-        let head = r#""t_ms":42,"unix_ms":1000,"event":"member_dead""#;
+        let head = r#""t_ms":42,"unix_ms":1000,"event":"member_dead","cause":"exit""#;
         let state = r#""epoch":9,"incarnation":2,"generation":7,"asleep":false,"paused":false"#;
         let expected = format!("{{{head},{member},{state}}}");
         assert_eq!(serde_json::to_string(&report).unwrap(), expected);

@@ -18,7 +18,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let Some(MemberInfo { address: Some(address), .. }) = member else { continue };
         match event {
             Event::MemberJoined(_) => println!("up {address}"),
-            Event::MemberDead(_) => println!("down {address}"),
+            Event::MemberDead { .. } => println!("down {address}"),
             _ => {}
         }
     }

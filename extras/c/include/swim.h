@@ -206,12 +206,20 @@ enum swim_node_event_kind {
     SWIM_NODE_NAME_LOST,        /* see swim_node_has_lost_name */
     SWIM_NODE_LEFT_CLUSTER,     /* leaving is complete, so the process may exit */
     SWIM_NODE_ISOLATED,         /* see swim_node_is_isolated; only in a cluster of three or more */
-    SWIM_NODE_ISOLATION_ENDED
+    SWIM_NODE_ISOLATION_ENDED,
+    SWIM_NODE_DECLARED_DEAD /* `member` had listed this node as dead; the node has refuted that */
+};
+
+enum swim_node_death_cause {
+    SWIM_NODE_CAUSE_SILENCE = 1, /* the member did not respond to this node's pings */
+    SWIM_NODE_CAUSE_EXIT,        /* its host reported "port unreachable" */
+    SWIM_NODE_CAUSE_ISOLATION,   /* this node reached no member until its isolation timeout */
+    SWIM_NODE_CAUSE_REPORT       /* another member declared it dead */
 };
 
 struct swim_node_event {
     uint32_t kind;                  /* an enum swim_node_event_kind */
-    uint32_t reserved;              /* set to 0 by the library */
+    uint32_t cause;                 /* an enum swim_node_death_cause for a death, otherwise 0 */
     struct swim_node_member member; /* its current state; zero if the event concerns no member */
 };
 /* Writes the next event to `event`. Returns false if no event is pending. */

@@ -3,7 +3,7 @@
 use core::net::{Ipv6Addr, SocketAddr, SocketAddrV6};
 
 use swim_protocol::limits::MAX_NAME_LEN;
-use swim_protocol::{NodeId, Status};
+use swim_protocol::{DeathCause, NodeId, Status};
 
 use crate::string_output;
 
@@ -101,7 +101,7 @@ impl Member {
 #[repr(C)]
 pub struct Event {
     kind: u32,
-    reserved: u32,
+    cause: u32,
     member: Member,
 }
 
@@ -111,7 +111,7 @@ impl Event {
         member: Option<swim_protocol::Member<'_, PeerAddress>>,
     ) -> Self {
         let member = Member::new(event.member().unwrap_or_default(), member);
-        Self { kind: event_kind(event), reserved: 0, member }
+        Self { kind: event_kind(event), cause: death_cause(event), member }
     }
 }
 
@@ -125,7 +125,7 @@ fn event_kind(event: &swim_protocol::Event<PeerAddress>) -> u32 {
         Event::MemberJoined(_) => 2,
         Event::MemberSuspected(_) => 3,
         Event::MemberRecovered(_) => 4,
-        Event::MemberDead(_) => 5,
+        Event::MemberDead { .. } => 5,
         Event::MemberLeft(_) => 6,
         Event::MemberRestarted(_) => 7,
         Event::MemberUpdated(_) => 8,
@@ -134,6 +134,19 @@ fn event_kind(event: &swim_protocol::Event<PeerAddress>) -> u32 {
         Event::LeftCluster => 11,
         Event::Isolated => 12,
         Event::IsolationEnded => 13,
+        Event::DeclaredDead { .. } => 14,
+        _ => 0,
+    }
+}
+
+/// Maps a death to its `enum swim_node_death_cause`, and any other event to 0.
+fn death_cause(event: &swim_protocol::Event<PeerAddress>) -> u32 {
+    let swim_protocol::Event::MemberDead { cause, .. } = event else { return 0 };
+    match cause {
+        DeathCause::Silence => 1,
+        DeathCause::Exit => 2,
+        DeathCause::Isolation => 3,
+        DeathCause::Report => 4,
         _ => 0,
     }
 }

@@ -11,7 +11,8 @@ static struct {
     swim_node *node;
     enum process process;
     bool gets_icmp;
-    int events[SWIM_NODE_ISOLATION_ENDED + 1];
+    int events[SWIM_NODE_DECLARED_DEAD + 1];
+    uint32_t last_cause;
 } nodes[MAX_NODES];
 static int count;
 static uint64_t now;
@@ -64,6 +65,7 @@ static void run(int seconds) {
             while (swim_node_poll_event(node, &event)) {
                 EXPECT(swim_node_event_to_string(node, text, sizeof text) > 0, 1);
                 nodes[i].events[event.kind]++;
+                if (event.kind == SWIM_NODE_MEMBER_DEAD) nodes[i].last_cause = event.cause;
             }
         }
     }
@@ -114,6 +116,7 @@ static bool dies(uint32_t flags, enum process process, int seconds) {
 
 static void icmp_errors_tell_a_kill_from_a_pause(void) {
     EXPECT(dies(SWIM_NODE_READS_ICMP, KILLED, 2), true);
+    EXPECT(nodes[0].last_cause, SWIM_NODE_CAUSE_EXIT);
     EXPECT(dies(SWIM_NODE_READS_ICMP, PAUSED, 8), false);
     EXPECT(dies(0, KILLED, 2), false);
     EXPECT(dies(0, PAUSED, 8), true);
@@ -231,6 +234,15 @@ static void an_isolated_node_reports_no_death_before_its_timeout(void) {
     run(15);
     EXPECT(swim_node_is_isolated(nodes[0].node), true);
     EXPECT(nodes[0].events[SWIM_NODE_MEMBER_DEAD], 3);
+    EXPECT(nodes[0].last_cause, SWIM_NODE_CAUSE_ISOLATION);
+}
+
+static void a_paused_node_learns_that_it_was_declared_dead(void) {
+    EXPECT(dies(0, PAUSED, 30), true);
+    nodes[2].process = RUNNING;
+    run(30);
+    EXPECT(nodes[2].events[SWIM_NODE_DECLARED_DEAD], 1);
+    EXPECT(nodes[0].events[SWIM_NODE_DECLARED_DEAD], 0);
 }
 
 static void a_cluster_larger_than_its_tables_survives_damaged_datagrams(void) {
@@ -254,6 +266,7 @@ int main(void) {
     a_run_with_a_lost_epoch_reaches_a_later_one();
     a_copy_gets_the_name_when_the_member_has_left();
     an_isolated_node_reports_no_death_before_its_timeout();
+    a_paused_node_learns_that_it_was_declared_dead();
     a_cluster_larger_than_its_tables_survives_damaged_datagrams();
     stop();
     return failed;

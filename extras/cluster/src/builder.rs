@@ -149,10 +149,10 @@ impl Builder {
     /// Sets the directory in which the member persists its state across restarts. The member must
     /// have a name or an [ID](Self::id). Default: nothing is saved.
     ///
-    /// One file holds the epoch, the [grace period](swim_protocol::Node::grace_period) and up to
-    /// 100,000 known members, so a restarted member can rejoin without seeds if any of those
-    /// members is still running. A second file holds the KV store, so that values survive a restart
-    /// of the whole cluster. State entries are not saved, so set them again on every start.
+    /// One file holds the epoch and up to 100,000 known members, so a restarted member can rejoin
+    /// without seeds if any of those members is still running. A second file holds the KV store, so
+    /// that values survive a restart of the whole cluster. State entries are not saved, so set them
+    /// again on every start.
     ///
     /// Members can share a directory, because each ID has its own files. Since the KV store belongs
     /// to the cluster, a member also loads a newer KV file that another ID saved with the same

@@ -129,9 +129,9 @@ pub use disk::{key_file, private_file};
 pub use handle::Swim;
 pub use shared::mailbox;
 pub use swim_tokio::{
-    Config, DisplayName, Event, Events, IdHolder, Incarnation, Label, Lifecycle, MAX_MONITORS,
-    MemberInfo, Monitor, NodeId, Runner, Status, Tags, TagsBuf, Update, encryption, layer, net,
-    swim_protocol,
+    Config, DeathCause, DisplayName, Event, Events, IdHolder, Incarnation, Label, Lifecycle,
+    MAX_MONITORS, MemberInfo, Monitor, NodeId, Runner, Status, Tags, TagsBuf, Update, encryption,
+    layer, net, swim_protocol,
 };
 pub use watch::change_tracking::Changes;
 pub use watch::derived_watch::DerivedList;

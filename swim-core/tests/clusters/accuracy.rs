@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swim_protocol::{Config, Event};
+use swim_protocol::Config;
 use swim_sim::{Cluster, ClusterAction, Failure, Scenario, SimStorage, storage, test_rng_seeds};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -27,8 +27,8 @@ fn count_false_deaths(
         cluster.run_for(5 * SECOND)?;
         faults(&mut cluster)?;
         cluster.run_for(30 * SECOND)?;
-        let death = Event::MemberDead(cluster.id(SUBJECT));
-        Ok::<_, Failure>(cluster.events().iter().any(|it| it.event == death))
+        let subject = cluster.id(SUBJECT);
+        Ok::<_, Failure>(cluster.events().iter().any(|it| it.is_death_of(subject)))
     };
     test_rng_seeds(0..10).filter(|&seed| run(seed).expect("no invariant is violated")).count()
 }

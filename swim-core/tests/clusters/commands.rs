@@ -102,7 +102,7 @@ fn run_commands(mut cluster: Cluster, commands: &[(ClusterAction, u16)]) -> Resu
         })?;
     }
     cluster.run_for(10 * SECOND)?;
-    let is_failure = |event| matches!(event, Event::MemberSuspected(_) | Event::MemberDead(_));
+    let is_failure = |event| matches!(event, Event::MemberSuspected(_) | Event::MemberDead { .. });
     cluster.expect("nothing fails", !cluster.events().iter().any(|it| is_failure(it.event)))
 }
 

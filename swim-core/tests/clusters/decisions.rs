@@ -40,7 +40,7 @@ impl Observed {
             });
             for report in self.cluster.take_events() {
                 if let Event::MemberSuspected(id)
-                | Event::MemberDead(id)
+                | Event::MemberDead { id, .. }
                 | Event::MemberRecovered(id)
                 | Event::MemberLeft(id) = report.event
                 {

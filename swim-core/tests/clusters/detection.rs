@@ -33,7 +33,7 @@ const TABLE: SimStorage = storage::server(128, 0);
 fn deaths(cluster: &Cluster, start: Instant) -> Vec<(Duration, NodeId)> {
     let told = cluster.events().iter().filter(|heard| heard.at >= start);
     told.filter_map(|heard| match heard.event {
-        Event::MemberDead(id) => Some((heard.at.saturating_duration_since(start), id)),
+        Event::MemberDead { id, .. } => Some((heard.at.saturating_duration_since(start), id)),
         _ => None,
     })
     .collect()
@@ -244,8 +244,7 @@ fn clock_drift_does_not_disturb_the_probe_order() {
     }
 }
 
-/// R11: this includes members that missed the gossip. `SWIM_SEED=1..2001` kills one process per
-/// seed.
+/// This includes members that missed the gossip. `SWIM_SEED=1..2001` kills one process per seed.
 #[test]
 fn all_members_detect_a_killed_process_within_three_seconds() -> Outcome {
     let name = "all_members_detect_a_killed_process_within_three_seconds";

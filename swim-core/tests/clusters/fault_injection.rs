@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swim_protocol::{Event, Instant, Node};
+use swim_protocol::{Instant, Node};
 use swim_sim::{BurstLoss, Cluster, Failure, Link, Scenario, SimAddress, SimStorage, storage};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -154,8 +154,8 @@ fn deaths_caused_by_injected_faults_violate_no_invariant() -> Result<(), Failure
         verb(&mut cluster);
         cluster.run_for(60 * SECOND)?;
         assert!(cluster.run_summary().false_deaths > 0);
-        let dead = Event::MemberDead(cluster.id(1));
-        let told = |node| cluster.events().iter().any(|h| h.node == node && h.event == dead);
+        let dead = cluster.id(1);
+        let told = |node| cluster.events().iter().any(|h| h.node == node && h.is_death_of(dead));
         assert!(told(0) && told(2));
     }
     Ok(())

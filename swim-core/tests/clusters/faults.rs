@@ -131,7 +131,7 @@ fn a_crashed_node_is_declared_dead_at_all_members() -> Outcome {
         let (killed, killed_at) = (cluster.id(77), cluster.now());
         cluster.crash_host(77);
         cluster.run_for(seconds(90))?;
-        let declared = |heard: &NodeEvent| heard.event == Event::MemberDead(killed);
+        let declared = |heard: &NodeEvent| heard.is_death_of(killed);
         let mut delays: Vec<Duration> = events_since(&cluster, killed_at, declared)
             .map(|heard| heard.at.saturating_duration_since(killed_at))
             .collect();
@@ -338,7 +338,7 @@ fn a_paused_process_returns() -> Outcome {
         let accused = events_since(
             &cluster,
             woken_at,
-            |heard| matches!(heard.event, Event::MemberDead(id) if id != frozen),
+            |heard| matches!(heard.event, Event::MemberDead { id, .. } if id != frozen),
         );
         cluster.expect("the paused node declares no node dead", accused.count() == 0)?;
     }

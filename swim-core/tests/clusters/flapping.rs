@@ -1,4 +1,4 @@
-//! R15: members that are slow, pause or lose packets announce that they are unstable (flapping).
+//! Flap damping: members that are slow, pause or lose packets announce that they are unstable.
 
 use std::time::Duration;
 

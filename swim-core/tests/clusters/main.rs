@@ -11,6 +11,7 @@ mod commands;
 mod constrained_paths;
 mod corpus;
 mod decisions;
+mod declared_dead;
 mod detection;
 mod dissemination;
 mod encrypted_port_unreachable;

@@ -1,12 +1,12 @@
-//! R14: the host of a paused process still responds with ICMP errors, but a crashed machine does
-//! not.
+//! Host pings: the host of a paused process still responds with ICMP errors, but a crashed machine
+//! does not.
 
 use std::time::Duration;
 
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_protocol::wire::{Header, PacketWriter, Update};
 use swim_protocol::{
-    Address, Config, Event, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo, Status,
+    Address, Config, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo, Status,
 };
 use swim_sim::{
     CheckLevel, Cluster, Failure, Link, Scenario, SimAddress, SimStorage, address, storage,
@@ -52,7 +52,7 @@ fn settle(members: usize, scenario: Scenario) -> Result<Cluster, Failure> {
 fn death_report_times(cluster: &Cluster, start: Instant) -> Vec<Duration> {
     let victim = cluster.id(VICTIM);
     let since = cluster.events().iter().filter(|heard| heard.at >= start);
-    let deaths = since.filter(|heard| heard.event == Event::MemberDead(victim));
+    let deaths = since.filter(|heard| heard.is_death_of(victim));
     deaths.map(|heard| heard.at.saturating_duration_since(start)).collect()
 }
 

@@ -251,9 +251,8 @@ fn events_are_taken_once_and_statuses_are_those_of_live_nodes() -> Result<(), Fa
     cluster.run_for(Duration::from_secs(60))?;
     assert!(cluster.statuses_seen_by_peers(3).all(|(_, status)| status == Some(Status::Dead)));
     assert_eq!(cluster.statuses_seen_by_peers(3).count(), 3);
-    let deaths = |events: &[NodeEvent], of: NodeId| {
-        events.iter().filter(|it| it.event == Event::MemberDead(of)).count()
-    };
+    let deaths =
+        |events: &[NodeEvent], of: NodeId| events.iter().filter(|it| it.is_death_of(of)).count();
     let events = cluster.take_events();
     assert_eq!((deaths(&events, cluster.id(3)), deaths(&events, cluster.id(4))), (3, 3));
     assert!(cluster.events().is_empty());

@@ -86,7 +86,7 @@ impl Restarts {
     /// Counts the deaths reported by nodes that had listed the member's current process as alive.
     fn count_false_deaths(&mut self) {
         for heard in self.cluster.take_events() {
-            let Event::MemberDead(id) = heard.event else { continue };
+            let Event::MemberDead { id, .. } = heard.event else { continue };
             let seen = self.seen.get(&(heard.node, id));
             let mut running = self.cluster.live_nodes().filter_map(|node| self.cluster.node(node));
             let process = running.find(|node| node.id() == id).map(|node| node.local().generation);

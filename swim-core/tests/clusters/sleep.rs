@@ -57,6 +57,11 @@ fn put_to_sleep(
 }
 
 /// Returns the time at which `event` first occurred, at or after `since`.
+fn first_death_time(cluster: &Sleepers, node: usize, since: Instant) -> Option<Instant> {
+    let deaths = cluster.events().iter().filter(|heard| heard.is_death_of(cluster.id(node)));
+    deaths.map(|heard| heard.at).find(|&at| at >= since)
+}
+
 fn first_event_time(
     cluster: &Sleepers,
     event: Event<std::net::SocketAddrV4>,
@@ -136,7 +141,7 @@ fn a_member_that_dies_asleep_is_declared_dead_soon_after_its_sleep() -> Outcome 
             cluster.run_for(seconds(90))?;
             let id = cluster.id(4);
             let suspected = first_event_time(&cluster, Event::MemberSuspected(id), start);
-            let dead = first_event_time(&cluster, Event::MemberDead(id), start);
+            let dead = first_death_time(&cluster, 4, start);
             let known = cluster
                 .statuses_seen_by_peers(4)
                 .all(|(_, status)| status.is_none_or(|s| !s.is_live()));
@@ -172,7 +177,7 @@ fn a_member_that_oversleeps_is_suspected_and_returns() -> Outcome {
             cluster.run_for(
                 due.saturating_add(seconds(30)).saturating_duration_since(cluster.now()),
             )?;
-            let dead = first_event_time(&cluster, Event::MemberDead(cluster.id(4)), start);
+            let dead = first_death_time(&cluster, 4, start);
             let (from, to) =
                 (due.saturating_add(config.sleep_margin()), due.saturating_add(MAX_DETECTION_TIME));
             let in_time = dead.is_some_and(|at| from <= at && at <= to);

@@ -126,14 +126,17 @@ fn replayed_acks_hide_no_crash() {
     world.nodes.remove(&CRASHED);
     world.clear_traffic();
     let crashed_at = world.now;
+    let has_noticed = |world: &World| {
+        world.events.iter().any(|(by, event)| *by == 1 && is_death_of(event, CRASHED))
+    };
     for sent in recorded.iter().cycle().take(4_000) {
         let _ = world.inject(1, OUTSIDER, &sent.bytes);
         world.run_millis(5);
-        if world.events.contains(&(1, Event::MemberDead(id(CRASHED)))) {
+        if has_noticed(&world) {
             break;
         }
     }
-    assert!(world.events.contains(&(1, Event::MemberDead(id(CRASHED)))));
+    assert!(has_noticed(&world));
     let noticed_after = world.now.saturating_duration_since(crashed_at);
     assert!(noticed_after < Duration::from_secs(6), "noticed after {noticed_after:?}");
 }
@@ -354,7 +357,11 @@ pub fn run_with_forged_icmp(world: &mut World, victim: u16, millis: u64) -> usiz
 }
 
 fn was_declared_dead(world: &World, member: u16) -> bool {
-    world.events.iter().any(|(_, event)| *event == Event::MemberDead(id(member)))
+    world.events.iter().any(|(_, event)| is_death_of(event, member))
+}
+
+fn is_death_of(event: &Event<u16>, member: u16) -> bool {
+    matches!(*event, Event::MemberDead { id: dead, .. } if dead == id(member))
 }
 
 /// The member is distant, so its acks arrive later than the forged messages.

@@ -25,7 +25,10 @@ fn the_first_node_that_encrypts_needs_no_clock() {
     assert_eq!(world.node(5).set_encryption_mode(EncryptionMode::Send), Ok(true));
     world.run(60);
     let stale: Vec<_> = (1..=5).map(|member| world.stats(member).rejected_stale).collect();
-    let dead = world.events.iter().any(|(_, event)| *event == Event::MemberDead(id(5)));
+    let dead = world
+        .events
+        .iter()
+        .any(|(_, event)| matches!(*event, Event::MemberDead { id: it, .. } if it == id(5)));
     let suspected = world.events.iter().any(|(_, event)| *event == Event::MemberSuspected(id(5)));
     assert!(!suspected && !dead, "suspected {suspected}, dead {dead}, stale {stale:?}");
     world.expect_all_alive();

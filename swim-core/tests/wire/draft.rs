@@ -7,8 +7,7 @@ use swim_protocol::wire::{
     SyncRangeEntry, Update, reencode,
 };
 use swim_protocol::{
-    Accuser, Accusers, Address, GracePeriod, Incarnation, Label, MemberState, NodeId, NodeInfo,
-    Status,
+    Accuser, Accusers, Address, Incarnation, Label, MemberState, NodeId, NodeInfo, Status,
 };
 
 /// Longer than any packet of these tests.
@@ -56,7 +55,6 @@ pub struct OwnedUpdate<A> {
 /// The record that a member sends about itself.
 #[derive(Clone, Debug)]
 pub struct OwnedInfo<A> {
-    pub grace_period: GracePeriod,
     pub capabilities: u8,
     pub address: A,
     pub metadata: Vec<u8>,
@@ -175,9 +173,9 @@ impl<A: Address> OwnedUpdate<A> {
         match &self.said {
             None => Update::from_state(self.id, self.state),
             Some(words) => {
-                let OwnedInfo { grace_period, capabilities, address, .. } = *words;
+                let OwnedInfo { capabilities, address, .. } = *words;
                 let (incarnation, metadata) = (self.state.incarnation, &words.metadata);
-                let info = NodeInfo { incarnation, grace_period, capabilities, address, metadata };
+                let info = NodeInfo { incarnation, capabilities, address, metadata };
                 Update::alive(self.id, info).with_remaining_sleep(words.asleep)
             }
         }
@@ -185,13 +183,6 @@ impl<A: Address> OwnedUpdate<A> {
 }
 
 impl<A> OwnedUpdate<A> {
-    /// The same member, with a grace period of this many tenths of a second.
-    pub fn grace_period(mut self, tenths: u16) -> Self {
-        let words = self.said.as_mut().expect("an Alive");
-        words.grace_period = grace_period_of(tenths);
-        self
-    }
-
     /// The same suspect, whose host has responded.
     pub fn paused(mut self) -> Self {
         self.state.accusers.record_host_response();
@@ -220,8 +211,8 @@ pub fn alive<A>(
     metadata: &[u8],
 ) -> OwnedUpdate<A> {
     let state = MemberState::new(incarnation, Status::Alive);
-    let (grace_period, metadata, asleep) = (GracePeriod::NONE, metadata.to_vec(), Duration::ZERO);
-    let said = OwnedInfo { grace_period, capabilities: 0, address, metadata, asleep };
+    let (metadata, asleep) = (metadata.to_vec(), Duration::ZERO);
+    let said = OwnedInfo { capabilities: 0, address, metadata, asleep };
     OwnedUpdate { id, state, said: Some(said) }
 }
 
@@ -233,10 +224,6 @@ pub fn state<A>(
 ) -> OwnedUpdate<A> {
     let accusers = accusers_of(accusers);
     OwnedUpdate { id, state: MemberState { incarnation, status, accusers }, said: None }
-}
-
-pub fn grace_period_of(tenths: u16) -> GracePeriod {
-    GracePeriod::from_duration_ceil(tenths_of(tenths.into()))
 }
 
 pub fn tenths_of(tenths: u32) -> Duration {

@@ -100,7 +100,7 @@ fn row_hashes_are_those_of_the_specification() {
         let [generation, number] = [2, 3].map(|cell| row[cell].parse().expect("a number"));
         let incarnation = Incarnation::new(row[1].parse().expect("an epoch"), generation, number);
         assert_eq!(format!("{:016x}", row_hash(id, incarnation)), row[4], "{row:?}");
-        let known = [alive(id, incarnation, 77, b"whatever").grace_period(1)];
+        let known = [alive(id, incarnation, 77, b"whatever").with_capabilities(1)];
         check_digests(&known, row_hash(id, incarnation));
     }
 }

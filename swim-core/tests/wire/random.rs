@@ -16,8 +16,8 @@ use swim_protocol::wire::{
 use swim_protocol::{Address, Incarnation, Label, MemberState, NodeId, Status};
 
 use super::draft::{
-    Draft, OwnedEntry, OwnedInfo, OwnedUpdate, accusers_of, differing, fingerprints,
-    grace_period_of, hashes, header, reencoded, tenths_of, wanted,
+    Draft, OwnedEntry, OwnedInfo, OwnedUpdate, accusers_of, differing, fingerprints, hashes,
+    header, reencoded, tenths_of, wanted,
 };
 use super::split::{
     HEADER_FIXED_LEN, PERIOD_LEN, SplitPacket, longer_id_and_incarnation, longer_varints,
@@ -218,11 +218,9 @@ fn owned_update<A: Address>(
 ) -> impl Strategy<Value = OwnedUpdate<A>> {
     // Sometimes long metadata, for lengths of two bytes.
     let metadata = prop_oneof![9 => vec(any::<u8>(), 0..24), 1 => vec(any::<u8>(), 100..400)];
-    let grace_period = any::<u16>().prop_map(grace_period_of);
     let asleep = prop_oneof![3 => Just(0), 1 => 1..1u32 << 28].prop_map(tenths_of);
-    let said = (grace_period, any::<u8>(), address, metadata, asleep).prop_map(
-        |(grace_period, capabilities, address, metadata, asleep)| OwnedInfo {
-            grace_period,
+    let said = (any::<u8>(), address, metadata, asleep).prop_map(
+        |(capabilities, address, metadata, asleep)| OwnedInfo {
             capabilities,
             address,
             metadata,

@@ -214,7 +214,7 @@ fn longest(datagram_len: u16) -> Vec<Draft<SocketAddr>> {
     let digest_result = DigestComparison::Differs { digest: digest(u32::MAX), cookie };
     let pull = Pull { seq, cookie, from: u64::MAX, last: u64::MAX, max_len: datagram_len };
     let accusers: Vec<_> = (0..MAX_ACCUSERS as u64).map(NodeId::new).collect();
-    let row = || alive(target, LAST, v6(), b"").grace_period(u16::MAX).asleep((1 << 28) - 1);
+    let row = || alive(target, LAST, v6(), b"").asleep((1 << 28) - 1);
     let says = |message| Draft::new(longest_header()).with_message(message);
     vec![
         says(Message::Ping(Ping { seq, target, known_state, digest: Some(digest(u32::MAX)) }))
@@ -308,7 +308,7 @@ fn the_longest_metadata_fits_a_page_with_the_largest_messages() {
         let too_long = vec![0x61; usize::from(max_datagram_len)];
         let error = node.set_metadata(&too_long, Instant::ZERO).expect_err("too long");
         let metadata = &too_long[..error.max_len];
-        let row = alive(id, LAST, v6(), metadata).grace_period(u16::MAX);
+        let row = alive(id, LAST, v6(), metadata);
         let page = Message::Page(Page { seq: SEQ, next: u64::MAX });
         let max_len = max_datagram_len;
         for message in [page, longest_sync(max_len), longest_sync_reply(max_len)] {

@@ -49,11 +49,12 @@ fn print_event(swim: Swim, event: &Event<Endpoint>) {
         Event::MemberJoined(_) => about("joined"),
         Event::MemberSuspected(_) => about("suspected"),
         Event::MemberRecovered(_) => about("recovered"),
-        Event::MemberDead(_) => about("dead"),
+        Event::MemberDead { .. } => about("dead"),
         Event::MemberLeft(_) => about("left"),
         Event::MemberRestarted(_) => about("restarted"),
         Event::MemberUpdated(_) => about("updated"),
         Event::MemberForgotten(_) => about("forgotten"),
+        Event::DeclaredDead { by } => console_println!("event=declared-dead id={by} at_ms={at_ms}"),
         Event::Asleep => console_println!("event=asleep at_ms={at_ms}"),
         Event::LeftCluster => console_println!("event=left-cluster at_ms={at_ms}"),
         Event::Conflict { other_address, won } => {

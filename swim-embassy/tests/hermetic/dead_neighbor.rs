@@ -8,9 +8,9 @@ use std::time::Duration;
 use embassy_net::IpEndpoint;
 use embassy_net::udp::{PacketMetadata, UdpSocket};
 use swim_embassy::Options;
-use swim_embassy::swim_protocol::{Event, Status};
+use swim_embassy::swim_protocol::Status;
 
-use crate::world::{Board, PORT, World, endpoint, id, ip, now, secs};
+use crate::world::{Board, PORT, World, endpoint, ip, now, secs};
 
 const SEEDS: u64 = 20;
 const BOARDS: u8 = 8;
@@ -99,9 +99,9 @@ fn one_dies(seed: u64) -> Outcome {
     let sent = world.hub.datagrams.iter().filter(|sent| Duration::from_micros(sent.at) > died_at);
     Outcome {
         gap: longest_gap(&world, &boards, died_at),
-        has_false_death: boards.iter().any(|board| {
-            boards.iter().any(|other| board.has_event(Event::MemberDead(id(other.number))))
-        }),
+        has_false_death: boards
+            .iter()
+            .any(|board| boards.iter().any(|other| board.deaths().contains(&other.number))),
         is_death_detected: boards
             .iter()
             .all(|board| board.status(dead.number) == Some(Status::Dead)),

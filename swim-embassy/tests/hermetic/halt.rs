@@ -26,6 +26,24 @@ fn a_halted_board_suspects_no_member() {
 }
 
 #[test]
+fn a_halted_board_is_told_that_it_was_declared_dead() {
+    for seed in 0..5 {
+        let mut world = World::new(seed);
+        let boards = world.cluster(3, Options::default());
+        world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 3));
+        world.run_for(secs(5));
+        world.halt(&boards[2], secs(30));
+        world.run_for(secs(90));
+        assert_eq!(boards[0].deaths(), [3], "seed {seed}");
+        let reports = Vec::from_iter(boards.iter().map(|board| {
+            let events = board.events().into_iter();
+            events.filter(|(_, event)| matches!(event, Ok(Event::DeclaredDead { .. }))).count()
+        }));
+        assert_eq!(reports, [0, 0, 1], "seed {seed}");
+    }
+}
+
+#[test]
 fn no_member_is_suspected_when_all_clocks_jump() {
     let mut world = World::new(5);
     let boards = world.cluster(6, Options::default());
@@ -82,6 +100,6 @@ fn a_datagram_is_not_dropped_while_its_arp_reply_is_pending() {
 fn accusations(board: &Board, since: Duration) -> Vec<Event<swim_embassy::Endpoint>> {
     let told = board.events().into_iter().filter(|(at, _)| *at > since);
     told.map(|(_, event)| event.unwrap())
-        .filter(|event| matches!(event, Event::MemberSuspected(_) | Event::MemberDead(_)))
+        .filter(|event| matches!(event, Event::MemberSuspected(_) | Event::MemberDead { .. }))
         .collect()
 }

@@ -112,6 +112,7 @@ fn log_update(update: &Update) {
         | Event::CleartextRejected { .. }
         | Event::ClockBehind { .. }
         | Event::AllProbesFailing
+        | Event::DeclaredDead { .. }
         | Event::Isolated
         | Event::TableFull => tracing::warn!(member, "{update}"),
         _ => tracing::info!(member, "{update}"),

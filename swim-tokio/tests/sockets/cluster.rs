@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 use swim_tokio::error::CallError;
 use swim_tokio::{Builder, Event, Status};
 
-use crate::common::{Peer, builder, cluster, completes, event, eventually, fast};
+use crate::common::{Peer, builder, cluster, completes, death, event, eventually, fast};
 
 #[tokio::test]
 async fn five_members_know_each_other() {
@@ -26,7 +26,7 @@ async fn a_crashed_member_is_declared_dead_by_all() {
     let crashed = peers.pop().expect("five");
     let mut events = peers[0].swim.events();
     crashed.swim.shutdown().await;
-    let dead = event(&mut events, Event::MemberDead(crashed.id())).await.expect("about a member");
+    let dead = death(&mut events, crashed.id()).await.expect("about a member");
     assert_eq!((dead.id, dead.status), (crashed.id(), Status::Dead));
     eventually("all agree", || peers.iter().all(|peer| peer.sees(crashed.id(), Status::Dead)))
         .await;
@@ -186,7 +186,7 @@ async fn a_member_that_said_it_would_sleep_is_not_suspected_until_it_is_due() {
     })
     .await;
     sleeper.swim.shutdown().await;
-    event(&mut seen, Event::MemberDead(sleeper.id())).await;
+    death(&mut seen, sleeper.id()).await;
     assert!(began.elapsed() > nap, "{:?}", began.elapsed());
     assert!(!friend.swim.member(sleeper.id()).expect("remembered").asleep);
 }

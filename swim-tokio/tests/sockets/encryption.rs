@@ -53,7 +53,7 @@ async fn no_member_was_suspected(events: &mut [Events]) {
     for events in events {
         while let Ok(Some(update)) = time::timeout(Duration::from_millis(10), events.next()).await {
             let Update::Event { event, .. } = update else { panic!("{update:?}") };
-            let is_bad = matches!(event, Event::MemberSuspected(_) | Event::MemberDead(_));
+            let is_bad = matches!(event, Event::MemberSuspected(_) | Event::MemberDead { .. });
             assert!(!is_bad, "{event:?}");
         }
     }

@@ -3,11 +3,15 @@
 use std::fs::{self, File};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
+use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Event, Label, Status, Update};
+use tokio::time::{sleep, timeout};
 
 use crate::common::{Peer, builder, completes, event, eventually, fast};
 
+const SECOND: Duration = Duration::from_secs(1);
 const MAX_UPDATES: usize = 4;
 const CHANGES: u8 = 12;
 
@@ -66,6 +70,28 @@ async fn the_view_holds_at_least_what_an_event_has_reported() {
     let member = event(&mut events, Event::MemberJoined(second.id())).await;
     assert_eq!(member.expect("about a member").address, Some(second.addr()));
     assert!(first.swim.member(second.id()).is_some());
+}
+
+/// The others have taken over the member's keys, so its application may have to reload its data.
+#[tokio::test(start_paused = true)]
+async fn a_paused_member_is_told_that_it_was_declared_dead() {
+    for seed in 0..10 {
+        let network = TestNetwork::new(seed);
+        let a = network.builder("a").start().await.unwrap();
+        let (b, runner) = network.builder("b").join("a").build().await.unwrap();
+        tokio::spawn(async move {
+            let mut run = Box::pin(runner.run());
+            let _ = timeout(15 * SECOND, &mut run).await;
+            sleep(30 * SECOND).await;
+            run.await;
+        });
+        sleep(44 * SECOND).await;
+        assert_eq!(a.member(b.id()).unwrap().status, Status::Dead, "seed {seed}");
+
+        event(&mut b.events(), Event::DeclaredDead { by: a.id() }).await;
+        sleep(SECOND).await;
+        assert_eq!(a.member(b.id()).unwrap().status, Status::Alive, "seed {seed}");
+    }
 }
 
 #[tokio::test]

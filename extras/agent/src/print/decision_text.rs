@@ -148,7 +148,7 @@ impl<N: NameResolver> DecisionFormatter<N> {
 }
 
 /// Returns a note that a member's host responded although its process did not, or an empty string
-/// if that is not the case. See failure detector rule R14.
+/// if that is not the case.
 const fn host_responded_note(host_responded: bool) -> &'static str {
     if host_responded { "; its host responded, so only the process is unresponsive" } else { "" }
 }

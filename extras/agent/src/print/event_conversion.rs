@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use swim_cluster::net::RejectReason;
-use swim_cluster::{DisplayName, Event, MemberInfo, NodeId, Swim, Tags, Update};
+use swim_cluster::{DeathCause, DisplayName, Event, MemberInfo, NodeId, Swim, Tags, Update};
 
 use crate::agent_event::{AgentEvent, MemberRecord};
 
@@ -67,7 +67,9 @@ fn convert_event(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Opti
         Event::MemberJoined(id) => AgentEvent::MemberJoined(record_for(id)),
         Event::MemberSuspected(id) => AgentEvent::MemberSuspected(record_for(id)),
         Event::MemberRecovered(id) => AgentEvent::MemberRecovered(record_for(id)),
-        Event::MemberDead(id) => AgentEvent::MemberDead(record_for(id)),
+        Event::MemberDead { id, cause } => {
+            AgentEvent::MemberDead { cause: cause_name(*cause).to_owned(), member: record_for(id) }
+        }
         Event::MemberLeft(id) => AgentEvent::MemberLeft(record_for(id)),
         Event::MemberRestarted(id) => AgentEvent::MemberRestarted(record_for(id)),
         Event::MemberUpdated(id) => AgentEvent::MemberUpdated(record_for(id)),
@@ -75,12 +77,24 @@ fn convert_event(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Opti
         Event::ClockBehind { seconds, id } => {
             AgentEvent::ClockBehind { seconds: *seconds, by: record_for(id).name }
         }
+        Event::DeclaredDead { by } => AgentEvent::DeclaredDead { by: record_for(by).name },
         Event::AllProbesFailing => AgentEvent::AllProbesFailing,
         Event::Isolated => AgentEvent::Isolated,
         Event::IsolationEnded => AgentEvent::IsolationEnded,
         Event::TableFull => AgentEvent::TableFull,
         other => return convert_address_event(other),
     })
+}
+
+/// Returns the `cause` of a `member_dead` event. Scripts match these names.
+const fn cause_name(cause: DeathCause) -> &'static str {
+    match cause {
+        DeathCause::Silence => "silence",
+        DeathCause::Exit => "exit",
+        DeathCause::Isolation => "isolation",
+        DeathCause::Report => "report",
+        _ => "other",
+    }
 }
 
 /// Converts the library events that identify a node by its address rather than by its member ID.

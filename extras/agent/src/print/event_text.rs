@@ -42,7 +42,7 @@ fn format_member_event(event: &AgentEvent) -> Option<String> {
         AgentEvent::MemberJoined(member) => ('+', member, "joined"),
         AgentEvent::MemberSuspected(member) => ('?', member, "suspected"),
         AgentEvent::MemberRecovered(member) => ('+', member, "recovered"),
-        AgentEvent::MemberDead(member) => ('x', member, "dead"),
+        AgentEvent::MemberDead { cause, member } => ('x', member, &*format!("dead ({cause})")),
         AgentEvent::MemberLeft(member) => ('-', member, "left"),
         AgentEvent::MemberRestarted(member) => ('+', member, "restarted"),
         AgentEvent::MemberUpdated(member) => ('*', member, "updated"),
@@ -278,6 +278,11 @@ fn format_local_agent_event(event: &AgentEvent) -> String {
                 by.join(", ")
             )
         }
+        AgentEvent::DeclaredDead { by } => format!(
+            "! this agent was declared dead, according to {}, and is a member again. If its \
+             machine pauses, raise --pause-tolerance",
+            quote_if_needed(by)
+        ),
         AgentEvent::Stalled { ms } => format!(
             "! this agent stalled for {:.1} s (suspended, or starved of CPU); other members may \
              have declared it dead",

@@ -235,29 +235,22 @@ fn an_agent_with_a_data_directory_restarts_with_a_later_epoch() {
 #[cfg(unix)]
 #[test]
 #[ignore = "slow"]
-fn a_paused_agent_suspects_no_member_and_saves_the_length_of_its_pause() {
-    const STOP: Duration = Duration::from_secs(2);
-    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("state-of-a-paused-agent");
-    let _ = fs::remove_dir_all(&directory);
-    let mut paused = Agent::start("a", &["--data-dir", directory.to_str().unwrap()]);
+fn a_paused_agent_suspects_no_member_and_learns_that_it_was_declared_dead() {
+    let mut paused = Agent::start("a", &[]);
     let seed = paused.address.to_string();
-    // If the host had responded, the next pause would not need a longer timeout.
+    // A response of the host would delay the death.
     let mut other = Agent::start("b", &["--join", &seed, "--no-host-pings"]);
     paused.wait_for("member_joined");
     let pid = paused.process.id().to_string();
     let signal = |name: &str| Command::new("kill").args([name, &pid]).status().unwrap().success();
     assert!(signal("-STOP"));
-    std::thread::sleep(STOP);
+    assert_eq!(other.wait_for("member_dead")["cause"], "silence");
     assert!(signal("-CONT"));
 
-    let file = state_file(&directory);
-    let deadline = Instant::now() + TIMEOUT;
-    while saved_pause_in(&file) < STOP {
-        assert!(Instant::now() < deadline, "{}", fs::read_to_string(&file).unwrap());
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let mut events = paused.events_until("declared_dead");
     paused.close_stdin();
-    assert!(!paused.events_until("left").iter().any(|event| event == "member_suspected"));
+    events.extend(paused.events_until("left"));
+    assert!(!events.iter().any(|event| event == "member_suspected"), "{events:?}");
     assert_eq!(paused.wait_for_exit().code(), Some(0));
     other.close_stdin();
     assert_eq!(other.wait_for_exit().code(), Some(0));
@@ -275,12 +268,6 @@ fn state_file(directory: &Path) -> PathBuf {
         assert!(Instant::now() < deadline, "{:?}", paths().collect::<Vec<_>>());
         std::thread::sleep(Duration::from_millis(20));
     }
-}
-
-fn saved_pause_in(file: &Path) -> Duration {
-    let text = fs::read_to_string(file).unwrap();
-    let grace_period = text.lines().find_map(|line| line.strip_prefix("grace_period_us ")).unwrap();
-    Duration::from_micros(grace_period.parse().unwrap())
 }
 
 #[test]

@@ -59,7 +59,7 @@ fn a_killed_agent_leaves_a_complete_state_file() {
 }
 
 fn earlier_state(address: SocketAddr) -> String {
-    let mut text = "swim-data 1\nepoch 1\ngrace_period_us 0\n".to_owned();
+    let mut text = "swim-data 1\nepoch 1\n".to_owned();
     (1..=SAVED_MEMBERS).for_each(|id| text += &format!("member {id:x} {address}\n"));
     let checksum = crc32fast::hash(text.as_bytes());
     format!("{text}crc32 {checksum:08x}\n")

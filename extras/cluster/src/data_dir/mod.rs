@@ -61,10 +61,10 @@ impl LoadedStateFile {
         Ok(Some(Self { path, contents }))
     }
 
-    /// Starts in a later epoch than the previous run and with its grace period, if they were saved.
+    /// Starts in a later epoch than the previous run, if its epoch was saved.
     pub(crate) fn resume(&self, builder: swim_tokio::Builder) -> swim_tokio::Builder {
         let Some(Ok(SavedState { local, .. })) = &self.contents else { return builder };
-        builder.resume(Incarnation::new(local.epoch, 0, 0), local.grace_period)
+        builder.resume(Incarnation::new(local.epoch, 0, 0))
     }
 }
 
@@ -300,7 +300,7 @@ impl DataDirWriter {
         self.is_dirty |= matches!(
             event,
             Event::MemberJoined(_)
-                | Event::MemberDead(_)
+                | Event::MemberDead { .. }
                 | Event::MemberLeft(_)
                 | Event::MemberRestarted(_)
                 | Event::MemberUpdated(_)
@@ -318,7 +318,6 @@ impl DataDirWriter {
 fn capture_local_state(node: &Node, was_synchronized: bool) -> SavedLocalState {
     SavedLocalState {
         epoch: node.incarnation().epoch(),
-        grace_period: node.grace_period(),
         address: Some(node.address()),
         was_synchronized,
     }

@@ -13,7 +13,6 @@ use std::fs;
 use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use swim_protocol::NodeId;
 
@@ -64,7 +63,6 @@ pub(crate) enum SavedMemberStatus {
 pub(crate) struct SavedLocalState {
     /// The [epoch](swim_protocol::Incarnation::epoch) that the local node has reached.
     pub epoch: u32,
-    pub grace_period: Duration,
     /// The address of the local node, or `None` in files written by earlier versions.
     pub address: Option<SocketAddr>,
     /// Whether the KV store was synchronized in this run or an earlier one.
@@ -97,10 +95,7 @@ impl SavedState {
 
     pub(crate) fn encode(&self) -> String {
         let epoch = self.local.epoch;
-        let grace_period_us =
-            u64::try_from(self.local.grace_period.as_micros()).unwrap_or(u64::MAX);
-        let mut text =
-            format!("{FORMAT_HEADER}\nepoch {epoch}\ngrace_period_us {grace_period_us}\n");
+        let mut text = format!("{FORMAT_HEADER}\nepoch {epoch}\n");
         if let Some(address) = self.local.address {
             // Writing to a string never fails.
             let _ = writeln!(text, "address {address}");
@@ -138,7 +133,6 @@ impl SavedState {
         let local = SavedLocalState {
             // Any epoch is safe, so a file without one is still worth its members.
             epoch: parse_value(checked, "epoch ").unwrap_or(0),
-            grace_period: Duration::from_micros(parse_value(checked, "grace_period_us ")?),
             address: parse_value(checked, "address ").ok(),
             was_synchronized: parse_value(checked, "synchronized ").unwrap_or(false),
         };
@@ -197,7 +191,6 @@ mod tests {
     fn state() -> SavedState {
         let local = SavedLocalState {
             epoch: 17,
-            grace_period: Duration::from_micros(2_500_001),
             address: Some(([10, 0, 0, 9], 7).into()),
             was_synchronized: true,
         };
@@ -217,17 +210,12 @@ mod tests {
     fn the_file_is_as_documented_and_reads_back_the_same() {
         let text = state().encode();
         assert!(text.starts_with(
-            "swim-data 1\nepoch 17\ngrace_period_us 2500001\n\
+            "swim-data 1\nepoch 17\n\
              address 10.0.0.9:7\nsynchronized true\nmember ab 10.0.0.1:7 65535\n\
              member cd [2001:db8::1]:7946\nleft ef 10.0.0.2:7\ncrc32 "
         ));
         assert_eq!(SavedState::decode(text.as_bytes()), Ok(state()));
-        let local = SavedLocalState {
-            epoch: u32::MAX,
-            grace_period: Duration::ZERO,
-            address: None,
-            was_synchronized: false,
-        };
+        let local = SavedLocalState { epoch: u32::MAX, address: None, was_synchronized: false };
         let extremes = SavedState { local, members: Vec::new() };
         assert_eq!(SavedState::decode(extremes.encode().as_bytes()), Ok(extremes));
     }
@@ -253,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_fields_of_later_versions_are_skipped() {
+    fn keys_and_fields_of_other_versions_are_skipped() {
         let text = "swim-data 1\nzone eu\nsynchronized true\nmember ab 10.0.0.1:7 65535 eu\n\
                     member cd [2001:db8::1]:7946 eu\nleft ef 10.0.0.2:7 eu\n\
                     address 10.0.0.9:7\ngrace_period_us 2500001\nepoch 17\n";
@@ -262,7 +250,7 @@ mod tests {
 
     #[test]
     fn a_file_without_an_epoch_is_read_as_epoch_0() {
-        let text = with_checksum("swim-data 1\ngrace_period_us 0\nleft ef 10.0.0.2:7\n");
+        let text = with_checksum("swim-data 1\nleft ef 10.0.0.2:7\n");
         let state = SavedState::decode(text.as_bytes()).unwrap();
         assert_eq!((state.local.epoch, state.members.len()), (0, 1));
     }
@@ -293,7 +281,7 @@ mod tests {
 
     #[test]
     fn an_unknown_format_is_rejected() {
-        for text in ["swim-state 2\n", "", "swim-data 1\nepoch 17\n", "#!/bin/sh\n"] {
+        for text in ["swim-state 2\n", "", "#!/bin/sh\n"] {
             assert_eq!(
                 SavedState::decode(with_checksum(text).as_bytes()),
                 Err(UNKNOWN_FORMAT),
@@ -301,7 +289,7 @@ mod tests {
             );
         }
         for member in ["", "ab", "xy 10.0.0.1:7", "ab db-1:7946"] {
-            let text = format!("swim-data 1\nepoch 1\ngrace_period_us 0\nmember {member}\n");
+            let text = format!("swim-data 1\nepoch 1\nmember {member}\n");
             assert_eq!(
                 SavedState::decode(with_checksum(&text).as_bytes()),
                 Err(UNKNOWN_FORMAT),

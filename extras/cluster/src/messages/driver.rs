@@ -311,7 +311,7 @@ impl Layer<SocketAddr, Growable> for MessageDriver {
             Conflict, LeftCluster, MemberDead, MemberLeft, MemberRestarted,
         };
 
-        if let MemberDead(id) | MemberLeft(id) | MemberRestarted(id) = event {
+        if let MemberDead { id, .. } | MemberLeft(id) | MemberRestarted(id) = event {
             // The process that received the query is gone, so its response will never arrive.
             self.shared.messaging.queries.lock().handle_member_gone(*id);
         } else if let LeftCluster | Conflict { won: false, .. } = event {

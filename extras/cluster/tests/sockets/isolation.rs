@@ -156,7 +156,7 @@ async fn members_that_were_replaced_during_an_isolation_are_reported_after_it() 
 async fn deaths(events: &mut swim_cluster::Events) -> Vec<Option<MemberInfo>> {
     let mut deaths = Vec::new();
     while let Ok(Some(update)) = time::timeout(Duration::from_millis(10), events.next()).await {
-        if let Update::Event { event: Event::MemberDead(_), member } = update {
+        if let Update::Event { event: Event::MemberDead { .. }, member } = update {
             deaths.push(member);
         }
     }

@@ -169,7 +169,9 @@ impl MemberListChangeCounter {
         let mut has_changed = false;
         for NodeEvent { event, .. } in events {
             has_changed |= match *event {
-                Event::MemberSuspected(id) | Event::MemberDead(id) => self.unlisted.insert(id),
+                Event::MemberSuspected(id) | Event::MemberDead { id, .. } => {
+                    self.unlisted.insert(id)
+                }
                 Event::MemberRecovered(id) | Event::MemberJoined(id) => self.unlisted.remove(&id),
                 _ => false,
             };

@@ -54,7 +54,7 @@ impl Server {
 
     /// Returns the members that the server has ever reported as dead.
     pub fn dead(&self) -> Vec<NodeId> {
-        self.members_with_event(|event| matches!(event, Event::MemberDead(_)))
+        self.members_with_event(|event| matches!(event, Event::MemberDead { .. }))
     }
 
     /// Returns the members that the server has suspected, or heard reported as suspect.

@@ -324,7 +324,8 @@ mod tests {
         feed.record_update(&Update::Event { event, member: Some(b.clone()) });
         // A tombstone carries no metadata.
         (b.metadata, b.status) = ([].into(), Status::Dead);
-        feed.record_update(&Update::Event { event: Event::MemberDead(id), member: Some(b) });
+        let event = Event::MemberDead { id, cause: swim_cluster::DeathCause::Report };
+        feed.record_update(&Update::Event { event, member: Some(b) });
         assert_eq!(feed.name_of(id).as_deref(), Some("b"));
     }
 

@@ -44,7 +44,7 @@ impl IncidentLog {
             Update::Event { event: Event::MemberSuspected(_), member: Some(member) } => {
                 self.find_or_insert(member).suspect_at_ms.get_or_insert(now_ms);
             }
-            Update::Event { event: Event::MemberDead(_), member: Some(member) } => {
+            Update::Event { event: Event::MemberDead { .. }, member: Some(member) } => {
                 self.find_or_insert(member).dead_at_ms.get_or_insert(now_ms);
             }
             Update::Event { member: Some(member), .. } => self.resolve_member_incidents(member),
@@ -166,7 +166,7 @@ mod tests {
         let event = match status {
             Alive => Event::MemberJoined(member.id),
             Suspect => Event::MemberSuspected(member.id),
-            Dead => Event::MemberDead(member.id),
+            Dead => Event::MemberDead { id: member.id, cause: swim_cluster::DeathCause::Report },
             Left => Event::MemberLeft(member.id),
         };
         Update::Event { event, member: Some(member) }

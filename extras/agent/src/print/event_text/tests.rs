@@ -21,7 +21,8 @@ fn a_member_line_has_name_address_event_and_tags() {
     let joined = format_event(&AgentEvent::MemberJoined(db_2.clone()));
     assert_eq!(joined, "+ db-2  10.0.0.2:7946  joined  zone=b");
     let without_address = MemberRecord { address: None, tags: Default::default(), ..db_2 };
-    assert_eq!(format_event(&AgentEvent::MemberDead(without_address)), "x db-2  ?  dead");
+    let dead = AgentEvent::MemberDead { cause: "exit".into(), member: without_address };
+    assert_eq!(format_event(&dead), "x db-2  ?  dead (exit)");
 }
 
 #[test]

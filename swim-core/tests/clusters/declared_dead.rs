@@ -1,0 +1,66 @@
+//! A member learns that the others have declared it dead, whatever kept it silent.
+
+use std::time::Duration;
+
+use swim_protocol::Event;
+use swim_sim::{Cluster, Failure, Scenario, storage, test_rng_seeds};
+
+type Outcome = Result<(), Failure>;
+
+const SECOND: Duration = Duration::from_secs(1);
+const OUTAGE: Duration = Duration::from_secs(30);
+const VICTIM: usize = 1;
+
+/// Returns how often `node` has reported that it was declared dead.
+fn reports_of(cluster: &Cluster, node: usize) -> usize {
+    let events = cluster.events().iter().filter(|it| it.node == node);
+    events.filter(|it| matches!(it.event, Event::DeclaredDead { .. })).count()
+}
+
+fn check_outage(name: &'static str, start_outage: fn(&mut Cluster)) -> Outcome {
+    for members in [2, 3, 32] {
+        for seed in test_rng_seeds(1..11) {
+            let mut cluster = Cluster::new(Scenario::new(name, seed, storage::server(64, 0)));
+            cluster.add_nodes(members);
+            cluster.join_all(0);
+            cluster.run_for(SECOND * 20 + Duration::from_millis(seed * 379 % 1_000))?;
+            start_outage(&mut cluster);
+            cluster.run_for(OUTAGE)?;
+            cluster.network.heal_partitions();
+            cluster.run_for(SECOND * 60)?;
+            cluster.expect("all see all again", cluster.all_tables_complete())?;
+
+            let victim = cluster.id(VICTIM);
+            let was_dead = cluster.events().iter().any(|it| it.is_death_of(victim));
+            cluster.expect("the member is declared dead", was_dead)?;
+            cluster.expect("it learns that once", reports_of(&cluster, VICTIM) == 1)?;
+            // In a partition of two members, each declares the other dead.
+            let mut bystanders = (0..members).filter(|&node| node != VICTIM && members > 2);
+            let are_spared = bystanders.all(|node| reports_of(&cluster, node) == 0);
+            cluster.expect("no bystander reports its own death", are_spared)?;
+        }
+    }
+    Ok(())
+}
+
+/// The process first reads the suspicions in its backlog, and refutes those.
+#[test]
+fn a_paused_process_learns_that_it_was_declared_dead() -> Outcome {
+    check_outage("a_paused_process_learns_that_it_was_declared_dead", |cluster| {
+        cluster.freeze(VICTIM, OUTAGE);
+    })
+}
+
+#[test]
+fn a_paused_machine_learns_that_it_was_declared_dead() -> Outcome {
+    check_outage("a_paused_machine_learns_that_it_was_declared_dead", |cluster| {
+        cluster.power_off(VICTIM, cluster.now().saturating_add(OUTAGE));
+    })
+}
+
+#[test]
+fn a_partitioned_member_learns_that_it_was_declared_dead() -> Outcome {
+    check_outage("a_partitioned_member_learns_that_it_was_declared_dead", |cluster| {
+        cluster.network.partition(&[&[VICTIM]]);
+    })
+}
