@@ -1,13 +1,13 @@
 //! Suspicion timeouts: how long a suspect has to refute before it is declared dead.
 //!
-//! The timeouts follow Lifeguard's formula (section IV-B, "LHA-Suspicion"), with a minimum (R6)
-//! that leaves time for the verification pings (R8).
+//! The timeouts follow Lifeguard's formula (section IV-B, "LHA-Suspicion"), with a minimum
+//! that leaves time for the verification pings.
 
 use crate::time::Duration;
 
 use super::ValidatedConfig;
 
-/// The number of verification pings sent to a suspect before it is declared dead (R8). At 30%
+/// The number of verification pings sent to a suspect before it is declared dead. At 30%
 /// packet loss in each direction, ten pings to a live member all fail once in a thousand cases,
 /// whereas six would all fail once in sixty.
 pub(crate) const VERIFICATION_PINGS: u8 = 10;
@@ -16,7 +16,7 @@ pub(crate) const VERIFICATION_PINGS: u8 = 10;
 const TIMEOUT_SIXTEENTHS: [u32; 4] = [64, 40, 26, 16];
 
 /// The timeouts of one suspicion, which all derive from the minimum time that a suspect has to
-/// refute (R6).
+/// refute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SuspicionTimeouts {
     /// The suspicion timeout once many members have confirmed the suspicion: the pause tolerance
@@ -43,7 +43,7 @@ impl SuspicionTimeouts {
         self.min_timeout.saturating_mul(sixteenths).div_by(16)
     }
 
-    /// Returns the suspicion timeout for a paused process whose host still responds (R14).
+    /// Returns the suspicion timeout for a paused process whose host still responds.
     pub fn paused_process_timeout(&self, config: &ValidatedConfig) -> Duration {
         self.min_timeout.max(config.paused_process_timeout)
     }
@@ -70,7 +70,7 @@ impl SuspicionTimeouts {
     /// Returns the total length of `intervals` gaps between verification pings.
     ///
     /// The verification pings are spread over only half of the minimum timeout, because the other
-    /// half may have elapsed before the suspicion began (R13). Consecutive pings are never more
+    /// half may have elapsed before the suspicion began (silence credit). Consecutive pings are never more
     /// than one ack timeout apart.
     fn sum_of_ping_intervals(&self, intervals: u32, config: &ValidatedConfig) -> Duration {
         let twice_left = self.min_timeout.saturating_sub(self.ack_timeout.saturating_mul(2));

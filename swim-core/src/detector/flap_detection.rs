@@ -1,10 +1,10 @@
-//! Flap detection (R15), which decides whether the local node is unstable.
+//! Flap detection, which decides whether the local node is unstable.
 //!
 //! A node is unstable if it has to refute suspicions repeatedly while its own probes are also late
 //! or lost. As with Lifeguard's self-awareness, each node judges its own health. The node announces
 //! the verdict in its record, so all members agree on it. Refutations alone are not evidence of
 //! instability, because a healthy node also refutes after a partition, or when a faulty member
-//! accuses it. Each refutation therefore counts only with new evidence of a local problem.
+//! accuses it. Each refutation therefore counts only while the node has a local problem.
 
 /// Number of good probes after which past refutations are forgotten and an unstable node becomes
 /// stable again.
@@ -23,7 +23,7 @@ pub(crate) struct FlapDetector {
     probes_needed: u8,
     /// Refutations since the last recovery.
     refutations: u8,
-    /// The weight of the bad probes since the last refutation, less the good probes.
+    /// The weight of the recent bad probes, less the good ones.
     local_problem_score: u8,
 }
 
@@ -65,7 +65,7 @@ impl FlapDetector {
     /// Records that the local node has refuted a suspicion or a report of its death.
     pub(crate) fn record_refutation(&mut self) {
         // One bad probe is not enough, because a healing partition can cause both.
-        if core::mem::take(&mut self.local_problem_score) > BAD_PROBE_WEIGHT {
+        if self.local_problem_score > BAD_PROBE_WEIGHT {
             self.probes_needed = STABLE_AFTER_PROBES;
             self.refutations = self.refutations.saturating_add(1);
         }
@@ -82,10 +82,6 @@ mod tests {
         flaps.record_bad_local_probe();
         flaps.record_refutation();
         assert!(!flaps.is_unstable(), "one refutation is not enough");
-        flaps.record_refutation();
-        assert!(!flaps.is_unstable(), "the same probes explain only one refutation");
-        flaps.record_bad_local_probe();
-        flaps.record_bad_local_probe();
         flaps.record_refutation();
         assert!(flaps.is_unstable());
         flaps

@@ -1,5 +1,5 @@
 //! The cluster-wide protocol period number, which determines the member to probe in each period
-//! (R1).
+//! (probe rotation).
 //!
 //! Members are sorted by the hash of their ID. In each protocol period, all members use the same
 //! offset, and each probes the member that many positions ahead of it. A cyclic shift by any offset

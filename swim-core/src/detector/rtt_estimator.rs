@@ -1,5 +1,5 @@
 //! RTT estimation per member, per subnet and cluster-wide, and the ack timeouts derived from it
-//! (R2).
+//! (adaptive ack timeout).
 //!
 //! The path RTT is the typical round-trip time to a member. It is estimated from the member's own
 //! acks or, failing that, from the acks of other members in its subnet. Any delay beyond the path

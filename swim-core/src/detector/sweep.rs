@@ -1,4 +1,4 @@
-//! The state of a ping sweep (R17), which finds out who is left after a mass failure.
+//! The state of a ping sweep, which finds out who is left after a mass failure.
 //!
 //! One probe per period is enough while most members run, because they share the work. A node
 //! whose probes mostly fail cannot count on that, and does not know whether the fault is its own.

@@ -4,6 +4,7 @@ use crate::event::Event;
 use crate::member::{NodeId, Status};
 use crate::storage::{List, RowIndex, Storage};
 
+use super::Phase;
 use super::list_positions::NONE;
 
 /// What the application was last told about a member.
@@ -34,9 +35,10 @@ impl LastReportedState {
     pub(crate) fn next_event<A>(
         &mut self,
         id: NodeId,
-        status: Status,
+        phase: Phase,
         generation: u16,
     ) -> Option<Event<A>> {
+        let status = phase.visible_status();
         match self.status {
             Some(reported) if reported.is_live() && status.is_live() => {
                 self.next_event_for_live_member(id, reported, status, generation)
@@ -46,11 +48,11 @@ impl LastReportedState {
             Some(reported) if reported == status => None,
             _ => {
                 self.mark_generation_reported(generation);
-                let (reported, event) = match status {
-                    Status::Dead => (status, Event::MemberDead(id)),
-                    Status::Left => (status, Event::MemberLeft(id)),
+                let (reported, event) = match (status, phase.death_cause()) {
+                    (_, Some(cause)) => (status, Event::MemberDead { id, cause }),
+                    (Status::Left, _) => (status, Event::MemberLeft(id)),
                     // A suspect is reported as joined first, and as suspected by the next call.
-                    Status::Alive | Status::Suspect => (Status::Alive, Event::MemberJoined(id)),
+                    _ => (Status::Alive, Event::MemberJoined(id)),
                 };
                 self.status = Some(reported);
                 Some(event)
@@ -164,39 +166,44 @@ impl<S: Storage> PendingEventQueue<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::event::DeathCause;
     use crate::storage::Fixed;
 
     const ID: NodeId = NodeId::new(7);
 
-    fn all(reported: &mut LastReportedState, status: Status, generation: u16) -> Vec<Event<u16>> {
-        core::iter::from_fn(|| reported.next_event(ID, status, generation)).collect()
+    fn all(reported: &mut LastReportedState, phase: Phase, generation: u16) -> Vec<Event<u16>> {
+        core::iter::from_fn(|| reported.next_event(ID, phase, generation)).collect()
     }
 
     #[test]
     fn events_that_were_not_polled_coalesce() {
         let mut reported = LastReportedState::default();
+        let cause = DeathCause::Exit;
         let suspect = [Event::MemberJoined(ID), Event::MemberSuspected(ID)];
-        assert_eq!(all(&mut reported, Status::Suspect, 1), suspect);
-        assert_eq!(all(&mut reported, Status::Suspect, 1), []);
-        assert_eq!(all(&mut reported, Status::Alive, 1), [Event::MemberRecovered(ID)]);
-        assert_eq!(all(&mut reported, Status::Dead, 1), [Event::MemberDead(ID)]);
-        assert_eq!(all(&mut reported, Status::Left, 1), [Event::MemberLeft(ID)]);
-        assert_eq!(all(&mut reported, Status::Alive, 2), [Event::MemberJoined(ID)]);
+        assert_eq!(all(&mut reported, Phase::Suspect, 1), suspect);
+        assert_eq!(all(&mut reported, Phase::Suspect, 1), []);
+        assert_eq!(all(&mut reported, Phase::Alive, 1), [Event::MemberRecovered(ID)]);
+        assert_eq!(
+            all(&mut reported, Phase::Dead(cause), 1),
+            [Event::MemberDead { id: ID, cause }]
+        );
+        assert_eq!(all(&mut reported, Phase::Left, 1), [Event::MemberLeft(ID)]);
+        assert_eq!(all(&mut reported, Phase::Alive, 2), [Event::MemberJoined(ID)]);
     }
 
     #[test]
     fn restarts_and_updates_of_live_members_are_reported() {
         let mut reported = LastReportedState::default();
-        all(&mut reported, Status::Alive, 1);
-        assert_eq!(all(&mut reported, Status::Alive, 2), [Event::MemberRestarted(ID)]);
+        all(&mut reported, Phase::Alive, 1);
+        assert_eq!(all(&mut reported, Phase::Alive, 2), [Event::MemberRestarted(ID)]);
         reported.mark_update_pending();
-        assert_eq!(all(&mut reported, Status::Alive, 2), [Event::MemberUpdated(ID)]);
-        assert_eq!(all(&mut reported, Status::Alive, 2), []);
+        assert_eq!(all(&mut reported, Phase::Alive, 2), [Event::MemberUpdated(ID)]);
+        assert_eq!(all(&mut reported, Phase::Alive, 2), []);
     }
 
     #[test]
     fn the_death_of_an_unknown_member_produces_no_event() {
-        assert_eq!(all(&mut LastReportedState::default(), Status::Dead, 0), []);
+        assert_eq!(all(&mut LastReportedState::default(), Phase::PresumedDead, 0), []);
     }
 
     #[test]

@@ -185,7 +185,7 @@ impl<A: Copy + PartialEq, L: Limits> SyncScheduler<A, L> {
             self.streak_started_at = now;
         }
         self.mismatch_streak = self.mismatch_streak.saturating_add(1);
-        // In-flight gossip hardly ever causes three consecutive digest mismatches (decision 24).
+        // In-flight gossip hardly ever causes three consecutive digest mismatches.
         let recent_window = persistence_time.saturating_mul(RECENTLY_DIVERGED_FACTOR);
         let is_streak =
             match self.diverged_at.is_some_and(|at| now.duration_since(at) < recent_window) {

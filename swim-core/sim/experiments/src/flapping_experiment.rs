@@ -25,7 +25,6 @@ const MAX_OBSERVERS: usize = 32;
 /// The minimum read delay of a slow member.
 const MIN_DELAY: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_secs(5);
-const LOSS_PERMILLE: u16 = 800;
 
 /// Measure how often slow, pausing or lossy members flap in and out of the other members' lists of
 /// healthy members.
@@ -45,6 +44,10 @@ pub struct FlappingExperiment {
     /// intermittent fault. [default: 2.5s for slow, otherwise 20s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     time: Option<Duration>,
+
+    /// Packet loss of a lossy member, in permille.
+    #[arg(long, value_name = "PERMILLE", default_value_t = 800)]
+    fault_loss: u16,
 
     /// How long the fault lasts.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_duration)]
@@ -69,11 +72,11 @@ enum GrayFailure {
     FlipFlop,
     /// The faulty members are intermittently partitioned from the rest of the cluster.
     Partition,
-    /// The faulty members lose 80 % of their inbound packets.
+    /// The faulty members lose most of their inbound packets.
     LossyIn,
-    /// The faulty members lose 80 % of their outbound packets.
+    /// The faulty members lose most of their outbound packets.
     LossyOut,
-    /// The faulty members lose 80 % of their packets in both directions.
+    /// The faulty members lose most of their packets in both directions.
     Lossy,
 }
 
@@ -215,7 +218,7 @@ impl FlappingExperiment {
     fn set_fault_active(&self, testbed: &mut Testbed, faulty: &[usize], is_on: bool) {
         let cluster = &mut testbed.cluster;
         let usual = cluster.network.link;
-        let link = if is_on { usual.with_loss(LOSS_PERMILLE) } else { usual };
+        let link = if is_on { usual.with_loss(self.fault_loss) } else { usual };
         for &node in faulty {
             match (self.fault, is_on) {
                 (GrayFailure::Slow, true) => {

@@ -4,6 +4,7 @@
 mod absence;
 pub(super) mod flap_damping;
 pub(super) mod isolation;
+pub(super) mod own_death;
 pub(super) mod port_unreachable;
 pub(super) mod sleep;
 pub(crate) mod sleep_state;
