@@ -31,7 +31,7 @@ fn assert_recovers_within(world: &mut World, members: &[u16], seconds: u64) {
     }
     for &node in members {
         let deaths = world.events(node).into_iter();
-        let deaths = deaths.filter(|event| matches!(event, Event::MemberDead(_)));
+        let deaths = deaths.filter(|event| matches!(event, Event::MemberDead { .. }));
         assert_eq!(deaths.count(), 0);
     }
 }

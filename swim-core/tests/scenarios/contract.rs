@@ -146,7 +146,9 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
         ("probe_interval", longer, base.with_probe_interval(hour + tick)),
         ("probe_timeout", timeout, base.with_probe_timeout(Duration::ZERO)),
         ("probe_timeout", timeout, base.with_probe_timeout(base.probe_interval)),
-        ("indirect_probes", more, base.with_tuning(|tuning| tuning.indirect_probes = 9)),
+        ("indirect_probes", more, base.with_indirect_probes(9)),
+        ("retransmit_multiplier", less, base.with_retransmit_multiplier(0)),
+        ("retransmit_multiplier", more, base.with_retransmit_multiplier(21)),
         ("pause_tolerance", short, base.with_pause_tolerance(Duration::ZERO)),
         ("pause_tolerance", longer, base.with_pause_tolerance(hour + tick)),
         (
@@ -158,11 +160,6 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
             "min_probe_timeout",
             longer,
             base.with_tuning(|tuning| tuning.min_probe_timeout = hour + tick),
-        ),
-        (
-            "max_grace_period",
-            longer,
-            base.with_tuning(|tuning| tuning.max_grace_period = hour + tick),
         ),
         ("gossip_interval", short, base.with_gossip_interval(Duration::from_micros(999))),
         ("gossip_interval", longer, base.with_gossip_interval(hour + tick)),

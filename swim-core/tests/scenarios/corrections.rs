@@ -20,14 +20,14 @@ fn verification(sent: &[Sent]) -> [Vec<(u64, u32)>; 2] {
     [pings.collect(), requests.collect()]
 }
 
-/// R8: these ping requests do not ask for a nack.
+/// These ping requests do not ask for a nack.
 #[test]
 fn a_node_asks_another_member_with_each_verification_ping() {
     let mut world = alone_with(idle(), &others(5));
     world.gossip(A, &[accused(B, 0, &[A, D])]);
     world.until(A, Event::MemberSuspected(id(B)));
     world.sent();
-    world.until(A, Event::MemberDead(id(B)));
+    world.until_dead(A, B);
     let sent = world.sent();
     let [pings, requests] = verification(&sent);
     assert_eq!((pings.len(), &requests), (10, &pings));
@@ -47,13 +47,13 @@ fn a_node_asks_another_member_with_each_verification_ping() {
     );
 }
 
-/// R8: other suspects may be unable to respond. If there are no other members, no request is sent.
+/// Other suspects may be unable to respond. If there are no other members, no request is sent.
 #[test]
 fn only_members_that_are_not_suspected_are_asked() {
     for (members, asked) in [(&[B, C, D][..], 10), (&[B, C], 0)] {
         let mut world = alone_with(idle(), members);
         world.gossip(A, &[suspect(C, 0, 77), accused(B, 0, &[77, 78])]);
-        world.until(A, Event::MemberDead(id(B)));
+        world.until_dead(A, B);
         let sent = world.sent();
         let about_b = |sent: &&Sent| sent.request().is_some_and(|request| request.target == id(B));
         let relays: Vec<u16> = sent.iter().filter(about_b).map(|sent| sent.to).collect();
@@ -61,8 +61,8 @@ fn only_members_that_are_not_suspected_are_asked() {
     }
 }
 
-/// R8 in a cluster: `B` cannot reach the accuser, which only receives the acks that other members
-/// forward. Without them it would declare `B` dead.
+/// `B` cannot reach the accuser, which only receives the acks that other members forward. Without
+/// them it would declare `B` dead.
 #[test]
 fn an_unconfirmed_accuser_accepts_acks_forwarded_by_others() {
     for helped in [false, true] {
@@ -196,5 +196,19 @@ fn a_member_that_moved_is_found_through_the_relays() {
     assert_eq!(world.events(A), [Event::MemberRestarted(id(F))]);
     for member in first(5) {
         assert_eq!(world.stats(member).suspected, 0, "at {member}");
+    }
+}
+
+/// A suspect that the relay has reached refutes, and the forwarded ack carries that record.
+#[test]
+fn only_the_record_counts_in_a_relayed_ack_to_a_verification_ping() {
+    for (records, status) in [(&[][..], Status::Dead), (&[alive(B, 1)], Status::Alive)] {
+        let mut world = six_members();
+        world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
+        let start = world.now;
+        let request = world.next(|sent| sent.request().is_some());
+        world.inject(A, request.to, ack(request.request().unwrap().seq), records).unwrap();
+        world.run_to(start.saturating_add(world.config.pause_tolerance));
+        assert_eq!((world.status(A, B), world.stats(A).suspicions_extended), (Some(status), 0));
     }
 }

@@ -2,63 +2,11 @@
 
 use std::time::Duration;
 
+use swim_protocol::Status;
 use swim_protocol::storage::MAX_RELAYS;
 use swim_protocol::wire::{Introduction, KnownTargetState, Message, Ping};
-use swim_protocol::{Event, Status};
 
 use crate::harness::*;
-use crate::probe_fixtures::*;
-
-/// Scenario 1 (ProbeNode)
-#[test]
-fn a_live_member_is_probed_with_one_seq_and_stays_alive() {
-    let mut world = cluster(quiet(), &[A, B]);
-    let ping = world.next(|sent| sent.from == A && sent.ping().is_some());
-    world.sent();
-    world.run(999);
-    let sent = world.sent();
-    let number = ping.ping().unwrap().seq;
-    let acks: Vec<_> = sent.iter().filter(|sent| sent.to == A).filter_map(|s| s.ack()).collect();
-    assert_eq!(acks.len(), 1);
-    assert_eq!((acks[0].seq, acks[0].introduction), (number, Introduction::NotNeeded));
-    assert!(!sent.iter().any(|sent| sent.from == A && sent.ping().is_some()));
-    assert_eq!((world.stats(A).probes, world.stats(A).probes_acked), (1, 1));
-    assert_eq!(world.status(A, B), Some(Status::Alive));
-}
-
-/// Scenario 14 (ProbeNode_Buddy)
-#[test]
-fn a_ping_carries_the_suspicion_and_its_ack_the_refutation() {
-    let mut world = cluster(quiet().with_gossip_interval(Duration::ZERO), &[A, B]);
-    world.gossip(A, &[suspect(B, 0, C)]);
-    let ping = world.next(|sent| sent.from == A && sent.ping().is_some());
-    let known_state = KnownTargetState { incarnation: at(0), status: Status::Suspect };
-    assert_eq!(ping.ping().unwrap().known_state, Some(known_state));
-    let ack = world.next(|sent| sent.from == B && sent.ack().is_some());
-    let refutation = ack.about(B).expect("a refutation");
-    assert_eq!((refutation.state.status, refutation.state.incarnation), (Status::Alive, at(1)));
-    assert_eq!((world.node(B).incarnation(), world.stats(B).refutations), (1, 1));
-    world.run(0);
-    assert_eq!(world.known(A, B), Some((Status::Alive, 1)));
-    assert_eq!(millis(ping.at, world.now), 0, "one round trip");
-}
-
-/// Scenario 14 (ProbeNode_Buddy): relays also forward the suspicion.
-#[test]
-fn a_relay_forwards_the_suspicion() {
-    let config = quiet().with_gossip_interval(Duration::ZERO);
-    let mut world = cluster(config, &[A, B, C]);
-    world.lose(|sent| (sent.from, sent.to) == (A, B));
-    world.gossip(A, &[suspect(B, 0, D)]);
-    while !world.poll_gossip(A).updates().is_empty() {}
-    world.next(|sent| sent.from == A && sent.request().is_some());
-    let relayed = world.next(|sent| sent.from == C && sent.to == B);
-    let known_state = KnownTargetState { incarnation: at(0), status: Status::Suspect };
-    assert_eq!(relayed.ping().unwrap().known_state, Some(known_state));
-    assert_eq!(world.node(B).incarnation(), 0);
-    world.run(0);
-    assert_eq!(world.node(B).incarnation(), 1);
-}
 
 /// Scenario 16 (HandlePing_WrongNode)
 #[test]
@@ -82,37 +30,6 @@ fn a_relay_asked_about_itself_acks_with_the_request_seq() {
     assert!(world.sent().is_empty(), "and with no nack");
 }
 
-/// Scenario 17 (HandleIndirectPing): the target is another member.
-#[test]
-fn a_relay_pings_with_its_own_seq_and_acks_with_the_request_seq() {
-    let mut world = alone_with(passive(), &[B, C]);
-    world.inject(A, B, request(77, C, 400), &[]).unwrap();
-    let ping = world.sent().pop().unwrap();
-    let number = ping.ping().unwrap().seq;
-    assert_eq!((ping.to, ping.ping().unwrap().target), (C, id(C)));
-    assert_ne!(number, 77);
-    world.inject(A, B, ack(number), &[]).unwrap();
-    assert!(world.sent().is_empty(), "only the target's own ack counts");
-    world.inject(A, C, ack(number), &[]).unwrap();
-    let reply = world.sent().pop().unwrap();
-    assert_eq!((reply.to, reply.ack().unwrap().seq), (B, 77));
-    assert_eq!(world.stats(A).relays, 1);
-}
-
-/// Scenario 18 (setProbeChannels, invokeAckHandler)
-#[test]
-fn an_ack_after_the_end_of_a_probe_does_not_undo_it() {
-    let mut world = alone_with(exact(), &[B, C]);
-    let ping = next_probe(&mut world);
-    let requests = next_stage(&mut world);
-    nack_all(&mut world, &requests);
-    world.until(A, Event::MemberSuspected(id(ping.to)));
-    world.inject(A, ping.to, ack(ping.ping().unwrap().seq), &[]).unwrap();
-    let stats = world.stats(A);
-    assert_eq!((stats.acks_late, stats.acks_unexpected, stats.probes_acked), (1, 0, 0));
-    assert_eq!(world.status(A, ping.to), Some(Status::Suspect));
-}
-
 /// Scenario 32 without a ping to the suspect: a node notifies the suspect in an ack.
 #[test]
 fn an_ack_notifies_a_suspected_prober() {
@@ -123,22 +40,6 @@ fn an_ack_notifies_a_suspected_prober() {
     world.inject_bytes(B, A, &ping).unwrap();
     world.run(0);
     assert_eq!(world.node(A).incarnation(), 1);
-}
-
-#[test]
-fn a_link_blocked_in_one_direction_is_bridged_by_a_relay() {
-    for (from, to) in [(A, B), (B, A)] {
-        let mut world = cluster(quiet(), &[A, B, C]);
-        world.lose(move |sent| (sent.from, sent.to) == (from, to));
-        world.run(60_000);
-        for (one, other) in [(A, B), (B, A), (A, C), (C, B)] {
-            assert_eq!(world.status(one, other), Some(Status::Alive));
-        }
-        let stats = [A, B].map(|node| world.stats(node));
-        assert!(stats.iter().all(|stats| stats.probes_failed == 0));
-        assert!(stats.iter().all(|stats| stats.probes_indirect >= 20), "{stats:?}");
-        assert!(world.stats(C).relays >= 40);
-    }
 }
 
 /// Fills all relay slots with requests for `C`. They come from three members, because each
@@ -163,22 +64,6 @@ fn an_overloaded_relay_does_not_respond() {
     let nacks: Vec<_> = world.sent().iter().filter_map(Sent::nack).collect();
     assert_eq!(nacks.len(), MAX_RELAYS);
     assert!(nacks.iter().all(|nack| nack.seq != 99));
-}
-
-#[test]
-fn an_ack_after_the_nack_is_still_forwarded() {
-    let mut world = alone_with(passive(), &[B, C]);
-    let asked = world.now;
-    world.inject(A, B, request(77, C, 400), &[]).unwrap();
-    let number = world.sent().pop().unwrap().ping().unwrap().seq;
-    let nack = world.next(|sent| sent.nack().is_some());
-    assert_eq!((nack.to, nack.nack().unwrap().seq), (B, 77));
-    assert_eq!(millis(asked, nack.at), 400);
-    world.sent();
-    world.run(100);
-    world.inject(A, C, ack(number), &[]).unwrap();
-    let late = world.sent().pop().unwrap();
-    assert_eq!((late.to, late.ack().unwrap().seq), (B, 77));
 }
 
 #[test]

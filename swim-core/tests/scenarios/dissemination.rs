@@ -1,28 +1,11 @@
 //! Gossip dissemination: its limits, and which members it reaches.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swim_protocol::{Event, Status};
 
 use crate::harness::*;
-
-/// Scenario 39 (Gossip)
-#[test]
-fn a_new_member_becomes_known_by_gossip_alone() {
-    let mut world = cluster(quiet(), &[A, B]);
-    world.run(5_000);
-    let told = world.now;
-    world.gossip(A, &[alive(C, 0)]);
-    let heard = world.until(B, Event::MemberJoined(id(C)));
-    assert!(
-        heard.saturating_duration_since(told) <= Duration::from_millis(200),
-        "one gossip interval"
-    );
-    let carrier = world.sent().into_iter().find(|sent| sent.about(C).is_some()).unwrap();
-    assert!(carrier.is_gossip());
-    assert_eq!((world.stats(A).syncs, world.stats(B).syncs), (0, 0));
-}
+use crate::probe_fixtures::*;
 
 /// Scenario 40 (GossipToDead)
 #[test]
@@ -52,7 +35,7 @@ fn gossip_goes_to_members_that_died_recently() {
 fn a_node_falsely_declared_dead_is_notified_and_returns() {
     let mut world = cluster(quiet(), &[A, B, C]);
     world.suspend(B);
-    world.until(A, Event::MemberDead(id(B)));
+    world.until_dead(A, B);
     world.resume(B);
     let returned = world.now;
     world.until(A, Event::MemberJoined(id(B)));
@@ -82,75 +65,6 @@ fn anti_entropy_repairs_lost_gossip() {
     let lasting = Duration::from_secs(2)..Duration::from_secs(10);
     assert!(lasting.contains(&waited), "{waited:?}");
     assert!(world.stats(A).syncs + world.stats(B).syncs <= 2, "one may have gone to a puppet");
-}
-
-/// Counts how often `node` sends an update about each member until its gossip queue is empty.
-fn transmissions(world: &mut World, node: u16) -> BTreeMap<u64, usize> {
-    world.sent();
-    world.run(60_000);
-    let mut counts = BTreeMap::new();
-    for sent in world.sent().iter().filter(|sent| sent.from == node) {
-        for update in sent.updates() {
-            *counts.entry(update.id.number()).or_default() += 1;
-        }
-    }
-    counts
-}
-
-/// Scenarios 43 and 48 (TransmitLimited, RetransmitLimit). The logarithm is clamped to at least 2,
-/// because some updates would otherwise miss a member in a small cluster.
-#[test]
-fn each_update_is_sent_lambda_log_n_times() {
-    for (members, times) in [(2, 8), (9, 8), (14, 8)] {
-        let config = passive().with_gossip_interval(Duration::from_millis(200));
-        let others: Vec<u16> = (100..100 + members).collect();
-        let mut world = alone_with(config, &others);
-        // The death of an unknown node does not change the number of live members.
-        world.gossip(A, &[dead(B, 0)]);
-        let counts = transmissions(&mut world, A);
-        assert_eq!(counts, BTreeMap::from([(B.into(), times)]), "{members} others");
-    }
-}
-
-/// Scenario 43 (TransmitLimited): updates with the fewest transmissions are sent first, and ties go
-/// to the newest. A new update about the same member resets its count.
-#[test]
-fn the_newest_updates_are_sent_first() {
-    // Each update is transmitted eight times.
-    let mut world = alone_with(passive(), &[B, C, D]);
-    world.gossip(A, &[alive(B, 1)]);
-    world.gossip(A, &[alive(C, 1)]);
-    assert_eq!(world.poll_gossip(A).updates(), [alive(C, 1), alive(B, 1)]);
-    world.gossip(A, &[alive(D, 1)]);
-    assert_eq!(world.poll_gossip(A).updates(), [alive(D, 1), alive(C, 1), alive(B, 1)]);
-    world.gossip(A, &[alive(B, 2)]);
-    assert_eq!(world.poll_gossip(A).updates()[0], alive(B, 2), "the newer replaces the older");
-    let rest: Vec<usize> = (0..8).map(|_| world.poll_gossip(A).updates().len()).collect();
-    assert_eq!(rest, [3, 3, 3, 3, 3, 2, 1, 0]);
-}
-
-/// Scenario 43 (TransmitLimited): the byte limit.
-#[test]
-fn packets_respect_the_maximum_length_without_losing_updates() {
-    let config = passive().with_max_datagram_len(127);
-    let members: Vec<u16> = (100..114).collect();
-    let mut world = world(config);
-    world.start(A);
-    let metadata = [7; 31];
-    for &member in &members {
-        world.gossip(A, &[alive_with(member, 1, &metadata)]);
-    }
-    let mut counts = BTreeMap::<u64, usize>::new();
-    for _ in 0..100 {
-        let told = world.poll_gossip(A);
-        assert!(told.bytes.len() <= 127);
-        for update in told.updates() {
-            *counts.entry(update.id.number()).or_default() += 1;
-        }
-    }
-    assert_eq!(counts.len(), members.len());
-    // N = 15: 4 * ceil(log10(16)).
-    assert!(counts.values().all(|&count| count == 8), "{counts:?}");
 }
 
 /// Scenario 46 (delegateMeta, Update)
@@ -188,35 +102,6 @@ fn a_new_address_is_gossiped_and_used() {
     assert_eq!(ping.to, 50);
 }
 
-/// SWIM, section 3.2: dissemination by piggybacking alone.
-#[test]
-fn without_gossip_packets_updates_spread_by_probes() {
-    let config = quiet().with_gossip_interval(Duration::ZERO);
-    let members = [A, B, C, D, E];
-    let mut world = cluster(config, &members);
-    world.gossip(A, &[alive(F, 0)]);
-    world.add_stub(F);
-    world.run(10_000);
-    for node in members {
-        assert_eq!(world.status(node, F), Some(Status::Alive), "{node}");
-    }
-    let sent = world.sent();
-    assert!(sent.iter().all(|sent| sent.ping().is_some() || sent.ack().is_some()));
-    assert!(sent.iter().any(|sent| sent.about(F).is_some()));
-}
-
-#[test]
-fn a_converged_cluster_sends_no_gossip() {
-    let mut world = cluster(quiet(), &[A, B, C]);
-    world.run(10_000);
-    world.sent();
-    world.run(10_000);
-    let sent = world.sent();
-    assert!(sent.iter().all(|sent| !sent.is_gossip() && sent.updates().is_empty()));
-    // Three nodes send ten probes each, and every probe is one ping and one ack.
-    assert_eq!(sent.len(), 3 * 10 * 2);
-}
-
 /// Some paths drop large packets, which must not make a probe fail.
 #[test]
 fn only_packets_without_a_message_are_filled_with_gossip() {
@@ -228,4 +113,21 @@ fn only_packets_without_a_message_are_filled_with_gossip() {
     assert!(world.poll_gossip(A).bytes.len() <= 548);
     let gossip = world.next(|sent| sent.is_gossip());
     assert!(gossip.bytes.len() > 1_000, "{}", gossip.bytes.len());
+}
+
+/// Digests do not cover tombstones, so anti-entropy cannot repair a missed removal.
+#[test]
+fn only_the_removal_of_a_dead_member_is_gossiped_a_second_time() {
+    for (change, is_repeated) in
+        [(left(B, 0), true), (dead(B, 1), false), (reported_dead(B, 0, &[C, D]), false)]
+    {
+        let mut world = six_members();
+        world.report_dead(A, &[B]);
+        world.gossip(A, &[change]);
+        world.run(4_000);
+        world.sent();
+        world.run(60_000);
+        let sent = world.sent();
+        assert_eq!(sent.iter().any(|sent| sent.about(B).is_some()), is_repeated, "{change:?}");
+    }
 }

@@ -11,11 +11,10 @@ use crate::probe_fixtures::*;
 use swim_test_support::random_cases;
 
 /// Returns the state that harmless input must not change.
-fn state(world: &World) -> (Vec<String>, u32, Option<Instant>, u8, u128) {
+fn state(world: &World) -> (Vec<String>, u32, Option<Instant>, u8) {
     let node = world.node(A);
     let rows = node.members().iter().map(|row: &Member<'_, u16>| format!("{row:?}")).collect();
-    let grace_period = node.grace_period().as_millis();
-    (rows, node.incarnation(), node.poll_timeout(), node.health_score(), grace_period)
+    (rows, node.incarnation(), node.poll_timeout(), node.health_score())
 }
 
 #[test]
@@ -146,7 +145,7 @@ fn a_verification_seq_extends_a_suspicion_once() {
     assert_ne!(first, second);
     world.inject(A, B, ack(first), &[]).unwrap();
     assert_eq!((world.stats(A).suspicions_extended, world.stats(A).acks_unexpected), (1, 103));
-    let died = world.until(A, Event::MemberDead(id(B)));
+    let died = world.until_dead(A, B);
     assert_eq!(millis(extended, died), 10_000);
 }
 
@@ -309,8 +308,7 @@ fn a_clock_that_steps_back_causes_no_error() {
     assert_eq!(world.stats(A).probes_failed, 1);
 }
 
-/// With a driver that never handles timers, the node still responds to packets and its grace period
-/// stays within the maximum.
+/// With a driver that never handles timers, the node still responds to packets.
 #[test]
 fn timers_that_are_never_handled_cause_no_suspicion() {
     let mut world = alone_with(exact(), &others(5));
@@ -324,12 +322,7 @@ fn timers_that_are_never_handled_cause_no_suspicion() {
     }
     let node = world.node(A);
     assert_eq!((node.health_score(), world.stats(A).suspected, world.stats(A).died), (8, 0, 0));
-    assert!(node.grace_period() <= world.config.max_grace_period());
-    assert!(
-        node.incarnation() <= 150,
-        "at most one for each tenth of a second of the grace period: {}",
-        node.incarnation()
-    );
+    assert_eq!(node.incarnation(), 0);
 }
 
 /// Probes that outlast the probe interval run concurrently, up to a limit.
@@ -356,7 +349,6 @@ fn the_maximum_time_causes_no_error() {
         world.unreachable(A, C);
         world.gossip(A, &[dead(D, 0), dead(A, 0)]);
     }
-    assert_eq!(world.node(A).grace_period().as_millis(), 15_000);
     assert_eq!(world.stats(A).stalls, 1);
 }
 
@@ -397,7 +389,7 @@ fn any_step() -> impl Strategy<Value = Step> {
     let node = || A..A + NODES;
     let member = || A..A + MEMBERS;
     let incarnation = prop_oneof![4 => 0u32..4, 1 => any::<u32>()];
-    let about = prop::collection::vec((0u8..7, member(), incarnation), 0..4);
+    let about = prop::collection::vec((0u8..6, member(), incarnation), 0..4);
     let forged = (node(), member(), any::<u16>(), 0u8..6, any::<u32>(), about);
     prop_oneof![
         8 => (1u16..4_000).prop_map(Step::Run),
@@ -456,7 +448,6 @@ fn apply_step(world: &mut World, history: &mut [Sent], step: Step) {
                     2 => accused(member, incarnation, &[A, B, C, from]),
                     3 => dead(member, incarnation),
                     4 => reported_dead(member, incarnation, &[B, C, from]),
-                    5 => with_grace_period(member, incarnation, Duration::from_secs(number.into())),
                     _ => left(member, incarnation),
                 })
                 .collect();
@@ -487,7 +478,6 @@ proptest! {
             for &member in &members {
                 let twin = world.node(member);
                 prop_assert!(twin.health_score() <= 8);
-                prop_assert!(twin.grace_period() <= world.config.max_grace_period());
                 prop_assert!(twin.members().len() <= 16);
                 prop_assert_eq!(twin.local().status, Status::Alive);
             }

@@ -17,8 +17,8 @@ use swim_protocol::storage::MAX_OUTBOX_LEN;
 use swim_protocol::storage::{Fixed, Growable, ServerLimits, WithLimits};
 use swim_protocol::wire::{Header, Message, Update};
 use swim_protocol::{
-    Config, Event, IdHolder, Identity, Instant, Lifecycle, Member, Node, NodeId, NodeInfo, Stats,
-    Status, Transmit,
+    Config, DeathCause, Event, IdHolder, Identity, Instant, Lifecycle, Member, Node, NodeId,
+    NodeInfo, Stats, Status, Transmit,
 };
 
 pub use crate::packets::*;
@@ -236,10 +236,6 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
 
     pub fn health_score(&self) -> u8 {
         both!(self, health_score())
-    }
-
-    pub fn grace_period(&self) -> Duration {
-        both!(self, grace_period())
     }
 
     pub fn stats(&self) -> Stats {
@@ -581,6 +577,23 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         self.now
     }
 
+    /// Runs until `node` reports the death of `member` for any cause, and returns the time.
+    pub fn until_dead(&mut self, node: u16, member: u16) -> Instant {
+        let end = self.now.saturating_add(MAX_WAIT);
+        while self.death_cause(node, member).is_none() {
+            assert!(self.step(end), "no death of {member} in a day");
+        }
+        self.now
+    }
+
+    /// Returns the cause of the first death of `member` among the pending events of `node`.
+    pub fn death_cause(&self, node: u16, member: u16) -> Option<DeathCause> {
+        self.events.get(&node)?.iter().find_map(|event| match *event {
+            Event::MemberDead { id: dead, cause } if dead == id(member) => Some(cause),
+            _ => None,
+        })
+    }
+
     /// Returns all packets sent since the last call.
     pub fn sent(&mut self) -> Vec<Sent> {
         std::mem::take(&mut self.sent)
@@ -609,7 +622,7 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
     }
 
     /// Returns the status and incarnation of `member` in the table of `node`. This includes a
-    /// suspicion that `node` has not reported to the application yet (R16).
+    /// suspicion that `node` has not reported to the application yet.
     pub fn known(&self, node: u16, member: u16) -> Option<(Status, u32)> {
         let listed = self.nodes[&node].member(member)?;
         let status = self.nodes[&node].gossiped_status(member).unwrap_or(listed.status);

@@ -1,7 +1,7 @@
-//! R11 in clusters where only some members can read ICMP port unreachable messages.
+//! Exit detection in clusters where only some members can read ICMP port unreachable messages.
 
 use swim_protocol::driver::ICMP_CAPABILITY;
-use swim_protocol::{Config, Event, Identity, Status};
+use swim_protocol::{Config, Identity, Status};
 
 use crate::harness::*;
 
@@ -44,7 +44,7 @@ fn two_members_that_read_errors_suffice_among_others_that_do_not() {
             let is_known = [A, B].iter().any(|&node| world.status(node, C) == Some(Status::Dead));
             assert!(is_known, "{start} ms, {} others, probed by {}", others.len(), ping.from);
             for node in [A, B, D] {
-                let known_at = world.until(node, Event::MemberDead(id(C)));
+                let known_at = world.until_dead(node, C);
                 assert!(
                     known_at.saturating_duration_since(ping.at).as_millis() < 2_000,
                     "{start} ms, at {node}"

@@ -99,7 +99,7 @@ fn the_loser_of_an_id_conflict_rejoins_when_the_winner_is_gone() {
     let (winner, loser) = winner_and_loser(&world);
     world.kill(winner);
     world.events(loser);
-    let gone = world.until(C, Event::MemberDead(id(A)));
+    let gone = world.until_dead(C, A);
     world.until(loser, Event::Conflict { other_address: winner, won: true });
     assert!(
         world.now.saturating_duration_since(gone) <= Duration::from_secs(1),
@@ -304,7 +304,7 @@ fn the_application_can_rejoin_the_loser_when_the_winner_is_gone() {
     let mut world = resolved_conflict();
     let (winner, loser) = winner_and_loser(&world);
     world.kill(winner);
-    world.until(C, Event::MemberDead(id(A)));
+    world.until_dead(C, A);
     world.events(loser);
     world.act(loser, |twin, now| twin.rejoin(now));
     assert_eq!(world.node(loser).lifecycle(), Lifecycle::Alive);

@@ -42,7 +42,7 @@ fn the_first_epoch_is_capped_so_that_a_successor_can_supersede_it() {
 fn a_restart_after_its_death_was_declared_is_a_join() {
     let mut world = cluster(quiet(), &[A, B]);
     world.kill(A);
-    world.until(B, Event::MemberDead(id(A)));
+    world.until_dead(B, A);
     world.events(B);
     world.start(A);
     world.join(A, B);

@@ -31,23 +31,6 @@ fn an_unresponsive_seed_is_retried_forever() {
     assert_eq!(world.node(B).live_count(), 2);
 }
 
-/// Scenario 49 (Join, TransportJoin)
-#[test]
-fn two_nodes_see_each_other_after_one_round_trip() {
-    let mut world = world(quiet());
-    world.start(A);
-    world.start(B);
-    world.join(B, A);
-    world.run(0);
-    let sent = world.sent();
-    assert!(matches!(sent[0].message(), Some(Message::Join(_))));
-    assert!(matches!(sent[1].message(), Some(Message::Welcome(_))));
-    assert_eq!((world.node(A).live_count(), world.node(B).live_count()), (2, 2));
-    assert_eq!(world.events(A), [Event::MemberJoined(id(B))]);
-    let joined = Event::Joined { seed: A, by: id(A) };
-    assert_eq!(world.events(B), [joined, Event::MemberJoined(id(A))]);
-}
-
 /// Scenario 50 (Join_with_Labels)
 #[test]
 fn a_join_from_another_cluster_is_rejected_with_the_reason() {
@@ -87,33 +70,6 @@ fn packets_from_another_cluster_are_rejected_without_a_response() {
     }
     assert_eq!((world.stats(A).rejected_label, world.known(A, B)), (6, Some((Status::Alive, 0))));
     assert!(world.sent().is_empty());
-}
-
-/// Scenario 55 (Leave)
-#[test]
-fn a_member_that_leaves_is_reported_as_left() {
-    let mut world = cluster(quiet(), &[A, B]);
-    world.act(A, |twin, now| twin.leave(now));
-    world.run(0);
-    assert_eq!(world.known(B, A), Some((Status::Left, 0)));
-    assert_eq!((world.node(B).live_count(), world.node(A).local().status), (1, Status::Left));
-    assert_eq!(world.events(B), [Event::MemberLeft(id(A))]);
-}
-
-/// Scenario 56 (JoinShutdown)
-#[test]
-fn a_crashed_member_is_suspected_first() {
-    let mut world = cluster(quiet(), &[A, B, C]);
-    world.run(3_000);
-    world.kill(C);
-    let suspected = world.until(A, Event::MemberSuspected(id(C)));
-    let died = world.until(A, Event::MemberDead(id(C)));
-    assert_eq!(world.events(A), [Event::MemberSuspected(id(C)), Event::MemberDead(id(C))]);
-    assert!(
-        died.saturating_duration_since(suspected) >= Duration::from_millis(1_800),
-        "the tolerance, less gossip and the confirmation"
-    );
-    assert_eq!(world.node(A).live_count(), 2);
 }
 
 /// Scenario 57 (Integ), without encryption.
@@ -259,7 +215,7 @@ fn a_dead_member_can_be_removed_everywhere_but_a_live_one_cannot() {
     }
     assert_eq!(remove(&mut world, D), Err(RemoveError::NoSuchMember));
     world.kill(C);
-    world.until(A, Event::MemberDead(id(C)));
+    world.until_dead(A, C);
     assert_eq!(remove(&mut world, C), Ok(()));
     world.until(B, Event::MemberLeft(id(C)));
     assert_eq!(remove(&mut world, C), Ok(()), "it is removed already");
@@ -270,7 +226,7 @@ fn a_removed_member_that_is_still_running_returns() {
     let mut world = cluster(Config::lan(), &[A, B, C]);
     let cut_until = world.now.saturating_add(Duration::from_secs(30));
     world.lose(move |sent| (sent.from == C || sent.to == C) && sent.at < cut_until);
-    world.until(A, Event::MemberDead(id(C)));
+    world.until_dead(A, C);
     world.act(A, |twin, now| twin.remove(C, now)).unwrap();
     world.until(B, Event::MemberLeft(id(C)));
     world.until(A, Event::MemberJoined(id(C)));
@@ -355,7 +311,7 @@ fn a_node_that_is_alone_contacts_its_seeds_again() {
     world.join(B, A);
     world.run(1_000);
     world.kill(A);
-    world.until(B, Event::MemberDead(id(A)));
+    world.until_dead(B, A);
     world.run(60_000);
     world.events(B);
     world.start(A);

@@ -1,33 +1,34 @@
 //! Scenarios from the memberlist and Serf test suites, replayed packet by packet in virtual time,
-//! plus further tests of the core.
+//! plus further tests of the core. Start with `papers`, which has one test for each rule of SWIM
+//! and Lifeguard.
 //!
 //! The following list gives the tests for each scenario number, or the reason why there are none.
 //! `-` marks a gap in the numbering.
 //!
-//! - 1 ProbeNode: `detection::a_live_member_is_probed_with_one_seq_and_stays_alive`
-//! - 2 Probe: `probing::every_member_is_probed_once_in_every_period`
+//! - 1 ProbeNode: `papers::a_live_member_is_probed_with_one_seq_and_stays_alive`
+//! - 2 Probe: `papers::every_member_is_probed_once_in_every_period`
 //! - 3: -
 //! - 4 Suspect_Dogpile:
-//!   `suspicion::more_accusers_shorten_a_suspicion_from_four_times_the_minimum`
+//!   `papers::more_accusers_shorten_a_suspicion_from_four_times_the_minimum`
 //! - 5 to 8 FallbackTCP: left out: all packets are datagrams
 //! - 9: -
 //! - 10 Awareness_Improved, 12 Awareness_OldProtocol:
-//!   `probing::nacks_keep_local_health_and_acks_improve_it`; every relay can nack
+//!   `papers::nacks_keep_local_health_and_acks_improve_it`; every relay can nack
 //! - 11: -
 //! - 13 Wrong_VSN: left out: an Alive carries no versions, see 54
-//! - 14 ProbeNode_Buddy: `detection::a_ping_carries_the_suspicion_and_its_ack_the_refutation`
+//! - 14 ProbeNode_Buddy: `papers::a_ping_carries_the_suspicion_and_its_ack_the_refutation`
 //! - 15 Ping: left out: there is no ping for applications yet
 //! - 16 HandlePing_WrongNode: `detection::a_ping_for_another_target_is_not_acked`
 //! - 17 HandleIndirectPing:
 //!   `detection::a_relay_asked_about_itself_acks_with_the_request_seq`
-//! - 18 invokeAckHandler: `detection::an_ack_after_the_end_of_a_probe_does_not_undo_it`,
+//! - 18 invokeAckHandler: `papers::an_ack_after_the_end_of_a_probe_does_not_undo_it`,
 //!   `floods::a_relay_that_contradicts_itself_counts_once`
 //! - 19: -
 //! - 20 FailedRemote: left out: the core never sees send errors, so they all count as lost
 //!   packets; swim-tokio `hostile::datagrams_to_closed_ports_do_not_stop_the_member`
 //! - 21 AliveNode_NewNode: `merge::a_new_live_member_is_reported_and_gossiped`
 //! - 22 AliveNode_SuspectNode:
-//!   `merge::only_a_higher_incarnation_refutes_a_suspicion`
+//!   `papers::only_a_higher_incarnation_refutes_a_suspicion`
 //! - 23 AliveNode_Idempotent: `merge::the_same_alive_twice_is_one_event_and_one_broadcast`
 //! - 24 AliveNode_ChangeMeta: `merge::new_metadata_is_visible_when_the_update_is_reported`
 //! - 25 AliveNode_Refute: `merge::a_node_refutes_forged_updates_about_itself`
@@ -35,11 +36,11 @@
 //! - 27 DeadNodeLeft: `merge::a_member_that_left_returns_at_another_address_without_delay`
 //! - 28 NoNode: `merge::a_suspicion_of_an_unknown_node_is_ignored`,
 //!   `merge::the_death_of_an_unknown_node_is_stored_and_not_reported`
-//! - 29 SuspectNode: `merge::a_suspicion_is_gossiped_and_replaced_by_the_death_after_the_timeout`
-//! - 30 SuspectNode_DoubleSuspect: `merge::the_same_accuser_twice_changes_nothing`
+//! - 29 SuspectNode: `papers::a_suspicion_is_gossiped_and_replaced_by_the_death_after_the_timeout`
+//! - 30 SuspectNode_DoubleSuspect: `papers::the_same_accuser_twice_changes_nothing`
 //! - 31: -
-//! - 32 Refute: `merge::a_node_refutes_a_suspicion_once`
-//! - 33 DeadNode: `merge::a_death_is_one_event_and_one_broadcast`
+//! - 32 Refute: `papers::a_node_refutes_a_suspicion_once`
+//! - 33 DeadNode: `papers::a_death_is_one_event_and_one_broadcast`
 //! - 34 DeadNode_Double:
 //!   `merge::a_repeated_death_is_reported_once_and_keeps_the_highest_incarnation`
 //! - 35 DeadNode_AliveReplay:
@@ -47,22 +48,22 @@
 //! - 36 MergeState: `merge::dead_members_of_a_received_table_become_suspects`
 //! - 37: -
 //! - 38 Join_DeadNode: `join_leave::an_unresponsive_seed_is_retried_forever`
-//! - 39 Gossip: `dissemination::a_new_member_becomes_known_by_gossip_alone`
+//! - 39 Gossip: `papers::a_new_member_becomes_known_by_gossip_alone`
 //! - 40 GossipToDead:
 //!   `dissemination::gossip_goes_to_members_that_died_recently`
 //! - 41 PushPull: `dissemination::anti_entropy_repairs_lost_gossip`
 //! - 42: -
-//! - 43 TransmitLimited: `dissemination::the_newest_updates_are_sent_first`,
-//!   `dissemination::each_update_is_sent_lambda_log_n_times`,
-//!   `dissemination::packets_respect_the_maximum_length_without_losing_updates`; unit tests of
+//! - 43 TransmitLimited: `papers::the_newest_updates_are_sent_first`,
+//!   `papers::each_update_is_sent_lambda_log_n_times`,
+//!   `papers::packets_respect_the_maximum_length_without_losing_updates`; unit tests of
 //!   `members/gossip_queue.rs`
 //! - 44 UserData, 45 SendTo: `layer`; reliable messages are a layer outside the core
 //! - 46 delegateMeta:
 //!   `dissemination::metadata_and_its_changes_are_visible_on_both_sides`
 //! - 47 PingDelegate: left out: acks carry no application payload
-//! - 48 tables: `dissemination::each_update_is_sent_lambda_log_n_times`; the length of a suspicion
+//! - 48 tables: `papers::each_update_is_sent_lambda_log_n_times`; the length of a suspicion
 //!   does not depend on the size of the cluster
-//! - 49 Join: `join_leave::two_nodes_see_each_other_after_one_round_trip`; IPv6: swim-tokio
+//! - 49 Join: `papers::two_nodes_see_each_other_after_one_round_trip`; IPv6: swim-tokio
 //!   `addresses::members_join_over_ipv6`
 //! - 50 Join_with_Labels: `join_leave::a_join_from_another_cluster_is_rejected_with_the_reason`
 //! - 51: -
@@ -72,8 +73,8 @@
 //! - 54 VerifyProtocol: no version vector, one wire version byte:
 //!   `hostile::another_wire_version_is_rejected_and_counted`,
 //!   `hostile::frames_of_unknown_kind_and_surplus_bytes_are_skipped`
-//! - 55 Leave: `join_leave::a_member_that_leaves_is_reported_as_left`
-//! - 56 JoinShutdown: `join_leave::a_crashed_member_is_suspected_first`
+//! - 55 Leave: `papers::a_member_that_leaves_is_reported_as_left`
+//! - 56 JoinShutdown: `papers::a_crashed_member_is_suspected_first`
 //! - 57 Integ: `join_leave::sixteen_nodes_chained_by_their_joins_all_see_sixteen`; sockets:
 //!   swim-tokio `cluster::five_members_know_each_other`
 //! - 58 EncryptedGossipTransition, 60 Keyring: the tests in `encryption`
@@ -102,11 +103,12 @@
 //! The following modules test the failure detector's rules. The simulator's `detection` module
 //! tests them in whole clusters.
 //!
-//! - R1 rotation, R2 probe timeout, R3 stages, R4 witnesses, R5 nacks as accusers, R11 port
-//!   unreachable: `probing`
-//! - R6 timeouts, R7 notification, R8 verification, R9 reported deaths: `suspicion`
-//! - R12 stalls and grace periods: `stalls`
-//! - isolation, the exception to R4: `isolation`
+//! - probe rotation, ack timeouts, probe stages, the witness rule, relays as accusers and exit
+//!   detection: `probing`
+//! - suspicion timeouts, direct notification, verification pings and death reports: `suspicion`
+//! - stall detection: `stalls`
+//! - sweeps and isolation: `isolation`
+//! - the cause of a death, and how a member learns of its own: `deaths`
 //! - how relays and other members correct a node with outdated state: `corrections`
 //! - forged responses, floods and faulty clocks: `floods`
 
@@ -114,6 +116,7 @@ mod addresses;
 mod bounds;
 mod contract;
 mod corrections;
+mod deaths;
 mod detection;
 mod discovery;
 mod dissemination;
@@ -135,6 +138,7 @@ mod monitor;
 mod other_clusters;
 mod packets;
 mod pages;
+mod papers;
 mod partial_views;
 mod probe_fixtures;
 mod probing;

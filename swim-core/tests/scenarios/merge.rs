@@ -16,23 +16,6 @@ fn a_new_live_member_is_reported_and_gossiped() {
     assert_eq!(world.poll_gossip(A).updates(), [alive(B, 0)]);
 }
 
-/// Scenario 22 (AliveNode_SuspectNode)
-#[test]
-fn only_a_higher_incarnation_refutes_a_suspicion() {
-    let mut world = alone_with(passive(), &[B, C, D]);
-    world.gossip(A, &[suspect(B, 1, C)]);
-    world.until(A, Event::MemberSuspected(id(B)));
-    assert_eq!(world.events(A), [Event::MemberSuspected(id(B))]);
-    world.gossip(A, &[alive(B, 1)]);
-    assert_eq!(world.known(A, B), Some((Status::Suspect, 1)));
-    assert_eq!(world.poll_gossip(A).updates(), [suspect(B, 1, C)]);
-    world.gossip(A, &[alive(B, 2)]);
-    assert_eq!(world.known(A, B), Some((Status::Alive, 2)));
-    assert_eq!(world.events(A), [Event::MemberRecovered(id(B))]);
-    assert_eq!(world.poll_gossip(A).updates(), [alive(B, 2)]);
-    assert_eq!(world.stats(A).recovered, 1);
-}
-
 /// Scenario 23 (AliveNode_Idempotent)
 #[test]
 fn the_same_alive_twice_is_one_event_and_one_broadcast() {
@@ -134,66 +117,6 @@ fn the_death_of_an_unknown_node_is_stored_and_not_reported() {
         world.gossip(A, &[alive(B, 5)]);
         assert_eq!(world.events(A), [Event::MemberJoined(id(B))]);
     }
-}
-
-/// Scenario 29 (SuspectNode)
-#[test]
-fn a_suspicion_is_gossiped_and_replaced_by_the_death_after_the_timeout() {
-    let mut world = alone_with(passive(), &[B]);
-    world.gossip(A, &[suspect(B, 0, A)]);
-    let suspected = world.node(A).member(B).unwrap().since;
-    assert_eq!(world.poll_gossip(A).updates(), [suspect(B, 0, A)]);
-    let died = world.until(A, Event::MemberDead(id(B)));
-    assert_eq!(died.saturating_duration_since(suspected), world.config.pause_tolerance);
-    assert_eq!(world.node(A).member(B).unwrap().since, died);
-    assert_eq!(world.poll_gossip(A).updates(), [dead(B, 0)]);
-    assert_eq!((world.stats(A).deaths_declared, world.stats(A).died), (1, 1));
-}
-
-/// Scenario 30 (SuspectNode_DoubleSuspect)
-#[test]
-fn the_same_accuser_twice_changes_nothing() {
-    let mut world = alone_with(passive(), &[B, C, D, E]);
-    world.gossip(A, &[suspect(B, 0, C)]);
-    for _ in 0..8 {
-        assert_eq!(world.poll_gossip(A).updates().len(), 1);
-    }
-    world.run(0);
-    let (since, due) = (world.node(A).member(B).unwrap().since, world.node(A).poll_timeout());
-    world.run(10);
-    world.gossip(A, &[suspect(B, 0, C)]);
-    assert_eq!(world.poll_gossip(A).updates(), []);
-    assert_eq!(
-        (world.node(A).member(B).unwrap().since, world.node(A).poll_timeout()),
-        (since, due)
-    );
-}
-
-/// Scenario 32 (SuspectNode_Refute, DeadNode_Refute)
-#[test]
-fn a_node_refutes_a_suspicion_once() {
-    for accusation in [suspect(A, 0, B), dead(A, 0), left(A, 0)] {
-        let mut world = alone_with(passive(), &[B]);
-        world.gossip(A, &[accusation]);
-        assert_eq!(world.node(A).incarnation(), 1);
-        assert_eq!(world.known(A, A), Some((Status::Alive, 1)));
-        let told = world.poll_gossip(A);
-        assert_eq!(told.updates().len(), 1);
-        assert_eq!(told.about(A).unwrap().state.incarnation, at(1));
-        world.gossip(A, &[accusation]);
-        assert_eq!((world.node(A).incarnation(), world.stats(A).refutations), (1, 1));
-        assert_eq!(world.events(A), []);
-    }
-}
-
-/// Scenario 33 (DeadNode)
-#[test]
-fn a_death_is_one_event_and_one_broadcast() {
-    let mut world = alone_with(passive(), &[B, C]);
-    world.report_dead(A, &[B]);
-    assert_eq!(world.events(A), [Event::MemberSuspected(id(B)), Event::MemberDead(id(B))]);
-    assert_eq!(world.poll_gossip(A).updates(), [dead(B, 0)]);
-    assert_eq!((world.node(A).live_count(), world.stats(A).died), (2, 1));
 }
 
 /// Scenario 34 (DeadNode_Double): unlike memberlist, the node stores the higher incarnation.

@@ -2,7 +2,7 @@
 //! tell the clusters apart.
 
 use swim_protocol::wire::{KnownTargetState, Message, Nack, NackReason, Ping};
-use swim_protocol::{Config, Event, Identity, Status};
+use swim_protocol::{Config, Identity, Status};
 
 use crate::harness::*;
 use crate::probe_fixtures::*;
@@ -43,7 +43,7 @@ fn two_clusters_stay_separate_if_one_inherits_an_address_of_the_other() {
     }
 }
 
-/// Before it declares `B` dead, `A` asks a relay to ping `B` (R8). The only relay is `C`, whose
+/// Before it declares `B` dead, `A` asks a relay to ping `B`. The only relay is `C`, whose
 /// address has been taken over, and the request carries gossip.
 #[test]
 fn a_ping_request_to_an_inherited_address_does_not_merge_two_clusters() {
@@ -59,7 +59,7 @@ fn a_ping_request_to_an_inherited_address_does_not_merge_two_clusters() {
     assert_eq!(world.next(|sent| sent.request().is_some()).to, C);
     // Give the following requests something to gossip.
     world.act(A, |twin, now| twin.set_metadata(b"new", now)).expect("the metadata fits");
-    world.until(A, Event::MemberDead(id(B)));
+    world.until_dead(A, B);
 
     assert_eq!([C, D, E].map(|node| world.status(node, A)), [None; 3]);
     assert_eq!([SUCCESSOR, D, E].map(|member| world.status(A, member)), [None; 3]);

@@ -1,14 +1,13 @@
 //! Functions that forge packets and inspect sent ones.
 
-use std::time::Duration;
-
 use swim_protocol::wire::{
     Ack, Header, Join, Message, MonitorPing, Nack, NackReason, Packet, PacketWriter, Page, Ping,
     PingRequest,
 };
 use swim_protocol::wire::{Pull, Update};
 use swim_protocol::{
-    Accuser, Accusers, GracePeriod, Incarnation, Instant, MemberState, NodeId, NodeInfo, Status,
+    Accuser, Accusers, DeathCause, Event, Incarnation, Instant, MemberState, NodeId, NodeInfo,
+    Status,
 };
 
 pub const A: u16 = 1;
@@ -80,13 +79,9 @@ pub fn reported_dead(member: u16, incarnation: u32, reporters: &[u16]) -> Update
     state(member, MemberState { incarnation: at(incarnation), status: Status::Dead, accusers })
 }
 
-/// Returns an alive update that requests a grace period.
-pub fn with_grace_period(member: u16, incarnation: u32, wanted: Duration) -> Update<'static, u16> {
-    let info = NodeInfo {
-        grace_period: GracePeriod::from_duration_ceil(wanted),
-        ..NodeInfo::new(at(incarnation), member)
-    };
-    Update::alive(id(member), info)
+/// Returns the event that reports the death of `member`.
+pub fn death(member: u16, cause: DeathCause) -> Event<u16> {
+    Event::MemberDead { id: id(member), cause }
 }
 
 pub fn accusers_of(members: &[u16]) -> Accusers {

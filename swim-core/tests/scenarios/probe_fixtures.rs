@@ -1,5 +1,6 @@
 //! Configurations with predictable timeouts, and functions that step through probes and suspicions.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swim_protocol::Config;
@@ -57,4 +58,46 @@ pub fn inject_period(world: &mut World, node: u16, period: u16) {
 /// Runs until the next verification ping to `member`, and returns it.
 pub fn next_verification(world: &mut World, member: u16) -> Sent {
     world.next(|sent| sent.to == member && sent.ping().is_some())
+}
+
+/// Returns the probe targets by period, taken from the first ping of each probe in `sent`.
+pub fn periods(sent: &[Sent]) -> BTreeMap<u16, Vec<u16>> {
+    let mut periods: BTreeMap<u16, Vec<u16>> = BTreeMap::new();
+    for sent in sent.iter().filter(|sent| sent.ping().is_some_and(|ping| ping.seq & 3 == 0)) {
+        periods.entry(sent.packet().header.period).or_default().push(sent.to);
+    }
+    periods.values_mut().for_each(|targets| targets.sort_unstable());
+    periods
+}
+
+/// Asserts that each member is probed once per period. Skips the first two and last two periods,
+/// which can be incomplete.
+pub fn assert_each_probed_once(sent: &[Sent], members: &[u16], min_periods: usize) {
+    let periods = periods(sent);
+    assert!(periods.len() >= min_periods + 4, "{} periods", periods.len());
+    let inner = periods.iter().skip(2).take(periods.len() - 4);
+    inner.for_each(|(period, targets)| assert_eq!(targets, members, "period {period}"));
+}
+
+/// Creates `A` with a random seed selected by `seed`, and seven other members that ack pings.
+pub fn world_with_seed<const TABLE: usize>(seed: u16) -> World<TABLE, 32> {
+    let mut world = World::empty(exact());
+    // Starting another process first changes the random seed of the next one.
+    (0..seed).for_each(|_| world.start(100));
+    world.kill(100);
+    world.start(A);
+    others(7).into_iter().for_each(|member| world.add_stub(member));
+    world
+}
+
+/// Returns how long `A` suspects `B` with the given `accusers` before it declares the death.
+pub fn suspicion_duration(world: &mut World, accusers: &[u16]) -> u128 {
+    let start = world.now;
+    world.gossip(A, &[accused(B, 0, accusers)]);
+    millis(start, world.until_dead(A, B))
+}
+
+/// Creates `A` with a table of six members.
+pub fn six_members() -> World {
+    alone_with(idle(), &others(5))
 }

@@ -21,8 +21,8 @@ fn nack_port_unreachable(world: &mut World, request: &Sent) {
     world.inject(A, request.to, port_unreachable(request.request().unwrap().seq), &[]).unwrap();
 }
 
-/// R11: the prober learns of the new process while relays receive port unreachable messages for the
-/// old one.
+/// The prober learns of the new process while relays receive port unreachable messages for the old
+/// one.
 #[test]
 fn port_unreachable_messages_about_a_former_process_do_not_count_for_the_current_one() {
     for (life, heard_after) in (0..4).flat_map(|life| (0..3).map(move |after| (life, after))) {
@@ -44,7 +44,7 @@ fn port_unreachable_messages_about_a_former_process_do_not_count_for_the_current
     }
 }
 
-/// R3: a failed probe only counts against the process that it started with.
+/// A failed probe only counts against the process that it started with.
 #[test]
 fn a_probe_of_a_former_process_is_dropped_and_the_current_one_is_probed() {
     for (life, stage) in (0..4).flat_map(|life| (0..3).map(move |stage| (life, stage))) {
@@ -71,7 +71,7 @@ fn a_probe_of_a_former_process_is_dropped_and_the_current_one_is_probed() {
     }
 }
 
-/// R8: a relay reached the former process, while the current one is suspect.
+/// A relay reached the former process, while the current one is suspect.
 #[test]
 fn an_ack_from_a_former_process_does_not_extend_the_suspicion_of_the_current_one() {
     for (life, suspicions_extended) in [(None, 1), (Some(1), 0), (Some(3), 0)] {

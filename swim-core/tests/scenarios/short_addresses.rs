@@ -197,7 +197,10 @@ fn run_scenario(seed: u64, loss_permille: u64) -> (RadioNetwork, [u64; 6]) {
     settle(&mut network, 1);
     network.devices.remove(&5);
     settle(&mut network, 2);
-    assert_eq!(network.count_events(Event::MemberDead(id(5))), usize::from(DEVICES) - 1);
+    let deaths = network.events.iter().filter(|(_, event)| {
+        matches!(event, Event::MemberDead { .. }) && event.member() == Some(id(5))
+    });
+    assert_eq!(deaths.count(), usize::from(DEVICES) - 1);
     network.command(9, |device, now| device.leave(now));
     network.run_until(|network| network.count_events(Event::LeftCluster) == 1).expect("it departs");
     network.devices.remove(&9);
@@ -227,7 +230,8 @@ fn form_clusters(seeds: Range<u64>) {
     for loss_permille in [0, 200, 300] {
         for seed in seeds.clone() {
             let (network, took) = run_scenario(seed, loss_permille);
-            let deaths = |(_, event): &&(u16, Event<u16>)| matches!(event, Event::MemberDead(_));
+            let deaths =
+                |(_, event): &&(u16, Event<u16>)| matches!(event, Event::MemberDead { .. });
             let about =
                 network.events.iter().filter(deaths).filter_map(|(_, event)| event.member());
             let falsely = about.filter(|&dead| dead != id(5) && dead != id(9)).count();

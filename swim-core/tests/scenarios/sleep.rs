@@ -63,7 +63,7 @@ fn a_member_that_wakes_in_time_is_not_probed_and_not_suspected() {
         assert_eq!(world.events(node), [Event::MemberUpdated(id(A))]);
     }
     let stats = world.stats(A);
-    assert_eq!((stats.sleeps, stats.stalls, world.node(A).grace_period()), (1, 0, Duration::ZERO));
+    assert_eq!((stats.sleeps, stats.stalls), (1, 0));
     world.run(10_000);
     assert!(pings(&mut world, A) > 5, "probed normally");
 }
@@ -77,7 +77,7 @@ fn a_member_that_dies_asleep_is_declared_dead_within_the_bound() {
     for node in [B, C, D, E] {
         assert!(!world.events(node).contains(&Event::MemberSuspected(id(A))));
     }
-    let ends = [B, C, D, E].map(|node| world.until(node, Event::MemberDead(id(A))));
+    let ends = [B, C, D, E].map(|node| world.until_dead(node, A));
     let latest =
         ends.into_iter().max().expect("four of them").saturating_duration_since(margin_deadline);
     // The bound is one probe round of all four members, the minimum suspicion timeout, and the

@@ -1,5 +1,4 @@
-//! Suspicions: their timeout (R6), notifications (R7), the verification before a death (R8), and
-//! reported deaths (R9).
+//! Suspicions: their timeout, direct notification, verification pings and death reports.
 
 use std::time::Duration;
 
@@ -20,30 +19,6 @@ const PING_INTERVAL: u128 = 105;
 /// The suspicion timeout for a process whose host still responds.
 const PAUSED_TIMEOUT: u128 = 10_000;
 
-/// Creates `A` with a table of six members.
-fn six_members() -> World {
-    alone_with(idle(), &others(5))
-}
-
-/// Returns how long `A` suspects `B` with the given `accusers` before it declares the death.
-fn suspicion_duration(world: &mut World, accusers: &[u16]) -> u128 {
-    let start = world.now;
-    world.gossip(A, &[accused(B, 0, accusers)]);
-    millis(start, world.until(A, Event::MemberDead(id(B))))
-}
-
-/// R6
-#[test]
-fn more_accusers_shorten_a_suspicion_from_four_times_the_minimum() {
-    let config = idle().with_pause_tolerance(Duration::from_millis(1_600));
-    for (confirmations, wait) in [6_400, 4_000, 2_600, 1_600].into_iter().enumerate() {
-        let mut world = alone_with(config, &others(5));
-        let accusers = &[A, C, D, E][..=confirmations];
-        assert_eq!(suspicion_duration(&mut world, accusers), wait, "{confirmations} confirmations");
-    }
-}
-
-/// R6
 #[test]
 fn a_node_that_is_not_an_accuser_waits_longer() {
     for accusers in [&[C][..], &[C, D], &[C, D, E, F]] {
@@ -57,7 +32,7 @@ fn a_node_that_is_not_an_accuser_waits_longer() {
     }
 }
 
-/// R6: the extra time allows for gossip, so it grows with the logarithm of the cluster size.
+/// The extra time allows for gossip, so it grows with the logarithm of the cluster size.
 #[test]
 fn the_lead_of_the_accusers_grows_with_the_cluster() {
     for (members, lead) in [(5, 600), (7, 600), (8, 800), (15, 800), (16, 1_000)] {
@@ -66,21 +41,7 @@ fn the_lead_of_the_accusers_grows_with_the_cluster() {
     }
 }
 
-/// R6
-#[test]
-fn new_accusers_shorten_a_suspicion_from_its_start() {
-    let mut world = six_members();
-    let start = world.now;
-    world.gossip(A, &[suspect(B, 0, C)]);
-    world.run(500);
-    world.gossip(A, &[suspect(B, 0, D)]);
-    world.run(300);
-    world.gossip(A, &[accused(B, 0, &[E, F])]);
-    let died = world.until(A, Event::MemberDead(id(B)));
-    assert_eq!(millis(start, died), MIN_TIMEOUT + ACCUSER_LEAD);
-}
-
-/// R6, R8: the member is verified first, even if the shortened timeout has already expired.
+/// The member is verified first, even if the shortened timeout has already expired.
 #[test]
 fn late_accusers_do_not_replace_the_verification() {
     let mut world = six_members();
@@ -89,12 +50,11 @@ fn late_accusers_do_not_replace_the_verification() {
     let told = world.now;
     world.sent();
     world.gossip(A, &[accused(B, 0, &[D, E, F])]);
-    let died = world.until(A, Event::MemberDead(id(B)));
+    let died = world.until_dead(A, B);
     assert_eq!(millis(told, died), VERIFICATION);
     assert_eq!(world.stats(A).verification_pings, 10);
 }
 
-/// R6, R8
 #[test]
 fn new_accusers_do_not_disturb_a_verification_in_progress() {
     let mut world = six_members();
@@ -106,12 +66,12 @@ fn new_accusers_do_not_disturb_a_verification_in_progress() {
     world.gossip(A, &[suspect(B, 0, D)]);
     world.run(500);
     world.gossip(A, &[suspect(B, 0, E)]);
-    let died = world.until(A, Event::MemberDead(id(B)));
+    let died = world.until_dead(A, B);
     assert_eq!(millis(start, died), MIN_TIMEOUT * 40 / 16);
     assert_eq!(world.stats(A).verification_pings, 10);
 }
 
-/// R6: only the four smallest accusers are stored, so the local node may not be among them.
+/// Only the four smallest accusers are stored, so the local node may not be among them.
 #[test]
 fn an_accuser_that_is_not_stored_still_waits_the_shorter_time() {
     let least = first(13).into_iter().map(|member| Accuser::from(id(member))).min().unwrap();
@@ -126,31 +86,13 @@ fn an_accuser_that_is_not_stored_still_waits_the_shorter_time() {
     let kept = world.poll_gossip(A).about(target).expect("the accusation").state.accusers;
     assert_eq!(kept, accusers_of(&smaller));
     world.sent();
-    let died = world.until(A, Event::MemberDead(id(target)));
+    let died = world.until_dead(A, target);
     assert_eq!(millis(suspected, died), MIN_TIMEOUT);
 
     let mut world = alone_with(idle(), &others(12));
     assert_eq!(suspicion_duration(&mut world, &smaller), MIN_TIMEOUT + 800, "not an accuser");
 }
 
-/// R6: accusers are only gossiped while their number grows. The four smallest are stored, and a
-/// node that knows of four does not wait for more.
-#[test]
-fn an_accuser_that_only_replaces_another_is_not_gossiped() {
-    let mut by_accuser: Vec<u16> = (100..110).collect();
-    by_accuser.sort_unstable_by_key(|&member| Accuser::from(id(member)));
-    for (known, is_told) in [(&by_accuser[1..4], true), (&by_accuser[1..5], false)] {
-        let mut world = six_members();
-        world.gossip(A, &[accused(B, 0, known)]);
-        world.run(1_500);
-        assert_eq!(world.poll_gossip(A).updates(), [], "it was sent often enough");
-        world.gossip(A, &[suspect(B, 0, by_accuser[0])]);
-        let told = world.poll_gossip(A).about(B).map(|update| update.state.accusers);
-        assert_eq!(told, is_told.then(|| accusers_of(&by_accuser[..4])));
-    }
-}
-
-/// R6
 #[test]
 fn a_suspicion_at_a_later_incarnation_starts_anew() {
     let mut world = six_members();
@@ -158,11 +100,11 @@ fn a_suspicion_at_a_later_incarnation_starts_anew() {
     world.run(2_000);
     let start = world.now;
     world.gossip(A, &[accused(B, 1, &[A, C, D, E])]);
-    assert_eq!(millis(start, world.until(A, Event::MemberDead(id(B)))), MIN_TIMEOUT);
+    assert_eq!(millis(start, world.until_dead(A, B)), MIN_TIMEOUT);
 }
 
-/// R6: a high RTT raises the minimum by three times the amount by which the probe timeout exceeds
-/// its own minimum.
+/// A high RTT raises the minimum by three times the amount by which the probe timeout exceeds its
+/// own minimum.
 #[test]
 fn a_high_rtt_lengthens_every_suspicion() {
     let config = idle().with_probe_timeout(Duration::from_millis(500));
@@ -170,7 +112,6 @@ fn a_high_rtt_lengthens_every_suspicion() {
     assert_eq!(suspicion_duration(&mut world, &[A, C, D, E]), MIN_TIMEOUT + 3 * 300);
 }
 
-/// R7
 #[test]
 fn a_suspected_member_is_notified_directly() {
     let mut world = alone_with(exact(), &others(12));
@@ -187,7 +128,6 @@ fn a_suspected_member_is_notified_directly() {
     assert_eq!(accusation.state.accusers, accusers_of(&[A, requests[0].to]));
 }
 
-/// R7
 #[test]
 fn a_ping_to_a_suspect_carries_the_suspicion() {
     let mut world = six_members();
@@ -199,7 +139,7 @@ fn a_ping_to_a_suspect_carries_the_suspicion() {
     );
 }
 
-/// R7: the ack refutes the suspicion carried by the ping, and each accuser receives its own packet.
+/// The ack refutes the suspicion carried by the ping, and each accuser receives its own packet.
 #[test]
 fn the_refutation_goes_to_the_prober_and_to_the_accusers() {
     let mut world = six_members();
@@ -217,7 +157,7 @@ fn the_refutation_goes_to_the_prober_and_to_the_accusers() {
     assert!(world.sent().iter().any(|sent| sent.is_gossip() && sent.about(A).is_some()));
 }
 
-/// R7: the suspect does not notify itself.
+/// The suspect does not notify itself.
 #[test]
 fn a_node_sends_no_refutation_to_itself() {
     let mut world = six_members();
@@ -226,7 +166,6 @@ fn a_node_sends_no_refutation_to_itself() {
     assert_eq!(world.node(A).incarnation(), 1);
 }
 
-/// R8
 #[test]
 fn ten_pings_precede_a_death_and_the_last_one_can_be_acked() {
     let mut world = six_members();
@@ -234,7 +173,7 @@ fn ten_pings_precede_a_death_and_the_last_one_can_be_acked() {
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
     world.until(A, Event::MemberSuspected(id(B)));
     world.sent();
-    world.until(A, Event::MemberDead(id(B)));
+    world.until_dead(A, B);
     let sent = world.sent();
     let pings: Vec<_> = sent.iter().filter(|s| s.to == B && s.ping().is_some()).collect();
     let times: Vec<_> = pings.iter().map(|sent| millis(start, sent.at)).collect();
@@ -248,7 +187,7 @@ fn ten_pings_precede_a_death_and_the_last_one_can_be_acked() {
     );
 }
 
-/// R8: with a short tolerance, the pings are closer together.
+/// With a short tolerance, the pings are closer together.
 #[test]
 fn ten_pings_fit_into_a_short_suspicion() {
     let config = idle().with_pause_tolerance(Duration::from_millis(700));
@@ -257,7 +196,7 @@ fn ten_pings_fit_into_a_short_suspicion() {
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
     world.until(A, Event::MemberSuspected(id(B)));
     world.sent();
-    let died = world.until(A, Event::MemberDead(id(B)));
+    let died = world.until_dead(A, B);
     assert_eq!(millis(start, died), 700);
     let sent = world.sent();
     let pings = sent.iter().filter(|s| s.to == B && s.ping().is_some());
@@ -265,8 +204,8 @@ fn ten_pings_fit_into_a_short_suspicion() {
     assert_eq!(times, (0..10).map(|n| 320 + n * 20).collect::<Vec<_>>());
 }
 
-/// R8: an ack without a refutation restarts the suspicion. It then lasts four times the minimum, as
-/// for a single accuser, plus the extra time of non-accusers.
+/// An ack without a refutation restarts the suspicion. It then lasts four times the minimum, as for
+/// a single accuser, plus the extra time of non-accusers.
 #[test]
 fn an_ack_to_a_verification_extends_the_suspicion() {
     for acked in [0, 4, 9] {
@@ -280,12 +219,11 @@ fn an_ack_to_a_verification_extends_the_suspicion() {
         assert_eq!((world.stats(A).suspicions_extended, world.stats(A).acks_unexpected), (1, 0));
         // Neither the earlier accusers nor later ones count any more.
         world.gossip(A, &[suspect(B, 0, E)]);
-        let died = world.until(A, Event::MemberDead(id(B)));
+        let died = world.until_dead(A, B);
         assert_eq!(millis(extended, died), 4 * MIN_TIMEOUT + ACCUSER_LEAD);
     }
 }
 
-/// R8
 #[test]
 fn a_reported_death_of_a_member_that_just_acked_is_a_suspicion() {
     for (after, status) in [(0, Status::Suspect), (3_000, Status::Dead)] {
@@ -302,32 +240,18 @@ fn a_reported_death_of_a_member_that_just_acked_is_a_suspicion() {
     }
 }
 
-/// R8: a recent ack outweighs three reports.
+/// The process can exit just after an ack.
 #[test]
-fn an_extended_suspicion_ignores_port_unreachable_reports_of_others() {
+fn a_reported_exit_is_believed_although_the_suspect_has_just_acked() {
     let mut world = six_members();
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
     let ping = next_verification(&mut world, B);
     world.inject(A, B, ack(ping.ping().unwrap().seq), &[]).unwrap();
     world.gossip(A, &[reported_dead(B, 0, &[C, D, E])]);
-    assert_eq!(world.status(A, B), Some(Status::Suspect));
+    assert_eq!(world.status(A, B), Some(Status::Dead));
 }
 
-/// R8: an ack to a regular probe also counts.
-#[test]
-fn a_suspect_that_acks_a_direct_or_indirect_probe_gets_more_time() {
-    for relayed in [false, true] {
-        let mut world = alone_with(exact(), &others(5));
-        let ping = next_probe(&mut world);
-        let requests = next_stage(&mut world);
-        world.gossip(A, &[suspect(ping.to, 0, 77)]);
-        let from = if relayed { requests[0].to } else { ping.to };
-        world.inject(A, from, ack(requests[0].request().unwrap().seq), &[]).unwrap();
-        assert_eq!((world.stats(A).suspicions_extended, world.stats(A).probes_acked), (1, 1));
-    }
-}
-
-/// R8 in a cluster: a live member refutes if it receives just one of the ten pings.
+/// A live member refutes if it receives just one of the ten pings.
 #[test]
 fn one_acked_ping_of_ten_prevents_a_death() {
     for arriving in [1, 5, 10] {
@@ -344,7 +268,6 @@ fn one_acked_ping_of_ten_prevents_a_death() {
     }
 }
 
-/// R9
 #[test]
 fn a_reported_death_of_a_live_member_is_a_suspicion() {
     let mut world = six_members();
@@ -360,7 +283,7 @@ fn a_reported_death_of_a_live_member_is_a_suspicion() {
         accusers_of(&[UNKNOWN_NODE]),
         "the sender of the update is the accuser"
     );
-    let died = world.until(A, Event::MemberDead(id(B)));
+    let died = world.until_dead(A, B);
     assert_eq!(
         died.saturating_duration_since(start).as_millis(),
         MIN_TIMEOUT / 3 + VERIFICATION,
@@ -368,7 +291,6 @@ fn a_reported_death_of_a_live_member_is_a_suspicion() {
     );
 }
 
-/// R9
 #[test]
 fn a_further_accuser_does_not_delay_a_death_that_another_node_has_verified() {
     let mut world = six_members();
@@ -376,12 +298,11 @@ fn a_further_accuser_does_not_delay_a_death_that_another_node_has_verified() {
     world.gossip(A, &[dead(B, 0)]);
     world.run(300);
     world.gossip(A, &[suspect(B, 0, C)]);
-    let died = world.until(A, Event::MemberDead(id(B)));
+    let died = world.until_dead(A, B);
     assert_eq!(died.saturating_duration_since(start).as_millis(), MIN_TIMEOUT / 3 + VERIFICATION);
     assert_eq!(world.stats(A).verification_pings, 10);
 }
 
-/// R9, R14
 #[test]
 fn a_host_response_delays_a_death_that_another_node_has_verified() {
     let mut world = six_members();
@@ -391,11 +312,10 @@ fn a_host_response_delays_a_death_that_another_node_has_verified() {
     let mut paused = suspect(B, 0, C);
     paused.state.accusers.record_host_response();
     world.gossip(A, &[paused]);
-    let died = world.until(A, Event::MemberDead(id(B)));
+    let died = world.until_dead(A, B);
     assert_eq!(millis(start, died), PAUSED_TIMEOUT + ACCUSER_LEAD);
 }
 
-/// R9
 #[test]
 fn a_reported_death_is_accepted_after_a_third_of_the_minimum_suspicion() {
     for (age, status) in [(0, Status::Suspect), (833, Status::Suspect), (834, Status::Dead)] {
@@ -407,7 +327,7 @@ fn a_reported_death_is_accepted_after_a_third_of_the_minimum_suspicion() {
     }
 }
 
-/// R14: some members do not know that the host has responded, and report the death too early.
+/// Some members do not know that the host has responded, and report the death too early.
 #[test]
 fn an_early_report_of_a_death_shortens_no_suspicion_of_a_paused_process() {
     for reports in [0, 1, 2] {
@@ -420,13 +340,11 @@ fn an_early_report_of_a_death_shortens_no_suspicion_of_a_paused_process() {
             world.run(4_000 - 2_000 * report);
             world.gossip(A, &[dead(B, 0)]);
         }
-        let died =
-            world.until(A, Event::MemberDead(id(B))).saturating_duration_since(start).as_secs();
+        let died = world.until_dead(A, B).saturating_duration_since(start).as_secs();
         assert!((9..=12).contains(&died), "{reports} reports: dead after {died} s");
     }
 }
 
-/// R9
 #[test]
 fn a_reported_death_at_another_incarnation_starts_another_suspicion() {
     let mut world = six_members();
@@ -435,11 +353,11 @@ fn a_reported_death_at_another_incarnation_starts_another_suspicion() {
     let start = world.now;
     world.gossip(A, &[dead(B, 3)]);
     assert_eq!(world.known(A, B), Some((Status::Suspect, 3)));
-    let died = world.until(A, Event::MemberDead(id(B)));
+    let died = world.until_dead(A, B);
     assert_eq!(died.saturating_duration_since(start).as_millis(), MIN_TIMEOUT / 3 + VERIFICATION);
 }
 
-/// R9: a reported death is accepted for a member that is dead, has left or is unknown.
+/// A reported death is accepted for a member that is dead, has left or is unknown.
 #[test]
 fn a_reported_death_of_a_member_that_is_not_live_is_accepted() {
     let mut world = six_members();
@@ -449,7 +367,7 @@ fn a_reported_death_of_a_member_that_is_not_live_is_accepted() {
     assert_eq!(world.stats(A).deaths_downgraded, 0);
 }
 
-/// R9: a leave originates from the member itself, so it needs no verification.
+/// A leave originates from the member itself, so it needs no verification.
 #[test]
 fn a_leave_is_accepted_at_once() {
     let mut world = six_members();
@@ -457,7 +375,7 @@ fn a_leave_is_accepted_at_once() {
     assert_eq!(world.events(A), [Event::MemberLeft(id(B))]);
 }
 
-/// R11's exception to R9.
+/// A report of an exit needs no verification, but it needs two witnesses.
 #[test]
 fn a_death_is_accepted_from_two_live_members_and_not_from_unknown_nodes() {
     let cases: [(&[u16], Status); 6] = [
@@ -488,10 +406,10 @@ fn a_death_in_a_received_table_is_verified_even_if_several_members_confirm_it() 
     let statuses = [B, E, F].map(|member| world.status(A, member).unwrap());
     assert_eq!(statuses, [Status::Suspect; 3]);
     assert_eq!(world.poll_gossip(A).updates(), []);
-    world.until(A, Event::MemberDead(id(B)));
+    world.until_dead(A, B);
 }
 
-/// R11: the members that report the death trust ICMP errors, but this node does not.
+/// The members that report the death trust ICMP errors, but this node does not.
 #[test]
 fn a_node_that_distrusts_icmp_waits_although_others_report_the_death() {
     for message in [None, last_page(9)] {
@@ -506,7 +424,7 @@ fn a_node_that_distrusts_icmp_waits_although_others_report_the_death() {
     }
 }
 
-/// R11: the relays trust ICMP errors, but this node does not.
+/// The relays trust ICMP errors, but this node does not.
 #[test]
 fn a_node_that_distrusts_icmp_waits_although_its_relays_report_port_unreachable() {
     let mut world = alone_with(idle().with_distrust_icmp(true), &others(5));
@@ -521,11 +439,11 @@ fn a_node_that_distrusts_icmp_waits_although_its_relays_report_port_unreachable(
     }
     assert_eq!(world.status(A, target), Some(Status::Alive));
     let suspected = world.until(A, Event::MemberSuspected(id(target)));
-    let died = world.until(A, Event::MemberDead(id(target)));
+    let died = world.until_dead(A, target);
     assert!(millis(suspected, died) >= PAUSED_TIMEOUT);
 }
 
-/// R6: a cluster with fewer than four possible accusers does not wait for four.
+/// A cluster with fewer than four possible accusers does not wait for four.
 #[test]
 fn suspicions_in_small_clusters_are_no_longer_than_in_large_ones() {
     for others_count in 1..=4 {
@@ -533,13 +451,13 @@ fn suspicions_in_small_clusters_are_no_longer_than_in_large_ones() {
         let accusers = &[A, C, D, E][..usize::from(others_count).min(4)];
         let start = world.now;
         world.gossip(A, &[accused(B, 0, accusers)]);
-        let died = world.until(A, Event::MemberDead(id(B)));
+        let died = world.until_dead(A, B);
         assert_eq!(millis(start, died), MIN_TIMEOUT, "{others_count} others");
     }
 }
 
-/// R9, R11: the suspect and the receiver do not count as reporters, so an unknown node cannot cause
-/// a death by naming them.
+/// The suspect and the receiver do not count as reporters, so an unknown node cannot cause a death
+/// by naming them.
 #[test]
 fn the_suspect_and_the_receiver_do_not_count_as_reporters_of_a_death() {
     let mut world = six_members();
@@ -565,18 +483,6 @@ fn a_node_that_left_verifies_no_suspicion() {
     assert!(world.sent().is_empty());
 }
 
-/// R16
-#[test]
-fn the_suspicion_of_another_member_is_reported_when_one_ping_has_timed_out() {
-    let mut world = six_members();
-    let start = world.now;
-    world.gossip(A, &[suspect(B, 0, C)]);
-    assert_eq!(world.poll_gossip(A).updates(), [suspect(B, 0, C)], "gossip does not wait");
-    assert_eq!(millis(start, world.until(A, Event::MemberSuspected(id(B)))), 200);
-    assert_eq!(world.stats(A).confirmation_pings, 1);
-}
-
-/// R16
 #[test]
 fn a_suspect_that_acks_without_refuting_is_never_reported() {
     let mut world = alone_with(exact(), &others(3));
@@ -588,11 +494,22 @@ fn a_suspect_that_acks_without_refuting_is_never_reported() {
     assert_eq!(world.events(A), []);
 }
 
-/// R9, R11: reports only count against the process that was unreachable, which may be a former one.
+/// Reports only count against the process that was unreachable, which may be a former one.
 #[test]
 fn reporters_of_the_death_of_a_former_process_do_not_count_for_the_current_one() {
     let mut world = six_members();
     world.gossip(A, &[successor(B, B)]);
     world.gossip(A, &[reported_dead(B, 4, &[C, D])]);
     assert_eq!(world.known(A, B), Some((Status::Alive, 0)));
+}
+
+#[test]
+fn a_node_that_left_reports_no_suspicion_until_it_rejoins() {
+    let mut world = six_members();
+    world.gossip(A, &[suspect(B, 0, C)]);
+    world.act(A, |twin, now| twin.leave(now));
+    world.run(60_000);
+    assert_eq!(world.events(A), [Event::LeftCluster]);
+    world.act(A, |twin, now| twin.rejoin(now));
+    world.until(A, Event::MemberSuspected(id(B)));
 }
