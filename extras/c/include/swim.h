@@ -207,7 +207,7 @@ enum swim_node_event_kind {
     SWIM_NODE_LEFT_CLUSTER,     /* leaving is complete, so the process may exit */
     SWIM_NODE_ISOLATED,         /* see swim_node_is_isolated; only in a cluster of three or more */
     SWIM_NODE_ISOLATION_ENDED,
-    SWIM_NODE_DECLARED_DEAD /* `member` had listed this node as dead; the node has refuted that */
+    SWIM_NODE_DECLARED_DEAD /* a member had listed this node as dead; the node has refuted that */
 };
 
 enum swim_node_death_cause {

@@ -200,8 +200,8 @@ proptest! {
         to_test_result(cluster.run_until_formed())?;
         cluster.change_address(1);
         to_test_result(cluster.run_for(30 * SECOND))?;
-        let mut events = cluster.events().iter();
-        prop_assert!(!events.any(|it| matches!(it.event, Event::MemberDead { .. })));
+        let is_death = |event| matches!(event, Event::MemberDead { .. });
+        prop_assert!(!cluster.events().iter().any(|it| is_death(it.event)));
     }
 
     /// Each new node joins through the previous one, which does not have the list yet.

@@ -24,9 +24,12 @@ pub fn listening_event(swim: &Swim) -> AgentEvent {
 /// that reports missed events produces a `lagged` event, followed by one event for each member.
 pub fn to_agent_events(update: &Update) -> Vec<AgentEvent> {
     match update {
-        // Skip these events: `EventSources` reports joins, and the agent itself reports that it has
-        // left.
-        Update::Event { event: Event::Joined { .. } | Event::LeftCluster, .. } => Vec::new(),
+        // Skip these events: `EventSources` reports the first two with the member's name, and the
+        // agent itself reports that it has left.
+        Update::Event {
+            event: Event::Joined { .. } | Event::DeclaredDead { .. } | Event::LeftCluster,
+            ..
+        } => Vec::new(),
         Update::Event { event, member } => {
             let text = || AgentEvent::Notice { text: update.to_string() };
             vec![convert_event(event, member.as_ref()).unwrap_or_else(text)]
@@ -77,7 +80,6 @@ fn convert_event(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Opti
         Event::ClockBehind { seconds, id } => {
             AgentEvent::ClockBehind { seconds: *seconds, by: record_for(id).name }
         }
-        Event::DeclaredDead { by } => AgentEvent::DeclaredDead { by: record_for(by).name },
         Event::AllProbesFailing => AgentEvent::AllProbesFailing,
         Event::Isolated => AgentEvent::Isolated,
         Event::IsolationEnded => AgentEvent::IsolationEnded,

@@ -76,6 +76,7 @@ impl EventsAwaitingNames {
 fn with_member_name(mut event: AgentEvent, name: Option<String>) -> AgentEvent {
     match &mut event {
         AgentEvent::Joined { by: member, .. }
+        | AgentEvent::DeclaredDead { by: member }
         | AgentEvent::UserEvent { from: member, .. }
         | AgentEvent::Query { from: member, .. } => *member = name.unwrap_or_default(),
         AgentEvent::MessagesLost { from } => *from = name,

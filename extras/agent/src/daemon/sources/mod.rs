@@ -82,6 +82,10 @@ impl EventSources {
                     let joined = AgentEvent::Joined { seed, by: String::new() };
                     self.pending_names.push(joined, Some(by));
                 }
+                if let Update::Event { event: Event::DeclaredDead { by }, .. } = update {
+                    let declared_dead = AgentEvent::DeclaredDead { by: String::new() };
+                    self.pending_names.push(declared_dead, Some(by));
+                }
                 // This update may supply the names that earlier events are waiting for. Those
                 // events are printed first.
                 let mut events: Vec<_> =
