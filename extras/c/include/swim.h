@@ -224,7 +224,7 @@ struct swim_node_event {
 };
 /* Writes the next event to `event`. Returns false if no event is pending. */
 bool swim_node_poll_event(swim_node *node, struct swim_node_event *event);
-/* Formats the most recently polled event as a log line: "db-2 at 10.0.0.2:7946 is dead". */
+/* Formats the most recently polled event as a log line: "db-2 at 10.0.0.2:7946 joined". */
 size_t swim_node_event_to_string(const swim_node *node, char *buffer, size_t size);
 
 #ifdef __cplusplus

@@ -9,7 +9,7 @@ STATUS = ["unknown", "alive", "suspect", "dead", "left"]
 
 
 class Member:
-    """`events` is a queue of strings such as "db-2 at 10.0.0.2:7946 is dead"."""
+    """`events` is a queue of strings such as "db-2 at 10.0.0.2:7946 joined"."""
 
     def __init__(self, name, address, *seeds, members=1000):
         self.events = asyncio.Queue()
