@@ -70,8 +70,8 @@ impl SuspicionTimeouts {
     /// Returns the total length of `intervals` gaps between verification pings.
     ///
     /// The verification pings are spread over only half of the minimum timeout, because the other
-    /// half may have elapsed before the suspicion began (silence credit). Consecutive pings are never more
-    /// than one ack timeout apart.
+    /// half may have elapsed before the suspicion began (silence credit). Consecutive pings are
+    /// never more than one ack timeout apart.
     fn sum_of_ping_intervals(&self, intervals: u32, config: &ValidatedConfig) -> Duration {
         let twice_left = self.min_timeout.saturating_sub(self.ack_timeout.saturating_mul(2));
         let even = twice_left

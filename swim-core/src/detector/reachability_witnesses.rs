@@ -1,8 +1,9 @@
 //! Witnesses: members that have acked recently, and are therefore good relays for indirect probes.
 //!
 //! The member table may be full of members that have crashed, so randomly chosen relays might all
-//! stay silent. A target is suspected only if some relay responds (witness rule), so a dozen silent members
-//! could disable the failure detector. To prevent this, some relays are drawn from the witnesses.
+//! stay silent. A target is suspected only if some relay responds (witness rule), so a dozen silent
+//! members could disable the failure detector. To prevent this, some relays are drawn from the
+//! witnesses.
 
 use crate::member::NodeId;
 use crate::time::{Duration, Instant};

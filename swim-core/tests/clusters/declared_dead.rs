@@ -64,3 +64,22 @@ fn a_partitioned_member_learns_that_it_was_declared_dead() -> Outcome {
         cluster.network.partition(&[&[VICTIM]]);
     })
 }
+
+/// Most members hear of their death only as a suspicion, from their own side.
+#[test]
+fn both_sides_of_a_partition_learn_that_they_were_declared_dead() -> Outcome {
+    let name = "both_sides_of_a_partition_learn_that_they_were_declared_dead";
+    for seed in test_rng_seeds(1..11) {
+        let mut cluster = Cluster::new(Scenario::new(name, seed, storage::server(64, 0)));
+        cluster.add_nodes(32);
+        cluster.join_all(0);
+        cluster.run_for(SECOND * 20)?;
+        cluster.network.partition(&[&Vec::from_iter(0..16)]);
+        cluster.run_for(OUTAGE * 2)?;
+        cluster.network.heal_partitions();
+        cluster.run_for(SECOND * 60)?;
+        let unaware = (0..32).filter(|&node| reports_of(&cluster, node) == 0).count();
+        assert_eq!(unaware, 0, "seed {seed}");
+    }
+    Ok(())
+}

@@ -384,7 +384,7 @@ cases! {
     two_members_that_wake_in_turn_revive_no_other, 12: |it| {
         two_are_away(it, [12 * MINUTE, 12 * MINUTE + 2 * SECOND], true)
     };
-    two_members_back_after_four_minutes_revive_no_other, 12: |it| {
+    two_members_back_after_four_minutes_revive_no_other, 32: |it| {
         two_are_away(it, [4 * MINUTE; 2], true)
     };
 }

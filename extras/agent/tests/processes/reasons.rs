@@ -99,14 +99,12 @@ fn suspicions_deaths_and_refutations_are_logged_with_their_reasons() {
     silent.signal("CONT");
     observer.wait_for("member_joined", Some("silent"));
     observer.wait_for_log(&["silent: alive again"]);
+    let refuted = silent.wait_for("refuted", None);
+    let by = refuted["by"][0].as_str().unwrap();
+    assert!(["observer", "relay", "killed"].contains(&by), "{refuted}");
+    silent.wait_for_log(&["refuted a claim that this node is"]);
 
     killed.signal("KILL");
     observer.wait_for("member_dead", Some("killed"));
     observer.wait_for_log(&["killed: ", "dead", "port unreachable"]);
-
-    let restarted = Agent::start("killed", &["--join", &seed]);
-    let refuted = restarted.wait_for("refuted", None);
-    let by = refuted["by"][0].as_str().unwrap();
-    assert!(["observer", "relay", "silent"].contains(&by), "{refuted}");
-    restarted.wait_for_log(&["refuted a claim that this node is"]);
 }
