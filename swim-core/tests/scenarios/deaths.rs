@@ -174,6 +174,14 @@ fn a_node_does_not_take_its_own_leave_for_a_death() {
     }
 }
 
+#[test]
+fn a_node_finds_its_own_death_in_a_copy_of_a_table() {
+    let mut world = alone_with(passive(), &[B, C]);
+    let page = swim_protocol::wire::Page { seq: 1, next: 0 };
+    world.inject(A, B, Some(swim_protocol::wire::Message::Page(page)), &[dead(A, 0)]).unwrap();
+    assert_eq!(own_deaths(&mut world, A), 1);
+}
+
 /// The isolated node has told no other member of that death.
 #[test]
 fn a_death_presumed_in_an_isolation_causes_no_death_notice() {

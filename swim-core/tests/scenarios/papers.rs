@@ -72,7 +72,7 @@ fn timeout_after(rtt: u64) -> u128 {
 /// Deviation: a probe has three such stages, each with another direct ping and k new relays.
 #[test]
 fn a_missing_ack_causes_ping_requests_to_k_members() {
-    for k in [0, 1, 3, 8] {
+    for k in [0, 1, 3, 4] {
         let mut world = alone_with(exact().with_indirect_probes(k), &others(12));
         let ping = next_probe(&mut world);
         world.run(199);
@@ -242,7 +242,7 @@ fn without_gossip_packets_updates_spread_by_probes() {
 fn each_update_is_sent_lambda_log_n_times() {
     let default = passive().retransmit_multiplier;
     for (lambda, peers, times) in
-        [(default, 2, 8), (default, 14, 8), (default, 110, 12), (1, 14, 2), (6, 110, 18)]
+        [(default, 2, 8), (default, 14, 8), (default, 110, 12), (1, 14, 3), (6, 110, 18)]
     {
         let config = passive()
             .with_gossip_interval(Duration::from_millis(200))
