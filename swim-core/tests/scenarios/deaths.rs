@@ -177,8 +177,7 @@ fn a_node_does_not_take_its_own_leave_for_a_death() {
 #[test]
 fn a_node_finds_its_own_death_in_a_copy_of_a_table() {
     let mut world = alone_with(passive(), &[B, C]);
-    let page = swim_protocol::wire::Page { seq: 1, next: 0 };
-    world.inject(A, B, Some(swim_protocol::wire::Message::Page(page)), &[dead(A, 0)]).unwrap();
+    world.inject(A, B, last_page(1), &[dead(A, 0)]).unwrap();
     assert_eq!(own_deaths(&mut world, A), 1);
 }
 
