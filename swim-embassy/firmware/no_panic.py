@@ -34,7 +34,8 @@ for features in ['', 'crypto']:
     program = output('./thumb.sh', 'build', 'thumbv7m-none-eabi', '--bin', 'no_panic', '--features',
                      features, '--config', 'profile.release.opt-level=3').strip() + '/no_panic'
     listing = output('llvm-objdump', '-d', '-C', '--no-show-raw-insn', program)
-    if 'dispatch_message' not in listing:
+    # Only packet handlers call this function, and too many of them for it to be inlined.
+    if 'enqueue_reply' not in listing:
         sys.exit('the node was optimized away')
     sites = list(panic_sites(program, listing))
     if ours := [it for it in sites if not CIPHER.search(it)]:
