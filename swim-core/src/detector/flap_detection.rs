@@ -4,32 +4,29 @@
 //! or lost. As with Lifeguard's self-awareness, each node judges its own health. The node announces
 //! the verdict in its record, so all members agree on it. Refutations alone are not evidence of
 //! instability, because a healthy node also refutes after a partition, or when a faulty member
-//! accuses it. Each refutation therefore counts only while the node has a local problem.
+//! accuses it. A repeated refutation therefore counts only while the node has a local problem.
 
-/// Number of good probes after which past refutations are forgotten and an unstable node becomes
-/// stable again.
+/// Number of good probes after which an unstable node becomes stable again.
 pub const STABLE_AFTER_PROBES: u8 = 60;
 /// One late or unanswered probe cancels out this many probes that were acked in time.
-const BAD_PROBE_WEIGHT: u8 = 3;
-/// Limits the evidence of a local problem, so that six good probes clear the node of blame.
+const BAD_PROBE_WEIGHT: u8 = 2;
+/// Limits the evidence of a local problem, so that four good probes clear the node of blame.
 const MAX_LOCAL_PROBLEM_SCORE: u8 = 3 * BAD_PROBE_WEIGHT;
-/// Number of refutations, without a recovery in between, that make a node unstable.
-const UNSTABLE_AFTER_REFUTATIONS: u8 = 2;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FlapDetector {
     /// Number of probes that must still be acked in time before the local node's past refutations
     /// are forgotten.
     probes_needed: u8,
-    /// Refutations since the last recovery.
-    refutations: u8,
+    has_refuted: bool,
+    is_unstable: bool,
     /// The weight of the recent bad probes, less the good ones.
     local_problem_score: u8,
 }
 
 impl FlapDetector {
     pub(crate) fn is_unstable(self) -> bool {
-        self.refutations >= UNSTABLE_AFTER_REFUTATIONS
+        self.is_unstable
     }
 
     /// Records a probe that was acked in time. Returns whether the node has just become stable
@@ -66,9 +63,12 @@ impl FlapDetector {
     pub(crate) fn record_refutation(&mut self) {
         // One bad probe is not enough, because a healing partition can cause both.
         if self.local_problem_score > BAD_PROBE_WEIGHT {
+            self.is_unstable = self.has_refuted;
             self.probes_needed = STABLE_AFTER_PROBES;
-            self.refutations = self.refutations.saturating_add(1);
         }
+        // The first refutation needs no evidence, because it usually comes before this node's own
+        // probes have had time to fail. Without bad probes, the next good one forgets it.
+        self.has_refuted = true;
     }
 }
 
@@ -100,12 +100,27 @@ mod tests {
     }
 
     #[test]
+    fn a_refutation_is_remembered_only_if_bad_probes_follow_it() {
+        for is_followed_by_good_probe in [false, true] {
+            let mut flaps = FlapDetector::default();
+            flaps.record_refutation();
+            if is_followed_by_good_probe {
+                flaps.record_good_probe();
+            }
+            flaps.record_bad_local_probe();
+            flaps.record_bad_local_probe();
+            flaps.record_refutation();
+            assert_eq!(flaps.is_unstable(), !is_followed_by_good_probe);
+        }
+    }
+
+    #[test]
     fn bad_probes_and_stalls_delay_the_recovery() {
         let mut flaps = unstable();
         assert_eq!(probes_until_stable(flaps), Some(STABLE_AFTER_PROBES));
         (0..50).for_each(|_| assert!(!flaps.record_good_probe()));
         flaps.record_bad_local_probe();
-        assert_eq!(probes_until_stable(flaps), Some(13));
+        assert_eq!(probes_until_stable(flaps), Some(12));
         flaps.record_long_stall();
         assert_eq!(probes_until_stable(flaps), Some(STABLE_AFTER_PROBES));
     }

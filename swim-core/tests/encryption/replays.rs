@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use swim_protocol::error::PacketError;
-use swim_protocol::{Config, Status};
+use swim_protocol::wire::Message;
+use swim_protocol::{Config, Event, Status};
 
-use crate::harness::{Sent, TestNode, World, id, key};
+use crate::harness::{OUTSIDER, Sent, TestNode, World, id, key};
 
 /// Tombstones must outlast the replay window.
 #[test]
@@ -43,6 +44,50 @@ fn a_replayed_packet_does_not_revive_a_dead_member() {
         let _ = world.inject(1, 4, &sent.bytes);
     }
     assert_eq!(world.nodes[&1].live_count(), 3, "it has died");
+}
+
+/// The refutation that causes a death notice and the notice itself are both replayed, to every
+/// member and to the successor of the revived process.
+#[test]
+fn a_replayed_death_notice_reports_no_death() {
+    let mut world = World::encrypted(3);
+    let paused = world.nodes.remove(&3).unwrap();
+    world.run(20);
+    world.clear_traffic();
+    world.nodes.insert(3, paused);
+    world.run(10);
+    world.expect_all_alive();
+    assert_eq!(own_deaths(&world), [3]);
+    let recorded = world.recorded.clone();
+    assert!(recorded.iter().any(states_a_death));
+
+    for is_restarted in [false, true] {
+        if is_restarted {
+            world.start_in_epoch(3, 3, 1);
+            world.join(3, 1);
+            world.run(5);
+        }
+        world.clear_traffic();
+        for (sent, to) in recorded.iter().flat_map(|sent| (1..=3).map(move |to| (sent, to))) {
+            let _ = world.inject(to, sent.from, &sent.bytes);
+            let _ = world.inject(to, OUTSIDER, &sent.bytes);
+        }
+        world.run(5);
+        world.expect_all_alive();
+        assert_eq!(own_deaths(&world), [], "restarted: {is_restarted}");
+        assert!(!world.recorded.iter().any(states_a_death), "a replay has caused a notice");
+    }
+}
+
+/// Returns the members that have reported their own death.
+fn own_deaths(world: &World) -> Vec<u16> {
+    let deaths = world.events.iter().filter(|it| matches!(it.1, Event::DeclaredDead { .. }));
+    deaths.map(|(member, _)| *member).collect()
+}
+
+fn states_a_death(sent: &Sent) -> bool {
+    let Some(Message::Ping(ping)) = sent.message() else { return false };
+    ping.known_state.is_some_and(|state| state.status == Status::Dead)
 }
 
 /// The replayed records have the node's own ID and generation, but a different address.
