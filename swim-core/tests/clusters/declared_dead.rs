@@ -65,6 +65,45 @@ fn a_partitioned_member_learns_that_it_was_declared_dead() -> Outcome {
     })
 }
 
+/// Waking raises the incarnation, so no record of the death is left to refute.
+#[test]
+fn a_member_that_oversleeps_learns_of_its_death_after_a_removal_or_the_tombstone() -> Outcome {
+    let name = "a_member_that_oversleeps_learns_of_its_death_after_a_removal_or_the_tombstone";
+    for (is_removed, absence) in [(true, SECOND * 60), (false, SECOND * 700)] {
+        let mut cluster = Cluster::new(Scenario::new(name, 1, storage::server(64, 0)));
+        cluster.add_nodes(3);
+        cluster.join_all(0);
+        cluster.run_for(SECOND * 20)?;
+        assert!(cluster.sleep(VICTIM, SECOND * 10));
+        cluster.run_for(SECOND * 2)?;
+        cluster.power_off(VICTIM, cluster.now().saturating_add(absence));
+        cluster.run_for(OUTAGE)?;
+        if is_removed {
+            let victim = cluster.id(VICTIM);
+            cluster.with_node(0, |node, now| node.remove(victim, now).unwrap());
+        }
+        cluster.run_for(absence)?;
+        cluster.expect("all see all again", cluster.all_tables_complete())?;
+        cluster.expect("it learns of its death", reports_of(&cluster, VICTIM) == 1)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_member_that_leaves_and_rejoins_reports_no_death() -> Outcome {
+    let name = "a_member_that_leaves_and_rejoins_reports_no_death";
+    let mut cluster = Cluster::new(Scenario::new(name, 1, storage::server(64, 0)));
+    cluster.add_nodes(3);
+    cluster.join_all(0);
+    cluster.run_for(SECOND * 20)?;
+    cluster.leave(VICTIM);
+    cluster.run_for(OUTAGE)?;
+    cluster.rejoin(VICTIM);
+    cluster.run_for(OUTAGE)?;
+    cluster.expect("all see all again", cluster.all_tables_complete())?;
+    cluster.expect("it reports no death", reports_of(&cluster, VICTIM) == 0)
+}
+
 /// Most members hear of their death only as a suspicion, from their own side.
 #[test]
 fn both_sides_of_a_partition_learn_that_they_were_declared_dead() -> Outcome {

@@ -146,6 +146,7 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
         ("probe_interval", longer, base.with_probe_interval(hour + tick)),
         ("probe_timeout", timeout, base.with_probe_timeout(Duration::ZERO)),
         ("probe_timeout", timeout, base.with_probe_timeout(base.probe_interval)),
+        ("indirect_probes", less, base.with_indirect_probes(0)),
         ("indirect_probes", more, base.with_indirect_probes(5)),
         ("retransmit_multiplier", less, base.with_retransmit_multiplier(0)),
         ("retransmit_multiplier", more, base.with_retransmit_multiplier(21)),

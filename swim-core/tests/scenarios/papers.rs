@@ -72,7 +72,7 @@ fn timeout_after(rtt: u64) -> u128 {
 /// Deviation: a probe has three such stages, each with another direct ping and k new relays.
 #[test]
 fn a_missing_ack_causes_ping_requests_to_k_members() {
-    for k in [0, 1, 3, 4] {
+    for k in [1, 3, 4] {
         let mut world = alone_with(exact().with_indirect_probes(k), &others(12));
         let ping = next_probe(&mut world);
         world.run(199);
