@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
 # Fuzzes each target for SECONDS, starting from the checked-in corpus, which is not modified. Prints
-# the executions, covered edges (cov), features (ft) and findings of each target. Fails if there is
-# a finding, or if a target was not fuzzed: it executed nothing, covered nothing, or exited with an
-# error.
+# the new inputs, covered edges (cov), features (ft) and findings of each target. Fails if there is
+# a finding, or if a target tried no new input, because loading its corpus used up the time.
 #
 #     fuzz/run.sh SECONDS [TARGET...]
 #
@@ -40,12 +39,11 @@ main() {
     exit "$failed"
 }
 
-# Fuzzing continues after a finding, until the time limit.
 fuzz() {
     local target=$1 seconds=$2 corpus=$FUZZ_KEEP/corpus/$1 found=$FUZZ_KEEP/findings/$1 status=0
     local options=("-max_total_time=$seconds" "-timeout=$MAX_INPUT_SECONDS" -verbosity=1
         "-rss_limit_mb=$MAX_RSS_MB" "-artifact_prefix=$found/" -max_len=1024 -len_control=20
-        -print_final_stats=1 -fork=1 -ignore_crashes=1 -ignore_timeouts=1 -ignore_ooms=1)
+        -print_final_stats=1)
     mkdir -p "$corpus" "$found"
     [ ! -f "dict/$target" ] || options+=("-dict=dict/$target")
     cargo_fuzz run "$target" "$corpus" "corpus/$target" -- "${options[@]}" \
@@ -61,13 +59,14 @@ summary() {
         { for (i = 1; i < NF; i++) {
             if ($i == "cov:" && $(i + 1) > cov) cov = $(i + 1)
             if ($i == "ft:" && $(i + 1) > ft) ft = $(i + 1) } }
-        $1 ~ /^#[0-9]+:?$/ { sub("#", "", $1); if ($1 + 0 > runs) runs = $1 + 0 }
-        END { printf "%-9s %9d executions  cov %6d  ft %7d", target, runs, cov, ft
+        $2 == "INITED" { loaded = substr($1, 2) }
+        $1 == "stat::number_of_executed_units:" && loaded { runs = $2 - loaded }
+        END { printf "%-9s %9d new inputs  cov %6d  ft %7d", target, runs, cov, ft
               printf "  findings %d", count
               if (count) printf ", kept in %s", found
               if (status) printf ", exited with status %d", status
               print ""
-              exit (count || status || !runs || !cov) }' "$FUZZ_KEEP/$target.log"
+              exit (count || status || runs <= 0 || !cov) }' "$FUZZ_KEEP/$target.log"
 }
 
 main "$@"
