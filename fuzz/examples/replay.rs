@@ -4,7 +4,7 @@
 use std::error::Error;
 use std::{env, fs};
 
-use swim_sim::fuzz_targets::TARGETS;
+use swim_fuzz_harness::TARGETS;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = env::args().skip(1);

@@ -9,7 +9,6 @@ mod attacks;
 mod churn;
 mod commands;
 mod constrained_paths;
-mod corpus;
 mod decisions;
 mod declared_dead;
 mod detection;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing, NonceParams};
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
-use swim_sim::fuzz_targets::FuzzInput;
+use swim_fuzz_harness::FuzzInput;
 use swim_views::{
     BootstrapMode, CAPABILITY, Candidacy, FRAME_KIND, MAX_SEATS, RestoreOutcome, View, Views,
     ViewsConfig,

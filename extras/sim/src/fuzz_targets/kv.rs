@@ -7,7 +7,7 @@ use swim_messages::{HeapMemory, LayerKind, Messages, MessagesConfig};
 use swim_protocol::layer::MIN_LAYER_KIND;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
-use swim_sim::fuzz_targets::FuzzInput;
+use swim_fuzz_harness::FuzzInput;
 use swim_state::{
     EntryUpdate, KvStore, Replica, ReplicaConfig, ReplicaEvent, Version, WriteId, encode_record,
 };

@@ -9,7 +9,7 @@ use swim_messages::{
 };
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
-use swim_sim::fuzz_targets::FuzzInput;
+use swim_fuzz_harness::FuzzInput;
 
 const MEMBERS: usize = 4;
 /// A datagram that is delayed for longer than this is dropped.

@@ -1,4 +1,4 @@
-//! The fuzz targets of the layers, in the style of [`swim_sim::fuzz_targets`]. The binaries in
+//! The fuzz targets of the layers, in the style of [`swim_fuzz_harness`]. The binaries in
 //! `extras/fuzz` call them, and tests use them to replay the corpus.
 
 mod consistent_views;
@@ -6,12 +6,13 @@ mod kv;
 mod messages;
 mod replay_attacks;
 
-use swim_sim::fuzz_targets::FuzzTarget;
+use swim_fuzz_harness::FuzzTarget;
 
 pub use consistent_views::fuzz_consistent_views;
 pub use kv::fuzz_kv_store;
 pub use messages::fuzz_messaging;
 pub use replay_attacks::fuzz_replay_attacks;
+pub use swim_fuzz_harness::replay_corpus;
 
 /// All fuzz targets of the layers.
 pub const TARGETS: &[FuzzTarget] = &[

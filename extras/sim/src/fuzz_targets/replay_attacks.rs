@@ -6,11 +6,11 @@ use swim_messages::{CAPABILITY, Event, HeapMemory, Messages, MessagesConfig, Pay
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Instant, Node, NodeId};
-use swim_sim::fuzz_targets::{MessageCarrier, fuzz_replay_attacks_on};
+use swim_fuzz_harness::{MessageCarrier, fuzz_replay_attacks_on};
 
 const DIRECT_MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs [`swim_sim::fuzz_targets::fuzz_replay_attacks`] with the messaging layer.
+/// Runs [`swim_fuzz_harness::fuzz_replay_attacks`] with the messaging layer.
 ///
 /// # Panics
 ///

@@ -4,10 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use proptest::prelude::*;
-use swim_extras_sim::fuzz_targets::{self, TARGETS};
+use swim_extras_sim::fuzz_targets::{self, TARGETS, replay_corpus};
 use swim_test_support::random_cases;
-
-use crate::support::corpus::replay;
 
 const FUZZ_DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fuzz");
 const FAILURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../proptest-regressions/programs.txt");
@@ -15,7 +13,7 @@ const FAILURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../proptest-regress
 #[test]
 fn the_fuzz_corpus_passes_for_all_layers() {
     for target in TARGETS {
-        replay(Path::new(FUZZ_DIRECTORY), target.name, target.run);
+        replay_corpus(Path::new(FUZZ_DIRECTORY), target.name, target.run);
     }
 }
 

@@ -3,14 +3,13 @@
 use core::ops::Range;
 use core::time::Duration;
 
-use crate::{Cluster, ClusterAction, Failure, Link, Scenario};
 use swim_protocol::encryption::{EncryptionMode, KeyRing};
 use swim_protocol::{Config, Stats};
+use swim_sim::{Cluster, ClusterAction, Failure, GUARANTEE_COUNT, Link, Scenario};
 
 use super::key_fixtures::test_key;
 use super::{Depth, FuzzInput};
-use crate::liveness_checks::GUARANTEE_COUNT;
-use crate::storage::{self, SimStorage};
+use swim_sim::storage::{self, SimStorage};
 
 /// Maximum number of actions in a schedule. The rest of the input is ignored.
 const MAX_ACTIONS: usize = 48;

@@ -15,9 +15,9 @@ use swim_protocol::{
     Accuser, Accusers, Incarnation, Label, MemberState, Node, NodeId, NodeInfo, Status,
 };
 
-use super::FuzzInput;
 use super::random_config::is_address_allowed;
 use super::recent_packets::RecentPackets;
+use crate::FuzzInput;
 
 /// A packet length that exceeds the datagram limit of every preset. Frames that do not fit are
 /// omitted.

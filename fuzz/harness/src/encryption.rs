@@ -12,7 +12,7 @@ use swim_protocol::{Incarnation, Instant, Label, NodeId};
 
 use super::FuzzInput;
 use super::key_fixtures::{KEY_COUNT, test_key};
-use crate::cluster_key_cipher::encrypt_to_vec as encrypted_by;
+use crate::key_fixtures::encrypt_to_vec as encrypted_by;
 
 /// Maximum number of steps in one run. The rest of the input is ignored.
 const MAX_STEPS: usize = 64;

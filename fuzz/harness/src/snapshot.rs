@@ -3,7 +3,6 @@
 use core::net::SocketAddr;
 use std::collections::BTreeSet;
 
-use crate::snapshot::decode_records;
 use swim_protocol::driver::{MAX_SNAPSHOT_RECORD_LEN, SavedPeers, SnapshotRecord};
 use swim_protocol::storage::Growable;
 use swim_protocol::storage::MAX_LOST_PEERS;
@@ -23,10 +22,11 @@ pub fn fuzz_snapshot_restore(bytes: &[u8]) {
     check_restart_from_snapshot(bytes, 1u16);
 }
 
-fn check_restart_from_snapshot<A: Address>(bytes: &[u8], address: A) {
+fn check_restart_from_snapshot<A: Address>(mut bytes: &[u8], address: A) {
     let (mut identity, now) = (Identity::new(NodeId::new(1), address), Instant::ZERO);
     let mut members = Vec::new();
-    for record in decode_records::<A>(bytes) {
+    while let Ok((record, rest)) = postcard::take_from_bytes::<SnapshotRecord<A>>(bytes) {
+        bytes = rest;
         check_round_trip(record);
         match record {
             SnapshotRecord::Local { id, incarnation } => {

@@ -5,34 +5,26 @@
 //! valid, and inserting or removing a byte has little effect on how the rest is interpreted. The
 //! invariants are checked after each step, and a violation panics so that the fuzzer detects it.
 
-// Fuzz targets report failures by panicking, as tests do.
-#![allow(clippy::expect_used, clippy::panic)]
-
+#[cfg(feature = "simulator")]
+mod cluster;
+mod corpus;
 mod encryption;
-mod fault_schedule;
-mod honest_peer;
 mod input_reader;
 mod key_fixtures;
-mod node_invariant_checker;
-mod packet_generator;
+mod node;
 mod parsers;
-mod phi_monitor_checker;
-mod random_config;
-mod recent_packets;
 mod replay_attacks;
 mod replay_probe;
-mod reply_invariants;
-mod single_node;
 mod snapshot;
 
+#[cfg(feature = "simulator")]
+pub use cluster::{describe_cluster_input, fuzz_cluster, fuzz_cluster_with_stats, search_cluster};
+pub use corpus::replay_corpus;
 pub use encryption::fuzz_encryption;
-pub use fault_schedule::{
-    describe_cluster_input, fuzz_cluster, fuzz_cluster_with_stats, search_cluster,
-};
 pub use input_reader::FuzzInput;
+pub use node::{describe_node_input, fuzz_node, fuzz_node_with_stats, search_node};
 pub use parsers::fuzz_parsers;
 pub use replay_attacks::{MessageCarrier, fuzz_replay_attacks, fuzz_replay_attacks_on};
-pub use single_node::{describe_node_input, fuzz_node, fuzz_node_with_stats, search_node};
 pub use snapshot::fuzz_snapshot_restore;
 
 /// How much work a target spends on one input.
@@ -63,6 +55,7 @@ pub struct FuzzTarget {
 pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget { name: "decode", run: fuzz_parsers },
     FuzzTarget { name: "node", run: fuzz_node },
+    #[cfg(feature = "simulator")]
     FuzzTarget { name: "cluster", run: fuzz_cluster },
     FuzzTarget { name: "encrypted", run: fuzz_encryption },
     FuzzTarget { name: "replay_attacks", run: fuzz_replay_attacks },

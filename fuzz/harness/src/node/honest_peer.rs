@@ -6,7 +6,7 @@ use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 
-use super::key_fixtures::enable_encryption;
+use crate::key_fixtures::enable_encryption;
 
 /// The size of a send buffer, which exceeds the datagram limit of every preset.
 pub(super) const BUFFER_LEN: usize = 2_048;

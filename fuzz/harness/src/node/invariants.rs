@@ -2,21 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use crate::EventImpliedState;
-use crate::oracle::{LastObservedRow, check_no_regression, check_table_counts};
+use super::events::EventImpliedState;
 use swim_protocol::driver::SnapshotRecord;
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::Packet;
 use swim_protocol::{Event, Incarnation, Lifecycle, Member, Node, NodeId, Status, Transmit};
 
-use super::parsers::canonical_encoding;
 use super::random_config::is_address_allowed;
-use super::snapshot::check_round_trip;
+use crate::parsers::canonical_encoding;
+use crate::snapshot::check_round_trip;
 
 /// Checks a node's invariants after each input.
 #[derive(Debug, Default)]
 pub(super) struct InvariantChecker {
-    rows: BTreeMap<NodeId, LastObservedRow>,
+    rows: BTreeMap<NodeId, (Incarnation, Option<Status>)>,
     reported: BTreeMap<NodeId, EventImpliedState>,
     /// A mirror of the member table without the local node, updated from `poll_change` as an
     /// application would do.
@@ -138,8 +137,9 @@ impl InvariantChecker {
         let mut ids: Vec<_> = node.members().map(|member| member.id).collect();
         // A leaving node still counts itself.
         let live = node.members().filter(|row| row.status.is_live() || row.id == node.id());
-        let sound = check_table_counts(ids.len(), max_rows, live.count(), node.live_count());
-        sound.unwrap_or_else(|violation| panic!("{violation}"));
+        let rows = ids.len();
+        assert!(rows <= max_rows, "the table has {rows} rows, but its capacity is {max_rows}");
+        assert_eq!(live.count(), node.live_count());
         for member in node.members() {
             assert_eq!(node.member(member.id), Some(member));
         }
@@ -154,10 +154,10 @@ impl InvariantChecker {
     /// Checks that a row does not regress to an older state while it is in the table.
     fn check_row_monotonic<S: Storage>(&mut self, node: &Node<u16, S>, member: Member<'_, u16>) {
         let status = node.gossiped_status(member.id);
-        let known = LastObservedRow { incarnation: member.incarnation, status };
+        let known = (member.incarnation, status);
         if let Some(before) = self.rows.insert(member.id, known) {
-            let outcome = check_no_regression(member.id, before, known);
-            outcome.unwrap_or_else(|violation| panic!("{violation}"));
+            let is_presumed_dead = status.is_none() && before.0 == known.0;
+            assert!(before <= known || is_presumed_dead, "{member:?} was {before:?}");
         }
     }
 

@@ -7,7 +7,7 @@ use swim_protocol::wire::{
     IdQuery, Join, Message, Packet, Ping, PingRequest, Pull, SortKeyRange, Sync, SyncRangeEntry,
 };
 
-use super::reply_invariants::reply_cookie;
+use super::replies::reply_cookie;
 
 /// Maximum number of stored items of each kind. The oldest items are dropped first.
 const MAX_KEPT: usize = 16;

@@ -1,5 +1,14 @@
 //! Fuzzes a single node with arbitrary packets, timeouts and commands.
 
+mod events;
+mod honest_peer;
+mod invariants;
+mod packet_generator;
+mod phi;
+mod random_config;
+mod recent_packets;
+mod replies;
+
 use core::cell::RefCell;
 use core::fmt::{self, Write};
 use core::time::Duration;
@@ -9,21 +18,20 @@ use swim_protocol::driver::{AddressPredicate, Decision, SavedPeers};
 use swim_protocol::encryption::{ENCRYPTION_OVERHEAD, EncryptionMode, MAX_KEYS};
 use swim_protocol::error::PacketError;
 use swim_protocol::internals::PacketCrypto;
-use swim_protocol::storage::{Fixed, Storage};
+use swim_protocol::storage::{EmbeddedLimits, Fixed, Growable, Storage, WithLimits};
 use swim_protocol::wire::{Message, Packet};
 use swim_protocol::{Event, Identity, Instant, Lifecycle, Node, NodeId, Stats, Status, Transmit};
 
-use super::honest_peer::{BUFFER_LEN, HonestPeer};
-use super::key_fixtures::{enable_encryption, insider_crypto, test_key};
-use super::node_invariant_checker::InvariantChecker;
-use super::packet_generator::PacketGenerator;
-use super::phi_monitor_checker::PhiMonitorChecker;
-use super::random_config::{is_address_allowed, random_config, random_encryption_mode};
-use super::recent_packets::RecentPackets;
-use super::reply_invariants::{InboundPacket, MAX_AMPLIFICATION, RequestTracker};
-use super::{Depth, FuzzInput};
-use crate::cluster_key_cipher::encrypt_to_vec;
-use crate::storage;
+use self::honest_peer::{BUFFER_LEN, HonestPeer};
+use self::invariants::InvariantChecker;
+use self::packet_generator::PacketGenerator;
+use self::phi::PhiMonitorChecker;
+use self::random_config::{is_address_allowed, random_config, random_encryption_mode};
+use self::recent_packets::RecentPackets;
+use self::replies::{InboundPacket, MAX_AMPLIFICATION, RequestTracker};
+use crate::key_fixtures::encrypt_to_vec;
+use crate::key_fixtures::{enable_encryption, insider_crypto, test_key};
+use crate::{Depth, FuzzInput};
 
 /// Maximum number of steps in one run. The rest of the input is ignored.
 const MAX_STEPS: usize = 256;
@@ -55,50 +63,46 @@ const VICTIM: u16 = 1_000;
 /// # Panics
 ///
 /// Panics if an invariant is violated.
-// Inlining moves the two `Node` instantiations that only this function uses into the calling crate.
-// Test crates are built without optimization, so the instantiations compile faster there.
-#[inline]
 pub fn fuzz_node(bytes: &[u8]) {
     fuzz_node_with_stats(bytes);
 }
 
 /// Like [`fuzz_node`], but returns the node's counters, which show which protocol rules were
 /// exercised.
-#[inline]
 pub fn fuzz_node_with_stats(bytes: &[u8]) -> Stats {
     run_input(bytes, Depth::Replay, None)
 }
 
 /// Like [`fuzz_node`], but fast enough for a fuzzer's search.
-#[inline]
 pub fn search_node(bytes: &[u8]) {
     run_input(bytes, Depth::Search, None);
 }
 
 /// Runs an input, and returns what the node receives and emits, up to the first violation.
-#[inline]
 pub fn describe_node_input(bytes: &[u8]) -> String {
     let log = RefCell::new(String::new());
     let outcome = catch_unwind(AssertUnwindSafe(|| run_input(bytes, Depth::Replay, Some(&log))));
     log.take() + if outcome.is_err() { "an invariant is violated here" } else { "" }
 }
 
-#[inline]
 fn run_input(bytes: &[u8], depth: Depth, log: Option<&RefCell<String>>) -> Stats {
     let options = Options { depth, log, records_outputs: false };
     let mut bytes = FuzzInput::new(bytes);
-    let storage = match bytes.read_below(4) {
-        0 => storage::server(16, 32),
-        1 => storage::server(200, 8),
-        2 => storage::embedded(1, 0),
+    match bytes.read_below(4) {
+        0 => run(Growable::new(16, 32), bytes, options).0,
+        1 => run(Growable::new(200, 8), bytes, options).0,
+        2 => run(embedded(1, 0), bytes, options).0,
         _ => {
             let options = Options { records_outputs: true, ..options };
-            let growable = run(storage::embedded(8, 16), bytes, options);
+            let growable = run(embedded(8, 16), bytes, options);
             assert_eq!(run(Fixed::<8, 16>::new(), bytes, options), growable);
-            return growable.0;
+            growable.0
         }
-    };
-    run(storage, bytes, options).0
+    }
+}
+
+fn embedded(max_members: usize, max_metadata_len: usize) -> WithLimits<Growable, EmbeddedLimits> {
+    WithLimits::new(Growable::new(max_members, max_metadata_len), EmbeddedLimits)
 }
 
 #[derive(Clone, Copy)]

@@ -7,7 +7,7 @@ use swim_protocol::storage::Storage;
 use swim_protocol::wire::{Message, Packet};
 use swim_protocol::{AcceptedPacket, Instant, Lifecycle, Node, NodeId};
 
-use super::reply_invariants::RequestTracker;
+use super::replies::RequestTracker;
 
 /// The most recently started φ-accrual monitor, if any, wrapped with invariant checks.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use core::time::Duration;
 use swim_protocol::Config;
 use swim_protocol::encryption::EncryptionMode;
 
-use super::FuzzInput;
+use crate::FuzzInput;
 
 /// Picks an encryption mode. Half of all inputs select no encryption.
 pub fn random_encryption_mode(bytes: &mut FuzzInput<'_>) -> Option<EncryptionMode> {

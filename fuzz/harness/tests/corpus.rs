@@ -6,11 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
+use swim_fuzz_harness::{TARGETS, replay_corpus};
 use swim_protocol::Stats;
-use swim_sim::fuzz_targets::{self, TARGETS};
 use swim_test_support::random_cases;
-
-use crate::support::corpus::replay;
 
 /// Counters that no input to the `node` and `cluster` fuzz targets can increment.
 const UNREACHABLE_COUNTERS: [&str; 1] = [
@@ -23,9 +21,10 @@ const UNREACHABLE_COUNTERS: [&str; 1] = [
 /// protocol rule has no input yet. In both cases a counter stays at zero.
 #[test]
 fn the_fuzz_corpus_passes_and_increments_every_node_counter() {
-    let mut stats = replay(&fuzz_directory(), "node", fuzz_targets::fuzz_node_with_stats);
+    let mut stats =
+        replay_corpus(&fuzz_directory(), "node", swim_fuzz_harness::fuzz_node_with_stats);
     stats.extend(
-        replay(&fuzz_directory(), "cluster", fuzz_targets::fuzz_cluster_with_stats)
+        replay_corpus(&fuzz_directory(), "cluster", swim_fuzz_harness::fuzz_cluster_with_stats)
             .into_iter()
             .flatten(),
     );
@@ -39,7 +38,7 @@ fn the_fuzz_corpus_passes_and_increments_every_node_counter() {
 #[test]
 fn the_fuzz_corpus_passes_for_all_other_targets() {
     for target in TARGETS.iter().filter(|target| !["node", "cluster"].contains(&target.name)) {
-        replay(&fuzz_directory(), target.name, target.run);
+        replay_corpus(&fuzz_directory(), target.name, target.run);
     }
 }
 
@@ -62,7 +61,7 @@ proptest! {
     fn a_node_keeps_its_invariants_for_any_input(
         program in prop::collection::vec(any::<u8>(), 0..1_000),
     ) {
-        fuzz_targets::fuzz_node(&program);
+        swim_fuzz_harness::fuzz_node(&program);
     }
 
     #[test]
@@ -75,5 +74,5 @@ proptest! {
 }
 
 fn fuzz_directory() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }

@@ -5,7 +5,7 @@ use std::panic::catch_unwind;
 use std::path::Path;
 
 /// Runs every file in the corpus of `target`.
-pub fn replay<T>(fuzz_directory: &Path, target: &str, run: fn(&[u8]) -> T) -> Vec<T> {
+pub fn replay_corpus<T>(fuzz_directory: &Path, target: &str, run: fn(&[u8]) -> T) -> Vec<T> {
     let directory = fuzz_directory.join("corpus").join(target);
     let entries = fs::read_dir(&directory).unwrap_or_else(|error| panic!("{directory:?}: {error}"));
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();

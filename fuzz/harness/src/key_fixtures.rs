@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing, MAX_KEYS, NonceParams};
 use swim_protocol::internals::PacketCrypto;
 use swim_protocol::storage::Storage;
+use swim_protocol::wire::ENCRYPTION_OVERHEAD;
 use swim_protocol::{Instant, Node, NodeId};
 
 /// The number of distinct keys. The fuzzer's input selects them by index.
@@ -37,6 +38,19 @@ pub(super) fn insider_crypto(now: Instant) -> PacketCrypto {
     (1..MAX_KEYS).for_each(|index| keys.add(test_key(index)).expect("the key ring is not full"));
     packet_crypto.set_keys(keys, EncryptionMode::Send, nonces, now);
     packet_crypto
+}
+
+/// Encrypts `packet`. Returns `None` if the packet is too short.
+pub(super) fn encrypt_to_vec(
+    packet_crypto: &mut PacketCrypto,
+    packet: &[u8],
+    now: Instant,
+) -> Option<Vec<u8>> {
+    let mut buffer = vec![0; packet.len() + ENCRYPTION_OVERHEAD];
+    packet_crypto.plaintext_buffer(&mut buffer)?[..packet.len()].copy_from_slice(packet);
+    let len = packet_crypto.encrypt(&mut buffer, packet.len(), None, now)?;
+    buffer.truncate(len);
+    Some(buffer)
 }
 
 /// Returns the nonce parameters of a process whose clock is correct.
