@@ -18,7 +18,7 @@ mod replay_probe;
 mod snapshot;
 
 #[cfg(feature = "simulator")]
-pub use cluster::{describe_cluster_input, fuzz_cluster, fuzz_cluster_with_stats, search_cluster};
+pub use cluster::{fuzz_cluster, fuzz_cluster_with_stats};
 pub use corpus::replay_corpus;
 pub use encryption::fuzz_encryption;
 pub use input_reader::FuzzInput;

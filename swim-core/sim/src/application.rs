@@ -132,6 +132,7 @@ impl Cluster {
 
     /// Like [`with_layer`](Self::with_layer), but also runs the timers of the node and its layer
     /// before it polls their output.
+    #[doc(hidden)]
     pub fn with_layer_and_timers<L: SimLayer, R>(
         &mut self,
         node: usize,
@@ -149,18 +150,21 @@ impl Cluster {
     /// # Panics
     ///
     /// Panics if a node has already been added.
+    #[doc(hidden)]
     pub fn set_application(&mut self, application: impl Application) {
         assert!(self.is_empty(), "set the layer or application before adding nodes");
         self.application = Box::new(application);
     }
 
     /// Returns the application.
+    #[doc(hidden)]
     pub fn application<A: Application>(&self) -> &A {
         let application: &dyn Any = self.application.as_ref();
         application.downcast_ref().expect(WRONG_APPLICATION_TYPE)
     }
 
     /// Runs `change` with the application and the host of `node`, whose process may be down.
+    #[doc(hidden)]
     pub fn with_application<A: Application, R>(
         &mut self,
         node: usize,

@@ -6,10 +6,12 @@ use core::time::Duration;
 use swim_protocol::driver::SnapshotRecord;
 
 use super::cluster::Cluster;
+use super::failure::Failure;
 use super::link::Link;
 use super::list_oracle::RECOVERY_TIME;
+use super::name::Name;
 use super::overlay_graph::OverlayGraph;
-use super::run_report::Failure;
+use super::rule;
 
 /// Maximum time from the last fault until all member tables are equal.
 pub const MAX_CONVERGENCE_TIME: Duration = Duration::from_secs(120);
@@ -19,7 +21,7 @@ const MAX_RESUME_TIME: Duration = Duration::from_secs(3_600);
 /// Maximum time that a packet delayed by a fault takes to arrive.
 const MAX_PACKET_DELAY: Duration = Duration::from_secs(1);
 /// How often cluster-wide conditions are checked.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Cluster {
     /// Runs until the nodes that are joining have formed a cluster, and every promise about their
@@ -29,7 +31,9 @@ impl Cluster {
     ///
     /// Returns a [`Failure`] if that takes too long or an invariant is violated.
     pub fn run_until_formed(&mut self) -> Result<(), Failure> {
+        let outer_rule = self.checked_rule.replace(rule::TABLES_CONVERGE);
         self.expect_within(MAX_CONVERGENCE_TIME, "the cluster forms", Self::all_tables_agree)?;
+        self.checked_rule = outer_rule;
         self.run_for(RECOVERY_TIME)
     }
 
@@ -42,9 +46,10 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Returns a [`Failure`] if the tables still differ after [`MAX_CONVERGENCE_TIME`] or if an
+    /// Returns a [`Failure`] if the tables still differ after 120 s or if an
     /// invariant is violated. Both cases indicate a bug in the protocol core.
     pub fn heal_and_converge(&mut self) -> Result<(), Failure> {
+        let outer_rule = self.checked_rule.replace(rule::TABLES_CONVERGE);
         self.clear_all_faults()?;
         if self.scenario.false_deaths_forbidden {
             self.oracle.forbid_new_false_deaths();
@@ -53,9 +58,10 @@ impl Cluster {
         while !self.all_tables_agree() || !self.is_connected() {
             self.join_disconnected_groups();
             let is_in_time = self.now.saturating_duration_since(start) < MAX_CONVERGENCE_TIME;
-            self.expect("convergence: all member tables are equal in time", is_in_time)?;
+            self.expect("all member tables are equal in time", is_in_time)?;
             self.run_for(POLL_INTERVAL)?;
         }
+        self.checked_rule = outer_rule;
         Ok(())
     }
 
@@ -85,7 +91,9 @@ impl Cluster {
             == self.live_nodes().count()
     }
 
-    fn clear_all_faults(&mut self) -> Result<(), Failure> {
+    /// Ends all faults, and runs until no node is frozen or asleep.
+    pub(super) fn clear_all_faults(&mut self) -> Result<(), Failure> {
+        self.narrate("all faults end".to_owned());
         self.network.heal_partitions();
         self.network.link = Link::lan();
         self.packet_delays = None;
@@ -105,6 +113,7 @@ impl Cluster {
     fn join_disconnected_groups(&mut self) {
         let first = self.live_nodes().next().expect("a member is running");
         if let Some(&node) = self.unreached_from(first).first() {
+            self.narrate(format!("an operator lets {} join through {}", Name(node), Name(first)));
             self.join(node, first);
         }
     }

@@ -6,6 +6,7 @@ use std::collections::{BinaryHeap, HashMap};
 use swim_protocol::Instant;
 
 use super::cluster::Cluster;
+use super::failure::PacketSummary;
 use super::scenario::{SimAddress, address};
 
 /// Code that an application has [scheduled](super::Host::schedule).
@@ -47,6 +48,7 @@ pub(super) struct InFlightPacket {
     pub to: SimAddress,
     /// Whether this is an ICMP "port unreachable" error on its way back to the original sender.
     pub port_unreachable: bool,
+    pub summary: PacketSummary,
     pub bytes: Vec<u8>,
 }
 
@@ -117,6 +119,12 @@ impl EventQueue {
         let packet = &mut self.packets[id.index()];
         core::mem::swap(&mut packet.from, &mut packet.to);
         packet.port_unreachable = true;
+        packet.summary = PacketSummary::PORT_UNREACHABLE;
+    }
+
+    /// Says what a packet contains, so that its receiver can log it without decrypting it.
+    pub fn set_summary(&mut self, id: PacketId, summary: PacketSummary) {
+        self.packets[id.index()].summary = summary;
     }
 
     /// Removes and returns the next event, unless it is scheduled after `limit`.
@@ -142,12 +150,14 @@ impl EventQueue {
     fn allocate_slot(&mut self) -> PacketId {
         let Some(id) = self.free_slots.pop() else {
             let (from, to) = (address(0), address(0));
-            let packet = InFlightPacket { from, to, port_unreachable: false, bytes: Vec::new() };
+            let (summary, bytes) = (PacketSummary::UNKNOWN, Vec::new());
+            let packet = InFlightPacket { from, to, port_unreachable: false, summary, bytes };
             self.packets.push(packet);
             return PacketId(self.packets.len() as u32 - 1);
         };
         let packet = &mut self.packets[id.index()];
         packet.port_unreachable = false;
+        packet.summary = PacketSummary::UNKNOWN;
         packet.bytes.clear();
         id
     }

@@ -21,6 +21,7 @@ pub struct Link {
     /// The probability that a datagram is delivered twice, in permille.
     pub duplication_permille: u16,
     /// Additional bursty loss, if any.
+    #[doc(hidden)]
     pub burst: Option<BurstLoss>,
 }
 
@@ -51,6 +52,7 @@ impl Link {
 
     /// Returns this link with the given bursty loss.
     #[must_use]
+    #[doc(hidden)]
     pub const fn with_burst_loss(self, burst: BurstLoss) -> Self {
         Self { burst: Some(burst), ..self }
     }

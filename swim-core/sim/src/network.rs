@@ -61,6 +61,7 @@ pub struct Network {
     pub link: Link,
     /// The probability, in permille, that a packet is delivered a second time up to ten seconds
     /// late.
+    #[doc(hidden)]
     pub late_duplicates_permille: u16,
     links: BTreeMap<(usize, usize), Link>,
     /// The node that is far from all others, and the latency that this adds in each direction.
@@ -112,12 +113,14 @@ impl Network {
     }
 
     /// Adds `rtt` to the round trips between one node and all others.
+    #[doc(hidden)]
     pub fn set_distant_node(&mut self, node: usize, rtt: Duration) {
         self.distant = Some((node, rtt / 2));
     }
 
     /// Removes all overrides made with [`set_link`](Self::set_link) and
     /// [`set_distant_node`](Self::set_distant_node).
+    #[doc(hidden)]
     pub fn clear_link_overrides(&mut self) {
         self.links.clear();
         self.distant = None;
@@ -130,34 +133,40 @@ impl Network {
 
     /// Limits the bandwidth and the receive queue length of every node. By default, both are
     /// unlimited.
+    #[doc(hidden)]
     pub fn limit_bandwidth(&mut self, limit: BandwidthLimit) {
         self.bandwidth = Some(BandwidthTracker::new(limit));
     }
 
     /// Routes all of a node's outgoing packets through an uplink of the given speed. `buffer` is
     /// the size of the uplink's buffer, expressed as transmission time.
+    #[doc(hidden)]
     pub fn limit_uplink(&mut self, node: usize, bits_per_second: u64, buffer: Duration) {
         self.uplinks.insert(node, Uplink::new(bits_per_second, buffer));
     }
 
     /// Returns a node's uplink, or `None` if the uplink is not rate-limited.
+    #[doc(hidden)]
     pub fn uplink(&self, node: usize) -> Option<&Uplink> {
         self.uplinks.get(&node)
     }
 
     /// Adds a tunnel between `nodes` and all other nodes that silently drops packets longer than
     /// `mtu`. The packet length includes 28 bytes of IP and UDP headers.
+    #[doc(hidden)]
     pub fn add_tunnel(&mut self, nodes: &[usize], mtu: usize) {
         self.tunnels.push(MtuLimitedTunnel { nodes: nodes.iter().copied().collect(), mtu });
     }
 
     /// Removes all tunnels.
+    #[doc(hidden)]
     pub fn remove_tunnels(&mut self) {
         self.tunnels.clear();
     }
 
     /// Adds `by` to the RTT between one region of a [`Wan`] and all other regions, replacing any
     /// earlier value.
+    #[doc(hidden)]
     pub fn set_extra_region_rtt(&mut self, region: usize, by: Duration) {
         if let Some(paths) = &mut self.paths {
             paths.set_extra_rtt(region, by);
@@ -166,6 +175,7 @@ impl Network {
 
     /// Returns the number of bytes sent between different regions of a [`Wan`], including lost
     /// packets.
+    #[doc(hidden)]
     pub fn bytes_between_regions(&self) -> u64 {
         self.paths.as_ref().map_or(0, |paths| paths.bytes_between_regions)
     }
@@ -232,6 +242,7 @@ impl Network {
 
     /// Returns whether packets from node `from` to node `to` are never lost at random, and take
     /// less than `max_latency`. The link may still be blocked.
+    #[doc(hidden)]
     pub fn is_reliable(&self, from: usize, to: usize, max_latency: Duration) -> bool {
         let link = self.link_between(from, to);
         link.is_lossless()

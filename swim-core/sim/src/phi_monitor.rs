@@ -43,6 +43,7 @@ impl RecordedPhiMonitor {
     }
 }
 
+#[doc(hidden)]
 impl Cluster {
     /// Makes `observer` monitor `subject` until the observer's process stops.
     ///

@@ -1,5 +1,4 @@
-//! Reporting on a simulation run: counters, a hash of all packets and events, and the command to
-//! replay a failure.
+//! Records a simulation run: counters, a hash of all packets and events, and what happened last.
 
 use core::fmt;
 use core::ops::Range;
@@ -7,17 +6,13 @@ use std::collections::VecDeque;
 
 use swim_protocol::{Event, Instant, NodeId};
 
-use super::oracle::Violation;
+use super::failure::{LoggedEvent, LoggedPacket, seconds};
 use super::scenario::SimAddress;
 
 /// Maximum number of stored events. Excess events are only counted.
 const MAX_EVENTS: usize = 1 << 20;
-/// Maximum number of recent node inputs, outputs and faults that are kept for failure reports.
-const MAX_STEPS: usize = 4_096;
-/// Maximum number of logged steps (node inputs, outputs and faults) printed in a failure report.
-/// These are the most recent steps of the failing node, or of all nodes if the failure is
-/// cluster-wide.
-const MAX_STEPS_SHOWN: usize = 40;
+/// How many of the last events are kept for a failure, and how many of the last packets.
+const MAX_LOGGED: usize = 4_096;
 
 /// An event that a node reported, with its time and origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,33 +30,6 @@ impl NodeEvent {
     pub fn is_death_of(&self, member: NodeId) -> bool {
         matches!(self.event, Event::MemberDead { id, .. } if id == member)
     }
-}
-
-/// One entry in the log of a run: an input to a node, an output from it, or a fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LoggedStep {
-    /// The process started.
-    Started,
-    /// The process and its host crashed.
-    Crashed,
-    /// The process was killed, but its host stayed up.
-    Killed,
-    /// The process froze.
-    Froze,
-    /// The process resumed after a freeze.
-    Resumed,
-    /// The application called a method on the node.
-    Command,
-    /// A packet arrived.
-    Received(SimAddress, usize),
-    /// A packet sent to this address caused a "port unreachable" error.
-    PortUnreachable(SimAddress),
-    /// A timer fired.
-    TimedOut,
-    /// A packet was sent.
-    Sent(SimAddress, usize),
-    /// An event was polled.
-    Reported(Event<SimAddress>),
 }
 
 /// Counters for an entire simulation run.
@@ -165,7 +133,7 @@ pub struct RunSummary {
 impl fmt::Display for RunSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seed, at, trace_hash, counts, false_deaths } = self;
-        write!(f, "seed {seed}, {} s, trace {trace_hash:016x}: ", format_seconds(*at))?;
+        write!(f, "seed {seed}, {} s, trace {trace_hash:016x}: ", seconds(*at))?;
         write!(f, "{} inputs, {} packets, {} B; ", counts.inputs, counts.sent, counts.bytes_sent)?;
         write!(f, "{} suspicions, {} deaths reported, ", counts.suspicions, counts.deaths)?;
         write!(f, "{false_deaths} false; {} lost, {} blocked, ", counts.lost, counts.blocked)?;
@@ -178,75 +146,42 @@ impl fmt::Display for RunSummary {
     }
 }
 
-/// A failed simulation run. Both `Display` and `Debug` print the last steps and the replay command,
-/// so a test can simply return this error.
-#[derive(Clone)]
-pub struct Failure {
-    /// The violated invariant.
-    pub violation: Violation,
-    /// The index and ID of the failing node, or `None` for a cluster-wide violation.
-    pub node: Option<(usize, NodeId)>,
-    /// The summary of the run up to the failure.
-    pub report: Box<RunSummary>,
-    test: &'static str,
-    steps: Vec<(Instant, usize, LoggedStep)>,
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { violation, node, report, test, steps } = self;
-        write!(f, "at {} s", format_seconds(report.at))?;
-        if let Some((node, id)) = node {
-            write!(f, ", node {node} (id {id})")?;
-        }
-        writeln!(f, ": {violation}")?;
-        writeln!(f, "{report}")?;
-        writeln!(f, "the last steps:")?;
-        for (at, node, step) in steps {
-            writeln!(f, "  {} s  node {node}  {step:?}", format_seconds(*at))?;
-        }
-        let seed = report.seed;
-        write!(f, "replay: SWIM_SEED={seed} cargo test {test}")
-    }
-}
-
-impl fmt::Debug for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-impl core::error::Error for Failure {}
-
-/// Returns the seeds that a test should run. The `SWIM_SEED` environment variable, such as `7` or
-/// `1..100`, overrides `default`.
+/// Returns the seeds that a test should run. The `SWIM_SEED` environment variable overrides
+/// `default` with one seed (`7`), a range (`1..100`), or a first seed and a count (`500+100`).
 pub fn test_rng_seeds(default: Range<u64>) -> Range<u64> {
     std::env::var("SWIM_SEED").ok().and_then(|text| parse_seeds(&text)).unwrap_or(default)
 }
 
 fn parse_seeds(text: &str) -> Option<Range<u64>> {
-    match text.split_once("..") {
-        Some((first, end)) => Some(first.parse().ok()?..end.parse().ok()?),
-        None => text.parse().ok().map(|seed: u64| seed..seed.saturating_add(1)),
+    if let Some((first, end)) = text.split_once("..") {
+        return Some(first.parse().ok()?..end.parse().ok()?);
     }
+    let (first, count) = text.split_once('+').unwrap_or((text, "1"));
+    let first: u64 = first.parse().ok()?;
+    Some(first..first.saturating_add(count.parse().ok()?))
 }
 
-/// Records the counters, trace hash, events and recent steps of a run.
+/// Records the counters, trace hash, events and last packets of a run.
 #[derive(Debug, Default)]
 pub(super) struct RunRecorder {
     pub counts: RunCounters,
     pub events: Vec<NodeEvent>,
     hash: TraceHasher,
-    steps: VecDeque<(Instant, usize, LoggedStep)>,
+    /// The operations and phases of the run.
+    pub story: Vec<(Instant, String)>,
+    pub last_events: VecDeque<(Instant, usize, LoggedEvent)>,
+    pub last_packets: VecDeque<(Instant, usize, LoggedPacket)>,
 }
 
 impl RunRecorder {
-    /// Stores `step` so that it can be shown if the run fails.
-    pub fn log_step(&mut self, at: Instant, node: usize, step: LoggedStep) {
-        if self.steps.len() == MAX_STEPS {
-            self.steps.pop_front();
-        }
-        self.steps.push_back((at, node, step));
+    /// Stores what has happened to the process of `node`, to show it if the run fails.
+    pub fn log_process(&mut self, at: Instant, node: usize, what: &'static str) {
+        log(&mut self.last_events, (at, node, LoggedEvent::Process(what)));
+    }
+
+    /// Stores a packet of `node`, to show it if the run fails.
+    pub fn log_packet(&mut self, at: Instant, node: usize, packet: LoggedPacket) {
+        log(&mut self.last_packets, (at, node, packet));
     }
 
     /// Records a packet sent by `node`.
@@ -257,7 +192,6 @@ impl RunRecorder {
         self.hash.write_u64(node as u64);
         self.hash.write_u64(to.ip().to_bits().into());
         self.hash.write_bytes(bytes);
-        self.log_step(at, node, LoggedStep::Sent(to, bytes.len()));
     }
 
     /// Records an event reported by `node`.
@@ -274,32 +208,19 @@ impl RunRecorder {
         } else {
             self.counts.events_dropped += 1;
         }
-        self.log_step(at, node, LoggedStep::Reported(event));
+        log(&mut self.last_events, (at, node, LoggedEvent::Reported(event)));
     }
 
     pub fn trace_hash(&self) -> u64 {
         self.hash.0
     }
-
-    pub fn build_failure(
-        &self,
-        violation: Violation,
-        node: Option<(usize, NodeId)>,
-        report: RunSummary,
-        test: &'static str,
-    ) -> Failure {
-        let concerned =
-            |step: &&(Instant, usize, LoggedStep)| node.is_none_or(|node| node.0 == step.1);
-        let steps = self.steps.iter().rev().filter(concerned).take(MAX_STEPS_SHOWN);
-        let mut steps: Vec<_> = steps.copied().collect();
-        steps.reverse();
-        Failure { violation, node, report: Box::new(report), test, steps }
-    }
 }
 
-fn format_seconds(at: Instant) -> impl fmt::Display {
-    let micros = at.as_micros();
-    std::format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000)
+fn log<T>(last: &mut VecDeque<T>, entry: T) {
+    if last.len() == MAX_LOGGED {
+        last.pop_front();
+    }
+    last.push_back(entry);
 }
 
 /// An FNV-1a hash over 64-bit words, with a rotation that mixes in the upper bits.
@@ -357,42 +278,7 @@ mod tests {
     fn seeds_are_given_as_one_or_as_a_range() {
         assert_eq!(parse_seeds("7"), Some(7..8));
         assert_eq!(parse_seeds("1..100"), Some(1..100));
+        assert_eq!(parse_seeds("0500+100"), Some(500..600));
         assert_eq!(["", "x", "1..", "..2"].map(parse_seeds), [None, None, None, None]);
-    }
-
-    #[test]
-    fn a_failure_has_the_seed_the_time_and_the_replay_command() {
-        let mut recorder = RunRecorder::default();
-        recorder.log_step(Instant::from_millis(1_250), 3, LoggedStep::TimedOut);
-        let at = Instant::from_millis(1_500);
-        let (counts, trace_hash) = (recorder.counts, recorder.trace_hash());
-        let report = RunSummary { seed: 42, at, trace_hash, counts, false_deaths: 0 };
-        let node = Some((3, NodeId::new(0xab)));
-        let failure = recorder.build_failure(Violation::TimerLoop, node, report, "a_test");
-        let text = failure.to_string();
-        for part in [
-            "at 1.500000 s, node 3 (id ab): a timer keeps firing at the same instant",
-            "1.250000 s  node 3  TimedOut",
-            "replay: SWIM_SEED=42 cargo test a_test",
-        ] {
-            assert!(text.contains(part), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_failure_has_the_last_steps_of_its_node() {
-        let mut recorder = RunRecorder::default();
-        for second in 0..2 * MAX_STEPS {
-            recorder.log_step(Instant::from_secs(second as u64), second % 2, LoggedStep::TimedOut);
-        }
-        assert_eq!(recorder.steps.len(), MAX_STEPS);
-        let (at, trace_hash, counts) = (Instant::ZERO, 0, RunCounters::default());
-        let report = RunSummary { seed: 42, at, trace_hash, counts, false_deaths: 0 };
-        let node = Some((0, NodeId::new(5)));
-        let failure = recorder.build_failure(Violation::TimerLoop, node, report, "a_test");
-        assert_eq!(failure.steps.len(), MAX_STEPS_SHOWN);
-        assert!(failure.steps.iter().all(|step| step.1 == 0));
-        let last = failure.steps.last().map(|step| step.0);
-        assert_eq!(last, Some(Instant::from_secs(2 * MAX_STEPS as u64 - 2)));
     }
 }

@@ -2,6 +2,8 @@
 
 use core::net::{Ipv4Addr, SocketAddrV4};
 
+use arbitrary::Arbitrary;
+use serde::{Deserialize, Serialize};
 use swim_protocol::encryption::{EncryptionMode, KeyRing};
 use swim_protocol::{Config, Node};
 
@@ -42,7 +44,7 @@ pub enum CheckLevel {
 
 /// Where a process gets the [epoch](swim_protocol::Identity::epoch) with which it starts. A process
 /// that restarts from a snapshot takes at least the saved epoch plus one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Arbitrary, Serialize, Deserialize)]
 pub enum EpochSource {
     /// A clock on servers, and a boot counter on devices.
     Typical,
@@ -53,6 +55,7 @@ pub enum EpochSource {
     /// A number that exceeds every epoch that any process has reached.
     Increasing,
     /// Always this number, as with a clock that is wrong or a counter that is corrupt.
+    #[arbitrary(skip)]
     Constant(u32),
 }
 
@@ -78,21 +81,26 @@ pub struct Scenario {
     pub link: Link,
     /// The wide area network to spread the nodes over. If set, it determines all latencies, while
     /// `link` still determines the loss. Default: none.
+    #[doc(hidden)]
     pub wan: Option<Wan>,
     /// Maximum clock drift, in parts per million. Default: 0.
     pub max_drift_ppm: u32,
     /// How thoroughly the oracle checks invariants. Default: [`CheckLevel::Full`].
+    #[doc(hidden)]
     pub checks: CheckLevel,
     /// Whether a false death fails the run. The check is suspended from the first packet loss,
     /// freeze or partition until [the faults are cleared](super::Cluster::heal_and_converge).
     /// False deaths are always counted. Default: `true`.
+    #[doc(hidden)]
     pub false_deaths_forbidden: bool,
     /// Whether declaring a member dead after it has left also counts as a false death. Enable this
     /// only if enough members keep running to gossip the leave. Default: `false`.
+    #[doc(hidden)]
     pub death_after_leave_is_false: bool,
     /// Whether the oracle follows every member's healthy list during faults. This takes time
-    /// quadratic in the cluster size, and requires tables that hold all members and faults that a
-    /// [`ClusterAction`](super::ClusterAction) can express. Default: `false`.
+    /// quadratic in the cluster size, and requires tables that hold all members and faults that an
+    /// [`Operation`](super::Operation) can express. Default: `false`.
+    #[doc(hidden)]
     pub checks_lists: bool,
 }
 

@@ -51,6 +51,7 @@ impl NameServer {
     }
 }
 
+#[doc(hidden)]
 impl Cluster {
     /// Makes `node` join through a name. Returns `false` if the node is down or frozen.
     pub fn join_name(&mut self, node: usize, name: &str) -> bool {

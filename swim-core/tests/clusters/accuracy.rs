@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swim_protocol::Config;
-use swim_sim::{Cluster, ClusterAction, Failure, Scenario, SimStorage, storage, test_rng_seeds};
+use swim_sim::{Cluster, Failure, Name, Operation, Scenario, SimStorage, storage, test_rng_seeds};
 
 const SECOND: Duration = Duration::from_secs(1);
 const SERVER: SimStorage = storage::server(64, 16);
@@ -114,7 +114,7 @@ fn a_leave_during_an_isolation_is_not_reported_as_a_death() {
     let deaths = [SERVER, EMBEDDED].map(|storage| {
         count_false_deaths(Config::lan(), storage, |cluster| {
             cluster.network.partition(&[&[1]]);
-            cluster.apply_action(ClusterAction::LeaveAndExit(SUBJECT as u8))?;
+            cluster.apply(&Operation::LeaveAndExit { member: Name(SUBJECT) })?;
             cluster.run_for(25 * SECOND)?;
             cluster.network.heal_partitions();
             Ok(())

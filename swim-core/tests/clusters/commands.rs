@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use swim_protocol::{Event, Lifecycle, Status};
-use swim_sim::{Cluster, ClusterAction, Failure, Scenario, SimStorage, storage};
+use swim_sim::{Cluster, Failure, Name, Operation, Scenario, SimStorage, storage};
 
 use swim_test_support::random_cases;
 
@@ -23,8 +23,7 @@ proptest! {
         storage in any_storage(),
         commands in prop::collection::vec((command(), prop_oneof![0..3u16, 0..3_000u16]), 1..12),
     ) {
-        let outcome = run_commands(formed(seed, storage, MEMBERS), &commands);
-        outcome.map_err(|failure| TestCaseError::fail(failure.to_string()))?;
+        run_commands(formed(seed, storage, MEMBERS), &commands)?;
     }
 
     /// Many rules restart a timer. None may do so forever.
@@ -35,8 +34,7 @@ proptest! {
         survivors in 1..MEMBERS,
         pattern in prop::collection::vec((disturbance(), 1_000..3_000u16), 1..3),
     ) {
-        let outcome = disturb_until_reported(formed(seed, storage, survivors + 1), &pattern);
-        outcome.map_err(|failure| TestCaseError::fail(failure.to_string()))?;
+        disturb_until_reported(formed(seed, storage, survivors + 1), &pattern)?;
     }
 }
 
@@ -45,13 +43,14 @@ fn any_storage() -> impl Strategy<Value = SimStorage> {
 }
 
 /// Returns a command for node 0.
-fn command() -> impl Strategy<Value = ClusterAction> {
+fn command() -> impl Strategy<Value = Operation> {
+    let member = Name(0);
     prop_oneof![
-        Just(ClusterAction::Leave(0)),
-        Just(ClusterAction::Rejoin(0)),
-        Just(ClusterAction::Wake(0)),
-        any::<u8>().prop_map(|seconds| ClusterAction::Sleep(0, seconds)),
-        any::<u8>().prop_map(|byte| ClusterAction::SetMetadata(0, byte)),
+        Just(Operation::Leave { member }),
+        Just(Operation::Rejoin { member }),
+        Just(Operation::Wake { member }),
+        (1..=30u8).prop_map(move |seconds| Operation::Sleep { member, seconds }),
+        any::<u8>().prop_map(move |byte| Operation::SetMetadata { member, byte }),
     ]
 }
 
@@ -81,19 +80,19 @@ fn formed(seed: u64, storage: SimStorage, members: u8) -> Cluster {
 }
 
 /// Runs each command and the pause after it, in milliseconds.
-fn run_commands(mut cluster: Cluster, commands: &[(ClusterAction, u16)]) -> Result<(), Failure> {
+fn run_commands(mut cluster: Cluster, commands: &[(Operation, u16)]) -> Result<(), Failure> {
     let mut is_member = true;
-    for &(command, pause) in commands {
+    for (command, pause) in commands {
         match command {
-            ClusterAction::Leave(_) => is_member = false,
-            ClusterAction::Rejoin(_) => is_member = true,
+            Operation::Leave { .. } => is_member = false,
+            Operation::Rejoin { .. } => is_member = true,
             _ => {}
         }
-        cluster.apply_action(command)?;
-        cluster.apply_action(ClusterAction::Wait(pause))?;
+        cluster.apply(command)?;
+        cluster.apply(&Operation::Wait { millis: *pause })?;
     }
     if is_member {
-        cluster.apply_action(ClusterAction::Wake(0))?;
+        cluster.apply(&Operation::Wake { member: Name(0) })?;
         cluster.expect_within(3 * SECOND, "all see the member", Cluster::all_see_the_truth)?;
     } else {
         cluster.expect_within(3 * SECOND, "the leave completes", |cluster| {
@@ -121,18 +120,20 @@ fn disturb_until_reported(
         }
         cluster.expect("the crash is reported", cluster.now() < end)?;
         let mut millis = 0;
-        for node in 0..crashed as u8 {
-            let action;
-            (action, millis) = match disturbance {
-                Disturbance::Stall(millis) => (ClusterAction::Freeze(node, millis), millis),
-                Disturbance::ClockJump(millis) => (ClusterAction::JumpClock(node, millis), 0),
+        for member in (0..crashed).map(Name) {
+            let operation;
+            (operation, millis) = match disturbance {
+                Disturbance::Stall(millis) => (Operation::Freeze { member, millis }, millis),
+                Disturbance::ClockJump(millis) => (Operation::JumpClock { member, millis }, 0),
                 // A node sleeps for a second, and must then stay awake for a whole probe.
-                Disturbance::Sleep => (ClusterAction::Sleep(node, 0), 3_000),
-                Disturbance::NewMetadata => (ClusterAction::SetMetadata(node, round as u8), 0),
+                Disturbance::Sleep => (Operation::Sleep { member, seconds: 1 }, 3_000),
+                Disturbance::NewMetadata => {
+                    (Operation::SetMetadata { member, byte: round as u8 }, 0)
+                }
             };
-            cluster.apply_action(action)?;
+            cluster.apply(&operation)?;
         }
-        cluster.apply_action(ClusterAction::Wait(millis + quiet))?;
+        cluster.apply(&Operation::Wait { millis: millis + quiet })?;
     }
     Ok(())
 }

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use swim_protocol::driver::Decision;
 use swim_protocol::{Event, Instant, NodeId, Status};
-use swim_sim::{Cluster, Failure, Link, Scenario, SimAddress, storage};
-
-use crate::support::plan::one_key;
+use swim_sim::{Cluster, Failure, Link, Scenario, SimAddress, one_key, storage};
 
 /// A decision, with its time and the node that made it.
 type TimedDecision = (Instant, usize, Decision<SimAddress>);

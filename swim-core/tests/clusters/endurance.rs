@@ -6,7 +6,6 @@ use swim_sim::Failure;
 use swim_test_support::random_cases;
 
 use crate::support::endurance::{Model, OPERATIONS, Operation, steps};
-use crate::support::plan::to_test_result;
 
 const FAILURES: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../proptest-regressions/endurance.txt");
@@ -19,7 +18,7 @@ proptest! {
         seed: u64,
         steps in steps(OPERATIONS.to_vec()),
     ) {
-        to_test_result(run(seed, &steps))?;
+        run(seed, &steps)?;
     }
 }
 

@@ -1,14 +1,14 @@
 //! Exhaustively injects one or two faults at every point of short three-member scenarios.
 //!
-//! Random histories find the likely bugs. These tests inject a fault before every single event, so
+//! Random schedules find the likely bugs. These tests inject a fault before every single event, so
 //! they also find bugs that depend on one exact moment. A failure reports where its faults were
 //! injected.
 
 use std::time::Duration;
 
 use swim_protocol::Lifecycle;
-use swim_sim::ClusterAction::{self, *};
-use swim_sim::{CheckLevel, Cluster, Failure, Scenario, storage};
+use swim_sim::Operation::{self, *};
+use swim_sim::{CheckLevel, Cluster, Failure, Name, Scenario, storage};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The time after which every suspicion has expired.
@@ -17,22 +17,31 @@ const SUSPICION_TIME: Duration = Duration::from_secs(6);
 /// witnesses.
 const MAX_CONVERGENCE_TIME: Duration = Duration::from_secs(150);
 
-/// The actions before the one-second window in which faults are injected: a join, a leave, a
+const A: Name = Name(0);
+const C: Name = Name(2);
+const SETTLE: Operation = Wait { millis: 1_500 };
+
+/// The operations before the one-second window in which faults are injected: a join, a leave, a
 /// restart, a crash, and a second process with a member's ID.
-const SCENARIOS: [&[ClusterAction]; 5] = [
+const SCENARIOS: [&[Operation]; 5] = [
     &[],
-    &[Wait(1_500), Leave(2)],
-    &[Wait(1_500), Restart(2, 0)],
-    &[Wait(1_500), Kill(2)],
-    &[Wait(1_500), AddDuplicateId(2, 0)],
+    &[SETTLE, Leave { member: C }],
+    &[SETTLE, Restart { member: C, seed: A }],
+    &[SETTLE, Kill { member: C }],
+    &[SETTLE, AddCopy { original: C, seed: A }],
 ];
 
 /// One packet is lost, delayed or duplicated.
-const PACKET_FAULTS: [ClusterAction; 3] =
-    [DelayPacket(&[]), DelayPacket(&[300]), DelayPacket(&[0, 300])];
+const PACKET_DELAYS: [&[u16]; 3] = [&[], &[300], &[0, 300]];
+
+#[derive(Clone, Debug)]
+enum Fault {
+    Packet { delays: &'static [u16] },
+    Node(Operation),
+}
 
 /// A fault, and the number of events that precede it.
-type ScheduledFault = (usize, ClusterAction);
+type ScheduledFault = (usize, Fault);
 
 #[test]
 fn no_single_fault_violates_an_invariant() {
@@ -56,10 +65,10 @@ fn nightly_no_pair_of_faults_violates_an_invariant() {
 fn try_all(max_distance: usize) {
     for scenario in SCENARIOS {
         let faults = faults(scenario).expect("no rule is broken without a fault");
-        for (index, &first) in faults.iter().enumerate() {
+        for (index, first) in faults.iter().enumerate() {
             let near = faults[index..].iter().filter(|(event, _)| event - first.0 < max_distance);
-            let pairs = near.map(|&second| vec![first, second]);
-            for placement in std::iter::once(vec![first]).chain(pairs) {
+            let pairs = near.map(|second| vec![first.clone(), second.clone()]);
+            for placement in std::iter::once(vec![first.clone()]).chain(pairs) {
                 if let Err(failure) = run(scenario, &placement) {
                     panic!("{scenario:?}, then {placement:?}: {failure}");
                 }
@@ -69,20 +78,21 @@ fn try_all(max_distance: usize) {
 }
 
 /// Returns all possible packet faults and node faults for each event, in event order.
-fn faults(scenario: &[ClusterAction]) -> Result<Vec<ScheduledFault>, Failure> {
+fn faults(scenario: &[Operation]) -> Result<Vec<ScheduledFault>, Failure> {
     let mut cluster = start_scenario(scenario)?;
     let end = cluster.now().saturating_add(SECOND);
     let mut faults = Vec::new();
     for event in 0.. {
         let before = cluster.run_summary().counts;
         let Some(node) = cluster.step(end)? else { break };
-        let (after, node) = (cluster.run_summary().counts, node as u8);
+        let after = cluster.run_summary().counts;
         if after.delivered > before.delivered {
-            faults.extend(PACKET_FAULTS.map(|fault| (event, fault)));
+            faults.extend(PACKET_DELAYS.map(|delays| (event, Fault::Packet { delays })));
         }
         if after.inputs > before.inputs {
-            let of_node = [Kill(node), Restart(node, (node + 1) % 3), Leave(node)];
-            faults.extend(of_node.map(|fault| (event + 1, fault)));
+            let (member, seed) = (Name(node), Name((node + 1) % 3));
+            let of_node = [Kill { member }, Restart { member, seed }, Leave { member }];
+            faults.extend(of_node.map(|fault| (event + 1, Fault::Node(fault))));
         }
     }
     faults.sort_by_key(|(event, _)| *event);
@@ -90,24 +100,25 @@ fn faults(scenario: &[ClusterAction]) -> Result<Vec<ScheduledFault>, Failure> {
 }
 
 /// Creates three members that join each other, then applies the scenario.
-fn start_scenario(scenario: &[ClusterAction]) -> Result<Cluster, Failure> {
+fn start_scenario(scenario: &[Operation]) -> Result<Cluster, Failure> {
     let members = Scenario::new("exhaustive_faults", 1, storage::server(8, 8));
     let mut cluster = Cluster::new(Scenario {
         checks: CheckLevel::Light,
         death_after_leave_is_false: true,
         ..members
     });
-    let joined = [AddNode, AddNode, AddNode, Join(1, 0), Join(2, 0)];
-    joined.iter().chain(scenario).try_for_each(|&action| apply(&mut cluster, action))?;
+    cluster.add_nodes(3);
+    let joins = [1, 2].map(|node| Join { member: Name(node), seed: A });
+    joins.iter().chain(scenario).try_for_each(|operation| apply(&mut cluster, operation))?;
     Ok(cluster)
 }
 
-/// Applies an action. A joining node gets all other nodes as seeds, because any of them may fail.
-fn apply(cluster: &mut Cluster, action: ClusterAction) -> Result<(), Failure> {
-    cluster.apply_action(action)?;
-    let joined = match action {
-        Join(node, _) | Restart(node, _) => node.into(),
-        AddDuplicateId(..) => cluster.len() - 1,
+/// Applies an operation. A joining node gets all others as seeds, because any of them may fail.
+fn apply(cluster: &mut Cluster, operation: &Operation) -> Result<(), Failure> {
+    cluster.apply(operation)?;
+    let joined = match operation {
+        Join { member, .. } | Restart { member, .. } => member.0,
+        AddCopy { .. } => cluster.len() - 1,
         _ => return Ok(()),
     };
     for seed in (0..cluster.len()).filter(|&seed| seed != joined) {
@@ -116,16 +127,19 @@ fn apply(cluster: &mut Cluster, action: ClusterAction) -> Result<(), Failure> {
     Ok(())
 }
 
-fn run(scenario: &[ClusterAction], faults: &[ScheduledFault]) -> Result<(), Failure> {
+fn run(scenario: &[Operation], faults: &[ScheduledFault]) -> Result<(), Failure> {
     let mut cluster = start_scenario(scenario)?;
     let mut events = 0;
-    for &(position, fault) in faults {
+    for &(position, ref fault) in faults {
         for _ in events..position {
             cluster.step(cluster.now().saturating_add(SECOND))?;
             stop_departed_nodes(&mut cluster);
         }
         events = position;
-        apply(&mut cluster, fault)?;
+        match fault {
+            Fault::Packet { delays } => cluster.delay_next_packet(delays),
+            Fault::Node(operation) => apply(&mut cluster, operation)?,
+        }
     }
     let end = cluster.now().saturating_add(SUSPICION_TIME);
     while cluster.now() < end {

@@ -4,15 +4,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use proptest::prelude::*;
 use swim_protocol::{Config, Event, Instant, Lifecycle, NodeId, Stats, Status};
 use swim_sim::{
-    CheckLevel, Cluster, ClusterAction, Failure, Link, NodeEvent, Scenario, SimStorage, storage,
-    test_rng_seeds,
+    CheckLevel, Cluster, Failure, Link, NodeEvent, Scenario, SimStorage, storage, test_rng_seeds,
 };
-
-use crate::support::schedule::action;
-use swim_test_support::random_cases;
 
 type Outcome = Result<(), Failure>;
 
@@ -509,43 +504,6 @@ fn a_table_for_eight_members_in_a_cluster_of_twelve_is_reported_as_full_once() -
         cluster.expect("the others have the metadata", metadata == Some(b"does not fit"))?;
     }
     Ok(())
-}
-
-/// Applies a fault schedule and checks that all live nodes then agree on the live members.
-fn run_schedule(seed: u64, count: usize, link: Link, actions: &[ClusterAction]) -> Outcome {
-    let name = "member_tables_converge_after_any_schedule_of_faults";
-    let scenario = Scenario { link, max_drift_ppm: 200, ..Scenario::new(name, seed, SMALL) };
-    let mut cluster = Cluster::new(Scenario { config: Config::local(), ..scenario });
-    cluster.add_nodes(count);
-    cluster.join_all(0);
-    for &action in actions {
-        cluster.apply_action(action)?;
-    }
-    cluster.heal_and_converge()
-}
-
-const FAILURES: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../proptest-regressions/simulated.txt");
-
-// With `PROPTEST_CASES=20000`, this takes half a minute.
-proptest! {
-    #![proptest_config(random_cases(100, FAILURES))]
-
-    #[test]
-    fn member_tables_converge_after_any_schedule_of_faults(
-        seed in any::<u64>(),
-        count in 3..9usize,
-        loss_permille in 0..250u16,
-        duplication_permille in 0..100u16,
-        actions in prop::collection::vec(action(), 0..24),
-    ) {
-        let max_latency = Duration::from_millis(50);
-        let lan = Link::lan();
-        let link = Link { max_latency, loss_permille, duplication_permille, ..lan };
-        if let Err(failure) = run_schedule(seed, count, link, &actions) {
-            return Err(TestCaseError::fail(failure.to_string()));
-        }
-    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swim_protocol::NodeId;
-use swim_sim::{Cluster, ClusterAction, Failure, Scenario, SimStorage, storage, test_rng_seeds};
+use swim_sim::{Cluster, Failure, Name, Operation, Scenario, SimStorage, storage, test_rng_seeds};
 
 type Outcome<T = ()> = Result<T, Failure>;
 
@@ -39,7 +39,7 @@ fn a_device_soon_learns_the_new_addresses_of_many_members() -> Outcome {
         cluster.join_all(0);
         cluster.run_for(SECOND * 10)?;
         for node in 1..15 {
-            cluster.apply_action(ClusterAction::RestartAtAnotherAddress(node, 0))?;
+            cluster.apply(&Operation::RestartAtNewAddress { member: Name(node), seed: Name(0) })?;
         }
         cluster.expect_within(SECOND * 5, "all have moved", Cluster::all_see_the_truth)?;
     }
@@ -58,7 +58,7 @@ fn the_last_survivor_admits_a_member_that_restarts_at_another_address() -> Outco
         // The survivor sleeps through the gossip about this crash.
         cluster.sleep(0, SECOND * 20);
         cluster.crash_host(1);
-        cluster.apply_action(ClusterAction::RestartAtAnotherAddress(2, 0))?;
+        cluster.apply(&Operation::RestartAtNewAddress { member: Name(2), seed: Name(0) })?;
         cluster.heal_and_converge()?;
     }
     Ok(())

@@ -5,10 +5,8 @@ use std::time::Duration;
 use swim_protocol::{Config, Event, Lifecycle, Node};
 use swim_sim::{
     CheckLevel, Cluster, EpochSource, Failure, Link, Scenario, SimAddress, VIRTUAL_ADDRESS,
-    address, storage, test_rng_seeds,
+    address, one_key, storage, test_rng_seeds,
 };
-
-use crate::support::plan::one_key;
 
 type Outcome<T = ()> = Result<T, Failure>;
 

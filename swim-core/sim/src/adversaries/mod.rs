@@ -107,6 +107,7 @@ impl Adversaries {
     }
 }
 
+#[doc(hidden)]
 impl Cluster {
     /// Adds an outsider, which sends packets until [`stop_adversaries`](Self::stop_adversaries) is
     /// called. Returns the outsider's address. Packets sent to that address are counted in

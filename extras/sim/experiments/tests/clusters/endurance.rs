@@ -12,7 +12,6 @@ use swim_sim::{Cluster, Failure};
 use swim_test_support::random_cases;
 
 use crate::support::endurance::{MEMBERS, Model, OPERATIONS, Operation, steps};
-use crate::support::plan::to_test_result;
 
 const SECOND: Duration = Duration::from_secs(1);
 const FAILURES: &str =
@@ -36,7 +35,7 @@ proptest! {
 
     #[test]
     fn operations_succeed_however_often_they_are_repeated(seed: u64, steps in steps(all_steps())) {
-        to_test_result(run(seed, &steps))?;
+        run(seed, &steps)?;
     }
 }
 

@@ -1,6 +1,7 @@
 //! Messages among devices whose member table is smaller than the cluster.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::time::Duration;
 
 use proptest::prelude::*;
@@ -8,11 +9,9 @@ use swim_extras_sim::{Layers, MessageEventKind, Messaging};
 use swim_protocol::Config;
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_sim::{
-    CheckLevel, Cluster, ClusterAction, Failure, Link, Scenario, storage, test_rng_seeds,
+    CheckLevel, Cluster, Failure, Link, Machines, Scenario, Schedule, schedules, storage, test_rng_seeds,
 };
 use swim_test_support::random_cases;
-
-use crate::support::plan::{Plan, large_plan, to_test_result};
 
 type Outcome = Result<(), Failure>;
 
@@ -20,6 +19,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const DEVICE_ROWS: usize = 8;
 const FAILURES: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../proptest-regressions/partial_views.txt");
+const SAVED_SCHEDULES: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../proptest-regressions/partial_views");
 
 #[test]
 fn more_senders_than_logs_reach_every_device_once() -> Outcome {
@@ -151,16 +152,24 @@ proptest! {
     #![proptest_config(random_cases(50, FAILURES))]
 
     #[test]
-    fn a_broadcast_reaches_partial_views_after_any_schedule(
-        plan in large_plan(),
-        is_encrypted: bool,
-    ) {
-        to_test_result(broadcast_after_schedule(&plan, is_encrypted))?;
+    fn a_broadcast_reaches_partial_views_after_any_schedule(mut schedule in schedules(13..=29)) {
+        schedule.setup.rows = 12;
+        schedule.setup.machines = Machines::Devices;
+        broadcast_after_schedule(&schedule)?;
     }
 }
 
-fn broadcast_after_schedule(plan: &Plan, is_encrypted: bool) -> Outcome {
-    let mut cluster = plan.run_with_partial_views(is_encrypted, |cluster| {
+#[test]
+fn a_broadcast_reaches_partial_views_after_the_schedules_that_once_failed() -> Outcome {
+    for file in fs::read_dir(SAVED_SCHEDULES).unwrap() {
+        let text = fs::read_to_string(file.unwrap().path()).unwrap();
+        broadcast_after_schedule(&text.parse().unwrap())?;
+    }
+    Ok(())
+}
+
+fn broadcast_after_schedule(schedule: &Schedule) -> Outcome {
+    let mut cluster = schedule.run_with(|cluster| {
         Layers::default().with_embedded_messaging().install(cluster);
     })?;
     let members: Vec<_> = cluster.live_nodes().collect();
@@ -169,113 +178,4 @@ fn broadcast_after_schedule(plan: &Plan, is_encrypted: bool) -> Outcome {
     cluster.run_for(30 * SECOND)?;
     let is_told = receivers.iter().all(|&node| cluster.take_message_events(node).len() == 1);
     cluster.expect("a broadcast is delivered or reported as missed", is_told)
-}
-
-#[test]
-fn a_relay_that_pinged_an_old_address_confirms_the_suspicion() -> Outcome {
-    use ClusterAction::*;
-    let plan = Plan {
-        seed: 13855108847256165386,
-        count: 23,
-        starts_formed: true,
-        distant: Some(0),
-        multi_homed: None,
-        actions: vec![
-            Freeze(224, 12129),
-            Freeze(14, 3227),
-            Wait(875),
-            ReuseAddress(14, 23, 114),
-            Wait(37414),
-            CrashAllBut(222, 234),
-            RestartFromSnapshot(100),
-            AddDuplicateId(201, 77),
-        ],
-    };
-    broadcast_after_schedule(&plan, false)
-}
-
-#[test]
-fn a_member_that_restarts_unnoticed_by_partial_views_gets_broadcasts() -> Outcome {
-    use ClusterAction::*;
-    let plan = Plan {
-        seed: 6249178020587980643,
-        count: 25,
-        starts_formed: true,
-        distant: None,
-        multi_homed: None,
-        actions: vec![Restart(10, 219)],
-    };
-    broadcast_after_schedule(&plan, true)
-}
-
-#[test]
-fn failed_probes_of_suspects_count_toward_a_sweep() -> Outcome {
-    use ClusterAction::*;
-    let plan = Plan {
-        seed: 163607225071654012,
-        count: 27,
-        starts_formed: true,
-        distant: Some(0),
-        multi_homed: None,
-        actions: vec![CrashAllBut(0, 1)],
-    };
-    broadcast_after_schedule(&plan, false)
-}
-
-/// The table of one node is full, but it has missed the only join that did not fit. It therefore
-/// does not know yet that its view is partial, nor that the sender is a member.
-#[test]
-fn a_node_with_a_full_table_receives_the_broadcast_of_an_unknown_member() -> Outcome {
-    use ClusterAction::*;
-    let plan = Plan {
-        seed: 15285546913407138160,
-        count: 13,
-        starts_formed: false,
-        distant: None,
-        multi_homed: None,
-        actions: vec![Partition(4134901243166622945), Wait(0), Wait(3083), Heal, Wait(500)],
-    };
-    broadcast_after_schedule(&plan, false)
-}
-
-#[test]
-fn a_sweep_without_a_result_is_repeated_after_one_more_failure() -> Outcome {
-    use ClusterAction::*;
-    let plan = Plan {
-        seed: 9554880790640702170,
-        count: 27,
-        starts_formed: true,
-        distant: None,
-        multi_homed: None,
-        actions: vec![
-            ReuseAddress(20, 49, 35),
-            Wait(16275),
-            OutlastTombstones,
-            CrashAllBut(94, 204),
-            Wait(10376),
-        ],
-    };
-    broadcast_after_schedule(&plan, false)
-}
-
-#[test]
-fn partial_views_stay_connected_when_an_observer_misses_a_move() -> Outcome {
-    use ClusterAction::*;
-    let plan = Plan {
-        seed: 12125688325675186959,
-        count: 29,
-        starts_formed: true,
-        distant: None,
-        multi_homed: None,
-        actions: vec![
-            Wait(5921),
-            AddDuplicateId(114, 184),
-            Kill(128),
-            OutlastTombstones,
-            ChangeAddress(138),
-            RestartAtAnotherAddress(129, 215),
-            Wait(2801),
-        ],
-    };
-    broadcast_after_schedule(&plan, false)
 }

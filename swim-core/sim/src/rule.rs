@@ -1,0 +1,21 @@
+//! The names of the guarantees and rules of `PROTOCOL.md`, by which a failure says what broke.
+
+pub const RECORDS_MOVE_FORWARD: &str = "Records only move forward";
+pub const EVENTS_ADD_UP: &str = "Events add up to the table";
+pub const BYSTANDERS_ARE_SAFE: &str = "Bystanders are safe";
+pub const SHORT_FAULTS_KILL_NO_MEMBER: &str = "Short faults kill no member";
+pub const CRASHES_ARE_REPORTED: &str = "Every crash is reported";
+pub const ISOLATION_IS_NOTICED: &str = "Isolation is noticed";
+pub const A_LEAVE_IS_NOT_A_DEATH: &str = "A leave is not a death";
+pub const TABLES_CONVERGE: &str = "Tables converge";
+pub const COST_IS_BOUNDED: &str = "Cost is bounded";
+
+pub const DEATH_NOTICE: &str = "Death notice";
+pub const EXCLUSION_CAP: &str = "Exclusion cap";
+pub const EXIT_DETECTION: &str = "Exit detection";
+pub const FLAP_DAMPING: &str = "Flap damping";
+pub const ID_CHECK: &str = "ID check";
+pub const LOCAL_HEALTH: &str = "Local health";
+pub const PIGGYBACKING: &str = "Piggybacking";
+pub const RECONNECT_PINGS: &str = "Reconnect pings";
+pub const TOMBSTONES: &str = "Tombstones";

@@ -1,0 +1,91 @@
+//! Checks that the events a node reports about a member form a valid sequence.
+
+use swim_protocol::{Event, Status};
+
+/// A member's state as implied by the events reported so far.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum EventImpliedState {
+    /// No event about the member has been reported, or the member was removed from the table.
+    #[default]
+    Unknown,
+    /// The member is live, with this status.
+    Live(Status),
+    /// The member is dead or has left.
+    Gone(Status),
+}
+
+impl EventImpliedState {
+    /// Returns the state after `event`, or `None` if the event is not valid in this state.
+    pub fn state_after<A: std::fmt::Debug>(self, event: &Event<A>) -> Option<Self> {
+        use Status::{Alive, Dead, Left, Suspect};
+        let is_live = matches!(self, Self::Live(_));
+        let known = self != Self::Unknown;
+        let (is_valid, after) = match event {
+            Event::MemberJoined(_) => (!is_live, Self::Live(Alive)),
+            Event::MemberSuspected(_) => {
+                (is_live && self != Self::Live(Suspect), Self::Live(Suspect))
+            }
+            Event::MemberRecovered(_) => (is_live && self != Self::Live(Alive), Self::Live(Alive)),
+            Event::MemberDead { .. } => (known && self != Self::Gone(Dead), Self::Gone(Dead)),
+            Event::MemberLeft(_) => (known && self != Self::Gone(Left), Self::Gone(Left)),
+            Event::MemberRestarted(_) | Event::MemberUpdated(_) => (is_live, self),
+            Event::MemberForgotten(_) => (is_live, Self::Unknown),
+            // Other events do not affect a member's status.
+            _ => (true, self),
+        };
+        is_valid.then_some(after)
+    }
+
+    /// Returns whether this state is consistent with the member's `status` in the table. A `status`
+    /// of `None` means that the member is not in the table.
+    pub fn matches_status(self, status: Option<Status>) -> bool {
+        let live = status.filter(|status| status.is_live());
+        match self {
+            Self::Live(reported) => live == Some(reported),
+            Self::Unknown | Self::Gone(_) => live.is_none(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use swim_protocol::{DeathCause, NodeId};
+
+    fn dead(id: NodeId) -> Event<u16> {
+        Event::MemberDead { id, cause: DeathCause::Silence }
+    }
+
+    fn after(events: &[fn(NodeId) -> Event<u16>]) -> Option<EventImpliedState> {
+        let id = NodeId::new(1);
+        events.iter().try_fold(EventImpliedState::Unknown, |reported, event| {
+            reported.state_after(&event(id))
+        })
+    }
+
+    #[test]
+    fn inconsistent_events_are_detected() {
+        use Event::*;
+        let is_live = Some(EventImpliedState::Live(Status::Alive));
+        assert_eq!(after(&[MemberJoined, MemberSuspected, MemberRecovered]), is_live);
+        assert_eq!(after(&[MemberJoined, dead, MemberJoined, MemberRestarted]), is_live);
+        assert_eq!(after(&[MemberJoined, MemberForgotten, MemberJoined]), is_live);
+        assert_eq!(after(&[MemberSuspected]), None);
+        assert_eq!(after(&[MemberJoined, MemberJoined]), None);
+        assert_eq!(after(&[MemberJoined, MemberRecovered]), None);
+        assert_eq!(after(&[MemberJoined, dead, dead]), None);
+        assert_eq!(after(&[MemberJoined, MemberLeft, MemberUpdated]), None);
+    }
+
+    #[test]
+    fn reported_state_is_compared_with_the_table() {
+        let suspect = Some(Status::Suspect);
+        assert!(EventImpliedState::Live(Status::Suspect).matches_status(suspect));
+        assert!(!EventImpliedState::Live(Status::Alive).matches_status(suspect));
+        assert!(
+            EventImpliedState::Gone(Status::Dead).matches_status(None)
+                && EventImpliedState::Unknown.matches_status(Some(Status::Left))
+        );
+        assert!(!EventImpliedState::Unknown.matches_status(suspect));
+    }
+}

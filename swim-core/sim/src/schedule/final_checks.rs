@@ -1,0 +1,129 @@
+//! The checks that follow the operations of a schedule. Most take minutes of virtual time, so each
+//! schedule has only some of them.
+
+use core::time::Duration;
+use std::collections::BTreeSet;
+
+use arbitrary::{Arbitrary, Unstructured};
+use serde::{Deserialize, Serialize};
+
+use super::connected_groups::ConnectedGroups;
+use super::like_new::Trial;
+use crate::cluster::Cluster;
+use crate::convergence_check::POLL_INTERVAL;
+use crate::failure::Failure;
+use crate::rule;
+
+/// How long the member tables of a connected group may differ.
+const MAX_SETTLING_TIME: Duration = Duration::from_secs(30);
+/// Maximum time for the cluster to rediscover a restarted node that does not know any members. The
+/// limit is generous because the cluster may be trying to reconnect to many other dead members too.
+const MAX_REDISCOVERY_TIME: Duration = Duration::from_secs(300);
+/// How long the member tables must stay equal to count as settled.
+const MIN_STABLE_TIME: Duration = Duration::from_secs(3);
+
+/// A check that follows the operations of a schedule. They run in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Arbitrary, Serialize, Deserialize)]
+pub enum FinalCheck {
+    /// Members that can find each other have equal tables within 30 s, before any is given a seed.
+    Settling {
+        /// The loss that remains when the other faults have ended.
+        #[arbitrary(with = light_loss)]
+        loss_permille: u16,
+    },
+    /// All temporary state expires. Members that are down stay down, so only time can clean up.
+    Quiescence,
+    /// With all members running again, the cluster passes a trial like a new one.
+    LikeNew(Trial),
+    /// A second run has the same packets and events.
+    Determinism,
+}
+
+pub(super) fn light_loss(bytes: &mut Unstructured<'_>) -> arbitrary::Result<u16> {
+    bytes.choose(&[0, 0, 5, 20]).copied()
+}
+
+impl Cluster {
+    /// Ends all faults, waits for convergence, and runs the checks that need only one run.
+    pub(super) fn converge_and_check(
+        &mut self,
+        checks: &BTreeSet<FinalCheck>,
+    ) -> Result<(), Failure> {
+        let mut trials = Vec::new();
+        for &check in checks {
+            match check {
+                FinalCheck::Settling { loss_permille } => self.check_settling(loss_permille)?,
+                FinalCheck::LikeNew(trial) => trials.push(trial),
+                FinalCheck::Quiescence | FinalCheck::Determinism => {}
+            }
+        }
+        self.heal_and_converge()?;
+        if checks.contains(&FinalCheck::Quiescence) {
+            self.check_quiescence()?;
+        }
+        self.check_like_new(&trials)?;
+        self.checked_rule = None;
+        Ok(())
+    }
+
+    /// The time limit restarts when two groups discover each other, or when a node reclaims its ID.
+    fn check_settling(&mut self, loss_permille: u16) -> Result<(), Failure> {
+        self.checked_rule = Some(rule::TABLES_CONVERGE);
+        self.clear_all_faults()?;
+        self.network.link.loss_permille = loss_permille;
+        let mut groups = ConnectedGroups::from_cluster(self);
+        let mut start = self.now;
+        let mut differed_at = self.now;
+        loop {
+            if groups.update(self) {
+                start = self.now;
+            }
+            let elapsed = self.now.saturating_duration_since(start);
+            if !groups.tables_agree(self) {
+                differed_at = self.now;
+                self.expect("connected members agree in time", elapsed < MAX_SETTLING_TIME)?;
+            }
+            let is_stable = self.now.saturating_duration_since(differed_at) >= MIN_STABLE_TIME;
+            if is_stable && !groups.has_pending_reconnect(self) {
+                return Ok(());
+            }
+            self.expect("a lost peer is found in time", elapsed < MAX_REDISCOVERY_TIME)?;
+            self.run_for(POLL_INTERVAL)?;
+        }
+    }
+
+    /// Checks that all temporary state expires, and that only probes and reconnect pings go on.
+    fn check_quiescence(&mut self) -> Result<(), Failure> {
+        // A node that reclaims its ID may have no working seed left.
+        self.run_for(Duration::from_secs(60))?;
+        self.heal_and_converge()?;
+        self.narrate("the cluster is left alone".to_owned());
+        self.run_for(2 * self.scenario.config.tombstone_timeout + Duration::from_secs(120))?;
+        self.checked_rule = Some(rule::TABLES_CONVERGE);
+        self.expect("all agree on every field", self.all_see_the_truth())?;
+        let count = self.live_nodes().count();
+        // A sole survivor cannot tell that the others are gone.
+        if count > 1 {
+            for node in self.live_nodes().filter_map(|node| self.node(node)) {
+                let has_expired = node.members().count() == count;
+                self.expect_rule(rule::TOMBSTONES, "tombstones expire", has_expired)?;
+                let is_healthy = node.healthy_members(|_| true).count() == count;
+                self.expect_rule(rule::FLAP_DAMPING, "all are healthy again", is_healthy)?;
+                let has_recovered = node.health_score() == 0 && !node.is_isolated();
+                self.expect_rule(rule::LOCAL_HEALTH, "local health recovers", has_recovered)?;
+                let is_complete = node.is_synchronized() && !node.has_partial_view();
+                self.expect("the list is complete", is_complete)?;
+            }
+        }
+        let before = self.repair_count();
+        self.take_events();
+        self.run_for(Duration::from_secs(30))?;
+        self.expect("nothing changes", self.repair_count() == before)?;
+        let is_silent = self.events().iter().all(|it| it.event.member().is_none());
+        self.expect("nothing is reported", is_silent)
+    }
+
+    fn repair_count(&self) -> u64 {
+        self.sum_stat(|stats| stats.updates_applied + stats.refutations + stats.digest_mismatches)
+    }
+}

@@ -1,0 +1,237 @@
+//! Generates a whole schedule from one seed.
+//!
+//! This is swarm testing (Groce et al., ISSTA 2012): each case draws its own few kinds of faults.
+//! With all kinds in every case, one fault would mostly undo another, as a restart undoes a sleep.
+
+use core::mem::discriminant;
+use core::ops::RangeInclusive;
+use core::time::Duration;
+use std::collections::BTreeSet;
+
+use arbitrary::{Arbitrary, Unstructured};
+use swim_protocol::internals::Rng;
+
+use super::Operation::{self, *};
+use super::final_checks::light_loss;
+use super::{FinalCheck, Machines, Schedule, Setup, Start, operation};
+use crate::name::Name;
+
+/// XORed into the seed, so that a schedule and its cluster use different random streams.
+const RNG_STREAM: u64 = 0x4157_0129;
+/// Larger clusters cost much more, so they get shorter schedules and no costly final checks.
+const MAX_SMALL_CLUSTER: u8 = 7;
+
+/// The kinds of operations in which processes compete for IDs and addresses. Most rare bugs have
+/// needed several of them.
+const CHURN: [Operation; 6] = {
+    const A: Name = Name(0);
+    [
+        Restart { member: A, seed: A },
+        RestartAtNewAddress { member: A, seed: A },
+        RestartAtAddressOf { member: A, former: A, seed: A },
+        AddCopy { original: A, seed: A },
+        ChangeAddress { member: A },
+        Partition { side: Vec::new() },
+    ]
+};
+
+impl Schedule {
+    /// Returns the case with this number in the search for bugs in the protocol.
+    #[doc(hidden)]
+    pub fn from_seed(seed: u64) -> Self {
+        let mut generator = Generator::new(seed);
+        let setup = generator.setup_of_any_size();
+        let final_checks = generator.final_checks(&setup);
+        Self { final_checks, ..generator.schedule(setup) }
+    }
+
+    /// Returns a case for testing an application: tables hold all members, and every change of a
+    /// table has an event.
+    pub(super) fn for_application(seed: u64, members: &RangeInclusive<u8>) -> Self {
+        let mut generator = Generator::new(seed);
+        let members = generator.within(members.clone());
+        let rows = if members <= 32 { Setup::default().rows } else { u8::MAX };
+        let setup = Setup { members, rows, ..generator.setup() };
+        let mut schedule = generator.schedule(setup);
+        schedule.operations.retain(|operation| !matches!(operation, Forget { .. }));
+        schedule
+    }
+}
+
+struct Generator {
+    seed: u64,
+    rng: Rng,
+}
+
+impl Generator {
+    fn new(seed: u64) -> Self {
+        Self { seed, rng: Rng::new(seed ^ RNG_STREAM) }
+    }
+
+    /// Returns the setup of a small cluster.
+    fn setup(&mut self) -> Setup {
+        // Most guarantees apply only to a cluster that has formed.
+        let start = if self.one_in(2) { self.any() } else { Start::Formed };
+        Setup { seed: self.seed, start, ..self.any() }
+    }
+
+    /// Mostly returns a small cluster too, which is fast to simulate.
+    fn setup_of_any_size(&mut self) -> Setup {
+        let small = self.setup();
+        match self.rng.below(400) {
+            0..20 => Setup { members: self.within(8..=24), rows: 32, ..small },
+            20..32 => Setup {
+                members: self.within(13..=29),
+                rows: 12,
+                machines: Machines::Devices,
+                ..small
+            },
+            32..44 => Setup { members: self.within(8..=11), rows: 4, ..small },
+            44..47 => Setup { members: self.within(30..=40), rows: u8::MAX, ..small },
+            47 => Setup { members: self.within(41..=120), rows: u8::MAX, ..small },
+            _ => small,
+        }
+    }
+
+    fn final_checks(&mut self, setup: &Setup) -> BTreeSet<FinalCheck> {
+        let mut checks = BTreeSet::new();
+        let is_small = setup.members <= MAX_SMALL_CLUSTER;
+        if !is_small || setup.start == Start::Apart || self.one_in(3) {
+            checks.insert(FinalCheck::Settling { loss_permille: self.draw(light_loss) });
+        }
+        if is_small && self.one_in(12) {
+            checks.insert(FinalCheck::Quiescence);
+        }
+        if is_small && self.one_in(8) {
+            // The trials share the wait for the members' recovery.
+            checks.extend((0..6).map(|_| FinalCheck::LikeNew(self.any())));
+        }
+        if self.one_in(20) {
+            checks.insert(FinalCheck::Determinism);
+        }
+        checks
+    }
+
+    fn schedule(&mut self, setup: Setup) -> Schedule {
+        let is_small = setup.members <= MAX_SMALL_CLUSTER;
+        let mut operations = Vec::new();
+        let mut islands = Vec::new();
+        if setup.start == Start::Apart {
+            islands = self.form_islands(setup.members.into(), &mut operations);
+        }
+        if self.one_in(if is_small { 5 } else { 2 }) {
+            for _ in 0..self.within(1..=3) {
+                operations.extend(self.outage(setup.members.into()));
+            }
+        } else {
+            operations.extend(self.swarm(if is_small { 20 } else { 10 }));
+        }
+        // One member gets a seed on every island, which must merge them.
+        let member = self.any();
+        operations.extend(islands.into_iter().map(|seed| Join { member, seed }));
+        let time = Duration::from_secs(if is_small { 240 } else { 120 });
+        Schedule { setup, operations, ..Schedule::default() }.limited(time)
+    }
+
+    /// Lets the members form up to four clusters, each through seeds that may still be joining.
+    /// Returns one member of each.
+    fn form_islands(&mut self, members: usize, operations: &mut Vec<Operation>) -> Vec<Name> {
+        let count = members.div_ceil(2).min(self.pick(&[1, 1, 2, 3, 4]));
+        let mut islands: Vec<_> = (0..count).map(|first| vec![Name(first)]).collect();
+        for member in (count..members).map(Name) {
+            let island = &mut islands[self.rng.below(count)];
+            for _ in 0..self.pick(&[1, 1, 1, 2]) {
+                operations.push(Join { member, seed: self.pick(island) });
+            }
+            island.push(member);
+            if self.one_in(3) {
+                operations.push(Wait { millis: self.rng.below(1_000) as u16 });
+            }
+        }
+        operations.push(self.wait());
+        islands.iter().map(|island| self.pick(island)).collect()
+    }
+
+    /// Returns up to `max_len` operations of a few kinds, and waits between them.
+    fn swarm(&mut self, max_len: u8) -> Vec<Operation> {
+        // Examples of the enabled kinds. One that is drawn twice is twice as likely.
+        let count = self.pick(&[2, 4, 8, 16, 32]);
+        let mut kinds: Vec<Operation> = (0..count).map(|_| self.any()).collect();
+        if self.one_in(3) {
+            kinds.extend(CHURN);
+        }
+        let wait_percent = self.pick(&[20, 50, 80]);
+        // Some bugs need several faults of the same member.
+        let max_names = self.pick(&[3, usize::MAX, usize::MAX]);
+        let mut operations = Vec::new();
+        for _ in 0..self.within(1..=max_len) {
+            let kind = discriminant(&kinds[self.rng.below(kinds.len())]);
+            let mut operation: Operation = self.any();
+            while discriminant(&operation) != kind {
+                operation = self.any();
+            }
+            operation.names_mut().into_iter().for_each(|name| name.0 %= max_names);
+            operations.push(operation);
+            if self.rng.below(100) < wait_percent {
+                operations.push(self.wait());
+            }
+        }
+        operations
+    }
+
+    /// Returns a fault, something that happens meanwhile, and the recovery. Independent operations
+    /// rarely line up like this.
+    fn outage(&mut self, members: usize) -> Vec<Operation> {
+        let [member, other] = [(); 2].map(|()| Name(self.rng.below(4)));
+        let mut end = Heal;
+        let fault = match self.rng.below(12) {
+            0..3 => Partition { side: (0..members).filter(|_| self.one_in(2)).map(Name).collect() },
+            3..6 => Partition { side: vec![member, other] },
+            6..8 => Mute { member },
+            8 => Sleep { member, seconds: self.within(1..=30) },
+            9 => CrashAllBut { survivors: [member, other] },
+            10 => ChangeAddress { member },
+            // Unlike most faults, heavy loss makes members unstable.
+            _ => {
+                end = SetLoss { loss_permille: 0, duplication_permille: 0 };
+                SetLoss { loss_permille: 400 + self.rng.below(200) as u16, duplication_permille: 0 }
+            }
+        };
+        let meanwhile = match self.rng.below(5) {
+            0..2 => Some(LeaveAndExit { member: self.any() }),
+            2 => Some(Crash { member: self.any() }),
+            _ => None,
+        };
+        let [duration, recovery] = [(); 2].map(|()| {
+            let max = self.pick(&[4_500, 64_500]);
+            Wait { millis: 500 + self.rng.below(max) as u16 }
+        });
+        [fault].into_iter().chain(meanwhile).chain([duration, end, recovery]).collect()
+    }
+
+    fn wait(&mut self) -> Operation {
+        Wait { millis: self.draw(operation::millis) }
+    }
+
+    /// Returns the value that a fuzzer would get from random bytes.
+    fn any<T: for<'a> Arbitrary<'a>>(&mut self) -> T {
+        self.draw(|bytes| bytes.arbitrary())
+    }
+
+    fn draw<T>(&mut self, decode: fn(&mut Unstructured<'_>) -> arbitrary::Result<T>) -> T {
+        let bytes = [(); 8].map(|()| self.rng.next_u64().to_le_bytes());
+        decode(&mut Unstructured::new(bytes.as_flattened())).expect("any bytes are valid")
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.rng.below(choices.len())]
+    }
+
+    fn within(&mut self, range: RangeInclusive<u8>) -> u8 {
+        range.start() + self.rng.below(range.len()) as u8
+    }
+
+    fn one_in(&mut self, count: usize) -> bool {
+        self.rng.below(count) == 0
+    }
+}
