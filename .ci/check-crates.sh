@@ -23,15 +23,30 @@ main() {
         cargo publish --manifest-path "$workspace/Cargo.toml" --workspace --dry-run --allow-dirty \
             --target-dir "$target" --config "$project/patches.toml"
     done
-    mkdir -p "$project/src/bin"
+    mkdir -p "$project/src/bin" "$project/tests"
     write_manifest >"$project/Cargo.toml"
     for library in $(libraries); do
         example=$(first_example "$archives/$library"-[0-9]*/README.md)
         [ -z "$example" ] || echo "$example" >"$project/src/bin/$library.rs"
     done
     ls "$project"/src/bin/swim-{protocol,tokio}.rs
-    cargo check --manifest-path "$project/Cargo.toml" --target-dir "$target/outside"
+    first_example "$archives"/swim-sim-[0-9]*/README.md >"$project/tests/simulator.rs"
+    cargo check --manifest-path "$project/Cargo.toml" --target-dir "$target/outside" --bins --tests
+    check_internals_stay_in_tests
     check_versions "${@:-.}"
+}
+
+# The simulator needs the core's `internals`, which must not reach the program that it tests.
+check_internals_stay_in_tests() {
+    [[ $(core_features normal,dev) = *internals* && $(core_features normal) != *internals* ]] || {
+        echo "internals must be enabled in the tests of a program, and only there" >&2
+        exit 1
+    }
+}
+
+# Usage: core_features EDGES. Prints the features of the core in a build with these dependencies.
+core_features() {
+    cargo tree --manifest-path "$project/Cargo.toml" --edges "features,$1" --invert swim-protocol
 }
 
 # Compares the API with the latest release, if there is one.
@@ -57,6 +72,7 @@ write_manifest() {
         features=$(sed -n 's/^alloc = .*/"alloc"/p' "$archives/$library"-[0-9]*/Cargo.toml)
         echo "$library = { version = \"*\", features = [$features] }"
     done
+    echo '[dev-dependencies]' $'\n''proptest = "1"' $'\n''swim-sim = "*"'
     write_patches
 }
 
@@ -69,9 +85,10 @@ write_patches() {
     done
 }
 
-# Prints the packages, except those for embassy, whose examples need a network driver.
+# Prints the packages, except the simulator and those for embassy, whose examples need a network
+# driver.
 libraries() {
-    packages | grep -v embassy
+    packages | grep -v -e embassy -e '^swim-sim$'
 }
 
 packages() {

@@ -41,8 +41,8 @@ impl Schedule {
     pub fn from_seed(seed: u64) -> Self {
         let mut generator = Generator::new(seed);
         let setup = generator.setup_of_any_size();
-        let final_checks = generator.final_checks(&setup);
-        Self { final_checks, ..generator.schedule(setup) }
+        let schedule = generator.schedule(setup);
+        Self { final_checks: generator.final_checks(&schedule), ..schedule }
     }
 
     /// Returns a case for testing an application: tables hold all members, and every change of a
@@ -72,37 +72,43 @@ impl Generator {
     fn setup(&mut self) -> Setup {
         // Most guarantees apply only to a cluster that has formed.
         let start = if self.one_in(2) { self.any() } else { Start::Formed };
-        Setup { seed: self.seed, start, ..self.any() }
+        // Encryption doubles the cost of a run.
+        let is_encrypted = self.one_in(4);
+        Setup { seed: self.seed, start, is_encrypted, ..self.any() }
     }
 
     /// Mostly returns a small cluster too, which is fast to simulate.
     fn setup_of_any_size(&mut self) -> Setup {
         let small = self.setup();
-        match self.rng.below(400) {
-            0..20 => Setup { members: self.within(8..=24), rows: 32, ..small },
-            20..32 => Setup {
-                members: self.within(13..=29),
-                rows: 12,
-                machines: Machines::Devices,
-                ..small
-            },
-            32..44 => Setup { members: self.within(8..=11), rows: 4, ..small },
-            44..47 => Setup { members: self.within(30..=40), rows: u8::MAX, ..small },
-            47 => Setup { members: self.within(41..=120), rows: u8::MAX, ..small },
+        let devices = Setup { machines: Machines::Devices, ..small };
+        let servers = Setup { machines: Machines::Servers, rows: u8::MAX, ..small };
+        match self.rng.below(1_000) {
+            0..40 => Setup { members: self.within(8..=24), rows: 32, ..small },
+            40..60 => Setup { members: self.within(13..=29), rows: 12, ..devices },
+            60..80 => Setup { members: self.within(8..=11), rows: 4, ..small },
+            80..87 => Setup { members: self.within(30..=40), ..servers },
+            87 => Setup { members: self.within(41..=120), ..servers },
             _ => small,
         }
     }
 
-    fn final_checks(&mut self, setup: &Setup) -> BTreeSet<FinalCheck> {
+    fn final_checks(&mut self, schedule: &Schedule) -> BTreeSet<FinalCheck> {
         let mut checks = BTreeSet::new();
-        let is_small = setup.members <= MAX_SMALL_CLUSTER;
-        if !is_small || setup.start == Start::Apart || self.one_in(3) {
+        let is_small = schedule.setup.members <= MAX_SMALL_CLUSTER;
+        let checks_settling = if is_small {
+            schedule.setup.start == Start::Apart || self.one_in(3)
+        } else {
+            // Two isolated survivors ping their many lost peers in turn. To find each other, they
+            // may need the 120 s that the guarantee allows.
+            !schedule.operations.iter().any(|operation| matches!(operation, CrashAllBut { .. }))
+        };
+        if checks_settling {
             checks.insert(FinalCheck::Settling { loss_permille: self.draw(light_loss) });
         }
-        if is_small && self.one_in(12) {
+        if is_small && self.one_in(16) {
             checks.insert(FinalCheck::Quiescence);
         }
-        if is_small && self.one_in(8) {
+        if is_small && self.one_in(10) {
             // The trials share the wait for the members' recovery.
             checks.extend((0..6).map(|_| FinalCheck::LikeNew(self.any())));
         }

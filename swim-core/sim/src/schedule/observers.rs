@@ -18,6 +18,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most that a node may send for every seven members. The worst of 4 000 schedules with up to
 /// seven members reached 23 205.
 const MAX_BYTES_PER_SECOND: u64 = 50_000;
+/// A frozen node that resumes responds at once to every request in its backlog, with up to three
+/// times its size. If the node has been replaced, each response earns a JoinRequired, to which it
+/// responds too.
+const BACKLOG_FACTOR: u64 = 2 * 3;
 
 /// What has been observed of each node.
 #[derive(Debug, Default)]
@@ -79,8 +83,7 @@ impl Cluster {
         elapsed: Duration,
     ) -> Result<(), Violation> {
         let rate = MAX_BYTES_PER_SECOND * self.oracle.id_count().div_ceil(7) as u64;
-        // A frozen node that resumes responds at once to all requests in its backlog.
-        let budget = rate * elapsed.as_millis() as u64 / 1_000 + observed.backlog;
+        let budget = rate * elapsed.as_millis() as u64 / 1_000 + BACKLOG_FACTOR * observed.backlog;
         let sent = self.node_traffic(index).bytes_out;
         require(rule::COST_IS_BOUNDED, "the send rate is bounded", sent - observed.sent <= budget)?;
         observed.sent = sent;

@@ -6,7 +6,8 @@ use proptest::prelude::any;
 use proptest::strategy::{NewTree, Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 
-use super::{Operation, Schedule, Setup};
+use super::Operation::{self, *};
+use super::{Schedule, Setup};
 use crate::name::Name;
 
 /// Returns a proptest strategy for schedules that begin with a number of members in `members`.
@@ -122,6 +123,13 @@ fn simplifications(schedule: &Schedule, min_members: u8) -> Vec<Schedule> {
             simpler.push(changed(schedule, |it| _ = it.operations.drain(removed)));
         }
     }
+    for (index, pair) in schedule.operations.windows(2).enumerate() {
+        if let [Wait { millis: first }, Wait { millis: second }] = *pair {
+            let wait = Wait { millis: first.saturating_add(second) };
+            simpler
+                .push(changed(schedule, |it| _ = it.operations.splice(index..index + 2, [wait])));
+        }
+    }
     if schedule.setup.members > min_members {
         for member in (0..schedule.setup.members.into()).rev() {
             simpler.push(changed(schedule, |it| remove_member(it, Name(member))));
@@ -172,7 +180,6 @@ fn simpler_setups(setup: Setup) -> [Setup; 10] {
 }
 
 fn simpler_operations(operation: &Operation) -> Vec<Operation> {
-    use Operation::*;
     match *operation {
         Wait { millis } => shorter(millis).map(|millis| Wait { millis }).into(),
         Freeze { member, millis } => shorter(millis).map(|millis| Freeze { member, millis }).into(),
