@@ -236,7 +236,7 @@ mod tests {
         let copy = queue.copy_packet(id);
         queue.bounce_as_port_unreachable(id);
         let seen = |id| {
-            let InFlightPacket { from, to, port_unreachable, bytes } = queue.packet(id);
+            let InFlightPacket { from, to, port_unreachable, bytes, .. } = queue.packet(id);
             (*from, *to, *port_unreachable, bytes.as_slice())
         };
         assert_eq!(seen(copy), (address(3), address(4), false, &b"words"[..]));
