@@ -4,12 +4,13 @@
 //! SWIM_SEED=0..30000 cargo test --test clusters for_any_schedule -- --nocapture
 //! ```
 
+use std::cell::Cell;
 use std::fs;
 use std::num::NonZero;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use std::thread;
+use std::sync::{Mutex, Once};
+use std::{panic, thread};
 
 use swim_protocol::layer::Layer;
 use swim_protocol::{AcceptedPacket, Instant};
@@ -66,7 +67,7 @@ fn run(schedule: &Schedule) -> Result<Cluster, Failure> {
 /// Returns a simple schedule that breaks the same rule, and its failure.
 fn shrink(schedule: Schedule, failure: &Failure) -> (Schedule, Failure) {
     let mut last = failure.clone();
-    let schedule = schedule.shrink(|simpler| match run(simpler) {
+    let schedule = schedule.shrink(|simpler| match without_panic_messages(|| run(simpler)) {
         Err(other) if other.rule() == failure.rule() => {
             last = other;
             true
@@ -74,6 +75,24 @@ fn shrink(schedule: Schedule, failure: &Failure) -> (Schedule, Failure) {
         _ => false,
     });
     (schedule, last)
+}
+
+/// Keeps the many runs that shrink a panic from burying its story. Other threads are not affected.
+fn without_panic_messages<T>(run: impl FnOnce() -> T) -> T {
+    thread_local!(static IS_QUIET: Cell<bool> = const { Cell::new(false) });
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            if !IS_QUIET.get() {
+                print(info);
+            }
+        }));
+    });
+    IS_QUIET.set(true);
+    let outcome = run();
+    IS_QUIET.set(false);
+    outcome
 }
 
 /// Uses as many threads as the test harness does.

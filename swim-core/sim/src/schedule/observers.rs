@@ -36,8 +36,9 @@ struct Observed {
     reported: BTreeMap<NodeId, EventImpliedState>,
     /// The bytes that the node had sent at the last check.
     sent: u64,
-    /// The bytes that the node had not yet read at the last check.
-    backlog: u64,
+    /// The bytes that the node had not yet read at the last two checks. If it resumes just before a
+    /// check, its second responses come after that check.
+    backlogs: [u64; 2],
 }
 
 impl Observers {
@@ -83,11 +84,13 @@ impl Cluster {
         elapsed: Duration,
     ) -> Result<(), Violation> {
         let rate = MAX_BYTES_PER_SECOND * self.oracle.id_count().div_ceil(7) as u64;
-        let budget = rate * elapsed.as_millis() as u64 / 1_000 + BACKLOG_FACTOR * observed.backlog;
+        let [earlier, latest] = observed.backlogs;
+        let budget =
+            rate * elapsed.as_millis() as u64 / 1_000 + BACKLOG_FACTOR * earlier.max(latest);
         let sent = self.node_traffic(index).bytes_out;
         require(rule::COST_IS_BOUNDED, "the send rate is bounded", sent - observed.sent <= budget)?;
         observed.sent = sent;
-        observed.backlog = self.unread_bytes(index);
+        observed.backlogs = [latest, self.unread_bytes(index)];
 
         let Some(node) = self.node(index) else { return Ok(()) };
         check_events_add_up(node, &observed.reported)?;

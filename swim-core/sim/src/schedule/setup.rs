@@ -195,10 +195,12 @@ pub fn one_key(_node: usize) -> (KeyRing, EncryptionMode) {
 /// default.
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (default, last) = (Self::default(), Name(usize::from(self.members) - 1));
-        match self.start {
-            Start::Formed | Start::Joining => write!(f, "a to {last} start, with a as their seed")?,
-            Start::Apart => write!(f, "a to {last} start without seeds")?,
+        let default = Self::default();
+        let last = Name(usize::from(self.members) - 1);
+        match (self.members, self.start) {
+            (1, _) => write!(f, "a starts")?,
+            (_, Start::Apart) => write!(f, "members a to {last} start without seeds")?,
+            _ => write!(f, "members a to {last} start, with a as their seed")?,
         }
         let features = [
             (self.preset != default.preset).then(|| format!("preset {:?}", self.preset)),
