@@ -9,7 +9,8 @@ use swim_extras_sim::{Layers, MessageEventKind, Messaging};
 use swim_protocol::Config;
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_sim::{
-    CheckLevel, Cluster, Failure, Link, Machines, Scenario, Schedule, schedules, storage, test_rng_seeds,
+    CheckLevel, Cluster, Failure, Link, Machines, Scenario, Schedule, schedules, storage,
+    test_rng_seeds,
 };
 use swim_test_support::random_cases;
 
