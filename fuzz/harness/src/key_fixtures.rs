@@ -6,7 +6,7 @@ use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing, MAX_KEYS,
 use swim_protocol::internals::PacketCrypto;
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::ENCRYPTION_OVERHEAD;
-use swim_protocol::{Instant, Node, NodeId};
+use swim_protocol::{Address, Instant, Node, NodeId};
 
 /// The number of distinct keys. The fuzzer's input selects them by index.
 pub(super) const KEY_COUNT: usize = 6;
@@ -20,8 +20,8 @@ pub(super) fn test_key(index: usize) -> Key {
 }
 
 /// Enables encryption on `node` with the first key.
-pub(super) fn enable_encryption<S: Storage>(
-    node: &mut Node<u16, S>,
+pub(super) fn enable_encryption<A: Address, S: Storage>(
+    node: &mut Node<A, S>,
     encryption_mode: EncryptionMode,
     now: Instant,
 ) {

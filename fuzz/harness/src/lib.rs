@@ -11,7 +11,7 @@ mod corpus;
 mod encryption;
 mod input_reader;
 mod key_fixtures;
-mod node;
+pub mod node;
 mod parsers;
 mod replay_attacks;
 mod replay_probe;
@@ -22,11 +22,11 @@ pub use cluster::{describe_cluster_input, fuzz_cluster, fuzz_cluster_with_stats,
 pub use corpus::replay_corpus;
 pub use encryption::fuzz_encryption;
 pub use input_reader::FuzzInput;
-pub use node::{describe_node_input, fuzz_node, fuzz_node_with_stats, search_node};
 pub use parsers::fuzz_parsers;
 pub use replay_attacks::{MessageCarrier, fuzz_replay_attacks, fuzz_replay_attacks_on};
 pub use snapshot::fuzz_snapshot_restore;
 
+#[cfg(feature = "simulator")]
 /// How much work a target spends on one input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Depth {
@@ -54,7 +54,7 @@ pub struct FuzzTarget {
 /// All fuzz targets.
 pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget { name: "decode", run: fuzz_parsers },
-    FuzzTarget { name: "node", run: fuzz_node },
+    FuzzTarget { name: "node", run: |bytes| _ = node::fuzz(bytes) },
     #[cfg(feature = "simulator")]
     FuzzTarget { name: "cluster", run: fuzz_cluster },
     FuzzTarget { name: "encrypted", run: fuzz_encryption },

@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 
+use super::setup::Addr;
 use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::storage::Growable;
-use swim_protocol::{Config, Identity, Instant, Node, NodeId};
+use swim_protocol::{Config, Identity, Instant, Node};
 
 use crate::key_fixtures::enable_encryption;
 
@@ -17,18 +18,18 @@ const MAX_MEMBERS: usize = 300;
 
 /// A correct node that talks to the node under test. Its address and its ID are the same number.
 pub(super) struct HonestPeer {
-    node: Node<u16, Growable>,
+    node: Node<Addr, Growable>,
     packets: VecDeque<Vec<u8>>,
     buffer: Vec<u8>,
 }
 
 impl HonestPeer {
-    /// The peer's ID, which is also its address.
-    pub const NUMBER: u16 = 2;
+    /// The peer's address, which is also its ID.
+    pub const ADDRESS: Addr = Addr(2);
 
     /// Creates a peer with the same configuration and encryption mode as the node under test.
     pub fn new(config: Config, encryption_mode: Option<EncryptionMode>, now: Instant) -> Self {
-        let identity = Identity::new(NodeId::new(Self::NUMBER.into()), Self::NUMBER);
+        let identity = Identity::new(Self::ADDRESS.id(), Self::ADDRESS);
         let node = Node::new(identity, config, Growable::new(MAX_MEMBERS, 16), 1, now);
         let mut node = node.expect("the generated config is valid");
         if let Some(encryption_mode) = encryption_mode {
@@ -38,14 +39,14 @@ impl HonestPeer {
     }
 
     /// Handles a packet from `other`.
-    pub fn receive(&mut self, other: u16, packet: &[u8], now: Instant) {
+    pub fn receive(&mut self, other: Addr, packet: &[u8], now: Instant) {
         // Ignore the error, which occurs if the packet was tampered with.
         let _ = self.node.handle_datagram(other, &mut packet.to_vec(), now);
         self.collect_packets_for(other, now);
     }
 
     /// Fires the peer's timers, and joins through `other` if the peer knows no other member.
-    pub fn fire_timers_and_join(&mut self, other: u16, now: Instant) {
+    pub fn fire_timers_and_join(&mut self, other: Addr, now: Instant) {
         if self.node.is_alone() {
             // Joining cannot fail, because there is only one seed.
             let _ = self.node.join(other, now);
@@ -64,7 +65,7 @@ impl HonestPeer {
         self.packets.pop_front()
     }
 
-    fn collect_packets_for(&mut self, other: u16, now: Instant) {
+    fn collect_packets_for(&mut self, other: Addr, now: Instant) {
         while let Some(transmit) = self.node.poll_transmit(now, &mut self.buffer) {
             if transmit.to == other && self.packets.len() < MAX_PACKETS {
                 self.packets.push_back(self.buffer[..transmit.len].to_vec());

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::events::EventImpliedState;
+use super::setup::Addr;
 use swim_protocol::driver::SnapshotRecord;
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::Packet;
 use swim_protocol::{Event, Incarnation, Lifecycle, Member, Node, NodeId, Status, Transmit};
 
-use super::random_config::is_address_allowed;
+use super::setup::is_address_allowed;
 use crate::parsers::canonical_encoding;
 use crate::snapshot::check_round_trip;
 
@@ -30,34 +31,34 @@ pub(super) struct InvariantChecker {
 #[derive(Debug)]
 struct ReadAtEvent {
     generation: u16,
-    address: Option<u16>,
+    address: Option<Addr>,
     metadata: Vec<u8>,
 }
 
 /// A member's status, incarnation, address and metadata, and whether it is asleep.
-type CopiedRow = (Status, Incarnation, Option<u16>, Vec<u8>, bool);
+type CopiedRow = (Status, Incarnation, Option<Addr>, Vec<u8>, bool);
 
 impl InvariantChecker {
     /// Checks a packet that the node has sent, given its decrypted contents.
     pub fn check_packet<S: Storage>(
         &mut self,
-        node: &Node<u16, S>,
-        transmit: Transmit<u16>,
+        node: &Node<Addr, S>,
+        transmit: Transmit<Addr>,
         decrypted: &[u8],
     ) {
         let max_len = usize::from(node.config().max_datagram_len);
         assert!(transmit.len <= max_len, "{transmit:?}");
         assert!(is_address_allowed(&transmit.to), "{transmit:?} goes to a forbidden address");
-        let packet = Packet::<u16>::parse(decrypted).expect("a node sends valid packets");
+        let packet = Packet::<Addr>::parse(decrypted).expect("a node sends valid packets");
         assert_eq!(packet.header.sender, node.id());
         assert_eq!(packet.header.incarnation, node.incarnation());
-        assert_eq!(canonical_encoding::<u16>(decrypted), decrypted, "{packet:?} is not canonical");
+        assert_eq!(canonical_encoding::<Addr>(decrypted), decrypted, "{packet:?} is not canonical");
         self.packets += 1;
         self.bytes += transmit.len as u64;
     }
 
     /// Checks an event that the node has emitted.
-    pub fn check_event<S: Storage>(&mut self, node: &Node<u16, S>, event: &Event<u16>) {
+    pub fn check_event<S: Storage>(&mut self, node: &Node<Addr, S>, event: &Event<Addr>) {
         // `Joined` and `ClockBehind` events only identify the sender of a packet, and say nothing
         // about the sender's membership state.
         if matches!(event, Event::Joined { .. } | Event::ClockBehind { .. }) {
@@ -81,7 +82,7 @@ impl InvariantChecker {
     /// Polls and checks the rows that have changed, at a cost that does not depend on the size of
     /// the table. Returns whether a member came or went, or changed its status, incarnation or
     /// address.
-    pub fn check_changes<S: Storage>(&mut self, node: &mut Node<u16, S>) -> bool {
+    pub fn check_changes<S: Storage>(&mut self, node: &mut Node<Addr, S>) -> bool {
         let stats = node.stats();
         let rows_gone = stats.reaped.into() + stats.evicted.into() + stats.members_replaced.into();
         // A node that loses its ID also removes its tombstones, without an event.
@@ -106,7 +107,7 @@ impl InvariantChecker {
     }
 
     /// Checks the invariants that take constant time, for a node whose output has been polled.
-    pub fn check_local<S: Storage>(&mut self, node: &Node<u16, S>) {
+    pub fn check_local<S: Storage>(&mut self, node: &Node<Addr, S>) {
         self.check_row_monotonic(node, node.local());
         self.check_traffic_counters(node);
     }
@@ -120,7 +121,7 @@ impl InvariantChecker {
     }
 
     /// Checks all invariants of a node whose output has been polled.
-    pub fn check<S: Storage>(&mut self, node: &Node<u16, S>, max_rows: usize) {
+    pub fn check<S: Storage>(&mut self, node: &Node<Addr, S>, max_rows: usize) {
         node.assert_invariants();
         self.check_table(node, max_rows);
         node.members().for_each(|member| self.check_row_monotonic(node, member));
@@ -131,7 +132,7 @@ impl InvariantChecker {
         check_snapshot_round_trip(node);
     }
 
-    fn check_table<S: Storage>(&self, node: &Node<u16, S>, max_rows: usize) {
+    fn check_table<S: Storage>(&self, node: &Node<Addr, S>, max_rows: usize) {
         let local = node.members().next().map(|member| member.id);
         assert_eq!(local, Some(node.id()));
         let mut ids: Vec<_> = node.members().map(|member| member.id).collect();
@@ -152,7 +153,7 @@ impl InvariantChecker {
     }
 
     /// Checks that a row does not regress to an older state while it is in the table.
-    fn check_row_monotonic<S: Storage>(&mut self, node: &Node<u16, S>, member: Member<'_, u16>) {
+    fn check_row_monotonic<S: Storage>(&mut self, node: &Node<Addr, S>, member: Member<'_, Addr>) {
         let status = node.gossiped_status(member.id);
         let known = (member.incarnation, status);
         if let Some(before) = self.rows.insert(member.id, known) {
@@ -163,7 +164,7 @@ impl InvariantChecker {
 
     /// Checks that the events emitted so far agree with the member table and cover all live
     /// members.
-    fn check_events_match_table<S: Storage>(&self, node: &Node<u16, S>) {
+    fn check_events_match_table<S: Storage>(&self, node: &Node<Addr, S>) {
         let others = node.members().filter(|member| member.id != node.id());
         let unreported =
             others.map(|member| member.id).filter(|id| !self.reported.contains_key(id));
@@ -179,7 +180,7 @@ impl InvariantChecker {
     }
 
     /// Checks that no live member's address or metadata has changed without an event.
-    fn check_updates_have_events<S: Storage>(&self, node: &Node<u16, S>) {
+    fn check_updates_have_events<S: Storage>(&self, node: &Node<Addr, S>) {
         for member in node.members().filter(|it| it.status.is_live() && !it.withheld) {
             if let Some(read) = self.read_at_event.get(&member.id) {
                 assert_eq!((read.address, &read.metadata[..]), (member.address, member.metadata));
@@ -188,26 +189,26 @@ impl InvariantChecker {
     }
 
     /// Checks that `poll_change` has reported every change to the member table.
-    fn check_all_changes_reported<S: Storage>(&self, node: &Node<u16, S>) {
+    fn check_all_changes_reported<S: Storage>(&self, node: &Node<Addr, S>) {
         for member in node.members().skip(1) {
             assert_eq!(self.table_copy.get(&member.id), Some(&copy_row(member)), "{}", member.id);
         }
         assert_eq!(self.table_copy.len() + 1, node.members().count(), "a removal was not reported");
     }
 
-    fn check_traffic_counters<S: Storage>(&self, node: &Node<u16, S>) {
+    fn check_traffic_counters<S: Storage>(&self, node: &Node<Addr, S>) {
         let stats = node.stats().widened();
         assert_eq!((stats.packets_sent, stats.bytes_sent), (self.packets, self.bytes));
     }
 }
 
-fn copy_row(member: Member<'_, u16>) -> CopiedRow {
+fn copy_row(member: Member<'_, Addr>) -> CopiedRow {
     (member.status, member.incarnation, member.address, member.metadata.to_vec(), member.asleep)
 }
 
 /// Checks that each record of the node's snapshot survives a serialization round trip, and that a
 /// restart would not look for a member that has left.
-fn check_snapshot_round_trip<S: Storage>(node: &Node<u16, S>) {
+fn check_snapshot_round_trip<S: Storage>(node: &Node<Addr, S>) {
     for record in node.snapshot() {
         check_round_trip(record);
         if let SnapshotRecord::Member { id, address } = record {
@@ -225,8 +226,8 @@ mod tests {
     use swim_protocol::wire::{Header, PacketWriter};
     use swim_protocol::{Config, Identity, Instant, Label};
 
-    fn node(number: u16) -> Node<u16, Growable> {
-        let identity = Identity::new(NodeId::new(number.into()), number);
+    fn node(number: u16) -> Node<Addr, Growable> {
+        let identity = Identity::new(NodeId::new(number.into()), Addr(number));
         Node::new(identity, Config::lan(), Growable::new(4, 0), 1, Instant::ZERO).unwrap()
     }
 
@@ -239,7 +240,7 @@ mod tests {
     }
 
     fn check_sent_packet(packet: &[u8]) {
-        let transmit = Transmit::new(2, packet.len());
+        let transmit = Transmit::new(Addr(2), packet.len());
         InvariantChecker::default().check_packet(&node(1), transmit, packet);
     }
 
@@ -286,7 +287,7 @@ mod tests {
     fn a_packet_that_is_not_counted_is_detected() {
         let mut checker = InvariantChecker::default();
         let packet = empty_packet(1);
-        let transmit = Transmit::new(2, packet.len());
+        let transmit = Transmit::new(Addr(2), packet.len());
         checker.check_packet(&node(1), transmit, &packet);
         checker.check(&node(1), 4);
     }

@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 
+use super::setup::Addr;
 use swim_protocol::health::{Monitor, Phi};
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::{Message, Packet};
@@ -18,18 +19,17 @@ pub(super) struct PhiMonitorChecker {
 }
 
 impl PhiMonitorChecker {
-    /// Replaces the monitor, and returns whether the new one could be created. The possible
+    /// Replaces the monitor. The possible
     /// intervals include values that are too short and too long.
-    pub fn start(&mut self, id: NodeId, interval_exponent: u8, now: Instant) -> bool {
-        let interval = Duration::from_millis(16 << (interval_exponent % 13));
+    pub fn start(&mut self, id: NodeId, interval_exponent: u8, now: Instant) {
+        let interval = Duration::from_millis(16 << interval_exponent);
         self.monitor = Monitor::new(id, interval, now).ok();
         self.generation = None;
-        self.monitor.is_some()
     }
 
     /// Fires the monitor's timer. Checks that the timer never lowers φ, and raises φ only for a
     /// member that is not live or has restarted.
-    pub fn handle_timeout<S: Storage>(&mut self, node: &mut Node<u16, S>, now: Instant) {
+    pub fn handle_timeout<S: Storage>(&mut self, node: &mut Node<Addr, S>, now: Instant) {
         let Some(monitor) = &mut self.monitor else { return };
         let before = monitor.phi(now);
         if !monitor.handle_timeout(node, now) {
@@ -57,7 +57,7 @@ impl PhiMonitorChecker {
     pub fn handle_packet(
         &mut self,
         received: &AcceptedPacket<'_>,
-        packet: &Packet<'_, u16>,
+        packet: &Packet<'_, Addr>,
         requests: &RequestTracker,
         now: Instant,
     ) {
@@ -77,8 +77,8 @@ impl PhiMonitorChecker {
     /// be spoofed.
     pub fn handle_port_unreachable<S: Storage>(
         &mut self,
-        node: &mut Node<u16, S>,
-        address: u16,
+        node: &mut Node<Addr, S>,
+        address: Addr,
         now: Instant,
     ) {
         let Some(monitor) = &mut self.monitor else { return };

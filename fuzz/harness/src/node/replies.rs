@@ -2,25 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::setup::Addr;
 use swim_protocol::encryption::ENCRYPTION_OVERHEAD;
 use swim_protocol::wire::{Ack, DigestComparison, Message, Packet, Pull, Sync};
 use swim_protocol::{NodeId, Stats};
 
 /// All pings that belong to the same probe have sequence numbers that differ only in these bits.
-const PING_BITS: u32 = 0b11;
+pub(super) const PING_BITS: u32 = 0b11;
 
 /// A reply to an address that is not listed for the sender is at most this multiple of the request.
 pub(super) const MAX_AMPLIFICATION: usize = 3;
 
 /// A packet that the node receives.
 pub(super) struct InboundPacket<'p> {
-    pub from: u16,
+    pub from: Addr,
     /// The packet's length on the wire.
     pub len: usize,
     pub is_encrypted: bool,
     /// Whether the packet's sender ID and source address match a member in the table.
     pub is_from_member: bool,
-    pub packet: &'p Packet<'p, u16>,
+    pub packet: &'p Packet<'p, Addr>,
 }
 
 /// Tracks all requests that the node has received and sent, and checks replies against them.
@@ -32,7 +33,7 @@ pub(super) struct RequestTracker {
     /// The sequence numbers of the probes for which the node has sent ping requests.
     relayed: BTreeSet<u32>,
     /// The cookies that the node has sent, with the address that each went to.
-    cookies: BTreeSet<(u16, u32)>,
+    cookies: BTreeSet<(Addr, u32)>,
     /// Whether the node may have outstanding requests that the driver has not seen.
     has_missed_packets: bool,
     /// Whether the fuzzer may have guessed sequence numbers or cookies that the node never sent.
@@ -41,8 +42,8 @@ pub(super) struct RequestTracker {
 }
 
 struct ReceivedRequest {
-    from: u16,
-    message: Message<u16>,
+    from: Addr,
+    message: Message<Addr>,
     /// The maximum length of a reply.
     max_len: usize,
     /// Whether the request has returned a cookie that the node sent to its source address.
@@ -98,13 +99,16 @@ impl RequestTracker {
                     matches!(request.message, Message::PingRequest(it) if it.target == sender);
             }
         }
+        if matches!(message, Message::Ack(_) | Message::Nack(_)) {
+            return;
+        }
         self.requests.push(ReceivedRequest { from, message, max_len, has_cookie, is_acked: false });
     }
 
     /// Checks that the node counted a packet as an ack or a nack only if its sequence number
     /// matches a request. `before` and `after` are the node's counters before and after it handled
     /// the packet.
-    pub fn check_ack_counters(&self, packet: &Packet<'_, u16>, before: &Stats, after: &Stats) {
+    pub fn check_ack_counters(&self, packet: &Packet<'_, Addr>, before: &Stats, after: &Stats) {
         if self.may_guess_secrets {
             return;
         }
@@ -134,7 +138,7 @@ impl RequestTracker {
     }
 
     /// Records and checks a packet of `len` bytes that the node sends.
-    pub fn record_and_check_sent(&mut self, to: u16, len: usize, packet: &Packet<'_, u16>) {
+    pub fn record_and_check_sent(&mut self, to: Addr, len: usize, packet: &Packet<'_, Addr>) {
         let Some(message) = packet.message else { return };
         match message.as_ping().map_or(message, Message::Ping) {
             Message::Ping(ping) => {
@@ -159,20 +163,23 @@ impl RequestTracker {
         self.may_guess_secrets || self.has_pinged(seq, target)
     }
 
-    fn check_reply(&self, to: u16, len: usize, reply: &Message<u16>) {
+    fn check_reply(&self, to: Addr, len: usize, reply: &Message<Addr>) {
         let requests = self.requests.iter();
         let mut requests = requests.filter(|it| self.is_reply_to(it, to, reply)).peekable();
-        assert!(requests.peek().is_some(), "{reply:?} to {to} does not match any request");
+        assert!(requests.peek().is_some(), "{reply:?} to {to:?} does not match any request");
         if let Message::Page(_) | Message::SyncReply(_) = reply {
-            return assert!(requests.any(|it| it.has_cookie), "{reply:?} to {to} without a cookie");
+            return assert!(
+                requests.any(|it| it.has_cookie),
+                "{reply:?} to {to:?} without a cookie"
+            );
         }
         let is_short = requests.any(|request| len <= request.max_len || request.has_cookie);
-        assert!(is_short, "amplification: {reply:?} in {len} bytes to the unlisted address {to}");
+        assert!(is_short, "amplification: {reply:?} in {len} bytes to the unlisted address {to:?}");
     }
 
     /// Returns whether `reply` matches the kind and sequence number of `request`, and is addressed
     /// to the request's source.
-    fn is_reply_to(&self, request: &ReceivedRequest, to: u16, reply: &Message<u16>) -> bool {
+    fn is_reply_to(&self, request: &ReceivedRequest, to: Addr, reply: &Message<Addr>) -> bool {
         use Message::*;
         let (seq, reply_seq) = match (request.message, *reply) {
             (Ping(it), Ack(ack)) if it.target == self.local => (it.seq, ack.seq),
@@ -207,7 +214,7 @@ impl RequestTracker {
 }
 
 /// Returns the cookie in `reply`, if it has one.
-pub(super) fn reply_cookie(reply: &Message<u16>) -> Option<u32> {
+pub(super) fn reply_cookie(reply: &Message<Addr>) -> Option<u32> {
     match *reply {
         Message::Cookie(reply) => Some(reply.cookie),
         Message::Welcome(welcome) => Some(welcome.cookie),

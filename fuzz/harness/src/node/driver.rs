@@ -1,0 +1,627 @@
+//! Applies operations to a node, and checks it after each of its inputs.
+
+use core::fmt;
+use core::time::Duration;
+
+use swim_protocol::driver::{AddressPredicate, Decision, SavedPeers};
+use swim_protocol::encryption::{ENCRYPTION_OVERHEAD, EncryptionMode, MAX_KEYS};
+use swim_protocol::error::PacketError;
+use swim_protocol::internals::PacketCrypto;
+use swim_protocol::storage::Storage;
+use swim_protocol::wire::{Message, Packet};
+use swim_protocol::{
+    Event, Identity, Incarnation, Instant, Lifecycle, MemberState, Node, NodeId, Status, Transmit,
+};
+
+use super::honest_peer::{BUFFER_LEN, HonestPeer};
+use super::invariants::InvariantChecker;
+use super::model::{Input, Model, NodeView, Step};
+use super::operations::{Command, Fault, KeyCommand, Misuse, Operation, Receiver, SeedCommand};
+use super::packets::{Datagram, Encoder, Oddity, many_members};
+use super::peers::{Peers, Response};
+use super::phi::PhiMonitorChecker;
+use super::recent_packets::{RecentPackets, SentPacket};
+use super::replies::{InboundPacket, MAX_AMPLIFICATION, RequestTracker};
+use super::setup::{Addr, FIRST_PEER, LOCAL, Table, is_address_allowed};
+use super::story::{Log, Summary};
+use super::{Case, Outcome};
+use crate::key_fixtures::{enable_encryption, encrypt_to_vec, insider_crypto, test_key};
+
+/// A run ends after this much work. A packet or a timeout is one unit, and so is each member that
+/// an operation adds in bulk.
+const MAX_WORK: usize = 2_000;
+/// Maximum number of packets or events after one input. Exceeding it counts as an infinite loop.
+const MAX_OUTPUTS: usize = 1_024;
+/// Maximum number of `handle_timeout` calls at the same instant. Exceeding it counts as an infinite
+/// loop.
+const MAX_TIMEOUT_CALLS: usize = 64;
+/// The number of packets in a flood, which exceeds the outbox capacity and the burst size of every
+/// rate limit.
+const FLOOD_LEN: usize = 50;
+/// An address that appears only as the spoofed source of packets, and never replies.
+const VICTIM: Addr = Addr(1_000);
+
+/// Something that the node emitted, recorded so that two runs can be compared.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Output {
+    Packet(Transmit<Addr>, Vec<u8>),
+    Event(Event<Addr>),
+    Decision(Decision<Addr>),
+    Rejected(PacketError),
+}
+
+/// Runs a case. Returns the node's outputs too if the case compares two kinds of storage.
+pub(super) fn run<S: Storage>(
+    case: &Case,
+    storage: S,
+    log: Option<&Log>,
+) -> (Outcome, Vec<Output>) {
+    let mut driver = Driver::new(case, storage, log);
+    let peers = FIRST_PEER..FIRST_PEER + u16::from(case.setup.peers);
+    let packet = many_members(HonestPeer::ADDRESS.id(), peers, MemberState::default());
+    let packet = driver.encrypt_if_expected(packet, false);
+    driver.receive(HonestPeer::ADDRESS, &packet);
+    for operation in &case.operations {
+        if driver.work >= MAX_WORK {
+            break;
+        }
+        if let Some(log) = log {
+            log.record_operation(driver.now - driver.started_at, operation);
+        }
+        driver.apply(operation);
+        if driver.is_drained {
+            driver.invariants.check(&driver.node, driver.max_rows);
+        }
+    }
+    let outcome =
+        Outcome { stats: driver.node.stats().widened(), rules: driver.model.into_rules() };
+    (outcome, driver.outputs.unwrap_or_default())
+}
+
+struct Driver<'l, S: Storage> {
+    node: Node<Addr, S>,
+    max_rows: usize,
+    started_at: Instant,
+    now: Instant,
+    /// See [`MAX_WORK`].
+    work: usize,
+    /// The node's deadline after its last input.
+    deadline: Option<Instant>,
+    /// Whether the node's output is polled after each input, and has been since the last one.
+    is_polling: bool,
+    is_drained: bool,
+    buffer: Vec<u8>,
+    peers: Peers,
+    honest_peer: HonestPeer,
+    /// Decrypts packets from the node, and encrypts packets sent to it.
+    insider: PacketCrypto,
+    saved_peers: SavedPeers<Addr>,
+    recent: RecentPackets,
+    last_packet: Vec<u8>,
+    model: Model,
+    invariants: InvariantChecker,
+    phi: PhiMonitorChecker,
+    requests: RequestTracker,
+    /// The number of bytes spoofed as coming from [`VICTIM`], and the number that the node has sent
+    /// back to it.
+    spoofed_len: usize,
+    reflected_len: usize,
+    outputs: Option<Vec<Output>>,
+    log: Option<&'l Log>,
+}
+
+impl<'l, S: Storage> Driver<'l, S> {
+    fn new(case: &Case, storage: S, log: Option<&'l Log>) -> Self {
+        let (config, now) = case.setup.config();
+        let max_rows = storage.max_members();
+        let identity = Identity::new(LOCAL.id(), LOCAL);
+        let node = Node::new(identity, config, storage, case.setup.secret.into(), now);
+        let mut node = node.expect("every setup is valid");
+        node.set_address_filter(AddressPredicate::from_fn(is_address_allowed));
+        node.track_changes();
+        node.record_decisions();
+        let encryption_mode = case.setup.encryption.map(Into::into);
+        if let Some(encryption_mode) = encryption_mode {
+            enable_encryption(&mut node, encryption_mode, now);
+        }
+        let mut model = Model::new(config, &NodeView::of(&node), now);
+        if !matches!(case.setup.table, Table::Server16 | Table::Server200) {
+            model.stop("the small queues of a device defer packets");
+        }
+        Self {
+            deadline: node.poll_timeout(),
+            node,
+            max_rows,
+            started_at: now,
+            now,
+            work: 0,
+            is_polling: true,
+            is_drained: true,
+            buffer: vec![0; BUFFER_LEN],
+            peers: Peers::new(),
+            honest_peer: HonestPeer::new(config, encryption_mode, now),
+            insider: insider_crypto(now),
+            saved_peers: SavedPeers::none(),
+            recent: RecentPackets::default(),
+            last_packet: Vec::new(),
+            model,
+            invariants: InvariantChecker::default(),
+            phi: PhiMonitorChecker::default(),
+            requests: RequestTracker::new(identity.id),
+            spoofed_len: 0,
+            reflected_len: 0,
+            outputs: (case.setup.table == Table::Embedded8).then(Vec::new),
+            log,
+        }
+    }
+
+    fn apply(&mut self, operation: &Operation) {
+        match *operation {
+            Operation::Wait { millis } => self.wait_until(self.now + Duration::from_millis(millis)),
+            Operation::WaitForTimer => self.wait_until(self.deadline.unwrap_or(self.now)),
+            Operation::Stall { millis } => {
+                self.now += Duration::from_millis(millis);
+                self.wait_until(self.now);
+            }
+            Operation::SetPeer { peer, behavior } => self.peers.set(peer, behavior),
+            Operation::SetAllPeers { behavior } => self.peers.set_all(behavior),
+            Operation::Gossip { sender, ref record } => {
+                let encoder = Encoder { listed: &listed_by(&self.node), recent: &self.recent };
+                let packet = encoder.gossip(sender.id(), record);
+                let packet = self.encrypt_if_expected(packet, false);
+                self.receive(sender, &packet);
+            }
+            Operation::AskToRelay { requester, target } => {
+                let encoder = Encoder { listed: &listed_by(&self.node), recent: &self.recent };
+                let packet = encoder.ping_request(requester.id(), target, self.work as u32);
+                let packet = self.encrypt_if_expected(packet, false);
+                self.receive(requester, &packet);
+            }
+            Operation::Receive(ref packet) => self.receive_datagram(packet, None),
+            Operation::Respond { age, ref packet } => self.receive_datagram(packet, Some(age)),
+            Operation::Flood { ref packet, is_polled } => {
+                self.is_polling = is_polled;
+                (0..FLOOD_LEN).for_each(|_| self.receive_datagram(packet, None));
+                self.is_polling = true;
+                self.finish_step(Input::Other);
+            }
+            Operation::Spoof(ref packet) => self.receive_spoofed(packet),
+            Operation::AddMembers { to, first, count, is_refuted, status } => {
+                let state = MemberState::new(Incarnation::new(0, 0, is_refuted.into()), status);
+                let members = u16::from(first)..u16::from(first) + u16::from(count);
+                self.work += members.len();
+                self.add_members(to, &many_members(HonestPeer::ADDRESS.id(), members, state));
+            }
+            Operation::HearHonestPeer { more_packets, fault } => {
+                self.hear_honest_peer(fault);
+                (0..more_packets).for_each(|_| self.hear_honest_peer(None));
+            }
+            Operation::Reflect { age } => {
+                let Some(sent) = self.recent.packets.get(age.into()).cloned() else { return };
+                self.receive(sent.transmit.to, &sent.bytes);
+            }
+            Operation::Corrupt { from, damage } => {
+                let mut packet = self.last_packet.clone();
+                damage.apply(&mut packet);
+                self.receive(from, &packet);
+            }
+            Operation::Garbage { from, ref bytes } => {
+                if Packet::<Addr>::parse(&self.decrypt(bytes).0).is_ok() {
+                    self.requests.allow_guessed_secrets();
+                }
+                self.receive(from, bytes);
+            }
+            Operation::PortUnreachable { address } => {
+                self.node.handle_port_unreachable(address, self.now);
+                self.phi.handle_port_unreachable(&mut self.node, address, self.now);
+                self.finish_step(Input::PortUnreachable(address));
+            }
+            Operation::QuotedPortUnreachable { age } => {
+                let Some(sent) = self.recent.packets.get(age.into()).cloned() else { return };
+                self.receive_port_unreachable(&sent);
+            }
+            Operation::Call(command) => {
+                let input = self.call(command);
+                self.finish_step(input);
+            }
+            Operation::Seeds(ref command) => {
+                self.change_seeds(command);
+                self.finish_step(Input::Other);
+            }
+            Operation::Keys(command) => {
+                self.change_keys(command);
+                self.finish_step(Input::Other);
+            }
+            Operation::Misuse(misuse) => self.misuse(misuse),
+        }
+    }
+
+    /// Delivers the peers' responses and fires the node's timers, each at its time.
+    fn wait_until(&mut self, end: Instant) {
+        let mut firings = 0..MAX_TIMEOUT_CALLS;
+        while self.work < MAX_WORK {
+            let next = [self.deadline, self.peers.next_arrival()].into_iter().flatten().min();
+            let is_over = next.is_none_or(|next| next > end);
+            let at = next.unwrap_or(end).min(end);
+            if at > self.now {
+                self.now = at;
+                firings = 0..MAX_TIMEOUT_CALLS;
+            }
+            match self.peers.pop_arrived(self.now) {
+                Some(Response::Packet { from, bytes }) => {
+                    let packet = self.encrypt_if_expected(bytes, false);
+                    self.receive(from, &packet);
+                }
+                Some(Response::PortUnreachable { quoted }) => {
+                    self.receive_port_unreachable(&quoted);
+                }
+                // At the end of the wait this call is early, which must be harmless.
+                None => {
+                    assert!(firings.next().is_some(), "timers keep firing at the same instant");
+                    self.node.handle_timeout(self.now);
+                    self.phi.handle_timeout(&mut self.node, self.now);
+                    self.finish_step(Input::Timeout);
+                }
+            }
+            if is_over {
+                return;
+            }
+        }
+    }
+
+    /// Delivers a packet. With an `age`, it comes from the receiver of a request that it fits.
+    fn receive_datagram(&mut self, packet: &Datagram, age: Option<u8>) {
+        let mut requests = self.recent.packets.iter().filter_map(|sent| {
+            Some((sent.transmit.to, sent.message?, packet.body.seq_in_response_to(&sent.message?)?))
+        });
+        let request = requests.clone().nth(age.unwrap_or(0).into()).or_else(|| requests.next());
+        let seq = request.map_or(self.work as u32, |(.., seq)| seq);
+        let (from, sender) = match request.filter(|_| age.is_some()) {
+            Some((to, ..)) if packet.oddity == Some(Oddity::OtherSender) => {
+                (to, packet.sender.id())
+            }
+            Some((to, Message::IdQuery(_), _)) => (to, LOCAL.id()),
+            Some((to, message, _)) => (to, message.as_ping().map_or(to.id(), |ping| ping.target)),
+            None => (packet.sender, packet.sender.id()),
+        };
+        let from = if let Some(Oddity::From(address)) = packet.oddity { address } else { from };
+        let encoder = Encoder { listed: &listed_by(&self.node), recent: &self.recent };
+        let bytes = encoder.datagram(packet, sender, seq);
+        let bytes = self.encrypt_if_expected(bytes, packet.oddity == Some(Oddity::WrongEncryption));
+        self.receive(from, &bytes);
+    }
+
+    fn receive_spoofed(&mut self, packet: &Datagram) {
+        let encoder = Encoder { listed: &listed_by(&self.node), recent: &RecentPackets::default() };
+        let bytes = encoder.datagram(packet, packet.sender.id(), self.work as u32);
+        self.spoofed_len += bytes.len() + self.node.keys().map_or(0, |_| ENCRYPTION_OVERHEAD);
+        self.receive(VICTIM, &bytes);
+    }
+
+    fn add_members(&mut self, to: Receiver, packet: &[u8]) {
+        if let Receiver::HonestPeer | Receiver::Both = to {
+            self.honest_peer.preload_members(packet, self.now);
+        }
+        match to {
+            Receiver::Node | Receiver::Both => {
+                self.model.stop("members are preloaded");
+                self.node.preload_members(packet, self.now);
+                self.finish_step(Input::Other);
+            }
+            Receiver::NodeByGossip => self.receive(HonestPeer::ADDRESS, packet),
+            Receiver::HonestPeer => {}
+        }
+    }
+
+    fn hear_honest_peer(&mut self, fault: Option<Fault>) {
+        let Some(mut packet) = self.honest_peer.next_packet() else {
+            return self.honest_peer.fire_timers_and_join(LOCAL, self.now);
+        };
+        match fault {
+            Some(Fault::Lost) => return,
+            Some(Fault::Duplicated) => self.receive(HonestPeer::ADDRESS, &packet),
+            Some(Fault::Damaged(damage)) => damage.apply(&mut packet),
+            None => {}
+        }
+        self.receive(HonestPeer::ADDRESS, &packet);
+    }
+
+    fn receive_port_unreachable(&mut self, quoted: &SentPacket) {
+        let address = quoted.transmit.to;
+        self.log(format_args!("from {address:?}: port unreachable"));
+        let is_accepted =
+            self.node.handle_quoted_port_unreachable(address, &quoted.bytes, self.now);
+        self.finish_step(Input::QuotedPortUnreachable {
+            address,
+            quoted: quoted.message,
+            is_accepted,
+        });
+    }
+
+    /// Delivers a datagram and checks its effect on the node.
+    fn receive(&mut self, from: Addr, datagram: &[u8]) {
+        self.last_packet = datagram.to_vec();
+        let (cleartext, is_encrypted) = self.decrypt(datagram);
+        let packet = Packet::<Addr>::parse(&cleartext).ok();
+        self.log(format_args!("from {from:?}: {}", Summary(packet.as_ref())));
+        self.invariants.check_changes(&mut self.node);
+        let before = self.node.stats().widened();
+        let was_from_member = packet.is_some_and(|it| self.is_listed_at(it.header.sender, from));
+
+        let mut copy = datagram.to_vec();
+        let outcome = self.node.handle_datagram(from, &mut copy, self.now);
+
+        let after = self.node.stats().widened();
+        // Updates are counted only if the packet was admitted.
+        let is_merged = after.updates_received > before.updates_received;
+        if let Some(packet) = &packet {
+            // The packet's own updates can change the address that is listed for its sender.
+            let is_from_member = was_from_member || self.is_listed_at(packet.header.sender, from);
+            let len = datagram.len();
+            let inbound = InboundPacket { from, len, is_encrypted, is_from_member, packet };
+            self.requests.record_received(&inbound, self.node.keys().is_some());
+            self.requests.check_ack_counters(packet, &before, &after);
+            if is_merged && after.refutations_deferred == before.refutations_deferred {
+                self.check_refutation(packet);
+            }
+        }
+        let input = match (outcome, &packet) {
+            (Ok(accepted), Some(packet)) => {
+                self.phi.handle_packet(&accepted, packet, &self.requests, self.now);
+                let is_reconnect_ack = after.reconnects_acked > before.reconnects_acked;
+                if is_merged || packet.update_count == 0 {
+                    Input::Packet { from, packet, is_reconnect_ack }
+                } else {
+                    Input::Other
+                }
+            }
+            (Ok(_), None) => panic!("the node has accepted garbage"),
+            (Err(error), _) => {
+                self.log(format_args!("  rejected: {error}"));
+                let has_changed = self.invariants.check_changes(&mut self.node);
+                assert!(!has_changed, "a rejected packet has changed the table");
+                self.record(|| Output::Rejected(error));
+                Input::Rejected { from, error, message: packet.and_then(|it| it.message) }
+            }
+        };
+        self.finish_step(input);
+    }
+
+    fn is_listed_at(&self, id: NodeId, address: Addr) -> bool {
+        self.node.member(id).is_some_and(|member| member.address == Some(address))
+    }
+
+    /// Checks that a single refutation supersedes an accusation (SWIM, section 4.2).
+    fn check_refutation(&self, packet: &Packet<'_, Addr>) {
+        if self.node.lifecycle() != Lifecycle::Alive {
+            return;
+        }
+        let own = self.node.incarnation();
+        for update in packet.updates().filter(|update| update.id == self.node.id()) {
+            let accused = update.state.incarnation;
+            // A suspicion of another process waits for the check of a rival.
+            let is_due = match update.state.status {
+                Status::Alive => false,
+                Status::Suspect => accused.generation() == own.generation(),
+                Status::Dead | Status::Left => true,
+            };
+            if is_due && accused.epoch() < u32::MAX {
+                assert!(own > accused, "Refutation: {update:?} is not refuted by {own}");
+            }
+        }
+    }
+
+    fn call(&mut self, command: Command) -> Input<'static> {
+        let (node, now) = (&mut self.node, self.now);
+        let before = node.incarnation();
+        let is_announced = match command {
+            Command::Leave => {
+                node.leave(now);
+                return Input::Leave;
+            }
+            Command::Rejoin => {
+                node.rejoin(now);
+                return Input::Rejoin;
+            }
+            Command::Remove { member } => {
+                _ = node.remove(member.id(), now);
+                return Input::Remove(member.id());
+            }
+            Command::ProbeNow { member } => {
+                node.probe_now(member.id(), now);
+                return Input::ProbeNow(member.id());
+            }
+            Command::SetMetadata { len } => node.set_metadata(&vec![len; len.into()], now).is_ok(),
+            Command::SetAddress { address } => node.set_address(address, now).is_ok(),
+            Command::Sleep { half_secs } => {
+                self.model.stop("the node sleeps");
+                node.sleep(Duration::from_millis(500 * u64::from(half_secs)), now).is_ok()
+            }
+            Command::Wake => {
+                node.wake(now);
+                false
+            }
+            Command::StartMonitor { member, interval_exponent } => {
+                self.model.stop("a monitor starts probes");
+                self.phi.start(member.id(), interval_exponent, now);
+                false
+            }
+        };
+        if is_announced && before.epoch() < u32::MAX {
+            assert!(
+                node.incarnation() > before,
+                "Incarnations: {command:?} did not raise {before}"
+            );
+        }
+        Input::Other
+    }
+
+    fn change_seeds(&mut self, command: &SeedCommand) {
+        let (node, now) = (&mut self.node, self.now);
+        match *command {
+            SeedCommand::Join { seed } => _ = node.join(seed, now),
+            SeedCommand::CancelJoin { seed } => _ = node.cancel_join(seed),
+            SeedCommand::JoinName { name } => _ = node.join_name(&name.to_string(), now),
+            SeedCommand::CancelJoinName { name } => _ = node.cancel_join_name(&name.to_string()),
+            SeedCommand::Resolve { name, has_failed, ref addresses } => {
+                _ = node.poll_lookup();
+                node.handle_lookup(&name.to_string(), (!has_failed).then_some(addresses), now);
+            }
+            SeedCommand::ExpectSeeds(are_expected) => node.expect_seeds(are_expected),
+            SeedCommand::AddLostPeer { member, address } => {
+                _ = node.add_lost_peer(member.id(), address, now);
+            }
+            SeedCommand::LoadSavedPeers { count } => {
+                let peers = (1..count.into()).map(|number| (Addr(number).id(), Addr(number)));
+                self.saved_peers = SavedPeers::new(peers, count.into(), now);
+                node.add_saved_peers(&mut self.saved_peers, now);
+            }
+            SeedCommand::AddSavedPeers => node.add_saved_peers(&mut self.saved_peers, now),
+        }
+    }
+
+    fn change_keys(&mut self, command: KeyCommand) {
+        let key = |index: u8| test_key(usize::from(index) % MAX_KEYS);
+        match (command, self.node.keys_mut()) {
+            (KeyCommand::SetMode(mode), _) => _ = self.node.set_encryption_mode(mode.into()),
+            (KeyCommand::SetSalt { salt }, _) => _ = self.node.set_salt(salt.into()),
+            (KeyCommand::Add { key: index }, Some(keys)) => _ = keys.add(key(index)),
+            (KeyCommand::Use { key: index }, Some(keys)) => _ = keys.use_key(key(index).id()),
+            (KeyCommand::Remove { key: index }, Some(keys)) => _ = keys.remove(key(index).id()),
+            (_, None) => {}
+        }
+    }
+
+    fn misuse(&mut self, misuse: Misuse) {
+        self.model.stop("the driver breaks the contract");
+        match misuse {
+            Misuse::TurnClockBack { millis } => self.now -= Duration::from_millis(millis.into()),
+            Misuse::PollWithBuffer { len } => {
+                self.now = self.deadline.unwrap_or(self.now).max(self.now);
+                self.node.handle_timeout(self.now);
+                self.buffer.truncate(len.into());
+            }
+            Misuse::FireTimersWithoutPolling => {
+                self.now = self.deadline.unwrap_or(self.now).max(self.now);
+                self.node.handle_timeout(self.now);
+                self.is_polling = false;
+            }
+            Misuse::Forget { member } => {
+                self.invariants.reset();
+                self.node.forget(member.id());
+            }
+        }
+        self.finish_step(Input::Other);
+        self.buffer.resize(BUFFER_LEN, 0);
+        self.is_polling = true;
+    }
+
+    /// Polls the node's output after an input, and checks it.
+    fn finish_step(&mut self, input: Input<'_>) {
+        self.work += 1;
+        self.is_drained = self.is_polling;
+        if !self.is_polling {
+            self.model.stop("the driver breaks the contract");
+            self.invariants.reset();
+            self.requests.mark_unpolled_packets();
+            self.deadline = self.node.poll_timeout();
+            return;
+        }
+        let sent = self.poll_packets();
+        let events = self.poll_events();
+        self.invariants.check_changes(&mut self.node);
+        self.invariants.check_local(&self.node);
+        let was_due_at = core::mem::replace(&mut self.deadline, self.node.poll_timeout());
+        if self.model.is_running() {
+            let step = Step { now: self.now, was_due_at, input, sent: &sent, events: &events };
+            self.model.check(&step, &NodeView::of(&self.node));
+        }
+    }
+
+    /// Returns the node's packets in cleartext.
+    fn poll_packets(&mut self) -> Vec<(Transmit<Addr>, Vec<u8>)> {
+        let mut packets = Vec::new();
+        while let Some(transmit) = self.node.poll_transmit(self.now, &mut self.buffer) {
+            assert!(packets.len() < MAX_OUTPUTS, "one input caused endless packets");
+            self.work += 1;
+            let bytes = self.buffer[..transmit.len].to_vec();
+            let (cleartext, _) = self.decrypt(&bytes);
+            let packet = Packet::parse(&cleartext).expect("a node sends valid packets");
+            self.log(format_args!("  to {:?}: {}", transmit.to, Summary(Some(&packet))));
+            self.record(|| Output::Packet(transmit, bytes.clone()));
+            self.invariants.check_packet(&self.node, transmit, &cleartext);
+            self.requests.record_and_check_sent(transmit.to, transmit.len, &packet);
+            self.deliver(SentPacket { transmit, message: packet.message, bytes }, &packet);
+            packets.push((transmit, cleartext));
+        }
+        let stats = self.node.stats();
+        if stats.send_buffer_too_small.into() + stats.outbox_full.into() > 0_u64 {
+            self.requests.mark_unpolled_packets();
+        }
+        packets
+    }
+
+    fn deliver(&mut self, sent: SentPacket, packet: &Packet<'_, Addr>) {
+        match sent.transmit.to {
+            VICTIM => {
+                self.reflected_len += sent.transmit.len;
+                let (spoofed, reflected) = (self.spoofed_len, self.reflected_len);
+                let is_limited = reflected <= MAX_AMPLIFICATION * spoofed;
+                return assert!(is_limited, "amplification: {reflected} bytes for {spoofed}");
+            }
+            HonestPeer::ADDRESS => self.honest_peer.receive(LOCAL, &sent.bytes, self.now),
+            _ => self.peers.receive(&sent, &listed_by(&self.node), self.now),
+        }
+        self.recent.record(sent, packet);
+    }
+
+    fn poll_events(&mut self) -> Vec<Event<Addr>> {
+        let mut events = Vec::new();
+        while let Some(event) = self.node.poll_event() {
+            assert!(events.len() < MAX_OUTPUTS, "one input caused endless events");
+            self.log(format_args!("  {event:?}"));
+            self.record(|| Output::Event(event));
+            self.invariants.check_event(&self.node, &event);
+            events.push(event);
+        }
+        while let Some(decision) = self.node.poll_decision() {
+            self.record(|| Output::Decision(decision));
+        }
+        events
+    }
+
+    /// Encrypts a packet if the node expects that, or else if `is_inverted` is set.
+    fn encrypt_if_expected(&mut self, packet: Vec<u8>, is_inverted: bool) -> Vec<u8> {
+        let Some(mode) = self.node.encryption_mode() else { return packet };
+        if (mode >= EncryptionMode::Send) == is_inverted {
+            return packet;
+        }
+        encrypt_to_vec(&mut self.insider, &packet, self.now).unwrap_or(packet)
+    }
+
+    /// Returns the cleartext of a datagram and whether it was encrypted. A datagram that cannot be
+    /// decrypted is returned unchanged.
+    fn decrypt(&mut self, datagram: &[u8]) -> (Vec<u8>, bool) {
+        match self.insider.decrypt(&mut datagram.to_vec(), self.now) {
+            Ok(decrypted) => (decrypted.packet.to_vec(), true),
+            Err(_) => (datagram.to_vec(), false),
+        }
+    }
+
+    fn record(&mut self, output: impl FnOnce() -> Output) {
+        if let Some(outputs) = &mut self.outputs {
+            outputs.push(output());
+        }
+    }
+
+    fn log(&self, line: fmt::Arguments<'_>) {
+        if let Some(log) = self.log {
+            log.record_traffic(self.now - self.started_at, line);
+        }
+    }
+}
+
+/// Returns a function that looks up the incarnation that `node` lists for a member.
+fn listed_by<S: Storage>(node: &Node<Addr, S>) -> impl Fn(NodeId) -> Incarnation + Copy {
+    |id| node.member(id).map(|member| member.incarnation).unwrap_or_default()
+}

@@ -1,0 +1,285 @@
+//! The section "Mass failures and isolation".
+
+use std::collections::BTreeSet;
+
+use swim_protocol::wire::{Header, KnownTargetState, Message};
+use swim_protocol::{Incarnation, NodeId, Status};
+
+use super::gossip::Spread;
+use super::members::{Evidence, Member, Record, State};
+use super::timers::SECOND;
+use super::{Micros, Model, micros};
+
+#[derive(Clone, Copy, Default)]
+pub struct Sweep {
+    pub step_at: Micros,
+    started_at: Micros,
+    rounds_started: u32,
+    witness: Option<NodeId>,
+    has_witness_acked: bool,
+    has_contact: bool,
+}
+
+#[derive(Default)]
+pub struct Isolation {
+    pub is_isolated: bool,
+    /// What the application was last told.
+    pub is_told: bool,
+    pub last_contact_at: Micros,
+    changed_at: Micros,
+    withheld_since: Micros,
+    has_death_since_contact: bool,
+}
+
+impl Model {
+    /// **Sweep**
+    pub(super) fn start_sweep(&mut self) {
+        if self.sweep.is_some() {
+            return;
+        }
+        self.change_all(State::Alive, State::Swept);
+        if !self.sweep_targets().is_empty() {
+            self.sweep =
+                Some(Sweep { step_at: self.now, started_at: self.now, ..Sweep::default() });
+        }
+    }
+
+    pub(super) fn stop_sweep(&mut self) {
+        self.excess_failures = 0;
+        self.sweep = None;
+        self.change_all(State::Swept, State::Alive);
+    }
+
+    fn change_all(&mut self, from: State, to: State) {
+        self.members.values_mut().filter(|it| it.state == from).for_each(|it| it.enter(to));
+    }
+
+    fn sweep_targets(&self) -> Vec<NodeId> {
+        let is_isolated = self.isolation.is_isolated;
+        self.ids(|it| it.state == State::Swept || (it.is_presumed_dead() && !is_isolated))
+    }
+
+    pub(super) fn run_sweep_timer(&mut self) {
+        let Some(mut sweep) = self.sweep.filter(|sweep| sweep.step_at <= self.now) else { return };
+        let is_inconclusive = sweep.has_contact && !sweep.has_witness_acked;
+        if sweep.rounds_started == 4 || (sweep.rounds_started > 0 && is_inconclusive) {
+            return self.finish_sweep(sweep);
+        }
+        let witness = sweep.witness.filter(|_| sweep.rounds_started > 0);
+        let witness = witness.filter(|witness| self.members.contains_key(witness));
+        for target in self.sweep_targets().into_iter().chain(witness).chain(witness) {
+            let member = &self.members[&target];
+            let mut stated = member.stated();
+            // A member that can be revived need not refute.
+            if member.is_presumed_dead() && member.has_current_info() {
+                stated = stated.map(|it| KnownTargetState { status: Status::Alive, ..it });
+            }
+            let is_withheld = member.state == State::Withheld;
+            let seq = self.expect_ping("Sweep", target, member.address(), stated, false);
+            self.ping_series.insert((target, sweep.started_at), seq);
+            if let Some(witness) = witness.filter(|_| is_withheld) {
+                self.expect("Sweep: the witness is asked about a withheld member", |sent| {
+                    matches!(sent.message, Some(Message::PingRequest(it)) if it.target == target)
+                        && sent.is_addressed_to(witness)
+                });
+            }
+        }
+        sweep.has_witness_acked &= sweep.rounds_started == 0;
+        sweep.rounds_started += 1;
+        sweep.step_at = self.now + self.timers.sweep_round();
+        self.sweep = Some(sweep);
+    }
+
+    fn finish_sweep(&mut self, sweep: Sweep) {
+        let is_cut_off = !sweep.has_contact && self.has_lost_contact();
+        if sweep.has_witness_acked {
+            self.timers.health = 0;
+            self.accuse_swept();
+            if self.is_return_overdue(sweep.started_at) {
+                self.report_withheld_deaths(Micros::MAX);
+            }
+        } else if is_cut_off && self.are_enough_members_silent() {
+            self.isolate();
+        } else if is_cut_off {
+            self.accuse_swept();
+        }
+        self.stop_sweep();
+        if !sweep.has_witness_acked && !is_cut_off {
+            self.excess_failures = 2;
+        }
+    }
+
+    fn accuse_swept(&mut self) {
+        for id in self.ids(|member| member.state == State::Swept) {
+            self.count("Sweep: a silent member is suspected");
+            self.accuse(id, Record::default(), 0);
+        }
+    }
+
+    /// Returns whether an ack responds to the running sweep.
+    pub(super) fn handle_sweep_ack(&mut self, seq: u32, sender: NodeId) -> bool {
+        let Some(mut sweep) = self.sweep else { return false };
+        if self.ping_series.get(&(sender, sweep.started_at)) != Some(&seq) {
+            return false;
+        }
+        self.revive(sender);
+        if let Some(member) = self.members.get_mut(&sender).filter(|it| it.is_live()) {
+            if member.state == State::Swept {
+                member.enter(State::Alive);
+            }
+            if sweep.rounds_started <= 1 {
+                sweep.witness.get_or_insert(sender);
+            }
+            sweep.has_witness_acked |= sweep.witness == Some(sender);
+            self.sweep = Some(sweep);
+        }
+        true
+    }
+
+    /// Handles a response to one of the node's requests.
+    pub(super) fn record_contact(&mut self, header: &Header) {
+        let Some(member) = self.members.get_mut(&header.sender) else { return };
+        if !member.is_live() || member.generation() != header.incarnation.generation() {
+            return;
+        }
+        member.is_stale = false;
+        self.isolation.last_contact_at = self.now;
+        self.isolation.has_death_since_contact = false;
+        if let Some(sweep) = &mut self.sweep {
+            sweep.has_contact = true;
+        }
+        if self.isolation.is_isolated {
+            self.count("Isolation: a response ends it");
+            self.set_isolated(false);
+            self.stop_sweep();
+            self.start_sweep();
+        }
+    }
+
+    /// Handles a member that a table copy lists as alive.
+    pub(super) fn handle_listed_by_peer(&mut self, id: NodeId, at: Incarnation, sender: NodeId) {
+        let Some(member) = self.members.get_mut(&id) else { return };
+        member.is_stale = false;
+        if member.incarnation != at || !member.is_presumed_dead() {
+            return;
+        }
+        if sender == id {
+            self.revive(id);
+        } else if !self.isolation.is_isolated && !self.is_return_time_over(self.now) {
+            self.start_sweep();
+        }
+    }
+
+    fn revive(&mut self, id: NodeId) {
+        let Some(member) = self.members.get_mut(&id) else { return };
+        if member.is_presumed_dead() && member.has_current_info() {
+            member.enter(State::Alive);
+            member.since = self.now;
+            member.timer = None;
+            member.accusers.clear();
+            member.evidence = Evidence::default();
+            self.count("Isolation: a member is revived");
+        }
+    }
+
+    pub(super) fn run_isolation_timers(&mut self) {
+        if self.withheld_until().is_some_and(|at| at <= self.now) {
+            // The members that were lost in a later isolation get the full timeout too.
+            let Isolation { changed_at, withheld_since, .. } = self.isolation;
+            let is_later = withheld_since < changed_at;
+            self.report_withheld_deaths(if is_later { changed_at } else { Micros::MAX });
+            self.isolation.withheld_since = changed_at;
+        }
+        if self.now < self.next_probe_at {
+            return;
+        }
+        if self.is_alone() {
+            self.isolation.last_contact_at = self.now;
+            self.isolation.has_death_since_contact = false;
+        } else if self.has_lost_contact() || self.is_return_overdue(self.now) {
+            self.start_sweep();
+        }
+    }
+
+    /// **Isolation**
+    pub(super) fn isolate(&mut self) {
+        self.count("Isolation");
+        if !self.isolation.is_isolated && !self.is_any_withheld() {
+            self.isolation.withheld_since = self.now;
+        }
+        self.set_isolated(true);
+        for id in self.ids(|it| it.state == State::Swept || it.state.status() == Status::Suspect) {
+            self.declare_dead(id, BTreeSet::new(), Spread::Silent);
+        }
+    }
+
+    pub(super) fn set_isolated(&mut self, is_isolated: bool) {
+        if core::mem::replace(&mut self.isolation.is_isolated, is_isolated) != is_isolated {
+            self.isolation.changed_at = self.now;
+        }
+    }
+
+    /// Handles a live member that has died or left.
+    pub(super) fn handle_departure(&mut self, id: NodeId) {
+        if self.is_alone() && self.is_any_withheld() {
+            self.set_isolated(true);
+        }
+        if self.members[&id].state == State::Left {
+            return;
+        }
+        if self.isolation.is_isolated {
+            self.member_mut(id).enter(State::Withheld);
+        } else {
+            self.isolation.has_death_since_contact = true;
+        }
+    }
+
+    fn report_withheld_deaths(&mut self, before: Micros) {
+        for id in self.ids(|it| it.state == State::Withheld && it.since < before) {
+            self.count("Isolation: a withheld death is reported");
+            self.member_mut(id).since = self.now;
+            self.member_mut(id).enter(State::PresumedDead);
+        }
+    }
+
+    pub(super) fn withheld_until(&self) -> Option<Micros> {
+        let Isolation { is_isolated, changed_at, withheld_since, .. } = self.isolation;
+        let earliest = if is_isolated { 0 } else { changed_at + 2 * self.return_time() };
+        let timeout = withheld_since + micros(self.config.isolation_timeout);
+        self.is_any_withheld().then_some(timeout.max(earliest))
+    }
+
+    pub(super) fn is_every_member_silent(&self) -> bool {
+        let appears_alive = |it: &Member| it.is_awake() && it.state.visible() == Status::Alive;
+        self.has_lost_contact()
+            && !self.members.values().any(appears_alive)
+            && self.are_enough_members_silent()
+    }
+
+    fn are_enough_members_silent(&self) -> bool {
+        let lost = usize::from(self.isolation.has_death_since_contact);
+        self.isolation.is_isolated
+            || self.is_any_withheld()
+            || self.ids(Member::is_awake).len() + lost >= 2
+    }
+
+    fn has_lost_contact(&self) -> bool {
+        self.now - self.isolation.last_contact_at > self.timers.lost_contact
+    }
+
+    fn is_return_overdue(&self, at: Micros) -> bool {
+        self.is_any_withheld() && self.is_return_time_over(at)
+    }
+
+    fn is_return_time_over(&self, at: Micros) -> bool {
+        !self.isolation.is_isolated && at >= self.isolation.changed_at + self.return_time()
+    }
+
+    fn return_time(&self) -> Micros {
+        15 * self.timers.probe_interval.max(SECOND)
+    }
+
+    fn is_any_withheld(&self) -> bool {
+        self.members.values().any(|member| member.state == State::Withheld)
+    }
+}

@@ -1,0 +1,621 @@
+//! The sections "Records", "Suspicions" and "States and transitions".
+
+use std::collections::BTreeSet;
+
+use swim_protocol::wire::{KnownTargetState, Message, Update};
+use swim_protocol::{Accuser, DeathCause, Event, Incarnation, NodeId, Status};
+
+use super::gossip::Spread;
+use super::timers::SECOND;
+use super::{Micros, Model, micros, rank};
+use crate::node::setup::{Addr, LOCAL, is_address_allowed};
+use State::*;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum State {
+    #[default]
+    Alive,
+    Swept,
+    Asleep,
+    Unconfirmed,
+    Confirming,
+    Suspect,
+    Verifying(u8),
+    Withheld,
+    PresumedDead,
+    Dead(DeathCause),
+    Left,
+}
+
+impl State {
+    /// Returns what the application sees.
+    pub fn visible(self) -> Status {
+        match self {
+            Unconfirmed | Confirming => Status::Alive,
+            Withheld => Status::Suspect,
+            _ => self.status(),
+        }
+    }
+
+    pub fn gossiped(self) -> Option<Status> {
+        match self {
+            Alive | Swept | Asleep => Some(Status::Alive),
+            Unconfirmed | Confirming | Suspect | Verifying(_) => Some(Status::Suspect),
+            Withheld | PresumedDead => None,
+            Dead(_) => Some(Status::Dead),
+            Left => Some(Status::Left),
+        }
+    }
+
+    /// Returns the status that a merge compares.
+    pub fn status(self) -> Status {
+        self.gossiped().unwrap_or(Status::Dead)
+    }
+}
+
+#[derive(Default)]
+pub struct Member {
+    pub state: State,
+    pub incarnation: Incarnation,
+    pub accusers: BTreeSet<Accuser>,
+    pub has_host_response: bool,
+    pub info: Option<Info>,
+    pub since: Micros,
+    pub timer: Option<Micros>,
+    pub evidence: Evidence,
+    pub rtt: Option<Micros>,
+    pub is_stale: bool,
+    /// The status and generation that the application was last told.
+    told: Option<(Status, u16)>,
+    is_updated: bool,
+}
+
+/// A node info. The order of the fields is the order of the merge.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Info {
+    pub incarnation: (u32, u16, u16),
+    pub capabilities: u8,
+    pub address: Addr,
+    pub metadata: Vec<u8>,
+}
+
+/// What this node knows first-hand about the current state of a member.
+#[derive(Default)]
+pub struct Evidence {
+    pub has_acked: bool,
+    pub is_port_unreachable: bool,
+    has_failed_probe: bool,
+    is_death_reported: bool,
+    is_restarted_after_stall: bool,
+}
+
+#[derive(Default)]
+pub struct Record {
+    pub incarnation: Incarnation,
+    pub status: Status,
+    pub accusers: BTreeSet<Accuser>,
+    pub has_host_response: bool,
+    pub info: Option<Info>,
+    pub sleep: Micros,
+}
+
+impl From<&Update<'_, Addr>> for Record {
+    fn from(update: &Update<'_, Addr>) -> Self {
+        Self {
+            incarnation: update.state.incarnation,
+            status: update.state.status,
+            accusers: update.state.accusers.as_slice().iter().copied().collect(),
+            has_host_response: update.state.accusers.has_host_response(),
+            info: update.info.map(|info| Info {
+                incarnation: rank(info.incarnation),
+                capabilities: info.capabilities,
+                address: info.address,
+                metadata: info.metadata.to_vec(),
+            }),
+            sleep: micros(update.asleep.into()),
+        }
+    }
+}
+
+impl Member {
+    pub fn is_live(&self) -> bool {
+        matches!(self.state.status(), Status::Alive | Status::Suspect)
+    }
+
+    /// Returns whether the model predicts all pings to the member. Reconnect pings go to the dead.
+    pub fn is_covered(&self) -> bool {
+        self.state.status() != Status::Dead
+    }
+
+    pub fn is_awake(&self) -> bool {
+        self.is_live() && self.state != Asleep
+    }
+
+    pub fn is_presumed_dead(&self) -> bool {
+        self.state.gossiped().is_none()
+    }
+
+    pub fn is_accused_locally(&self) -> bool {
+        self.evidence.has_failed_probe || self.accusers.contains(&LOCAL.id().into())
+    }
+
+    /// Returns whether the node info is that of the listed incarnation.
+    pub fn has_current_info(&self) -> bool {
+        self.info_incarnation() == Some(rank(self.incarnation))
+    }
+
+    pub fn info_incarnation(&self) -> Option<(u32, u16, u16)> {
+        self.info.as_ref().map(|info| info.incarnation)
+    }
+
+    pub fn generation(&self) -> u16 {
+        self.info_incarnation().map_or(0, |(_, generation, _)| generation)
+    }
+
+    pub fn address(&self) -> Addr {
+        self.info.as_ref().expect("a member with a node info").address
+    }
+
+    pub fn is_at(&self, address: Addr) -> bool {
+        self.info.as_ref().is_some_and(|info| info.address == address)
+    }
+
+    pub fn has_capability(&self, bit: u8) -> bool {
+        self.info.as_ref().is_some_and(|info| info.capabilities & bit != 0)
+    }
+
+    /// Returns what a ping states. A presumed death is stated as a suspicion.
+    pub fn stated(&self) -> Option<KnownTargetState> {
+        let status = self.state.gossiped().unwrap_or(Status::Suspect);
+        Some(KnownTargetState { incarnation: self.incarnation, status })
+    }
+
+    pub fn enter(&mut self, state: State) {
+        self.is_updated |= (self.state == Asleep) != (state == Asleep);
+        self.state = state;
+    }
+
+    fn is_superseded_by(&self, record: &Record) -> bool {
+        (rank(record.incarnation), record.status) > (rank(self.incarnation), self.state.status())
+    }
+
+    fn replace_state(&mut self, record: &Record, now: Micros) {
+        if record.status != self.state.status() || record.status == Status::Suspect {
+            self.since = now;
+        }
+        self.enter(match record.status {
+            Status::Alive => Alive,
+            Status::Suspect if self.state.visible() == Status::Alive && self.state != Asleep => {
+                Unconfirmed
+            }
+            Status::Suspect => Suspect,
+            Status::Dead if record.accusers.is_empty() => Dead(DeathCause::Report),
+            Status::Dead => Dead(DeathCause::Exit),
+            Status::Left => Left,
+        });
+        self.incarnation = record.incarnation;
+        self.accusers.clear();
+        self.has_host_response = false;
+        self.evidence = Evidence::default();
+        self.unite_accusers(record);
+    }
+
+    /// Returns whether that changed anything.
+    fn unite_accusers(&mut self, record: &Record) -> bool {
+        let accusers = self.accusers.union(&record.accusers).copied().take(4).collect();
+        let is_host_news = record.has_host_response && !self.has_host_response;
+        let is_news = is_host_news || accusers != self.accusers;
+        self.accusers = accusers;
+        self.has_host_response |= record.has_host_response;
+        is_news
+    }
+
+    fn replace_info(&mut self, info: Info, now: Micros) {
+        let has_moved = !self.is_at(info.address);
+        if has_moved || info.incarnation.1 != self.generation() {
+            self.evidence = Evidence::default();
+            if self.is_live() {
+                self.since = now;
+            }
+            if let Verifying(_) = self.state {
+                self.enter(Suspect);
+            }
+        }
+        if has_moved {
+            self.rtt = None;
+        }
+        if self.state == Asleep {
+            self.enter(Alive);
+        }
+        let known = self.info.take().map(|known| Info { incarnation: info.incarnation, ..known });
+        self.is_updated |= known.as_ref() != Some(&info);
+        self.is_stale = false;
+        self.info = Some(info);
+    }
+
+    /// **Events**
+    fn take_events(&mut self, id: NodeId) -> Vec<Event<Addr>> {
+        use Status as S;
+        let (status, generation) = (self.state.visible(), self.generation());
+        let is_updated = core::mem::take(&mut self.is_updated);
+        let mut events = Vec::new();
+        let seen_as = match (self.told, status) {
+            (None, S::Dead | S::Left) => return events,
+            (None | Some((S::Dead | S::Left, _)), S::Alive | S::Suspect) => {
+                events.push(Event::MemberJoined(id));
+                S::Alive
+            }
+            (Some((told, told_generation)), S::Alive | S::Suspect) => {
+                if told_generation != generation {
+                    events.push(Event::MemberRestarted(id));
+                } else if is_updated {
+                    events.push(Event::MemberUpdated(id));
+                }
+                told
+            }
+            (Some((told, _)), S::Dead | S::Left) => told,
+        };
+        if seen_as != status {
+            events.push(match (status, self.state) {
+                (S::Alive, _) => Event::MemberRecovered(id),
+                (S::Suspect, _) => Event::MemberSuspected(id),
+                (S::Dead, Dead(cause)) => Event::MemberDead { id, cause },
+                (S::Dead, _) => Event::MemberDead { id, cause: DeathCause::Isolation },
+                (S::Left, _) => Event::MemberLeft(id),
+            });
+        }
+        self.told = Some((status, generation));
+        events
+    }
+}
+
+impl Model {
+    pub(super) fn receive_update(
+        &mut self,
+        update: &Update<'_, Addr>,
+        sender: NodeId,
+        is_table_copy: bool,
+    ) {
+        let id = update.id;
+        let mut record = Record::from(update);
+        let mut spread = Spread::Gossiped;
+        let seen_as = self.members.get(&id).map(|member| member.state.visible());
+        let is_seen_live = matches!(seen_as, Some(Status::Alive | Status::Suspect));
+        let is_exit = record.status == Status::Dead && !record.accusers.is_empty();
+        if is_exit && is_seen_live && self.config.distrust_icmp {
+            record.status = Status::Suspect;
+            record.has_host_response = true;
+        }
+        // **Table copies**
+        match record.status {
+            _ if !is_table_copy => {}
+            Status::Alive => {
+                self.handle_listed_by_peer(id, record.incarnation, sender);
+                spread = Spread::Optional;
+            }
+            Status::Dead | Status::Left if seen_as.is_none() => return,
+            Status::Dead if is_seen_live => {
+                self.count("Table copies: a death is a suspicion");
+                record.status = Status::Suspect;
+                record.accusers = [sender.into()].into();
+                spread = Spread::Silent;
+            }
+            _ => {}
+        }
+        if record.info.as_ref().is_some_and(|info| !is_address_allowed(&info.address)) {
+            return;
+        }
+        // **Death reports**
+        let is_report = record.status == Status::Dead
+            && is_seen_live
+            && self.members[&id].is_superseded_by(&record);
+        if !is_report || self.is_report_believed(id, &record) {
+            return self.merge(id, record, spread);
+        }
+        self.count("Death reports: merged as a suspicion");
+        record.status = Status::Suspect;
+        record.accusers.insert(sender.into());
+        self.merge(id, record, spread);
+        if self.members[&id].state.status() == Status::Suspect {
+            self.member_mut(id).evidence.is_death_reported = true;
+            self.handle_new_evidence(id);
+        }
+    }
+
+    fn is_report_believed(&mut self, id: NodeId, report: &Record) -> bool {
+        let member = &self.members[&id];
+        let mut reporters = self.ids(Member::is_live);
+        reporters.retain(|reporter| *reporter != id);
+        if self.is_active && member.evidence.is_port_unreachable {
+            reporters.push(LOCAL.id());
+        }
+        reporters.retain(|reporter| report.accusers.contains(&(*reporter).into()));
+        if reporters.len() >= 2 {
+            self.count("Death reports: an exit is believed");
+            return true;
+        }
+        let is_old_enough = member.state.visible() == Status::Suspect
+            && member.incarnation == report.incarnation
+            && self.now - member.since >= self.timers.minimum_age(member);
+        if is_old_enough {
+            self.count("Death reports: believed at the minimum age");
+        }
+        is_old_enough
+    }
+
+    /// **Merge**, and the transitions that it causes.
+    pub(super) fn merge(&mut self, id: NodeId, mut record: Record, spread: Spread) {
+        let now = self.now;
+        let known = self.members.get(&id);
+        if record.status == Status::Suspect && known.is_none_or(|it| it.info.is_none()) {
+            return;
+        }
+        let before = known.map(|member| member.state.status());
+        let member = self.members.entry(id).or_insert(Member { since: now, ..Member::default() });
+        let confirmations = (member.accusers.len(), member.has_host_response);
+
+        let is_replaced = before.is_none() || member.is_superseded_by(&record);
+        let is_equal = (record.incarnation, Some(record.status)) == (member.incarnation, before);
+        let is_united = is_equal && member.unite_accusers(&record);
+        if is_replaced {
+            member.replace_state(&record, now);
+        }
+        let has_new_info = record.info > member.info;
+        if has_new_info {
+            member.replace_info(record.info.take().expect("a greater info"), now);
+        }
+        if !is_replaced && !is_united && !has_new_info {
+            return;
+        }
+
+        let (state, is_stale) = (member.state, member.is_stale);
+        let is_confirmed = state.status() == Status::Suspect
+            && confirmations != (member.accusers.len(), member.has_host_response);
+        match state {
+            Alive | Swept | Asleep if record.sleep > 0 => {
+                member.enter(Asleep);
+                let margin = micros(self.config.sleep_margin());
+                member.timer = Some(now + record.sleep.min(24 * 3_600 * SECOND) + margin);
+                self.cancel_probes(id);
+            }
+            Alive | Swept | Asleep => member.timer = None,
+            Unconfirmed if is_replaced => member.timer = Some(now),
+            Unconfirmed | Confirming | Suspect | Verifying(_) => self.handle_new_evidence(id),
+            Withheld | PresumedDead | Dead(_) | Left => self.bury(id, before),
+        }
+        self.count(if is_united { "Merge: accusers are united" } else { "Merge" });
+        if !is_stale && (!is_united || is_confirmed) {
+            self.queue_gossip(id, spread);
+            if spread == Spread::Gossiped && state.status() != Status::Suspect {
+                self.expect_eager_round();
+            }
+        }
+    }
+
+    /// **Tombstones**
+    fn bury(&mut self, id: NodeId, before: Option<Status>) {
+        let is_removal = before == Some(Status::Dead) && self.members[&id].state == Left;
+        let wait =
+            if is_removal { 2 * self.timers.pause_tolerance } else { self.tombstone_timeout() };
+        self.set_timer(id, wait);
+        self.cancel_probes(id);
+        if matches!(before, Some(Status::Alive | Status::Suspect)) {
+            self.handle_departure(id);
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: NodeId) {
+        let Some(member) = self.members.get(&id).filter(|it| !it.is_live()) else { return };
+        let (incarnation, status) = (member.incarnation, Status::Left);
+        self.merge(id, Record { incarnation, status, ..Record::default() }, Spread::Gossiped);
+        if !self.members.values().any(Member::is_presumed_dead) {
+            self.set_isolated(false);
+        }
+    }
+
+    pub(super) fn tombstone_timeout(&self) -> Micros {
+        micros(self.config.tombstone_timeout).max(self.encryption.map_or(0, |_| 150 * SECOND))
+    }
+
+    /// Suspects a member after this node's probe or sweep has failed. Returns whether it did.
+    pub(super) fn accuse(&mut self, id: NodeId, mut record: Record, credit: Micros) -> bool {
+        let member = &self.members[&id];
+        if !member.has_current_info() || !member.is_live() {
+            return false;
+        }
+        let alive_since = (member.state.status() == Status::Alive).then_some(member.since);
+        record.incarnation = member.incarnation;
+        record.status = Status::Suspect;
+        record.accusers.insert(LOCAL.id().into());
+        self.merge(id, record, Spread::Gossiped);
+        let silent_since = self.now - credit;
+        let member = self.member_mut(id);
+        member.evidence.has_failed_probe = true;
+        if let Some(alive_since) = alive_since {
+            member.since = silent_since.max(alive_since);
+        }
+        match member.state {
+            Unconfirmed | Confirming => self.schedule(id),
+            _ => self.handle_new_evidence(id),
+        }
+        true
+    }
+
+    fn handle_new_evidence(&mut self, id: NodeId) {
+        let member = &self.members[&id];
+        let has_time = member.has_host_response
+            && self.timers.verification_start(member, self.live_count()) > self.now;
+        match member.state {
+            Suspect => self.schedule(id),
+            Verifying(_) if has_time => {
+                self.count("Host ping: the verification starts again");
+                self.schedule(id);
+            }
+            _ => {}
+        }
+    }
+
+    /// Makes the member a Suspect, and sets its timer to the first verification ping.
+    fn schedule(&mut self, id: NodeId) {
+        let member = &self.members[&id];
+        let mut at = self.timers.verification_start(member, self.live_count());
+        if member.evidence.is_death_reported && !member.has_host_response {
+            at = at.min(member.since + self.timers.minimum_age(member));
+        }
+        let member = self.member_mut(id);
+        member.enter(Suspect);
+        member.timer = Some(at);
+    }
+
+    /// Returns whether an ack responds to a confirmation ping or to a verification ping.
+    pub(super) fn handle_suspect_ack(&mut self, seq: u32, sender: NodeId) -> bool {
+        let is_match = self.members.get(&sender).is_some_and(|member| {
+            matches!(member.state, Confirming | Verifying(_))
+                && self.ping_series.get(&(sender, member.since)) == Some(&seq)
+        });
+        if is_match {
+            self.restart_suspicion(sender);
+        }
+        is_match
+    }
+
+    /// Handles an ack without a refutation.
+    pub(super) fn restart_suspicion(&mut self, id: NodeId) {
+        let Some(member) = self.members.get_mut(&id) else { return };
+        if member.state.status() != Status::Suspect {
+            return;
+        }
+        member.since = self.now;
+        member.evidence.has_acked = true;
+        member.evidence.is_death_reported = false;
+        member.evidence.is_restarted_after_stall = false;
+        if let Unconfirmed | Confirming = member.state {
+            member.enter(Unconfirmed);
+            member.timer = Some(self.now + self.timers.probe_interval);
+        } else {
+            self.schedule(id);
+        }
+        self.count("Verification pings: an ack restarts the suspicion");
+    }
+
+    /// Returns whether the outcome depends on the order of timers with the same deadline. A death
+    /// changes N, and a member that wakes can be a relay.
+    pub(super) fn is_order_of_timers_open(&self) -> bool {
+        let due = self.members.values().filter(|it| it.timer.is_some_and(|at| at <= self.now));
+        let mut deciding = due.clone().filter(|it| matches!(it.state, Asleep | Verifying(10)));
+        deciding.any(|one| due.clone().any(|it| it.timer == one.timer && it.state != one.state))
+    }
+
+    pub(super) fn run_member_timers(&mut self) {
+        // Like the node, leave any further timers to the next call.
+        for _ in 0..16 {
+            let timers = self.members.iter().filter_map(|(id, member)| Some((member.timer?, *id)));
+            let Some((_, id)) = timers.min().filter(|(at, _)| *at <= self.now) else { return };
+            self.handle_timer(id);
+        }
+    }
+
+    fn handle_timer(&mut self, id: NodeId) {
+        let member = &self.members[&id];
+        let has_new_stall =
+            member.since < self.stall_ended_at && !member.evidence.is_restarted_after_stall;
+        let tombstone_left = member.since + self.tombstone_timeout() - self.now;
+        match member.state {
+            Alive | Swept => unreachable!("these states have no timer"),
+            Asleep => {
+                self.count("Sleep: a member overruns it");
+                self.member_mut(id).enter(Alive);
+                self.member_mut(id).timer = None;
+            }
+            Unconfirmed | Confirming | Suspect | Verifying(_) if !self.is_active => {
+                self.count("Leave: suspicions wait");
+                self.set_timer(id, self.timers.probe_interval);
+            }
+            Unconfirmed => {
+                self.set_timer(id, self.timers.confirmation_timeout(member));
+                self.ping_suspect("Confirmation ping", id, Confirming);
+            }
+            Confirming => self.schedule(id),
+            Suspect | Verifying(_) if has_new_stall => {
+                self.count("Stall detection: a suspicion restarts");
+                self.member_mut(id).since = self.stall_ended_at;
+                self.member_mut(id).evidence.is_restarted_after_stall = true;
+                self.schedule(id);
+            }
+            Suspect => self.verify(id, 1),
+            Verifying(pings @ ..10) => self.verify(id, pings + 1),
+            Verifying(_) if self.is_every_member_silent() => self.isolate(),
+            Verifying(_) => {
+                self.count("Verification pings: the suspect is dead");
+                self.declare_dead(id, BTreeSet::new(), Spread::Gossiped);
+                if let Dead(cause) = &mut self.member_mut(id).state {
+                    *cause = DeathCause::Silence;
+                }
+            }
+            Withheld => self.set_timer(id, self.tombstone_timeout()),
+            PresumedDead if self.isolation.is_isolated => {
+                self.set_timer(id, self.tombstone_timeout());
+            }
+            PresumedDead | Dead(_) | Left if tombstone_left > 0 => {
+                self.count("Tombstones: second gossip");
+                self.set_timer(id, tombstone_left);
+                self.queue_gossip(id, Spread::Gossiped);
+            }
+            PresumedDead | Dead(_) | Left => {
+                self.count("Tombstones: removal");
+                self.members.remove(&id);
+                self.removed.insert(id);
+            }
+        }
+    }
+
+    fn set_timer(&mut self, id: NodeId, wait: Micros) {
+        self.member_mut(id).timer = Some(self.now + wait);
+    }
+
+    pub(super) fn declare_dead(&mut self, id: NodeId, accusers: BTreeSet<Accuser>, spread: Spread) {
+        let (incarnation, status) = (self.members[&id].incarnation, Status::Dead);
+        self.merge(id, Record { incarnation, status, accusers, ..Record::default() }, spread);
+    }
+
+    /// **Verification pings**
+    fn verify(&mut self, id: NodeId, pings: u8) {
+        self.ping_suspect("Verification pings", id, Verifying(pings));
+        let relays = self.ids(|it| matches!(it.state, Alive | Swept));
+        if !relays.is_empty() {
+            self.expect("Verification pings: ping-req", |sent| {
+                matches!(sent.message, Some(Message::PingRequest(it))
+                    if it.target == id && it.nack_after_ms == 0)
+                    && relays.iter().any(|relay| sent.is_addressed_to(*relay))
+            });
+        }
+        let member = &self.members[&id];
+        let gap = self.timers.gaps(1, member);
+        self.set_timer(id, if pings < 10 { gap } else { self.timers.member_ack_timeout(member) });
+    }
+
+    fn ping_suspect(&mut self, rule: &'static str, id: NodeId, next: State) {
+        let member = self.member_mut(id);
+        member.enter(next);
+        let (address, stated, since) = (member.address(), member.stated(), member.since);
+        let seq = self.expect_ping(rule, id, address, stated, false);
+        self.ping_series.insert((id, since), seq);
+    }
+
+    pub(super) fn check_events(&mut self, events: &[Event<Addr>]) {
+        let is_about_table = |event: &&Event<Addr>| {
+            !matches!(event, Event::Joined { .. } | Event::ClockBehind { .. })
+        };
+        for (id, member) in &mut self.members {
+            let emitted =
+                events.iter().filter(is_about_table).filter(|it| it.member() == Some(*id));
+            let emitted: Vec<_> = emitted.copied().collect();
+            assert_eq!(emitted, member.take_events(*id), "Events: about {}", id.number());
+        }
+        let is_isolated = self.isolation.is_isolated;
+        let has_changed =
+            core::mem::replace(&mut self.isolation.is_told, is_isolated) != is_isolated;
+        let event = if is_isolated { Event::Isolated } else { Event::IsolationEnded };
+        assert_eq!(events.contains(&event), has_changed, "Isolation: is {event:?} emitted");
+    }
+}

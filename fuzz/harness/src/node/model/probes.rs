@@ -1,0 +1,502 @@
+//! The sections "Probes" and "Evidence from ICMP".
+
+use std::collections::BTreeSet;
+
+use swim_protocol::driver::ICMP_CAPABILITY;
+use swim_protocol::encryption::EncryptionMode;
+use swim_protocol::error::PacketError;
+use swim_protocol::storage::MAX_PROBES;
+use swim_protocol::wire::{Header, Message, Nack, NackReason, PingRequest};
+use swim_protocol::{Address, NodeId, Status};
+
+use super::gossip::Spread;
+use super::members::{Member, Record, State};
+use super::timers::{MILLISECOND, SECOND};
+use super::{Micros, Model, rank};
+use crate::node::replies::PING_BITS;
+use crate::node::setup::{Addr, LOCAL};
+
+const UNSTABLE_FLAG: u8 = 1 << 6;
+
+/// A probe. A failed one is kept for late acks.
+#[derive(Default)]
+pub struct Probe {
+    /// When the current stage ends, or `None` if the probe has failed.
+    pub step_at: Option<Micros>,
+    seq: u32,
+    target: NodeId,
+    /// The incarnation of the node info that is probed.
+    incarnation: Option<(u32, u16, u16)>,
+    ack_timeout: Micros,
+    stage: usize,
+    pinged_at: [Micros; 4],
+    relays: Vec<Relay>,
+    port_errors: u32,
+    has_host_response: bool,
+    is_address_reused: bool,
+    is_postponed: bool,
+    is_extra: bool,
+}
+
+struct Relay {
+    id: NodeId,
+    reads_icmp: bool,
+    response: Option<Response>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Response {
+    Nack,
+    PortUnreachable,
+    /// The relay's own port is unreachable, so the relay does not count.
+    Exited,
+}
+
+impl Probe {
+    fn is_running(&self) -> bool {
+        self.step_at.is_some()
+    }
+
+    fn has_seq(&self, seq: u32) -> bool {
+        self.seq == seq & !PING_BITS
+    }
+
+    fn is_target_gone(&self) -> bool {
+        self.is_address_reused || self.port_errors > 0
+    }
+
+    fn is_target_paused(&self) -> bool {
+        self.has_host_response && !self.is_target_gone()
+    }
+
+    fn counted_relays(&self) -> impl Iterator<Item = &Relay> + Clone {
+        self.relays.iter().filter(|relay| relay.response != Some(Response::Exited))
+    }
+
+    /// Returns whether the probe was waiting for the relay.
+    fn record_response(&mut self, id: NodeId, response: Response, now: Micros) -> bool {
+        let mut pending = self.relays.iter_mut().filter(|relay| relay.response.is_none());
+        let Some(relay) = pending.find(|relay| relay.id == id) else { return false };
+        relay.response = Some(response);
+        if self.relays.iter().all(|relay| relay.response.is_some()) {
+            self.step_at = Some(now);
+        }
+        true
+    }
+}
+
+impl Model {
+    pub(super) fn run_probe_timers(&mut self) {
+        // Like the node, leave any further steps to the next call.
+        for _ in 0..=MAX_PROBES {
+            match self.probes.iter().position(|it| it.step_at.is_some_and(|at| at <= self.now)) {
+                Some(index) if self.is_outdated(&self.probes[index]) => {
+                    let target = self.probes[index].target;
+                    self.cancel_probes(target);
+                    self.start_extra_probe(target);
+                }
+                Some(index) if self.probes[index].stage < 3 => self.start_stage(index),
+                Some(index) => self.fail_probe(index),
+                None if self.now >= self.next_probe_at => self.start_period(),
+                None => return,
+            }
+        }
+    }
+
+    pub(super) fn observe_period(&mut self, period: u16) {
+        let is_later = period.wrapping_sub(self.latest_period).cast_signed() > 0;
+        if self.latest_period == 0 || (period != 0 && is_later) {
+            self.latest_period = period;
+        }
+    }
+
+    /// **Probe rotation**
+    fn start_period(&mut self) {
+        self.next_probe_at = self.now + self.timers.probe_interval;
+        let has_space = self.probes.iter().any(|it| !it.is_running() || it.is_extra);
+        if self.is_alone() {
+            return;
+        }
+        if self.latest_period == self.period {
+            self.latest_period = self.period.checked_add(1).unwrap_or(1);
+        }
+        self.period = self.latest_period;
+        if self.probes.len() == MAX_PROBES && !has_space {
+            return;
+        }
+        let mut ring = self.ids(Member::is_live);
+        ring.sort_by_key(|id| id.sort_key().wrapping_sub(LOCAL.id().sort_key()));
+        let offset = (NodeId::new(self.period.into()).sort_key() >> 32) as usize % ring.len();
+        if self.members[&ring[offset]].is_awake() {
+            return self.start_probe("Probe rotation", ring[offset], false);
+        }
+        let pinged = self.sent.iter().filter(|sent| !sent.is_expected).find_map(|sent| {
+            let Some(Message::Ping(ping)) = sent.message else { return None };
+            self.members.get(&ping.target)?.is_awake().then_some(ping.target)
+        });
+        if let Some(target) = pinged {
+            self.start_probe("Probe rotation: the target is asleep", target, false);
+        }
+    }
+
+    /// Starts a probe outside the rotation. Only one runs at a time, and it leaves a slot free.
+    pub(super) fn start_extra_probe(&mut self, target: NodeId) {
+        let running = self.probes.iter().filter(|probe| probe.is_running());
+        let has_space = running.clone().count() + 1 < MAX_PROBES;
+        let is_awake = self.members.get(&target).is_some_and(Member::is_awake);
+        if is_awake && has_space && running.clone().all(|probe| !probe.is_extra) {
+            self.start_probe("Probes: an extra probe", target, true);
+        }
+    }
+
+    fn start_probe(&mut self, rule: &'static str, target: NodeId, is_extra: bool) {
+        if self.probes.len() == MAX_PROBES {
+            let failed = self.probes.iter().position(|probe| !probe.is_running());
+            let extra = self.probes.iter().position(|probe| probe.is_extra);
+            self.probes.remove(failed.or(extra).expect("there is space"));
+        }
+        let seq = self.expect_probe_ping(rule, target);
+        let member = &self.members[&target];
+        let ack_timeout = self.timers.member_ack_timeout(member);
+        self.probes.push(Probe {
+            step_at: Some(self.now + ack_timeout),
+            seq,
+            target,
+            incarnation: member.info_incarnation(),
+            ack_timeout,
+            pinged_at: [self.now; 4],
+            is_extra,
+            ..Probe::default()
+        });
+        if member.has_capability(UNSTABLE_FLAG) {
+            self.expect_host_ping(target);
+        }
+    }
+
+    /// **Probe stages**
+    fn start_stage(&mut self, index: usize) {
+        let (now, target) = (self.now, self.probes[index].target);
+        let probe = &mut self.probes[index];
+        probe.stage += 1;
+        probe.pinged_at[probe.stage] = now;
+        if self.detect_exit(target) {
+            return;
+        }
+        let seq = self.expect_probe_ping("Probe stages", target);
+        if self.postpone(index) {
+            return;
+        }
+        let relays = self.expect_ping_requests(index, seq);
+        let member = &self.members[&target];
+        let waits = relays.iter().map(|id| self.timers.stage_timeout(&self.members[id], member));
+        let probe = &mut self.probes[index];
+        probe.step_at = Some(now + waits.max().unwrap_or(self.timers.member_ack_timeout(member)));
+        for id in relays {
+            let reads_icmp = self.members[&id].has_capability(ICMP_CAPABILITY);
+            probe.relays.push(Relay { id, reads_icmp, response: None });
+        }
+        if member.is_at(self.address) {
+            probe.is_address_reused = true;
+        } else if member.has_host_response {
+            probe.has_host_response = true;
+        } else if !probe.has_host_response && !probe.is_target_gone() {
+            self.expect_host_ping(target);
+        }
+    }
+
+    /// **Postponed probe**
+    fn postpone(&mut self, index: usize) -> bool {
+        let probe = &mut self.probes[index];
+        let (target, end) = (probe.target, probe.pinged_at[0] + 2 * self.timers.pause_tolerance);
+        let is_unstable = self.members[&target].has_capability(UNSTABLE_FLAG);
+        if !is_unstable || !probe.is_target_paused() || self.now >= end {
+            return false;
+        }
+        probe.stage -= 1;
+        probe.step_at = Some(end);
+        probe.has_host_response = false;
+        probe.is_postponed = true;
+        probe.is_extra = false;
+        let postponed = self.running_probes_of(target).filter(|at| self.probes[*at].is_postponed);
+        if postponed.count() > 1 {
+            self.probes.remove(index);
+        }
+        self.count("Postponed probe");
+        true
+    }
+
+    /// **Relay selection**. Returns the relays that the node has chosen.
+    fn expect_ping_requests(&mut self, index: usize, seq: u32) -> Vec<NodeId> {
+        let probe = &self.probes[index];
+        let target = probe.target;
+        let prefers_other_subnets = probe.stage == 1 && probe.port_errors == 0;
+        let mut candidates = self.ids(|it| matches!(it.state, State::Alive | State::Swept));
+        candidates.retain(|id| *id != target && probe.relays.iter().all(|used| used.id != *id));
+        let nack_after = self.timers.least_ack_timeout * (1 + self.timers.health / 2) / MILLISECOND;
+        let request = Message::PingRequest(PingRequest {
+            seq,
+            target,
+            address: self.members[&target].address(),
+            known_state: self.members[&target].stated(),
+            nack_after_ms: nack_after as u32,
+        });
+        let mut relays = Vec::new();
+        for _ in 0..candidates.len().min(self.config.indirect_probes.into()) {
+            let sent = self.expect("Probe stages: ping-req", |sent| sent.message == Some(request));
+            let chosen = candidates.iter().position(|id| sent.is_addressed_to(*id));
+            let chosen = chosen.expect("Relay selection: a relay is new, alive and awake");
+            relays.push(candidates.remove(chosen));
+        }
+        let subnets = [self.address.subnet(), self.members[&target].address().subnet()];
+        let is_outside = |id: &NodeId| !subnets.contains(&self.members[id].address().subnet());
+        if prefers_other_subnets && candidates.iter().any(is_outside) {
+            assert!(relays.iter().all(is_outside), "Relay selection: other subnets come first");
+        }
+        relays
+    }
+
+    fn expect_probe_ping(&mut self, rule: &'static str, target: NodeId) -> u32 {
+        let member = &self.members[&target];
+        self.expect_ping(rule, target, member.address(), member.stated(), true)
+    }
+
+    /// **Host ping**
+    fn expect_host_ping(&mut self, target: NodeId) {
+        let address = self.members[&target].address();
+        let closed_port = address.closed_port().expect("every host has one");
+        if self.config.host_pings && closed_port != address {
+            self.expect_ping("Host ping", target, closed_port, None, false);
+        }
+    }
+
+    /// **Witness rule**, **Relays as accusers**, **Silence credit** and **Direct notification**
+    fn fail_probe(&mut self, index: usize) {
+        self.probes[index].step_at = None;
+        let probe = &self.probes[index];
+        let target = probe.target;
+        let asked = probe.counted_relays().count();
+        let nackers = probe.counted_relays().filter(|relay| relay.response.is_some());
+        let nacks = nackers.clone().count();
+        let suspicion = Record {
+            accusers: nackers.take(3).map(|relay| relay.id.into()).collect(),
+            has_host_response: probe.is_target_paused(),
+            ..Record::default()
+        };
+        let credit = self.timers.silence_credit(self.now - probe.pinged_at[1], nacks < asked);
+        self.excess_failures += 1;
+        if self.excess_failures >= 3 {
+            self.start_sweep();
+        }
+        if asked > 0 && nacks == 0 {
+            self.count("Witness rule: no suspicion");
+            self.timers.worsen_health();
+        } else if !self.isolation.is_isolated && self.accuse(target, suspicion, credit) {
+            self.expect("Direct notification", |sent| {
+                sent.message.is_none()
+                    && sent.is_addressed_to(target)
+                    && sent.first_update == Some(target)
+            });
+            if credit > 0 {
+                self.count("Silence credit");
+            }
+        }
+    }
+
+    /// Returns whether an ack responds to a probe.
+    pub(super) fn handle_probe_ack(&mut self, seq: u32, sender: NodeId) -> bool {
+        let Some(index) = self.probes.iter().position(|it| it.has_seq(seq)) else { return false };
+        let probe = &self.probes[index];
+        let is_direct = sender == probe.target;
+        let is_relayed = probe.relays.iter().any(|relay| relay.id == sender);
+        let is_too_late = !probe.is_running()
+            && self.now - probe.pinged_at[0] > (14 * probe.ack_timeout).max(10 * SECOND);
+        if is_too_late || !(is_direct || is_relayed) {
+            return false;
+        }
+        let probe = self.probes.remove(index);
+        // The ack of a process that was paused says nothing about the path.
+        let was_paused = probe.is_postponed || (probe.has_host_response && !probe.is_running());
+        if is_direct && !was_paused {
+            let sample = self.now - probe.pinged_at[(seq & PING_BITS) as usize];
+            let member = self.members.get_mut(&sender).expect("a probed member");
+            self.timers.record_rtt(member, sample);
+        }
+        if probe.is_running() {
+            self.timers.health = (self.timers.health - 1).max(0);
+        }
+        match self.excess_failures {
+            0 => {}
+            1 => self.stop_sweep(),
+            _ => self.excess_failures -= 1,
+        }
+        if is_direct || !self.is_outdated(&probe) {
+            self.restart_suspicion(probe.target);
+        }
+        true
+    }
+
+    pub(super) fn handle_nack(&mut self, nack: Nack, header: &Header, from: Addr) {
+        if nack.reason == NackReason::WrongTarget {
+            return self.handle_other_process(nack.seq, header.sender, from);
+        }
+        let Some(probe) = self.probes.iter_mut().find(|it| it.has_seq(nack.seq)) else { return };
+        let is_port_error = nack.reason == NackReason::PortUnreachable;
+        let is_trusted = is_port_error && !self.config.distrust_icmp;
+        let response = if is_trusted { Response::PortUnreachable } else { Response::Nack };
+        if probe.is_running() && probe.record_response(header.sender, response, self.now) {
+            probe.has_host_response |= is_port_error && !is_trusted;
+            let (target, incarnation) = (probe.target, probe.incarnation);
+            self.record_contact(header);
+            if self.members[&target].info_incarnation() == incarnation {
+                self.detect_exit(target);
+            }
+        }
+    }
+
+    /// Handles a response to a probe from a process other than its target.
+    fn handle_other_process(&mut self, seq: u32, sender: NodeId, from: Addr) {
+        let Some(probe) = self.probes.iter_mut().find(|probe| probe.has_seq(seq)) else { return };
+        let is_reused = sender != probe.target && self.members[&probe.target].is_at(from);
+        probe.is_address_reused |= is_reused && !self.config.distrust_icmp;
+    }
+
+    /// Handles a packet that shows another program at the address of a probe's target.
+    pub(super) fn handle_rejected(
+        &mut self,
+        from: Addr,
+        error: PacketError,
+        message: Option<Message<Addr>>,
+    ) {
+        use PacketError::*;
+        let is_trusted = !self.requires_key() && !self.config.distrust_icmp;
+        match (error, message) {
+            (SentBySelf | LocalId, Some(Message::Ping(ping))) => {
+                self.handle_other_process(ping.seq, LOCAL.id(), from);
+            }
+            (Malformed(_) | OtherCluster | UnknownKey(_), _) if is_trusted => {
+                let mut running = self.probes.iter_mut().filter(|probe| probe.is_running());
+                if let Some(probe) = running.find(|it| self.members[&it.target].is_at(from)) {
+                    probe.is_address_reused = true;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn handle_quoted_port_unreachable(
+        &mut self,
+        address: Addr,
+        quoted: Option<Message<Addr>>,
+        is_accepted: bool,
+    ) {
+        let seq = match quoted {
+            Some(Message::Ping(ping)) => Some(ping.seq),
+            Some(Message::PingRequest(request)) => Some(request.seq),
+            _ => None,
+        };
+        let index = self.probes.iter().position(|it| seq.is_some_and(|seq| it.has_seq(seq)));
+        let is_outstanding = index.is_some() || self.relayed.iter().any(|it| Some(it.seq) == seq);
+        // The key of the quoted packet may have been removed since.
+        let is_readable = self.encryption.is_none() || is_accepted;
+        assert_eq!(is_accepted, is_outstanding && is_readable, "Evidence from ICMP: does it count");
+        let is_from_host = |index: &usize| {
+            let probe = &self.probes[*index];
+            let port = self.members[&probe.target].address();
+            !self.is_outdated(probe) && port != address && port.closed_port() == Some(address)
+        };
+        match index.filter(is_from_host) {
+            _ if !is_accepted => {}
+            Some(index) => self.probes[index].has_host_response = true,
+            None => self.handle_port_unreachable(address),
+        }
+    }
+
+    pub(super) fn handle_port_unreachable(&mut self, address: Addr) {
+        if self.config.distrust_icmp || !self.is_active {
+            return;
+        }
+        let now = self.now;
+        self.nack_relayed_pings(address);
+        let mut targets = Vec::new();
+        let probed = self.probes.iter().position(|it| {
+            it.is_running() && !self.is_outdated(it) && self.members[&it.target].is_at(address)
+        });
+        if let Some(index) = probed {
+            let probe = &mut self.probes[index];
+            probe.port_errors += 1;
+            if probe.stage == 0 {
+                probe.port_errors = 1;
+                probe.step_at = Some(now);
+            }
+            targets.push((probe.target, probe.incarnation));
+        }
+        let mut exited_relay = None;
+        for probe in self.probes.iter_mut().filter(|probe| probe.is_running()) {
+            let mut pending = probe.relays.iter().filter(|relay| relay.response.is_none());
+            let found =
+                pending.find(|it| self.members.get(&it.id).is_some_and(|it| it.is_at(address)));
+            let Some(&Relay { id, .. }) = found else { continue };
+            probe.record_response(id, Response::Exited, now);
+            targets.push((probe.target, probe.incarnation));
+            exited_relay = Some(id);
+            break;
+        }
+        for (target, incarnation) in targets {
+            if self.members[&target].info_incarnation() == incarnation {
+                self.detect_exit(target);
+            }
+        }
+        if let Some(relay) = exited_relay {
+            self.start_extra_probe(relay);
+        }
+    }
+
+    /// **Exit detection**. Returns whether the target is now dead.
+    fn detect_exit(&mut self, target: NodeId) -> bool {
+        let Some(index) = self.running_probes_of(target).next() else { return false };
+        let probe = &self.probes[index];
+        let relays = probe.counted_relays();
+        let able = match relays.clone().filter(|relay| relay.reads_icmp).count() {
+            0 => relays.clone().count(),
+            readers => readers,
+        };
+        let reporters = relays.filter(|it| it.response == Some(Response::PortUnreachable)).take(2);
+        let mut accusers: BTreeSet<_> = reporters.map(|relay| relay.id.into()).collect();
+        if probe.port_errors < 2 || accusers.len() < able.min(2) {
+            return false;
+        }
+        let ack_due_at = probe.pinged_at[0] + probe.ack_timeout;
+        if self.requires_key() && self.now < ack_due_at {
+            self.probes[index].step_at = Some(ack_due_at);
+            return false;
+        }
+        // The errors say nothing about a later incarnation, whose address is unknown.
+        if probe.incarnation != Some(rank(self.members[&target].incarnation)) {
+            return false;
+        }
+        self.count("Exit detection");
+        accusers.insert(LOCAL.id().into());
+        self.declare_dead(target, accusers, Spread::Gossiped);
+        self.members[&target].state.status() == Status::Dead
+    }
+
+    pub(super) fn cancel_probes(&mut self, target: NodeId) {
+        self.probes.retain(|probe| probe.target != target);
+    }
+
+    /// Returns the indexes of the running probes of a member's current node info.
+    fn running_probes_of(&self, target: NodeId) -> impl Iterator<Item = usize> {
+        (0..self.probes.len()).filter(move |index| {
+            let probe = &self.probes[*index];
+            probe.target == target && probe.is_running() && !self.is_outdated(probe)
+        })
+    }
+
+    fn is_outdated(&self, probe: &Probe) -> bool {
+        self.members[&probe.target].info_incarnation() != probe.incarnation
+    }
+
+    fn requires_key(&self) -> bool {
+        self.encryption == Some(EncryptionMode::Require)
+    }
+}

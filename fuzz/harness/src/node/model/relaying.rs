@@ -1,0 +1,117 @@
+//! The rule **Nacks**: what the node does as a relay.
+
+use swim_protocol::NodeId;
+use swim_protocol::wire::{Ack, Message, Nack, NackReason, PingRequest};
+
+use super::members::State;
+use super::timers::MILLISECOND;
+use super::{Micros, Model, rank};
+use crate::node::setup::{Addr, LOCAL};
+
+#[derive(Clone, Copy)]
+pub struct RelayedPing {
+    /// The sequence number of the node's own pings.
+    pub seq: u32,
+    requester: Addr,
+    /// The request, with the address that is pinged.
+    request: PingRequest<Addr>,
+    second_ping_at: Option<Micros>,
+    nack_at: Option<Micros>,
+    expires_at: Micros,
+}
+
+impl RelayedPing {
+    pub fn deadline(&self) -> Option<Micros> {
+        self.second_ping_at.into_iter().chain(self.nack_at).min()
+    }
+}
+
+impl Model {
+    pub(super) fn handle_ping_request(&mut self, mut request: PingRequest<Addr>, requester: Addr) {
+        if request.target == LOCAL.id() {
+            return;
+        }
+        let target = self.members.get(&request.target);
+        let known = request.known_state.map(|known| rank(known.incarnation));
+        if let Some(target) = target {
+            let has_left = known.is_some_and(|known| known <= rank(target.incarnation));
+            if target.state == State::Asleep || (target.state == State::Left && has_left) {
+                return;
+            }
+            if target.is_live() && known.is_some() && known <= target.info_incarnation() {
+                request.address = target.address();
+            }
+        }
+        let duplicate = self.relayed.iter().find(|it| {
+            (it.requester, it.request.seq, it.request.target)
+                == (requester, request.seq, request.target)
+        });
+        if let Some(&RelayedPing { request, .. }) = duplicate {
+            self.expect_relayed_ping(request);
+            return;
+        }
+        let rtt = target.and_then(|target| self.timers.rtt(target));
+        let ack_timeout = self.timers.ack_timeout(rtt);
+        let interval = self.timers.probe_interval;
+        let requested = Micros::from(request.nack_after_ms) * MILLISECOND;
+        let nack_after = (requested > 0).then_some(requested.max(ack_timeout).min(9 * interval));
+        let seq = self.expect_relayed_ping(request);
+        self.relayed.push(RelayedPing {
+            seq,
+            requester,
+            request,
+            second_ping_at: Some(self.now + (ack_timeout - rtt.unwrap_or(0)).max(0) / 2),
+            nack_at: nack_after.map(|wait| self.now + wait),
+            expires_at: self.now + interval.max(nack_after.unwrap_or(0)),
+        });
+    }
+
+    pub(super) fn run_relay_timers(&mut self) {
+        let now = self.now;
+        for mut relayed in core::mem::take(&mut self.relayed) {
+            if relayed.nack_at.take_if(|at| *at <= now).is_some() {
+                relayed.second_ping_at = None;
+                self.expect_nack(&relayed, NackReason::Timeout);
+            } else if relayed.second_ping_at.take_if(|at| *at <= now).is_some() {
+                self.expect_relayed_ping(relayed.request);
+            }
+            if relayed.expires_at > now {
+                self.relayed.push(relayed);
+            }
+        }
+    }
+
+    /// Returns whether an ack responds to a relayed ping.
+    pub(super) fn handle_relayed_ack(&mut self, seq: u32, sender: NodeId) -> bool {
+        let found = self.relayed.iter().position(|it| (it.seq, it.request.target) == (seq, sender));
+        let Some(index) = found else { return false };
+        let RelayedPing { requester, request, .. } = self.relayed.remove(index);
+        let ack = Message::Ack(Ack::new(request.seq));
+        self.expect("Nacks: forwarded ack", |sent| {
+            (sent.to, sent.message) == (requester, Some(ack))
+        });
+        true
+    }
+
+    /// Passes "port unreachable" on to the requesters of pings to `address`.
+    pub(super) fn nack_relayed_pings(&mut self, address: Addr) {
+        let ended: Vec<_> =
+            self.relayed.extract_if(.., |it| it.request.address == address).collect();
+        for relayed in ended {
+            if let Some(target) = self.members.get_mut(&relayed.request.target) {
+                target.evidence.is_port_unreachable |= target.is_at(address);
+            }
+            self.expect_nack(&relayed, NackReason::PortUnreachable);
+        }
+    }
+
+    fn expect_relayed_ping(&mut self, request: PingRequest<Addr>) -> u32 {
+        let PingRequest { target, address, known_state, .. } = request;
+        self.expect_ping("Nacks: relayed ping", target, address, known_state, false)
+    }
+
+    fn expect_nack(&mut self, relayed: &RelayedPing, reason: NackReason) {
+        let nack = Message::Nack(Nack { seq: relayed.request.seq, reason });
+        self.expect("Nacks", |sent| (sent.to, sent.message) == (relayed.requester, Some(nack)));
+    }
+}

@@ -1,0 +1,183 @@
+//! The formulas in the section "Timers".
+
+use std::collections::BTreeMap;
+
+use swim_protocol::{Address, Config};
+
+use super::members::Member;
+use super::{Micros, micros};
+
+pub const MILLISECOND: Micros = 1_000;
+pub const SECOND: Micros = 1_000_000;
+
+/// The configured times, and the measurements that the timeouts depend on.
+pub struct Timers {
+    pub probe_interval: Micros,
+    pub probe_timeout: Micros,
+    pub pause_tolerance: Micros,
+    pub least_ack_timeout: Micros,
+    pub stall: Micros,
+    pub lost_contact: Micros,
+    pub health: Micros,
+    paused_process_timeout: Micros,
+    gossip_tick: Micros,
+    least_jitter: Micros,
+    least_gap: Micros,
+    subnet_rtts: BTreeMap<u64, Micros>,
+    /// By how much each of the last acks was later than its path explains, oldest first.
+    delays: [Micros; 16],
+    local_delay: Micros,
+}
+
+impl Timers {
+    pub fn new(config: &Config) -> Self {
+        let probe_interval = micros(config.probe_interval);
+        let probe_timeout = micros(config.probe_timeout);
+        let pause_tolerance = micros(config.pause_tolerance);
+        let least_ack_timeout = micros(config.tuning_values().min_probe_timeout);
+        let least_ack_timeout = shrink(least_ack_timeout, config).min(probe_timeout);
+        let gossip_interval = micros(config.gossip_interval);
+        Self {
+            probe_interval,
+            probe_timeout,
+            pause_tolerance,
+            least_ack_timeout,
+            stall: shrink(250 * MILLISECOND, config).max(least_ack_timeout),
+            lost_contact: 4 * pause_tolerance.max(probe_interval),
+            health: 0,
+            paused_process_timeout: micros(config.paused_process_timeout),
+            gossip_tick: if gossip_interval == 0 { probe_interval } else { gossip_interval },
+            least_jitter: shrink(100 * MILLISECOND, config),
+            least_gap: shrink(20 * MILLISECOND, config),
+            subnet_rtts: BTreeMap::new(),
+            delays: [0; 16],
+            local_delay: 0,
+        }
+    }
+
+    pub fn worsen_health(&mut self) {
+        self.health = (self.health + 1).min(8);
+    }
+
+    /// **Adaptive ack timeout**
+    pub fn record_rtt(&mut self, member: &mut Member, sample: Micros) {
+        if let Some(rtt) = self.rtt(member) {
+            self.delays.rotate_left(1);
+            self.delays[15] = (sample - rtt).max(0);
+            self.local_delay = median(self.delays.to_vec());
+        }
+        let subnet = member.address().subnet();
+        self.subnet_rtts.insert(subnet, smooth(self.subnet_rtts.get(&subnet).copied(), sample));
+        member.rtt = Some(smooth(member.rtt, sample));
+    }
+
+    pub fn rtt(&self, member: &Member) -> Option<Micros> {
+        let subnet = member.info.as_ref()?.address.subnet();
+        member.rtt.or(self.subnet_rtts.get(&subnet).copied())
+    }
+
+    /// Returns A for a path with the given RTT.
+    pub fn ack_timeout(&self, rtt: Option<Micros>) -> Micros {
+        self.healthy_ack_timeout(rtt, self.local_delay) * (1 + self.health / 2)
+    }
+
+    fn healthy_ack_timeout(&self, rtt: Option<Micros>, local_delay: Micros) -> Micros {
+        let jitter = (2 * self.delays.into_iter().fold(0, Micros::max)).min(100 * MILLISECOND);
+        let timeout = match rtt {
+            Some(rtt) => rtt + rtt / 8 + jitter.max(self.least_jitter).max(3 * local_delay),
+            None if self.subnet_rtts.is_empty() => return self.probe_timeout,
+            None => {
+                let typical = median(self.subnet_rtts.values().copied().collect());
+                jitter.max(3 * (typical + local_delay))
+            }
+        };
+        timeout.clamp(self.least_ack_timeout, (3 * SECOND).max(self.probe_timeout * 5 / 2))
+    }
+
+    pub fn member_ack_timeout(&self, member: &Member) -> Micros {
+        self.ack_timeout(self.rtt(member))
+    }
+
+    pub fn confirmation_timeout(&self, member: &Member) -> Micros {
+        let least = if member.rtt.is_some() { 0 } else { self.probe_timeout };
+        self.member_ack_timeout(member).max(least)
+    }
+
+    pub fn stage_timeout(&self, relay: &Member, target: &Member) -> Micros {
+        let between = self.rtt(relay).zip(self.rtt(target)).map(|(one, other)| one + other);
+        self.member_ack_timeout(relay) + self.ack_timeout(between)
+    }
+
+    pub fn sweep_round(&self) -> Micros {
+        self.healthy_ack_timeout(None, self.local_delay).max(self.probe_timeout)
+    }
+
+    /// Returns M.
+    fn minimum_suspicion(&self, member: &Member) -> Micros {
+        let rtt = self.rtt(member);
+        let best = rtt.map_or(self.least_ack_timeout, |_| self.healthy_ack_timeout(rtt, 0));
+        self.pause_tolerance + rtt.unwrap_or(0) + 3 * (self.ack_timeout(rtt) - best)
+    }
+
+    /// Returns T, in a cluster of `live` members.
+    fn suspicion_timeout(&self, member: &Member, live: usize) -> Micros {
+        let accusers = if member.evidence.has_acked {
+            1
+        } else {
+            member.accusers.len().max(1) + 5_usize.saturating_sub(live)
+        };
+        let thousandths = [4_000, 2_500, 1_625, 1_000][accusers.min(4) - 1];
+        let mut timeout = self.minimum_suspicion(member) * thousandths / 1_000;
+        if member.has_host_response {
+            timeout = timeout.max(self.paused_process_timeout);
+        }
+        if !member.is_accused_locally() {
+            timeout += self.gossip_tick * Micros::from(live.ilog2() + 1);
+        }
+        timeout
+    }
+
+    /// Returns `count` × g.
+    pub fn gaps(&self, count: Micros, member: &Member) -> Micros {
+        let ack_timeout = self.member_ack_timeout(member);
+        let gaps = count * (self.minimum_suspicion(member) - 2 * ack_timeout) / 20;
+        gaps.min(count * ack_timeout).max(count * self.least_gap)
+    }
+
+    /// Returns when the verification pings start, unless a death is reported.
+    pub fn verification_start(&self, member: &Member, live: usize) -> Micros {
+        let verification = self.gaps(9, member) + self.member_ack_timeout(member);
+        member.since + self.suspicion_timeout(member, live) - verification
+    }
+
+    pub fn minimum_age(&self, member: &Member) -> Micros {
+        let minimum = self.minimum_suspicion(member);
+        if member.has_host_response {
+            minimum.max(self.paused_process_timeout) / 3 * 2
+        } else {
+            minimum / 3
+        }
+    }
+
+    pub fn silence_credit(&self, stages: Micros, is_nack_missing: bool) -> Micros {
+        let usual = self.least_ack_timeout * if is_nack_missing { 6 } else { 3 };
+        (stages - usual).clamp(0, self.pause_tolerance / 2)
+    }
+}
+
+/// Shrinks a constant if both `probe_interval` and `pause_tolerance` are below their preset.
+fn shrink(time: Micros, config: &Config) -> Micros {
+    let preset = config.tuning_values();
+    let by_interval = time * micros(config.probe_interval) / micros(preset.preset_probe_interval);
+    let by_pause = time * micros(config.pause_tolerance) / micros(preset.preset_pause_tolerance);
+    by_interval.max(by_pause).clamp(MILLISECOND, time)
+}
+
+fn smooth(estimate: Option<Micros>, sample: Micros) -> Micros {
+    estimate.map_or(sample, |estimate| sample.min((estimate + sample) / 2))
+}
+
+fn median(mut times: Vec<Micros>) -> Micros {
+    times.sort_unstable();
+    times[times.len() / 2]
+}

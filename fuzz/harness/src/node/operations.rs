@@ -1,0 +1,245 @@
+//! What can happen to the node under test. The fuzzer and the property test generate lists of these
+//! operations.
+
+use arbitrary::{Arbitrary, Result, Unstructured};
+use serde::{Deserialize, Serialize};
+use swim_protocol::Status;
+
+use super::packets::{Datagram, Record, status};
+use super::peers::Behavior;
+use super::setup::{Addr, Mode};
+
+/// Something that happens to the node under test. An `age` selects one of the packets that the node
+/// has sent, where 0 is the latest.
+#[derive(Clone, Debug, Arbitrary, Serialize, Deserialize)]
+pub(super) enum Operation {
+    /// Time passes. The node's timers fire on time, and the played peers respond.
+    Wait {
+        #[arbitrary(with = wait_millis)]
+        millis: u64,
+    },
+    /// Time passes until the node's next deadline.
+    WaitForTimer,
+    /// Time passes while the node's process does not run.
+    Stall {
+        #[arbitrary(with = stall_millis)]
+        millis: u64,
+    },
+    SetPeer {
+        peer: Addr,
+        behavior: Behavior,
+    },
+    SetAllPeers {
+        behavior: Behavior,
+    },
+    Gossip {
+        record: Record,
+        sender: Addr,
+    },
+    /// A peer asks the node to ping a member for it.
+    AskToRelay {
+        requester: Addr,
+        target: Addr,
+    },
+    /// A packet arrives. If it is a response, it has the sequence number of a recent request.
+    Receive(Datagram),
+    /// The receiver of a recent request that fits the packet responds with that packet.
+    Respond {
+        packet: Datagram,
+        #[arbitrary(with = up_to::<3>)]
+        age: u8,
+    },
+    /// More copies of a packet arrive than any queue or rate limit admits.
+    Flood {
+        packet: Datagram,
+        is_polled: bool,
+    },
+    /// An attacker that has no key and sees no traffic sends a packet from its victim's address.
+    Spoof(Datagram),
+    /// Members with consecutive IDs appear at once.
+    AddMembers {
+        to: Receiver,
+        first: u8,
+        count: u8,
+        is_refuted: bool,
+        #[arbitrary(with = status)]
+        status: Status,
+    },
+    /// The honest peer's next packets arrive. If it has none, its timers fire.
+    HearHonestPeer {
+        #[arbitrary(with = up_to::<7>)]
+        more_packets: u8,
+        #[arbitrary(with = rarely)]
+        fault: Option<Fault>,
+    },
+    /// One of the node's own packets comes back.
+    Reflect {
+        #[arbitrary(with = up_to::<15>)]
+        age: u8,
+    },
+    /// The last packet arrives again, with damage.
+    Corrupt {
+        from: Addr,
+        damage: Damage,
+    },
+    Garbage {
+        from: Addr,
+        #[arbitrary(with = list::<_, 63>)]
+        bytes: Vec<u8>,
+    },
+    PortUnreachable {
+        address: Addr,
+    },
+    QuotedPortUnreachable {
+        #[arbitrary(with = up_to::<15>)]
+        age: u8,
+    },
+    Call(Command),
+    Seeds(SeedCommand),
+    Keys(KeyCommand),
+    Misuse(Misuse),
+}
+
+#[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
+pub(super) enum Receiver {
+    Node,
+    HonestPeer,
+    Both,
+    NodeByGossip,
+}
+
+#[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
+pub(super) enum Fault {
+    Lost,
+    Duplicated,
+    Damaged(Damage),
+}
+
+#[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
+pub(super) enum Damage {
+    Flip { index: u16, bits: u8 },
+    Truncate { len: u16 },
+}
+
+impl Damage {
+    pub fn apply(self, packet: &mut Vec<u8>) {
+        let packet_len = packet.len();
+        match self {
+            Self::Flip { .. } | Self::Truncate { .. } if packet_len == 0 => {}
+            Self::Flip { index, bits } => packet[usize::from(index) % packet_len] ^= bits,
+            Self::Truncate { len } => packet.truncate(usize::from(len) % packet_len),
+        }
+    }
+}
+
+/// A call by the application. The node may reject it.
+#[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
+pub(super) enum Command {
+    Leave,
+    Rejoin,
+    Remove {
+        member: Addr,
+    },
+    ProbeNow {
+        member: Addr,
+    },
+    SetMetadata {
+        #[arbitrary(with = up_to::<40>)]
+        len: u8,
+    },
+    SetAddress {
+        address: Addr,
+    },
+    Sleep {
+        half_secs: u8,
+    },
+    Wake,
+    StartMonitor {
+        member: Addr,
+        #[arbitrary(with = up_to::<12>)]
+        interval_exponent: u8,
+    },
+}
+
+/// A call that tells the node where to look for its cluster. A name is one of two.
+#[derive(Clone, Debug, Arbitrary, Serialize, Deserialize)]
+pub(super) enum SeedCommand {
+    Join {
+        seed: Addr,
+    },
+    CancelJoin {
+        seed: Addr,
+    },
+    JoinName {
+        name: bool,
+    },
+    CancelJoinName {
+        name: bool,
+    },
+    /// A lookup ends, which may be late or unrequested.
+    Resolve {
+        name: bool,
+        has_failed: bool,
+        #[arbitrary(with = list::<_, 21>)]
+        addresses: Vec<Addr>,
+    },
+    ExpectSeeds(bool),
+    AddLostPeer {
+        member: Addr,
+        address: Addr,
+    },
+    LoadSavedPeers {
+        count: u8,
+    },
+    AddSavedPeers,
+}
+
+#[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
+pub(super) enum KeyCommand {
+    SetMode(Mode),
+    Add { key: u8 },
+    Use { key: u8 },
+    Remove { key: u8 },
+    SetSalt { salt: u8 },
+}
+
+/// What a correct driver never does.
+#[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
+pub(super) enum Misuse {
+    TurnClockBack {
+        millis: u16,
+    },
+    /// Fires the timers, and polls with a buffer that may be too small.
+    PollWithBuffer {
+        len: u8,
+    },
+    FireTimersWithoutPolling,
+    Forget {
+        member: Addr,
+    },
+}
+
+/// Generates a value one time in eight.
+pub(super) fn rarely<'b, T: Arbitrary<'b>>(bytes: &mut Unstructured<'b>) -> Result<Option<T>> {
+    if bytes.int_in_range(0..=7_u8)? == 7 { T::arbitrary(bytes).map(Some) } else { Ok(None) }
+}
+
+pub(super) fn up_to<const MAX: u8>(bytes: &mut Unstructured<'_>) -> Result<u8> {
+    bytes.int_in_range(0..=MAX)
+}
+
+/// Generates a list of up to `MAX` items.
+pub(super) fn list<'b, T: Arbitrary<'b>, const MAX: u8>(
+    bytes: &mut Unstructured<'b>,
+) -> Result<Vec<T>> {
+    (0..up_to::<MAX>(bytes)?).map(|_| T::arbitrary(bytes)).collect()
+}
+
+fn wait_millis(bytes: &mut Unstructured<'_>) -> Result<u64> {
+    Ok(u64::from(u8::arbitrary(bytes)?) * bytes.choose(&[1, 4, 4, 10, 10, 20, 40, 200])?)
+}
+
+fn stall_millis(bytes: &mut Unstructured<'_>) -> Result<u64> {
+    let units = [1, 2, 4, 10, 20, 100, 10_000, 30_000_000];
+    Ok(u64::from(u8::arbitrary(bytes)?) * bytes.choose(&units)?)
+}
