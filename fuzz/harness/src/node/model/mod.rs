@@ -305,10 +305,12 @@ impl Model {
             }
             Input::ProbeNow(id) if self.is_active => self.start_extra_probe(id),
             Input::Remove(id) => self.remove(id),
-            Input::Leave => self.is_active = false,
+            Input::Leave => {
+                self.is_active = false;
+                self.probes.clear();
+            }
             Input::Rejoin if !self.is_active => {
                 self.is_active = true;
-                self.probes.clear();
                 self.relayed.clear();
                 self.stop_sweep();
                 self.isolation.last_contact_at = self.now;
