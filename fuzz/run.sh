@@ -21,9 +21,9 @@ main() {
     local seconds=${1:?"usage: fuzz/run.sh SECONDS [TARGET...]"} failed=0 target
     shift
     local targets=("$@")
-    [ ${#targets[@]} -gt 0 ] || { cargo_fuzz build && mapfile -t targets < <(cargo fuzz list); }
-    [ ${#targets[@]} -gt 0 ] || { echo "there are no targets, or they do not build" >&2 && exit 1; }
-    for target in "$@"; do cargo_fuzz build "$target"; done
+    [ ${#targets[@]} -gt 0 ] || mapfile -t targets < <(cargo fuzz list)
+    [ ${#targets[@]} -gt 0 ] || { echo "there are no targets" >&2 && exit 1; }
+    for target in "${targets[@]}"; do cargo_fuzz build "$target"; done
     local running=() job
     for target in "${targets[@]}"; do
         fuzz "$target" "$seconds" &

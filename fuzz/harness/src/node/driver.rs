@@ -73,8 +73,11 @@ pub(super) fn run<S: Storage>(
             driver.invariants.check(&driver.node, driver.max_rows);
         }
     }
-    let outcome =
-        Outcome { stats: driver.node.stats().widened(), rules: driver.model.into_rules() };
+    let outcome = Outcome {
+        stats: driver.node.stats().widened(),
+        rules: driver.model.rules,
+        stop: driver.model.stop,
+    };
     (outcome, driver.outputs.unwrap_or_default())
 }
 
@@ -87,8 +90,9 @@ struct Driver<'l, S: Storage> {
     work: usize,
     /// The node's deadline after its last input.
     deadline: Option<Instant>,
-    /// Whether the node's output is polled after each input, and has been since the last one.
+    /// Whether the node's output is polled after each input.
     is_polling: bool,
+    /// Whether it has been polled since the last input.
     is_drained: bool,
     buffer: Vec<u8>,
     peers: Peers,
@@ -532,7 +536,7 @@ impl<'l, S: Storage> Driver<'l, S> {
         self.invariants.check_changes(&mut self.node);
         self.invariants.check_local(&self.node);
         let was_due_at = core::mem::replace(&mut self.deadline, self.node.poll_timeout());
-        if self.model.is_running() {
+        if self.model.stop.is_none() {
             let step = Step { now: self.now, was_due_at, input, sent: &sent, events: &events };
             self.model.check(&step, &NodeView::of(&self.node));
         }

@@ -2,7 +2,8 @@
 //! and changes in how its peers behave.
 //!
 //! After each input, the node is compared with a model of `PROTOCOL.md` (`model`), and must keep
-//! its invariants (`invariants`, `replies` and `phi`).
+//! its invariants (`invariants`, `replies` and `phi`). The checks that scan the whole table run
+//! after each operation.
 
 mod driver;
 mod events;
@@ -20,7 +21,7 @@ mod setup;
 mod story;
 
 use core::fmt;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use arbitrary::{Arbitrary, Unstructured};
 use serde::{Deserialize, Serialize};
@@ -47,8 +48,10 @@ pub struct Case {
 pub struct Outcome {
     /// The node's counters.
     pub stats: Stats,
-    /// How often the model has applied each of its rules.
-    pub rules: BTreeMap<&'static str, usize>,
+    /// The rules that the model has applied.
+    pub rules: BTreeSet<&'static str>,
+    /// Why the model has stopped before the end of the case.
+    pub stop: Option<&'static str>,
 }
 
 /// Runs the case that the fuzzer's input encodes.

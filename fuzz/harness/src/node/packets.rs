@@ -149,7 +149,6 @@ pub(super) struct Record {
 #[derive(Clone, Debug, Arbitrary, Serialize, Deserialize)]
 enum Claim {
     Alive {
-        #[arbitrary(with = rarely)]
         moved_to: Option<Addr>,
         capabilities: Option<u8>,
         /// Both the length, modulo 21, and the content.

@@ -53,7 +53,7 @@ impl fmt::Display for Failure {
         last.iter().try_for_each(|line| writeln!(f, "{line}"))?;
         writeln!(f, "\nIt then breaks this rule:\n\n{}\n", self.message)?;
         let case = ron::to_string(&self.case).map_err(|_| fmt::Error)?;
-        let test = "cargo test -p swim-fuzz-harness --no-default-features --test node saved";
+        let test = "cargo test -p swim-fuzz-harness --no-default-features --test targets saved_";
         writeln!(f, "To reproduce:\n\nSWIM_NODE_CASE='{case}' {test}")
     }
 }

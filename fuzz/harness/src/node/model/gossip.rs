@@ -50,7 +50,7 @@ impl Model {
     pub(super) fn expect_eager_round(&mut self) {
         // Four whole ticks lie between the ends of six intervals.
         if self.now - self.gossip.idle_since > 6 * micros(self.config.gossip_interval) {
-            self.count("Eager gossip");
+            self.note("Eager gossip");
             self.gossip.round_by = Some(self.now);
         }
     }
@@ -125,7 +125,7 @@ impl Model {
             count += 1;
         }
         if count > 0 {
-            self.count("Gossip rounds");
+            self.note("Gossip rounds");
             assert_eq!(count, wanted, "Gossip rounds: the number of targets");
         }
         count > 0
@@ -162,7 +162,7 @@ impl Model {
     }
 
     fn check_transmission(&mut self, update: &Update<'_, Addr>) {
-        self.count("Piggybacking");
+        self.note("Piggybacking");
         let id = update.id.number();
         let left = self.gossip.at_most.entry(update.id).or_default();
         assert!(*left > 0, "Piggybacking: {id} is sent too often, or without a change");

@@ -111,7 +111,7 @@ impl Model {
 
     fn accuse_swept(&mut self) {
         for id in self.ids(|member| member.state == State::Swept) {
-            self.count("Sweep: a silent member is suspected");
+            self.note("Sweep: a silent member is suspected");
             self.accuse(id, Record::default(), 0);
         }
     }
@@ -149,7 +149,7 @@ impl Model {
             sweep.has_contact = true;
         }
         if self.isolation.is_isolated {
-            self.count("Isolation: a response ends it");
+            self.note("Isolation: a response ends it");
             self.set_isolated(false);
             self.stop_sweep();
             self.start_sweep();
@@ -178,7 +178,7 @@ impl Model {
             member.timer = None;
             member.accusers.clear();
             member.evidence = Evidence::default();
-            self.count("Isolation: a member is revived");
+            self.note("Isolation: a member is revived");
         }
     }
 
@@ -203,7 +203,7 @@ impl Model {
 
     /// **Isolation**
     pub(super) fn isolate(&mut self) {
-        self.count("Isolation");
+        self.note("Isolation");
         if !self.isolation.is_isolated && !self.is_any_withheld() {
             self.isolation.withheld_since = self.now;
         }
@@ -236,7 +236,7 @@ impl Model {
 
     fn report_withheld_deaths(&mut self, before: Micros) {
         for id in self.ids(|it| it.state == State::Withheld && it.since < before) {
-            self.count("Isolation: a withheld death is reported");
+            self.note("Isolation: a withheld death is reported");
             self.member_mut(id).since = self.now;
             self.member_mut(id).enter(State::PresumedDead);
         }

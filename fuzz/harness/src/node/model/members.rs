@@ -295,7 +295,7 @@ impl Model {
             }
             Status::Dead | Status::Left if seen_as.is_none() => return,
             Status::Dead if is_seen_live => {
-                self.count("Table copies: a death is a suspicion");
+                self.note("Table copies: a death is a suspicion");
                 record.status = Status::Suspect;
                 record.accusers = [sender.into()].into();
                 spread = Spread::Silent;
@@ -312,7 +312,7 @@ impl Model {
         if !is_report || self.is_report_believed(id, &record) {
             return self.merge(id, record, spread);
         }
-        self.count("Death reports: merged as a suspicion");
+        self.note("Death reports: merged as a suspicion");
         record.status = Status::Suspect;
         record.accusers.insert(sender.into());
         self.merge(id, record, spread);
@@ -331,14 +331,14 @@ impl Model {
         }
         reporters.retain(|reporter| report.accusers.contains(&(*reporter).into()));
         if reporters.len() >= 2 {
-            self.count("Death reports: an exit is believed");
+            self.note("Death reports: an exit is believed");
             return true;
         }
         let is_old_enough = member.state.visible() == Status::Suspect
             && member.incarnation == report.incarnation
             && self.now - member.since >= self.timers.minimum_age(member);
         if is_old_enough {
-            self.count("Death reports: believed at the minimum age");
+            self.note("Death reports: believed at the minimum age");
         }
         is_old_enough
     }
@@ -383,7 +383,7 @@ impl Model {
             Unconfirmed | Confirming | Suspect | Verifying(_) => self.handle_new_evidence(id),
             Withheld | PresumedDead | Dead(_) | Left => self.bury(id, before),
         }
-        self.count(if is_united { "Merge: accusers are united" } else { "Merge" });
+        self.note(if is_united { "Merge: accusers are united" } else { "Merge" });
         if !is_stale && (!is_united || is_confirmed) {
             self.queue_gossip(id, spread);
             if spread == Spread::Gossiped && state.status() != Status::Suspect {
@@ -448,7 +448,7 @@ impl Model {
         match member.state {
             Suspect => self.schedule(id),
             Verifying(_) if has_time => {
-                self.count("Host ping: the verification starts again");
+                self.note("Host ping: the verification starts again");
                 self.schedule(id);
             }
             _ => {}
@@ -495,7 +495,7 @@ impl Model {
         } else {
             self.schedule(id);
         }
-        self.count("Verification pings: an ack restarts the suspicion");
+        self.note("Verification pings: an ack restarts the suspicion");
     }
 
     /// Returns whether the outcome depends on the order of timers with the same deadline. A death
@@ -523,12 +523,12 @@ impl Model {
         match member.state {
             Alive | Swept => unreachable!("these states have no timer"),
             Asleep => {
-                self.count("Sleep: a member overruns it");
+                self.note("Sleep: a member overruns it");
                 self.member_mut(id).enter(Alive);
                 self.member_mut(id).timer = None;
             }
             Unconfirmed | Confirming | Suspect | Verifying(_) if !self.is_active => {
-                self.count("Leave: suspicions wait");
+                self.note("Leave: suspicions wait");
                 self.set_timer(id, self.timers.probe_interval);
             }
             Unconfirmed => {
@@ -537,7 +537,7 @@ impl Model {
             }
             Confirming => self.schedule(id),
             Suspect | Verifying(_) if has_new_stall => {
-                self.count("Stall detection: a suspicion restarts");
+                self.note("Stall detection: a suspicion restarts");
                 self.member_mut(id).since = self.stall_ended_at;
                 self.member_mut(id).evidence.is_restarted_after_stall = true;
                 self.schedule(id);
@@ -546,7 +546,7 @@ impl Model {
             Verifying(pings @ ..10) => self.verify(id, pings + 1),
             Verifying(_) if self.is_every_member_silent() => self.isolate(),
             Verifying(_) => {
-                self.count("Verification pings: the suspect is dead");
+                self.note("Verification pings: the suspect is dead");
                 self.declare_dead(id, BTreeSet::new(), Spread::Gossiped);
                 if let Dead(cause) = &mut self.member_mut(id).state {
                     *cause = DeathCause::Silence;
@@ -557,12 +557,12 @@ impl Model {
                 self.set_timer(id, self.tombstone_timeout());
             }
             PresumedDead | Dead(_) | Left if tombstone_left > 0 => {
-                self.count("Tombstones: second gossip");
+                self.note("Tombstones: second gossip");
                 self.set_timer(id, tombstone_left);
                 self.queue_gossip(id, Spread::Gossiped);
             }
             PresumedDead | Dead(_) | Left => {
-                self.count("Tombstones: removal");
+                self.note("Tombstones: removal");
                 self.members.remove(&id);
                 self.removed.insert(id);
             }

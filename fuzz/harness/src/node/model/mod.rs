@@ -138,8 +138,10 @@ pub(super) struct Model {
     config: Config,
     started_at: Instant,
     now: Micros,
-    is_running: bool,
-    rules: BTreeMap<&'static str, usize>,
+    /// Why the model has stopped.
+    pub stop: Option<&'static str>,
+    /// The rules that have applied so far.
+    pub rules: BTreeSet<&'static str>,
     sent: Vec<Sent>,
 
     address: Addr,
@@ -177,8 +179,8 @@ impl Model {
             config,
             started_at: now,
             now: 0,
-            is_running: true,
-            rules: BTreeMap::new(),
+            stop: None,
+            rules: BTreeSet::new(),
             sent: Vec::new(),
             address: LOCAL,
             incarnation: node.local.incarnation,
@@ -203,20 +205,9 @@ impl Model {
         }
     }
 
-    pub fn is_running(&self) -> bool {
-        self.is_running
-    }
-
     /// Ends all predictions.
     pub fn stop(&mut self, reason: &'static str) {
-        if core::mem::take(&mut self.is_running) {
-            self.count(reason);
-        }
-    }
-
-    /// Returns how often each rule has applied, and the reason for a stop.
-    pub fn into_rules(self) -> BTreeMap<&'static str, usize> {
-        self.rules
+        self.stop.get_or_insert(reason);
     }
 
     /// Makes the same step as the node, and compares the results.
@@ -257,6 +248,7 @@ impl Model {
 
     /// Returns why the outcome of a step does not follow from the rules that the model covers.
     fn find_limit(&self, step: &Step<'_>, node: &NodeView<'_>) -> Option<&'static str> {
+        // The smaller table has 16 rows. From 22 packets on, a sweep takes a second batch.
         if node.members.len() >= 15 {
             return Some("the table may be full");
         }
@@ -382,7 +374,7 @@ impl Model {
         if lateness <= self.timers.stall || !self.is_active || self.is_alone() {
             return false;
         }
-        self.count("Stall detection");
+        self.note("Stall detection");
         self.stall_ended_at = self.now;
         self.probes.clear();
         self.relayed.clear();
@@ -399,7 +391,7 @@ impl Model {
         let absence = self.now - core::mem::replace(&mut self.last_input_at, self.now);
         let limit = self.timers.lost_contact.min(self.tombstone_timeout() / 2);
         if absence > limit + self.timers.probe_interval {
-            self.count("Stale rows");
+            self.note("Stale rows");
             self.members.values_mut().for_each(|it| it.is_stale = it.info.is_some());
             self.start_sweep();
         }
@@ -407,7 +399,7 @@ impl Model {
 
     /// Finds a packet that `rule` requires, among those that no other rule has claimed.
     fn expect(&mut self, rule: &'static str, is_match: impl Fn(&Sent) -> bool) -> &mut Sent {
-        self.count(rule);
+        self.note(rule);
         let found = self.sent.iter_mut().find(|sent| !sent.is_expected && is_match(sent));
         let sent = found.unwrap_or_else(|| panic!("{rule}: the packet is missing"));
         sent.is_expected = true;
@@ -442,10 +434,16 @@ impl Model {
                 }
                 _ => continue,
             };
-            let is_covered = covered_before.contains(&target)
-                && self.members.get(&target).is_some_and(Member::is_covered);
-            let (target, to) = (target.number(), sent.to);
-            assert!(!is_covered, "Probes: no rule calls for the packet for {target} to {to:?}");
+            let Some(member) = self.members.get(&target) else { continue };
+            assert!(
+                !covered_before.contains(&target) || !member.is_covered(),
+                "Probes: no rule calls for the packet to {:?} for {}, which is {:?} with a timer \
+                 at {:?} µs",
+                sent.to,
+                target.number(),
+                member.state,
+                member.timer,
+            );
         }
     }
 
@@ -522,8 +520,8 @@ impl Model {
         self.live_count() == 1
     }
 
-    fn count(&mut self, rule: &'static str) {
-        *self.rules.entry(rule).or_default() += 1;
+    fn note(&mut self, rule: &'static str) {
+        self.rules.insert(rule);
     }
 }
 

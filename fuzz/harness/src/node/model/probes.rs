@@ -221,7 +221,7 @@ impl Model {
         if postponed.count() > 1 {
             self.probes.remove(index);
         }
-        self.count("Postponed probe");
+        self.note("Postponed probe");
         true
     }
 
@@ -288,7 +288,7 @@ impl Model {
             self.start_sweep();
         }
         if asked > 0 && nacks == 0 {
-            self.count("Witness rule: no suspicion");
+            self.note("Witness rule: no suspicion");
             self.timers.worsen_health();
         } else if !self.isolation.is_isolated && self.accuse(target, suspicion, credit) {
             self.expect("Direct notification", |sent| {
@@ -297,7 +297,7 @@ impl Model {
                     && sent.first_update == Some(target)
             });
             if credit > 0 {
-                self.count("Silence credit");
+                self.note("Silence credit");
             }
         }
     }
@@ -474,7 +474,7 @@ impl Model {
         if probe.incarnation != Some(rank(self.members[&target].incarnation)) {
             return false;
         }
-        self.count("Exit detection");
+        self.note("Exit detection");
         accusers.insert(LOCAL.id().into());
         self.declare_dead(target, accusers, Spread::Gossiped);
         self.members[&target].state.status() == Status::Dead

@@ -1,0 +1,75 @@
+//! Runs the fuzz drivers without a fuzzer, on random programs and on the corpus, so that every test
+//! run covers the inputs that the fuzzer has found.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use proptest::prelude::*;
+use swim_fuzz_harness::{TARGETS, node, replay_corpus};
+use swim_test_support::random_cases;
+
+/// The number of named rules in the model of the target `node`.
+const MODEL_RULES: usize = 45;
+
+static NODE_OUTCOMES: LazyLock<Vec<node::Outcome>> =
+    LazyLock::new(|| replay_corpus(&fuzz_directory(), "node", node::fuzz));
+
+/// Detects a stale corpus. After a driver change the same bytes mean something else, and a new
+/// protocol rule has no input yet. In both cases a counter stays at zero.
+#[test]
+#[cfg(feature = "simulator")]
+fn the_fuzz_corpus_passes_and_increments_every_node_counter() {
+    let run = swim_fuzz_harness::fuzz_cluster_with_stats;
+    let stats = replay_corpus(&fuzz_directory(), "cluster", run).into_iter().flatten();
+    let stats = stats.chain(NODE_OUTCOMES.iter().map(|outcome| outcome.stats));
+    let raised = stats.flatten().filter(|&(_, value)| value > 0);
+    let raised: BTreeSet<_> = raised.map(|(name, _)| name).collect();
+    let names = swim_protocol::Stats::<u64>::default().into_iter().map(|(name, _)| name);
+    let zero: Vec<_> = names.filter(|name| !raised.contains(name)).collect();
+    // All addresses in these targets are reachable. Only IPv4-only devices see unreachable ones.
+    assert_eq!(zero, ["ignored_unreachable"], "regenerate the corpus: see CONTRIBUTING.md");
+}
+
+/// Detects a model that stops before it has predicted anything.
+#[test]
+fn the_fuzz_corpus_exercises_every_rule_of_the_model() {
+    let rules: BTreeSet<_> = NODE_OUTCOMES.iter().flat_map(|outcome| &outcome.rules).collect();
+    assert_eq!(rules.len(), MODEL_RULES, "{rules:#?}");
+}
+
+#[test]
+fn the_fuzz_corpus_passes_for_all_other_targets() {
+    for target in TARGETS.iter().filter(|target| !["node", "cluster"].contains(&target.name)) {
+        replay_corpus(&fuzz_directory(), target.name, target.run);
+    }
+}
+
+#[test]
+#[cfg(feature = "simulator")]
+fn every_fuzz_target_has_a_driver() {
+    let manifest =
+        std::fs::read_to_string(fuzz_directory().join("Cargo.toml")).expect("fuzz/Cargo.toml");
+    let listed = manifest.lines().filter_map(|line| line.strip_prefix("path = \"fuzz_targets/"));
+    let listed: BTreeSet<_> = listed.filter_map(|rest| rest.strip_suffix(".rs\"")).collect();
+    assert_eq!(listed, TARGETS.iter().map(|target| target.name).collect());
+}
+
+const FAILURES: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../proptest-regressions/programs.txt");
+
+proptest! {
+    #![proptest_config(random_cases(200, FAILURES))]
+
+    #[test]
+    fn random_programs_violate_no_invariant(
+        target in prop::sample::select(TARGETS),
+        program in prop::collection::vec(any::<u8>(), 0..400),
+    ) {
+        (target.run)(&program);
+    }
+}
+
+fn fuzz_directory() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}

@@ -1,0 +1,4 @@
+//! Runs the fuzz targets without a fuzzer.
+
+mod corpus;
+mod node;
