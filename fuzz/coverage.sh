@@ -13,7 +13,7 @@ llvm=$(rustc --print target-libdir)/../bin
 
 export LLVM_PROFILE_FILE=$PWD/$WORK/profiles/%p.profraw
 RUSTFLAGS=-Cinstrument-coverage cargo build --target-dir target --profile coverage \
-    --package swim-fuzz-harness --example replay
+    --package swim-fuzz-harness --features replay --example replay
 # Discard the profiles that build scripts have written.
 rm -rf "$WORK/profiles"
 for corpus in fuzz/corpus/*/; do

@@ -1,5 +1,5 @@
 //! Runs saved inputs through a fuzz target without the fuzzer, for debugging or to measure
-//! coverage: `cargo run -p swim-fuzz-harness --example replay -- TARGET FILE...`
+//! coverage: `cargo run -p swim-fuzz-harness -F replay --example replay -- TARGET FILE...`
 
 use std::error::Error;
 use std::{env, fs};

@@ -54,10 +54,15 @@ pub struct FuzzTarget {
 /// All fuzz targets.
 pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget { name: "decode", run: fuzz_parsers },
-    FuzzTarget { name: "node", run: |bytes| _ = node::fuzz(bytes) },
+    FuzzTarget { name: "node", run: fuzz_node },
     #[cfg(feature = "simulator")]
     FuzzTarget { name: "cluster", run: fuzz_cluster },
     FuzzTarget { name: "encrypted", run: fuzz_encryption },
     FuzzTarget { name: "replay_attacks", run: fuzz_replay_attacks },
     FuzzTarget { name: "snapshot", run: fuzz_snapshot_restore },
 ];
+
+#[inline]
+fn fuzz_node(bytes: &[u8]) {
+    node::fuzz(bytes);
+}

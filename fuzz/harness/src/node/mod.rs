@@ -59,6 +59,7 @@ pub struct Outcome {
 /// # Panics
 ///
 /// Panics with the [`Failure`] if the node breaks a rule.
+#[inline]
 pub fn fuzz(bytes: &[u8]) -> Outcome {
     let case = Case::arbitrary(&mut Unstructured::new(bytes)).expect("all bytes are a case");
     case.check().unwrap_or_else(|failure| panic!("{failure}"))
@@ -70,10 +71,14 @@ impl Case {
     /// # Errors
     ///
     /// If the node breaks a rule, returns a shorter case in which it does so too.
+    #[inline]
     pub fn check(&self) -> Result<Outcome, Box<Failure>> {
         story::catch_panic(|| self.run(None)).map_err(|_| Box::new(Failure::shrink(self.clone())))
     }
 
+    // This function and its callers are inlined, so that its three types of node are compiled only
+    // in the binaries that run them.
+    #[inline]
     fn run(&self, log: Option<&Log>) -> Outcome {
         let embedded = |rows, len| WithLimits::new(Growable::new(rows, len), EmbeddedLimits);
         match self.setup.table {

@@ -27,6 +27,7 @@ pub struct Failure {
 
 impl Failure {
     /// Removes ever shorter runs of operations while the case keeps failing.
+    #[inline]
     pub(super) fn shrink(mut case: Case) -> Self {
         for len in [32, 8, 2, 1, 1] {
             for start in (0..case.operations.len()).step_by(len).rev() {
