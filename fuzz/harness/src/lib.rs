@@ -11,7 +11,7 @@ mod corpus;
 mod encryption;
 mod input_reader;
 mod key_fixtures;
-mod node;
+pub mod node;
 mod parsers;
 mod replay_attacks;
 mod replay_probe;
@@ -22,21 +22,9 @@ pub use cluster::{fuzz_cluster, fuzz_cluster_with_stats};
 pub use corpus::replay_corpus;
 pub use encryption::fuzz_encryption;
 pub use input_reader::FuzzInput;
-pub use node::{describe_node_input, fuzz_node, fuzz_node_with_stats, search_node};
 pub use parsers::fuzz_parsers;
 pub use replay_attacks::{MessageCarrier, fuzz_replay_attacks, fuzz_replay_attacks_on};
 pub use snapshot::fuzz_snapshot_restore;
-
-/// How much work a target spends on one input.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Depth {
-    /// For the fuzzer, which needs many executions. The run has a budget, and checks that scan a
-    /// whole table run only at its end. Every prefix of an input is an input too, so the fuzzer
-    /// can still reach a violation that would later heal.
-    Search,
-    /// For the inputs that the fuzzer keeps: all checks run after every step.
-    Replay,
-}
 
 /// A fuzz target.
 #[derive(Clone, Copy, Debug)]
@@ -61,3 +49,8 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget { name: "replay_attacks", run: fuzz_replay_attacks },
     FuzzTarget { name: "snapshot", run: fuzz_snapshot_restore },
 ];
+
+#[inline]
+fn fuzz_node(bytes: &[u8]) {
+    node::fuzz(bytes);
+}

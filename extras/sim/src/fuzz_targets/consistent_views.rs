@@ -4,10 +4,10 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use swim_fuzz_harness::FuzzInput;
 use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing, NonceParams};
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
-use swim_fuzz_harness::FuzzInput;
 use swim_views::{
     BootstrapMode, CAPABILITY, Candidacy, FRAME_KIND, MAX_SEATS, RestoreOutcome, View, Views,
     ViewsConfig,

@@ -3,13 +3,13 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use swim_fuzz_harness::FuzzInput;
 use swim_messages::{
     CAPABILITY, Event, FixedMemory, HeapMemory, Memory, Messages, MessagesConfig, PayloadKind,
     Receipt,
 };
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
-use swim_fuzz_harness::FuzzInput;
 
 const MEMBERS: usize = 4;
 /// A datagram that is delayed for longer than this is dropped.

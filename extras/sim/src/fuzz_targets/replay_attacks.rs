@@ -2,11 +2,11 @@
 
 use core::time::Duration;
 
+use swim_fuzz_harness::{MessageCarrier, fuzz_replay_attacks_on};
 use swim_messages::{CAPABILITY, Event, HeapMemory, Messages, MessagesConfig, PayloadKind};
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Instant, Node, NodeId};
-use swim_fuzz_harness::{MessageCarrier, fuzz_replay_attacks_on};
 
 const DIRECT_MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
