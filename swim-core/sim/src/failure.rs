@@ -133,6 +133,16 @@ fn kind_of(packet: &Packet<'_, SimAddress>) -> &'static str {
 }
 
 impl Cluster {
+    /// Returns the time and kind of the last packets that `node` has handled from `peer`'s host.
+    #[doc(hidden)]
+    pub fn last_arrivals(&self, node: usize, peer: usize) -> Vec<(Instant, &'static str)> {
+        let packets = self.recorder.last_packets.iter();
+        let arrivals = packets.filter(|(_, index, packet)| {
+            *index == node && !packet.is_outgoing && packet.peer.1 == Some(peer)
+        });
+        arrivals.map(|(at, _, packet)| (*at, packet.summary.kind)).collect()
+    }
+
     /// Adds a line to the story that a failure tells.
     pub(super) fn narrate(&mut self, line: String) {
         self.recorder.story.push((self.now, line));

@@ -6,11 +6,12 @@ use swim_protocol::{Instant, Node};
 use swim_sim::{BurstLoss, Cluster, Failure, Link, Scenario, SimAddress, SimStorage, storage};
 
 const SECOND: Duration = Duration::from_secs(1);
+const LATENCY: Duration = Duration::from_millis(1);
+const PORT_UNREACHABLE: &str = "port unreachable";
 
 /// Creates three nodes with filled tables and a link latency of 1 ms.
 fn three_nodes(seed: u64) -> Cluster {
-    let latency = Duration::from_millis(1);
-    let link = Link { min_latency: latency, max_latency: latency, ..Link::lan() };
+    let link = Link { min_latency: LATENCY, max_latency: LATENCY, ..Link::lan() };
     let scenario = Scenario::new("fault_injection", seed, storage::server(16, 32));
     let mut cluster = Cluster::new(Scenario { link, ..scenario });
     cluster.add_nodes(3);
@@ -18,16 +19,10 @@ fn three_nodes(seed: u64) -> Cluster {
     cluster
 }
 
-/// Returns the most recent simulation steps as a string.
-fn recent_steps(cluster: &Cluster) -> String {
-    cluster.expect("nothing", false).err().map_or(String::new(), |failure| failure.to_string())
-}
-
-/// Returns the times, in microseconds, of the recent steps whose description contains `part`.
-fn step_times(cluster: &Cluster, part: &str) -> Vec<u64> {
-    let recent_steps = recent_steps(cluster);
-    let lines = recent_steps.lines().filter(|line| line.contains(part));
-    lines.filter_map(|line| line.split_whitespace().next()?.replace('.', "").parse().ok()).collect()
+/// Returns when `node` has handled a packet of this kind from `peer`.
+fn arrivals(cluster: &Cluster, node: usize, peer: usize, kind: &str) -> Vec<Instant> {
+    let arrivals = cluster.last_arrivals(node, peer).into_iter();
+    arrivals.filter(|arrival| arrival.1 == kind).map(|(at, _)| at).collect()
 }
 
 #[test]
@@ -35,13 +30,12 @@ fn port_unreachable_takes_a_round_trip_from_a_killed_process() -> Result<(), Fai
     let mut cluster = three_nodes(1);
     cluster.kill_process(1);
     assert!(cluster.node(1).is_none());
+    let sent_at = cluster.now();
     cluster.join(0, 1);
     cluster.run_for(SECOND / 2000)?;
     assert_eq!(cluster.run_summary().counts.port_unreachable, 0, "it is still on its way");
     cluster.run_for(SECOND / 10)?;
-    let sent = step_times(&cluster, "node 0  Sent(10.0.0.2:7946, ");
-    let told = step_times(&cluster, "node 0  PortUnreachable(10.0.0.2:7946)");
-    assert_eq!(told.first().copied(), sent.first().map(|sent| sent + 2_000));
+    assert_eq!(arrivals(&cluster, 0, 1, PORT_UNREACHABLE)[0], sent_at + 2 * LATENCY);
     let counts = cluster.run_summary().counts;
     assert!(counts.port_unreachable > 0 && counts.undeliverable == 0);
     Ok(())
@@ -56,12 +50,12 @@ fn port_unreachable_messages_can_be_lost() -> Result<(), Failure> {
     cluster.run_for(SECOND / 10)?;
     let counts = cluster.run_summary().counts;
     assert!(counts.port_unreachable > 0 && counts.blocked == counts.port_unreachable);
-    assert!(!recent_steps(&cluster).contains("node 0  PortUnreachable(10.0.0.2:7946)"));
+    assert!(arrivals(&cluster, 0, 1, PORT_UNREACHABLE).is_empty());
     cluster.network.heal_partitions();
     cluster.network.set_link(1, 0, Link::lan().with_loss(1_000));
     cluster.run_for(5 * SECOND)?;
     assert!(cluster.run_summary().counts.lost > 0);
-    assert!(!recent_steps(&cluster).contains("node 0  PortUnreachable(10.0.0.2:7946)"));
+    assert!(arrivals(&cluster, 0, 1, PORT_UNREACHABLE).is_empty());
     Ok(())
 }
 
@@ -95,13 +89,9 @@ fn a_read_delay_can_be_set_and_cleared() -> Result<(), Failure> {
         let start = cluster.now();
         cluster.join(0, 1);
         cluster.run_for(5 * most)?;
-        let read = step_times(&cluster, "node 1  Received(10.0.0.1:7946").into_iter();
-        let arrivals = read.map(|at| Instant::from_micros(at - 1_000));
-        lags.extend(
-            arrivals.filter(|&at| at > start).map(|at| at.saturating_duration_since(start)).next(),
-        );
+        let read_at = arrivals(&cluster, 1, 0, "join").into_iter().find(|&at| at > start);
+        lags.extend(read_at.map(|at| at - start - LATENCY));
     }
-    // A few of the measured packets belong to probes rather than joins.
     let drawn = lags.iter().filter(|&&lag| lag >= least && lag < most);
     assert!(drawn.count() > 90, "{lags:?}");
     let margin = SECOND / 200;
@@ -109,10 +99,10 @@ fn a_read_delay_can_be_set_and_cleared() -> Result<(), Failure> {
     assert!(lags.iter().any(|&lag| lag < most && lag >= most - margin), "{lags:?}");
     cluster.clear_read_delay(1);
     cluster.run_for(most)?;
-    let start = cluster.now().as_micros();
+    let start = cluster.now();
     cluster.join(0, 1);
     cluster.run_for(SECOND / 500)?;
-    assert!(step_times(&cluster, "node 1  Received(10.0.0.1").contains(&(start + 1_000)));
+    assert!(arrivals(&cluster, 1, 0, "join").contains(&(start + LATENCY)));
     Ok(())
 }
 
@@ -122,18 +112,17 @@ fn a_node_behind_a_rejecting_firewall_can_send() -> Result<(), Failure> {
     cluster.network.reject_inbound(1);
     cluster.join(0, 1);
     cluster.run_for(SECOND / 100)?;
-    assert!(!step_times(&cluster, "node 0  PortUnreachable(10.0.0.2:7946)").is_empty());
+    assert!(!arrivals(&cluster, 0, 1, PORT_UNREACHABLE).is_empty());
     cluster.join(1, 0);
     cluster.run_for(SECOND / 100)?;
-    assert!(recent_steps(&cluster).contains("node 0  Received(10.0.0.2:7946"));
+    assert!(!arrivals(&cluster, 0, 1, "join").is_empty());
     let heard = |node: &Node<SimAddress, SimStorage>| node.stats().packets_received;
     let before = cluster.node(1).map(heard);
     cluster.run_for(5 * SECOND)?;
     assert_eq!(cluster.node(1).map(heard), before);
-    assert!(
-        !recent_steps(&cluster).contains("node 1  PortUnreachable"),
-        "its firewall stops such news too"
-    );
+    for peer in [0, 2] {
+        assert_eq!(arrivals(&cluster, 1, peer, PORT_UNREACHABLE), [], "the firewall stops ICMP");
+    }
     cluster.network.clear_node_faults(1);
     assert!(cluster.run_until(60 * SECOND, Cluster::all_tables_agree)?.is_some());
     Ok(())

@@ -310,7 +310,9 @@ impl Model {
             && is_seen_live
             && self.members[&id].is_superseded_by(&record);
         if !is_report || self.is_report_believed(id, &record) {
-            return self.merge(id, record, spread);
+            let died_at = self.death_to_notify(id, sender);
+            self.merge(id, record, spread);
+            return self.expect_death_notice(id, died_at);
         }
         self.note("Death reports: merged as a suspicion");
         record.status = Status::Suspect;
@@ -319,6 +321,27 @@ impl Model {
         if self.members[&id].state.status() == Status::Suspect {
             self.member_mut(id).evidence.is_death_reported = true;
             self.handle_new_evidence(id);
+        }
+    }
+
+    /// **Death notice**
+    fn death_to_notify(&self, id: NodeId, sender: NodeId) -> Option<Incarnation> {
+        let member = self.members.get(&id)?;
+        let is_responsible = match member.state {
+            Dead(DeathCause::Silence) => true,
+            Dead(_) | Left => sender == id,
+            _ => false,
+        };
+        (is_responsible && self.is_active).then_some(member.incarnation)
+    }
+
+    fn expect_death_notice(&mut self, id: NodeId, died_at: Option<Incarnation>) {
+        let Some(incarnation) = died_at else { return };
+        let member = &self.members[&id];
+        let Some(address) = member.info.as_ref().map(|info| info.address) else { return };
+        if member.is_live() && member.incarnation.generation() == incarnation.generation() {
+            let death = KnownTargetState { incarnation, status: Status::Dead };
+            self.expect_ping("Death notice", id, address, Some(death), false);
         }
     }
 

@@ -266,8 +266,8 @@ impl Model {
                     return Some("a seed may have responded");
                 }
                 let mut alive = packet.updates().filter(|update| update.info.is_some());
-                let is_hearsay = alive.any(|it| self.removed.contains(&it.id));
-                is_hearsay.then_some("a record may be hearsay about a lost peer")
+                let is_lost_peer = alive.any(|it| self.removed.contains(&it.id));
+                is_lost_peer.then_some("a record may be about a lost peer")
             }
             Input::Timeout if self.is_order_of_timers_open() => Some("timers expire together"),
             _ => None,
