@@ -12,7 +12,8 @@ readonly SYSTEM_TARGETS=(x86_64-pc-windows-gnu aarch64-apple-darwin)
 # Targets for which only the sans-IO crates are compiled.
 readonly BARE_TARGETS=(wasm32-unknown-unknown riscv32imc-unknown-none-elf)
 readonly THUMB_TARGETS=(thumbv6m-none-eabi thumbv7m-none-eabi)
-readonly FUZZ_SECONDS=${FUZZ_SECONDS:-10} LONG_FUZZ_SECONDS=${LONG_FUZZ_SECONDS:-300}
+# The time includes loading the corpus, and a target fails if it has no time left for new inputs.
+readonly FUZZ_SECONDS=${FUZZ_SECONDS:-30} LONG_FUZZ_SECONDS=${LONG_FUZZ_SECONDS:-300}
 # Per fuzz target. A larger corpus would slow down the tests that replay it.
 readonly MAX_CORPUS_FILES=300
 

@@ -8,6 +8,8 @@
 # FUZZ_KEEP=DIR  where to keep new inputs (DIR/corpus) and findings (DIR/findings), which the next
 #                run reuses. Default: fuzz/found.
 # FUZZ_JOBS=N    how many targets to fuzz in parallel. Default: 1.
+# FUZZ_COMPARES=1
+#                traces comparisons, which is slower but helps with parsers. Default: off.
 #
 # Requires cargo-fuzz.
 set -euo pipefail
