@@ -154,6 +154,9 @@ impl Cluster {
     pub fn set_application(&mut self, application: impl Application) {
         assert!(self.is_empty(), "set the layer or application before adding nodes");
         self.application = Box::new(application);
+        if let Some(observers) = &mut self.observers {
+            observers.record_layer();
+        }
     }
 
     /// Returns the application.

@@ -26,7 +26,7 @@ proptest! {
     #![proptest_config(ProptestConfig { // test only
         failure_persistence: None, ..random_cases(100, "") // test only
     })] // test only
-    #[should_panic(expected = " leaves\n")] // test only
+    #[should_panic(expected = "expected: the peers are the running members")] // test only
     #[test]
     fn peers_are_the_running_members(schedule in schedules(3..=5)) {
         let cluster = schedule.run_with(|it| it.set_layer_factory(|_, _| Peers::default()))?;

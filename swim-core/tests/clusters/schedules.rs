@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 use std::fs;
+use std::mem::discriminant;
 use std::num::NonZero;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -68,13 +69,17 @@ fn run(schedule: &Schedule) -> Result<Cluster, Failure> {
 fn shrink(schedule: Schedule, failure: &Failure) -> (Schedule, Failure) {
     let mut last = failure.clone();
     let schedule = schedule.shrink(|simpler| match without_panic_messages(|| run(simpler)) {
-        Err(other) if other.rule() == failure.rule() => {
+        Err(other) if is_same_kind(&other, failure) => {
             last = other;
             true
         }
         _ => false,
     });
     (schedule, last)
+}
+
+fn is_same_kind(one: &Failure, other: &Failure) -> bool {
+    one.rule() == other.rule() && discriminant(&one.violation) == discriminant(&other.violation)
 }
 
 /// Keeps the many runs that shrink a panic from burying its story. Other threads are not affected.

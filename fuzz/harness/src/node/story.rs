@@ -26,14 +26,17 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Removes ever shorter runs of operations while the case keeps failing.
+    /// Removes ever shorter runs of operations while the case keeps failing at the same assertion.
     #[inline]
     pub(super) fn shrink(mut case: Case) -> Self {
+        let first = catch_panic(|| case.run(None)).expect_err("runs are deterministic");
+        let location = first.lines().next();
         for len in [32, 8, 2, 1, 1] {
             for start in (0..case.operations.len()).step_by(len).rev() {
                 let mut shorter = case.clone();
                 shorter.operations.drain(start..case.operations.len().min(start + len));
-                if catch_panic(|| shorter.run(None)).is_err() {
+                if catch_panic(|| shorter.run(None)).is_err_and(|it| it.lines().next() == location)
+                {
                     case = shorter;
                 }
             }

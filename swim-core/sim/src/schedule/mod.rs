@@ -158,8 +158,8 @@ impl Schedule {
         usize::from(self.setup.members) + added.count()
     }
 
-    /// Bounds the cost of a run: drops the operations that begin after `time` of waiting, and those
-    /// that would add more than four nodes.
+    /// Bounds the cost of a run: drops the operations that begin after `time` of waiting, those
+    /// that would add more than four nodes, and the final checks that do not apply.
     #[must_use]
     pub fn limited(mut self, time: Duration) -> Self {
         let mut waited = Duration::ZERO;
@@ -175,6 +175,10 @@ impl Schedule {
             added += usize::from(operation.adds_node());
             is_in_time && (!operation.adds_node() || added <= MAX_ADDED_NODES)
         });
+        if self.id_count() > self.setup.rows.into() {
+            // The other checks need tables with a row for every member.
+            self.final_checks.retain(|check| *check == FinalCheck::Determinism);
+        }
         self.with_valid_names()
     }
 

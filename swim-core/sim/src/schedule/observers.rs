@@ -28,6 +28,7 @@ const BACKLOG_FACTOR: u64 = 2 * 3;
 pub(crate) struct Observers {
     checked_at: Instant,
     nodes: Vec<Observed>,
+    has_layer: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -51,6 +52,11 @@ impl Observers {
         Ok(())
     }
 
+    /// Ends the check of the send rate, because a layer may send as much as it likes.
+    pub fn record_layer(&mut self) {
+        self.has_layer = true;
+    }
+
     /// Records that the application of `node` starts from scratch.
     pub fn record_start(&mut self, node: usize) {
         entry_or_default(&mut self.nodes, node).reported.clear();
@@ -71,13 +77,17 @@ impl Cluster {
         let elapsed = now.saturating_duration_since(observers.checked_at);
         observers.checked_at = now;
         for (index, observed) in observers.nodes.iter_mut().enumerate() {
-            let outcome = self.observe_node(index, observed, elapsed);
+            if !observers.has_layer {
+                let outcome = self.check_send_rate(index, observed, elapsed);
+                self.record_first_violation(index, outcome);
+            }
+            let outcome = self.check_table_of(index, observed);
             self.record_first_violation(index, outcome);
         }
         self.observers = Some(observers);
     }
 
-    fn observe_node(
+    fn check_send_rate(
         &self,
         index: usize,
         observed: &mut Observed,
@@ -87,11 +97,13 @@ impl Cluster {
         let [earlier, latest] = observed.backlogs;
         let budget =
             rate * elapsed.as_millis() as u64 / 1_000 + BACKLOG_FACTOR * earlier.max(latest);
-        let sent = self.node_traffic(index).bytes_out;
-        require(rule::COST_IS_BOUNDED, "the send rate is bounded", sent - observed.sent <= budget)?;
-        observed.sent = sent;
+        let sent = self.node_traffic(index).bytes_out - observed.sent;
+        observed.sent += sent;
         observed.backlogs = [latest, self.unread_bytes(index)];
+        require(rule::COST_IS_BOUNDED, "the send rate is bounded", sent <= budget)
+    }
 
+    fn check_table_of(&self, index: usize, observed: &Observed) -> Result<(), Violation> {
         let Some(node) = self.node(index) else { return Ok(()) };
         check_events_add_up(node, &observed.reported)?;
         check_memory(node, self.processes[index].max_rows)?;
