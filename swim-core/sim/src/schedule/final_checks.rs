@@ -1,6 +1,7 @@
 //! The checks that follow the operations of a schedule. Most take minutes of virtual time, so each
 //! schedule has only some of them.
 
+use core::mem::replace;
 use core::time::Duration;
 use std::collections::BTreeSet;
 
@@ -13,6 +14,7 @@ use crate::cluster::Cluster;
 use crate::convergence_check::POLL_INTERVAL;
 use crate::failure::Failure;
 use crate::rule;
+use crate::scenario::SimNode;
 
 /// How long the member tables of a connected group may differ.
 const MAX_SETTLING_TIME: Duration = Duration::from_secs(30);
@@ -66,7 +68,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The time limit restarts when two groups discover each other, or when a node reclaims its ID.
+    /// The time limit restarts when two groups discover each other, when a node reclaims its ID, and
+    /// when an isolation ends, because the members that are still missing then have time to return.
     fn check_settling(&mut self, loss_permille: u16) -> Result<(), Failure> {
         self.checked_rule = Some(rule::TABLES_CONVERGE);
         self.clear_all_faults()?;
@@ -74,8 +77,10 @@ impl Cluster {
         let mut groups = ConnectedGroups::from_cluster(self);
         let mut start = self.now;
         let mut differed_at = self.now;
+        let mut isolated = self.count_nodes(SimNode::is_isolated);
         loop {
-            if groups.update(self) {
+            let isolated_before = replace(&mut isolated, self.count_nodes(SimNode::is_isolated));
+            if groups.update(self) || isolated < isolated_before {
                 start = self.now;
             }
             let elapsed = self.now.saturating_duration_since(start);
@@ -92,9 +97,17 @@ impl Cluster {
         }
     }
 
+    fn count_nodes(&self, filter: fn(&SimNode) -> bool) -> usize {
+        (0..self.len()).filter(|&node| self.node(node).is_some_and(filter)).count()
+    }
+
     /// Checks that all temporary state expires, and that only probes and reconnect pings go on.
     fn check_quiescence(&mut self) -> Result<(), Failure> {
-        // A node that reclaims its ID may have no working seed left.
+        // A node that reclaims its ID may have no working seed left. If no member remembers the
+        // holder, it does so only after the tombstone timeout.
+        if self.count_nodes(|node| node.id_holder().is_some()) > 0 {
+            self.run_for(self.scenario.config.tombstone_timeout)?;
+        }
         self.run_for(Duration::from_secs(60))?;
         self.heal_and_converge()?;
         self.narrate("the cluster is left alone".to_owned());
