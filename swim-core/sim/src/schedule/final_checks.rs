@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::connected_groups::ConnectedGroups;
 use super::like_new::Trial;
 use crate::cluster::Cluster;
-use crate::convergence_check::POLL_INTERVAL;
+use crate::convergence_check::{MAX_CONVERGENCE_TIME, POLL_INTERVAL};
 use crate::failure::Failure;
 use crate::rule;
 use crate::scenario::SimNode;
@@ -28,6 +28,7 @@ const MIN_STABLE_TIME: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Arbitrary, Serialize, Deserialize)]
 pub enum FinalCheck {
     /// Members that can find each other have equal tables within 30 s, before any is given a seed.
+    /// While a member is isolated, they have the 120 s of the guarantee.
     Settling {
         /// The loss that remains when the other faults have ended.
         #[arbitrary(with = light_loss)]
@@ -86,7 +87,9 @@ impl Cluster {
             let elapsed = self.now.saturating_duration_since(start);
             if !groups.tables_agree(self) {
                 differed_at = self.now;
-                self.expect("connected members agree in time", elapsed < MAX_SETTLING_TIME)?;
+                // An isolated node pings one lost peer at a time, until it finds one that runs.
+                let limit = if isolated > 0 { MAX_CONVERGENCE_TIME } else { MAX_SETTLING_TIME };
+                self.expect("connected members agree in time", elapsed < limit)?;
             }
             let is_stable = self.now.saturating_duration_since(differed_at) >= MIN_STABLE_TIME;
             if is_stable && !groups.has_pending_reconnect(self) {
