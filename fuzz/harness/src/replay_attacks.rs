@@ -70,7 +70,8 @@ pub fn fuzz_replay_attacks_on(capabilities: u8, start_carrier: StartCarrier, byt
         }
         cluster.step(&mut input);
     }
-    cluster.advance_time(60, Duration::from_secs(1));
+    // Longer steps would be stalls, which discard the probes that find a restarted member.
+    cluster.advance_time(300, Duration::from_millis(200));
     let number = cluster.next_number;
     (0..MEMBERS).for_each(|from| cluster.broadcast(from, 200 * from));
     cluster.advance_time(100, Duration::from_millis(100));

@@ -109,12 +109,16 @@ impl Cluster {
     }
 
     /// Finds the members that are not connected to the first member by any chain of known
-    /// addresses, and makes one of them join through the first member.
+    /// addresses, and introduces one of them to the first member.
     fn join_disconnected_groups(&mut self) {
         let first = self.live_nodes().next().expect("a member is running");
-        if let Some(&node) = self.unreached_from(first).first() {
-            self.narrate(format!("an operator lets {} join through {}", Name(node), Name(first)));
-            self.join(node, first);
+        let Some(&other) = self.unreached_from(first).first() else { return };
+        // The seed list of either may be full.
+        for (node, seed) in [(other, first), (first, other)] {
+            if self.join(node, seed) {
+                let (node, seed) = (Name(node), Name(seed));
+                return self.narrate(format!("an operator lets {node} join through {seed}"));
+            }
         }
     }
 
