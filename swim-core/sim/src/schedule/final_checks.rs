@@ -69,8 +69,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The time limit restarts when two groups discover each other, when a node reclaims its ID, and
-    /// when an isolation ends, because the members that are still missing then have time to return.
+    /// The time limit restarts when two groups discover each other, when a node reclaims its ID,
+    /// and when an isolation ends, because the missing members then have time to return.
     fn check_settling(&mut self, loss_permille: u16) -> Result<(), Failure> {
         self.checked_rule = Some(rule::TABLES_CONVERGE);
         self.clear_all_faults()?;
