@@ -76,12 +76,16 @@ impl Cluster {
         self.clear_all_faults()?;
         self.network.link.loss_permille = loss_permille;
         let mut groups = ConnectedGroups::from_cluster(self);
+        let mut grouped_at = self.now;
         let mut start = self.now;
         let mut differed_at = self.now;
         let mut isolated = self.count_nodes(SimNode::is_isolated);
         loop {
             let isolated_before = replace(&mut isolated, self.count_nodes(SimNode::is_isolated));
-            if groups.update(self) || isolated < isolated_before {
+            if groups.update(self) {
+                grouped_at = self.now;
+                start = self.now;
+            } else if isolated < isolated_before {
                 start = self.now;
             }
             let elapsed = self.now.saturating_duration_since(start);
@@ -95,7 +99,9 @@ impl Cluster {
             if is_stable && !groups.has_pending_reconnect(self) {
                 return Ok(());
             }
-            self.expect("a lost peer is found in time", elapsed < MAX_REDISCOVERY_TIME)?;
+            // No isolation restarts this limit, or one that keeps recurring would never fail.
+            let searched = self.now.saturating_duration_since(grouped_at);
+            self.expect("a lost peer is found in time", searched < MAX_REDISCOVERY_TIME)?;
             self.run_for(POLL_INTERVAL)?;
         }
     }
