@@ -251,14 +251,17 @@ fn only_a_death_or_leave_in_the_current_round_returns_the_id() {
 }
 
 #[test]
-fn an_unlisted_id_returns_once_the_tombstone_of_its_holder_can_have_expired() {
-    let mut world = alone_with(quiet(), &[B]);
-    lose_id(&mut world, A);
-    for lifecycle in [Lifecycle::IdLost, Lifecycle::Alive] {
-        world.run(world.config.tombstone_timeout.as_millis() as u64 * 2 / 3);
-        let seq = next_query(&mut world, B);
-        world.inject(A, B, id_status(seq, None), &[]).unwrap();
-        assert_eq!(world.node(A).lifecycle(), lifecycle);
+fn the_id_returns_after_a_minute_if_members_do_not_know_its_holder() {
+    let predecessor = KnownTargetState { incarnation: Incarnation::default(), status: Status::Dead };
+    for state in [None, Some(predecessor)] {
+        let mut world = alone_with(quiet(), &[B]);
+        lose_id(&mut world, A);
+        for (millis, lifecycle) in [(55_000, Lifecycle::IdLost), (6_000, Lifecycle::Alive)] {
+            world.run(millis);
+            let seq = next_query(&mut world, B);
+            world.inject(A, B, Some(Message::IdStatus(IdStatus { seq, state })), &[]).unwrap();
+            assert_eq!(world.node(A).lifecycle(), lifecycle, "{state:?}");
+        }
     }
 }
 

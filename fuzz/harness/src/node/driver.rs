@@ -106,6 +106,8 @@ struct Driver<'l, S: Storage> {
     invariants: InvariantChecker,
     phi: PhiMonitorChecker,
     requests: RequestTracker,
+    /// The greatest incarnation of the node's ID that a packet has reported as running.
+    greatest_rival: Incarnation,
     /// The number of bytes spoofed as coming from [`VICTIM`], and the number that the node has sent
     /// back to it.
     spoofed_len: usize,
@@ -152,6 +154,7 @@ impl<'l, S: Storage> Driver<'l, S> {
             invariants: InvariantChecker::default(),
             phi: PhiMonitorChecker::default(),
             requests: RequestTracker::new(identity.id),
+            greatest_rival: Incarnation::default(),
             spoofed_len: 0,
             reflected_len: 0,
             outputs: (case.setup.table == Table::Embedded8).then(Vec::new),
@@ -365,6 +368,7 @@ impl<'l, S: Storage> Driver<'l, S> {
             let inbound = InboundPacket { from, len, is_encrypted, is_from_member, packet };
             self.requests.record_received(&inbound, self.node.keys().is_some());
             self.requests.check_ack_counters(packet, &before, &after);
+            self.record_rivals(packet);
             if is_merged && after.refutations_deferred == before.refutations_deferred {
                 self.check_refutation(packet);
             }
@@ -395,6 +399,16 @@ impl<'l, S: Storage> Driver<'l, S> {
         self.node.member(id).is_some_and(|member| member.address == Some(address))
     }
 
+    fn record_rivals(&mut self, packet: &Packet<'_, Addr>) {
+        let holder = match packet.message {
+            Some(Message::Challenge(challenge)) => challenge.holder.map(|it| it.incarnation),
+            _ => None,
+        };
+        let records = packet.updates().filter(|it| it.id == self.node.id() && it.info.is_some());
+        let rivals = records.map(|it| it.state.incarnation).chain(holder);
+        self.greatest_rival = rivals.fold(self.greatest_rival, Incarnation::max);
+    }
+
     /// Checks that a single refutation supersedes an accusation (SWIM, section 4.2).
     fn check_refutation(&self, packet: &Packet<'_, Addr>) {
         if self.node.lifecycle() != Lifecycle::Alive {
@@ -403,11 +417,12 @@ impl<'l, S: Storage> Driver<'l, S> {
         let own = self.node.incarnation();
         for update in packet.updates().filter(|update| update.id == self.node.id()) {
             let accused = update.state.incarnation;
-            // A suspicion of another process waits for the check of a rival.
+            // Records of other processes may have to wait for the check of a rival.
+            let is_own = accused.generation() == own.generation();
             let is_due = match update.state.status {
                 Status::Alive => false,
-                Status::Suspect => accused.generation() == own.generation(),
-                Status::Dead | Status::Left => true,
+                Status::Suspect => is_own,
+                Status::Dead | Status::Left => is_own || accused >= self.greatest_rival,
             };
             if is_due && accused.epoch() < u32::MAX {
                 assert!(own > accused, "Refutation: {update:?} is not refuted by {own}");

@@ -112,12 +112,8 @@ impl Cluster {
 
     /// Checks that all temporary state expires, and that only probes and reconnect pings go on.
     fn check_quiescence(&mut self) -> Result<(), Failure> {
-        // A node that reclaims its ID may have no working seed left. If no member remembers the
-        // holder, it does so only after the tombstone timeout.
-        if self.count_nodes(|node| node.id_holder().is_some()) > 0 {
-            self.run_for(self.scenario.config.tombstone_timeout)?;
-        }
-        self.run_for(Duration::from_secs(60))?;
+        // A node that reclaims its ID meanwhile may have no working seed left.
+        self.run_for(MAX_CONVERGENCE_TIME)?;
         self.heal_and_converge()?;
         self.narrate("the cluster is left alone".to_owned());
         self.run_for(2 * self.scenario.config.tombstone_timeout + Duration::from_secs(120))?;
