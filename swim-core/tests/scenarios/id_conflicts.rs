@@ -252,7 +252,8 @@ fn only_a_death_or_leave_in_the_current_round_returns_the_id() {
 
 #[test]
 fn the_id_returns_after_a_minute_if_members_do_not_know_its_holder() {
-    let predecessor = KnownTargetState { incarnation: Incarnation::default(), status: Status::Dead };
+    let incarnation = swim_protocol::Incarnation::default();
+    let predecessor = KnownTargetState { incarnation, status: Status::Dead };
     for state in [None, Some(predecessor)] {
         let mut world = alone_with(quiet(), &[B]);
         lose_id(&mut world, A);

@@ -143,14 +143,19 @@ impl Model {
             return;
         }
         member.is_stale = false;
+        let was_sweeping_alone =
+            self.has_lost_contact() && self.sweep.is_some_and(|sweep| sweep.witness.is_none());
         self.isolation.last_contact_at = self.now;
         self.isolation.has_death_since_contact = false;
         if let Some(sweep) = &mut self.sweep {
             sweep.has_contact = true;
         }
-        if self.isolation.is_isolated {
+        let was_isolated = self.isolation.is_isolated;
+        if was_isolated {
             self.note("Isolation: a response ends it");
             self.set_isolated(false);
+        }
+        if was_isolated || was_sweeping_alone {
             self.stop_sweep();
             self.start_sweep();
         }
