@@ -226,8 +226,10 @@ async fn extend(
     let member = runner.context();
     let node = member.node();
     let clock = member.clock();
-    // The seed is inverted, so that the layers do not repeat the random numbers of the node.
-    let random = RandomSource::new(member.test_seed().map(|seed| !seed));
+    // The seed is inverted, so that the layers do not repeat the random numbers of the node. With
+    // the time, a process that restarts with the same seed still writes logs of its own.
+    let started_at = clock.unix_time().as_micros() as u64;
+    let random = RandomSource::new(member.test_seed().map(|seed| !seed ^ started_at));
     let views = ViewsDriver::start(options, &member, &random).await?;
     let table = SharedState::new(clock);
     let replica = Replica::new(options, node, &random, &table);

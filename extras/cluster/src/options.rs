@@ -79,7 +79,7 @@ pub struct MessageOptions {
     /// The total memory for messages from other members, in bytes. Outgoing direct messages and
     /// responses must also be shorter than this. Default: 16 MiB.
     pub max_remote_len: usize,
-    /// How long messages are retained for members that are partitioned. Maximum: 150 s. Default: 2
+    /// How long messages are retained for members that are partitioned. Maximum: 1 h. Default: 2
     /// min.
     pub retention: Duration,
     /// How long `Swim::send` waits for an acknowledgment, and `Swim::query` waits for responses.

@@ -5,7 +5,6 @@ use core::time::Duration;
 use swim_protocol::CompactDuration;
 
 use crate::layer_kind::LayerKind;
-use crate::timestamp::MAX_AGE;
 
 /// Configures when messages are sent and how long they are retained. The members of a cluster do
 /// not need to use the same configuration.
@@ -33,7 +32,7 @@ pub struct MessagesConfig {
     /// broadcast, or while direct messages are unconfirmed. The node waits up to ten times this
     /// duration while a broadcast is unconfirmed or peers are still pulling it. Default: 500 ms.
     pub linger: Duration,
-    /// How long messages are retained so that partitioned members can catch up. Maximum: 150 s.
+    /// How long messages are retained so that partitioned members can catch up. Maximum: 1 h.
     /// Default: 2 min.
     pub retention: Duration,
     /// Whether this instance replicates messages or per-node state. Default:
@@ -155,10 +154,8 @@ impl From<MessagesConfig> for ClampedConfig {
     }
 }
 
-/// Upper bound of [`MessagesConfig::retention`]. Timestamps wrap around, so retention is limited to
-/// half their range. This leaves enough margin to compute a message's age even if it was queued for
-/// a long time.
-const MAX_RETENTION: CompactDuration = CompactDuration::from_micros(MAX_AGE.as_micros() / 2);
+/// Upper bound of [`MessagesConfig::retention`], well below the time for which logs are remembered.
+const MAX_RETENTION: CompactDuration = CompactDuration::from_secs(3_600);
 /// Lower bound of [`MessagesConfig::window`], in bytes.
 const MIN_WINDOW: u32 = 64;
 const MIN_RETRY_TIMEOUT: CompactDuration = CompactDuration::from_millis(1);

@@ -28,10 +28,7 @@ impl<'a> Body<'a> {
             PayloadKind::Event => NamedEvent::read(message).map(Self::Event),
             PayloadKind::Query => QueryRequest::read(message).map(Self::Query),
             PayloadKind::Response => QueryResponse::read(message).map(Self::Response),
-            PayloadKind::Entries
-            | PayloadKind::Start
-            | PayloadKind::Filler
-            | PayloadKind::Unknown(_) => None,
+            PayloadKind::Entries | PayloadKind::Start | PayloadKind::Unknown(_) => None,
         }
     }
 

@@ -4,9 +4,11 @@
 //! the fastest reader. A message therefore crosses the owner's uplink only once or twice, instead
 //! of once per member.
 
+/// Number of requests without progress after which a fetch is abandoned. The next announcement of
+/// the log starts a new fetch.
+const MAX_ATTEMPTS: u8 = 24;
 /// While a download makes no progress, every eighth request goes to the member that writes the log,
-/// even if other peers have announced the data. If an announcement was forged, only the owner can
-/// confirm that the data does not exist.
+/// because the peers that have announced the data may be gone.
 const ASK_OWNER_EVERY: u8 = 8;
 /// Maximum number of pull requests that may be sent back to back while no new data arrives. Further
 /// requests wait for the retry timer, so that two nodes cannot exchange requests and rejections in
@@ -35,15 +37,11 @@ pub(crate) struct FetchPolicyInput {
     pub is_busy: bool,
     /// Number of requests sent since new bytes last arrived.
     pub attempts: u8,
-    /// Number of requests without progress after which the fetch is abandoned.
-    pub max_attempts: u8,
     /// Whether a peer other than the owner has announced the missing bytes.
     pub has_source: bool,
     /// Whether the most recent bytes came from a peer other than the owner.
     pub is_relayed: bool,
     pub is_owner_live: bool,
-    /// Whether the local copy may be corrupt and must be verified with the owner.
-    pub needs_verification: bool,
     /// Whether the log holds direct messages, which only the sender and the recipient store.
     pub is_direct: bool,
 }
@@ -74,7 +72,7 @@ pub(crate) enum FetchAction {
 /// Decides whether, when and from which peer to request the missing bytes of a log.
 pub(crate) fn next_action(trigger: FetchTrigger, fetch: FetchPolicyInput) -> FetchAction {
     match trigger {
-        FetchTrigger::TimedOut if fetch.attempts >= fetch.max_attempts => FetchAction::GiveUp,
+        FetchTrigger::TimedOut if fetch.attempts >= MAX_ATTEMPTS => FetchAction::GiveUp,
         FetchTrigger::TimedOut => choose_target(fetch),
 
         // The data was relayed by a peer that has nothing newer yet. That peer is still fetching
@@ -103,14 +101,16 @@ pub(crate) fn next_action(trigger: FetchTrigger, fetch: FetchPolicyInput) -> Fet
 
 fn choose_target(fetch: FetchPolicyInput) -> FetchAction {
     let is_owners_turn = fetch.attempts % ASK_OWNER_EVERY == ASK_OWNER_EVERY - 1;
-    let needs_owner = !fetch.has_source || fetch.needs_verification || is_owners_turn;
-    if fetch.is_owner_live && needs_owner {
+    // An owner that does not respond may be behind a broken link, or may have restarted with the
+    // same generation. Other members then get every second request.
+    let avoids_owner =
+        fetch.attempts >= ASK_OWNER_EVERY && fetch.attempts.is_multiple_of(2) && !fetch.is_direct;
+    if fetch.is_owner_live && (is_owners_turn || (!fetch.has_source && !avoids_owner)) {
         return FetchAction::Request(FetchTarget::Owner);
     }
     if fetch.has_source {
         return FetchAction::Request(FetchTarget::Source);
     }
-    // The owner has died or restarted, and no other peer has announced the missing bytes.
     if fetch.is_direct {
         return FetchAction::GiveUp;
     }
@@ -125,11 +125,9 @@ mod tests {
         is_awaiting_response: false,
         is_busy: false,
         attempts: 0,
-        max_attempts: 10,
         has_source: false,
         is_relayed: false,
         is_owner_live: true,
-        needs_verification: false,
         is_direct: false,
     };
     const TRIGGERS: [FetchTrigger; 4] = [
@@ -147,23 +145,23 @@ mod tests {
         let relayed = FetchPolicyInput { is_relayed: true, ..FETCH };
         let dead = FetchPolicyInput { is_owner_live: false, ..FETCH };
         let single = FetchPolicyInput { is_direct: true, ..dead };
-        let doubtful = FetchPolicyInput { needs_verification: true, ..source };
+        let silent = FetchPolicyInput { attempts: 8, ..FETCH };
         let busy = FetchPolicyInput { is_busy: true, ..source };
         let asked = FetchPolicyInput { is_awaiting_response: true, ..source };
-        let [third, seventh, tenth] =
-            [3, 7, 10].map(|attempts| FetchPolicyInput { attempts, ..source });
+        let [third, seventh, last] =
+            [3, 7, MAX_ATTEMPTS].map(|attempts| FetchPolicyInput { attempts, ..source });
         let table = [
             ("only the owner", FETCH, [Request(Owner), Request(Owner), Delay(1), Request(Owner)]),
             ("a source", source, [Request(Source); 4]),
             ("a faster reader", relayed, [Request(Owner), Delay(8), Delay(1), Request(Owner)]),
             ("a dead owner", dead, [Request(Random), Request(Random), Delay(1), Request(Random)]),
             ("of a dead sender", single, [GiveUp, GiveUp, Delay(1), GiveUp]),
-            ("needs verification", doubtful, [Request(Owner); 4]),
+            ("a silent owner", silent, [Wait, Request(Random), Delay(1), Request(Random)]),
             ("busy with other states", busy, [Wait, Request(Source), Wait, Request(Source)]),
             ("asked", asked, [Wait, Request(Source), Wait, Request(Source)]),
             ("3 failed attempts", third, [Wait, Request(Source), Wait, Request(Source)]),
             ("7 failed attempts", seventh, [Wait, Request(Owner), Wait, Request(Owner)]),
-            ("10 failed attempts", tenth, [Wait, Request(Source), Wait, GiveUp]),
+            ("all attempts failed", last, [Wait, Request(Source), Wait, GiveUp]),
         ];
         for (name, fetch, expected) in table {
             assert_eq!(TRIGGERS.map(|trigger| next_action(trigger, fetch)), expected, "{name}");
@@ -174,23 +172,16 @@ mod tests {
     /// is live.
     #[test]
     fn a_fetch_without_progress_terminates() {
-        for bits in 0..16 {
-            let [has_source, is_relayed, is_owner_live, needs_verification] =
-                [1, 2, 4, 8].map(|bit| bits & bit != 0);
-            let fetch = FetchPolicyInput {
-                has_source,
-                is_relayed,
-                is_owner_live,
-                needs_verification,
-                ..FETCH
-            };
-            let steps = (0..=10).map(|attempts| {
+        for bits in 0..8 {
+            let [has_source, is_relayed, is_owner_live] = [1, 2, 4].map(|bit| bits & bit != 0);
+            let fetch = FetchPolicyInput { has_source, is_relayed, is_owner_live, ..FETCH };
+            let steps = (0..=MAX_ATTEMPTS).map(|attempts| {
                 next_action(FetchTrigger::TimedOut, FetchPolicyInput { attempts, ..fetch })
             });
             let steps: Vec<_> = steps.collect();
             assert_eq!(
                 steps.iter().position(|step| *step == FetchAction::GiveUp),
-                Some(10),
+                Some(MAX_ATTEMPTS.into()),
                 "{fetch:?}"
             );
             assert_eq!(

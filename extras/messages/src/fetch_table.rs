@@ -3,16 +3,12 @@
 use swim_protocol::CompactDuration as Duration;
 use swim_protocol::{Instant, NodeId};
 
+use crate::clock::Timestamp;
 use crate::fetch_window::FetchWindow;
-use crate::frame::PullRequestId;
+use crate::frame::{LogExtent, PullRequestId};
 use crate::list::List;
 use crate::log_id::LogId;
 use crate::storage_backends::{Memory, PendingList};
-use crate::timestamp::Timestamp;
-
-/// Number of requests without progress after which a fetch is abandoned. The next announcement of
-/// the log starts a new fetch.
-pub(crate) const MAX_ATTEMPTS: u8 = 24;
 
 /// A log download counts as stalled after this many requests yield no new data. A new download may
 /// then replace it.
@@ -52,12 +48,8 @@ pub(crate) struct PendingPull {
     /// Whether the request was smaller than the flow control window because the peer had no more
     /// data.
     pub is_source_limited: bool,
-    /// The [minimum length](crate::replicated_log::Log::min_owner_end) of the owner's log, as
-    /// inferred from the local copy when the request was sent.
-    pub min_owner_end: u64,
-    /// In the initial request for a log, the timestamp of the oldest messages that this node wants.
-    /// The timestamp is based on the local estimate of the owner's clock.
-    pub since: Timestamp,
+    /// In the initial request for a log, the age of the oldest records that this node wants.
+    pub max_age: Duration,
 }
 
 /// The state of an ongoing download of the missing bytes of one log.
@@ -70,8 +62,6 @@ pub(crate) struct LogFetch<P> {
     pub is_relayed: bool,
     /// The highest end position that any peer has announced.
     pub announced_end: u64,
-    /// The highest log position that a peer has announced as the end of a complete record.
-    pub record_end: u64,
     /// The ranges that were received out of order, sorted and non-overlapping.
     out_of_order: P,
     pub flow: FetchWindow,
@@ -82,11 +72,8 @@ pub(crate) struct LogFetch<P> {
     /// Number of requests sent since new bytes last arrived.
     pub attempts: u8,
     /// If peers have already discarded the missing bytes, the lowest log position that those peers
-    /// can still supply.
-    pub dropped_until: Option<u64>,
-    /// If the local copy may be corrupt, the position up to which the copy must be verified.
-    /// Verification ends when the log's owner responds to a request with a `Have` frame.
-    pub verify_until: Option<u64>,
+    /// can still supply, and when the record before it was written.
+    pub dropped_until: Option<(u64, Timestamp)>,
 }
 
 impl<P: List<ByteRange> + Default> LogFetch<P> {
@@ -96,14 +83,12 @@ impl<P: List<ByteRange> + Default> LogFetch<P> {
             sources: [None; 2],
             is_relayed: false,
             announced_end: 0,
-            record_end: 0,
             out_of_order: P::default(),
             flow: FetchWindow::new(),
             request: None,
             deadline: now,
             attempts: 0,
             dropped_until: None,
-            verify_until: None,
         }
     }
 
@@ -151,10 +136,11 @@ impl<P: List<ByteRange> + Default> LogFetch<P> {
         }
     }
 
-    /// Records that a peer has the log up to `end`, but has discarded everything before `first`.
-    pub(crate) fn on_source_truncated(&mut self, first: u64, end: u64) {
-        self.dropped_until = Some(self.dropped_until.map_or(first, |least| least.min(first)));
-        self.announced_end = self.announced_end.max(end);
+    /// Records that a peer has discarded the missing bytes, and has only the later `extent`.
+    pub(crate) fn on_source_truncated(&mut self, extent: &LogExtent) {
+        let start = (extent.first, extent.preceding_write);
+        self.dropped_until = Some(self.dropped_until.map_or(start, |least| least.min(start)));
+        self.announced_end = self.announced_end.max(extent.next);
     }
 
     /// Removes the sources for which `keep` returns `false`.
@@ -164,9 +150,9 @@ impl<P: List<ByteRange> + Default> LogFetch<P> {
         }
     }
 
-    /// Returns `true` if no peer has announced data beyond `next` and no verification is pending.
+    /// Returns `true` if no peer has announced data beyond `next`.
     pub(crate) fn is_caught_up(&self, next: u64) -> bool {
-        self.announced_end <= next && self.verify_until.is_none()
+        self.announced_end <= next
     }
 
     /// Returns the peer to send the next request to, alternating between the two known sources.
@@ -337,7 +323,8 @@ mod tests {
     use crate::log_id::LogKind;
 
     fn fetch() -> LogFetch<heapless::Vec<ByteRange, 3, u8>> {
-        let log = LogId { owner: NodeId::new(1), generation: 0, kind: LogKind::Broadcast };
+        let (owner, kind) = (NodeId::new(1), LogKind::Broadcast);
+        let log = LogId { owner, generation: 0, instance: 0, kind };
         LogFetch::new(log, Instant::ZERO)
     }
 

@@ -21,7 +21,7 @@ const MAX_LOSSES: u8 = 3;
 /// Number of timed-out requests after which the path is suspected of dropping large packets.
 const SMALL_PACKETS_AFTER: u8 = 6;
 /// Number of log bytes in a small packet, chosen so that the whole packet fits in 548 bytes.
-const SMALL_CHUNK_LEN: u32 = 400;
+pub(crate) const SMALL_CHUNK_LEN: u32 = 400;
 
 /// Flow control state for the network path over which a log is fetched.
 #[derive(Clone, Copy, Debug)]
@@ -58,10 +58,7 @@ impl FetchWindow {
         self.max_chunk_len =
             if timeouts >= self.small_packets_after { SMALL_CHUNK_LEN } else { u32::MAX };
         self.response_started_at = None;
-        // One range of the request is reserved for bytes that this node already has. Those bytes
-        // are requested again only to check the local copy for forged data.
-        let max_chunks = (MAX_GAPS as u32).saturating_sub(1);
-        self.window.min(self.max_chunk_len.saturating_mul(max_chunks))
+        self.window.min(self.max_chunk_len.saturating_mul(MAX_GAPS as u32))
     }
 
     /// Shrinks the window to its minimum, for example when many readers may be about to pull from

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use swim_protocol::Instant;
 use swim_protocol::layer::MIN_LAYER_KIND;
 
+use crate::clock::{ClockReading, Timestamp};
 use crate::log_id::WireLogId;
-use crate::timestamp::Timestamp;
 
 pub(crate) const HAVE: u8 = MIN_LAYER_KIND;
 pub(crate) const PULL: u8 = MIN_LAYER_KIND + 1;
@@ -42,13 +42,10 @@ pub(crate) struct FrameFlags(u8);
 impl FrameFlags {
     /// The receiver must respond with a [`Confirm`].
     pub(crate) const CONFIRM: Self = Self(1);
-    /// The `Have` responds to an initial [`Pull`], so the receiver starts reading at the first
-    /// advertised byte.
-    pub(crate) const BEGIN: Self = Self(2);
-    /// Together with `BEGIN`, indicates that messages before the first advertised byte are lost.
-    pub(crate) const LOST: Self = Self(4);
+    /// The sender of the `Have` writes the log, and has discarded everything before `first`.
+    pub(crate) const OWNER: Self = Self(2);
     /// The sender has no bytes before those in the `Data`.
-    pub(crate) const OLDEST: Self = Self(8);
+    pub(crate) const OLDEST: Self = Self(4);
 
     pub(crate) const fn with(self, flag: Self, is_set: bool) -> Self {
         if is_set { Self(self.0 | flag.0) } else { self }
@@ -68,63 +65,45 @@ pub(crate) struct Have {
     pub extent: LogExtent,
 }
 
-/// The range of a log that a member has, with its timestamps and hash.
+/// The range of a log that a member has, with its timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LogExtent {
     /// The position of the first byte that the member still stores.
     pub first: u64,
     /// The position up to which the member has the log without gaps.
     pub next: u64,
-    /// The current time on the clock of the log's owner.
-    pub now: Timestamp,
-    /// When the newest record was written, or `None` if it is older than the retention period.
-    pub last_write: Option<Timestamp>,
-    /// Whether `next` is in the middle of a record.
-    pub is_partial: bool,
-    /// The hash of all records of a state log, or 0 for a message log.
-    pub hash: u64,
-    /// An upper bound on the write time of the record before `first`, or `None` if there is no
-    /// such record within the retention period.
-    pub preceding_write: Option<Timestamp>,
-}
-
-impl LogExtent {
-    /// Returns `true` if the peer's copy of a state log has the same length as the local copy but
-    /// different contents. It is also a conflict if the local copy ends in an incomplete record at
-    /// that length, because the record may be forged.
-    pub(crate) fn conflicts_with(&self, theirs: &Self) -> bool {
-        let is_different = self.hash != theirs.hash || self.is_partial;
-        self.next == theirs.next && !theirs.is_partial && is_different
-    }
+    pub clock: ClockReading,
+    /// When the newest record that starts before `next` was written.
+    pub last_write: Timestamp,
+    /// When the record that ends at `first` was written, or 0 if there is none.
+    pub preceding_write: Timestamp,
 }
 
 /// Identifies a pull request, and is echoed in the response. Zero means that a frame is not a
 /// response.
 ///
 /// The ID encodes the time at which the request was sent, like a TCP timestamp (RFC 7323). Every
-/// response therefore yields a response-time sample, even if the request has been retransmitted
-/// since.
+/// response therefore reveals its response time, even if the request has been retransmitted since.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PullRequestId(#[serde(with = "postcard::fixint::le")] u16);
+pub(crate) struct PullRequestId(u32);
 
 /// Resolution of the time in a [`PullRequestId`], in microseconds.
 const REQUEST_ID_TICK_MICROS: u64 = 1_000;
 
 impl PullRequestId {
-    /// Creates the ID of a request sent at `now`. Adding `secret` hides the local clock from other
-    /// nodes.
-    pub(crate) const fn new(now: Instant, secret: u16) -> Self {
-        let units = (now.as_micros() / REQUEST_ID_TICK_MICROS) as u16;
-        Self(units.wrapping_add(secret) | 1)
+    /// Creates the ID of a request sent at `now`. Because of `secret`, a response to another
+    /// process does not look recent.
+    pub(crate) fn new(now: Instant, secret: u32) -> Self {
+        let units = (now.as_micros() / REQUEST_ID_TICK_MICROS) as u32;
+        Self(units.wrapping_add(secret).max(1))
     }
 
-    /// Returns the time since the request was sent, or `None` if the ID does not belong to a
-    /// request from about the last 30 s.
-    pub(crate) fn elapsed(self, now: Instant, secret: u16) -> Option<Duration> {
-        let units = Self::new(now, secret).0.wrapping_sub(self.0);
-        let is_request = self != Self::default() && units < u16::MAX / 2;
-        is_request
-            .then(|| Duration::from_micros(u64::from(units).saturating_mul(REQUEST_ID_TICK_MICROS)))
+    /// Returns the time since the request was sent, rounded up, or `None` if this is no request's
+    /// ID.
+    pub(crate) fn elapsed(self, now: Instant, secret: u32) -> Option<Duration> {
+        let units = u64::from(Self::new(now, secret).0.wrapping_sub(self.0)).saturating_add(1);
+        let elapsed = Duration::from_micros(units.saturating_mul(REQUEST_ID_TICK_MICROS));
+        (self != Self::default()).then_some(elapsed)
     }
 }
 
@@ -161,8 +140,6 @@ pub(crate) struct Confirm {
     /// The end position of the log, as far as the sender knows. For direct messages, the sender has
     /// also received all bytes before this position.
     pub end: u64,
-    /// The cookie that the receiver issued, echoed to validate the sender's address.
-    pub proof: Cookie,
 }
 
 /// The missing ranges of a log, each encoded as the number of bytes to skip and the number of bytes
@@ -182,10 +159,9 @@ pub(crate) struct Pull {
 /// The part of a log that a [`Pull`] requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum WantedBytes {
-    /// An *initial* pull: the sender has none of the log yet, and wants the records written at or
-    /// after `since`. The timestamp uses the clock of the log's owner, so network delay does not
-    /// affect which records are selected.
-    Initial { since: Timestamp },
+    /// An *initial* pull: the sender has none of the log yet, and wants the records that may be
+    /// at most this old.
+    Initial { max_age_millis: u64 },
     /// The ranges in `gaps`, of which the first is relative to the position `from`.
     Gaps { from: u64, gaps: MissingRanges },
 }
@@ -196,8 +172,7 @@ pub(crate) struct Data<'a> {
     pub log: WireLogId,
     pub flags: FrameFlags,
     pub position: u64,
-    /// The current time on the clock of the log's owner.
-    pub now: Timestamp,
+    pub clock: ClockReading,
     pub reply: ResponseHeader,
     pub bytes: &'a [u8],
 }
@@ -255,6 +230,8 @@ pub(crate) struct Digest {
     pub proof: Cookie,
     pub bucket: DigestBucket,
     pub summary: BucketSummary,
+    /// The age in seconds of the newest broadcast whose log the sender has discarded, if any.
+    pub horizon_secs: Option<u32>,
 }
 
 /// How a [`Digest`] describes the sender's logs in its bucket.

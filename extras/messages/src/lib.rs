@@ -5,12 +5,29 @@
 //! `swim-embassy-messages` already include it, so you only need this crate if you write your own
 //! event loop.
 //!
-//! - **Broadcast** ([`Messages::broadcast`]): every member that stays alive delivers the message
-//!   once, in the order in which it was sent, or reports [`Event::Missed`].
+//! - **Broadcast** ([`Messages::broadcast`]): every member delivers the message once, in the order
+//!   in which it was sent, or reports [`Event::Missed`].
 //! - **Direct message** ([`Messages::send_to`]): the message goes to a single member, and the
 //!   sender is told whether it was [delivered](Event::Delivered) or [timed out](Event::TimedOut).
 //! - **Query**: a node broadcasts a [`QueryRequest`], and each matching member sends back a
 //!   [`QueryResponse`]. `Queries` tracks which members have not responded yet.
+//!
+//! # Delivery guarantee
+//!
+//! 1. If the sender of a broadcast, or a member that has it, stays reachable within the
+//!    [retention period](MessagesConfig::retention), then every process that was running when it
+//!    was sent delivers it once or reports [`Event::Missed`].
+//! 2. So does a process that was suspended or cut off for longer. After a partition into groups,
+//!    this needs a member that still remembers the sender's log, which it does for a day.
+//! 3. A broadcast that no surviving member has heard of is lost without a report.
+//! 4. A process that started later gets neither the broadcast nor a report, outside a margin: 10 ms
+//!    and the network delay for each hop, 10 ms more, and 0.1 % of the broadcast's age. Delayed
+//!    packets do not widen it beyond 0.5 s per hop, or 8 s if no faster response arrives.
+//! 5. A report without a loss follows only an absence beyond the retention period, or an eviction.
+//! 6. Limits of [`Memory`] end in a report, never in silence or in a second delivery.
+//!
+//! This assumes that the rates of the members' clocks differ by less than 0.1 %, and that a clock
+//! keeps running while its process is suspended. Otherwise only the margin is wrong.
 //!
 //! # Example
 //!
@@ -75,21 +92,16 @@
 //!   peer that announced it or from the owner. Anti-entropy recovers data that both mechanisms
 //!   miss.
 //! - **The owner of a log restarts.** The new process starts new logs, because a log's ID includes
-//!   the owner's generation. Members keep forwarding the old log, and discard it about two minutes
-//!   after its last message becomes older than [`MessagesConfig::retention`]. The old per-node
-//!   state is discarded when the new process publishes its state, or 3 s after the restart
+//!   the owner's generation and a random number. Members keep forwarding the old log. The old
+//!   per-node state is discarded when the new process publishes its state, or 3 s after the restart
 //!   is detected.
-//! - **A third member lies about the end of a log.** The false claim cannot change data that has
-//!   already been read. If the claimed end is too high, the reader requests the extra bytes until
-//!   the owner responds that they do not exist. A claimed end that is too low is ignored. If the
-//!   claim shows different contents for a state log, the reader asks the owner, whose response is
-//!   authoritative.
-//! - **A third member lies about the start of a log.** As long as the owner responds, the reader
-//!   trusts only the owner. If the owner is dead, the reader skips the missing bytes and reports
-//!   [`Event::Missed`].
-//! - **Forged bytes arrive.** Forged messages are delivered, because messages are not signed.
-//!   However, each request overlaps the last bytes of the local copy, so the next genuine response
-//!   reveals the forgery.
+//! - **The owner has left before a member hears of it.** The member reads its log all the same.
+//! - **A member returns after the messages have expired.** The others still advertise where each
+//!   log ends and when it was last written, so the member knows what it has missed.
+//! - **A packet is delayed.** It would make its messages look new, so a member starts reading a log
+//!   only from a prompt response to its own request.
+//!
+//! Members are trusted. Wrong frames cause no panic and no unbounded memory, but can damage a log.
 //!
 //! # Limits
 //!
@@ -98,7 +110,7 @@
 //! | send buffer | [`Memory`] | [`SendError::Full`] for up to [`MessagesConfig::min_retention`] |
 //! | message size | [`Memory`] | [`SendError::TooLong`]; members with less memory miss it |
 //! | received messages | [`Memory`] | the oldest are evicted; slow members pull from the sender |
-//! | remote logs | [`Memory`] | the log that has been idle the longest is evicted |
+//! | remote logs | [`Memory`] | the idlest is evicted; older broadcasts are reported as missed |
 //! | message age | [`MessagesConfig::retention`] | members partitioned for longer miss messages |
 //! | concurrent fetches or announcements | [`Memory`] | counted; anti-entropy catches up later |
 //! | unconfirmed direct messages | [`Memory`] | [`SendError::TooManyOpen`] |
@@ -127,8 +139,9 @@
 #[cfg(feature = "alloc")]
 extern crate alloc;
 
-mod advertisement_comparison;
+mod clock;
 mod config;
+mod delivery_window;
 mod event;
 mod event_and_query_payloads;
 mod fetch_policy;
@@ -153,7 +166,6 @@ mod stats;
 mod storage_backends;
 #[cfg(test)]
 mod tests;
-mod timestamp;
 
 pub use config::MessagesConfig;
 pub use event::{Event, Receipt, SendError};

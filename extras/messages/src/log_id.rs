@@ -12,7 +12,6 @@ use crate::storage_backends::Memory;
 /// |---|---|---|---|
 /// | announced to | all members | one member | all members |
 /// | a new reader starts at | its own start time | the owner's start | the owner's start |
-/// | after an error, resumes at | the owner's end | the owner's start | the owner's start |
 /// | records are discarded | when they expire | when the reader has them | on compaction |
 /// | a loss is reported | to the reader | to the sender | never: the full state is fetched |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,11 +41,6 @@ impl LogKind {
     }
 
     /// Returns `true` for a broadcast log, whose records expire after the retention period.
-    ///
-    /// Because records expire, a new reader of a broadcast log asks only for the records written
-    /// since the reader's process started. The reader also reports lost messages, and resumes at
-    /// the end of the owner's log after an error. For the other log kinds, a reader starts at the
-    /// first position that any peer advertises, even after an error.
     pub(crate) const fn is_broadcast(self) -> bool {
         matches!(self, Self::Broadcast)
     }
@@ -57,13 +51,17 @@ impl LogKind {
     }
 }
 
-/// Identifies a log by its owner, the generation of the owner's process, and its kind.
+/// Identifies a log by the process that writes it, and by its kind.
+///
+/// No two processes use the same ID, so the byte at a position is the same in every copy of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LogId {
     pub owner: NodeId,
     /// The [generation](swim_protocol::Member::generation) of the owner's process. Generations are
     /// random, so a higher value does not imply a newer process.
     pub generation: u16,
+    /// A random number that tells apart the processes of a member that have the same generation.
+    pub instance: u32,
     pub kind: LogKind,
 }
 
@@ -77,7 +75,8 @@ impl LogId {
     /// Returns a hash of the log ID that is the same on every member.
     pub(crate) fn hash(&self) -> u64 {
         let kind = u64::from(self.kind.to_wire()) << 16;
-        mix_bits(self.owner.sort_key() ^ u64::from(self.generation) ^ kind)
+        let instance = u64::from(self.instance) << 32;
+        mix_bits(self.owner.sort_key() ^ u64::from(self.generation) ^ kind ^ instance)
     }
 
     /// Returns `true` if the member table lists the process that owns this log, whether live or
@@ -88,8 +87,8 @@ impl LogId {
 
     /// Returns `true` if the process that owns this log is live.
     pub(crate) fn is_owner_live(&self, members: &dyn Members) -> bool {
-        self.is_owner_generation_current(members)
-            && members.peer(self.owner).is_some_and(|owner| owner.is_live)
+        let owner = members.peer(self.owner);
+        owner.is_some_and(|owner| owner.generation == self.generation && owner.is_live)
     }
 }
 
@@ -104,12 +103,14 @@ pub(crate) struct WireLogId {
     owner: NodeId,
     #[serde(with = "postcard::fixint::le")]
     generation: u16,
+    #[serde(with = "postcard::fixint::le")]
+    instance: u32,
     kind: u8,
 }
 
 impl From<LogId> for WireLogId {
-    fn from(LogId { owner, generation, kind }: LogId) -> Self {
-        Self { owner, generation, kind: kind.to_wire() }
+    fn from(LogId { owner, generation, instance, kind }: LogId) -> Self {
+        Self { owner, generation, instance, kind: kind.to_wire() }
     }
 }
 
@@ -124,7 +125,8 @@ impl WireLogId {
             3 => LogKind::State,
             _ => return None,
         };
-        Some(LogId { owner: self.owner, generation: self.generation, kind })
+        let Self { owner, generation, instance, .. } = self;
+        Some(LogId { owner, generation, instance, kind })
     }
 }
 
@@ -135,7 +137,9 @@ mod tests {
     /// Members compare sums of these hashes, so they are part of the wire protocol.
     #[test]
     fn the_hash_of_a_log_never_changes() {
-        let id = LogId { owner: NodeId::new(1), generation: 2, kind: LogKind::Broadcast };
+        let (owner, kind) = (NodeId::new(1), LogKind::Broadcast);
+        let id = LogId { owner, generation: 2, instance: 0, kind };
         assert_eq!(id.hash(), 13_608_149_317_741_381_227);
+        assert_eq!(LogId { instance: 3, ..id }.hash(), mix_bits(owner.sort_key() ^ 2 ^ 3 << 32));
     }
 }

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::timestamp::Timestamp;
+use crate::clock::Timestamp;
 
 /// Maximum encoded length of a record header, in bytes.
-pub(crate) const MAX_HEADER_LEN: usize = 8;
+pub(crate) const MAX_HEADER_LEN: usize = 16;
 
 /// The type of a message's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,23 +24,18 @@ pub enum PayloadKind {
     /// A compaction marker. Its payload is the log position, encoded as a varint, at which the
     /// member's state now starts.
     Start,
-    /// An empty record that exposes forged data. The log's owner appends it where other members
-    /// hold forged bytes, so that they notice the mismatch. Fillers are not delivered to the
-    /// application.
-    Filler,
     /// A kind that was introduced by a later release. Applications should ignore it.
     Unknown(u8),
 }
 
 /// The record kinds, indexed by their wire value.
-const KINDS: [PayloadKind; 7] = [
+const KINDS: [PayloadKind; 6] = [
     PayloadKind::Message,
     PayloadKind::Event,
     PayloadKind::Query,
     PayloadKind::Response,
     PayloadKind::Entries,
     PayloadKind::Start,
-    PayloadKind::Filler,
 ];
 
 impl PayloadKind {
@@ -107,21 +102,15 @@ impl RecordInfo {
 
 #[cfg(test)]
 mod tests {
-    use swim_protocol::Instant;
-
     use super::*;
 
     /// The expected bytes are the example in `WIRE.md`.
     #[test]
-    fn a_filler_is_a_header_of_kind_six() {
-        let timestamp = Timestamp::new(Instant::from_secs(3));
-        let bytes = [0x06, 0x2c, 0x01, 0x00];
-        assert_eq!(
-            RecordHeader::new(PayloadKind::Filler, timestamp, 0).write(&mut [0; MAX_HEADER_LEN]),
-            bytes
-        );
-        let record =
-            RecordInfo { kind: PayloadKind::Filler, timestamp, start: 0, payload_start: 4, end: 4 };
+    fn an_empty_message_is_only_a_header() {
+        let (kind, timestamp) = (PayloadKind::Message, Timestamp(300));
+        let bytes = [0x00, 0xac, 0x02, 0x00];
+        assert_eq!(RecordHeader::new(kind, timestamp, 0).write(&mut [0; MAX_HEADER_LEN]), bytes);
+        let record = RecordInfo { kind, timestamp, start: 0, payload_start: 4, end: 4 };
         assert_eq!(RecordInfo::read(&bytes, 0), Some(record));
     }
 }

@@ -3,20 +3,21 @@
 
 mod eviction;
 
+pub(crate) use eviction::LOG_LIFETIME;
+
 use swim_protocol::CompactDuration as Duration;
 use swim_protocol::{Instant, NodeId};
 
+use crate::clock::{OwnerClock, Timestamp};
+use crate::delivery_window::DeliveryWindow;
 use crate::frame::DigestBucket;
 use crate::list::List;
 use crate::log_buffer::Buffer;
 use crate::log_id::LogId;
 use crate::log_record::RecordInfo;
-use crate::replicated_log::Log;
+use crate::replicated_log::{Log, Stage};
 use crate::storage_backends::Memory;
-use crate::timestamp::Timestamp;
 
-/// Maximum number of evicted logs whose IDs are remembered.
-const MAX_EVICTED_IDS: usize = 16;
 /// Maximum number of local logs on an embedded target: one for broadcasts and one for direct
 /// messages.
 const MAX_LOCAL_LOGS_EMBEDDED: usize = 2;
@@ -24,25 +25,17 @@ const MAX_LOCAL_LOGS_EMBEDDED: usize = 2;
 /// messages.
 const MAX_LOCAL_LOGS: usize = 1 << 14;
 
-/// The maximum rounding error of an age that is computed from timestamps.
-const TIMESTAMP_MARGIN: Duration = Duration::from_millis(20);
-
-/// Safety margin for message ages, which each member computes slightly differently.
-pub(crate) const CLOCK_MARGIN: Duration = Duration::from_secs(1);
-
 /// The properties of a log that anti-entropy compares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LogDigestEntry {
     pub id: LogId,
     /// The end position of the local copy.
     pub next: u64,
-    /// The hash of the records of a state log.
-    pub hash: u64,
 }
 
 impl LogDigestEntry {
     fn from_log<B: Buffer>(log: &Log<B>) -> Self {
-        Self { id: log.id, next: log.next_position(), hash: log.hash() }
+        Self { id: log.id, next: log.next_position() }
     }
 }
 
@@ -52,18 +45,8 @@ pub(crate) struct LogStore<M: Memory> {
     local: M::List<Log<M::LocalBuffer>, MAX_LOCAL_LOGS_EMBEDDED, MAX_LOCAL_LOGS>,
     /// Copies of other members' logs, sorted by log ID.
     remote: M::Logs<Log<M::Buffer>>,
-    /// When this node starts reading a log, it skips messages written before this time. The node
-    /// has either delivered those messages already or was not running yet.
-    delivery_cutoff: Instant,
-    /// The same for direct logs, or `None` if none has been evicted. Other evictions do not count,
-    /// because a direct message that is skipped makes its sender wait.
-    direct_cutoff: Option<Instant>,
+    pub window: DeliveryWindow,
     retention: Duration,
-    /// Whether a log that contained messages has ever been evicted.
-    pub has_evicted: bool,
-    /// Hashes of the IDs of recently evicted logs, newest first. Their messages must not be
-    /// delivered again.
-    evicted_ids: [u32; MAX_EVICTED_IDS],
     /// The index at which the next search for a log to evict starts.
     eviction_cursor: usize,
     /// Total number of bytes stored in `remote`.
@@ -79,24 +62,12 @@ impl<M: Memory> LogStore<M> {
             local: Default::default(),
             remote: memory.new_log_list(),
             memory,
-            delivery_cutoff: now,
-            direct_cutoff: None,
+            window: DeliveryWindow::new(now),
             retention,
-            has_evicted: false,
-            evicted_ids: [0; MAX_EVICTED_IDS],
             eviction_cursor: 0,
             remote_bytes: 0,
             unread: None,
         }
-    }
-
-    /// Returns the maximum age of the messages to deliver when this node starts reading a log. The
-    /// limit is below the retention period to avoid duplicates: this node may already have
-    /// delivered older messages and then discarded their log.
-    pub(crate) fn max_delivery_age(&self, now: Instant) -> Duration {
-        let since_cutoff =
-            now.duration_since(self.delivery_cutoff).saturating_add(TIMESTAMP_MARGIN);
-        since_cutoff.min(self.retention.saturating_sub(CLOCK_MARGIN))
     }
 
     /// Returns the local or remote log with the given ID, if it is stored.
@@ -105,6 +76,16 @@ impl<M: Memory> LogStore<M> {
             Ok(position) => self.remote.as_slice().get(position).map(|log| log as _),
             Err(_) => self.local.as_slice().iter().find(|log| log.id == id).map(|log| log as _),
         }
+    }
+
+    /// Returns a log from which peers can be served.
+    pub(crate) fn get_readable(&self, id: LogId) -> Option<&Log<dyn Buffer>> {
+        self.get(id).filter(|log| log.stage == Stage::Reading)
+    }
+
+    /// Returns the ID of one of the remote logs, or `None` if `index` is beyond the last one.
+    pub(crate) fn remote_id_at(&self, index: usize) -> Option<LogId> {
+        self.remote.as_slice().get(index).map(|log| log.id)
     }
 
     /// Returns the end position of a log, or 0 if the log is not stored.
@@ -133,11 +114,17 @@ impl<M: Memory> LogStore<M> {
             {
                 let _ = self.local.remove(index);
             }
-            let mut log = Log::new(id, self.memory.new_local_buffer());
-            log.start_reading_at(at, None);
+            let (clock, start) = (self.local_clock(), Timestamp::default());
+            let mut log = Log::new(id, clock, start, self.memory.new_local_buffer());
+            log.skip_to(at, start);
             self.local.push(log).ok()?;
         }
         self.get_local_mut(id)
+    }
+
+    /// Returns the clock of the local logs.
+    pub(crate) fn local_clock(&self) -> OwnerClock {
+        OwnerClock::local(self.window.started_at())
     }
 
     /// Returns the total number of bytes in all local logs.
@@ -193,7 +180,7 @@ impl<M: Memory> LogStore<M> {
         id: LogId,
         at: u64,
         chunk: &[u8],
-        now: Timestamp,
+        now: Instant,
     ) -> bool {
         if !self.can_fit(chunk.len()) && !id.is_state::<M>() {
             self.evict_old_messages(now);
@@ -212,9 +199,9 @@ impl<M: Memory> LogStore<M> {
     }
 
     /// Marks all bytes of a log before `next` as received.
-    pub(crate) fn mark_received_up_to(&mut self, id: LogId, next: u64, now: Instant) {
+    pub(crate) fn mark_received_up_to(&mut self, id: LogId, next: u64) {
         let has_record = self.update_remote_log(id, |log| {
-            log.mark_received_up_to(next, Timestamp::new(now));
+            log.mark_received_up_to(next);
             log.has_unread_record()
         });
         if has_record == Some(true) {
@@ -233,11 +220,11 @@ impl<M: Memory> LogStore<M> {
         Some((id, self.update_remote_log(id, Log::read_next_record)??))
     }
 
-    /// Updates which logs are included in anti-entropy digests. State logs whose owner is not live
+    /// Updates which state logs are included in anti-entropy digests. Those whose owner is not live
     /// are excluded, because joining nodes never learn about those owners.
     pub(crate) fn update_digest_exclusions(&mut self, is_live: impl Fn(LogId) -> bool) {
-        for log in self.remote.as_mut_slice() {
-            log.is_in_digest = !log.id.is_state::<M>() || is_live(log.id);
+        for log in self.remote.as_mut_slice().iter_mut().filter(|log| log.id.is_state::<M>()) {
+            log.is_in_digest = is_live(log.id);
         }
     }
 
@@ -256,9 +243,9 @@ impl<M: Memory> LogStore<M> {
 
     /// Returns `true` if a log can still have records to deliver: it is a state log, or was written
     /// within the retention period.
-    pub(crate) fn is_active(&self, id: LogId, now: Timestamp) -> bool {
-        let idle_time = self.get(id).and_then(|log| log.idle_time(now));
-        id.is_state::<M>() || idle_time.is_some_and(|time| time <= self.retention)
+    pub(crate) fn is_active(&self, id: LogId, now: Instant) -> bool {
+        id.is_state::<M>()
+            || self.get(id).is_some_and(|log| log.idle_time(now).min <= self.retention)
     }
 
     /// Returns `true` if no logs are stored.
@@ -266,12 +253,11 @@ impl<M: Memory> LogStore<M> {
         self.local.is_empty() && self.remote.is_empty()
     }
 
-    /// Returns the stored logs of the remote member `owner`.
-    fn logs_owned_by(&self, owner: NodeId) -> &[Log<M::Buffer>] {
+    /// Returns the ID of the stored state log of the remote member `owner`.
+    pub(crate) fn state_log_of(&self, owner: NodeId) -> Option<LogId> {
         let logs = self.remote.as_slice();
-        let start = logs.partition_point(|log| log.id.owner < owner);
-        let end = logs.partition_point(|log| log.id.owner <= owner);
-        logs.get(start..end).unwrap_or_default()
+        let id = logs.get(logs.partition_point(|log| log.id.owner < owner))?.id;
+        (id.owner == owner && id.is_state::<M>()).then_some(id)
     }
 
     fn index_of(&self, id: LogId) -> Result<usize, usize> {

@@ -13,8 +13,8 @@ use crate::storage_backends::Memory;
 
 /// How long a peer's packet numbers are remembered. The node itself rejects older packets: see
 /// the node's replay window.
-const MAX_PACKET_AGE: Duration = Duration::from_secs(130);
-/// Upper bound of a response-time sample, so that a forged response cannot delay requests for long.
+pub(crate) const MAX_PACKET_AGE: Duration = Duration::from_secs(130);
+/// Upper bound of a response-time sample, so that one late response does not delay requests.
 const MAX_RESPONSE_TIME: Duration = Duration::from_secs(1);
 /// The placeholder key of sessions for unencrypted packets.
 const CLEARTEXT_KEY: KeyId = KeyId(0);
@@ -54,7 +54,6 @@ struct PeerSession<N> {
     response_time: u32,
     /// The cookie that the peer expects in requests.
     cookie: Cookie,
-    known_since: Instant,
     latest_at: Instant,
 }
 
@@ -97,12 +96,6 @@ impl<M: Memory> PeerSessions<M> {
         let Some(sender) = self.senders.as_mut_slice().get_mut(position) else { return false };
         sender.latest_at = now;
         packet.is_none_or(|packet| insert_packet_number(&mut sender.seen, packet.number, floor))
-    }
-
-    /// Returns the time since the first packet from the peer arrived.
-    pub(crate) fn time_since_first_packet(&self, id: NodeId, now: Instant) -> Duration {
-        self.first_session_of(id)
-            .map_or(Duration::ZERO, |sender| now.duration_since(sender.known_since))
     }
 
     /// Returns the cookie to include in requests to the peer, or zero if none is known.
@@ -178,7 +171,6 @@ impl<M: Memory> PeerSessions<M> {
             seen: Default::default(),
             response_time: known.map_or(0, |sender| sender.response_time),
             cookie: known.map(|sender| sender.cookie).unwrap_or_default(),
-            known_since: known.map_or(now, |sender| sender.known_since),
             latest_at: now,
         };
         let _ = self.senders.insert(position, sender);

@@ -40,8 +40,8 @@ counters! {
         pub delivered,
         /// Received frames that could not be decoded or that referred to an invalid log.
         pub malformed,
-        /// Received frames that were ignored because their log exceeded a capacity limit or had no
-        /// known owner.
+        /// Received frames that were ignored because their log was too old, exceeded a capacity
+        /// limit, or had an owner that is not listed yet.
         pub ignored,
         /// Log fetches that were skipped because too many were in progress. Anti-entropy recovers
         /// the data later.
@@ -49,9 +49,6 @@ counters! {
         /// Announcements that were skipped because too many were pending. Anti-entropy recovers the
         /// data later.
         pub announcements_skipped,
-        /// Received packets that were dropped because this process had stalled and they may have
-        /// been queued for too long.
-        pub packets_stalled,
         /// Received packets that were dropped as duplicates or replays, or were too old to rule
         /// out a replay.
         pub replayed,
@@ -68,7 +65,8 @@ counters! {
         /// Outgoing frames that were dropped because the send queue was full. Later frames recover
         /// from the loss.
         pub outbox_full,
-        /// Delivery and loss events that were dropped because the driver did not poll them in time.
+        /// Events that were dropped because the driver did not poll them in time. Dropped reports
+        /// of a loss are replaced by a single one.
         pub events_dropped,
     }
 }

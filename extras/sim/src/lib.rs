@@ -22,7 +22,6 @@
 
 mod application;
 mod delivery_tracker;
-mod forged_logs;
 pub mod fuzz_targets;
 mod layer_stack;
 mod messaging;
@@ -32,7 +31,6 @@ mod views;
 
 pub use application::{Layers, MessagingConfigFn};
 pub use delivery_tracker::{DeliveryReport, DeliveryTracker};
-pub use forged_logs::FORGE_LOGS;
 pub use messaging::{MessageEvent, MessageEventKind, Messaging};
 pub use messaging_layer::MessagingLayer;
 pub use replication::Replication;

@@ -34,6 +34,8 @@ pub(crate) struct EntryMap {
 pub(crate) struct EntrySizeTotals {
     pub regular: usize,
     pub replicas: usize,
+    /// The number of regular entries.
+    regular_count: usize,
 }
 
 #[derive(Debug)]
@@ -134,6 +136,12 @@ impl EntryMap {
         self.size_totals.total()
     }
 
+    /// Returns the number of regular entries, and the total length of their keys and values.
+    pub(crate) const fn regular_totals(&self) -> (usize, usize) {
+        let EntrySizeTotals { regular, regular_count, .. } = self.size_totals;
+        (regular_count, regular.saturating_sub(regular_count.saturating_mul(RECORD_OVERHEAD)))
+    }
+
     pub(crate) const fn size_totals(&self) -> EntrySizeTotals {
         self.size_totals
     }
@@ -148,11 +156,17 @@ impl EntrySizeTotals {
     pub(crate) fn add(&mut self, key: &str, value: &[u8]) {
         let sum = self.total_for_key_mut(key);
         *sum = sum.saturating_add(entry_len(key, value));
+        if !key.starts_with(REPLICA_PREFIX) {
+            self.regular_count = self.regular_count.saturating_add(1);
+        }
     }
 
     pub(crate) fn subtract(&mut self, key: &str, value: &[u8]) {
         let sum = self.total_for_key_mut(key);
         *sum = sum.saturating_sub(entry_len(key, value));
+        if !key.starts_with(REPLICA_PREFIX) {
+            self.regular_count = self.regular_count.saturating_sub(1);
+        }
     }
 
     pub(crate) const fn total(self) -> usize {

@@ -148,9 +148,11 @@ impl State {
         let memory = HeapMemory::default()
             .with_max_log_len(max_log_len)
             .with_max_store(limits.max_remote_len);
+        let messages = Messages::new(config, memory, run, secret, now);
         Self {
             id: run.0,
-            messages: Messages::new(config, memory, run, secret, now),
+            acks: AckTracker::new(run.1, messages.instance()),
+            messages,
             local: LocalEntries::new(limits.max_local_len, now),
             remote: BTreeMap::new(),
             memory_usage: 0,
@@ -163,7 +165,6 @@ impl State {
             is_taking_over: false,
             bootstrap: BootstrapTimer::new(now),
             is_bootstrap_withheld: false,
-            acks: AckTracker::new(run.1, NodeId::new(secret).sort_key() as u32),
             ackable: BTreeSet::new(),
         }
     }
@@ -202,6 +203,7 @@ impl State {
         );
         self.messages.handle_frames(members, received, now);
         self.apply_received_records(now);
+        self.acks.set_instance(self.messages.instance());
         self.acks.handle_packet(members, received);
         self.mark_ackable_if_applied(received.sender);
     }
@@ -280,6 +282,12 @@ impl State {
         self.entries_of(member)
             .into_iter()
             .flat_map(move |entries| entries.iter_non_replica(prefix))
+    }
+
+    /// Returns the number of entries of `member`, and the total length of their keys and values in
+    /// bytes. This takes constant time.
+    pub fn entry_totals(&self, member: NodeId) -> (usize, usize) {
+        self.entries_of(member).map_or((0, 0), EntryMap::regular_totals)
     }
 
     fn entries_of(&self, member: NodeId) -> Option<&EntryMap> {
@@ -421,10 +429,26 @@ impl State {
         }
         while let Some(event) = self.messages.poll_event() {
             match event {
-                Event::Record { from, generation, first, start, end, is_latest, bytes } => {
+                Event::Record {
+                    from,
+                    generation,
+                    instance,
+                    first,
+                    start,
+                    end,
+                    is_latest,
+                    bytes,
+                } => {
                     self.rejected_members.remove(&from);
-                    let record =
-                        RemoteLogRecord { generation, first, start, end, is_latest, bytes };
+                    let record = RemoteLogRecord {
+                        generation,
+                        instance,
+                        first,
+                        start,
+                        end,
+                        is_latest,
+                        bytes,
+                    };
                     let on_change =
                         |changed| self.changes.push_back(Change::for_member(from)(changed));
                     let copy = self.remote.entry(from).or_default();
@@ -439,13 +463,6 @@ impl State {
                     let copy = self.remote.remove(&from).unwrap_or_default();
                     self.memory_usage = self.memory_usage.saturating_sub(copy.memory_usage());
                     self.changes.extend(Change::removals_for_member(from, &copy));
-                }
-                // The local copy of the log was wrong because of forged packets, and is being
-                // fetched again.
-                Event::Missed { from, bytes: None } => {
-                    if let Some(copy) = self.remote.get_mut(&from) {
-                        copy.replace_on_next_record();
-                    }
                 }
                 _ => {}
             }
@@ -462,10 +479,7 @@ impl State {
     /// that position have been applied locally.
     fn position_to_ack(&self, writer: NodeId) -> Option<u64> {
         let request = self.acks.pending_request(writer)?;
-        self.remote
-            .get(&writer)?
-            .has_applied(request.generation, request.end)
-            .then_some(request.end)
+        self.remote.get(&writer)?.has_applied(request).then_some(request.end)
     }
 
     /// Drops the entries of the members that use the most memory until the memory limit is met, so

@@ -7,6 +7,7 @@ use swim_protocol::Instant;
 
 use crate::entry_map::{EntryMap, EntrySizeTotals, KeyChange};
 use crate::record_codec::{REPLICA_PREFIX, decode_record};
+use crate::write_acks::AckPosition;
 
 /// How long the entries of a member's previous process are kept. A new process that sets its
 /// entries within about two seconds replaces them without a gap.
@@ -15,9 +16,10 @@ const RESTART_GRACE_PERIOD: Duration = Duration::from_secs(3);
 /// The state entries received so far from one remote member.
 #[derive(Debug, Default)]
 pub(crate) struct RemoteEntries {
-    /// The generation of the process that wrote the entries. If `None`, the next record replaces
-    /// all entries.
+    /// The generation of the process that wrote the entries, or `None` before the first record.
     generation: Option<u16>,
+    /// The [instance](swim_messages::Messages::instance) of that process's log.
+    instance: u32,
     /// The position where the member's log starts, and the position where its latest record ends.
     log: (u64, u64),
     entries: EntryMap,
@@ -54,6 +56,7 @@ struct SizeRejection {
 /// A record from a remote member's log.
 pub(crate) struct RemoteLogRecord<'r> {
     pub generation: u16,
+    pub instance: u32,
     pub first: u64,
     pub start: u64,
     pub end: u64,
@@ -74,9 +77,11 @@ impl RemoteEntries {
         max_len: usize,
         mut on_change: impl FnMut(KeyChange),
     ) {
-        let is_new_generation = self.generation != Some(record.generation);
-        if is_new_generation {
+        let is_new_log =
+            self.generation != Some(record.generation) || self.instance != record.instance;
+        if is_new_log {
             self.generation = Some(record.generation);
+            self.instance = record.instance;
             self.expires_at = None;
             self.is_dropped = false;
             self.is_from_previous_process = !self.entries.is_empty();
@@ -97,7 +102,7 @@ impl RemoteEntries {
             lengths.add(entry.key, entry.value.unwrap_or_default());
         }
         if lengths.is_within_limits(max_len, 2) {
-            self.store_record(record, is_new_generation, &mut on_change);
+            self.store_record(record, is_new_log, &mut on_change);
             lengths = self.staged.as_ref().unwrap_or(&self.entries).size_totals();
         }
         if !lengths.is_within_limits(max_len, 1) {
@@ -112,13 +117,12 @@ impl RemoteEntries {
     fn store_record(
         &mut self,
         record: &RemoteLogRecord<'_>,
-        is_new_generation: bool,
+        is_new_log: bool,
         mut on_change: impl FnMut(KeyChange),
     ) {
         // The full set of entries is delivered again if the owner has discarded records that this
-        // node lacks, or if the local copy of the log was wrong. If the copy was wrong, some of the
-        // stored entries may be forged.
-        if is_new_generation || record.start != self.log.1 {
+        // node lacks.
+        if is_new_log || record.start != self.log.1 {
             self.log = (0, 0);
             self.staged = (!self.entries.is_empty()).then(EntryMap::default);
             self.is_loading |= self.staged.is_none();
@@ -202,16 +206,13 @@ impl RemoteEntries {
             || (self.generation == Some(generation) && !self.is_from_previous_process)
     }
 
-    /// Returns whether all records of this `generation` up to position `end` have been applied.
-    pub(crate) fn has_applied(&self, generation: u16, end: u64) -> bool {
+    /// Returns whether all records of a log up to `position` have been applied.
+    pub(crate) fn has_applied(&self, position: AckPosition) -> bool {
+        let is_same_log =
+            self.generation == Some(position.generation) && self.instance == position.instance;
         let is_loaded = !self.is_loading && self.staged.is_none();
         let is_kept = self.rejection.is_none() && !self.is_dropped;
-        self.generation == Some(generation) && self.log.1 >= end && is_loaded && is_kept
-    }
-
-    /// Makes the next record from the member's log replace all stored entries.
-    pub(crate) fn replace_on_next_record(&mut self) {
-        self.generation = None;
+        is_same_log && self.log.1 >= position.end && is_loaded && is_kept
     }
 
     /// Compares the entries with the `generation` that the member table lists. Drops the entries if

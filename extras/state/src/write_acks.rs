@@ -48,9 +48,9 @@ pub struct WriteId(pub(crate) u64);
 pub(crate) struct AckPosition {
     /// The generation of the writer's process.
     pub generation: u16,
-    /// A random value for each process, so that a replayed ack meant for a previous process is
-    /// ignored.
-    pub token: u32,
+    /// The [instance](swim_messages::Messages::instance) of the writer's log, because a previous
+    /// process may have had the same generation.
+    pub instance: u32,
     /// The position in the writer's log up to which the writes are to be acknowledged.
     pub end: u64,
 }
@@ -80,9 +80,9 @@ struct RetryTimer {
 }
 
 impl AckTracker {
-    pub(crate) const fn new(generation: u16, token: u32) -> Self {
+    pub(crate) const fn new(generation: u16, instance: u32) -> Self {
         Self {
-            requested: AckPosition { generation, token, end: 0 },
+            requested: AckPosition { generation, instance, end: 0 },
             acknowledged: 0,
             last_responder: None,
             retry_timer: None,
@@ -90,6 +90,11 @@ impl AckTracker {
             outbox: VecDeque::new(),
             dropped_count: 0,
         }
+    }
+
+    /// Follows a change of the local log's instance. Its positions stay the same.
+    pub(crate) const fn set_instance(&mut self, instance: u32) {
+        self.requested.instance = instance;
     }
 
     /// Starts requesting an ack for the local log up to position `end`. Returns the member that the
@@ -216,8 +221,9 @@ impl AckTracker {
     }
 
     fn handle_ack(&mut self, from: NodeId, position: AckPosition) {
-        let AckPosition { generation, token, .. } = self.requested;
-        let is_for_this_process = position.generation == generation && position.token == token;
+        let AckPosition { generation, instance, .. } = self.requested;
+        let is_for_this_process =
+            position.generation == generation && position.instance == instance;
         if !is_for_this_process
             || position.end > self.requested.end
             || position.end <= self.acknowledged

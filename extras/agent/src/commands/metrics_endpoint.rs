@@ -173,9 +173,9 @@ fn add_state_metrics(metrics: &mut String, swim: &Swim) {
     let state = swim.entries();
     let (mut count, mut len) = (0, 0);
     for member in swim.members() {
-        let entries = state.list(member.id, "");
-        count += entries.len();
-        len += entries.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+        let (member_count, member_len) = state.totals(member.id);
+        count += member_count;
+        len += member_len;
     }
     let help = "State entries of all members stored on this agent.";
     add_metric(metrics, "gauge", "swim_state_entries", help, [("", count)]);

@@ -148,6 +148,13 @@ impl Entries {
         entries.map(|(key, value)| (Arc::clone(key), Arc::clone(value))).collect()
     }
 
+    /// Returns the number of a member's entries in the local copy, and the total length of their
+    /// keys and values in bytes. Unlike [`list`](Self::list), this takes constant time.
+    pub fn totals(&self, member: NodeId) -> (usize, usize) {
+        let replica = self.0.shared.table.lock_replica();
+        replica.map_or((0, 0), |replica| replica.state().entry_totals(member))
+    }
+
     /// Returns every [healthy](crate::Watch) member that has an entry for `key`, together with the
     /// entry's value. The result can include the local member. Reads the local copy.
     pub fn members_with(&self, key: &str) -> Vec<(MemberInfo, Arc<[u8]>)> {

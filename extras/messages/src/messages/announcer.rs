@@ -9,7 +9,7 @@
 
 use core::mem;
 
-use swim_protocol::layer::Members;
+use swim_protocol::layer::{Members, RingPosition};
 use swim_protocol::{Instant, NodeId};
 
 use crate::frame::FrameFlags;
@@ -21,19 +21,11 @@ use crate::stats::Counter;
 use crate::storage_backends::{Memory, PendingList};
 
 use super::anti_entropy::MIN_INTERVAL;
-use super::{EXPIRY_INTERVAL, MAX_RETRY_TIMEOUT, Messages};
+use super::{EXPIRY_INTERVAL, Messages};
 
 /// Number of members that receive a new announcement, including the ring successor. The others are
 /// chosen at random.
 const FANOUT: usize = 3;
-/// Rate limit (per second, burst) for retransmitting announcements to unverified members. The limit
-/// keeps an attacker from flooding a victim by creating fake members with the victim's address. The
-/// limit does not apply when this node announces its own logs to the members after an unresponsive
-/// ring successor.
-pub(super) const UNVERIFIED_RATE_LIMIT: (u16, u16) = (4, 128);
-/// Maximum number of times a direct message is announced to an unverified recipient, including the
-/// first attempt.
-const MAX_UNVERIFIED_DIRECT_ATTEMPTS: u8 = 4;
 
 impl<M: Memory> Messages<M> {
     /// Schedules an announcement after a log has grown past the position `before`. `source` is the
@@ -129,7 +121,7 @@ impl<M: Memory> Messages<M> {
     ) {
         let mut peers = heapless::Vec::<NodeId, FANOUT>::new();
         for index in 0..FANOUT {
-            let peer = if index == 0 { next } else { self.random_member(members, next) };
+            let peer = if index == 0 { next } else { self.random_member(members) };
             let new = peer.filter(|peer| !peers.contains(peer));
             peers.extend(new);
         }
@@ -183,40 +175,18 @@ impl<M: Memory> Messages<M> {
         peer: NodeId,
     ) {
         let (log, retry) = (announcement.log, self.retry_timeout(members, peer));
-        let (attempts, mut delay) = (announcement.attempts, announcement.backoff(retry));
-        let (since, may_retransmit) = if !log.kind.is_direct() {
-            self.announce_to_fallback_peers(
-                members,
-                log,
-                (peer, announcement.fallback_peer_count()),
-            );
-            (0, self.try_acquire_retransmit_permit(members, peer))
-        } else if members.is_verified(peer) {
-            (announcement.confirmed, true)
-        } else {
-            // An unverified recipient gets only a few attempts, so spread them out to survive a
-            // short outage.
-            delay = retry.saturating_mul(8 << attempts.min(4)).min(retry.max(MAX_RETRY_TIMEOUT));
-            (announcement.confirmed, attempts < MAX_UNVERIFIED_DIRECT_ATTEMPTS)
-        };
-        if may_retransmit {
-            self.queue_frame(
-                peer,
-                UnencodedFrame::Announcement { log, since, flags: FrameFlags::CONFIRM },
-            );
+        let mut since = announcement.confirmed;
+        if !log.kind.is_direct() {
+            since = 0;
+            let count = announcement.fallback_peer_count();
+            self.announce_to_fallback_peers(members, log, (peer, count));
         }
-        announcement.on_retransmitted(peer, self.now.saturating_add(delay));
+        let flags = FrameFlags::CONFIRM;
+        self.queue_frame(peer, UnencodedFrame::Announcement { log, since, flags });
+        announcement.on_retransmitted(peer, self.now.saturating_add(announcement.backoff(retry)));
     }
 
-    /// Returns `true` if an announcement may be retransmitted to `to`. For an unverified member,
-    /// this consumes a token of the rate limiter.
-    fn try_acquire_retransmit_permit(&mut self, members: &dyn Members, to: NodeId) -> bool {
-        members.is_verified(to) || self.unverified_limiter.try_acquire(self.now)
-    }
-
-    /// Announces a log to the members that follow `peer` in the ring: `count` whose address is
-    /// verified, and `count` whose address is not. The latter are included because few addresses
-    /// have been verified in a new cluster.
+    /// Announces a log to the `count` members that follow `peer` in the ring.
     fn announce_to_fallback_peers(
         &mut self,
         members: &dyn Members,
@@ -224,26 +194,16 @@ impl<M: Memory> Messages<M> {
         (peer, count): (NodeId, u8),
     ) {
         let positions = members.ring_position(self.id).zip(members.ring_position(peer));
-        let Some((local, first)) = positions else { return };
-        let is_local = log.owner == self.id;
-        for is_verified in [true, false] {
-            let mut last = first;
-            for _ in 0..count {
-                let next = self.next_in_ring(members, last, is_verified);
-                // Stop when the ring wraps around, because all other members have the announcement
-                // by then.
-                let next = next.filter(|(position, _)| {
-                    last.distance_from(local) < position.distance_from(local)
-                });
-                let next = next
-                    .filter(|(_, id)| is_local || self.try_acquire_retransmit_permit(members, *id));
-                let Some((position, id)) = next else { break };
-                last = position;
-                self.queue_frame(
-                    id,
-                    UnencodedFrame::Announcement { log, since: 0, flags: FrameFlags::CONFIRM },
-                );
+        let Some((local, mut last)) = positions else { return };
+        for _ in 0..count {
+            let Some((position, id)) = self.next_in_ring(members, last) else { return };
+            // Once the ring has wrapped around, all other members have the announcement.
+            if position.distance_from(local) <= last.distance_from(local) {
+                return;
             }
+            last = position;
+            let flags = FrameFlags::CONFIRM;
+            self.queue_frame(id, UnencodedFrame::Announcement { log, since: 0, flags });
         }
     }
 
@@ -273,5 +233,28 @@ impl<M: Memory> Messages<M> {
     ) {
         announcements.retain(|it| !it.is_confirmed() || self.logs.end_position(it.log) > it.end);
         self.announcements = announcements;
+    }
+
+    /// Returns this node's successor in the ring of members. Every announcement is retransmitted to
+    /// the successor until it is confirmed.
+    pub(super) fn ring_successor(&self, members: &dyn Members) -> Option<NodeId> {
+        self.next_in_ring(members, members.ring_position(self.id)?).map(|(_, id)| id)
+    }
+
+    /// Returns a random live member that supports this layer.
+    pub(super) fn random_member(&mut self, members: &dyn Members) -> Option<NodeId> {
+        // Take a few extra steps to reduce the bias from uneven gaps between member IDs.
+        let steps = self.random.next() % 8;
+        let start = NodeId::new(self.random.next());
+        let capability = self.config.layer.capability();
+        (0..=steps).try_fold(start, |member, _| members.next_after(member, capability))
+    }
+
+    fn next_in_ring(
+        &self,
+        members: &dyn Members,
+        position: RingPosition,
+    ) -> Option<(RingPosition, NodeId)> {
+        members.next_in_ring(position, self.config.layer.capability())
     }
 }

@@ -15,7 +15,6 @@ use crate::outbox::{QueuedFrame, UnencodedFrame};
 use crate::rate_limit::RateLimiter;
 use crate::stats::Counter;
 use crate::storage_backends::Memory;
-use crate::timestamp::Timestamp;
 
 use super::Messages;
 
@@ -58,16 +57,16 @@ pub(super) const DIGEST_LIMITERS: DigestRateLimiters =
 
 impl<M: Memory> Messages<M> {
     /// Runs one anti-entropy round: sends a checksum of the logs to a random member, and also to
-    /// the ring successor if that member is new. Anti-entropy stops while there are no logs to
+    /// the ring successor if that member is new. Anti-entropy stops while there is nothing to
     /// compare.
     pub(super) fn run_anti_entropy(&mut self, members: &dyn Members) {
         self.logs.update_digest_exclusions(|id| id.is_owner_live(members));
-        let next = self.ring_successor(members);
         if M::STATE {
             self.initial_sync.update_peer_status(members, self.id, self.now);
         }
         let is_syncing = !self.is_synchronized();
-        if self.logs.digest_entries(DigestBucket::ALL).next().is_none() && !is_syncing {
+        let has_logs = self.logs.digest_entries(DigestBucket::ALL).next().is_some();
+        if !has_logs && !is_syncing && self.logs.window.broadcast_horizon().is_none() {
             self.timers.anti_entropy_at = None;
             return;
         }
@@ -76,7 +75,7 @@ impl<M: Memory> Messages<M> {
         // address yet. The extra digests are skipped while the node is already at its fetch limit.
         if is_syncing && !self.is_at_fetch_limit() {
             self.send_initial_sync_digests(members);
-        } else if let Some(member) = self.random_member(members, None) {
+        } else if let Some(member) = self.random_member(members) {
             // Members with partial views keep different idle logs, so they never agree on those.
             // Idle logs can only reveal missed messages, for which the slowest rate is enough.
             if self.now < self.timers.compare_idle_at {
@@ -86,24 +85,43 @@ impl<M: Memory> Messages<M> {
                 self.queue_frame(member, UnencodedFrame::Digest);
             }
         }
-        let process = next.and_then(|id| Some((id, members.peer(id)?.generation)));
-        if process != self.successor.process {
-            self.successor = SuccessorTracker { process, digests_left: NEW_SUCCESSOR_DIGESTS };
-        }
         if let Some(digests_left) = self.successor.digests_left.checked_sub(1)
-            && let Some(next) = next
+            && let Some((next, _)) = self.successor.process
         {
             self.successor.digests_left = digests_left;
             self.queue_frame(next, UnencodedFrame::Digest);
         }
     }
 
+    /// Notices a new ring successor. It may have just started, or have returned from a partition,
+    /// so the next anti-entropy round must not wait for long.
+    pub(super) fn track_successor(&mut self, members: &dyn Members) {
+        let next = self.ring_successor(members);
+        let Some(process) = next.and_then(|id| Some((id, members.peer(id)?.generation))) else {
+            self.successor = SuccessorTracker::default();
+            return;
+        };
+        self.losses.on_contact(self.config.retention, self.now);
+        if self.successor.process != Some(process) {
+            self.successor =
+                SuccessorTracker { process: Some(process), digests_left: NEW_SUCCESSOR_DIGESTS };
+            let soon = self.now.saturating_add(MIN_INTERVAL);
+            self.timers.anti_entropy_at = self.timers.anti_entropy_at.map(|at| at.min(soon));
+        }
+    }
+
     /// Returns the time until the next anti-entropy round.
     fn anti_entropy_interval(&self) -> Duration {
+        if self.is_synchronized() && self.successor.digests_left > 1 {
+            return MIN_INTERVAL;
+        }
         if self.is_synchronized() {
             let idle_secs = self.now.duration_since(self.timers.last_growth_at).as_secs();
             return Duration::from_secs(idle_secs / IDLE_TIME_DIVISOR)
                 .clamp(MIN_INTERVAL, MAX_INTERVAL);
+        }
+        if self.has_waited_alone() {
+            return MIN_INTERVAL;
         }
         let time = self.initial_sync.time_since_first_peer(self.now).as_millis();
         Duration::from_millis(time / 8).clamp(MIN_INITIAL_SYNC_INTERVAL, MIN_INTERVAL)
@@ -116,10 +134,15 @@ impl<M: Memory> Messages<M> {
         &mut self,
         members: &mut dyn Members,
         received: &AcceptedPacket<'_>,
-        &Digest { cookie, proof, bucket, ref summary }: &Digest,
+        &Digest { cookie, proof, bucket, ref summary, horizon_secs }: &Digest,
     ) {
         let from = received.sender;
         self.record_cookie_and_rtt(from, ResponseHeader { cookie, ..ResponseHeader::default() });
+        if let Some(secs) = horizon_secs {
+            // This may be the first input after a suspension.
+            self.track_successor(members);
+            self.compare_horizon(from, Duration::from_secs(secs.into()));
+        }
         let is_verified = members.check_cookie(from, proof.0, self.now);
         let group = self.digest_limiters.get_mut(from.sort_key() as u32 as usize % LIMITER_GROUPS);
         if !group.is_some_and(|limiter| limiter.try_acquire(self.now)) {
@@ -160,17 +183,14 @@ impl<M: Memory> Messages<M> {
     }
 
     /// Handles a packet that lists all of the sender's logs in `bucket`. Responds by advertising
-    /// each log for which the sender's copy is missing, shorter or different.
+    /// each log for which the sender's copy is missing or shorter.
     fn handle_log_list(&mut self, received: &AcceptedPacket<'_>, bucket: DigestBucket) {
         let from = received.sender;
         let haves = self.frames_for_layer(received).filter(|frame| frame.kind == frame::HAVE);
         let hashes = haves.take(MAX_LOGS_PER_PACKET).filter_map(|frame| {
             let have = frame.read::<Have>().ok()?;
             let (theirs, log) = (have.extent, self.logs.get(self.resolve_log_id(have.log, from)?)?);
-            // If two copies of a state log have the same length but different hashes, one of them
-            // contains forged bytes.
-            let is_equal = log.next_position() == theirs.next && log.hash() == theirs.hash;
-            (is_equal || log.next_position() < theirs.next).then(|| log.id.hash())
+            (log.next_position() <= theirs.next).then(|| log.id.hash())
         });
         // Store only hashes and fill the vector in place, to save stack space on embedded targets.
         let mut up_to_date = heapless::Vec::<u64, MAX_LOGS_PER_PACKET>::new();
@@ -199,9 +219,8 @@ impl<M: Memory> Messages<M> {
 
     /// Returns the checksum of the logs that can still have records to deliver.
     pub(super) fn active_checksum(&self) -> u32 {
-        let now = Timestamp::new(self.now);
         let logs = self.logs.digest_entries(DigestBucket::ALL);
-        let active = logs.filter(|log| self.logs.is_active(log.id, now));
+        let active = logs.filter(|log| self.logs.is_active(log.id, self.now));
         active.map(log_checksum).fold(0, u32::wrapping_add)
     }
 
@@ -226,8 +245,7 @@ impl<M: Memory> Messages<M> {
     }
 }
 
-/// Returns a checksum of a log's ID, length and contents.
-fn log_checksum(LogDigestEntry { id, next, hash }: LogDigestEntry) -> u32 {
-    let next = next ^ hash;
+/// Returns a checksum of a log's ID and length.
+fn log_checksum(LogDigestEntry { id, next }: LogDigestEntry) -> u32 {
     mix_bits(id.hash().wrapping_add(next.wrapping_mul(0x9e37_79b9_7f4a_7c15))) as u32
 }

@@ -8,18 +8,21 @@ use crate::event::SendError;
 use crate::list::List;
 use crate::log_buffer::Buffer;
 use crate::log_id::{LogId, LogKind};
-use crate::log_record::{MAX_HEADER_LEN, PayloadKind};
+use crate::log_record::{MAX_HEADER_LEN, PayloadKind, RecordHeader};
 use crate::storage_backends::Memory;
-use crate::timestamp::Timestamp;
 
 use super::Messages;
+
+/// The header of a message below 16 KiB has at most this many bytes for ten years. Reserving them
+/// keeps the maximum length of such a message constant.
+const RESERVED_HEADER_LEN: usize = 8;
 
 impl<M: Memory> Messages<M> {
     /// Broadcasts a message to all members.
     ///
-    /// Every member that stays alive delivers the message once, after this node's earlier
-    /// broadcasts. A member that is partitioned for longer than the retention period reports
-    /// [`Event::Missed`](crate::Event::Missed) instead.
+    /// Every member that is running now delivers the message once, after this node's earlier
+    /// broadcasts, or reports [`Event::Missed`](crate::Event::Missed). See
+    /// [the delivery guarantee](crate#delivery-guarantee) for the conditions.
     ///
     /// # Errors
     ///
@@ -82,7 +85,7 @@ impl<M: Memory> Messages<M> {
         let before = log.next_position();
         // A direct message is not evicted until its recipient has it.
         let min_retention = kind.is_broadcast().then_some(self.config.min_retention);
-        if !log.append(message, Timestamp::new(now), min_retention) {
+        if !log.append(message, now, min_retention) {
             return Err(match kind.is_direct() {
                 true => SendError::TooManyOpen,
                 false => SendError::Full,
@@ -102,7 +105,10 @@ impl<M: Memory> Messages<M> {
     /// Returns an error if a message of `len` bytes can never be sent in a log of this kind.
     pub(super) fn check_message_len(&self, kind: LogKind, len: usize) -> Result<(), SendError> {
         let memory = &self.logs.memory;
-        let mut max_len = memory.new_local_buffer().max_len().saturating_sub(MAX_HEADER_LEN);
+        let timestamp = self.logs.local_clock().reading(self.now).now;
+        let header = RecordHeader::new(PayloadKind::Message, timestamp, len);
+        let header_len = header.write(&mut [0; MAX_HEADER_LEN]).len().max(RESERVED_HEADER_LEN);
+        let mut max_len = memory.new_local_buffer().max_len().saturating_sub(header_len);
         if kind.is_direct() {
             // A message that exceeds even the largest fair share would be retried in vain.
             max_len = max_len.min(memory.max_remote_log_bytes().saturating_sub(1));
@@ -111,6 +117,6 @@ impl<M: Memory> Messages<M> {
     }
 
     pub(super) fn local_log_id(&self, kind: LogKind) -> LogId {
-        LogId { owner: self.id, generation: self.generation, kind }
+        LogId { owner: self.id, generation: self.generation, instance: self.instance, kind }
     }
 }

@@ -16,6 +16,10 @@ use crate::storage_backends::Memory;
 
 use super::Messages;
 
+/// How long a response waits for a recipient that is not live. A query can overtake the news that
+/// its sender has restarted, or has returned from a partition.
+const RESPONSE_GRACE_PERIOD: Duration = Duration::from_secs(2);
+
 /// A direct message that its recipient has not confirmed yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct UnconfirmedMessage {
@@ -25,6 +29,8 @@ pub(super) struct UnconfirmedMessage {
     end: u64,
     /// Whether any part of the message has been written to a packet.
     is_transmitted: bool,
+    /// The message does not time out before this time.
+    waits_until: Instant,
 }
 
 impl UnconfirmedMessage {
@@ -39,8 +45,10 @@ impl<M: Memory> Messages<M> {
     /// the returned receipt: [`Event::Delivered`], or [`Event::TimedOut`] once `timeout` has
     /// elapsed.
     ///
-    /// Unless the table [is complete](Members::is_complete), a [response](PayloadKind::Response)
-    /// may go to an unlisted member. It waits until that member [polls](Self::poll_member) for it.
+    /// While this node is isolated, a message to a [withheld](swim_protocol::Member::withheld)
+    /// member waits for the isolation to end. A [response](PayloadKind::Response) may go to any
+    /// member. It waits up to 2 s for that member to become live or, unless the table
+    /// [is complete](Members::is_complete), until the member [polls](Self::poll_member) for it.
     ///
     /// An unresponsive recipient cannot exhaust the memory for messages: it gets at most half of
     /// what the other recipients leave free.
@@ -59,13 +67,14 @@ impl<M: Memory> Messages<M> {
         timeout: Duration,
         now: Instant,
     ) -> Result<Receipt, SendError> {
-        match members.peer(to) {
-            Some(peer) if to == self.id || !peer.is_live => return Err(SendError::NoSuchMember),
+        let is_response = message.0 == PayloadKind::Response;
+        match members.peer(to).filter(|peer| peer.is_live || peer.is_withheld) {
+            _ if to == self.id => return Err(SendError::NoSuchMember),
             Some(peer) if peer.capabilities & CAPABILITY == 0 => {
                 return Err(SendError::NotSupported);
             }
             Some(_) => {}
-            None if message.0 == PayloadKind::Response && !members.is_complete() => {}
+            None if is_response => {}
             None => return Err(SendError::NoSuchMember),
         }
         let log = self.local_log_id(LogKind::Direct(to));
@@ -79,11 +88,13 @@ impl<M: Memory> Messages<M> {
         self.direct_sent_count = self.direct_sent_count.wrapping_add(1);
         let receipt =
             Receipt { to, seq: self.direct_sent_count, deadline: now.saturating_add(timeout) };
+        let grace_period = if is_response { RESPONSE_GRACE_PERIOD } else { Duration::ZERO };
         let _ = self.unconfirmed.push(UnconfirmedMessage {
             receipt,
             start,
             end,
             is_transmitted: false,
+            waits_until: now.saturating_add(grace_period.min(timeout)),
         });
         Ok(receipt)
     }
@@ -188,7 +199,9 @@ impl<M: Memory> Messages<M> {
     /// Reports and discards the direct messages that were not confirmed in time.
     pub(super) fn expire_direct_messages(&mut self, members: &dyn Members) {
         let now = self.now;
-        let is_expired = |send: &&UnconfirmedMessage| send.receipt.is_expired(members, now);
+        let is_expired = |send: &&UnconfirmedMessage| {
+            send.waits_until <= now && send.receipt.is_expired(members, now)
+        };
         while let Some(&expired) = self.unconfirmed.as_slice().iter().find(is_expired) {
             self.queue_event(Event::TimedOut(expired.receipt));
             if !self.cancel(expired.receipt) {

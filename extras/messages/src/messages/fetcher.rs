@@ -3,26 +3,22 @@
 use swim_protocol::NodeId;
 use swim_protocol::layer::Members;
 
-use crate::advertisement_comparison::{LogReadMode, PeerAdvertisement};
+use crate::delivery_window::Recency;
 use crate::fetch_policy::{
     FetchAction, FetchPolicyInput, FetchTarget, FetchTrigger, MAX_IMMEDIATE_RETRIES, next_action,
 };
-use crate::fetch_table::{ByteRange, FetchSource, MAX_ATTEMPTS, PendingPull};
+use crate::fetch_table::{ByteRange, FetchSource, PendingPull};
 use crate::fetch_window;
-use crate::frame::{Cookie, Data, PullRequestId, ResponseHeader};
+use crate::frame::{Data, FrameFlags, Have, PullRequestId, ResponseHeader};
 use crate::log_id::LogId;
 use crate::outbox::UnencodedFrame;
-use crate::replicated_log::Log;
+use crate::replicated_log::{Log, Stage};
 use crate::stats::Counter;
 use crate::storage_backends::Memory;
-use crate::timestamp::Timestamp;
 
+use super::log_admission::can_reach_owner;
 use super::{MAX_RETRY_TIMEOUT, Messages};
 
-/// Number of requests without progress after which a fetch is abandoned, if no packet has ever
-/// arrived from the peer being asked. This limit is lower than the usual one, so that a forged
-/// announcement cannot cause a flood of requests to that peer's address.
-const MAX_ATTEMPTS_UNKNOWN_PEER: u8 = 10;
 /// Maximum factor by which the window grows on paths with a long RTT.
 const MAX_WINDOWS: u32 = 8;
 /// How far past the first missing byte of a log a request may reach, as a multiple of the flow
@@ -57,28 +53,22 @@ impl<M: Memory> Messages<M> {
             return self.end_fetch(id);
         };
         let Some(fetch) = self.fetches.get_mut(id) else { return };
-        if log.stage == LogReadMode::Reading {
-            // Unless a log is being read, none of its bytes are stored, and its end position only
-            // reflects what peers have advertised.
-            fetch.retain_sources(|source| source.next > log.next_position());
+        if log.stage == Stage::Reading && fetch.is_caught_up(log.next_position()) {
+            return self.end_fetch(id);
         }
+        fetch.retain_sources(|source| source.next > log.next_position());
 
-        // A peer whose cookie is known has sent packets, so it exists. A peer that was only named
-        // in an announcement may be the victim of spoofing, so it gets fewer requests.
-        let asked = fetch.request.map_or(id.owner, |request| request.to);
-        let is_known = self.senders.cookie(asked) != Cookie::default();
-
+        let is_owner_live = match id.kind.is_direct() {
+            true => can_reach_owner(members, id),
+            false => id.is_owner_live(members) && id.owner != self.id,
+        };
         let state = FetchPolicyInput {
             is_awaiting_response: fetch.request.is_some(),
             is_busy,
             attempts: fetch.attempts,
-            max_attempts: if is_known { MAX_ATTEMPTS } else { MAX_ATTEMPTS_UNKNOWN_PEER },
             has_source: fetch.next_source().is_some(),
             is_relayed: fetch.is_relayed,
-            // The unlisted sender of a direct message can be reached over its return path.
-            is_owner_live: id.is_owner_live(members)
-                || (id.kind.is_direct() && members.peer(id.owner).is_none()),
-            needs_verification: fetch.verify_until.is_some(),
+            is_owner_live,
             is_direct: id.kind.is_direct(),
         };
         match next_action(trigger, state) {
@@ -94,7 +84,7 @@ impl<M: Memory> Messages<M> {
                     fetch.deadline = self.now.saturating_add(delay);
                 }
             }
-            FetchAction::GiveUp => self.abandon_fetch(members, id),
+            FetchAction::GiveUp => self.abandon_fetch(id),
         }
     }
 
@@ -111,7 +101,7 @@ impl<M: Memory> Messages<M> {
             FetchTarget::Source => fetch.next_source(),
             FetchTarget::Owner => Some(FetchSource { member: id.owner, next: fetch.announced_end }),
             FetchTarget::Random => {
-                let member = self.random_member(members, None);
+                let member = self.random_member(members);
                 member.map(|member| FetchSource { member, next: u64::MAX })
             }
         };
@@ -125,6 +115,9 @@ impl<M: Memory> Messages<M> {
     fn send_pull(&mut self, members: &dyn Members, id: LogId, source: FetchSource) {
         let retry = self.retry_timeout(members, source.member);
         let max_window = self.max_window_for(source.member);
+        // The records grow older while the request is on its way.
+        let max_delay = self.response_limit(members, source.member, id);
+        let max_age = self.logs.window.max_broadcast_age(self.now).saturating_add(max_delay);
         let Some(fetch) = self.fetches.get_mut(id) else { return };
         let Some(log) = self.logs.get(id) else { return };
 
@@ -142,14 +135,12 @@ impl<M: Memory> Messages<M> {
         //    `write_pull` reads the request when the packet is built.
         fetch.start_retry_timer(retry, self.now);
         fetch.is_relayed = source.member != id.owner;
-        let owners_clock = log.advertised_extent(Timestamp::new(self.now)).now;
         fetch.request = Some(PendingPull {
             to: source.member,
             number: PullRequestId::new(self.now, self.request_id_secret),
             until: until.min(source.next),
             is_source_limited: source.next < until,
-            min_owner_end: log.min_owner_end(),
-            since: owners_clock.earlier_by(self.logs.max_delivery_age(self.now)),
+            max_age,
         });
 
         // 3. Queue the request for sending.
@@ -182,13 +173,7 @@ impl<M: Memory> Messages<M> {
         from: NodeId,
         data: &Data<'_>,
     ) {
-        // 1. Compare the data with the local copy. Each request overlaps the last bytes of the
-        //    local copy, so that forged bytes are detected.
-        if !self.check_overlap_matches(members, id, from, data) {
-            return;
-        }
-
-        // 2. Skip the bytes that are already stored.
+        // 1. Skip the bytes that are already stored.
         let next = self.logs.end_position(id);
         let known_len = usize::try_from(next.saturating_sub(data.position)).unwrap_or(usize::MAX);
         self.stats.duplicate_bytes.inc_by(known_len.min(data.bytes.len()));
@@ -215,10 +200,13 @@ impl<M: Memory> Messages<M> {
             return self.start_fetch(members, id, source);
         }
 
-        // 3. Store the new bytes.
+        // 2. Store the new bytes, unless the frame would make them look newer than they are.
         let announced_end = fetch.map_or(range.end, |fetch| fetch.announced_end.max(range.end));
+        if !self.update_clock(members, (from, id), data.clock, data.reply.request_id) {
+            return self.start_fetch(members, id, source);
+        }
         self.evict_larger_state(id, new_bytes.len());
-        if !self.logs.store_received(id, range.start, new_bytes, Timestamp::new(self.now)) {
+        if !self.logs.store_received(id, range.start, new_bytes, self.now) {
             if id.is_state::<M>() {
                 // A state log is only useful in full, and this log does not fit.
                 let first = self.logs.get(id).map_or(0, Log::first_position);
@@ -233,18 +221,21 @@ impl<M: Memory> Messages<M> {
         if let Some(fetch) = self.fetches.get_mut(id) {
             let matching = fetch.matching_request(from, data.reply.request_id);
             fetch.on_range_received(matching, range, self.now);
+            // On a path that drops large packets, the short end of each response still arrives.
+            if !is_out_of_order || new_bytes.len() >= fetch_window::SMALL_CHUNK_LEN as usize {
+                fetch.attempts = 0;
+            }
         }
 
-        // 4. If the new bytes are contiguous, the log has grown, and its records can be validated
-        //    and delivered.
+        // 3. If the new bytes are contiguous, the log has grown, and its records can be delivered.
         if !is_out_of_order && !self.extend_contiguous_log(id, source) {
-            return self.reject_conflicting_data(members, id, from, data);
+            return self.start_fetch(members, id, source);
         }
         self.request_next_range(members, id, source);
     }
 
     /// Extends a log with contiguous bytes that were received from `source`. Returns `false` if the
-    /// bytes reveal that the local copy is corrupt.
+    /// bytes had to be dropped.
     fn extend_contiguous_log(&mut self, id: LogId, source: FetchSource) -> bool {
         let before = self.logs.end_position(id);
         let mut next = source.next;
@@ -256,8 +247,13 @@ impl<M: Memory> Messages<M> {
             is_fetched = fetch.is_caught_up(next);
             lacks_more = !is_fetched;
         }
-        self.logs.mark_received_up_to(id, next, self.now);
-        if self.is_log_corrupt(id) {
+        self.logs.mark_received_up_to(id, next);
+        if id.kind.is_direct() && self.may_have_delivered(id) {
+            // A response may show that the message is new after all. Otherwise it stays
+            // unconfirmed, and times out at its sender.
+            self.stats.ignored.inc();
+            self.logs.update_remote_log(id, Log::drop_undelivered);
+            self.fetches.clear_out_of_order(id);
             return false;
         }
 
@@ -278,12 +274,18 @@ impl<M: Memory> Messages<M> {
         true
     }
 
+    /// Returns `true` if an earlier copy of a log may have delivered its first unread record.
+    fn may_have_delivered(&self, id: LogId) -> bool {
+        let Some(log) = self.logs.get(id) else { return false };
+        let age = log.first_unread_record().map(|record| log.clock.age(record.timestamp, self.now));
+        age.is_some_and(|age| self.recency(id, age) != Recency::New)
+    }
+
     /// Requests the next range once the response to the previous request is complete.
     fn request_next_range(&mut self, members: &dyn Members, id: LogId, source: FetchSource) {
         let next = self.logs.end_position(id);
         let retry = self.retry_timeout(members, id.owner);
         let Some(fetch) = self.fetches.get_mut(id) else { return };
-        fetch.attempts = 0;
         if fetch.request.is_none() {
             fetch.add_source(source);
         }
@@ -348,50 +350,59 @@ impl<M: Memory> Messages<M> {
         }
     }
 
-    /// Handles an advertisement showing that the peer cannot supply the missing bytes of a log.
-    pub(super) fn handle_data_unavailable(
+    /// Handles the advertisement of a peer that has discarded the missing bytes, but has later ones.
+    pub(super) fn handle_truncated_source(
         &mut self,
         members: &dyn Members,
-        id: LogId,
-        from: NodeId,
-        remote: PeerAdvertisement,
+        (from, id): (NodeId, LogId),
+        have: &Have,
     ) {
-        let next = self.logs.end_position(id);
-        // The peer has only later bytes, because it has already discarded the missing ones.
-        let has_dropped = remote.first > next;
-        let is_new = has_dropped && self.fetches.get(id).is_none();
-        if is_new {
-            let _ = self.fetches.try_start_fetch(id, self.now);
-        }
+        let is_new = self.fetches.get(id).is_none() && self.fetches.try_start_fetch(id, self.now);
         let Some(fetch) = self.fetches.get_mut(id) else { return };
         fetch.retain_sources(|source| source.member != from);
-        if has_dropped {
-            fetch.on_source_truncated(remote.first, remote.next);
-        }
-
-        if remote.is_owner && remote.is_response && remote.next <= next {
-            // Even the owner has no more data, so the announcements of further bytes were wrong.
-            self.end_fetch(id);
-            self.report_state_up_to_date(id);
-            return;
-        }
-        if remote.is_response || is_new {
-            fetch.request = None;
+        fetch.on_source_truncated(&have.extent);
+        if self.end_request(id, from, have.reply.request_id) || is_new {
             self.continue_fetch(members, id, FetchTrigger::Unavailable);
         }
     }
 
-    /// Abandons a fetch because no peer has supplied the missing bytes.
-    fn abandon_fetch(&mut self, members: &dyn Members, id: LogId) {
+    /// Handles the advertisement of a peer that has no more of a log than this node.
+    pub(super) fn handle_exhausted_source(
+        &mut self,
+        members: &dyn Members,
+        (from, id): (NodeId, LogId),
+        have: &Have,
+    ) {
+        let Some(fetch) = self.fetches.get_mut(id) else { return };
+        fetch.retain_sources(|source| source.member != from);
+        let is_caught_up = fetch.is_caught_up(self.logs.end_position(id));
+        let is_response = self.end_request(id, from, have.reply.request_id);
+        // The sender of a direct message can cancel it after announcing it.
+        let is_canceled =
+            is_response && id.kind.is_direct() && have.flags.contains(FrameFlags::OWNER);
+        if is_caught_up || is_canceled {
+            self.end_fetch(id);
+        } else if is_response {
+            self.continue_fetch(members, id, FetchTrigger::Unavailable);
+        }
+    }
+
+    /// Stops waiting for the outstanding request if a frame responds to it, and returns whether it
+    /// does.
+    pub(super) fn end_request(&mut self, id: LogId, from: NodeId, number: PullRequestId) -> bool {
+        let fetch = self.fetches.get_mut(id);
+        let fetch = fetch.filter(|fetch| fetch.matching_request(from, number).is_some());
+        fetch.and_then(|fetch| fetch.request.take()).is_some()
+    }
+
+    /// Abandons a fetch because no peer has supplied the missing bytes. If a peer has later ones,
+    /// the log continues there.
+    fn abandon_fetch(&mut self, id: LogId) {
         let dropped_until = self.fetches.get(id).and_then(|fetch| fetch.dropped_until);
         self.end_fetch(id);
         self.stats.fetches_abandoned.inc();
-        // While the owner is live, only its own response can declare bytes lost. Otherwise any
-        // member could make this node skip messages.
-        if !id.is_owner_live(members)
-            && let Some(first) = dropped_until
-        {
-            self.skip_lost_bytes(id, first);
+        if let Some((first, preceding_write)) = dropped_until {
+            self.skip_to(id, first, preceding_write);
         }
     }
 }

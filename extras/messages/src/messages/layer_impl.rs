@@ -30,6 +30,9 @@ impl<A: Address, S: Storage, M: Memory> Layer<A, S> for Messages<M> {
     fn handle_timeout(&mut self, node: &mut Node<A, S>, now: Instant) {
         if Self::poll_timeout(self).is_some_and(|due| due <= now) {
             Self::handle_timeout(self, node, now);
+        } else {
+            self.now = now;
+            self.track_successor(node);
         }
     }
 

@@ -7,9 +7,9 @@ mod direct_message;
 mod fetcher;
 mod frame_handlers;
 mod layer_impl;
-mod log_conflicts;
+mod log_admission;
+mod loss_reports;
 mod node_state_logs;
-mod peer_selection;
 mod pull_responder;
 mod transmit;
 
@@ -19,28 +19,25 @@ use swim_protocol::layer::Members;
 use swim_protocol::{Instant, NodeId};
 
 use crate::config::{ClampedConfig, MessagesConfig};
+use crate::delivery_window::Recency;
 use crate::event::Event;
 use crate::fetch_table::FetchTable;
 use crate::layer_kind::LayerKind;
 use crate::list::List;
 use crate::log_id::{LogId, WireLogId, mix_bits};
 use crate::log_record::{PayloadKind, RecordInfo};
-use crate::log_store::{CLOCK_MARGIN, LogStore};
+use crate::log_store::LogStore;
 use crate::outbox::{Outbox, QueuedFrame, UnencodedFrame};
 use crate::peer_sessions::PeerSessions;
 use crate::pending_announcement::PendingAnnouncement;
-use crate::rate_limit::RateLimiter;
 use crate::stats::Counter;
 use crate::stats::Stats;
 use crate::storage_backends::{Memory, PendingList};
-use crate::timestamp::Timestamp;
 
-use announcer::UNVERIFIED_RATE_LIMIT;
 use anti_entropy::{DIGEST_LIMITERS, DigestRateLimiters, SuccessorTracker};
 use direct_message::UnconfirmedMessage;
-use log_conflicts::VERIFICATIONS_PER_SECOND;
+use loss_reports::LossReports;
 use node_state_logs::InitialSyncProgress;
-use pull_responder::SEARCHES_PER_SECOND;
 
 /// Upper bound of a retry timeout that is derived from measured response times.
 const MAX_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -53,7 +50,8 @@ pub struct Messages<M: Memory> {
     config: ClampedConfig,
     id: NodeId,
     generation: u16,
-    started_at: Instant,
+    /// See [`LogId::instance`].
+    instance: u32,
     /// The time of the most recent input.
     now: Instant,
     logs: LogStore<M>,
@@ -75,24 +73,15 @@ pub struct Messages<M: Memory> {
     outbox: Outbox<M>,
     /// Notifications that the application has not polled yet, oldest first.
     pending_events: PendingList<M, Event<'static>>,
+    losses: LossReports,
     timers: Timers,
     successor: SuccessorTracker,
-    /// Toggles on each random peer selection, so that every other selection prefers a member with a
-    /// verified address.
-    pick_verified: bool,
     senders: PeerSessions<M>,
     random: SplitMix64,
-    /// A random offset that hides the local clock in request IDs.
-    request_id_secret: u16,
+    /// A random offset for the times in request IDs.
+    request_id_secret: u32,
     digest_limiters: DigestRateLimiters,
     initial_sync: InitialSyncProgress<M>,
-    /// Limits the requests that verify a local copy with the log's owner.
-    verification_limiter: RateLimiter,
-    /// Limits retransmitted announcements to unverified members. The limit does not apply when this
-    /// node announces its own logs to the members after an unresponsive ring successor.
-    unverified_limiter: RateLimiter,
-    /// Limits how often a log is scanned to find where a peer should start reading it.
-    search_limiter: RateLimiter,
     stats: Stats,
 }
 
@@ -117,7 +106,8 @@ impl<M: Memory> Messages<M> {
     ///
     /// `id` and `generation` must be those of the node: see
     /// [`Node::local`](swim_protocol::Node::local). `secret` must be 64 random bits, generated anew
-    /// each time the process starts.
+    /// each time the process starts, such as
+    /// [`Node::layer_secret`](swim_protocol::Node::layer_secret). It identifies this process's logs.
     // Inlining avoids a move, which would put a copy of the whole struct on a microcontroller's
     // stack.
     #[cfg_attr(target_pointer_width = "32", inline(always))]
@@ -131,8 +121,12 @@ impl<M: Memory> Messages<M> {
         let layer = if M::STATE { config.layer } else { LayerKind::Messages };
         let config = ClampedConfig::from(MessagesConfig { layer, ..config });
         let anti_entropy_at = (config.layer == LayerKind::State).then_some(now);
+        let [instance, request_id_secret] = [1, 2].map(|purpose: u64| {
+            (mix_bits(mix_bits(secret ^ purpose) ^ now.as_micros()) >> u32::BITS) as u32
+        });
         Self {
-            started_at: now,
+            // Leave the upper half of the range for superseding the state of earlier processes.
+            instance: instance / 2,
             now,
             logs: LogStore::new(memory, now, config.retention),
             fetches: FetchTable::default(),
@@ -144,21 +138,15 @@ impl<M: Memory> Messages<M> {
             broadcast_unconfirmed_since: None,
             outbox: Outbox::default(),
             pending_events: Default::default(),
+            losses: LossReports::new(now),
             timers: Timers { anti_entropy_at, last_growth_at: now, ..Timers::default() },
             successor: SuccessorTracker::default(),
-            pick_verified: false,
             senders: PeerSessions::new(memory),
             random: SplitMix64(secret),
-            request_id_secret: mix_bits(!secret) as u16,
+            request_id_secret,
             digest_limiters: DIGEST_LIMITERS,
             // The message layer has no initial sync, so it starts out synchronized.
             initial_sync: InitialSyncProgress::new(config.layer == LayerKind::Messages, now),
-            verification_limiter: RateLimiter::new(
-                VERIFICATIONS_PER_SECOND,
-                VERIFICATIONS_PER_SECOND,
-            ),
-            unverified_limiter: RateLimiter::new(UNVERIFIED_RATE_LIMIT.0, UNVERIFIED_RATE_LIMIT.1),
-            search_limiter: RateLimiter::new(SEARCHES_PER_SECOND, SEARCHES_PER_SECOND),
             stats: Stats::default(),
             config,
             id,
@@ -170,16 +158,17 @@ impl<M: Memory> Messages<M> {
     /// it returns `None`.
     #[must_use]
     pub fn poll_event(&mut self) -> Option<Event<'_>> {
-        if let Some(event) = self.pending_events.remove(0) {
-            return Some(event);
-        }
         let (id, record) = loop {
+            if let Some(event) = self.pending_events.remove(0).or_else(|| self.losses.take_event())
+            {
+                return Some(event);
+            }
             let (id, record) = self.logs.read_next_record()?;
             if id.is_state::<M>() || self.admit_record(id, &record) {
                 break (id, record);
             }
         };
-        let (from, generation, is_direct) = (id.owner, id.generation, id.kind.is_direct());
+        let LogId { owner: from, generation, instance, kind } = id;
         let log = self.logs.get(id)?;
         let Some(bytes) = log.payload(&record) else {
             self.fetches.clear_out_of_order(id);
@@ -187,34 +176,24 @@ impl<M: Memory> Messages<M> {
         };
         if !id.is_state::<M>() {
             self.stats.delivered.inc();
+            let is_direct = kind.is_direct();
             return Some(Event::Message { from, kind: record.kind, is_direct, bytes });
         }
         let is_latest = record.end == log.next_position() && self.fetches.get(id).is_none();
-        // Compaction and filler records contain no entries. They are reported anyway, because the
-        // application would treat a gap between two records as a reset of the member's state.
-        let bytes = if matches!(record.kind, PayloadKind::Start | PayloadKind::Filler) {
-            &[]
-        } else {
-            bytes
-        };
+        // A compaction record contains no entries. It is reported anyway, because the application
+        // would treat a gap between two records as a reset of the member's state.
+        let bytes = if record.kind == PayloadKind::Start { &[] } else { bytes };
         let (first, start, end) = (log.first_position(), record.start, record.end);
-        Some(Event::Record { from, generation, first, start, end, is_latest, bytes })
+        Some(Event::Record { from, generation, instance, first, start, end, is_latest, bytes })
     }
 
-    /// Decides whether the next record of a message log is delivered to the application.
+    /// Decides whether the next record of a message log is delivered to the application. A direct
+    /// message has already been checked when it was stored.
     fn admit_record(&mut self, id: LogId, record: &RecordInfo) -> bool {
-        if record.kind == PayloadKind::Filler {
+        if id.kind.is_broadcast() && self.judge_record(id, record.timestamp) != Recency::New {
             return false;
         }
-        if !id.kind.is_broadcast() {
-            return true;
-        }
-        // A peer that lacks the first messages can report a wrong start position, so filter out
-        // messages that predate this process.
-        let run_time = self.now.duration_since(self.started_at).saturating_add(CLOCK_MARGIN);
-        let now = Timestamp::new(self.now);
-        self.logs.update_remote_log(id, |log| log.admit_broadcast(record, run_time, now))
-            == Some(true)
+        self.logs.update_remote_log(id, |log| log.is_delivering = true).is_some()
     }
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next, or `None` if no timer is
@@ -234,6 +213,7 @@ impl<M: Memory> Messages<M> {
     /// Handles all expired timers: announcements, retransmissions, anti-entropy and message expiry.
     pub fn handle_timeout(&mut self, members: &dyn Members, now: Instant) {
         self.now = now;
+        self.track_successor(members);
         if self.timers.expire_at.is_some_and(|at| at <= now) {
             self.run_expiry_sweep(members);
         }
@@ -253,10 +233,10 @@ impl<M: Memory> Messages<M> {
         &self.stats
     }
 
-    /// Returns the end position of the local state log.
-    #[cfg(test)]
-    pub(crate) fn local_state_end(&self) -> u64 {
-        self.logs.end_position(self.local_log_id(crate::log_id::LogKind::State))
+    /// Returns the number that identifies this process's logs among those of processes with the
+    /// same ID and generation. For [`LayerKind::State`], it can change: see [`Event::Record`].
+    pub fn instance(&self) -> u32 {
+        self.instance
     }
 
     #[cfg(test)]
@@ -271,14 +251,15 @@ impl<M: Memory> Messages<M> {
     }
 
     fn run_expiry_sweep(&mut self, members: &dyn Members) {
-        let lateness =
-            self.timers.expire_at.map_or(Duration::ZERO, |at| self.now.duration_since(at));
-        if lateness > self.config.retention {
-            self.logs.expire_all_remote();
+        self.logs.expire_local_logs(self.now);
+        let mut index = 0;
+        while let Some(id) = self.logs.remote_id_at(index) {
+            self.give_up_expired_broadcasts(id);
+            let is_owner_listed = id.is_owner_generation_current(members);
+            if self.logs.expire_remote_log(id, is_owner_listed, self.now) {
+                index = index.saturating_add(1);
+            }
         }
-        self.logs.expire_messages_and_logs(Timestamp::new(self.now), |log| {
-            log.is_owner_generation_current(members)
-        });
         self.senders.clear_idle_replay_windows(self.now);
         let expire_at = self.now.saturating_add(EXPIRY_INTERVAL);
         self.timers.expire_at = (!self.logs.is_empty()).then_some(expire_at);
@@ -296,6 +277,11 @@ impl<M: Memory> Messages<M> {
     /// belongs to the other layer.
     fn resolve_log_id(&self, log: WireLogId, from: NodeId) -> Option<LogId> {
         log.resolve(from, self.id).filter(|id| id.kind.is_state() == self.is_state_layer())
+    }
+
+    /// Returns `true` if this process writes the log. Its predecessors' logs are remote logs.
+    fn is_local(&self, id: LogId) -> bool {
+        id == self.local_log_id(id.kind)
     }
 
     /// Returns `true` if this instance replicates per-node state rather than messages.

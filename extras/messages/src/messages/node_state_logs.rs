@@ -5,7 +5,7 @@ use swim_protocol::CompactDuration as Duration;
 use swim_protocol::layer::Members;
 use swim_protocol::{Instant, NodeId};
 
-use crate::event::{Event, SendError};
+use crate::event::SendError;
 use crate::frame::{Complete, DigestBucket, FrameFlags, ResponseHeader};
 use crate::layer_kind::LayerKind;
 use crate::list::List;
@@ -48,6 +48,9 @@ const MAX_POLLED_PEERS_EMBEDDED: usize = 4;
 /// state sync is complete. During this time, the first member may not have discovered all members
 /// that started with it.
 const FIRST_MEMBER_DELAY: Duration = Duration::from_secs(1);
+/// How long a node without peers runs its timer as often as during a sync. Drivers check whether to
+/// bootstrap whenever they wake up, and a new cluster bootstraps within this time.
+const BUSY_WAIT_TIME: Duration = Duration::from_secs(5);
 /// How long the set of peers must be unchanged before a node may bootstrap, because members that
 /// start together discover each other one by one.
 const MIN_STABLE_PEERS_TIME: Duration = Duration::from_millis(100);
@@ -200,7 +203,7 @@ impl<M: Memory> Messages<M> {
     /// Publishes a record of this node's state, and returns the log position just past the record.
     /// This method is for instances that run [`LayerKind::State`].
     ///
-    /// Every other member receives the record as an [`Event::Record`], including members that join
+    /// Every other member receives the record as an [`Event::Record`](crate::Event::Record), including members that join
     /// later.
     ///
     /// # Errors
@@ -248,8 +251,69 @@ impl<M: Memory> Messages<M> {
     /// Discards the stored state of another member. The state is downloaded again if the member
     /// rejoins.
     pub fn forget_state(&mut self, owner: NodeId) {
-        while let Some(id) = self.logs.remove_state_log(owner) {
+        if let Some(id) = self.logs.state_log_of(owner) {
+            self.logs.remove(id, self.now);
             let _ = self.fetches.remove(id);
+        }
+    }
+
+    /// Decides whether a state log that this node does not have replaces the stored state of its
+    /// owner. The member table says which generation is current. Of two processes with that
+    /// generation, the higher instance wins.
+    pub(super) fn admit_state_log(&mut self, members: &dyn Members, id: LogId) -> bool {
+        if id.owner == self.id {
+            self.supersede_state_log(id);
+            return false;
+        }
+        let stored = self.logs.state_log_of(id.owner);
+        let is_superseded =
+            stored.is_some_and(|it| it.generation == id.generation && it.instance > id.instance);
+        if is_superseded || !id.is_owner_generation_current(members) {
+            return false;
+        }
+        self.forget_state(id.owner);
+        true
+    }
+
+    /// Makes the members replace the state log of a predecessor that had this process's generation.
+    /// They cannot tell which process is running, so this one must outbid the other.
+    fn supersede_state_log(&mut self, former: LogId) {
+        if former.generation != self.generation {
+            return;
+        }
+        let previous = self.local_log_id(LogKind::State);
+        if former.instance > self.instance {
+            // With a constant step, two successors of one process would get the same instance.
+            let step = (self.random.next() as u32 >> u16::BITS).saturating_add(1);
+            self.instance = former.instance.saturating_add(step);
+        }
+        let id = self.local_log_id(LogKind::State);
+        let Some(log) = self.logs.get_local_mut(previous) else {
+            // Having no entries must be published too.
+            let _ = self.publish(&[], self.now);
+            return;
+        };
+        log.id = id;
+        if id != previous {
+            self.on_log_grown(id, 0, None);
+        }
+    }
+
+    /// Returns `true` if this node has been waiting for its first peer for so long that it need not
+    /// look often. [`resume_initial_sync`](Self::resume_initial_sync) notices that peer.
+    pub(super) fn has_waited_alone(&self) -> bool {
+        self.initial_sync.peers == ClusterSyncStatus::None
+            && self.now.duration_since(self.logs.window.started_at()) > BUSY_WAIT_TIME
+    }
+
+    /// Continues the initial sync at once if a node that has waited alone has found a peer.
+    pub(super) fn resume_initial_sync(&mut self, members: &dyn Members) {
+        if !self.is_synchronized()
+            && self.has_waited_alone()
+            && members.next_after(self.id, LayerKind::State.capability()).is_some()
+        {
+            self.initial_sync.started_at = self.now;
+            self.timers.anti_entropy_at = Some(self.now);
         }
     }
 
@@ -321,7 +385,7 @@ impl<M: Memory> Messages<M> {
         // The first member of a cluster may not have discovered the members that started at the
         // same time yet.
         let is_new = self.initial_sync.is_first_member
-            && self.now.duration_since(self.started_at) < FIRST_MEMBER_DELAY;
+            && self.now.duration_since(self.logs.window.started_at()) < FIRST_MEMBER_DELAY;
         let can_tell = self.initial_sync.is_done && !is_new && !self.initial_sync.lacks_capacity;
         match bucket {
             DigestBucket::NONE if can_tell => {
@@ -384,7 +448,7 @@ impl<M: Memory> Messages<M> {
     /// state.
     pub(super) fn send_initial_sync_digests(&mut self, members: &dyn Members) {
         for round in 0..INITIAL_SYNC_FANOUT / 2 {
-            let Some(random) = self.random_member(members, None) else { return };
+            let Some(random) = self.random_member(members) else { return };
             self.queue_frame(random, UnencodedFrame::Digest);
             if round == 0 && self.initial_sync.time_since_first_peer(self.now) > SLOW_SYNC_THRESHOLD
             {
@@ -399,7 +463,7 @@ impl<M: Memory> Messages<M> {
     /// Returns `true` if this node has the capacity for a log with the advertised length.
     pub(super) fn can_fit_log(&self, id: LogId, len: u64) -> bool {
         // A state that is already stored is dropped only when received data exceeds the size limit,
-        // never because a peer advertises an excessive length.
+        // because the advertised length may shrink with the next compaction.
         let is_known = !id.is_state::<M>() || self.logs.buffered_len(id) > 0;
         let max_len = self.logs.memory.new_buffer().max_len();
         if is_known {
@@ -428,26 +492,7 @@ impl<M: Memory> Messages<M> {
         self.initial_sync.lacks_capacity |=
             self.logs.memory.max_remote_log_bytes() < SMALL_STORE_LEN;
         if self.logs.update_remote_log(id, Log::discard_as_oversized) == Some(true) {
-            self.queue_event(Event::Missed { from: id.owner, bytes: Some(len) });
-        }
-    }
-
-    /// Tells the application that its copy of a member's state is up to date after all, because the
-    /// newer data that was announced does not exist.
-    pub(super) fn report_state_up_to_date(&mut self, id: LogId) {
-        let log = self.logs.get(id).filter(|log| id.is_state::<M>() && !log.ends_mid_record());
-        if let Some((first, end)) = log.map(|log| (log.first_position(), log.next_position())) {
-            let (from, generation) = (id.owner, id.generation);
-            let (start, is_latest, bytes) = (end, true, &[]);
-            self.queue_event(Event::Record {
-                from,
-                generation,
-                first,
-                start,
-                end,
-                is_latest,
-                bytes,
-            });
+            self.report_loss(id.owner, Some(len));
         }
     }
 }

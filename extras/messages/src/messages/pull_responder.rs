@@ -1,5 +1,6 @@
 //! Responds to pull requests for the bytes of a log.
 
+use swim_protocol::CompactDuration as Duration;
 use swim_protocol::NodeId;
 use swim_protocol::layer::Members;
 
@@ -7,21 +8,13 @@ use crate::fetch_window;
 use crate::frame::{FrameFlags, MissingRanges, Pull, PullRequestId, WantedBytes};
 use crate::log_id::{LogId, LogKind};
 use crate::outbox::UnencodedFrame;
-use crate::replicated_log::OVERLAP_LEN;
 use crate::storage_backends::Memory;
-use crate::timestamp::Timestamp;
 
 use super::Messages;
 
 /// Maximum number of bytes sent in response to one `Pull`. Readers normally request less: see
 /// [`MessagesConfig::window`](crate::MessagesConfig::window).
 const MAX_PULL_RESPONSE_LEN: u64 = 256 << 10;
-
-/// Rate limit for scanning a log to find where a peer should start reading it. A search costs one
-/// token, plus one for every [`RECORDS_PER_SEARCH`] records that it scans. This also pays for
-/// the `Have` in the response, which scans the same records once more.
-pub(super) const SEARCHES_PER_SECOND: u16 = 8_192;
-const RECORDS_PER_SEARCH: usize = 256;
 
 impl<M: Memory> Messages<M> {
     /// Handles a request for bytes of a log. A request without a valid cookie gets only a Retry,
@@ -42,8 +35,9 @@ impl<M: Memory> Messages<M> {
             self.broadcast_active_at = Some(self.now);
         }
         match pull.wanted {
-            WantedBytes::Initial { since } => {
-                self.handle_initial_pull(request, pull.request_id, since)
+            WantedBytes::Initial { max_age_millis } => {
+                let max_age = Duration::from_millis(max_age_millis);
+                self.handle_initial_pull(request, pull.request_id, max_age)
             }
             WantedBytes::Gaps { from, ref gaps } => {
                 self.send_requested_ranges(request, pull.request_id, from, gaps)
@@ -58,7 +52,7 @@ impl<M: Memory> Messages<M> {
         mut position: u64,
         gaps: &MissingRanges,
     ) {
-        let held = self.logs.get(log);
+        let held = self.logs.get_readable(log);
         let Some((first, next)) = held.map(|log| (log.first_position(), log.next_position()))
         else {
             return;
@@ -69,11 +63,6 @@ impl<M: Memory> Messages<M> {
             position = start.saturating_add(missing.into());
             let until = position.min(next).min(start.saturating_add(budget));
             is_incomplete |= start < first || next < position;
-            // A request starts with a few bytes that the reader already has and only uses for
-            // comparison. If only those bytes are unavailable, the rest of the range is still worth
-            // sending.
-            let can_clamp = log.owner == self.id || first <= start.saturating_add(OVERLAP_LEN);
-            let start = if can_clamp { start.max(first) } else { start };
             if first <= start && start < until {
                 budget = budget.saturating_sub(until.saturating_sub(start));
                 self.queue_frame(
@@ -89,41 +78,19 @@ impl<M: Memory> Messages<M> {
         }
     }
 
-    /// Responds to an initial pull, in which a new reader asks for the records written since a
-    /// given time.
+    /// Responds to an initial pull, in which a new reader asks where to start.
     fn handle_initial_pull(
         &mut self,
         (from, id): (NodeId, LogId),
         request_id: PullRequestId,
-        since: Timestamp,
+        max_age: Duration,
     ) {
-        if !self.search_limiter.try_acquire(self.now) {
-            return;
-        }
-        let Some(log) = self.logs.get(id) else { return };
-        let (now, next) = (Timestamp::new(self.now), log.next_position());
-        let mut scanned = 0;
-        let (first, is_exact) = match id.kind.is_broadcast() {
-            true => log.first_position_within_age(
-                since.age(log.advertised_extent(now).now),
-                now,
-                &mut scanned,
-            ),
-            false => (log.first_position(), true),
+        let Some(log) = self.logs.get_readable(id) else { return };
+        let first = match id.kind.is_broadcast() {
+            true => log.first_position_within_age(max_age, self.now),
+            false => log.first_position(),
         };
-        // The cost of a search is only known afterwards, so charge the extra tokens for a long
-        // search now.
-        for _ in 0..scanned / RECORDS_PER_SEARCH {
-            if !self.search_limiter.try_acquire(self.now) {
-                break;
-            }
-        }
-        if !is_exact && id.owner != self.id {
-            // The owner or another peer may have earlier records that this node has discarded or
-            // never received.
-            return self.queue_frame(from, UnencodedFrame::new_have(id, request_id));
-        }
-        let flags = FrameFlags::BEGIN.with(FrameFlags::LOST, !is_exact);
+        let (next, flags) = (log.next_position(), FrameFlags::default());
         self.queue_frame(from, UnencodedFrame::Have { log: id, first, flags, request_id });
         // Send the first bytes without waiting for another request, which saves a round trip.
         let window = self.config.window.min(fetch_window::INITIAL_WINDOW);

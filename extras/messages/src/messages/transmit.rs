@@ -1,46 +1,41 @@
 //! Encodes queued frames into outgoing packets.
 
+use postcard::ser_flavors::Size;
 use serde::Serialize;
 use swim_protocol::layer::PacketWriter;
 use swim_protocol::{Instant, NodeId};
 
-use crate::advertisement_comparison::LogReadMode;
 use crate::fetch_table::{ByteRange, LogFetch, PendingPull};
 use crate::frame::{
     self, BucketSummary, Complete, Confirm, Cookie, Data, Digest, DigestBucket, FrameFlags, Have,
-    LogExtent, MAX_GAPS, MissingRanges, Pull, PullRequestId, ResponseHeader, SUB_BUCKET_BITS,
-    SUB_BUCKETS, WantedBytes,
+    MAX_GAPS, MissingRanges, Pull, PullRequestId, ResponseHeader, SUB_BUCKET_BITS, SUB_BUCKETS,
+    WantedBytes,
 };
 use crate::list::List;
-use crate::log_buffer::Buffer;
 use crate::log_id::LogId;
 use crate::outbox::UnencodedFrame;
-use crate::replicated_log::{Log, OVERLAP_LEN};
+use crate::replicated_log::Stage;
 use crate::stats::Counter;
 use crate::storage_backends::Memory;
-use crate::timestamp::Timestamp;
 
 use super::Messages;
 
-/// Maximum encoded size of a `Have` frame, in bytes: log ID 13, flags 3, response header 6,
-/// positions 16, timestamps 4, hash 10, plus the frame header.
-const MAX_HAVE_LEN: usize = 54;
+/// The encoded size of a `Have` frame in a log below 32 GiB whose owner has run for less than ten
+/// years, in bytes: frame header 2, log ID 17, flags 1, response header 5, positions 10, clock 7,
+/// timestamps 10.
+const MAX_HAVE_LEN: usize = 52;
 /// Maximum encoded size of a `Digest` frame, in bytes: frame header 2, cookies 8, bucket 4, variant
-/// and count 2, and 5 for each checksum.
-const MAX_DIGEST_LEN: usize = 16 + 5 * SUB_BUCKETS;
-/// Maximum encoded size of a `Data` frame without its payload, in bytes: log ID 13, flags 1,
-/// position 8, timestamp 2, response header 6, lengths 5.
-const DATA_OVERHEAD: usize = 35;
+/// and count 2, horizon 6, and 5 for each checksum.
+const MAX_DIGEST_LEN: usize = 22 + 5 * SUB_BUCKETS;
+/// The bytes that a `Data` frame needs in addition to its body without a payload: the frame header,
+/// and two more bytes for the length of the payload.
+const DATA_FRAMING_LEN: usize = 6;
 /// Maximum size of a packet that carries no log data. Anti-entropy must keep working on a path that
 /// drops large packets, so these packets stay below 576 bytes including encryption and the IP and
 /// UDP headers.
 const MAX_CONTROL_PACKET_LEN: usize = 500;
 /// Log data is only split to fill the rest of a packet if at least this many bytes fit.
 const MIN_CHUNK_LEN: usize = 64;
-
-/// Number of bytes requested from a log's owner to verify the local copy. This many bytes fit in a
-/// small packet together with a `Have`.
-const VERIFICATION_LEN: u64 = 300;
 
 impl<M: Memory> Messages<M> {
     /// Writes the next outgoing packet, or returns `None` if there is nothing to send. After the
@@ -105,13 +100,6 @@ impl<M: Memory> Messages<M> {
             UnencodedFrame::Have { log, first, flags, request_id } => {
                 self.write_have(log, first, (flags, request_id), writer)
             }
-            // Do not confirm a direct message while the local copy may be corrupt. The sender will
-            // ask again.
-            UnencodedFrame::Confirm(log)
-                if log.kind.is_direct() && self.needs_verification(log) =>
-            {
-                true
-            }
             UnencodedFrame::Confirm(log) => {
                 // For a broadcast or state log, confirm all bytes that are known to exist, because
                 // this node will fetch them without further announcements. A direct message is
@@ -119,8 +107,7 @@ impl<M: Memory> Messages<M> {
                 let known = self.fetches.get(log).filter(|_| !log.kind.is_direct());
                 let end =
                     known.map_or(0, |fetch| fetch.announced_end).max(self.logs.end_position(log));
-                let confirm = Confirm { log: log.into(), end, proof: self.senders.cookie(to) };
-                self.encode_frame(writer, frame::CONFIRM, &confirm)
+                self.encode_frame(writer, frame::CONFIRM, &Confirm { log: log.into(), end })
             }
             UnencodedFrame::Retry(request_id) => {
                 self.encode_frame(writer, frame::RETRY, &response_header(request_id, writer))
@@ -168,11 +155,10 @@ impl<M: Memory> Messages<M> {
         (flags, request_id): (FrameFlags, PullRequestId),
         writer: &mut PacketWriter<'_>,
     ) -> bool {
-        let Some(held) = self.logs.get(log) else { return true };
-        let extent = held.advertised_extent(Timestamp::new(self.now));
-        let first = extent.first.max(first);
-        let preceding_write = held.write_time_before(first);
-        let extent = LogExtent { first, next: extent.next.max(first), preceding_write, ..extent };
+        let Some(held) = self.logs.get_readable(log) else { return true };
+        let extent = held.advertised_extent(first, self.now);
+        let is_whole = extent.first == held.first_position();
+        let flags = flags.with(FrameFlags::OWNER, is_whole && self.is_local(log));
         let (log, reply) = (log.into(), response_header(request_id, writer));
         self.encode_frame(writer, frame::HAVE, &Have { log, flags, reply, extent })
     }
@@ -186,14 +172,18 @@ impl<M: Memory> Messages<M> {
         flags: FrameFlags,
         writer: &mut PacketWriter<'_>,
     ) -> bool {
-        let Some(held) = self.logs.get(log) else { return true };
+        let Some(held) = self.logs.get_readable(log) else { return true };
         let (first, next) = (held.first_position(), held.next_position());
         let len = usize::try_from(next.saturating_sub(since)).unwrap_or(usize::MAX);
         // The recipient would discard bytes that follow a gap, and sending them would prevent the
         // cancellation of the messages in that gap.
         let follows_gap = since < first || self.has_untransmitted_before(log, since);
-        let can_push = (1..=self.config.max_push).contains(&len) && !follows_gap;
-        let fits = len <= writer.remaining().saturating_sub(DATA_OVERHEAD);
+        // Only a response can start a broadcast log.
+        let is_start = since == 0 && log.kind.is_broadcast();
+        let can_push = (1..=self.config.max_push).contains(&len) && !follows_gap && !is_start;
+        let (clock, reply) = (held.clock.reading(self.now), ResponseHeader::default());
+        let empty = Data { log: log.into(), flags, position: since, clock, reply, bytes: &[] };
+        let fits = len <= payload_capacity(&empty, writer);
         // If the bytes do not fit even in an empty packet, fall back to a `Have` frame. If the
         // bytes only exceed the space left in this packet, send them in the next packet.
         if !can_push || (!fits && writer.frames().is_empty()) {
@@ -209,11 +199,11 @@ impl<M: Memory> Messages<M> {
         let Some(fetch) = self.fetches.get(log) else { return true };
         let Some(request) = fetch.request else { return true };
         let Some(held) = self.logs.get(log) else { return true };
-        let wanted = if held.stage == LogReadMode::Reading {
-            let (from, gaps) = encode_pull_ranges(held, fetch, request, to);
-            WantedBytes::Gaps { from, gaps }
+        let wanted = if held.stage == Stage::Reading {
+            let from = held.next_position();
+            WantedBytes::Gaps { from, gaps: encode_missing_ranges(fetch, from, request) }
         } else {
-            WantedBytes::Initial { since: request.since }
+            WantedBytes::Initial { max_age_millis: request.max_age.as_millis() }
         };
         let (log, proof) = (log.into(), self.senders.cookie(to));
         let pull = Pull { log, proof, request_id: request.number, wanted };
@@ -230,18 +220,18 @@ impl<M: Memory> Messages<M> {
     ) -> Option<UnencodedFrame> {
         let rest = |from| Some(UnencodedFrame::Data { log, from, until, request_id });
         let source = self.logs.get(log)?;
-        let (held, now) =
-            (source.bytes_from(from), source.advertised_extent(Timestamp::new(self.now)).now);
+        let (held, clock) = (source.bytes_from(from), source.clock.reading(self.now));
+        let reply = response_header(request_id, writer);
+        let empty = Data { log: log.into(), flags, position: from, clock, reply, bytes: &[] };
         let requested = until.saturating_sub(from).min(held.len() as u64) as usize;
-        let len = requested.min(writer.remaining().saturating_sub(DATA_OVERHEAD));
+        let len = requested.min(payload_capacity(&empty, writer));
         let bytes = held.get(..len).filter(|_| requested > 0)?;
         // If this packet is empty, the next one has no more capacity.
         let min_len = if writer.frames().is_empty() { 1 } else { MIN_CHUNK_LEN };
         if len < requested.min(min_len) {
             return rest(from);
         }
-        let (name, reply) = (log.into(), response_header(request_id, writer));
-        let data = Data { log: name, flags, position: from, now, reply, bytes };
+        let data = Data { bytes, ..empty };
         if !self.encode_frame(writer, frame::DATA, &data) {
             return rest(from);
         }
@@ -293,7 +283,10 @@ impl<M: Memory> Messages<M> {
         writer: &mut PacketWriter<'_>,
     ) -> bool {
         let (cookie, proof) = (Cookie(writer.cookie()), self.senders.cookie(to));
-        self.encode_frame(writer, frame::DIGEST, &Digest { cookie, proof, bucket, summary })
+        let horizon = self.logs.window.broadcast_horizon();
+        let horizon_secs = horizon.map(|at| self.now.duration_since(at).as_secs() as u32);
+        let digest = Digest { cookie, proof, bucket, summary, horizon_secs };
+        self.encode_frame(writer, frame::DIGEST, &digest)
     }
 
     /// Encodes a frame of this layer into the packet. Returns `false` if the frame does not fit.
@@ -302,37 +295,28 @@ impl<M: Memory> Messages<M> {
     }
 }
 
-/// Returns the base position and the encoded ranges of a pull request. The first range overlaps the
-/// end of the local copy, so that the response can be compared with it.
-fn encode_pull_ranges(
-    held: &Log<dyn Buffer>,
+/// Encodes the ranges that a pull request asks for, relative to the end of the local copy.
+fn encode_missing_ranges(
     fetch: &LogFetch<impl List<ByteRange> + Default>,
+    next: u64,
     request: PendingPull,
-    to: NodeId,
-) -> (u64, MissingRanges) {
-    let (next, verify_until) =
-        (held.next_position(), fetch.verify_until.filter(|_| to == fetch.log.owner));
-    let (end, len) =
-        verify_until.map_or((next, OVERLAP_LEN), |end| (next.min(end), VERIFICATION_LEN));
-    let from = held.first_position().max(end.saturating_sub(len));
-    let (mut position, mut gaps) = (from, MissingRanges::new());
-    let request_gap = |ByteRange { start, end }| {
+) -> MissingRanges {
+    // Request at least one byte to learn whether the log has grown, even if an oversized message
+    // has used up the whole buffer.
+    let until = request.until.max(next.saturating_add(1));
+    let (mut position, mut gaps) = (next, MissingRanges::new());
+    for ByteRange { start, end } in fetch.missing_ranges(next, until).take(MAX_GAPS) {
         let held = u32::try_from(start.saturating_sub(position)).unwrap_or(u32::MAX);
         let _ = gaps.push((held, end.saturating_sub(start) as u32));
         position = end;
-    };
-    if verify_until.is_some() {
-        // Request a position that no log can reach, which makes the owner include a `Have` in its
-        // response.
-        let beyond = ByteRange { start: u64::MAX, end: u64::MAX };
-        [ByteRange { start: from, end }, beyond].into_iter().for_each(request_gap);
-    } else {
-        // Request at least one byte to learn whether the log has grown, even if an oversized
-        // message has used up the whole buffer.
-        let until = request.until.max(next.saturating_add(1));
-        fetch.missing_ranges(from, until).take(MAX_GAPS).for_each(request_gap);
     }
-    (from, gaps)
+    gaps
+}
+
+/// Returns how many bytes of a log can be added to the frame `empty` in this packet.
+fn payload_capacity(empty: &Data<'_>, writer: &PacketWriter<'_>) -> usize {
+    let len = postcard::serialize_with_flavor(empty, Size::default()).unwrap_or(usize::MAX);
+    writer.remaining().saturating_sub(len.saturating_add(DATA_FRAMING_LEN))
 }
 
 fn response_header(request_id: PullRequestId, writer: &PacketWriter<'_>) -> ResponseHeader {

@@ -4,7 +4,6 @@ use super::*;
 use crate::frame::{
     self, BucketSummary, Cookie, Digest, DigestBucket, Pull, PullRequestId, WantedBytes,
 };
-use crate::timestamp::Timestamp;
 
 /// The address of a third machine that is not a member.
 const VICTIM: u16 = 600;
@@ -37,10 +36,16 @@ fn forged_requests_flood_no_address() {
         let gaps: heapless::Vec<_, _> = [(0, 60_000)].into_iter().collect();
         let pull =
             Pull { log, proof: cookie, request_id, wanted: WantedBytes::Gaps { from: 0, gaps } };
-        let wanted = WantedBytes::Initial { since: Timestamp::default() };
+        let wanted = WantedBytes::Initial { max_age_millis: u64::MAX };
         let seek = Pull { wanted, ..pull.clone() };
         let summary = BucketSummary::Checksum(7);
-        let digest = Digest { cookie, proof: cookie, bucket: DigestBucket::ALL, summary };
+        let digest = Digest {
+            cookie,
+            proof: cookie,
+            bucket: DigestBucket::ALL,
+            summary,
+            horizon_secs: None,
+        };
         let unverified = Digest { proof: Cookie::default(), ..digest.clone() };
         let divided =
             Digest { summary: BucketSummary::SubBuckets((0..16).collect()), ..digest.clone() };
@@ -119,34 +124,5 @@ fn no_replayed_packet_gets_a_larger_response() {
         let response_len: usize = responses.map(|sent| sent.bytes.len()).sum();
         assert!(response_len <= bytes.len(), "{response_len} bytes for {}", bytes.len());
         cluster.pass(5);
-    }
-}
-
-/// Responding requires scanning the ages of all messages.
-#[test]
-fn requests_for_the_beginning_of_a_log_cost_little_time() {
-    for (messages, expects_response) in [(100, true), (100_000, false)] {
-        let mut cluster = TestCluster::new(false, 3);
-        let now = cluster.now;
-        let owner = &mut cluster.members.get_mut(&1).unwrap().1;
-        (0..messages).for_each(|_| owner.broadcast(b"", now).unwrap());
-        cluster.pass(3_000);
-        let (mut cookie, mut buffer, now) = (0, [0; 1_400], cluster.now);
-        let node = &mut cluster.members.get_mut(&1).unwrap().0;
-        let _ = node.write_layer_packet(id(3), now, &mut buffer, |writer| cookie = writer.cookie());
-        let (log, since) = (cluster.log_of(1, LogKind::Broadcast).into(), Timestamp::new(now));
-        let (proof, request_id) = (Cookie(cookie), PullRequestId::new(now, 0));
-        let pull = Pull { log, proof, request_id, wanted: WantedBytes::Initial { since } };
-        let packet = cluster.forge(id(3), 1, |writer| {
-            (0..40).for_each(|_| assert!(writer.write_frame(frame::PULL, &pull)));
-        });
-        let before = cluster.bytes_to(3);
-        cluster.attack(1, &packet);
-        let response_len = cluster.bytes_to(3) - before;
-        assert_eq!(
-            response_len > 40 * 20,
-            expects_response,
-            "{messages} messages: {response_len} bytes"
-        );
     }
 }

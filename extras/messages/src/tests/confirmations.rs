@@ -128,16 +128,10 @@ fn a_message_to_a_new_member_survives_a_short_outage() {
     for outage in [100, 1_000, 3_000] {
         let mut cluster = TestCluster::new(true, 5);
         cluster.start(31);
-        let sender = loop {
-            let mut senders =
-                (2..=5).filter(|sender| !cluster.members[sender].0.is_verified(id(31)));
-            assert!(senders.clone().next().is_some(), "it has answered all");
-            if let Some(sender) = senders.find(|it| cluster.members[it].0.member(id(31)).is_some())
-            {
-                break sender;
-            }
+        let sender = 2;
+        while cluster.members[&sender].0.member(id(31)).is_none() {
             cluster.pass(1);
-        };
+        }
         let away = cluster.members.remove(&31).unwrap();
         cluster.send(sender, 31, b"order");
         cluster.pass(outage);

@@ -1,17 +1,12 @@
 //! A test cluster in virtual time, with an attacker that records packets and injects its own.
 
 mod amplification;
-mod claims;
 mod confirmations;
-mod fake_members;
-mod forgeries;
-mod histories;
+mod garbage;
+mod losses;
 mod pauses;
-mod random;
 mod replays;
-mod spreading;
 mod state;
-mod storms;
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
@@ -64,7 +59,6 @@ struct TestCluster {
     flights: VecDeque<Sent>,
     /// Members whose process is paused, with the packets that are queued for them.
     paused: BTreeMap<u16, Vec<Sent>>,
-    liar: Option<fake_members::Liar>,
     starts: u64,
     /// Longer packets are lost.
     max_packet: usize,
@@ -90,7 +84,6 @@ impl TestCluster {
             reports: Vec::new(),
             flights: VecDeque::new(),
             paused: BTreeMap::new(),
-            liar: None,
             starts: 0,
             max_packet: usize::MAX,
         };
@@ -106,10 +99,16 @@ impl TestCluster {
 
     /// Starts the process of a member, which joins the first one.
     fn start(&mut self, address: u16) {
+        self.start_with_secret(address, u128::from(self.starts + 1) << 64 | 5);
+    }
+
+    /// Two processes with one secret have the same generation.
+    fn start_with_secret(&mut self, address: u16, secret: u128) {
         self.starts += 1;
         let capabilities = self.layer.capability();
         let identity = Identity::new(id(address), address).with_capabilities(capabilities);
-        let (storage, secret) = (Growable::new(4_096, 64), u128::from(self.starts) << 64 | 5);
+        let (identity, storage) =
+            (identity.with_epoch(self.starts as u32), Growable::new(4_096, 64));
         let node = Node::new(identity, Config::lan(), storage, secret, self.now);
         let mut node = node.unwrap();
         if self.has_key {
@@ -183,12 +182,6 @@ impl TestCluster {
                 continue;
             }
             let Sent { from, to, mut bytes, .. } = sent;
-            if let Some(liar) = self.liar.as_ref().filter(|_| to == fake_members::LIAR) {
-                let responses = liar.respond(self, from, &bytes).into_iter();
-                let sent = |bytes| Sent { from: to, to: from, bytes, is_of_layer: false };
-                self.flights.extend(responses.map(sent));
-                continue;
-            }
             self.receive(from, to, &mut bytes);
             self.poll(to);
         }
@@ -255,21 +248,6 @@ impl TestCluster {
         buffer[..len].to_vec()
     }
 
-    /// Forges a cleartext packet that is not bound to a receiver.
-    fn forge_unbound(&self, sender: NodeId, fill: impl FnOnce(&mut PacketWriter<'_>)) -> Vec<u8> {
-        let header = Header {
-            label: Config::lan().label,
-            sender,
-            incarnation: Incarnation::new(0, 7, 1),
-            period: 0,
-        };
-        let mut buffer = [0; 1_400];
-        let mut writer = PacketWriter::new(&mut buffer, &header).unwrap();
-        fill(&mut writer);
-        let len = writer.finish();
-        buffer[..len].to_vec()
-    }
-
     /// Adds a fake member with any address to the table of the member `at`.
     fn add_fake_member(&mut self, member: NodeId, address: u16, number: u16, at: u16) {
         let incarnation = Incarnation::new(0, 7, number);
@@ -283,8 +261,9 @@ impl TestCluster {
     }
 
     fn log_of(&self, address: u16, kind: LogKind) -> LogId {
-        let node = &self.members[&address].0;
-        LogId { owner: node.id(), generation: node.local().generation, kind }
+        let (node, messages) = &self.members[&address];
+        let (generation, instance) = (node.local().generation, messages.instance());
+        LogId { owner: node.id(), generation, instance, kind }
     }
 
     fn broadcast(&mut self, from: u16, message: &[u8]) {
@@ -309,6 +288,16 @@ impl TestCluster {
     fn count(&self, at: u16, message: &[u8]) -> usize {
         let is_it = |report: &Report| matches!(report, Report::Message(_, it) if it == message);
         self.reports.iter().filter(|(address, report)| *address == at && is_it(report)).count()
+    }
+
+    /// Returns the senders that a member has reported losses of.
+    fn missed(&self, at: u16) -> Vec<NodeId> {
+        let reports = self.reports.iter().filter(|(address, _)| *address == at);
+        let sender = |(_, report): &(u16, Report)| match report {
+            Report::Missed(from, _) => Some(*from),
+            _ => None,
+        };
+        reports.filter_map(sender).collect()
     }
 
     fn confirmed(&self, at: u16) -> usize {

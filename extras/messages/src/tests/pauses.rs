@@ -64,25 +64,43 @@ fn a_member_that_was_paused_soon_after_its_start_gets_all_messages() {
     }
 }
 
-/// A delayed packet makes the first message look new. The next packet corrects the estimate of the
-/// owner's clock, and reveals that the second message also predates the member.
+/// The queued announcement says that the message is new.
 #[test]
-fn a_new_member_skips_no_message_after_the_first_that_it_delivers() {
+fn a_paused_relay_passes_no_old_message_to_a_member_that_started_meanwhile() {
+    for (earlier_messages, paused_for) in [(0, 2_000), (1, 2_000), (0, 30_000), (1, 30_000)] {
+        let mut cluster = TestCluster::new(false, 3);
+        (0..earlier_messages).for_each(|_| cluster.broadcast(3, b"hello"));
+        cluster.pass(1_000);
+        cluster.pause(2);
+        cluster.broadcast(3, b"restart now");
+        cluster.pass(paused_for / 2);
+        cluster.start(4);
+        cluster.pass(paused_for / 2);
+        cluster.resume(2);
+        cluster.pass(20_000);
+        assert_eq!([2, 4].map(|member| cluster.count(member, b"restart now")), [1, 0]);
+        assert_eq!(cluster.missed(4), []);
+    }
+}
+
+#[test]
+fn a_delayed_packet_brings_no_old_message_to_a_new_member() {
     let mut cluster = TestCluster::new(false, 2);
     cluster.broadcast(1, b"first");
     cluster.pass(100);
-    let delayed = cluster.recorded(1, Some(2)).remove(0);
     cluster.broadcast(1, b"second");
     cluster.pass(5_000);
+    let delayed = cluster.recorded(1, Some(2));
     cluster.set_memory(2, HeapMemory::default());
     cluster.reports.clear();
 
-    assert!(cluster.receive(1, 2, &mut { delayed }));
-    cluster.settle(2);
+    for mut packet in delayed {
+        assert!(cluster.receive(1, 2, &mut packet));
+        cluster.settle(2);
+    }
     cluster.broadcast(1, b"third");
     cluster.pass(5_000);
-    let messages = [&b"first"[..], b"second", b"third"];
-    assert_eq!(cluster.reports, messages.map(|it| (2, Report::Message(id(1), it.to_vec()))));
+    assert_eq!(cluster.reports, [(2, Report::Message(id(1), b"third".to_vec()))]);
 }
 
 /// Timestamps have a resolution of 10 ms, so after rounding the message seems older than the

@@ -22,6 +22,26 @@ fn a_restarted_member_delivers_no_message_from_before_its_start() {
     assert_eq!(cluster.count(3, b"deploy v1"), 1);
 }
 
+/// Packets for the previous process are then valid for the new one.
+#[test]
+fn replays_repeat_no_broadcast_after_a_restart_with_the_same_generation() {
+    let mut cluster = TestCluster::new(true, 2);
+    cluster.start_with_secret(3, 77);
+    cluster.pass(2_000);
+    for message in [b"deploy v1", b"deploy v2"] {
+        cluster.broadcast(1, message);
+        cluster.pass(500);
+    }
+    let recorded = [1, 2].map(|from| cluster.recorded(from, Some(3))).concat();
+    cluster.start_with_secret(3, 77);
+    for packet in &recorded {
+        assert!(cluster.attack(3, packet));
+    }
+    cluster.pass(10_000);
+    assert_eq!([b"deploy v1", b"deploy v2"].map(|message| cluster.count(3, message)), [1, 1]);
+    assert_eq!(cluster.missed(3), []);
+}
+
 #[test]
 fn a_message_to_one_member_reaches_no_other() {
     let mut cluster = TestCluster::new(true, 4);
@@ -73,7 +93,7 @@ fn a_replayed_request_gets_no_response() {
 fn a_replayed_request_gets_no_response_from_a_member_with_more_peers_than_sessions() {
     let mut cluster = TestCluster::new(true, 4);
     cluster.set_memory(1, HeapMemory::default().with_max_logs(2));
-    cluster.broadcast(1, &[5; 20_000]);
+    (2..=4).for_each(|peer| cluster.send(1, peer, &[5; 20_000]));
     cluster.pass(3_000);
     let recorded = [2, 3, 4].map(|peer| cluster.recorded(peer, Some(1)));
     assert!(recorded.iter().all(|packets| !packets.is_empty()));
@@ -85,10 +105,9 @@ fn a_replayed_request_gets_no_response_from_a_member_with_more_peers_than_sessio
     assert_eq!(cluster.sent.len(), 0);
 }
 
-/// A member drops the packets that were queued during a long pause. A copy of one carries the same
-/// outdated time, and would make the sender's messages look new.
+/// The copy carries an outdated time, and would make the sender's messages look new.
 #[test]
-fn replaying_a_packet_that_a_paused_member_dropped_revives_no_old_message() {
+fn replaying_an_announcement_to_a_paused_member_revives_no_old_message() {
     let mut cluster = TestCluster::new(true, 2);
     cluster.pause(1);
     cluster.broadcast(2, b"deploy v1");
@@ -96,7 +115,6 @@ fn replaying_a_packet_that_a_paused_member_dropped_revives_no_old_message() {
     let announcement = cluster.recorded(2, Some(1)).remove(0);
     cluster.pass(70_000);
     cluster.resume(1);
-    assert!(cluster.members[&1].1.stats().packets_stalled > 0);
     cluster.pass(20_000);
     assert_eq!(cluster.count(1, b"deploy v1"), 1);
 

@@ -1,8 +1,6 @@
-//! Attacks on per-node state: by replayed packets, and by an insider in an unencrypted cluster.
+//! Per-node state: replayed packets, restarts, memory limits and the initial sync.
 
 use super::*;
-use crate::frame::{self, HAVE, LogExtent};
-use crate::timestamp::Timestamp;
 
 /// Returns `true` if these members have eventually received the record.
 fn have_received(cluster: &TestCluster, members: [u16; 2], record: &[u8]) -> bool {
@@ -31,30 +29,27 @@ fn replayed_packets_bring_back_no_state_of_a_former_process() {
     assert!([1, 2, 4].into_iter().all(|member| cluster.count(member, b"former") == 0));
 }
 
+/// Which process has the higher instance is random, so several pairs are tried.
 #[test]
-fn a_wrong_position_keeps_no_state_away_for_long() {
-    for (first, next) in [(1, 1), (0, 1 << 40), (1 << 40, 1 << 41), (500, 500), (0, 10)] {
-        let mut cluster = TestCluster::with(LayerKind::State, false, 4);
-        let (log, clock) = (cluster.log_of(1, LogKind::State), Timestamp::new(cluster.now));
-        let extent = LogExtent {
-            first,
-            next,
-            now: clock,
-            last_write: Some(clock),
-            is_partial: false,
-            hash: 0,
-            preceding_write: None,
-        };
-        let (flags, reply) = Default::default();
-        let have = frame::Have { log: log.into(), flags, reply, extent };
-        let packet = cluster.forge(id(4), 2, |writer| {
-            assert!(writer.write_frame(LayerKind::State.frame_kind_to_wire(HAVE), &have));
-        });
-        assert!(cluster.attack(2, &packet));
+fn a_restart_with_the_same_generation_replaces_the_state() {
+    for (secret, record) in (1..=8).zip([&b"new"[..], b""].into_iter().cycle()) {
+        let mut cluster = TestCluster::with(LayerKind::State, true, 3);
+        cluster.start_with_secret(4, secret);
+        cluster.broadcast(4, b"a longer, former state");
         cluster.pass(2_000);
-        cluster.broadcast(1, b"load=3");
-        cluster.pass(60_000);
-        assert!(have_received(&cluster, [2, 3], b"load=3"), "{first} to {next}");
+        let former = cluster.log_of(4, LogKind::State);
+        cluster.start_with_secret(4, secret);
+        if !record.is_empty() {
+            cluster.broadcast(4, record);
+        }
+        cluster.pass(2_000);
+        assert_eq!(cluster.log_of(4, LogKind::State).generation, former.generation);
+        for member in 1..=3 {
+            let mut reports = cluster.reports.iter().filter(|(at, _)| *at == member);
+            assert_eq!(reports.next_back().unwrap().1, Report::Message(id(4), record.to_vec()));
+            assert!(!cluster.members[&member].1.has_log(former));
+        }
+        assert!(cluster.members[&4].1.is_synchronized());
     }
 }
 
@@ -106,7 +101,7 @@ fn a_complete_frame_ends_the_initial_sync_and_a_retry_does_not() {
     cluster.max_packet = 0;
     cluster.set_memory(2, HeapMemory::default());
     let retry =
-        cluster.forge(id(3), 2, |writer| assert!(writer.write_frame(53, &[0u8, 0, 1, 2, 3, 4])));
+        cluster.forge(id(3), 2, |writer| assert!(writer.write_frame(53, &[0u8, 1, 2, 3, 4])));
     assert!(cluster.attack(2, &retry));
     assert!(!cluster.members[&2].1.is_synchronized());
     let of_no_log =

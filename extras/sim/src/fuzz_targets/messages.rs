@@ -14,22 +14,18 @@ use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
 const MEMBERS: usize = 4;
 /// A datagram that is delayed for longer than this is dropped.
 const MAX_DELAY: Duration = Duration::from_secs(60);
-/// The same with too few logs. After an eviction, only timestamps reveal a duplicate.
-const MAX_DELAY_WITH_EVICTIONS: Duration = Duration::from_millis(10);
 /// Maximum number of datagrams in flight. Any further datagrams are dropped.
 const MAX_IN_FLIGHT: usize = 64;
 const MAX_STEPS: usize = 400;
 /// How long the cluster runs after the faults end. Several minutes are needed because long-idle
 /// members compare their message logs only once a minute.
 const SETTLING_SECONDS: usize = 600;
-/// The length of the log record header of a message that is shorter than 128 bytes.
-const RECORD_HEADER_LEN: u64 = 4;
 
 /// Fuzzes the messaging layer. Members send messages of up to 90 bytes while their datagrams are
 /// dropped, delayed, reordered and duplicated. The network is then reliable for ten minutes. By
 /// then, each member must have delivered every other member's messages in order and exactly once,
-/// or have reported the exact number of bytes that it missed. With too few logs, only the order and
-/// the absence of duplicates are checked.
+/// or have reported a loss. With enough logs, it must report one only for a sender of which it
+/// lacks a message.
 ///
 /// If the first input byte is odd, members also send arbitrary frames. In that case the delivery
 /// guarantees are not checked, but nothing may panic or loop forever.
@@ -63,12 +59,9 @@ fn run_and_check<M: Memory>(
     is_hostile: bool,
     evicts_logs: bool,
 ) {
-    if evicts_logs {
-        cluster.max_delay = MAX_DELAY_WITH_EVICTIONS;
-    }
     cluster.run(input, is_hostile);
-    if !is_hostile && !evicts_logs {
-        cluster.check_bytes_received_or_missed();
+    if !is_hostile {
+        cluster.check_delivered_or_missed(evicts_logs);
     }
 }
 
@@ -83,12 +76,8 @@ struct InFlightPacket {
 struct Member<M: Memory> {
     node: Node<u16, Growable>,
     messages: Messages<M>,
-    /// The number of bytes appended to this member's broadcast log.
+    /// The number of broadcasts that this member has sent.
     sent: u64,
-    /// When this member sent its first broadcast.
-    sent_since: Instant,
-    /// When the first packet from each other member arrived.
-    known_since: [Option<Instant>; MEMBERS],
     next_number: u32,
     /// The broadcasts that this member has received, by sender.
     broadcasts: BTreeMap<NodeId, ReceivedBroadcasts>,
@@ -102,9 +91,8 @@ struct Member<M: Memory> {
 /// A summary of the broadcasts that a member has received from one sender.
 #[derive(Default)]
 struct ReceivedBroadcasts {
-    bytes: u64,
-    missed: u64,
-    is_unknown: bool,
+    count: u64,
+    is_loss_reported: bool,
     last_number: Option<u32>,
 }
 
@@ -112,7 +100,6 @@ struct MessagingCluster<M: Memory> {
     members: Vec<Member<M>>,
     in_flight: VecDeque<InFlightPacket>,
     now: Instant,
-    max_delay: Duration,
     /// Whether members may send arbitrary frames.
     is_hostile: bool,
 }
@@ -133,8 +120,6 @@ impl<M: Memory> MessagingCluster<M> {
                 node,
                 messages,
                 sent: 0,
-                sent_since: now,
-                known_since: [None; MEMBERS],
                 next_number: 0,
                 broadcasts: BTreeMap::new(),
                 sent_to: BTreeMap::new(),
@@ -143,13 +128,7 @@ impl<M: Memory> MessagingCluster<M> {
             }
         };
         let members = (0..MEMBERS).map(member).collect();
-        let mut cluster = Self {
-            members,
-            in_flight: VecDeque::new(),
-            now,
-            max_delay: MAX_DELAY,
-            is_hostile: false,
-        };
+        let mut cluster = Self { members, in_flight: VecDeque::new(), now, is_hostile: false };
         for member in &mut cluster.members[1..] {
             member.node.join(1, now).expect("the seed list is not full");
         }
@@ -217,8 +196,7 @@ impl<M: Memory> MessagingCluster<M> {
         message.resize(4 + len, index as u8);
         if member.messages.broadcast(&message, now).is_ok() {
             member.next_number += 1;
-            member.sent_since = if member.sent == 0 { now } else { member.sent_since };
-            member.sent += RECORD_HEADER_LEN + message.len() as u64;
+            member.sent += 1;
         }
         self.drain_output(index);
     }
@@ -268,11 +246,10 @@ impl<M: Memory> MessagingCluster<M> {
     fn deliver(&mut self, flight: usize) {
         let Some(flight) = self.in_flight.remove(flight) else { return };
         let InFlightPacket { sent_at, from, to, mut bytes } = flight;
-        if self.now.saturating_duration_since(sent_at) > self.max_delay {
+        if self.now.saturating_duration_since(sent_at) > MAX_DELAY {
             return;
         }
         let now = self.now;
-        self.members[to].known_since[from].get_or_insert(now);
         let Member { node, messages, .. } = &mut self.members[to];
         let received =
             Layered::new(node, messages).handle_datagram(from as u16 + 1, &mut bytes, now);
@@ -314,28 +291,21 @@ impl<M: Memory> MessagingCluster<M> {
         }
     }
 
-    /// Checks that each member has accounted for every broadcast byte as either received or missed.
-    /// A member may account for fewer bytes if the sender began broadcasting before its first
-    /// packet reached that member.
-    fn check_bytes_received_or_missed(&self) {
-        for (index, sender) in self.members.iter().enumerate() {
+    /// Checks that each member has delivered all broadcasts of a sender, or has reported a loss.
+    /// After an eviction, one report stands for all senders, and may be without a loss.
+    fn check_delivered_or_missed(&self, evicts_logs: bool) {
+        for sender in &self.members {
             let id = sender.node.id();
             for reader in self.members.iter().filter(|reader| reader.node.id() != id) {
                 let nothing = ReceivedBroadcasts::default();
                 let broadcasts = reader.broadcasts.get(&id).unwrap_or(&nothing);
-                let known = broadcasts.bytes + broadcasts.missed;
-                let was_known =
-                    reader.known_since[index].is_some_and(|since| since < sender.sent_since);
-                let is_unknown = broadcasts.is_unknown || !was_known;
-                let is_right = known == sender.sent || (is_unknown && known < sender.sent);
-                assert!(
-                    is_right,
-                    "{:?} received {} bytes from {id:?} and missed {}, but {} were sent",
-                    reader.node.id(),
-                    broadcasts.bytes,
-                    broadcasts.missed,
-                    sender.sent
-                );
+                let is_complete = broadcasts.count == sender.sent;
+                let is_right = match evicts_logs {
+                    true => is_complete || reader.broadcasts.values().any(|it| it.is_loss_reported),
+                    false => is_complete != broadcasts.is_loss_reported,
+                };
+                let (reader, count, sent) = (reader.node.id(), broadcasts.count, sender.sent);
+                assert!(is_right, "{reader:?} has {count} of {sent} broadcasts from {id:?}");
             }
         }
     }
@@ -347,7 +317,7 @@ impl<M: Memory> Member<M> {
             match event {
                 Event::Message { from, kind: PayloadKind::Message, bytes, .. } => {
                     let broadcasts = self.broadcasts.entry(from).or_default();
-                    broadcasts.bytes += RECORD_HEADER_LEN + bytes.len() as u64;
+                    broadcasts.count += 1;
                     let Some(number) = bytes.first_chunk() else { continue };
                     let number = u32::from_le_bytes(*number);
                     let last = broadcasts.last_number.replace(number);
@@ -356,10 +326,8 @@ impl<M: Memory> Member<M> {
                         "message {number} of {from:?} after {last:?}"
                     );
                 }
-                Event::Missed { from, bytes } => {
-                    let broadcasts = self.broadcasts.entry(from).or_default();
-                    broadcasts.missed += bytes.unwrap_or(0);
-                    broadcasts.is_unknown |= bytes.is_none();
+                Event::Missed { from, .. } => {
+                    self.broadcasts.entry(from).or_default().is_loss_reported = true;
                 }
                 Event::Message { from, kind: PayloadKind::Response, bytes, .. } => {
                     let Some(number) = bytes.first_chunk() else { continue };

@@ -99,6 +99,24 @@ fn an_acknowledged_write_survives_its_writer() {
     }
 }
 
+/// The peer has applied a longer log of the same member and generation.
+#[test]
+fn a_write_after_a_restart_with_the_same_generation_is_stored_when_it_is_acknowledged() {
+    let mut net = Net::new(2);
+    net.restarts_per_repeated_generation = 1;
+    for run in 0..10u8 {
+        net.try_values(2, &[("filler", Some(&[run; 500]))]).unwrap();
+        net.pass(1_000);
+        net.kill(2);
+        net.restart(2, Limits::default(), &[]);
+        let key = run.to_string();
+        net.try_values(2, &[(&key, Some(b"1"))]).unwrap();
+        let write = net.request_ack(2);
+        assert!(net.wait_for_ack(2, write).is_some(), "run {run}");
+        assert!(net.kv_stores[&1].get(&key).is_some(), "run {run}");
+    }
+}
+
 #[test]
 fn a_write_is_acknowledged_by_the_only_member_that_can_be_reached() {
     for other in 2..=12 {

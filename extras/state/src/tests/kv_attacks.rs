@@ -215,8 +215,15 @@ fn a_member_with_too_many_replica_entries_is_rejected() {
         assert_eq!(copy.rejected_len(), None);
         let bytes = encode_record([EntryUpdate { key, value: Some(&value) }], &mut buffer).unwrap();
         let (start, end) = (number, number + 1);
-        let record =
-            RemoteLogRecord { generation: 1, first: 0, start, end, is_latest: true, bytes };
+        let record = RemoteLogRecord {
+            generation: 1,
+            instance: 1,
+            first: 0,
+            start,
+            end,
+            is_latest: true,
+            bytes,
+        };
         copy.apply(&record, usize::MAX, |_| {});
     }
     assert!(copy.rejected_len().is_some() && copy.entries().is_empty());

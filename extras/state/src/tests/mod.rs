@@ -6,6 +6,4 @@ mod faults;
 mod kv;
 mod kv_attacks;
 mod kv_histories;
-mod log_start;
 mod net;
-mod remote;

@@ -29,7 +29,11 @@ pub struct Net {
     /// The packets in flight, keyed by arrival time and sequence number.
     flights: BTreeMap<(Instant, u64), Flight>,
     number: u64,
-    starts: u64,
+    starts: u32,
+    /// The secret of each member's latest process.
+    secrets: BTreeMap<u16, u128>,
+    /// One restart in this many gets the secret, and so the generation, of the previous process.
+    pub restarts_per_repeated_generation: u64,
     /// The members that can neither send nor receive packets.
     pub partitioned: BTreeSet<u16>,
     pub loss_percent: usize,
@@ -65,6 +69,8 @@ impl Net {
             flights: BTreeMap::new(),
             number: 0,
             starts: 0,
+            secrets: BTreeMap::new(),
+            restarts_per_repeated_generation: 10,
             partitioned: BTreeSet::new(),
             loss_percent: 0,
             latency: 1,
@@ -93,7 +99,12 @@ impl Net {
         self.starts += 1;
         let capabilities = LayerKind::State.capability() | KV_CAPABILITY;
         let identity = Identity::new(id(address), address).with_capabilities(capabilities);
-        let secret = u128::from(self.starts) << 64 | 5;
+        let identity = identity.with_epoch(self.starts);
+        let draw = Rng::new(self.now.as_micros() ^ self.number).next_u64();
+        let repeats = draw.is_multiple_of(self.restarts_per_repeated_generation);
+        let previous = self.secrets.get(&address).copied().filter(|_| repeats);
+        let secret = previous.unwrap_or(u128::from(self.starts) << 64 | 5);
+        self.secrets.insert(address, secret);
         let storage = Growable::new(rows, 64);
         let mut node = Node::new(identity, self.config, storage, secret, self.now).unwrap();
         let run = (node.id(), node.local().generation);

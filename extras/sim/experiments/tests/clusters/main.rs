@@ -5,6 +5,7 @@
 mod support;
 
 mod corpus;
+mod delivery;
 mod endurance;
 mod experiments;
 mod isolation;

@@ -28,9 +28,13 @@ fn more_senders_than_logs_reach_every_device_once() -> Outcome {
     let name = "more_senders_than_logs_reach_every_device_once";
     let scenario = Scenario::new(name, 1, storage::embedded(32, 16));
     let mut cluster = with_messages(Scenario { link: Link::lan().with_loss(10), ..scenario }, 100)?;
-    [SECOND, SECOND, 5 * SECOND]
-        .into_iter()
-        .try_for_each(|gap| check_broadcasts(&mut cluster, 30, gap))
+    for gap in [SECOND, SECOND, 5 * SECOND] {
+        // A device cannot rule out a loss once it has evicted a log, but says so only about once
+        // each time its 16 logs have been replaced.
+        let reports = deliver_broadcasts(&mut cluster, 30, gap)?;
+        cluster.expect("possible losses are rarely reported", reports <= 3 * cluster.len())?;
+    }
+    Ok(())
 }
 
 #[test]

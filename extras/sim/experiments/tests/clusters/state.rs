@@ -1,7 +1,6 @@
 //! Per-node state: every member must hold exactly the entries of each live member, regardless of
 //! cluster faults.
 
-mod byzantine;
 mod embedded;
 mod memory_exhaustion;
 mod stress;
@@ -102,7 +101,8 @@ fn has_one_of_each(state: &State, cluster: &Sim, nodes: usize) -> bool {
 
 /// Creates a cluster whose members know each other and hold all of each other's entries.
 fn filled(nodes: usize, loss_permille: u16, lens: (usize, usize)) -> (Sim, Model) {
-    let (mut cluster, mut model) = (cluster(loss_permille, 1), Model::default());
+    let (mut cluster, mut model) =
+        (cluster(loss_permille, test_rng_seeds(1..2).start), Model::default());
     cluster.add_nodes(nodes);
     cluster.fill_tables();
     cluster.run_for(Duration::from_secs(5)).unwrap();
@@ -114,6 +114,15 @@ fn filled(nodes: usize, loss_permille: u16, lens: (usize, usize)) -> (Sim, Model
 
 fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
+}
+
+/// Restarts a node, one time in ten with the generation of its previous process.
+fn restart(cluster: &mut Sim, node: usize, rng: &mut Rng) {
+    if rng.below(10) == 0 {
+        cluster.repeat_generation(node);
+    }
+    cluster.restart(node);
+    cluster.join(node, 0);
 }
 
 #[test]
@@ -203,8 +212,7 @@ fn a_restarted_member_has_no_entries_from_its_former_process() {
         let node = 1 + rng.below(19);
         cluster.kill_process(node);
         cluster.run_for(millis(rng.below(300) as u64)).unwrap();
-        cluster.restart(node);
-        cluster.join(node, 0);
+        restart(&mut cluster, node, &mut rng);
         model.0.remove(&node);
         // Every fourth process has no entries.
         if turn % 4 != 0 {
@@ -245,8 +253,7 @@ fn random_histories_converge_to_equal_states() {
                     model.set(&mut cluster, node, &[(key, value)]);
                 }
                 _ => {
-                    cluster.restart(node);
-                    cluster.join(node, 0);
+                    restart(&mut cluster, node, &mut rng);
                     model.0.insert(node, Entries::new());
                 }
             }

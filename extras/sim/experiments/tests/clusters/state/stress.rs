@@ -127,8 +127,7 @@ fn after_a_thousand_restarts_all_states_are_equal_and_without_former_entries() {
         let node = if rng.below(2) == 0 { 1 } else { 1 + rng.below(NODES - 1) };
         cluster.kill_process(node);
         cluster.run_for(millis(rng.below(200) as u64)).unwrap();
-        cluster.restart(node);
-        cluster.join(node, 0);
+        restart(&mut cluster, node, &mut rng);
         model.0.insert(node, Entries::new());
         for entry in 0..rng.below(3) {
             let value = random_bytes(&mut rng, 20);

@@ -1,0 +1,130 @@
+//! Decides which logs this node copies, and which frames it trusts with the owner's clock.
+
+use swim_protocol::CompactDuration as Duration;
+use swim_protocol::NodeId;
+use swim_protocol::layer::Members;
+
+use crate::clock::{ClockReading, OwnerClock, Timestamp};
+use crate::frame::PullRequestId;
+use crate::log_id::{LogId, LogKind};
+use crate::log_store::LOG_LIFETIME;
+use crate::peer_sessions::MAX_PACKET_AGE;
+use crate::replicated_log::Stage;
+use crate::stats::Counter;
+use crate::storage_backends::Memory;
+
+use super::{EXPIRY_INTERVAL, Messages};
+
+/// How long a broadcast waits for its sender to appear in the member table, so that the application
+/// learns the sender's name with it. A sender that has come and gone may never appear.
+const UNLISTED_OWNER_DELAY: Duration = Duration::from_secs(1);
+/// The response time up to which a response sets the clock of a log, unless the peer is distant.
+const MIN_RESPONSE_LIMIT: Duration = Duration::from_millis(250);
+/// That limit doubles with every second attempt up to this time, so that slow paths work too.
+const MAX_RESPONSE_LIMIT: Duration = Duration::from_secs(8);
+/// The error up to which other frames may widen the estimate of a clock.
+const MAX_CLOCK_ERROR: Duration = Duration::from_millis(500);
+
+impl<M: Memory> Messages<M> {
+    /// Returns `true` if this node copies the log that a frame is about, and creates the copy if
+    /// there is none yet.
+    pub(super) fn admit_log(
+        &mut self,
+        members: &dyn Members,
+        id: LogId,
+        (reading, last_write): (ClockReading, Timestamp),
+    ) -> bool {
+        if self.is_local(id) {
+            return false;
+        }
+        let clock = OwnerClock::from_reading(reading, Duration::ZERO, self.now);
+        let is_stored = self.logs.get(id).is_some();
+        let is_admitted = match id.kind {
+            LogKind::Broadcast => {
+                is_stored || self.admit_broadcast_log(members, id, clock, last_write)
+            }
+            // A message waits until this node could confirm it, and respond to it.
+            LogKind::Direct(_) => id.owner != self.id && can_reach_owner(members, id),
+            LogKind::State => M::STATE && (is_stored || self.admit_state_log(members, id)),
+        };
+        let is_admitted = is_admitted
+            && (is_stored || self.logs.insert_remote_log(id, (clock, last_write), self.now));
+        self.stats.ignored.inc_if(!is_admitted);
+        if is_admitted {
+            self.timers.expire_at.get_or_insert(self.now.saturating_add(EXPIRY_INTERVAL));
+            self.timers.anti_entropy_at.get_or_insert(self.now.saturating_add(EXPIRY_INTERVAL));
+        }
+        is_admitted
+    }
+
+    /// Decides whether to copy a broadcast log that this node does not have. A delay makes its last
+    /// write look newer, so no log is refused for its age by mistake.
+    fn admit_broadcast_log(
+        &mut self,
+        members: &dyn Members,
+        id: LogId,
+        clock: OwnerClock,
+        last_write: Timestamp,
+    ) -> bool {
+        let age = clock.age(last_write, self.now);
+        if age.min > LOG_LIFETIME && !id.is_owner_generation_current(members) {
+            return false;
+        }
+        // A log that has nothing to deliver is not worth an eviction.
+        if self.logs.is_full() && age.min > self.logs.window.max_broadcast_age(self.now) {
+            self.judge_age(id, age);
+            return false;
+        }
+        id.is_owner_live(members) || !members.is_complete() || age.min >= UNLISTED_OWNER_DELAY
+    }
+
+    /// Updates the clock of a log from a frame that is about to change the copy. Returns `false` if
+    /// the frame may have been delayed, and a request must replace it.
+    ///
+    /// A delay makes records look newer, and the error would reach every member that gets them from
+    /// this one. Only a response has a known delay, so only a response starts a broadcast log.
+    pub(super) fn update_clock(
+        &mut self,
+        members: &dyn Members,
+        (from, id): (NodeId, LogId),
+        reading: ClockReading,
+        request_id: PullRequestId,
+    ) -> bool {
+        let Some(log) = self.logs.get(id) else { return false };
+        let known = (log.stage == Stage::Reading).then_some(log.clock);
+        let response_time = request_id.elapsed(self.now, self.request_id_secret);
+        let stall = Duration::from_std(members.stall_queueing_delay(self.now));
+        let sample = |delay| OwnerClock::from_reading(reading, delay, self.now);
+        let clock = match response_time {
+            _ if !id.kind.is_broadcast() => {
+                Some(sample(response_time.unwrap_or(MAX_PACKET_AGE.saturating_add(stall))))
+            }
+            Some(time) if time <= self.response_limit(members, from, id) => Some(sample(time)),
+            _ => known.and_then(|known| {
+                let is_explained = known.is_consistent_with(sample(response_time.unwrap_or(stall)));
+                let updated = known.followed_by(sample(Duration::ZERO), MAX_CLOCK_ERROR);
+                updated.or(is_explained.then_some(known))
+            }),
+        };
+        clock.and_then(|clock| self.logs.update_remote_log(id, |log| log.clock = clock)).is_some()
+    }
+
+    /// Returns the response time up to which a response of `peer` sets the clock of a log.
+    pub(super) fn response_limit(
+        &self,
+        members: &dyn Members,
+        peer: NodeId,
+        id: LogId,
+    ) -> Duration {
+        let rtt = members.rtt(peer).map_or(Duration::ZERO, Duration::from_std);
+        let attempts = self.fetches.get(id).map_or(0, |fetch| fetch.attempts);
+        let limit = MIN_RESPONSE_LIMIT.max(rtt.saturating_mul(2));
+        limit.saturating_mul(1 << (attempts / 2).min(5)).min(MAX_RESPONSE_LIMIT)
+    }
+}
+
+/// Returns `true` if the owner of a direct log is live, or if it may be live but not fit in the
+/// table. It is then reached over its return path.
+pub(super) fn can_reach_owner(members: &dyn Members, id: LogId) -> bool {
+    id.is_owner_live(members) || (members.peer(id.owner).is_none() && !members.is_complete())
+}
