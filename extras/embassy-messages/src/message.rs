@@ -36,12 +36,12 @@ pub enum Message<'b> {
     },
     /// A query from a server. Respond to it with [`reply`](crate::Messenger::reply).
     Query(IncomingQuery<'b>),
-    /// Messages from a member were lost, either because this node was partitioned for too long or
-    /// because they exceed the `LEN` parameter of its [`MessageMemory`](crate::MessageMemory).
+    /// Broadcasts were lost, because this node was out of reach for too long or because they exceed
+    /// its [`MessageMemory`](crate::MessageMemory). See [`swim_messages::Event::Missed`].
     Missed {
-        /// The sender.
+        /// The sender, or one of the senders.
         from: NodeId,
-        /// The total length of the lost messages, including up to 8 bytes of overhead each, or
+        /// The total length of the lost messages, including about 8 bytes of overhead each, or
         /// `None` if it is unknown.
         bytes: Option<u64>,
     },

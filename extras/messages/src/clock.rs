@@ -85,20 +85,24 @@ impl OwnerClock {
     }
 
     /// Combines this estimate with the `sample` from a frame whose delay is unknown. The sample
-    /// gives a new lower bound, which follows a drifting clock, and the upper bound stays.
+    /// gives a new lower bound, which follows a drifting clock, and the upper bound stays
+    /// unless the clock has overtaken it.
     ///
     /// Returns `None` if the sample is too far behind, which makes the error grow beyond
     /// `max_error`. Either the frame was delayed, or the owner's clock has stood still.
     pub(crate) fn followed_by(self, sample: Self, max_error: Duration) -> Option<Self> {
-        let max_offset = self.max_offset.max(sample.max_offset);
+        // Taking the greater upper bound would let members raise each other's without end.
+        let is_overtaken = sample.min_offset > self.max_offset;
+        let max_offset = if is_overtaken { sample.max_offset } else { self.max_offset };
         let combined = Self { min_offset: sample.min_offset, max_offset };
-        let max_error = max_error.max(self.error()).max(sample.error());
+        let max_error = max_error.max(self.error());
         (combined.error() <= max_error).then_some(combined)
     }
 
-    /// Returns `true` if the delay that `sample` allows for explains why it is behind this estimate.
+    /// Returns `true` if the delay that `sample` allows for explains why it is behind this
+    /// estimate.
     pub(crate) fn is_consistent_with(self, sample: Self) -> bool {
-        self.min_offset <= sample.max_offset
+        self.min_offset <= sample.max_offset && sample.min_offset <= self.max_offset
     }
 
     fn error(self) -> Duration {
@@ -128,7 +132,8 @@ mod tests {
         Instant::from_micros(millis * 1_000)
     }
 
-    /// Returns the estimate from a frame that the owner sends at `sent`, and that arrives at `read`.
+    /// Returns the estimate from a frame that the owner sends at `sent`, and that arrives at
+    /// `read`.
     fn sample(sent: u64, read: u64, delay: u64) -> OwnerClock {
         let reading = OwnerClock::local(at(7)).reading(at(sent));
         OwnerClock::from_reading(reading, Duration::from_millis(delay), at(read))
@@ -164,6 +169,19 @@ mod tests {
         assert_eq!(known.followed_by(sample(5_000, 8_000, 0), MAX_ERROR), None);
         assert!(!known.is_consistent_with(sample(5_000, 8_000, 0)));
         assert!(known.is_consistent_with(sample(5_000, 8_000, 3_000)));
+    }
+
+    #[test]
+    fn members_that_relay_to_each_other_keep_a_small_error() {
+        let mut clocks = [sample(100, 100, 2); 2];
+        for step in 1..1_000 {
+            let (now, first, second) = (step * 1_003, step as usize % 2, (step as usize + 1) % 2);
+            clocks[first] = clocks[first].followed_by(sample(now, now, 0), MAX_ERROR).unwrap();
+            let reading = clocks[first].reading(at(now + 4));
+            let relayed = OwnerClock::from_reading(reading, Duration::ZERO, at(now + 5));
+            clocks[second] = clocks[second].followed_by(relayed, MAX_ERROR).unwrap();
+            assert!(clocks[second].error() < Duration::from_millis(40));
+        }
     }
 
     #[test]

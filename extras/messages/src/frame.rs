@@ -229,9 +229,19 @@ pub(crate) struct Digest {
     /// The cookie that the receiver issued, echoed to validate the sender's address.
     pub proof: Cookie,
     pub bucket: DigestBucket,
+    pub scope: DigestScope,
     pub summary: BucketSummary,
     /// The age in seconds of the newest broadcast whose log the sender has discarded, if any.
     pub horizon_secs: Option<u32>,
+}
+
+/// Which logs an exchange of [`Digest`] frames compares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum DigestScope {
+    All,
+    /// The logs that can still have records to deliver: state logs, and those that were written
+    /// within the retention period.
+    Active,
 }
 
 /// How a [`Digest`] describes the sender's logs in its bucket.

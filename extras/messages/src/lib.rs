@@ -15,19 +15,20 @@
 //! # Delivery guarantee
 //!
 //! 1. If the sender of a broadcast, or a member that has it, stays reachable within the
-//!    [retention period](MessagesConfig::retention), then every process that was running when it
-//!    was sent delivers it once or reports [`Event::Missed`].
-//! 2. So does a process that was suspended or cut off for longer. After a partition into groups,
-//!    this needs a member that still remembers the sender's log, which it does for a day.
+//!    [retention period](MessagesConfig::retention), then every other member that was running when
+//!    it was sent delivers it once or reports [`Event::Missed`].
+//! 2. So does a member that was suspended or cut off for longer. After a partition into groups, or
+//!    an absence below 30 s, some member must still have the sender's log: see [limits](#limits).
 //! 3. A broadcast that no surviving member has heard of is lost without a report.
 //! 4. A process that started later gets neither the broadcast nor a report, outside a margin: 10 ms
-//!    and the network delay for each hop, 10 ms more, and 0.1 % of the broadcast's age. Delayed
-//!    packets do not widen it beyond 0.5 s per hop, or 8 s if no faster response arrives.
-//! 5. A report without a loss follows only an absence beyond the retention period, or an eviction.
-//! 6. Limits of [`Memory`] end in a report, never in silence or in a second delivery.
+//!    and the network delay for each hop, 10 ms more, and 0.1 % of the broadcast's age. A delayed
+//!    packet adds at most 0.5 s per hop (2 s on devices), or 8 s if all responses are slow.
+//! 5. A report without a loss follows only an absence beyond the retention period, or an eviction
+//!    by this member or, while it was absent, by a peer.
+//! 6. The limits of a member's [`Memory`] end in a report, never in silence or a second delivery.
 //!
-//! This assumes that the rates of the members' clocks differ by less than 0.1 %, and that a clock
-//! keeps running while its process is suspended. Otherwise only the margin is wrong.
+//! This assumes round trips below 8 s, clock rates that differ by less than 0.1 %, and clocks that
+//! keep running while a process is suspended.
 //!
 //! # Example
 //!
@@ -111,6 +112,7 @@
 //! | message size | [`Memory`] | [`SendError::TooLong`]; members with less memory miss it |
 //! | received messages | [`Memory`] | the oldest are evicted; slow members pull from the sender |
 //! | remote logs | [`Memory`] | the idlest is evicted; older broadcasts are reported as missed |
+//! | idle logs of unlisted processes | one day | forgotten, as if they were evicted |
 //! | message age | [`MessagesConfig::retention`] | members partitioned for longer miss messages |
 //! | concurrent fetches or announcements | [`Memory`] | counted; anti-entropy catches up later |
 //! | unconfirmed direct messages | [`Memory`] | [`SendError::TooManyOpen`] |

@@ -10,7 +10,7 @@ use swim_protocol::{Instant, NodeId};
 
 use crate::clock::{OwnerClock, Timestamp};
 use crate::delivery_window::DeliveryWindow;
-use crate::frame::DigestBucket;
+use crate::frame::{DigestBucket, DigestScope};
 use crate::list::List;
 use crate::log_buffer::Buffer;
 use crate::log_id::LogId;
@@ -31,12 +31,6 @@ pub(crate) struct LogDigestEntry {
     pub id: LogId,
     /// The end position of the local copy.
     pub next: u64,
-}
-
-impl LogDigestEntry {
-    fn from_log<B: Buffer>(log: &Log<B>) -> Self {
-        Self { id: log.id, next: log.next_position() }
-    }
 }
 
 /// Stores the logs that this node owns and its copies of other members' logs.
@@ -228,24 +222,26 @@ impl<M: Memory> LogStore<M> {
         }
     }
 
-    /// Returns a summary of each non-empty broadcast or state log in `bucket`.
+    /// Returns a summary of each non-empty broadcast or state log in `bucket` and `scope`.
     pub(crate) fn digest_entries(
         &self,
         bucket: DigestBucket,
+        scope: DigestScope,
+        now: Instant,
     ) -> impl Iterator<Item = LogDigestEntry> {
-        let remote = self.remote.as_slice().iter().filter(|log| log.is_in_digest);
-        let local = self.local.as_slice().iter().map(LogDigestEntry::from_log);
+        let local = self.local.as_slice().iter().map(|log| log as &Log<dyn Buffer>);
+        let remote = self.remote.as_slice().iter().map(|log| log as &Log<dyn Buffer>);
+        let is_in_scope = move |log: &&Log<dyn Buffer>| {
+            scope == DigestScope::All
+                || log.id.is_state::<M>()
+                || log.idle_time(now).min <= self.retention
+        };
         local
-            .chain(remote.map(LogDigestEntry::from_log))
+            .chain(remote.filter(|log| log.is_in_digest))
+            .filter(is_in_scope)
+            .map(|log| LogDigestEntry { id: log.id, next: log.next_position() })
             .filter(|log| !log.id.kind.is_direct() && log.next > 0)
             .filter(move |log| bucket.contains(log.id.hash()))
-    }
-
-    /// Returns `true` if a log can still have records to deliver: it is a state log, or was written
-    /// within the retention period.
-    pub(crate) fn is_active(&self, id: LogId, now: Instant) -> bool {
-        id.is_state::<M>()
-            || self.get(id).is_some_and(|log| log.idle_time(now).min <= self.retention)
     }
 
     /// Returns `true` if no logs are stored.

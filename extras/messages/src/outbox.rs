@@ -3,7 +3,7 @@
 
 use swim_protocol::NodeId;
 
-use crate::frame::{DigestBucket, FrameFlags, PullRequestId};
+use crate::frame::{DigestBucket, DigestScope, FrameFlags, PullRequestId};
 use crate::list::List;
 use crate::log_id::LogId;
 use crate::storage_backends::Memory;
@@ -36,12 +36,10 @@ pub(crate) enum UnencodedFrame {
     Data { log: LogId, from: u64, until: u64, request_id: PullRequestId },
     /// A request for the direct messages that the peer could not send by itself.
     Poll,
-    /// The checksum of all logs.
-    Digest,
-    /// The checksum of the logs that can still have records to deliver.
-    ActiveDigest,
+    /// The checksum of all logs in a scope.
+    Digest(DigestScope),
     /// A list of the logs in a bucket, or the checksums of its sub-buckets.
-    Bucket(DigestBucket),
+    Bucket(DigestBucket, DigestScope),
 }
 
 /// A response with at least this many bytes of log data does not share packets with other frames.

@@ -21,6 +21,15 @@ pub(crate) enum Stage {
     Oversized,
 }
 
+/// Broadcasts that this node has heard of, but did not have at that time.
+#[derive(Clone, Copy, Debug)]
+struct AwaitedBytes {
+    start: u64,
+    end: u64,
+    /// When to report them as lost.
+    deadline: Instant,
+}
+
 /// An unbounded, append-only sequence of records. Each member stores only the most recent part of
 /// the sequence.
 ///
@@ -48,8 +57,7 @@ pub(crate) struct Log<B: ?Sized> {
     pub is_delivering: bool,
     /// Whether the log is included in anti-entropy digests.
     pub is_in_digest: bool,
-    /// The end of the broadcasts that this node has heard of, and when to report them as lost.
-    awaited: Option<(u64, Instant)>,
+    awaited: Option<AwaitedBytes>,
     bytes: B,
 }
 
@@ -286,21 +294,25 @@ impl<B: Buffer + ?Sized> Log<B> {
         while !self.id.kind.is_state() && is_older(self) && self.drop_oldest_record() {}
     }
 
-    /// Records that the bytes up to `end` exist, and are lost unless they arrive by `deadline`.
+    /// Records that the bytes up to `end` exist, and are lost unless they arrive by `deadline`. A
+    /// copy that has not grown since the last call keeps its deadline.
     pub(crate) fn await_bytes(&mut self, end: u64, deadline: Instant) {
-        if end > self.next_position && self.awaited.is_none_or(|(earlier, _)| earlier < end) {
-            self.awaited = Some((end, deadline));
+        let start = self.next_position;
+        if end > start && self.awaited.is_none_or(|earlier| earlier.end < end) {
+            let stuck = self.awaited.filter(|earlier| earlier.start == start);
+            let deadline = stuck.map_or(deadline, |earlier| earlier.deadline);
+            self.awaited = Some(AwaitedBytes { start, end, deadline });
         }
     }
 
     /// Returns `true` if [awaited](Self::await_bytes) bytes have not arrived yet.
     pub(crate) fn awaits_bytes(&self) -> bool {
-        self.awaited.is_some_and(|(end, _)| end > self.next_position)
+        self.awaited.is_some_and(|awaited| awaited.end > self.next_position)
     }
 
     /// Returns `true`, once, if awaited bytes have missed their deadline.
     pub(crate) fn take_overdue(&mut self, now: Instant) -> bool {
-        self.awaits_bytes() && self.awaited.take_if(|(_, deadline)| *deadline <= now).is_some()
+        self.awaits_bytes() && self.awaited.take_if(|awaited| awaited.deadline <= now).is_some()
     }
 
     /// Returns the record at the end of the copy that has arrived only in part.

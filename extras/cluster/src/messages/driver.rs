@@ -324,9 +324,13 @@ impl Layer<SocketAddr, Growable> for MessageDriver {
     }
 
     fn handle_timeout(&mut self, node: &mut Node, now: Instant) {
-        if self.poll_timeout().is_some_and(|due| due <= now) {
+        let is_due = self.poll_timeout().is_some_and(|due| due <= now);
+        if is_due {
             self.cancel_abandoned_sends();
-            self.messages.handle_timeout(node, now);
+        }
+        // The layer also needs the calls for which it has no timer, to notice a suspension.
+        Layer::handle_timeout(&mut self.messages, node, now);
+        if is_due {
             self.shared.messaging.queries.lock().handle_timeout(&mut self.messages, now);
         }
     }

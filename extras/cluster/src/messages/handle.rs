@@ -21,9 +21,9 @@ const ENCODING_OVERHEAD: usize = 40;
 
 /// # Messages
 impl Swim {
-    /// Sends bytes to all other members. Every member that stays alive receives the message exactly
-    /// once, and receives this member's broadcasts in the order they were sent. This method returns
-    /// without waiting for delivery.
+    /// Sends bytes to all other members. Every running member receives the message once, and
+    /// receives this member's broadcasts in the order they were sent. This method returns without
+    /// waiting for delivery.
     ///
     /// ```no_run
     /// # async fn run(swim: swim_cluster::Swim) -> Result<(), swim_cluster::messages::SendError> {
@@ -32,13 +32,11 @@ impl Swim {
     /// # }
     /// ```
     ///
-    /// A member that is partitioned for less than two minutes receives the message when the
-    /// partition heals. After a longer partition, it receives
-    /// [`Message::Missed`](crate::messages::Message::Missed) instead.
-    ///
-    /// Members that start later do not receive the message. However, members share no clock, so one
-    /// that starts just after the broadcast may still receive it: within 30 ms plus, for each hop,
-    /// 10 ms and the packet's delay. That delay includes any wait for a paused receiver.
+    /// A member that is cut off or suspended for less than two minutes receives the message
+    /// afterwards, even if this member is gone by then. After a longer absence, it receives
+    /// [`Message::Missed`](crate::messages::Message::Missed) instead. Members that start later
+    /// receive neither, unless they start within about 10 ms per hop. See
+    /// [the delivery guarantee](swim_messages#delivery-guarantee) for the conditions.
     ///
     /// # Errors
     ///

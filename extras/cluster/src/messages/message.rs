@@ -58,12 +58,13 @@ pub enum Message {
     /// [`Swim::request`](crate::Swim::request), to which this member should
     /// [respond](IncomingQuery::reply).
     Query(IncomingQuery),
-    /// Messages from another member were lost, because this member was partitioned for too long or
-    /// the messages exceed its [memory limit](crate::config::MessageOptions::max_local_len).
+    /// Broadcasts were lost, because this member was out of reach for too long, their sender
+    /// crashed while sending them, or they exceed this member's
+    /// [memory limit](crate::config::MessageOptions::max_local_len).
     Missed {
-        /// The sender.
+        /// The sender. After a long absence, this can also be a peer that has forgotten the sender.
         from: MemberInfo,
-        /// The total length of the lost messages, including up to 8 bytes of overhead per message,
+        /// The total length of the lost messages, including about 8 bytes of overhead per message,
         /// or `None` if the length is unknown.
         bytes: Option<u64>,
     },

@@ -1,5 +1,5 @@
-//! Messages whose sender or receiver restarts, leaves, is suspended or is isolated, in virtual time.
-//! `SWIM_SEED=0+100` runs more seeds.
+//! Messages whose sender or receiver restarts, leaves, is suspended or is isolated, in virtual
+//! time. `SWIM_SEED=0+100` runs more seeds.
 
 use std::future::poll_fn;
 use std::ops::Range;

@@ -33,7 +33,8 @@ impl<M: Memory> LogStore<M> {
     pub(crate) fn insert_remote_log(
         &mut self,
         id: LogId,
-        (clock, last_write): (OwnerClock, Timestamp),
+        clock: OwnerClock,
+        last_write: Timestamp,
         now: Instant,
     ) -> bool {
         if self.remote.is_full() && !id.is_state::<M>() {
@@ -88,6 +89,9 @@ impl<M: Memory> LogStore<M> {
                 return is_owner_listed;
             }
             log.drop_older_than(retention, now);
+            if log.has_unread_record() {
+                return true;
+            }
             let idle_time = log.idle_time(now).min;
             if id.kind.is_direct() || log.stage != Stage::Reading {
                 return idle_time <= SHORT_LOG_LIFETIME || log.awaits_bytes();
@@ -116,13 +120,14 @@ impl<M: Memory> LogStore<M> {
         }
     }
 
-    /// Evicts the log that has been idle the longest, which advances the horizon the least. Each
-    /// call examines the next [`EVICTION_CANDIDATES`] logs in round-robin order.
+    /// Evicts the log that has been idle the longest, which advances the horizon the least. A log
+    /// with unread messages stays. Each call examines the next [`EVICTION_CANDIDATES`] logs.
     fn evict_idle_log(&mut self, now: Instant) {
         let first = self.eviction_cursor.checked_rem(self.remote.len()).unwrap_or(0);
         self.eviction_cursor = first.saturating_add(EVICTION_CANDIDATES);
         let (before, after) = self.remote.as_slice().split_at(first);
         let logs = after.iter().chain(before).take(EVICTION_CANDIDATES);
+        let logs = logs.filter(|log| !log.has_unread_record());
         if let Some(idlest) = logs.max_by_key(|log| log.idle_time(now).min).map(|log| log.id) {
             self.remove(idlest, now);
         }

@@ -7,7 +7,8 @@ use swim_protocol::layer::Members;
 use swim_protocol::{AcceptedPacket, NodeId};
 
 use crate::frame::{
-    self, BucketSummary, Digest, DigestBucket, Have, PullRequestId, ResponseHeader, SUB_BUCKETS,
+    self, BucketSummary, Digest, DigestBucket, DigestScope, Have, PullRequestId, ResponseHeader,
+    SUB_BUCKETS,
 };
 use crate::log_id::mix_bits;
 use crate::log_store::LogDigestEntry;
@@ -65,7 +66,11 @@ impl<M: Memory> Messages<M> {
             self.initial_sync.update_peer_status(members, self.id, self.now);
         }
         let is_syncing = !self.is_synchronized();
-        let has_logs = self.logs.digest_entries(DigestBucket::ALL).next().is_some();
+        let has_logs = self
+            .logs
+            .digest_entries(DigestBucket::ALL, DigestScope::All, self.now)
+            .next()
+            .is_some();
         if !has_logs && !is_syncing && self.logs.window.broadcast_horizon().is_none() {
             self.timers.anti_entropy_at = None;
             return;
@@ -79,17 +84,17 @@ impl<M: Memory> Messages<M> {
             // Members with partial views keep different idle logs, so they never agree on those.
             // Idle logs can only reveal missed messages, for which the slowest rate is enough.
             if self.now < self.timers.compare_idle_at {
-                self.queue_frame(member, UnencodedFrame::ActiveDigest);
+                self.queue_frame(member, UnencodedFrame::Digest(DigestScope::Active));
             } else {
                 self.timers.compare_idle_at = self.now.saturating_add(MAX_INTERVAL);
-                self.queue_frame(member, UnencodedFrame::Digest);
+                self.queue_frame(member, UnencodedFrame::Digest(DigestScope::All));
             }
         }
         if let Some(digests_left) = self.successor.digests_left.checked_sub(1)
             && let Some((next, _)) = self.successor.process
         {
             self.successor.digests_left = digests_left;
-            self.queue_frame(next, UnencodedFrame::Digest);
+            self.queue_frame(next, UnencodedFrame::Digest(DigestScope::All));
         }
     }
 
@@ -134,7 +139,7 @@ impl<M: Memory> Messages<M> {
         &mut self,
         members: &mut dyn Members,
         received: &AcceptedPacket<'_>,
-        &Digest { cookie, proof, bucket, ref summary, horizon_secs }: &Digest,
+        &Digest { cookie, proof, bucket, scope, ref summary, horizon_secs }: &Digest,
     ) {
         let from = received.sender;
         self.record_cookie_and_rtt(from, ResponseHeader { cookie, ..ResponseHeader::default() });
@@ -151,21 +156,23 @@ impl<M: Memory> Messages<M> {
         self.logs.update_digest_exclusions(|id| id.is_owner_live(members));
         match summary {
             BucketSummary::Checksum(sum)
-                if bucket != DigestBucket::ALL || self.matches_checksum(*sum) =>
+                if bucket != DigestBucket::ALL || *sum == self.checksum(scope) =>
             {
                 self.respond_to_matching_digest(from, bucket)
             }
             // The sender's address may be spoofed, so the response must not be larger than the
             // request.
             BucketSummary::Checksum(_) if !is_verified => {
-                self.queue_frame(from, UnencodedFrame::Digest)
+                self.queue_frame(from, UnencodedFrame::Digest(scope))
             }
             _ if !is_verified => {}
-            BucketSummary::List => self.handle_log_list(received, bucket),
-            BucketSummary::Checksum(_) => self.queue_frame(from, UnencodedFrame::Bucket(bucket)),
+            BucketSummary::List => self.handle_log_list(received, bucket, scope),
+            BucketSummary::Checksum(_) => {
+                self.queue_frame(from, UnencodedFrame::Bucket(bucket, scope))
+            }
             BucketSummary::SubBuckets(sums) => {
                 let bits = sums.len().checked_ilog2().unwrap_or(0);
-                let ours = self.sub_bucket_checksums(bucket, bits);
+                let ours = self.sub_bucket_checksums(bucket, scope, bits);
                 // An embedded outbox cannot hold a response for every sub-bucket. Start at a random
                 // one, so that sub-buckets that always differ do not starve the others.
                 let start = self.random.next() as usize;
@@ -175,7 +182,7 @@ impl<M: Memory> Messages<M> {
                     if ours.get(index) != Some(theirs)
                         && let Some(sub_bucket) = bucket.sub_bucket(index, bits)
                     {
-                        self.queue_frame(from, UnencodedFrame::Bucket(sub_bucket));
+                        self.queue_frame(from, UnencodedFrame::Bucket(sub_bucket, scope));
                     }
                 }
             }
@@ -184,7 +191,12 @@ impl<M: Memory> Messages<M> {
 
     /// Handles a packet that lists all of the sender's logs in `bucket`. Responds by advertising
     /// each log for which the sender's copy is missing or shorter.
-    fn handle_log_list(&mut self, received: &AcceptedPacket<'_>, bucket: DigestBucket) {
+    fn handle_log_list(
+        &mut self,
+        received: &AcceptedPacket<'_>,
+        bucket: DigestBucket,
+        scope: DigestScope,
+    ) {
         let from = received.sender;
         let haves = self.frames_for_layer(received).filter(|frame| frame.kind == frame::HAVE);
         let hashes = haves.take(MAX_LOGS_PER_PACKET).filter_map(|frame| {
@@ -198,8 +210,8 @@ impl<M: Memory> Messages<M> {
         let is_outdated = |log: &LogDigestEntry| !up_to_date.contains(&log.id.hash());
         // Logs beyond the limit are found in the next anti-entropy round.
         let mut is_equal = true;
-        for log in self.logs.digest_entries(bucket).filter(is_outdated).take(MAX_LOGS_PER_RESPONSE)
-        {
+        let logs = self.logs.digest_entries(bucket, scope, self.now);
+        for log in logs.filter(is_outdated).take(MAX_LOGS_PER_RESPONSE) {
             is_equal = false;
             let have = QueuedFrame {
                 to: from,
@@ -212,31 +224,21 @@ impl<M: Memory> Messages<M> {
         }
     }
 
-    /// Returns the checksum of all logs.
-    pub(super) fn total_checksum(&self) -> u32 {
-        self.logs.digest_entries(DigestBucket::ALL).map(log_checksum).fold(0, u32::wrapping_add)
-    }
-
-    /// Returns the checksum of the logs that can still have records to deliver.
-    pub(super) fn active_checksum(&self) -> u32 {
-        let logs = self.logs.digest_entries(DigestBucket::ALL);
-        let active = logs.filter(|log| self.logs.is_active(log.id, self.now));
-        active.map(log_checksum).fold(0, u32::wrapping_add)
-    }
-
-    /// Returns `true` if `sum` is the checksum of all logs or of the active logs.
-    fn matches_checksum(&self, sum: u32) -> bool {
-        sum == self.total_checksum() || sum == self.active_checksum()
+    /// Returns the checksum of all logs in `scope`.
+    pub(super) fn checksum(&self, scope: DigestScope) -> u32 {
+        let logs = self.logs.digest_entries(DigestBucket::ALL, scope, self.now);
+        logs.map(log_checksum).fold(0, u32::wrapping_add)
     }
 
     /// Returns the checksums of the `2^bits` sub-buckets of `bucket`, followed by zeros.
     pub(super) fn sub_bucket_checksums(
         &self,
         bucket: DigestBucket,
+        scope: DigestScope,
         bits: u32,
     ) -> [u32; SUB_BUCKETS] {
         let mut sums = [0u32; SUB_BUCKETS];
-        for log in self.logs.digest_entries(bucket) {
+        for log in self.logs.digest_entries(bucket, scope, self.now) {
             if let Some(sum) = sums.get_mut(bucket.sub_bucket_index(log.id.hash(), bits)) {
                 *sum = sum.wrapping_add(log_checksum(log));
             }

@@ -221,15 +221,17 @@ impl<M: Memory> Messages<M> {
         if let Some(fetch) = self.fetches.get_mut(id) {
             let matching = fetch.matching_request(from, data.reply.request_id);
             fetch.on_range_received(matching, range, self.now);
-            // On a path that drops large packets, the short end of each response still arrives.
-            if !is_out_of_order || new_bytes.len() >= fetch_window::SMALL_CHUNK_LEN as usize {
-                fetch.attempts = 0;
-            }
         }
 
         // 3. If the new bytes are contiguous, the log has grown, and its records can be delivered.
         if !is_out_of_order && !self.extend_contiguous_log(id, source) {
             return self.start_fetch(members, id, source);
+        }
+        // On a path that drops large packets, the short end of each response still arrives.
+        let is_progress =
+            !is_out_of_order || new_bytes.len() >= fetch_window::SMALL_CHUNK_LEN as usize;
+        if let Some(fetch) = self.fetches.get_mut(id).filter(|_| is_progress) {
+            fetch.attempts = 0;
         }
         self.request_next_range(members, id, source);
     }
@@ -350,7 +352,8 @@ impl<M: Memory> Messages<M> {
         }
     }
 
-    /// Handles the advertisement of a peer that has discarded the missing bytes, but has later ones.
+    /// Handles the advertisement of a peer that has discarded the missing bytes, but has later
+    /// ones.
     pub(super) fn handle_truncated_source(
         &mut self,
         members: &dyn Members,

@@ -98,18 +98,22 @@ impl<M: Memory> Messages<M> {
     fn handle_have(&mut self, members: &dyn Members, (from, id): (NodeId, LogId), have: &Have) {
         let extent = have.extent;
         self.record_cookie_and_rtt(from, have.reply);
-        if !self.admit_log(members, id, (extent.clock, extent.last_write)) {
+        if !self.admit_log(members, id, extent.clock, extent.last_write) {
             return;
         }
         self.on_announcement_confirmed(members, id, (from, extent.next));
-        let clock = OwnerClock::from_reading(extent.clock, Duration::ZERO, self.now);
+        // If the frame has waited for this process, it was sent when the stall began at the
+        // earliest.
+        let sent_at = self.now.saturating_sub(members.stall_queueing_delay(self.now));
+        let clock = OwnerClock::from_reading(extent.clock, Duration::ZERO, sent_at);
         if self.recency(id, clock.age(extent.last_write, self.now)) == Recency::New {
             self.await_broadcasts(id, extent.next);
         }
         let len = extent.next.saturating_sub(extent.first);
-        match self.can_fit_log(id, len) {
-            true => self.apply_advertisement(members, (from, id), have),
-            false => self.drop_oversized_state(id, len),
+        if self.can_fit_log(id, len) {
+            self.apply_advertisement(members, (from, id), have);
+        } else {
+            self.drop_oversized_state(id, len);
         }
         if have.flags.contains(FrameFlags::CONFIRM) {
             self.queue_frame(from, UnencodedFrame::Confirm(id));
@@ -128,6 +132,10 @@ impl<M: Memory> Messages<M> {
         let Some(log) = self.logs.get(id) else { return };
         let was_reading = log.stage == Stage::Reading;
         if !was_reading || extent.first > log.next_position() {
+            if log.has_unread_record() {
+                // The skip waits for a later advertisement, or it would discard these messages.
+                return;
+            }
             if !self.update_clock(members, (from, id), extent.clock, request_id) {
                 return self.start_fetch(members, id, source);
             }
@@ -165,7 +173,7 @@ impl<M: Memory> Messages<M> {
     /// Handles a `Data` frame, which carries bytes of a log.
     fn handle_data(&mut self, members: &dyn Members, (from, id): (NodeId, LogId), data: &Data<'_>) {
         self.record_cookie_and_rtt(from, data.reply);
-        if !self.admit_log(members, id, (data.clock, data.clock.now)) {
+        if !self.admit_log(members, id, data.clock, data.clock.now) {
             return;
         }
         if data.flags.contains(FrameFlags::CONFIRM) {
@@ -180,10 +188,16 @@ impl<M: Memory> Messages<M> {
         if log.is_delivering || (is_announcement && from == id.owner) {
             self.await_broadcasts(id, end);
         }
-        // The response to an initial pull starts with a `Have`, but its `Data` can overtake that.
+        // The start is in the `Have` of a response, which this frame may have overtaken. A
+        // broadcast log can do without it only at position 0, where no earlier record needs to be
+        // judged.
         let is_start = data.position == 0
             || (data.flags.contains(FrameFlags::OLDEST) && !id.kind.is_broadcast());
         if stage == Stage::Unstarted {
+            if !is_start && !is_announcement {
+                // The peer may lack the start, so it must not become a source again.
+                return;
+            }
             if !is_start || !self.update_clock(members, (from, id), data.clock, request_id) {
                 return self.start_fetch(members, id, FetchSource { member: from, next: end });
             }

@@ -9,7 +9,6 @@ use crate::frame::PullRequestId;
 use crate::log_id::{LogId, LogKind};
 use crate::log_store::LOG_LIFETIME;
 use crate::peer_sessions::MAX_PACKET_AGE;
-use crate::replicated_log::Stage;
 use crate::stats::Counter;
 use crate::storage_backends::Memory;
 
@@ -18,7 +17,8 @@ use super::{EXPIRY_INTERVAL, Messages};
 /// How long a broadcast waits for its sender to appear in the member table, so that the application
 /// learns the sender's name with it. A sender that has come and gone may never appear.
 const UNLISTED_OWNER_DELAY: Duration = Duration::from_secs(1);
-/// The response time up to which a response sets the clock of a log, unless the peer is distant.
+/// The response time up to which a response sets the clock of a log, unless the peer is distant
+/// or the configuration is for a slow link.
 const MIN_RESPONSE_LIMIT: Duration = Duration::from_millis(250);
 /// That limit doubles with every second attempt up to this time, so that slow paths work too.
 const MAX_RESPONSE_LIMIT: Duration = Duration::from_secs(8);
@@ -32,7 +32,8 @@ impl<M: Memory> Messages<M> {
         &mut self,
         members: &dyn Members,
         id: LogId,
-        (reading, last_write): (ClockReading, Timestamp),
+        reading: ClockReading,
+        last_write: Timestamp,
     ) -> bool {
         if self.is_local(id) {
             return false;
@@ -48,7 +49,7 @@ impl<M: Memory> Messages<M> {
             LogKind::State => M::STATE && (is_stored || self.admit_state_log(members, id)),
         };
         let is_admitted = is_admitted
-            && (is_stored || self.logs.insert_remote_log(id, (clock, last_write), self.now));
+            && (is_stored || self.logs.insert_remote_log(id, clock, last_write, self.now));
         self.stats.ignored.inc_if(!is_admitted);
         if is_admitted {
             self.timers.expire_at.get_or_insert(self.now.saturating_add(EXPIRY_INTERVAL));
@@ -72,7 +73,7 @@ impl<M: Memory> Messages<M> {
         }
         // A log that has nothing to deliver is not worth an eviction.
         if self.logs.is_full() && age.min > self.logs.window.max_broadcast_age(self.now) {
-            self.judge_age(id, age);
+            self.report_if_before_horizon(id, age);
             return false;
         }
         id.is_owner_live(members) || !members.is_complete() || age.min >= UNLISTED_OWNER_DELAY
@@ -90,23 +91,35 @@ impl<M: Memory> Messages<M> {
         reading: ClockReading,
         request_id: PullRequestId,
     ) -> bool {
-        let Some(log) = self.logs.get(id) else { return false };
-        let known = (log.stage == Stage::Reading).then_some(log.clock);
         let response_time = request_id.elapsed(self.now, self.request_id_secret);
         let stall = Duration::from_std(members.stall_queueing_delay(self.now));
-        let sample = |delay| OwnerClock::from_reading(reading, delay, self.now);
-        let clock = match response_time {
-            _ if !id.kind.is_broadcast() => {
-                Some(sample(response_time.unwrap_or(MAX_PACKET_AGE.saturating_add(stall))))
-            }
-            Some(time) if time <= self.response_limit(members, from, id) => Some(sample(time)),
-            _ => known.and_then(|known| {
-                let is_explained = known.is_consistent_with(sample(response_time.unwrap_or(stall)));
-                let updated = known.followed_by(sample(Duration::ZERO), MAX_CLOCK_ERROR);
-                updated.or(is_explained.then_some(known))
-            }),
+        let clock = if !id.kind.is_broadcast() {
+            // Ages then only matter for the horizon, for which the longest possible delay is safe.
+            let delay = response_time.unwrap_or(MAX_PACKET_AGE.saturating_add(stall));
+            Some(OwnerClock::from_reading(reading, delay, self.now))
+        } else if let Some(time) = response_time
+            && time <= self.response_limit(members, from, id)
+        {
+            Some(OwnerClock::from_reading(reading, time, self.now))
+        } else {
+            self.follow_clock(id, reading, response_time.unwrap_or(stall))
         };
         clock.and_then(|clock| self.logs.update_remote_log(id, |log| log.clock = clock)).is_some()
+    }
+
+    /// Returns the clock of a log after a frame that is no prompt response, or `None` if the frame
+    /// contradicts it. `known_delay` is how long this node knows that the frame may have waited.
+    fn follow_clock(
+        &self,
+        id: LogId,
+        reading: ClockReading,
+        known_delay: Duration,
+    ) -> Option<OwnerClock> {
+        let known = self.logs.get_readable(id)?.clock;
+        let sample = OwnerClock::from_reading(reading, Duration::ZERO, self.now);
+        let delayed = OwnerClock::from_reading(reading, known_delay, self.now);
+        let unchanged = known.is_consistent_with(delayed).then_some(known);
+        known.followed_by(sample, MAX_CLOCK_ERROR).or(unchanged)
     }
 
     /// Returns the response time up to which a response of `peer` sets the clock of a log.
@@ -118,7 +131,8 @@ impl<M: Memory> Messages<M> {
     ) -> Duration {
         let rtt = members.rtt(peer).map_or(Duration::ZERO, Duration::from_std);
         let attempts = self.fetches.get(id).map_or(0, |fetch| fetch.attempts);
-        let limit = MIN_RESPONSE_LIMIT.max(rtt.saturating_mul(2));
+        let configured = self.config.retry_timeout.saturating_mul(4);
+        let limit = MIN_RESPONSE_LIMIT.max(rtt.saturating_mul(2)).max(configured);
         limit.saturating_mul(1 << (attempts / 2).min(5)).min(MAX_RESPONSE_LIMIT)
     }
 }

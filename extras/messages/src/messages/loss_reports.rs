@@ -74,33 +74,32 @@ impl<M: Memory> Messages<M> {
         }
     }
 
-    /// Like [`recency`](Self::recency), for a broadcast that this node is about to pass. Reports a
-    /// possible loss if the node cannot tell whether it has delivered that broadcast.
-    pub(super) fn judge_age(&mut self, id: LogId, age: Age) -> Recency {
-        let recency = self.recency(id, age);
-        if recency == Recency::BeforeHorizon {
+    /// Returns whether a broadcast that this node is about to pass is meant for it. If the node
+    /// cannot tell whether it has delivered that broadcast, it reports a possible loss.
+    pub(super) fn is_new_or_report(&mut self, id: LogId, written: Timestamp) -> bool {
+        let Some(log) = self.logs.get(id) else { return false };
+        let age = log.clock.age(written, self.now);
+        self.report_if_before_horizon(id, age);
+        self.recency(id, age) == Recency::New
+    }
+
+    pub(super) fn report_if_before_horizon(&mut self, id: LogId, age: Age) {
+        if self.recency(id, age) == Recency::BeforeHorizon {
             let sent_at = self.now.saturating_sub(age.min);
             self.losses.report_unless_covered(id.owner, sent_at, self.now);
         }
-        recency
-    }
-
-    /// Calls [`judge_age`](Self::judge_age) for a record of a stored log.
-    pub(super) fn judge_record(&mut self, id: LogId, written: Timestamp) -> Recency {
-        let age = self.logs.get(id).map(|log| log.clock.age(written, self.now));
-        age.map_or(Recency::BeforeStart, |age| self.judge_age(id, age))
     }
 
     /// Starts or continues reading a log at `position`, and reports the broadcasts that this skips.
+    /// Does nothing while the application has yet to read messages of the log.
     pub(super) fn skip_to(&mut self, id: LogId, position: u64, preceding_write: Timestamp) {
         let Some(log) = self.logs.get(id) else { return };
         let (before, was_delivering) = (log.next_position(), log.is_delivering);
-        if log.stage == Stage::Reading && before >= position {
+        if (log.stage == Stage::Reading && before >= position) || log.has_unread_record() {
             return;
         }
-        let is_lost = id.kind.is_broadcast()
-            && position > 0
-            && self.judge_record(id, preceding_write) == Recency::New;
+        let is_lost =
+            id.kind.is_broadcast() && position > 0 && self.is_new_or_report(id, preceding_write);
         let skipped = self.logs.update_remote_log(id, |log| {
             log.is_delivering |= is_lost;
             log.skip_to(position, preceding_write)
@@ -131,12 +130,11 @@ impl<M: Memory> Messages<M> {
     /// Handles the horizon in a peer's digest. If the peer has discarded a log that was written
     /// while this node was absent, this node may never hear of that log.
     pub(super) fn compare_horizon(&mut self, peer: NodeId, horizon_age: Duration) {
-        let (now, started_at) = (self.now, self.logs.window.started_at());
-        let is_affected = |(start, _): &mut (Instant, Instant)| {
-            horizon_age <= now.duration_since(started_at.max(*start))
-        };
-        if self.losses.absence.take_if(is_affected).is_some() {
-            self.losses.report_unless_covered(peer, now, now);
+        let Some((start, _)) = self.losses.absence else { return };
+        // A horizon after the end of the absence hides any that was within it.
+        if horizon_age <= self.now.duration_since(start.max(self.logs.window.started_at())) {
+            self.losses.absence = None;
+            self.losses.report_unless_covered(peer, self.now, self.now);
         }
     }
 

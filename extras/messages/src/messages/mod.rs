@@ -19,7 +19,6 @@ use swim_protocol::layer::Members;
 use swim_protocol::{Instant, NodeId};
 
 use crate::config::{ClampedConfig, MessagesConfig};
-use crate::delivery_window::Recency;
 use crate::event::Event;
 use crate::fetch_table::FetchTable;
 use crate::layer_kind::LayerKind;
@@ -107,7 +106,8 @@ impl<M: Memory> Messages<M> {
     /// `id` and `generation` must be those of the node: see
     /// [`Node::local`](swim_protocol::Node::local). `secret` must be 64 random bits, generated anew
     /// each time the process starts, such as
-    /// [`Node::layer_secret`](swim_protocol::Node::layer_secret). It identifies this process's logs.
+    /// [`Node::layer_secret`](swim_protocol::Node::layer_secret). It identifies this process's
+    /// logs.
     // Inlining avoids a move, which would put a copy of the whole struct on a microcontroller's
     // stack.
     #[cfg_attr(target_pointer_width = "32", inline(always))]
@@ -190,7 +190,7 @@ impl<M: Memory> Messages<M> {
     /// Decides whether the next record of a message log is delivered to the application. A direct
     /// message has already been checked when it was stored.
     fn admit_record(&mut self, id: LogId, record: &RecordInfo) -> bool {
-        if id.kind.is_broadcast() && self.judge_record(id, record.timestamp) != Recency::New {
+        if id.kind.is_broadcast() && !self.is_new_or_report(id, record.timestamp) {
             return false;
         }
         self.logs.update_remote_log(id, |log| log.is_delivering = true).is_some()

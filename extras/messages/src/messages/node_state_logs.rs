@@ -6,7 +6,7 @@ use swim_protocol::layer::Members;
 use swim_protocol::{Instant, NodeId};
 
 use crate::event::SendError;
-use crate::frame::{Complete, DigestBucket, FrameFlags, ResponseHeader};
+use crate::frame::{Complete, DigestBucket, DigestScope, FrameFlags, ResponseHeader};
 use crate::layer_kind::LayerKind;
 use crate::list::List;
 use crate::log_buffer::Buffer;
@@ -203,8 +203,8 @@ impl<M: Memory> Messages<M> {
     /// Publishes a record of this node's state, and returns the log position just past the record.
     /// This method is for instances that run [`LayerKind::State`].
     ///
-    /// Every other member receives the record as an [`Event::Record`](crate::Event::Record), including members that join
-    /// later.
+    /// Every other member receives the record as an [`Event::Record`](crate::Event::Record),
+    /// including members that join later.
     ///
     /// # Errors
     ///
@@ -449,13 +449,16 @@ impl<M: Memory> Messages<M> {
     pub(super) fn send_initial_sync_digests(&mut self, members: &dyn Members) {
         for round in 0..INITIAL_SYNC_FANOUT / 2 {
             let Some(random) = self.random_member(members) else { return };
-            self.queue_frame(random, UnencodedFrame::Digest);
+            self.queue_frame(random, UnencodedFrame::Digest(DigestScope::All));
             if round == 0 && self.initial_sync.time_since_first_peer(self.now) > SLOW_SYNC_THRESHOLD
             {
-                self.queue_frame(random, UnencodedFrame::Bucket(DigestBucket::NONE));
+                self.queue_frame(
+                    random,
+                    UnencodedFrame::Bucket(DigestBucket::NONE, DigestScope::All),
+                );
             }
             if let Some(other) = self.initial_sync.next_unconfirmed_peer(members, random) {
-                self.queue_frame(other, UnencodedFrame::Digest);
+                self.queue_frame(other, UnencodedFrame::Digest(DigestScope::All));
             }
         }
     }

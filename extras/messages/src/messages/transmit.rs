@@ -7,9 +7,9 @@ use swim_protocol::{Instant, NodeId};
 
 use crate::fetch_table::{ByteRange, LogFetch, PendingPull};
 use crate::frame::{
-    self, BucketSummary, Complete, Confirm, Cookie, Data, Digest, DigestBucket, FrameFlags, Have,
-    MAX_GAPS, MissingRanges, Pull, PullRequestId, ResponseHeader, SUB_BUCKET_BITS, SUB_BUCKETS,
-    WantedBytes,
+    self, BucketSummary, Complete, Confirm, Cookie, Data, Digest, DigestBucket, DigestScope,
+    FrameFlags, Have, MAX_GAPS, MissingRanges, Pull, PullRequestId, ResponseHeader,
+    SUB_BUCKET_BITS, SUB_BUCKETS, WantedBytes,
 };
 use crate::list::List;
 use crate::log_id::LogId;
@@ -24,9 +24,9 @@ use super::Messages;
 /// years, in bytes: frame header 2, log ID 17, flags 1, response header 5, positions 10, clock 7,
 /// timestamps 10.
 const MAX_HAVE_LEN: usize = 52;
-/// Maximum encoded size of a `Digest` frame, in bytes: frame header 2, cookies 8, bucket 4, variant
-/// and count 2, horizon 6, and 5 for each checksum.
-const MAX_DIGEST_LEN: usize = 22 + 5 * SUB_BUCKETS;
+/// Maximum encoded size of a `Digest` frame, in bytes: frame header 2, cookies 8, bucket 4, scope,
+/// variant and count 3, horizon 6, and 5 for each checksum.
+const MAX_DIGEST_LEN: usize = 23 + 5 * SUB_BUCKETS;
 /// The bytes that a `Data` frame needs in addition to its body without a payload: the frame header,
 /// and two more bytes for the length of the payload.
 const DATA_FRAMING_LEN: usize = 6;
@@ -129,19 +129,13 @@ impl<M: Memory> Messages<M> {
                 );
             }
             UnencodedFrame::Poll => self.encode_frame(writer, frame::POLL, &frame::POLL_PADDING),
-            UnencodedFrame::Digest => self.write_digest(
-                to,
-                DigestBucket::ALL,
-                BucketSummary::Checksum(self.total_checksum()),
-                writer,
-            ),
-            UnencodedFrame::ActiveDigest => self.write_digest(
-                to,
-                DigestBucket::ALL,
-                BucketSummary::Checksum(self.active_checksum()),
-                writer,
-            ),
-            UnencodedFrame::Bucket(bucket) => self.write_log_list_or_checksums(to, bucket, writer),
+            UnencodedFrame::Digest(scope) => {
+                let summary = BucketSummary::Checksum(self.checksum(scope));
+                self.write_digest(to, DigestBucket::ALL, scope, summary, writer)
+            }
+            UnencodedFrame::Bucket(bucket, scope) => {
+                self.write_log_list_or_checksums(to, bucket, scope, writer)
+            }
         };
         (!fits).then_some(content)
     }
@@ -249,9 +243,10 @@ impl<M: Memory> Messages<M> {
         &self,
         to: NodeId,
         bucket: DigestBucket,
+        scope: DigestScope,
         writer: &mut PacketWriter<'_>,
     ) -> bool {
-        let count = self.logs.digest_entries(bucket).count();
+        let count = self.logs.digest_entries(bucket, scope, self.now).count();
         let fits = count.saturating_add(1).saturating_mul(MAX_HAVE_LEN) <= writer.remaining();
         // The list may fit in the next packet.
         if !fits && !writer.frames().is_empty() {
@@ -260,32 +255,34 @@ impl<M: Memory> Messages<M> {
         // Splitting cannot shorten a list of one log. The estimate above is for the worst case, and
         // rejects even that list in a 127-byte datagram.
         if fits || count <= 1 {
-            for log in self.logs.digest_entries(bucket) {
+            for log in self.logs.digest_entries(bucket, scope, self.now) {
                 self.write_have(log.id, 0, Default::default(), writer);
             }
             // Never retry, because the next packet would have no more capacity for the digest.
-            self.write_digest(to, bucket, BucketSummary::List, writer);
+            self.write_digest(to, bucket, scope, BucketSummary::List, writer);
             return true;
         }
         // An encrypted 127-byte datagram fits only half of the checksums.
         let can_fit_all = MAX_DIGEST_LEN <= writer.remaining();
         let bits = if can_fit_all { SUB_BUCKET_BITS } else { SUB_BUCKET_BITS - 1 };
-        let sums = self.sub_bucket_checksums(bucket, bits).into_iter().take(1 << bits).collect();
+        let sums =
+            self.sub_bucket_checksums(bucket, scope, bits).into_iter().take(1 << bits).collect();
         bucket.sub_bucket(0, bits).is_none()
-            || self.write_digest(to, bucket, BucketSummary::SubBuckets(sums), writer)
+            || self.write_digest(to, bucket, scope, BucketSummary::SubBuckets(sums), writer)
     }
 
     fn write_digest(
         &self,
         to: NodeId,
         bucket: DigestBucket,
+        scope: DigestScope,
         summary: BucketSummary,
         writer: &mut PacketWriter<'_>,
     ) -> bool {
         let (cookie, proof) = (Cookie(writer.cookie()), self.senders.cookie(to));
         let horizon = self.logs.window.broadcast_horizon();
         let horizon_secs = horizon.map(|at| self.now.duration_since(at).as_secs() as u32);
-        let digest = Digest { cookie, proof, bucket, summary, horizon_secs };
+        let digest = Digest { cookie, proof, bucket, scope, summary, horizon_secs };
         self.encode_frame(writer, frame::DIGEST, &digest)
     }
 

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::frame::{
-    self, BucketSummary, Cookie, Digest, DigestBucket, Pull, PullRequestId, WantedBytes,
+    self, BucketSummary, Cookie, Digest, DigestBucket, DigestScope, Pull, PullRequestId,
+    WantedBytes,
 };
 
 /// The address of a third machine that is not a member.
@@ -43,6 +44,7 @@ fn forged_requests_flood_no_address() {
             cookie,
             proof: cookie,
             bucket: DigestBucket::ALL,
+            scope: DigestScope::All,
             summary,
             horizon_secs: None,
         };

@@ -175,3 +175,22 @@ fn a_message_can_be_cancelled_after_it_has_taken_the_place_of_a_shorter_one() {
         cluster.pass(100);
     }
 }
+
+/// The sender's log moves on, the receiver needs its logs for others, and the log expires.
+#[test]
+fn a_confirmed_message_waits_until_the_application_reads_it() {
+    let mut cluster = TestCluster::new(false, 5);
+    cluster.set_memory(2, HeapMemory::new().with_max_logs(2));
+    cluster.busy.push(2);
+    cluster.send(1, 2, b"first");
+    cluster.pass(100);
+    assert_eq!(cluster.confirmed(1), 1);
+    (3..=5).for_each(|sender| cluster.broadcast(sender, b"other"));
+    cluster.send(1, 3, b"advances the position");
+    cluster.pass(300_000);
+    cluster.send(1, 2, b"second");
+    cluster.pass(1_000);
+    cluster.busy.clear();
+    cluster.pass(1_000);
+    assert_eq!([&b"first"[..], b"second"].map(|message| cluster.count(2, message)), [1, 1]);
+}

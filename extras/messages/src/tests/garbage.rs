@@ -5,8 +5,8 @@ use swim_protocol::internals::Rng;
 use super::*;
 use crate::clock::{ClockReading, Timestamp};
 use crate::frame::{
-    self, BucketSummary, Confirm, Cookie, Data, Digest, DigestBucket, FrameFlags, Have, LogExtent,
-    Pull, PullRequestId, ResponseHeader, WantedBytes,
+    self, BucketSummary, Confirm, Cookie, Data, Digest, DigestBucket, DigestScope, FrameFlags,
+    Have, LogExtent, Pull, PullRequestId, ResponseHeader, WantedBytes,
 };
 
 const MEMBERS: u16 = 4;
@@ -142,7 +142,8 @@ fn write_random_frame(rng: &mut Rng, layer: LayerKind, log: LogId, writer: &mut 
                 _ => BucketSummary::SubBuckets((0..first as u32 % 17).collect()),
             };
             let (bucket, horizon_secs) = (DigestBucket(len as u32), Some(time as u32));
-            let digest = Digest { cookie, proof: cookie, bucket, summary, horizon_secs };
+            let scope = [DigestScope::All, DigestScope::Active][rng.below(2)];
+            let digest = Digest { cookie, proof: cookie, bucket, scope, summary, horizon_secs };
             writer.write_frame(kind(frame::DIGEST), &digest)
         }
     };

@@ -128,3 +128,28 @@ fn the_broadcasts_of_many_processes_of_one_member_all_arrive() {
     }
     assert!((1..=4).all(|member| cluster.missed(member).is_empty()), "{:?}", cluster.reports);
 }
+
+/// Member 4 has only the second broadcast, and is the only one to advertise the log.
+#[test]
+fn a_member_that_lacks_the_start_of_a_log_causes_no_loss() {
+    let mut cluster = TestCluster::new(false, 3);
+    cluster.pause(3);
+    cluster.start(5);
+    cluster.broadcast(5, b"first");
+    cluster.pass(1_000);
+    cluster.start(4);
+    cluster.pass(1_000);
+    cluster.broadcast(5, b"second");
+    cluster.pass(1_500);
+    let log = cluster.log_of(5, LogKind::Broadcast);
+    cluster.kill(5);
+    cluster.pause(1);
+    cluster.pause(2);
+    cluster.resume_without_packets(3);
+    while !cluster.members[&3].1.has_log(log) {
+        cluster.pass(5);
+    }
+    [1, 2].into_iter().for_each(|member| cluster.resume_without_packets(member));
+    cluster.pass(5_000);
+    assert_eq!((cluster.count(3, b"first"), cluster.missed(3)), (1, Vec::new()));
+}

@@ -59,6 +59,8 @@ struct TestCluster {
     flights: VecDeque<Sent>,
     /// Members whose process is paused, with the packets that are queued for them.
     paused: BTreeMap<u16, Vec<Sent>>,
+    /// Members whose application does not poll the layer's events.
+    busy: Vec<u16>,
     starts: u64,
     /// Longer packets are lost.
     max_packet: usize,
@@ -84,6 +86,7 @@ impl TestCluster {
             reports: Vec::new(),
             flights: VecDeque::new(),
             paused: BTreeMap::new(),
+            busy: Vec::new(),
             starts: 0,
             max_packet: usize::MAX,
         };
@@ -199,7 +202,9 @@ impl TestCluster {
 
     fn poll(&mut self, address: u16) {
         let Some((node, messages)) = self.members.get_mut(&address) else { return };
-        while let Some(event) = messages.poll_event() {
+        while !self.busy.contains(&address)
+            && let Some(event) = messages.poll_event()
+        {
             let report = match event {
                 Event::Message { from, bytes, .. } | Event::Record { from, bytes, .. } => {
                     Report::Message(from, bytes.to_vec())

@@ -26,15 +26,19 @@ const MANY_JOBS: usize = 18;
 
 #[test]
 fn a_broadcast_is_delivered_once_or_reported_as_missed_in_any_history() {
-    let mut failed = Vec::new();
-    for seed in test_rng_seeds(0..60) {
+    let (mut failed, mut checked_requests) = (Vec::new(), 0);
+    let seeds = test_rng_seeds(0..60);
+    for seed in seeds.clone() {
         let mut history = History::new(seed);
         if let Err(violation) = history.run() {
             println!("seed {seed}: {violation}\n{}\n", history.story.join("\n"));
             failed.push(seed);
         }
+        checked_requests += history.checked_requests;
     }
     assert!(failed.is_empty(), "replay one of {failed:?} with SWIM_SEED");
+    assert!(checked_requests >= seeds.count() / 50, "clusters are too rarely healthy");
+    println!("{checked_requests} requests had to get a response");
 }
 
 type Outcome = Result<(), String>;
@@ -57,8 +61,11 @@ struct History {
     fault_lengths: usize,
     /// The groups that are cut off, and until when.
     partitions: Vec<(Vec<usize>, Instant)>,
-    /// When the last fault ends.
+    /// When the last suspension or partition ends.
+    faults_end_at: Instant,
+    /// From when on all listed members should be running.
     calm_at: Instant,
+    checked_requests: usize,
     story: Vec<String>,
 }
 
@@ -67,7 +74,10 @@ impl History {
         let mut rng = Rng::new(seed);
         let memory = [Memory::Heap, Memory::Heap, Memory::Fixed, Memory::FewLogs][rng.below(4)];
         let loss = [0, 0, 20, 150][rng.below(4)];
-        let link = Link { duplication_permille: loss, ..Link::lan().with_loss(loss) };
+        let max_latency = Duration::from_millis([2, 2, 2, 120][rng.below(4)]);
+        let link = Link { duplication_permille: loss, max_latency, ..Link::lan().with_loss(loss) };
+        let mut model = Model::default();
+        model.max_delay = max_latency;
         let keys: fn(usize) -> _ = |_| (KeyRing::new(Key::new([7; 32])), EncryptionMode::Require);
         let scenario = Scenario {
             link,
@@ -85,15 +95,17 @@ impl History {
             },
             _ => |_| (MessagesConfig::lan(), HeapMemory::default()),
         };
-        let story = vec![format!("{memory:?} memory, loss of {loss} permille")];
+        let story = vec![format!("{memory:?} memory, loss of {loss} permille, {max_latency:?}")];
         Self {
             cluster: Layers::default().with_messaging(config).cluster(scenario),
-            model: Model::default(),
+            model,
             fault_lengths: [4, 5, 6, 7, 7, 8, 8, 9, 10][rng.below(9)],
             rng,
             memory,
             partitions: Vec::new(),
+            faults_end_at: Instant::ZERO,
             calm_at: Instant::ZERO,
+            checked_requests: 0,
             story,
         }
     }
@@ -108,6 +120,7 @@ impl History {
             self.random_operation()?;
             let pause = [0, 0, 5, 300, 4_000, 30_000][self.rng.below(6)];
             self.wait(Duration::from_millis(pause))?;
+            self.record_lone_members();
         }
         self.end_faults()?;
         self.wait(3 * RETENTION)?;
@@ -157,9 +170,11 @@ impl History {
         }
         let is_healthy = self.memory == Memory::Heap
             && self.cluster.network.link.loss_permille == 0
-            && self.cluster.now() > self.calm_at.saturating_add(60 * SECOND);
+            && (self.calm_at == Instant::ZERO
+                || self.cluster.now() > self.calm_at.saturating_add(60 * SECOND));
         if is_healthy {
-            self.wait(SECOND)?;
+            self.wait(SECOND + 20 * self.model.max_delay)?;
+            self.checked_requests += requests.len();
             requests.into_iter().try_for_each(|request| self.model.check_responded(request))?;
         }
         Ok(())
@@ -311,11 +326,20 @@ impl History {
         self.apply_partitions();
     }
 
+    /// A process whose seed has stopped, or whose peers all have, is cut off too.
+    fn record_lone_members(&mut self) {
+        for node in self.cluster.live_nodes() {
+            if self.cluster.node(node).is_some_and(|it| it.live_count() == 1) {
+                self.model.record_fault(node, self.cluster.now(), true);
+            }
+        }
+    }
+
     fn draw_fault(&mut self) -> (Duration, Instant) {
         let duration = Duration::from_millis(FAULT_MILLIS[self.rng.below(self.fault_lengths)]);
         let until = self.cluster.now().saturating_add(duration);
         self.calm_at = self.calm_at.max(until);
-        self.model.faults_end_at = self.model.faults_end_at.max(until);
+        self.faults_end_at = self.faults_end_at.max(until);
         (duration, until)
     }
 
@@ -326,7 +350,7 @@ impl History {
 
     /// Waits for all faults to end, and for the members to become one cluster.
     fn end_faults(&mut self) -> Outcome {
-        self.wait(self.model.faults_end_at.saturating_duration_since(self.cluster.now()))?;
+        self.wait(self.faults_end_at.saturating_duration_since(self.cluster.now()))?;
         self.narrate("all faults have ended".to_owned());
         for _ in 0..120 {
             self.wait(SECOND)?;

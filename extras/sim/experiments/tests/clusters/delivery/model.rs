@@ -10,8 +10,8 @@ use swim_protocol::{Instant, NodeId};
 use super::Outcome;
 
 pub const RETENTION: Duration = Duration::from_secs(120);
-/// The margin of the guarantee without its share of the age, for six hops of up to 2 ms.
-const START_MARGIN: Duration = Duration::from_millis(10 + 6 * 12);
+const TICK: Duration = Duration::from_millis(10);
+const MAX_HOPS: u32 = 6;
 
 #[derive(Default)]
 pub struct Model {
@@ -24,7 +24,10 @@ pub struct Model {
     message_count: u64,
     /// The requests that have got their response.
     responded: BTreeSet<u64>,
-    pub faults_end_at: Instant,
+    /// For each sender and recipient, the direct messages that are delivered but not confirmed.
+    unconfirmed: BTreeMap<(NodeId, NodeId), u32>,
+    /// The longest time that a packet takes.
+    pub max_delay: Duration,
 }
 
 struct Process {
@@ -110,15 +113,24 @@ impl Model {
                 process.missed.push((event.at, event.from));
                 return Ok(None);
             }
-            MessageEventKind::Delivered | MessageEventKind::TimedOut => return Ok(None),
+            MessageEventKind::Delivered => {
+                let count = self.unconfirmed.entry((process.id, event.from)).or_default();
+                *count = count.checked_sub(1).ok_or("a message is confirmed, but not delivered")?;
+                return Ok(None);
+            }
+            MessageEventKind::TimedOut => return Ok(None),
         };
         if !process.delivered.insert(hash) {
             return Err(format!("{node} delivers a message of {:?} twice", event.from));
         }
-        match *self.messages.get(&hash).ok_or("a message is damaged")? {
+        let message = *self.messages.get(&hash).ok_or("a message is damaged")?;
+        if !matches!(message, Message::Broadcast(_)) {
+            *self.unconfirmed.entry((event.from, process.id)).or_default() += 1;
+        }
+        match message {
             Message::Broadcast(number) => {
                 let broadcast = &self.broadcasts[number];
-                if !process.may_get(broadcast, event.at) {
+                if !process.may_get(broadcast, self.max_delay, event.at) {
                     return Err(format!("{node} delivers #{number} from before its start"));
                 }
                 if process.latest.insert(broadcast.sender, number) > Some(number) {
@@ -191,7 +203,7 @@ impl Model {
             let is_lost = |broadcast: &Broadcast| {
                 self.processes[broadcast.sender].id == from
                     && broadcast.sent_at <= at
-                    && process.may_get(broadcast, at)
+                    && process.may_get(broadcast, self.max_delay, at)
                     && !process.delivered.contains(&broadcast.hash)
             };
             if !self.broadcasts.iter().any(is_lost) {
@@ -220,10 +232,11 @@ impl Model {
 
 impl Process {
     /// Returns whether a broadcast was sent after the start of this process, or within the margin.
-    fn may_get(&self, broadcast: &Broadcast, now: Instant) -> bool {
+    fn may_get(&self, broadcast: &Broadcast, max_delay: Duration, now: Instant) -> bool {
         // The layer allows for 0.1 % of drift, and the clocks here have up to 0.04 %.
         let drift = now.saturating_duration_since(broadcast.sent_at) / 700;
-        self.started_at <= broadcast.sent_at.saturating_add(START_MARGIN + drift)
+        let margin = TICK + MAX_HOPS * (TICK + max_delay) + drift;
+        self.started_at <= broadcast.sent_at.saturating_add(margin)
     }
 
     /// Returns for each fault that has affected this process since `time` whether it was shared.
