@@ -77,6 +77,11 @@ impl Sweep {
         if self.rounds_finished > 0 { self.witness } else { None }
     }
 
+    /// Returns whether a member has acked in the first round, even if that round is still running.
+    pub(crate) const fn has_witness(&self) -> bool {
+        self.witness.is_some()
+    }
+
     /// Records that a batch of pings was sent, and where and when the sweep continues.
     pub(crate) const fn record_batch(&mut self, cursor: Option<u64>, deadline: Instant) {
         self.cursor = cursor;

@@ -6,6 +6,7 @@
 mod model;
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 
 use swim_extras_sim::{Layers, MessageEventKind, Messaging, MessagingConfigFn};
 use swim_messages::{HeapMemory, MessagesConfig, PayloadKind, SendError};
@@ -123,8 +124,9 @@ impl History {
             self.record_lone_members();
         }
         self.end_faults()?;
+        let members: Vec<_> = self.cluster.live_nodes().collect();
         self.wait(3 * RETENTION)?;
-        self.model.check_accounted_for(&self.cluster.live_nodes().collect::<Vec<_>>())
+        self.model.check_accounted_for(&members)
     }
 
     fn random_operation(&mut self) -> Outcome {
@@ -201,11 +203,11 @@ impl History {
     /// A layer that reported every message as missed would keep the guarantee, but fail here.
     fn check_prompt_delivery(&mut self) -> Outcome {
         self.end_faults()?;
+        let members: Vec<_> = self.cluster.live_nodes().collect();
         self.wait(45 * SECOND)?;
         if self.memory != Memory::Heap || self.cluster.network.link.loss_permille > 20 {
             return Ok(());
         }
-        let members: Vec<_> = self.cluster.live_nodes().collect();
         self.model.check_recent_delivered(&members, self.cluster.now())
     }
 
@@ -354,13 +356,17 @@ impl History {
         self.narrate("all faults have ended".to_owned());
         for _ in 0..120 {
             self.wait(SECOND)?;
-            if self.cluster.all_tables_complete() {
+            let members: Vec<_> = self.cluster.live_nodes().collect();
+            let ids: BTreeSet<_> = members.iter().map(|&node| self.cluster.id(node)).collect();
+            if ids.len() == members.len() && self.cluster.all_tables_complete() {
                 return Ok(());
             }
             // The seed of a process may have stopped before it joined.
-            let members: Vec<_> = self.cluster.live_nodes().collect();
-            for pair in members.windows(2) {
-                self.cluster.join(pair[1], pair[0]);
+            for &node in &members {
+                let seed = members[self.rng.below(members.len())];
+                if seed != node {
+                    self.cluster.join(node, seed);
+                }
             }
         }
         Err("the members do not find each other".to_owned())

@@ -35,8 +35,8 @@ struct Process {
     id: NodeId,
     started_at: Instant,
     has_small_memory: bool,
-    /// The hashes of all messages that it has delivered.
-    delivered: BTreeSet<u64>,
+    /// When it has delivered each message, by hash.
+    delivered: BTreeMap<u64, Instant>,
     /// The latest broadcast that it has delivered from each process.
     latest: BTreeMap<usize, usize>,
     missed: Vec<(Instant, NodeId)>,
@@ -67,7 +67,7 @@ impl Model {
             id,
             started_at: now,
             has_small_memory,
-            delivered: BTreeSet::new(),
+            delivered: BTreeMap::new(),
             latest: BTreeMap::new(),
             missed: Vec::new(),
             faults: Vec::new(),
@@ -120,7 +120,7 @@ impl Model {
             }
             MessageEventKind::TimedOut => return Ok(None),
         };
-        if !process.delivered.insert(hash) {
+        if process.delivered.insert(hash, event.at).is_some() {
             return Err(format!("{node} delivers a message of {:?} twice", event.from));
         }
         let message = *self.messages.get(&hash).ok_or("a message is damaged")?;
@@ -165,7 +165,8 @@ impl Model {
             }
             for reader in self.readers(broadcast, members) {
                 let faults: Vec<_> = reader.faults_since(broadcast.sent_at).collect();
-                if matches!(faults[..], [] | [false]) && !reader.delivered.contains(&broadcast.hash)
+                if matches!(faults[..], [] | [false])
+                    && !reader.delivered.contains_key(&broadcast.hash)
                 {
                     return Err(format!("{} has not delivered #{number}", reader.node));
                 }
@@ -186,7 +187,7 @@ impl Model {
                 let is_report = |&(at, from): &(Instant, NodeId)| {
                     at >= broadcast.sent_at && (from == sender.id || reader.has_small_memory)
                 };
-                if !reader.delivered.contains(&broadcast.hash)
+                if !reader.delivered.contains_key(&broadcast.hash)
                     && !reader.missed.iter().any(is_report)
                 {
                     return Err(format!("{} loses #{number} in silence", reader.node));
@@ -204,7 +205,10 @@ impl Model {
                 self.processes[broadcast.sender].id == from
                     && broadcast.sent_at <= at
                     && process.may_get(broadcast, self.max_delay, at)
-                    && !process.delivered.contains(&broadcast.hash)
+                    // After an absence beyond the retention, a report may be premature.
+                    && process.delivered.get(&broadcast.hash).is_none_or(|&delivered_at| {
+                        delivered_at >= at && at >= broadcast.sent_at.saturating_add(RETENTION)
+                    })
             };
             if !self.broadcasts.iter().any(is_lost) {
                 return Err(format!("{} reports a loss of {from:?} without one", process.node));
@@ -217,7 +221,8 @@ impl Model {
     fn holders(&self, broadcast: &Broadcast, members: &[usize]) -> impl Iterator<Item = &Process> {
         let processes = members.iter().map(|node| self.current[node]);
         let has_it = |&index: &usize| {
-            index == broadcast.sender || self.processes[index].delivered.contains(&broadcast.hash)
+            index == broadcast.sender
+                || self.processes[index].delivered.contains_key(&broadcast.hash)
         };
         processes.filter(has_it).map(|index| &self.processes[index])
     }
