@@ -52,9 +52,9 @@
 //!
 //! Before a [leave](swim_tokio::Swim::leave) begins, the member waits half a second for recent
 //! direct messages and responses, up to 5 s for other members to fetch its latest broadcast, and up
-//! to 8 s for another member to receive its KV writes. It does not wait for requests that the
-//! application has yet to answer. To drain them, first remove the tag by which other members select
-//! this one.
+//! to 8 s for another member to receive its KV writes. If these times run out, it leaves without an
+//! error. It does not wait for requests that the application has yet to answer. To drain them,
+//! first remove the tag by which other members select this one.
 //!
 //! If views are enabled, all leases are marked as lost immediately. The leave starts once the
 //! leases have been dropped or have expired, and waits up to 10 s for the cluster to agree on a

@@ -27,8 +27,8 @@
 //!    by this member or, while it was absent, by a peer.
 //! 6. The limits of a member's [`Memory`] end in a report, never in silence or a second delivery.
 //!
-//! This assumes round trips below 8 s, clock rates that differ by less than 0.1 %, and clocks that
-//! keep running while a process is suspended.
+//! This assumes a new secret for each process, round trips below 8 s, clock rates that differ by
+//! less than 0.1 %, and clocks that keep running while a process is suspended.
 //!
 //! # Example
 //!

@@ -153,11 +153,12 @@ mod heap {
         type List<T, const EMBEDDED: usize, const SERVER: usize> = BoundedVec<T, SERVER>;
 
         fn new_buffer(&self) -> HeapBuffer {
-            HeapBuffer::new(self.max_log_len)
+            // A message that exceeds the store must be skipped, instead of being fetched in vain.
+            HeapBuffer::new(self.max_log_len.min(self.max_store))
         }
 
         fn new_local_buffer(&self) -> HeapBuffer {
-            self.new_buffer()
+            HeapBuffer::new(self.max_log_len)
         }
 
         fn new_log_list<T>(&self) -> Self::Logs<T> {

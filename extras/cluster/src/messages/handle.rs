@@ -32,11 +32,15 @@ impl Swim {
     /// # }
     /// ```
     ///
-    /// A member that is cut off or suspended for less than two minutes receives the message
-    /// afterwards, even if this member is gone by then. After a longer absence, it receives
-    /// [`Message::Missed`](crate::messages::Message::Missed) instead. Members that start later
-    /// receive neither, unless they start within about 10 ms per hop. See
-    /// [the delivery guarantee](swim_messages#delivery-guarantee) for the conditions.
+    /// Members keep the message for two minutes
+    /// ([`retention`](crate::config::MessageOptions::retention)). One that is cut off or suspended
+    /// fetches it afterwards, even if this member is gone by then. If it finds no copy any more, it
+    /// receives [`Message::Missed`](crate::messages::Message::Missed) instead. Members that start
+    /// later receive neither, unless they start within about 10 ms per hop.
+    ///
+    /// If this member stops before it has reached any other, the message is lost without a report.
+    /// To learn who has received a message, use [`query`](Self::query). See
+    /// [the delivery guarantee](swim_messages#delivery-guarantee) for all conditions.
     ///
     /// # Errors
     ///

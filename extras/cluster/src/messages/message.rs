@@ -23,8 +23,8 @@ const MAX_SUBSCRIBER_CAPACITY: usize = 1 << 20;
 /// A message from another member, or a notification that messages were lost. All subscribers share
 /// the same payload allocation.
 ///
-/// `from` is a snapshot of the sender, taken when the message arrived. A sender that has been
-/// removed from the member table appears as dead, with no address or metadata.
+/// `from` is a snapshot of the sender, taken when the message arrived. A sender that is not in
+/// the member table appears as dead, with no address, name or metadata.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Message {
@@ -58,8 +58,8 @@ pub enum Message {
     /// [`Swim::request`](crate::Swim::request), to which this member should
     /// [respond](IncomingQuery::reply).
     Query(IncomingQuery),
-    /// Broadcasts were lost, because this member was out of reach for too long, their sender
-    /// crashed while sending them, or they exceed this member's
+    /// Broadcasts were lost, because this member or their sender was out of reach for too long,
+    /// their sender crashed while sending them, or they exceed this member's
     /// [memory limit](crate::config::MessageOptions::max_local_len).
     Missed {
         /// The sender. After a long absence, this can also be a peer that has forgotten the sender.

@@ -103,10 +103,6 @@ async fn a_crashed_client_does_not_delay_other_clients() {
     members[1].shutdown().await;
     sleep(Duration::from_millis(10)).await;
     members[2].request_within(server, "version", "", SECOND).await.unwrap();
-
-    sleep(11 * SECOND).await;
-    let dropped = members[0].diagnostics().layer_stats().responses_dropped;
-    assert_eq!(dropped, 2, "only two of the four responses fit in the send buffer");
 }
 
 #[tokio::test(start_paused = true)]

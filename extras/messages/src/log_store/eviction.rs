@@ -16,8 +16,8 @@ pub(crate) const LOG_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 /// How much longer such a log is remembered, so that it is not learned again from a member whose
 /// clock is slower.
 const LOG_LIFETIME_MARGIN: Duration = Duration::from_secs(3_600);
-/// How long an idle direct log, or a log that was never started, is remembered. This is well above
-/// the age of any packet, so that the horizon then holds up no new direct message.
+/// After this idle time, a log that was never started is forgotten, and a direct log is evicted
+/// first. It is well above the age of any packet, so the horizon then holds up no new message.
 const SHORT_LOG_LIFETIME: Duration = Duration::from_secs(240);
 /// Maximum number of logs that are examined to choose one for eviction.
 const EVICTION_CANDIDATES: usize = 1_024;
@@ -93,8 +93,11 @@ impl<M: Memory> LogStore<M> {
                 return true;
             }
             let idle_time = log.idle_time(now).min;
-            if id.kind.is_direct() || log.stage != Stage::Reading {
+            if log.stage != Stage::Reading {
                 return idle_time <= SHORT_LOG_LIFETIME || log.awaits_bytes();
+            }
+            if id.kind.is_direct() {
+                return idle_time <= LOG_LIFETIME;
             }
             log.is_in_digest = is_owner_listed || idle_time <= LOG_LIFETIME;
             is_owner_listed || idle_time <= LOG_LIFETIME.saturating_add(LOG_LIFETIME_MARGIN)
@@ -128,8 +131,12 @@ impl<M: Memory> LogStore<M> {
         let (before, after) = self.remote.as_slice().split_at(first);
         let logs = after.iter().chain(before).take(EVICTION_CANDIDATES);
         let logs = logs.filter(|log| !log.has_unread_record());
-        if let Some(idlest) = logs.max_by_key(|log| log.idle_time(now).min).map(|log| log.id) {
-            self.remove(idlest, now);
+        let idlest = logs.max_by_key(|log| {
+            let idle_time = log.idle_time(now).min;
+            (log.id.kind.is_direct() && idle_time > SHORT_LOG_LIFETIME, idle_time)
+        });
+        if let Some(id) = idlest.map(|log| log.id) {
+            self.remove(id, now);
         }
     }
 }

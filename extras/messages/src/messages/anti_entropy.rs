@@ -71,7 +71,7 @@ impl<M: Memory> Messages<M> {
             .digest_entries(DigestBucket::ALL, DigestScope::All, self.now)
             .next()
             .is_some();
-        if !has_logs && !is_syncing && self.logs.window.broadcast_horizon().is_none() {
+        if !has_logs && !is_syncing && !self.needs_digests_without_logs(members) {
             self.timers.anti_entropy_at = None;
             return;
         }
@@ -107,12 +107,21 @@ impl<M: Memory> Messages<M> {
             return;
         };
         self.losses.on_contact(self.config.retention, self.now);
+        let soon = self.now.saturating_add(MIN_INTERVAL);
+        if self.needs_digests_without_logs(members) {
+            self.timers.anti_entropy_at.get_or_insert(soon);
+        }
         if self.successor.process != Some(process) {
             self.successor =
                 SuccessorTracker { process: Some(process), digests_left: NEW_SUCCESSOR_DIGESTS };
-            let soon = self.now.saturating_add(MIN_INTERVAL);
             self.timers.anti_entropy_at = self.timers.anti_entropy_at.map(|at| at.min(soon));
         }
+    }
+
+    /// A digest also carries the horizon. And a node with a partial view may be in no peer's table,
+    /// so that it hears of broadcasts only if it asks.
+    fn needs_digests_without_logs(&self, members: &dyn Members) -> bool {
+        self.logs.window.broadcast_horizon().is_some() || !members.is_complete()
     }
 
     /// Returns the time until the next anti-entropy round.

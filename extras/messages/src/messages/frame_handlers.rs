@@ -195,7 +195,12 @@ impl<M: Memory> Messages<M> {
             || (data.flags.contains(FrameFlags::OLDEST) && !id.kind.is_broadcast());
         if stage == Stage::Unstarted {
             if !is_start && !is_announcement {
-                // The peer may lack the start, so it must not become a source again.
+                // The peer may lack the start, so it must not become a source again. These bytes
+                // are requested anew as soon as the ones before them have arrived.
+                let request = self.fetches.get_mut(id).and_then(|fetch| fetch.request.as_mut());
+                if let Some(request) = request {
+                    request.until = request.until.min(data.position);
+                }
                 return;
             }
             if !is_start || !self.update_clock(members, (from, id), data.clock, request_id) {

@@ -5,6 +5,7 @@ use swim_protocol::NodeId;
 use swim_protocol::layer::Members;
 
 use crate::clock::{ClockReading, OwnerClock, Timestamp};
+use crate::delivery_window::Recency;
 use crate::frame::PullRequestId;
 use crate::log_id::{LogId, LogKind};
 use crate::log_store::LOG_LIFETIME;
@@ -58,8 +59,7 @@ impl<M: Memory> Messages<M> {
         is_admitted
     }
 
-    /// Decides whether to copy a broadcast log that this node does not have. A delay makes its last
-    /// write look newer, so no log is refused for its age by mistake.
+    /// Decides whether to copy a broadcast log that this node does not have.
     fn admit_broadcast_log(
         &mut self,
         members: &dyn Members,
@@ -72,7 +72,7 @@ impl<M: Memory> Messages<M> {
             return false;
         }
         // A log that has nothing to deliver is not worth an eviction.
-        if self.logs.is_full() && age.min > self.logs.window.max_broadcast_age(self.now) {
+        if self.logs.is_full() && self.recency(id, age) != Recency::New {
             self.report_if_before_horizon(id, age);
             return false;
         }

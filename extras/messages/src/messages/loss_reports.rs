@@ -54,7 +54,7 @@ impl LossReports {
 
     /// Reports that a broadcast which was sent no later than `sent_at` may be lost.
     fn report_unless_covered(&mut self, from: NodeId, sent_at: Instant, now: Instant) {
-        if sent_at >= self.reported_at {
+        if sent_at > self.reported_at {
             self.pending = Some(from);
             self.reported_at = now;
         }

@@ -176,7 +176,7 @@ fn a_message_can_be_cancelled_after_it_has_taken_the_place_of_a_shorter_one() {
     }
 }
 
-/// The sender's log moves on, the receiver needs its logs for others, and the log expires.
+/// The sender's log moves on, and the receiver needs its logs for others.
 #[test]
 fn a_confirmed_message_waits_until_the_application_reads_it() {
     let mut cluster = TestCluster::new(false, 5);
@@ -186,11 +186,25 @@ fn a_confirmed_message_waits_until_the_application_reads_it() {
     cluster.pass(100);
     assert_eq!(cluster.confirmed(1), 1);
     (3..=5).for_each(|sender| cluster.broadcast(sender, b"other"));
+    cluster.pass(150_000);
     cluster.send(1, 3, b"advances the position");
-    cluster.pass(300_000);
     cluster.send(1, 2, b"second");
     cluster.pass(1_000);
     cluster.busy.clear();
     cluster.pass(1_000);
     assert_eq!([&b"first"[..], b"second"].map(|message| cluster.count(2, message)), [1, 1]);
+}
+
+#[test]
+fn a_message_with_a_long_timeout_arrives_after_its_sender_was_suspended() {
+    let mut cluster = TestCluster::new(false, 3);
+    cluster.pause(1);
+    let (node, messages) = cluster.members.get_mut(&1).unwrap();
+    let (order, timeout) = ((PayloadKind::Message, &b"order"[..]), Duration::from_secs(600));
+    messages.send_to(node, id(2), order, timeout, cluster.now).unwrap();
+    cluster.send(3, 2, b"newer");
+    cluster.pass(300_000);
+    cluster.resume(1);
+    cluster.pass(5_000);
+    assert_eq!((cluster.count(2, b"order"), cluster.confirmed(1)), (1, 1));
 }

@@ -86,6 +86,9 @@ fn a_burst_from_more_senders_than_logs_is_reported_and_repeats_no_message() {
     let counts: Vec<_> = (2..=12).map(|sender| cluster.count(1, &[sender])).collect();
     assert_eq!((counts.iter().min(), counts.iter().max()), (Some(&0), Some(&1)));
     assert!((1..=4).contains(&cluster.missed(1).len()), "{:?}", cluster.missed(1));
+    let pulls = cluster.members[&1].1.stats().pulls;
+    cluster.pass(300_000);
+    assert_eq!(cluster.members[&1].1.stats().pulls, pulls, "logs keep evicting each other");
 }
 
 /// Without packets for its data, the message is only heard of. With some, it arrives in part.
@@ -152,4 +155,14 @@ fn a_member_that_lacks_the_start_of_a_log_causes_no_loss() {
     [1, 2].into_iter().for_each(|member| cluster.resume_without_packets(member));
     cluster.pass(5_000);
     assert_eq!((cluster.count(3, b"first"), cluster.missed(3)), (1, Vec::new()));
+}
+
+#[test]
+fn a_broadcast_that_exceeds_the_store_is_reported_at_once_and_holds_up_no_other() {
+    let mut cluster = TestCluster::new(false, 2);
+    cluster.set_memory(2, HeapMemory::new().with_max_store(64 << 10));
+    cluster.broadcast(1, &[7; 100_000]);
+    cluster.broadcast(1, b"next");
+    cluster.pass(1_000);
+    assert_eq!((cluster.missed(2), cluster.count(2, b"next")), (vec![id(1)], 1));
 }

@@ -37,6 +37,20 @@ fn more_senders_than_logs_reach_every_device_once() -> Outcome {
     Ok(())
 }
 
+/// With tables this small, some devices are in no peer's table.
+#[test]
+fn a_broadcast_reaches_a_device_that_no_peer_lists() -> Outcome {
+    for seed in test_rng_seeds(0..5) {
+        let name = "a_broadcast_reaches_a_device_that_no_peer_lists";
+        let mut cluster = with_messages(Scenario::new(name, seed, storage::embedded(6, 16)), 24)?;
+        cluster.broadcast(0, b"hello").unwrap();
+        cluster.run_for(600 * SECOND)?;
+        let is_told = (1..24).all(|node| cluster.take_message_events(node).len() == 1);
+        cluster.expect("a broadcast is delivered or reported as missed", is_told)?;
+    }
+    Ok(())
+}
+
 #[test]
 fn a_broadcast_is_split_into_encrypted_radio_packets() -> Outcome {
     let name = "a_broadcast_is_split_into_encrypted_radio_packets";
