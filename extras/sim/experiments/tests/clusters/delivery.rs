@@ -328,10 +328,11 @@ impl History {
         self.apply_partitions();
     }
 
-    /// A process whose seed has stopped, or whose peers all have, is cut off too.
+    /// A process whose seed has stopped, that has lost its ID or that has no peers left is cut
+    /// off too.
     fn record_lone_members(&mut self) {
-        for node in self.cluster.live_nodes() {
-            if self.cluster.node(node).is_some_and(|it| it.live_count() == 1) {
+        for node in 0..self.cluster.len() {
+            if self.cluster.node(node).is_some_and(|it| it.live_count() <= 1) {
                 self.model.record_fault(node, self.cluster.now(), true);
             }
         }
@@ -358,7 +359,7 @@ impl History {
             self.wait(SECOND)?;
             let members: Vec<_> = self.cluster.live_nodes().collect();
             let ids: BTreeSet<_> = members.iter().map(|&node| self.cluster.id(node)).collect();
-            if ids.len() == members.len() && self.cluster.all_tables_complete() {
+            if ids.len() == members.len() && self.cluster.all_see_the_truth() {
                 return Ok(());
             }
             // The seed of a process may have stopped before it joined.
