@@ -353,7 +353,11 @@ impl History {
 
     /// Waits for all faults to end, and for the members to become one cluster.
     fn end_faults(&mut self) -> Outcome {
-        self.wait(self.faults_end_at.saturating_duration_since(self.cluster.now()))?;
+        while self.cluster.now() < self.faults_end_at {
+            let rest = self.faults_end_at.saturating_duration_since(self.cluster.now());
+            self.wait(rest.min(10 * SECOND))?;
+            self.record_lone_members();
+        }
         self.narrate("all faults have ended".to_owned());
         for _ in 0..120 {
             self.wait(SECOND)?;
