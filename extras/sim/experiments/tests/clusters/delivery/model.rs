@@ -12,6 +12,7 @@ use super::Outcome;
 pub const RETENTION: Duration = Duration::from_secs(120);
 const TICK: Duration = Duration::from_millis(10);
 const MAX_HOPS: u32 = 6;
+const MAX_UNNOTICED_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub struct Model {
@@ -106,6 +107,7 @@ impl Model {
         node: usize,
         event: MessageEvent,
     ) -> Result<Option<Vec<u8>>, String> {
+        let path_delay = self.path_delay(event.at);
         let process = &mut self.processes[self.current[&node]];
         let hash = match event.kind {
             MessageEventKind::Message(_, hash) => hash,
@@ -130,7 +132,7 @@ impl Model {
         match message {
             Message::Broadcast(number) => {
                 let broadcast = &self.broadcasts[number];
-                if !process.may_get(broadcast, self.max_delay, event.at) {
+                if !process.may_get(broadcast, path_delay, event.at) {
                     return Err(format!("{node} delivers #{number} from before its start"));
                 }
                 if process.latest.insert(broadcast.sender, number) > Some(number) {
@@ -204,7 +206,7 @@ impl Model {
             let is_lost = |broadcast: &Broadcast| {
                 self.processes[broadcast.sender].id == from
                     && broadcast.sent_at <= at
-                    && process.may_get(broadcast, self.max_delay, at)
+                    && process.may_get(broadcast, self.path_delay(at), at)
                     // After an absence beyond the retention, a report may be premature.
                     && process.delivered.get(&broadcast.hash).is_none_or(|&delivered_at| {
                         delivered_at >= at && at >= broadcast.sent_at.saturating_add(RETENTION)
@@ -215,6 +217,15 @@ impl Model {
             }
         }
         Ok(())
+    }
+
+    /// Returns the part of the margin that depends on the hops. A relay that resumes from a short
+    /// suspension has read delayed packets.
+    fn path_delay(&self, now: Instant) -> Duration {
+        let mut faults = self.processes.iter().flat_map(|process| &process.faults);
+        let has_fault_ended = faults.any(|&(until, _)| until <= now);
+        let suspension = if has_fault_ended { MAX_UNNOTICED_DELAY } else { Duration::ZERO };
+        MAX_HOPS * (TICK + self.max_delay) + suspension
     }
 
     /// Returns the running processes that have sent or delivered a broadcast.
@@ -237,10 +248,10 @@ impl Model {
 
 impl Process {
     /// Returns whether a broadcast was sent after the start of this process, or within the margin.
-    fn may_get(&self, broadcast: &Broadcast, max_delay: Duration, now: Instant) -> bool {
+    fn may_get(&self, broadcast: &Broadcast, path_delay: Duration, now: Instant) -> bool {
         // The layer allows for 0.1 % of drift, and the clocks here have up to 0.04 %.
         let drift = now.saturating_duration_since(broadcast.sent_at) / 700;
-        let margin = TICK + MAX_HOPS * (TICK + max_delay) + drift;
+        let margin = TICK + path_delay + drift;
         self.started_at <= broadcast.sent_at.saturating_add(margin)
     }
 
