@@ -1,15 +1,13 @@
-//! The simulator's copy of the cluster's encryption keys, used to decrypt packets for the oracle
-//! and to encrypt the packets of faulty members.
+//! The simulator's copy of the cluster's encryption keys, used to decrypt packets for the oracle.
 
 use swim_protocol::Instant;
 use swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
 use swim_protocol::internals::PacketCrypto;
-use swim_protocol::wire::ENCRYPTION_OVERHEAD;
 
 /// The Unix time at the start of each simulation, in seconds.
 const START_UNIX_SECS: u32 = 1_750_000_000;
 
-/// Encrypts and decrypts packets with the cluster's keys. If there are no keys, packets pass
+/// Decrypts packets with the cluster's keys. If there are no keys, packets pass
 /// through unchanged.
 pub(super) struct ClusterKeyCipher {
     packet_crypto: PacketCrypto,
@@ -46,27 +44,6 @@ impl ClusterKeyCipher {
             .decrypt(&mut self.decrypt_or_pass_through, now)
             .map_or(bytes, |decrypted| decrypted.packet)
     }
-
-    /// Encrypts a packet as a member that has the cluster's key would.
-    pub fn encrypt_or_pass_through(&mut self, packet: Vec<u8>, now: Instant) -> Vec<u8> {
-        match self.packet_crypto.key_ring() {
-            Some(_) => encrypt_to_vec(&mut self.packet_crypto, &packet, now).unwrap_or_default(),
-            None => packet,
-        }
-    }
-}
-
-/// Encrypts `packet`. Returns `None` if the packet is too short.
-pub(super) fn encrypt_to_vec(
-    packet_crypto: &mut PacketCrypto,
-    packet: &[u8],
-    now: Instant,
-) -> Option<Vec<u8>> {
-    let mut buffer = vec![0; packet.len() + ENCRYPTION_OVERHEAD];
-    packet_crypto.plaintext_buffer(&mut buffer)?[..packet.len()].copy_from_slice(packet);
-    let len = packet_crypto.encrypt(&mut buffer, packet.len(), None, now)?;
-    buffer.truncate(len);
-    Some(buffer)
 }
 
 /// Returns the nonce parameters for a process that starts at `now`.

@@ -1,10 +1,8 @@
 //! Adversaries, which inject packets that no correct [`Node`] would send.
 //!
-//! An [`Outsider`] is an attacker without the cluster key, while an [`Insider`] is a member that
-//! forges packets to test the defenses of a layer. Adversaries use a separate random number
+//! An [`Outsider`] is an attacker without the cluster key. Adversaries use a separate random number
 //! generator, so that they do not change the cluster's random numbers.
 
-mod insider;
 mod missing_member_tracker;
 mod outsider;
 mod packet_forger;
@@ -13,7 +11,7 @@ use core::time::Duration;
 
 use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::internals::Rng;
-use swim_protocol::{Incarnation, Member, Node, NodeId};
+use swim_protocol::{Incarnation, Member, NodeId};
 
 use super::cluster::Cluster;
 use super::event_queue::ScheduledEvent;
@@ -21,10 +19,8 @@ use super::oracle::Violation;
 use super::run_report::NodeTraffic;
 use super::scenario::{SimAddress, address};
 
-pub use insider::{Insider, InsiderAttack};
 pub use missing_member_tracker::MissingMemberTracker;
 pub use outsider::{Outsider, OutsiderAttack, SourceAddressChoice};
-pub use packet_forger::PacketForger;
 
 use outsider::CapturedPacket;
 
@@ -38,7 +34,7 @@ const RNG_STREAM: u64 = 0x6d61_6c69_6365;
 
 /// What an adversary knows about a member.
 #[derive(Clone, Copy, Debug)]
-pub struct KnownMember {
+struct KnownMember {
     /// The member's ID.
     pub id: NodeId,
     /// The member's address.
@@ -56,33 +52,10 @@ fn to_known_member(member: Member<'_, SimAddress>) -> Option<KnownMember> {
     Some(KnownMember { id, address: member.address?, incarnation, period: 0 })
 }
 
-/// An outsider or an insider.
-#[derive(Clone, Copy, Debug)]
-enum Adversary {
-    Outsider(Outsider),
-    /// The index of the Byzantine member, and its attack.
-    Insider(usize, Insider),
-}
-
-impl Adversary {
-    fn as_outsider(&self) -> Option<&Outsider> {
-        match self {
-            Self::Outsider(outsider) => Some(outsider),
-            Self::Insider(..) => None,
-        }
-    }
-
-    fn packet_interval(&self) -> Duration {
-        let (Self::Outsider(Outsider { packets_per_second, .. })
-        | Self::Insider(_, Insider { packets_per_second, .. })) = *self;
-        Duration::from_secs(1) / packets_per_second.max(1)
-    }
-}
-
 /// All adversaries, and the packets that they have captured.
 #[derive(Debug)]
 pub(super) struct Adversaries {
-    all: Vec<Adversary>,
+    all: Vec<Outsider>,
     /// The number of stopped adversaries. They are the first entries of `all`.
     stopped: usize,
     captured: Vec<CapturedPacket>,
@@ -96,14 +69,13 @@ impl Adversaries {
         Self { all: Vec::new(), stopped: 0, captured: Vec::new(), rng }
     }
 
-    fn iter_active(&self) -> impl Iterator<Item = &Adversary> {
+    fn iter_active(&self) -> impl Iterator<Item = &Outsider> {
         self.all.iter().skip(self.stopped)
     }
 
     /// Returns whether any active outsider captures packets.
     fn is_capturing(&self) -> bool {
-        let mut outsiders = self.iter_active().filter_map(Adversary::as_outsider);
-        outsiders.any(|outsider| outsider.attack.needs_captured_packets())
+        self.iter_active().any(|outsider| outsider.attack.needs_captured_packets())
     }
 }
 
@@ -120,20 +92,13 @@ impl Cluster {
             self.oracle.allow_forged_updates();
         }
         let address = address(FIRST_OUTSIDER_ADDRESS + self.adversaries.all.len() as u32);
-        self.add_adversary(Adversary::Outsider(Outsider { address: Some(address), ..outsider }));
+        let adversary = self.adversaries.all.len() as u32;
+        self.adversaries.all.push(Outsider { address: Some(address), ..outsider });
+        self.queue.push(self.now, ScheduledEvent::Attack { adversary });
         address
     }
 
-    /// Makes a member Byzantine until [`stop_adversaries`](Self::stop_adversaries) is called. Its
-    /// node keeps running normally. From now on, the oracle tolerates false deaths and false
-    /// updates about other members.
-    pub fn add_insider(&mut self, node: usize, insider: Insider) {
-        self.oracle.allow_forged_updates();
-        self.add_adversary(Adversary::Insider(node, insider));
-    }
-
-    /// Stops all adversaries. Packets in flight still arrive, and Byzantine members behave
-    /// correctly again.
+    /// Stops all adversaries. Packets in flight still arrive.
     pub fn stop_adversaries(&mut self) {
         self.adversaries.stopped = self.adversaries.all.len();
         self.adversaries.captured.clear();
@@ -147,34 +112,23 @@ impl Cluster {
     /// Sends an adversary's next packet and schedules the one after it.
     pub(super) fn send_attack_packet(&mut self, number: u32) -> Result<(), Violation> {
         let index = number as usize;
-        let Some(&adversary) = self.adversaries.all.get(index) else { return Ok(()) };
+        let Some(&outsider) = self.adversaries.all.get(index) else { return Ok(()) };
         if index < self.adversaries.stopped {
             return Ok(());
         }
-        self.queue.push(
-            self.now.saturating_add(adversary.packet_interval()),
-            ScheduledEvent::Attack { adversary: number },
-        );
-        match adversary {
-            Adversary::Outsider(outsider) => self.send_outsider_packet(&outsider),
-            Adversary::Insider(node, insider) => self.send_insider_packet(node, insider),
-        }
+        let interval = Duration::from_secs(1) / outsider.packets_per_second.max(1);
+        let next = ScheduledEvent::Attack { adversary: number };
+        self.queue.push(self.now.saturating_add(interval), next);
+        self.send_outsider_packet(&outsider);
         Ok(())
     }
 
     /// Counts a packet if it is addressed to an outsider.
     pub(super) fn count_outsider_traffic(&mut self, to: SimAddress, len: usize) {
-        let mut outsiders = self.adversaries.all.iter().filter_map(Adversary::as_outsider);
-        if outsiders.any(|outsider| outsider.address == Some(to)) {
+        if self.adversaries.all.iter().any(|outsider| outsider.address == Some(to)) {
             self.outsider_load.packets_in += 1;
             self.outsider_load.bytes_in += len as u64;
         }
-    }
-
-    fn add_adversary(&mut self, adversary: Adversary) {
-        let number = self.adversaries.all.len() as u32;
-        self.adversaries.all.push(adversary);
-        self.queue.push(self.now, ScheduledEvent::Attack { adversary: number });
     }
 
     /// Returns whether all running nodes require encryption.
@@ -188,13 +142,5 @@ impl Cluster {
     fn running_members(&self) -> Vec<KnownMember> {
         let nodes = self.processes.iter().filter_map(|process| process.node.as_ref());
         nodes.filter_map(|node| to_known_member(node.local())).collect()
-    }
-
-    /// Returns the live members in the table of `node`, excluding the node itself.
-    fn live_peers_of(&self, node: usize) -> Vec<KnownMember> {
-        let local_id = self.id(node);
-        let members = self.node(node).into_iter().flat_map(Node::members);
-        let others = members.filter(|member| member.id != local_id && member.status.is_live());
-        others.filter_map(to_known_member).collect()
     }
 }
