@@ -89,7 +89,7 @@ fn new_node(socket: &UdpSocket) -> Result<Node<SocketAddr, Growable>, Box<dyn Er
         .with_epoch(seconds)
         .with_metadata(tags.as_bytes())
         .with_capabilities(if reads_icmp { ICMP_CAPABILITY } else { 0 });
-    let config = Config::lan().with_host_pings(reads_icmp);
+    let config = Config::lan();
     let secret = u128::from(getrandom::u64()?) << 64 | u128::from(getrandom::u64()?);
     let mut node = Node::new(identity, config, Growable::default(), secret, now())?;
     if let Some(path) = env::var_os("SWIM_KEY_FILE") {

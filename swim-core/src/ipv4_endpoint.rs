@@ -5,7 +5,7 @@ use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
-use crate::address::{Address, MAX_BUILTIN_ADDRESS_LEN};
+use crate::address::Address;
 
 /// An IPv4 address and a UDP port, stored in 8 bytes.
 ///
@@ -44,8 +44,6 @@ impl Endpoint {
 }
 
 impl Address for Endpoint {
-    const MAX_LEN: usize = MAX_BUILTIN_ADDRESS_LEN;
-
     fn subnet(&self) -> u64 {
         self.0.subnet()
     }

@@ -3,7 +3,7 @@
 use heapless::Vec;
 use swim_protocol::Address;
 use swim_protocol::encryption::{EncryptionMode, KeyId, KeyRing, MAX_KEYS, NonceParams};
-use swim_protocol::error::MetadataTooLong;
+use swim_protocol::error::DatagramTooShort;
 
 use crate::clock;
 use crate::swim_handle::Swim;
@@ -18,14 +18,14 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address> Swim<'_, MEMBERS, 
     ///
     /// # Errors
     ///
-    /// Returns [`MetadataTooLong`] if the metadata no longer fits into a datagram with the 36 bytes
-    /// that encryption adds. The call then has no effect.
+    /// Returns [`DatagramTooShort`] if the node's record no longer fits into a datagram with the
+    /// 36 bytes that encryption adds. The call then has no effect.
     pub fn set_keys(
         self,
         keys: KeyRing,
         encryption_mode: EncryptionMode,
         nonces: NonceParams,
-    ) -> Result<(), MetadataTooLong> {
+    ) -> Result<(), DatagramTooShort> {
         self.shared.modify_node(|node| node.set_keys(keys, encryption_mode, nonces, clock::now()))
     }
 
@@ -34,11 +34,11 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address> Swim<'_, MEMBERS, 
     ///
     /// # Errors
     ///
-    /// Returns [`MetadataTooLong`] under the same conditions as [`set_keys`](Self::set_keys).
+    /// Returns [`DatagramTooShort`] under the same conditions as [`set_keys`](Self::set_keys).
     pub fn set_encryption_mode(
         self,
         encryption_mode: EncryptionMode,
-    ) -> Result<bool, MetadataTooLong> {
+    ) -> Result<bool, DatagramTooShort> {
         self.shared.modify_node(|node| node.set_encryption_mode(encryption_mode))
     }
 

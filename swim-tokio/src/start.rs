@@ -106,6 +106,7 @@ impl Builder {
             self.commands,
         );
         runner.layers = self.layers;
+        runner.restore_peers(&self.snapshot);
         // Return seed errors now, because `Swim::seeds` does not list a public IP address, or a
         // broadcast seed whose setup failed.
         for (seed, result) in runner.add_seeds(self.seeds, true).0 {
@@ -193,7 +194,7 @@ impl Builder {
             .with_metadata(&self.metadata)
             .with_capabilities(self.capabilities | icmp)
             .with_epoch(unix_seconds.max(self.min_epoch));
-        let config = self.config.with_host_pings(self.config.host_pings && reads_icmp);
+        let config = self.config.with_label(self.label.unwrap_or(self.config.label));
         let storage = Growable::new(self.max_members, MAX_METADATA_LEN);
         let secret = random.generate_secret().map_err(BindError::NoRandomness)?;
         let now = clock.now();
@@ -204,7 +205,7 @@ impl Builder {
         if let Some((keys, mode)) = self.encryption.clone() {
             let nonces = crate::random::new_nonce_params(clock.unix_time())
                 .map_err(BindError::NoRandomness)?;
-            node.set_keys(keys, mode, nonces, now).map_err(BindError::MetadataTooLong)?;
+            node.set_keys(keys, mode, nonces, now).map_err(BindError::DatagramTooShort)?;
         }
         Ok(node)
     }

@@ -169,10 +169,6 @@ impl StartSettings {
             // SAFETY: the caller passes a NUL-terminated string.
             settings = settings.with_label(Label::new(unsafe { borrow_str(self.cluster) }?));
         }
-        // Host pings are useless without ICMP, because their only response is an ICMP error.
-        if !self.has_flag(READS_ICMP) {
-            settings = settings.without_host_pings();
-        }
         if self.has_flag(DISTRUST_ICMP) {
             settings = settings.with_distrust_icmp();
         }

@@ -7,7 +7,7 @@ use swim_protocol::encryption::{KeyRing, KeyTextError, MAX_KEYS};
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{Packet, reencode};
 use swim_protocol::{
-    Address, Config, DisplayName, Endpoint, Identity, Instant, Node, NodeId, Tags, TagsBuf,
+    Address, Config, DisplayName, Endpoint, Identity, Instant, Node, NodeId, Tags, TagsBuf, inspect,
 };
 
 /// A metadata limit that is larger than any fuzzer input.
@@ -23,6 +23,7 @@ pub fn fuzz_parsers(bytes: &[u8]) {
     check_packet_round_trip::<SocketAddr>(bytes);
     check_packet_round_trip::<u16>(bytes);
     check_address_type_parity(bytes);
+    check_inspection(bytes);
     check_unsolicited_discovery(bytes);
     check_tags(NodeId::new(1), bytes);
     if let Ok(text) = str::from_utf8(bytes) {
@@ -42,6 +43,15 @@ fn check_unsolicited_discovery(bytes: &[u8]) {
     let mut node = Node::new(identity, Config::lan(), Growable::new(2, 0), 1, now).expect("a node");
     Discovery::new(now).handle_datagram(&mut node, bytes, now);
     assert_eq!(node.seed_count().missing, 0);
+}
+
+/// Checks that the public decoder prints one line for each frame, whatever text the packet holds.
+fn check_inspection(bytes: &[u8]) {
+    let Ok(packet) = inspect::decode::<SocketAddr>(bytes) else {
+        return assert!(Packet::<SocketAddr>::parse(bytes).is_err());
+    };
+    let body_lines = if packet.key_id().is_some() { 1 } else { packet.frames().count() };
+    assert_eq!(packet.to_string().lines().count(), 1 + body_lines);
 }
 
 fn check_packet_round_trip<A: Address>(bytes: &[u8]) {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::member::NodeId;
 use crate::time::{Duration, Instant};
 use crate::wire::{
-    ENCRYPTION_OVERHEAD, ENVELOPE_LEN, EncryptionHeader, KeyId, OuterHeader, TAG_LEN,
+    ENCRYPTION_OVERHEAD, ENVELOPE_LEN, EncryptionHeader, Header, KeyId, OuterHeader, TAG_LEN,
 };
 
 use super::key::NONCE_LEN;
@@ -91,26 +91,14 @@ impl PacketCrypto {
         self.keys.as_ref().is_some_and(|keys| keys.encryption_mode == EncryptionMode::Require)
     }
 
-    /// Decrypts a packet in place. On error, the packet is left unchanged.
+    /// Decrypts a packet in place, and checks its age.
     pub fn decrypt<'b>(
         &mut self,
         bytes: &'b mut [u8],
         now: Instant,
     ) -> Result<DecryptedPacket<'b>, DecryptionError> {
-        let (envelope, header, encrypted) = match OuterHeader::read(bytes)? {
-            OuterHeader::Cleartext(header) => return Err(DecryptionError::Cleartext(header)),
-            OuterHeader::Encrypted { envelope, header, encrypted } => (envelope, header, encrypted),
-        };
-        let unknown = DecryptionError::UnknownKey(envelope.key, header);
-        let keys = self.keys.as_mut().ok_or(unknown)?;
-        let key = keys.ring.find(envelope.key).ok_or(unknown)?;
-        let clear_len = bytes.len().saturating_sub(encrypted.len());
-        let (clear, encrypted) = bytes.split_at_mut(clear_len);
-        let (payload, &mut tag) =
-            encrypted.split_last_chunk_mut().ok_or(DecryptionError::Forged)?;
-        if !key.open(&build_nonce(header.sender, &envelope), clear, payload, tag) {
-            return Err(DecryptionError::Forged);
-        }
+        let (envelope, header) = decrypt_in_place(self.key_ring(), bytes)?;
+        let keys = self.keys.as_mut().ok_or(DecryptionError::UnknownKey(envelope.key, header))?;
         let age =
             keys.timestamps.check_and_advance(envelope.timestamp, envelope.key, &keys.ring, now);
         // Only `Require` rejects stale packets. The other modes accept unencrypted packets, so they
@@ -119,11 +107,9 @@ impl PacketCrypto {
         if !age.is_recent && keys.encryption_mode == EncryptionMode::Require {
             return Err(DecryptionError::Stale(envelope.key, header));
         }
-        let opened_len = bytes.len().saturating_sub(TAG_LEN);
-        let packet = bytes.get_mut(..opened_len).and_then(EncryptionHeader::remove_from);
         let number = Some(envelope.packet_number());
         let clock_jump = age.clock_jump.map(|seconds| (seconds, header.sender));
-        packet
+        remove_envelope(bytes)
             .map(|packet| DecryptedPacket { packet, number, clock_jump })
             .ok_or(DecryptionError::Forged)
     }
@@ -193,6 +179,32 @@ impl PacketCrypto {
             _ => 0,
         }
     }
+}
+
+/// Authenticates a packet and decrypts its frames. On error, the packet is left unchanged.
+pub(crate) fn decrypt_in_place(
+    ring: Option<&KeyRing>,
+    bytes: &mut [u8],
+) -> Result<(EncryptionHeader, Header), DecryptionError> {
+    let (envelope, header, encrypted) = match OuterHeader::read(bytes)? {
+        OuterHeader::Cleartext(header) => return Err(DecryptionError::Cleartext(header)),
+        OuterHeader::Encrypted { envelope, header, encrypted } => (envelope, header, encrypted),
+    };
+    let key = ring.and_then(|ring| ring.find(envelope.key));
+    let key = key.ok_or(DecryptionError::UnknownKey(envelope.key, header))?;
+    let clear_len = bytes.len().saturating_sub(encrypted.len());
+    let (clear, encrypted) = bytes.split_at_mut(clear_len);
+    let (payload, &mut tag) = encrypted.split_last_chunk_mut().ok_or(DecryptionError::Forged)?;
+    if !key.open(&build_nonce(header.sender, &envelope), clear, payload, tag) {
+        return Err(DecryptionError::Forged);
+    }
+    Ok((envelope, header))
+}
+
+/// Turns the result of [`decrypt_in_place`] into a cleartext packet, without envelope and tag.
+pub(crate) fn remove_envelope(bytes: &mut [u8]) -> Option<&mut [u8]> {
+    let len = bytes.len().saturating_sub(TAG_LEN);
+    bytes.get_mut(..len).and_then(EncryptionHeader::remove_from)
 }
 
 /// Builds a nonce from the sender ID, salt, timestamp and synthetic part, each in little-endian

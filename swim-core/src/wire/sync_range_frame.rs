@@ -63,7 +63,7 @@ struct SyncEntryBody<'a> {
 
 impl<'a> SyncRangeEntry<'a> {
     /// Decodes the entry in `frame`. Returns `None` if the frame is not a reconciliation entry.
-    pub(super) fn read(frame: Frame<'a>) -> Result<Option<Self>, ParseError> {
+    pub(crate) fn read(frame: Frame<'a>) -> Result<Option<Self>, ParseError> {
         let malformed = ParseError::InvalidBody { kind: frame.kind };
         if frame.kind == kind::DIFFERING {
             // The bitmap has one bit per subrange, plus a sentinel bit above them that marks its

@@ -13,7 +13,7 @@ type Outcome = Result<(), Failure>;
 const MINUTE: Duration = Duration::from_secs(60);
 const DEVICES: usize = 24;
 /// The longest metadata that fits in a 127-byte datagram.
-const METADATA_LEN: usize = 31;
+const METADATA_LEN: usize = 49;
 /// Longer than any death or return took to propagate in a thousand hours at 30 % loss.
 const MAX_PROPAGATION_TIME: Duration = Duration::from_secs(300);
 /// Longer than any restarted device took to fetch the member table in those thousand hours.

@@ -358,13 +358,13 @@ fn metadata_that_leaves_no_space_for_the_encryption_overhead_is_rejected() {
     let node = world.start(1);
     node.set_metadata(&[5; 39], now).unwrap();
     let refused = node.set_keys(ring(&[1]), EncryptionMode::Send, nonces(0), now);
-    assert_eq!(refused.map_err(|error| (error.len, error.max_len)), Err((39, 3)));
+    assert_eq!(refused.map_err(|error| (error.len, error.min_len)), Err((135, 148)));
     assert_eq!(node.set_keys(ring(&[1]), EncryptionMode::Accept, nonces(0), now), Ok(()));
     assert_eq!(node.set_encryption_mode(EncryptionMode::Require).map(drop), refused);
     assert_eq!(node.encryption_mode(), Some(EncryptionMode::Accept));
-    node.set_metadata(&[5; 3], now).unwrap();
+    node.set_metadata(&[5; 26], now).unwrap();
     assert_eq!(node.set_encryption_mode(EncryptionMode::Require), Ok(true));
-    assert_eq!(node.set_metadata(&[5; 4], now).map_err(|error| error.max_len), Err(3));
+    assert_eq!(node.set_metadata(&[5; 27], now).map_err(|error| error.max_len), Err(26));
 }
 
 #[test]

@@ -135,56 +135,55 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
     let ms = Duration::from_millis;
     let (hour, day) = (Duration::from_secs(3_600), Duration::from_secs(86_400));
     let long = |config: Config| config.with_probe_interval(hour);
-    let (less, more) = ("is less than its minimum", "is more than its maximum");
-    let (short, longer) = ("is shorter than its minimum", "is longer than its maximum");
+    let (to_hour, to_day) = ("must be from 1ms to 1h", "must be from 1ms to 1d");
     let timeout = "must be above 0 and below probe_interval";
-    let length = "must be from 127 to 65507";
+    let length = "must be from 64 to 65507";
     let tick = ms(1);
     let max_sync_delay = base.tuning_values().max_sync_delay;
     let cases = [
-        ("probe_interval", short, base.with_probe_interval(Duration::from_micros(999))),
-        ("probe_interval", longer, base.with_probe_interval(hour + tick)),
+        ("probe_interval", to_hour, base.with_probe_interval(Duration::from_micros(999))),
+        ("probe_interval", to_hour, base.with_probe_interval(hour + tick)),
         ("probe_timeout", timeout, base.with_probe_timeout(Duration::ZERO)),
         ("probe_timeout", timeout, base.with_probe_timeout(base.probe_interval)),
-        ("indirect_probes", less, base.with_indirect_probes(0)),
-        ("indirect_probes", more, base.with_indirect_probes(5)),
-        ("retransmit_multiplier", less, base.with_retransmit_multiplier(0)),
-        ("retransmit_multiplier", more, base.with_retransmit_multiplier(21)),
-        ("pause_tolerance", short, base.with_pause_tolerance(Duration::ZERO)),
-        ("pause_tolerance", longer, base.with_pause_tolerance(hour + tick)),
+        ("indirect_probes", "must be from 1 to 4", base.with_indirect_probes(0)),
+        ("indirect_probes", "must be from 1 to 4", base.with_indirect_probes(5)),
+        ("retransmit_multiplier", "must be from 1 to 20", base.with_retransmit_multiplier(0)),
+        ("retransmit_multiplier", "must be from 1 to 20", base.with_retransmit_multiplier(21)),
+        ("pause_tolerance", to_hour, base.with_pause_tolerance(Duration::ZERO)),
+        ("pause_tolerance", to_hour, base.with_pause_tolerance(hour + tick)),
         (
             "min_probe_timeout",
-            short,
+            to_hour,
             base.with_tuning(|tuning| tuning.min_probe_timeout = Duration::ZERO),
         ),
         (
             "min_probe_timeout",
-            longer,
+            to_hour,
             base.with_tuning(|tuning| tuning.min_probe_timeout = hour + tick),
         ),
-        ("gossip_interval", short, base.with_gossip_interval(Duration::from_micros(999))),
-        ("gossip_interval", longer, base.with_gossip_interval(hour + tick)),
-        ("gossip_nodes", less, base.with_gossip_nodes(0)),
-        ("gossip_nodes", more, base.with_gossip_nodes(9)),
+        ("gossip_interval", to_hour, base.with_gossip_interval(Duration::from_micros(999))),
+        ("gossip_interval", to_hour, base.with_gossip_interval(hour + tick)),
+        ("gossip_nodes", "must be from 1 to 8", base.with_gossip_nodes(0)),
+        ("gossip_nodes", "must be from 1 to 8", base.with_gossip_nodes(9)),
         (
             "gossip_to_dead_time",
-            longer,
+            "must be at most 1d",
             base.with_tuning(|tuning| tuning.gossip_to_dead_time = day + tick),
         ),
         (
             "max_sync_delay",
-            short,
+            to_day,
             base.with_tuning(|tuning| tuning.max_sync_delay = Duration::ZERO),
         ),
-        ("max_sync_delay", longer, base.with_tuning(|tuning| tuning.max_sync_delay = day + tick)),
+        ("max_sync_delay", to_day, base.with_tuning(|tuning| tuning.max_sync_delay = day + tick)),
         (
             "min_sync_delay",
-            short,
+            "must be from 1ms to max_sync_delay",
             base.with_tuning(|tuning| tuning.min_sync_delay = Duration::ZERO),
         ),
         (
             "min_sync_delay",
-            longer,
+            "must be from 1ms to max_sync_delay",
             base.with_tuning(|tuning| tuning.min_sync_delay = max_sync_delay + tick),
         ),
         (
@@ -192,29 +191,37 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
             "must be at least 1",
             base.with_tuning(|tuning| tuning.max_pages_per_second = 0),
         ),
-        ("sync_timeout", short, base.with_tuning(|tuning| tuning.sync_timeout = Duration::ZERO)),
-        ("sync_timeout", longer, base.with_tuning(|tuning| tuning.sync_timeout = hour + tick)),
-        ("tombstone_timeout", short, base.with_tombstone_timeout(ms(999))),
-        ("tombstone_timeout", longer, base.with_tombstone_timeout(day * 30 + tick)),
+        ("sync_timeout", to_hour, base.with_tuning(|tuning| tuning.sync_timeout = Duration::ZERO)),
+        ("sync_timeout", to_hour, base.with_tuning(|tuning| tuning.sync_timeout = hour + tick)),
+        ("tombstone_timeout", "must be from 1s to 30d", base.with_tombstone_timeout(ms(999))),
+        (
+            "tombstone_timeout",
+            "must be from 1s to 30d",
+            base.with_tombstone_timeout(day * 30 + tick),
+        ),
         (
             "max_join_retry",
-            short,
+            to_day,
             base.with_tuning(|tuning| tuning.max_join_retry = Duration::ZERO),
         ),
-        ("max_join_retry", longer, base.with_tuning(|tuning| tuning.max_join_retry = day + tick)),
+        ("max_join_retry", to_day, base.with_tuning(|tuning| tuning.max_join_retry = day + tick)),
         (
             "min_join_retry",
-            short,
+            "must be from 1ms to max_join_retry",
             base.with_tuning(|tuning| tuning.min_join_retry = Duration::ZERO),
         ),
         (
             "min_join_retry",
-            longer,
+            "must be from 1ms to max_join_retry",
             base.with_tuning(|tuning| tuning.min_join_retry = tuning.max_join_retry + tick),
         ),
-        ("leave_timeout", short, base.with_tuning(|tuning| tuning.leave_timeout = Duration::ZERO)),
-        ("leave_timeout", longer, base.with_tuning(|tuning| tuning.leave_timeout = hour + tick)),
-        ("max_datagram_len", length, base.with_max_datagram_len(126)),
+        (
+            "leave_timeout",
+            to_hour,
+            base.with_tuning(|tuning| tuning.leave_timeout = Duration::ZERO),
+        ),
+        ("leave_timeout", to_hour, base.with_tuning(|tuning| tuning.leave_timeout = hour + tick)),
+        ("max_datagram_len", length, base.with_max_datagram_len(63)),
         ("max_datagram_len", length, base.with_max_datagram_len(65_508)),
     ];
     for (field, rule, config) in cases {
@@ -240,10 +247,10 @@ fn metadata_that_is_too_long_is_rejected_without_effect() {
     assert_eq!((twin.local().metadata, twin.incarnation()), (&[1; 32][..], 0));
     // Metadata that would not fit in a datagram is also rejected.
     let config = passive().with_max_datagram_len(127);
-    let identity = Identity::new(id(A), A).with_metadata(&[1; 42]);
+    let identity = Identity::new(id(A), A).with_metadata(&[1; 55]);
     let made = Twin::<16, 64>::new(identity, config, 1, now);
     let Err(InitError::Metadata(too_long)) = made else { panic!("{:?}", made.err()) };
-    assert_eq!((too_long.len, too_long.max_len), (42, 31));
+    assert_eq!((too_long.len, too_long.max_len), (55, 54));
 }
 
 #[test]

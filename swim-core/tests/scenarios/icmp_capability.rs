@@ -1,7 +1,12 @@
 //! Exit detection in clusters where only some members can read ICMP port unreachable messages.
 
+use std::collections::BTreeSet;
+use std::iter::from_fn;
+use std::net::SocketAddr;
+
 use swim_protocol::driver::ICMP_CAPABILITY;
-use swim_protocol::{Config, Identity, Status};
+use swim_protocol::storage::Fixed;
+use swim_protocol::{Config, Identity, Instant, Node, Status};
 
 use crate::harness::*;
 
@@ -73,4 +78,29 @@ fn a_death_is_not_immediate_unless_enough_readers_confirm_it() {
 fn a_node_that_distrusts_errors_does_not_announce_that_it_reads_them() {
     let world = mixed(quiet().with_distrust_icmp(true), &[A], &[]);
     assert_eq!(world.node(A).local().capabilities, 0);
+}
+
+#[test]
+fn only_a_node_that_reads_errors_pings_the_host_of_a_silent_member() {
+    let address = |host| SocketAddr::from(([10, 0, 0, host], 7_946));
+    for (capabilities, is_expected) in [(0, false), (ICMP_CAPABILITY, true)] {
+        let start = |host: u8| {
+            let identity = Identity::new(id(host.into()), address(host));
+            let (identity, table) =
+                (identity.with_capabilities(capabilities), Fixed::<4, 0>::new());
+            Node::new(identity, Config::lan(), table, host.into(), Instant::ZERO).unwrap()
+        };
+        let (mut node, mut peer, mut buffer) = (start(1), start(2), [0; 1_400]);
+        peer.join(address(1), Instant::ZERO).unwrap();
+        peer.handle_timeout(Instant::ZERO);
+        let join = peer.poll_transmit(Instant::ZERO, &mut buffer).unwrap();
+        node.handle_datagram(address(2), &mut buffer[..join.len], Instant::ZERO).unwrap();
+
+        let mut ports = BTreeSet::new();
+        for now in (0..100).map(|step| Instant::from_millis(step * 100)) {
+            node.handle_timeout(now);
+            ports.extend(from_fn(|| node.poll_transmit(now, &mut buffer)).map(|it| it.to.port()));
+        }
+        assert_eq!((ports.contains(&7_946), ports.contains(&9)), (true, is_expected));
+    }
 }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swim_protocol::error::InitError;
-use swim_protocol::limits::{MAX_ADDRESS_LEN, MIN_DATAGRAM_LEN};
 use swim_protocol::storage::Growable;
 use swim_protocol::{Address, Config, Identity, Instant, Node, NodeId};
+
+const DATAGRAM_LEN: usize = 127;
 
 /// A 32-byte key, padded to the maximum address length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -21,14 +22,14 @@ fn key(number: u8) -> Key {
 fn node(number: u8, metadata: &[u8]) -> Result<Node<Key, Growable>, InitError> {
     let id = NodeId::new(u64::MAX - u64::from(number));
     let identity = Identity::new(id, key(number)).with_metadata(metadata);
-    let config = Config::lan().with_max_datagram_len(MIN_DATAGRAM_LEN as u16);
+    let config = Config::lan().with_max_datagram_len(DATAGRAM_LEN as u16);
     Node::new(identity, config, Growable::new(16, 64), number.into(), Instant::ZERO)
 }
 
 /// Runs the nodes for `seconds`. Packets arrive instantly, and are lost if their destination is not
 /// in `nodes`.
 fn run(nodes: &mut [Node<Key, Growable>], now: &mut Instant, seconds: u32) {
-    let mut buffer = [0; MIN_DATAGRAM_LEN];
+    let mut buffer = [0; DATAGRAM_LEN];
     for _ in 0..seconds * 20 {
         *now = now.saturating_add(Duration::from_millis(50));
         for sender in 0..nodes.len() {
@@ -45,8 +46,8 @@ fn run(nodes: &mut [Node<Key, Growable>], now: &mut Instant, seconds: u32) {
 }
 
 #[test]
-fn members_with_the_longest_addresses_join_fail_and_return_with_the_shortest_datagrams() {
-    const MAX_METADATA_LEN: usize = MIN_DATAGRAM_LEN - 72 - MAX_ADDRESS_LEN;
+fn members_with_the_longest_addresses_join_fail_and_return_with_short_datagrams() {
+    const MAX_METADATA_LEN: usize = 16;
     assert!(node(0, &[1; MAX_METADATA_LEN + 1]).is_err());
     let mut nodes = Vec::from_iter((0..6).map(|it| node(it, &[1; MAX_METADATA_LEN]).unwrap()));
     let mut now = Instant::ZERO;

@@ -192,3 +192,14 @@ fn a_name_whose_silent_records_keep_changing_stays_unresponsive() {
         assert!(second < 3 || driver.node.join_status(NAME) == Some(JoinStatus::NoResponse));
     }
 }
+
+#[test]
+fn a_silent_seed_is_listed_as_unresponsive_while_the_node_needs_it() {
+    let mut driver = Driver::new([1]);
+    driver.run(1);
+    assert_eq!(driver.node.unresponsive_seeds().count(), 0);
+    driver.run(2);
+    assert_eq!(Vec::from_iter(driver.node.unresponsive_seeds()), [1]);
+    driver.node.leave(driver.now);
+    assert_eq!(driver.node.unresponsive_seeds().count(), 0);
+}

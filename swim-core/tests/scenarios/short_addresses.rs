@@ -1,13 +1,16 @@
-//! A cluster of devices with two-byte addresses, 127-byte datagrams and fixed-size tables, on a
+//! A cluster of devices with two-byte addresses, short datagrams and fixed-size tables, on a
 //! radio link with latency and loss. Each run is determined by its seed.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
+use swim_protocol::error::PacketError;
 use swim_protocol::limits::MIN_DATAGRAM_LEN;
 use swim_protocol::storage::Fixed;
-use swim_protocol::{Config, Event, Identity, Instant, Node, NodeId};
+use swim_protocol::{Config, Event, Identity, Instant, Node, NodeId, TagsBuf};
+use swim_sim::test_rng_seeds;
 
 type Device = Node<u16, Fixed<32, 16>>;
 
@@ -22,12 +25,20 @@ struct RadioNetwork {
     devices: BTreeMap<u16, Device>,
     in_flight: BTreeMap<(Instant, u64), Datagram>,
     loss_permille: u64,
+    /// The addresses on one side of a partition.
+    partitioned: Range<u16>,
     now: Instant,
     /// The state of the random number generator.
     rng_state: u64,
     sent: u64,
     longest: usize,
     events: Vec<(u16, Event<u16>)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct FrameLimit {
+    len: u16,
+    has_key: bool,
 }
 
 struct Datagram {
@@ -42,6 +53,7 @@ impl RadioNetwork {
             devices: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             loss_permille,
+            partitioned: 0..0,
             now: Instant::from_secs(1),
             rng_state: seed,
             sent: 0,
@@ -56,6 +68,25 @@ impl RadioNetwork {
         let secret = self.random_below(u64::MAX).into();
         let device = Node::new(identity, Config::radio(), Fixed::new(), secret, self.now);
         self.devices.insert(address, device.expect("valid settings"));
+    }
+
+    /// Starts a device with a name like `pump-12`, and with the ID that this name gives.
+    fn start_named(&mut self, address: u16, link: FrameLimit, boots: u32) {
+        let name = format!("pump-{address}");
+        let tags = TagsBuf::<16>::new(&name).expect("a short name");
+        let identity = Identity::new(NodeId::from_name(&name), address)
+            .with_metadata(tags.as_bytes())
+            .with_epoch(boots);
+        let config = Config::radio().with_max_datagram_len(link.len);
+        let secret = self.random_below(u64::MAX);
+        let device = Node::new(identity, config, Fixed::new(), secret.into(), self.now);
+        let mut device = device.expect("the name fits");
+        if link.has_key {
+            let keys = KeyRing::new(Key::new([7; 32]));
+            let nonces = NonceParams { salt: secret, seconds: 0 };
+            device.set_keys(keys, EncryptionMode::Require, nonces, self.now).expect("it fits");
+        }
+        self.devices.insert(address, device);
     }
 
     fn command<R>(&mut self, address: u16, call: impl FnOnce(&mut Device, Instant) -> R) -> R {
@@ -107,10 +138,12 @@ impl RadioNetwork {
         let Some((_, Datagram { from, to, mut bytes })) = self.in_flight.pop_first() else {
             return;
         };
-        if self.devices.contains_key(&to) {
-            let taken =
-                self.command(to, |device, now| device.handle_datagram(from, &mut bytes, now));
-            assert!(taken.is_ok(), "{from} to {to}: {taken:?}");
+        let is_partitioned = self.partitioned.contains(&from) != self.partitioned.contains(&to);
+        if self.devices.contains_key(&to) && !is_partitioned {
+            let taken = self
+                .command(to, |device, now| device.handle_datagram(from, &mut bytes, now).map(drop));
+            // A device without a clock learns the cluster's time from its first rejection.
+            assert!(matches!(taken, Ok(()) | Err(PacketError::Stale)), "{from} to {to}: {taken:?}");
         }
     }
 
@@ -119,7 +152,11 @@ impl RadioNetwork {
         let mut buffer = [0; 200];
         let (mut flights, now) = (Vec::new(), self.now);
         while let Some(transmit) = device.poll_transmit(now, &mut buffer) {
-            assert!(transmit.len <= MIN_DATAGRAM_LEN, "{} bytes", transmit.len);
+            assert!(
+                transmit.len <= device.config().max_datagram_len.into(),
+                "{} bytes",
+                transmit.len
+            );
             let bytes = buffer[..transmit.len].to_vec();
             flights.push(Datagram { from: address, to: transmit.to, bytes });
         }
@@ -254,4 +291,50 @@ fn equal_seeds_give_equal_runs() {
     let first = course(1);
     assert_eq!(first, course(1));
     assert_ne!(first.0, course(2).0);
+}
+
+#[test]
+fn named_devices_need_only_the_shortest_datagrams() {
+    let link = FrameLimit { len: MIN_DATAGRAM_LEN as u16, has_key: false };
+    test_rng_seeds(0..2).for_each(|seed| form_partition_and_crash(seed, link));
+}
+
+#[test]
+fn named_devices_can_encrypt_127_byte_datagrams() {
+    let link = FrameLimit { len: 127, has_key: true };
+    test_rng_seeds(0..2).for_each(|seed| form_partition_and_crash(seed, link));
+}
+
+/// Runs 16 named devices at 5 % loss. Odd seeds have boot counters that take three bytes, which
+/// leaves no byte to spare in the shortest datagrams.
+fn form_partition_and_crash(seed: u64, link: FrameLimit) {
+    let (first, boots) = (1, if seed.is_multiple_of(2) { 3 } else { 20_000 });
+    let mut network = RadioNetwork::new(seed, 50);
+    let settle = |network: &mut RadioNetwork, step: &str| {
+        let is_settled = |it: &RadioNetwork| {
+            it.is_converged() && it.devices.values().all(Device::is_synchronized)
+        };
+        let took = network.run_until(is_settled);
+        println!(
+            "seed {seed}: {step} after {} s",
+            took.unwrap_or_else(|| panic!("{seed}: {step}"))
+        );
+    };
+    (first..first + 16).for_each(|address| network.start_named(address, link, boots));
+    (first + 1..first + 16).for_each(|address| network.join(address, first));
+    settle(&mut network, "formed");
+
+    network.partitioned = first..first + 6;
+    network.run(10 * MINUTE);
+    let counts = Vec::from_iter(network.devices.values().map(Device::live_count));
+    assert_eq!(counts, [[6; 6].as_slice(), &[10; 10]].concat(), "seed {seed}");
+    network.partitioned = 0..0;
+    settle(&mut network, "healed");
+
+    network.devices.remove(&(first + 11));
+    settle(&mut network, "crash detected");
+    network.start_named(first + 11, link, boots + 1);
+    network.join(first + 11, first + 2);
+    settle(&mut network, "restarted");
+    assert!(network.devices.values().all(|it| it.stats().send_buffer_too_small == 0));
 }

@@ -5,6 +5,7 @@ mod discovery;
 mod draft;
 mod encrypted;
 mod hashes;
+mod inspect;
 mod random;
 mod released;
 mod sizes;

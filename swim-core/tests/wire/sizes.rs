@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use swim_protocol::internals::MAX_ACCUSERS;
-use swim_protocol::limits::MIN_DATAGRAM_LEN;
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{
     Ack, Busy, Challenge, ChallengeResponse, Cookie, Digest, DigestComparison, Holder, IdQuery,
@@ -20,6 +19,9 @@ use super::draft::{
 };
 use super::specification::table_rows;
 use super::vectors::v6;
+
+/// The datagram length from which IDs, incarnations and IP addresses of any length fit.
+const RADIO_DATAGRAM_LEN: usize = 127;
 
 const SEQ: u32 = u32::MAX;
 const COOKIE: u32 = u32::MAX;
@@ -252,22 +254,22 @@ fn longest_sync_reply(max_len: u16) -> Message<SocketAddr> {
     Message::SyncReply(SyncReply { seq, step, members, max_len })
 }
 
-/// No message without metadata is longer than the smallest allowed datagram.
+/// No message without metadata is longer than a radio frame.
 #[test]
-fn the_largest_messages_fit_the_smallest_datagram() {
+fn the_largest_messages_fit_a_radio_frame() {
     // A receiver limit above the default needs more bytes.
-    for max_len in [MIN_DATAGRAM_LEN as u16, u16::MAX] {
+    for max_len in [RADIO_DATAGRAM_LEN as u16, u16::MAX] {
         for draft in longest(max_len) {
             let len = draft.bytes().len();
-            assert!(len <= MIN_DATAGRAM_LEN, "{len}: {draft:?}");
+            assert!(len <= RADIO_DATAGRAM_LEN, "{len}: {draft:?}");
         }
     }
 }
 
 /// Every synchronization step makes progress: the specified minimum fits for every range.
 #[test]
-fn the_first_range_of_a_step_fits_every_datagram() {
-    for datagram_len in MIN_DATAGRAM_LEN..=1_500 {
+fn the_first_range_of_a_step_fits_a_radio_frame() {
+    for datagram_len in RADIO_DATAGRAM_LEN..=1_500 {
         let count = ((datagram_len - 43) / 8).min(MAX_ENTRY_VALUES);
         let values = vec![u32::MAX; count];
         let powers = &values[..1 << count.ilog2()];

@@ -9,7 +9,8 @@ use embassy_net::{ConfigV4, ConfigV6, Ipv6Cidr, StaticConfigV6};
 use embassy_sync::blocking_mutex::raw::NoopRawMutex;
 use embassy_sync::channel::Channel;
 use embassy_time::{Duration, Timer};
-use swim_embassy::swim_protocol::{Config, NodeId, Status};
+use swim_embassy::swim_protocol::wire::{Header, Message, Packet, PacketWriter, Ping};
+use swim_embassy::swim_protocol::{Config, Incarnation, Label, NodeId, Status};
 use swim_embassy::{
     JoinError, Options, Remote, Resources, Swim, Transport, TransportError, UdpTransport,
 };
@@ -56,6 +57,34 @@ fn a_crash_is_detected_over_a_radio_with_two_byte_addresses() {
         address: it.into(),
         air,
     });
+}
+
+#[test]
+fn every_ping_of_a_burst_is_acked() {
+    const BURST_LEN: u32 = 40;
+    let air = &*Vec::from_iter((0..3).map(|_| Channel::new())).leak();
+    let mut world = World::new(1);
+    let swim = start(&mut world, 1, Config::radio(), |_, _| Radio { address: 1, air });
+    let (sender, incarnation) = (NodeId::new(2), Incarnation::default());
+    let header = Header { label: Label::default(), sender, incarnation, period: 0 };
+    for seq in 0..BURST_LEN {
+        let mut datagram = vec![0; 127];
+        let mut writer = PacketWriter::new(&mut datagram, &header).unwrap();
+        let ping = Ping { seq, target: swim.id(), known_state: None, digest: None };
+        assert!(writer.write_message(&Message::<u16>::Ping(ping)));
+        let len = writer.finish();
+        datagram.truncate(len);
+        air[1].try_send((2, datagram)).unwrap();
+    }
+    world.run_for(secs(5));
+
+    let replies = std::iter::from_fn(|| air[2].try_receive().ok());
+    let acked =
+        replies.filter_map(|(_, reply)| match Packet::<u16>::parse(&reply).ok()?.message? {
+            Message::Ack(ack) => Some(ack.seq),
+            _ => None,
+        });
+    assert_eq!(Vec::from_iter(acked), Vec::from_iter(0..BURST_LEN));
 }
 
 #[test]
@@ -176,7 +205,7 @@ struct Radio {
     air: &'static [ReceiveQueue],
 }
 
-type ReceiveQueue = Channel<NoopRawMutex, (u16, Vec<u8>), 4>;
+type ReceiveQueue = Channel<NoopRawMutex, (u16, Vec<u8>), 64>;
 
 impl Transport for Radio {
     type Address = u16;

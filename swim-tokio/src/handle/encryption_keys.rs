@@ -37,7 +37,7 @@ impl Swim {
                 return Err(SetKeysError::PublicAddress { advertised });
             }
             let result = runner.node.set_keys(keys, encryption_mode, nonces, runner.clock.now());
-            result.map_err(SetKeysError::MetadataTooLong)?;
+            result.map_err(SetKeysError::DatagramTooShort)?;
             allow.set_accepts_cleartext(accepts_cleartext);
             Ok(())
         };

@@ -6,7 +6,7 @@ macro_rules! socket_stats {
         /// Counters for socket I/O, accumulated since the member started. They never decrease.
         /// Iterate over them with `for (name, value) in swim.diagnostics().socket_stats()`. The
         /// protocol's own counters are in [`Stats`](swim_protocol::Stats).
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
         #[non_exhaustive]
         pub struct SocketStats {
             $($(#[doc = $doc])* pub $field: u64,)*

@@ -22,19 +22,25 @@ impl Runner {
         }
     }
 
-    /// Updates the address that join requests advertise. Only the first seed with a route counts,
-    /// or seeds on different subnets would change the address with every lookup.
+    /// Updates the address that join requests advertise.
     pub(super) fn update_address_for_seeds(&mut self) {
+        let seeds: Vec<_> = self.seeds.iter().flat_map(|seed| &seed.addresses).copied().collect();
+        self.update_address_for_first_route(seeds);
+    }
+
+    /// Updates the advertised address from the route to one of `peers`. Only the first one with a
+    /// route counts, or peers on different subnets would change the address with every call.
+    pub(super) fn update_address_for_first_route(
+        &mut self,
+        peers: impl IntoIterator<Item = SocketAddr>,
+    ) {
         if self.advertised.source.is_none() {
             return;
         }
         let routes = &self.shared.local.routes;
-        let first =
-            self.seeds.iter().flat_map(|seed| &seed.addresses).copied().find(|it| {
-                !it.ip().is_loopback() && source_ip_for(routes.add_scope_id(*it)).is_some()
-            });
-        if let Some(seed) = first {
-            self.update_address_for_peer(seed, self.node.is_alone());
+        let mut remote = peers.into_iter().filter(|it| !it.ip().is_loopback());
+        if let Some(peer) = remote.find(|it| source_ip_for(routes.add_scope_id(*it)).is_some()) {
+            self.update_address_for_peer(peer, self.node.is_alone());
         }
     }
 
@@ -79,8 +85,12 @@ impl Runner {
     }
 
     pub(super) fn set_advertised_address(&mut self, address: SocketAddr) {
-        // This cannot fail, because every socket address can be encoded.
-        let _ = self.node.set_address(address, self.clock.now());
+        // This fails only if the metadata fills the datagram, and the new address is longer.
+        if let Err(_error) = self.node.set_address(address, self.clock.now()) {
+            #[cfg(feature = "tracing")]
+            tracing::warn!("cannot advertise {address}: {_error}");
+            return;
+        }
         *self.shared.local.advertised.lock() = address;
         self.seeds.local_error = None;
     }

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use swim_protocol::error::{InitError, MetadataTooLong, TagsError};
+use swim_protocol::error::{DatagramTooShort, InitError, TagsError};
 use thiserror::Error;
 
 use crate::network::PUBLIC_ADDRESS_HINT;
@@ -70,9 +70,9 @@ pub enum BindError {
         /// The address that this member would advertise.
         advertised: SocketAddr,
     },
-    /// The metadata does not fit in a datagram that is encrypted.
-    #[error("the metadata is too long for encrypted packets")]
-    MetadataTooLong(#[source] MetadataTooLong),
+    /// The member's record does not fit in an encrypted datagram.
+    #[error("the datagrams are too short for encryption")]
+    DatagramTooShort(#[source] DatagramTooShort),
     /// The system's random number generator failed.
     #[error("the system's random number generator failed")]
     NoRandomness(#[source] io::Error),

@@ -15,9 +15,9 @@ pub struct Closed;
 #[non_exhaustive]
 #[cfg(feature = "crypto")]
 pub enum SetKeysError {
-    /// The metadata does not fit in an encrypted datagram.
+    /// The member's record does not fit in an encrypted datagram.
     #[error(transparent)]
-    MetadataTooLong(swim_protocol::error::MetadataTooLong),
+    DatagramTooShort(swim_protocol::error::DatagramTooShort),
     /// The system's random number generator failed.
     #[error("the system's random number generator failed: {0}")]
     NoRandomness(std::io::ErrorKind),

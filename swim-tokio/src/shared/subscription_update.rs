@@ -60,7 +60,9 @@ impl fmt::Display for Update {
             Self::Event { event, member: None } => {
                 event.describe(DisplayName::unnamed(event.member().unwrap_or_default())).fmt(f)
             }
-            Self::SeedUnresponsive { seed } => write!(f, "seed {seed} is not responding"),
+            Self::SeedUnresponsive { seed } => {
+                write!(f, "seed {seed} is not responding; check its address and the firewall")
+            }
             Self::PublicSeedSkipped { seed } => {
                 write!(f, "seed {seed} is skipped: {}", JoinFailure::PublicAddress)
             }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swim_tokio::net::JoinFailure;
 use swim_tokio::testing::TestNetwork;
+use swim_tokio::{Event, Update};
 use tokio::time::{sleep, timeout};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -34,4 +35,17 @@ async fn a_configured_address_is_kept_and_reported_and_never_listed() {
     let failure = JoinFailure::AddressUnreachable { advertised, observed };
     assert_eq!((b.advertised_addr(), &b.seeds()[0].last_error), (advertised, &Some(failure)));
     assert_eq!(a.member(b.id()), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_seed_that_cannot_reach_this_member_is_not_blamed() {
+    for seed in 0..20 {
+        let network = TestNetwork::new(seed);
+        let _a = network.builder("a").start().await.unwrap();
+        let b = network.builder("b").advertise(unreachable()).join("a").start().await.unwrap();
+        let first = b.events().next().await.unwrap();
+        let is_cause =
+            matches!(first, Update::Event { event: Event::AddressUnreachable { .. }, .. });
+        assert!(is_cause, "seed {seed}: {first}");
+    }
 }

@@ -228,10 +228,7 @@ fn an_agent_with_a_wrong_advertised_address_is_rejected_with_the_reason(
     assert_eq!(first.events_since(start).len(), 0);
     assert_eq!(second.events_since(start).len(), 0);
     for agent in refused {
-        // The reason takes four jittered joins, so the warning about the seed can come first.
-        let mut events = agent.events();
-        events.retain(|event| event["event"] != "seed_unresponsive");
-        assert_eq!(events.len(), 2, "that it listens, and why it is rejected");
+        assert_eq!(agent.events().len(), 2, "that it listens, and why it is rejected");
     }
 }
 

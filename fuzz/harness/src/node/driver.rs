@@ -3,7 +3,7 @@
 use core::fmt;
 use core::time::Duration;
 
-use swim_protocol::driver::{AddressPredicate, Decision, SavedPeers};
+use swim_protocol::driver::{AddressPredicate, Decision, ICMP_CAPABILITY, SavedPeers};
 use swim_protocol::encryption::{ENCRYPTION_OVERHEAD, EncryptionMode, MAX_KEYS};
 use swim_protocol::error::PacketError;
 use swim_protocol::internals::PacketCrypto;
@@ -120,7 +120,7 @@ impl<'l, S: Storage> Driver<'l, S> {
     fn new(case: &Case, storage: S, log: Option<&'l Log>) -> Self {
         let (config, now) = case.setup.config();
         let max_rows = storage.max_members();
-        let identity = Identity::new(LOCAL.id(), LOCAL);
+        let identity = Identity::new(LOCAL.id(), LOCAL).with_capabilities(ICMP_CAPABILITY);
         let node = Node::new(identity, config, storage, case.setup.secret.into(), now);
         let mut node = node.expect("every setup is valid");
         node.set_address_filter(AddressPredicate::from_fn(is_address_allowed));

@@ -82,7 +82,7 @@ impl Case {
     fn run(&self, log: Option<&Log>) -> Outcome {
         let embedded = |rows, len| WithLimits::new(Growable::new(rows, len), EmbeddedLimits);
         match self.setup.table {
-            Table::Server16 => driver::run(self, Growable::new(16, 32), log).0,
+            Table::Server16 => driver::run(self, Growable::new(16, 128), log).0,
             Table::Server200 => driver::run(self, Growable::new(200, 8), log).0,
             Table::Embedded1 => driver::run(self, embedded(1, 0), log).0,
             Table::Embedded8 => {

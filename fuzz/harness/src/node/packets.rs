@@ -151,7 +151,7 @@ enum Claim {
     Alive {
         moved_to: Option<Addr>,
         capabilities: Option<u8>,
-        /// Both the length, modulo 21, and the content.
+        /// Both the length, modulo 21, and the content. The last value is too long for a radio.
         metadata: Option<u8>,
     },
     Asleep {
@@ -394,7 +394,8 @@ impl Encoder<'_> {
         let mut info = NodeInfo::new(incarnation, record.member);
         let (status, names) = match &record.claim {
             Claim::Alive { moved_to, capabilities, metadata } => {
-                let metadata = metadata.map_or(vec![], |it| vec![it; usize::from(it % 21)]);
+                let len = |value: u8| if value == u8::MAX { 110 } else { usize::from(value % 21) };
+                let metadata = metadata.map_or(vec![], |it| vec![it; len(it)]);
                 info.address = moved_to.unwrap_or(record.member);
                 info.capabilities = capabilities.unwrap_or(0);
                 writer.write_update(&Update::alive(id, NodeInfo { metadata: &metadata, ..info }));

@@ -6,7 +6,6 @@ use core::time::Duration;
 use arbitrary::{Arbitrary, Result, Unstructured};
 use serde::{Deserialize, Serialize};
 use swim_protocol::encryption::EncryptionMode;
-use swim_protocol::limits::MIN_DATAGRAM_LEN;
 use swim_protocol::{Address, Config, Instant, NodeId};
 
 use super::operations::{list, rarely, up_to};
@@ -78,7 +77,7 @@ pub(super) enum Setting {
     NoGossipRounds,
     NoAntiEntropy,
     DistrustIcmp,
-    SmallestDatagrams,
+    RadioDatagrams,
     OnePagePerSecond,
     ClockStartsAtZero,
     ClockStartsNearItsEnd,
@@ -126,7 +125,9 @@ impl Setup {
                 Setting::NoGossipRounds => config.gossip_interval = Duration::ZERO,
                 Setting::NoAntiEntropy => config = config.with_tuning(|it| it.anti_entropy = false),
                 Setting::DistrustIcmp => config.distrust_icmp = true,
-                Setting::SmallestDatagrams => config.max_datagram_len = MIN_DATAGRAM_LEN as u16,
+                Setting::RadioDatagrams => {
+                    config.max_datagram_len = Config::radio().max_datagram_len
+                }
                 Setting::OnePagePerSecond => {
                     config = config.with_tuning(|it| it.max_pages_per_second = 1);
                 }
@@ -155,8 +156,6 @@ impl Addr {
 }
 
 impl Address for Addr {
-    const MAX_LEN: usize = u16::MAX_LEN;
-
     fn subnet(&self) -> u64 {
         u64::from(self.0 % 3)
     }

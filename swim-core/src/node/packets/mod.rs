@@ -3,4 +3,5 @@
 pub(super) mod dispatch;
 pub(crate) mod outbox;
 pub(super) mod receive;
+pub(super) mod record_size;
 pub(super) mod transmit;

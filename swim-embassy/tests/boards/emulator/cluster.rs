@@ -61,7 +61,7 @@ impl Cluster {
             let seeds = [at(FIRST_SERVER)];
             let seeds = if number == 0 { &[] } else { &seeds[..] };
             // Loopback responds for a board that has lost power, which would make it look paused.
-            let config = Config::local().with_host_pings(false);
+            let config = Config::local();
             let address = at(FIRST_SERVER + number);
             let swim = start_member(&runtime, name, address, config);
             Server::join(&runtime, name, address, swim, seeds)

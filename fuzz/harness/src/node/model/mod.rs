@@ -337,7 +337,9 @@ impl Model {
                 }
             }
             Some(Nack(nack)) => self.handle_nack(nack, &packet.header, from),
-            Some(PingRequest(request)) => self.handle_ping_request(request, from),
+            Some(PingRequest(request)) => {
+                self.handle_ping_request(request, packet.header.sender, from)
+            }
             Some(Ping(ping)) => self.handle_ping(ping, from, packet),
             _ => {}
         }

@@ -24,7 +24,7 @@ pub struct Probe {
     /// When the current stage ends, or `None` if the probe has failed.
     pub step_at: Option<Micros>,
     seq: u32,
-    target: NodeId,
+    pub target: NodeId,
     /// The incarnation of the node info that is probed.
     incarnation: Option<(u32, u16, u16)>,
     ack_timeout: Micros,
@@ -53,7 +53,7 @@ enum Response {
 }
 
 impl Probe {
-    fn is_running(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         self.step_at.is_some()
     }
 
@@ -416,13 +416,14 @@ impl Model {
             return;
         }
         let now = self.now;
-        self.nack_relayed_pings(address);
-        let mut targets = Vec::new();
-        let probed = self.probes.iter().position(|it| {
+        let probed = self.probes.iter().find(|it| {
             it.is_running() && !self.is_outdated(it) && self.members[&it.target].is_at(address)
         });
-        if let Some(index) = probed {
-            let probe = &mut self.probes[index];
+        // The error does not apply to a probe that it starts.
+        let probed = probed.map(|it| it.seq);
+        self.nack_relayed_pings(address);
+        let mut targets = Vec::new();
+        if let Some(probe) = self.probes.iter_mut().find(|it| Some(it.seq) == probed) {
             probe.port_errors += 1;
             if probe.stage == 0 {
                 probe.port_errors = 1;

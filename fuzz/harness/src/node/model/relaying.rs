@@ -1,6 +1,7 @@
 //! The rule **Nacks**: what the node does as a relay.
 
 use swim_protocol::NodeId;
+use swim_protocol::driver::ICMP_CAPABILITY;
 use swim_protocol::wire::{Ack, Message, Nack, NackReason, PingRequest};
 
 use super::members::State;
@@ -13,6 +14,7 @@ pub struct RelayedPing {
     /// The sequence number of the node's own pings.
     pub seq: u32,
     requester: Addr,
+    requester_lacks_icmp: bool,
     /// The request, with the address that is pinged.
     request: PingRequest<Addr>,
     second_ping_at: Option<Micros>,
@@ -27,7 +29,12 @@ impl RelayedPing {
 }
 
 impl Model {
-    pub(super) fn handle_ping_request(&mut self, mut request: PingRequest<Addr>, requester: Addr) {
+    pub(super) fn handle_ping_request(
+        &mut self,
+        mut request: PingRequest<Addr>,
+        sender: NodeId,
+        requester: Addr,
+    ) {
         if request.target == LOCAL.id() {
             return;
         }
@@ -59,6 +66,10 @@ impl Model {
         self.relayed.push(RelayedPing {
             seq,
             requester,
+            requester_lacks_icmp: self
+                .members
+                .get(&sender)
+                .is_some_and(|it| !it.has_capability(ICMP_CAPABILITY)),
             request,
             second_ping_at: Some(self.now + (ack_timeout - rtt.unwrap_or(0)).max(0) / 2),
             nack_at: nack_after.map(|wait| self.now + wait),
@@ -102,6 +113,11 @@ impl Model {
                 target.evidence.is_port_unreachable |= target.is_at(address);
             }
             self.expect_nack(&relayed, NackReason::PortUnreachable);
+            let target = relayed.request.target;
+            let is_probed = self.probes.iter().any(|it| it.is_running() && it.target == target);
+            if relayed.requester_lacks_icmp && !is_probed {
+                self.start_extra_probe(target);
+            }
         }
     }
 

@@ -1,0 +1,65 @@
+//! Prints the packets in a hex dump, which has the payload of one UDP datagram on each line:
+//!
+//! ```text
+//! tshark -l -i any -f 'udp port 7946' -T fields -e udp.payload |
+//!     cargo run -p swim-protocol --features crypto --example decode [KEY_FILE]
+//! ```
+//!
+//! `KEY_FILE` has the cluster's keys in Base64, one per line. Without it, only the header of an
+//! encrypted packet is shown. Spaces and colons in the dump are ignored.
+
+use std::error::Error;
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::process::ExitCode;
+
+use swim_protocol::encryption::KeyRing;
+use swim_protocol::inspect;
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+fn main() -> ExitCode {
+    match print_packets() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn print_packets() -> Result<()> {
+    let keys = match std::env::args().nth(1) {
+        Some(path) => Some(read_keys(&path).map_err(|it| format!("cannot read {path}: {it}"))?),
+        None => None,
+    };
+    for (line, number) in io::stdin().lines().zip(1..) {
+        let line = line?;
+        if line.trim().is_empty() {
+            continue;
+        }
+        let text = describe(&line, keys.as_ref()).unwrap_or_else(|error| format!("error: {error}"));
+        writeln!(io::stdout(), "{number}: {text}")?;
+    }
+    Ok(())
+}
+
+fn read_keys(path: &str) -> Result<KeyRing> {
+    Ok(KeyRing::from_text(&std::fs::read_to_string(path)?)?)
+}
+
+fn describe(line: &str, keys: Option<&KeyRing>) -> Result<String> {
+    let mut datagram = parse_hex(line).ok_or("expected pairs of hexadecimal digits")?;
+    let packet = match keys {
+        Some(keys) => inspect::decode_with_keys::<SocketAddr>(&mut datagram, keys)?,
+        None => inspect::decode(&datagram)?,
+    };
+    Ok(packet.to_string())
+}
+
+fn parse_hex(line: &str) -> Option<Vec<u8>> {
+    let digits = line.chars().filter(|&it| !it.is_whitespace() && it != ':');
+    let digits: Vec<u32> = digits.map(|it| it.to_digit(16)).collect::<Option<_>>()?;
+    let (pairs, []) = digits.as_chunks() else { return None };
+    Some(pairs.iter().map(|[high, low]| (high << 4 | low) as u8).collect())
+}

@@ -1,0 +1,96 @@
+//! Restarts from a snapshot, labels, and members as JSON.
+
+use std::time::Duration;
+
+use serde_json::json;
+use swim_tokio::net::{JoinFailure, RejectReason};
+use swim_tokio::testing::TestNetwork;
+use swim_tokio::{Config, Snapshot, Swim};
+use tokio::time::{sleep, timeout};
+
+use crate::common::eventually;
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_member_finds_the_one_survivor_of_many_without_a_seed() {
+    let network = TestNetwork::new(1);
+    let members = cluster(&network, 40).await;
+    let saved = serde_json::to_string(&members[1].snapshot().await.unwrap()).unwrap();
+    for member in &members[..39] {
+        member.shutdown().await;
+    }
+    // The survivor forgets all of them, so only the snapshot can bring the two together.
+    sleep(Duration::from_secs(60)).await;
+    for member in &members[..39] {
+        members[39].remove(member.id()).await.unwrap();
+    }
+
+    let builder = network.builder("m1").restore(serde_json::from_str(&saved).unwrap());
+    let restarted = builder.start().await.unwrap();
+    assert!(!restarted.is_synchronized());
+    timeout(Duration::from_secs(90), restarted.wait_synchronized()).await.unwrap().unwrap();
+    assert!(restarted.member(members[39].id()).is_some_and(|it| it.status.is_live()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn peers_that_have_not_responded_are_saved_again() {
+    let network = TestNetwork::new(1);
+    let members = cluster(&network, 20).await;
+    let first = members[0].snapshot().await.unwrap();
+    for member in &members {
+        member.shutdown().await;
+    }
+    let restarted = network.builder("m0").restore(first.clone()).start().await.unwrap();
+    sleep(Duration::from_secs(60)).await;
+
+    let sorted = |snapshot: &Snapshot| std::collections::BTreeSet::from_iter(snapshot.peers());
+    let second = restarted.snapshot().await.unwrap();
+    assert_eq!((sorted(&second), second.peers().count()), (sorted(&first), 19));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_of_this_release_sets_a_later_epoch() {
+    let saved = json!({"epoch": 4_000_000_000_u32, "peers": [{"id": 7, "address": "10.0.0.9:1"}]});
+    let builder = TestNetwork::new(1).builder("a").restore(serde_json::from_value(saved).unwrap());
+    let swim = builder.start().await.unwrap();
+    assert_eq!(swim.member(swim.id()).unwrap().incarnation.epoch(), 4_000_000_001);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_label_of_the_builder_overrides_a_later_config() {
+    let network = TestNetwork::new(1);
+    let _a = network.builder("a").label("blue").config(Config::lan()).start().await.unwrap();
+    let b = network.builder("b").label("blue").start().await.unwrap();
+    let c = network.builder("c").start().await.unwrap();
+    assert_eq!(b.join(["a"]).await[0].1.as_ref().err(), None);
+    assert_eq!(c.join(["a"]).await[0].1, Err(JoinFailure::Rejected(RejectReason::OtherCluster)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_and_counters_are_written_as_json() {
+    let network = TestNetwork::new(1);
+    let a = network.builder("a").tag("role", "db").start().await.unwrap();
+    let b = network.builder("b").join("a").start().await.unwrap();
+    eventually("an RTT", || b.member(a.id()).is_some_and(|it| it.rtt.is_some())).await;
+
+    let member = b.member(a.id()).unwrap();
+    let mut written = json!(member);
+    let fields = written.as_object_mut().unwrap();
+    assert!(fields.remove("since_unix_ms").unwrap().as_u64() > Some(0));
+    assert!(fields.remove("rtt_ms").unwrap().is_f64());
+    let expected = json!({
+        "id": a.id().to_string(), "name": "a", "address": a.advertised_addr(), "status": "alive",
+        "incarnation": member.incarnation.to_string(), "tags": {"role": "db"}, "metadata": null,
+        "asleep": false, "paused": false, "unstable": false, "withheld": false,
+    });
+    assert_eq!(written, expected);
+    assert!(json!(b.diagnostics().socket_stats())["membership_packets_sent"].as_u64() > Some(0));
+}
+
+async fn cluster(network: &TestNetwork, count: usize) -> Vec<Swim> {
+    let mut members = vec![network.builder("m0").start().await.unwrap()];
+    for number in 1..count {
+        members.push(network.builder(&format!("m{number}")).join("m0").start().await.unwrap());
+    }
+    eventually("all know all", || members.iter().all(|it| it.live_count() == count)).await;
+    members
+}
