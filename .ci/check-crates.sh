@@ -68,6 +68,7 @@ write_manifest() {
     echo '[workspace]'
     echo '[dependencies]'
     echo 'tokio = { version = "1", features = ["macros", "rt-multi-thread"] }'
+    echo 'tracing-subscriber = "0.3"'
     for library in $(libraries); do
         features=$(sed -n 's/^alloc = .*/"alloc"/p' "$archives/$library"-[0-9]*/Cargo.toml)
         echo "$library = { version = \"*\", features = [$features] }"

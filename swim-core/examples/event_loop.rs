@@ -1,24 +1,24 @@
 //! A cluster member in a hand-written event loop: one UDP socket and `mio`, with no async runtime.
 //!
 //! ```text
-//! cargo run -p swim-protocol --example event_loop -F alloc -- 127.0.0.1:7001
-//! cargo run -p swim-protocol --example event_loop -F alloc -- 127.0.0.1:7002 127.0.0.1:7001
+//! cargo run -p swim-protocol --example event_loop -F alloc -- a 127.0.0.1:7001
+//! cargo run -p swim-protocol --example event_loop -F alloc -- b 127.0.0.1:7002 127.0.0.1:7001
 //! ```
 //!
-//! The first command bootstraps a cluster, and the second joins it. Any other member can also serve
-//! as the seed. `SWIM_NAME` sets the member's name, and `SWIM_KEY_FILE` the path of the cluster's
-//! key file. Type `leave` to leave gracefully. Ctrl-C acts as a crash, which the other members
-//! detect.
+//! The first command bootstraps a cluster, and the second joins it. The address must be one that
+//! peers can reach. Any other member can also serve as the seed. `SWIM_KEY_FILE` is the path of the
+//! cluster's key file; without one, the member talks only to private addresses. Type `leave` to
+//! leave gracefully. Ctrl-C acts as a crash, which the other members detect.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, fs, thread};
 
 use mio::net::UdpSocket;
 use mio::{Events, Interest, Poll, Token, Waker};
-use swim_protocol::driver::{ICMP_CAPABILITY, MAX_QUOTE_LEN};
+use swim_protocol::driver::{AddressPredicate, ICMP_CAPABILITY, MAX_QUOTE_LEN};
 use swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Event, Identity, Node, NodeId, TagsBuf};
@@ -37,14 +37,18 @@ struct Driver {
     node: Node<SocketAddr, Growable>,
     socket: UdpSocket,
     buffer: Vec<u8>,
+    /// The seeds whose silence has been reported.
+    silent_seeds: Vec<SocketAddr>,
     has_left: bool,
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = env::args().skip(1);
-    let address = arguments.next().ok_or("usage: event_loop <address> [<seed address> ...]")?;
+    let (Some(name), Some(address)) = (arguments.next(), arguments.next()) else {
+        return Err("usage: event_loop NAME IP:PORT [SEED]...".into());
+    };
     let mut socket = UdpSocket::bind(address.parse()?)?;
-    let mut node = new_node(&socket)?;
+    let mut node = new_node(&name, &socket)?;
     for seed in arguments {
         node.join(seed.parse()?, now())?;
     }
@@ -53,7 +57,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     poll.registry().register(&mut socket, SOCKET, Interest::READABLE)?;
     spawn_leave_command_reader(Waker::new(poll.registry(), LEAVE)?);
     let mut ready = Events::with_capacity(2);
-    let mut driver = Driver { node, socket, buffer: vec![0; 1 << 16], has_left: false };
+    let mut driver = Driver {
+        node,
+        socket,
+        buffer: vec![0; 1 << 16],
+        silent_seeds: Vec::new(),
+        has_left: false,
+    };
     loop {
         // Read the socket first, so that a probe does not time out while its ack is still queued.
         let is_drained = driver.drain_socket();
@@ -77,27 +87,34 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
 }
 
-fn new_node(socket: &UdpSocket) -> Result<Node<SocketAddr, Growable>, Box<dyn Error>> {
+fn new_node(name: &str, socket: &UdpSocket) -> Result<Node<SocketAddr, Growable>, Box<dyn Error>> {
     let address = socket.local_addr()?;
-    let name = env::var("SWIM_NAME").unwrap_or_else(|_| address.to_string());
-    let tags = TagsBuf::<512>::new(&name)?.with("loop", "mio")?;
+    let tags = TagsBuf::<512>::new(name)?.with("loop", "mio")?;
     // Peers ask this node to confirm that a process has exited only if it can read ICMP errors.
     let reads_icmp = system::enable_icmp_errors(socket);
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs().try_into()?;
-    let identity = Identity::new(NodeId::from_name(&name), address)
+    let identity = Identity::new(NodeId::from_name(name), address)
         // The wall clock orders this process after earlier ones with the same name.
         .with_epoch(seconds)
         .with_metadata(tags.as_bytes())
         .with_capabilities(if reads_icmp { ICMP_CAPABILITY } else { 0 });
-    let config = Config::lan();
     let secret = u128::from(getrandom::u64()?) << 64 | u128::from(getrandom::u64()?);
-    let mut node = Node::new(identity, config, Growable::default(), secret, now())?;
+    let mut node = Node::new(identity, Config::lan(), Growable::default(), secret, now())?;
     if let Some(path) = env::var_os("SWIM_KEY_FILE") {
         let keys = KeyRing::from_text(&fs::read_to_string(path)?)?;
         let nonces = NonceParams { salt: getrandom::u64()?, seconds };
         node.set_keys(keys, EncryptionMode::Require, nonces, now())?;
+    } else {
+        node.set_address_filter(AddressPredicate::from_fn(is_private));
     }
     Ok(node)
+}
+
+fn is_private(address: &SocketAddr) -> bool {
+    match address.ip().to_canonical() {
+        IpAddr::V4(ip) => ip.is_loopback() || ip.is_private() || ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_loopback() || ip.is_unique_local() || ip.is_unicast_link_local(),
+    }
 }
 
 /// Spawns a thread that blocks on standard input and wakes the event loop when the user types
@@ -153,8 +170,17 @@ impl Driver {
         true
     }
 
-    /// Sends all pending packets, then prints all pending events. Call this after every input.
+    /// Prints all pending events, and sends all pending packets. Call this after every input.
     fn drain_outputs(&mut self) {
+        while let Some(event) = self.node.poll_event() {
+            println!("{}", self.node.describe(event));
+            self.has_left |= event == Event::LeftCluster;
+        }
+        let silent_seeds: Vec<_> = self.node.unresponsive_seeds().collect();
+        for seed in silent_seeds.iter().filter(|seed| !self.silent_seeds.contains(seed)) {
+            println!("seed {seed} is not responding; still trying");
+        }
+        self.silent_seeds = silent_seeds;
         while let Some(transmit) = self.node.poll_transmit(now(), &mut self.buffer) {
             let packet = &self.buffer[..transmit.len];
             // The first send may fail only to report an ICMP error for an earlier datagram. If the
@@ -162,11 +188,6 @@ impl Driver {
             if self.socket.send_to(packet, transmit.to).is_err() {
                 let _ = self.socket.send_to(packet, transmit.to);
             }
-        }
-        while let Some(event) = self.node.poll_event() {
-            let name = event.member().and_then(|id| self.node.member(id)?.name());
-            println!("{}", event.describe(name.unwrap_or("?")));
-            self.has_left |= event == Event::LeftCluster;
         }
     }
 }

@@ -68,7 +68,7 @@ enum swim_node_preset {
     SWIM_NODE_LAN_FAST,
     SWIM_NODE_WAN,
     SWIM_NODE_LOCAL,
-    SWIM_NODE_RADIO /* 127-byte datagrams: names of up to 29 bytes, and no space for encryption */
+    SWIM_NODE_RADIO /* 127-byte datagrams: with encryption, names of up to 14 bytes */
 };
 
 enum swim_node_flag {

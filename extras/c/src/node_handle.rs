@@ -170,7 +170,7 @@ impl StartSettings {
             settings = settings.with_label(Label::new(unsafe { borrow_str(self.cluster) }?));
         }
         if self.has_flag(DISTRUST_ICMP) {
-            settings = settings.with_distrust_icmp();
+            settings = settings.with_distrust_icmp(true);
         }
         if self.isolation_timeout != 0 {
             let timeout = core::time::Duration::from_micros(self.isolation_timeout);

@@ -16,7 +16,7 @@ use swim_views::ViewsConfig;
 use crate::data_dir::{DataDirWriter, LoadedStateFile};
 use crate::handle::Swim;
 use crate::lock::NonPoisoningMutex;
-use crate::messages::{MessageDriver, SharedMessaging};
+use crate::messages::{MIN_DATAGRAM_LEN, MessageDriver, SharedMessaging};
 use crate::options::{BindError, EntryOptions, MessageOptions, Options};
 use crate::random::RandomSource;
 use crate::shared::{Shared, SharedState};
@@ -225,6 +225,10 @@ async fn extend(
 ) -> Result<Swim, BindError> {
     let member = runner.context();
     let node = member.node();
+    let has_logs = options.messages.is_some() || options.entries.is_some();
+    if has_logs && node.config().max_datagram_len < MIN_DATAGRAM_LEN {
+        return Err(BindError::DatagramTooShort);
+    }
     let clock = member.clock();
     // The seed is inverted, so that the layers do not repeat the random numbers of the node. With
     // the time, a process that restarts with the same seed still writes logs of its own.

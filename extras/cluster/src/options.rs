@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use swim_messages::MIN_DATAGRAM_LEN;
 use swim_protocol::NodeId;
 use thiserror::Error;
 
@@ -168,6 +169,9 @@ pub enum BindError {
     /// The socket cannot be bound, or a setting of the membership protocol is invalid.
     #[error(transparent)]
     Base(#[from] swim_tokio::error::BindError),
+    /// Messages or state are enabled, and datagrams are too short for their frames.
+    #[error("messages and state need {MIN_DATAGRAM_LEN}-byte datagrams; raise `max_datagram_len`")]
+    DatagramTooShort,
     /// An entry passed to [`Builder::entry`](crate::Builder::entry) was rejected.
     #[error("cannot set an initial entry")]
     Entry(#[source] swim_state::UpdateError),

@@ -108,6 +108,7 @@
 //!
 //! | resource | limit | when the limit is exceeded |
 //! |---|---|---|
+//! | datagram size | at least [`MIN_DATAGRAM_LEN`] | frames that do not fit are not sent |
 //! | send buffer | [`Memory`] | [`SendError::Full`] for up to [`MessagesConfig::min_retention`] |
 //! | message size | [`Memory`] | [`SendError::TooLong`]; members with less memory miss it |
 //! | received messages | [`Memory`] | the oldest are evicted; slow members pull from the sender |
@@ -184,6 +185,9 @@ pub use stats::Stats;
 pub use storage_backends::HeapMemory;
 pub use storage_backends::{FixedMemory, Memory};
 pub use swim_protocol::layer::{Members, Peer};
+
+/// The smallest `max_datagram_len` with which this layer works. Membership alone needs less.
+pub const MIN_DATAGRAM_LEN: u16 = 127;
 
 /// Compiles the example in the README as a doctest.
 #[cfg(doctest)]

@@ -81,7 +81,7 @@ macro_rules! named_value {
 }
 
 settings! {
-    label: LabelSetting,
+    label: LabelText,
     pause_tolerance: DurationText,
     probe_interval: DurationText,
     probe_timeout: DurationText,
@@ -132,52 +132,49 @@ impl Preset {
 }
 
 /// A label, which is read from a name or from its hash. Only the hash can be written.
-#[derive(Serialize)]
-#[serde(transparent)]
-struct LabelSetting(u32);
+struct LabelText(Label);
 
-impl From<Label> for LabelSetting {
+/// Tells a hash from a name, which may consist of digits too.
+const HASH_PREFIX: &str = "hash:";
+
+impl From<Label> for LabelText {
     fn from(label: Label) -> Self {
-        Self(label.0)
+        Self(label)
     }
 }
 
-impl From<LabelSetting> for Label {
-    fn from(setting: LabelSetting) -> Self {
-        Self(setting.0)
+impl From<LabelText> for Label {
+    fn from(text: LabelText) -> Self {
+        text.0
     }
 }
 
-impl<'de> Deserialize<'de> for LabelSetting {
+impl Serialize for LabelText {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&format_args!("{HASH_PREFIX}{:08x}", self.0.0))
+    }
+}
+
+impl<'de> Deserialize<'de> for LabelText {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        if deserializer.is_human_readable() {
-            deserializer.deserialize_any(LabelVisitor)
-        } else {
-            u32::deserialize(deserializer).map(Self)
-        }
+        deserializer.deserialize_str(LabelVisitor)
     }
 }
 
 struct LabelVisitor;
 
 impl Visitor<'_> for LabelVisitor {
-    type Value = LabelSetting;
+    type Value = LabelText;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the name of the cluster, or its 32-bit hash")
+        f.write_str("the name of the cluster, as a string")
     }
 
-    fn visit_str<E: de::Error>(self, name: &str) -> Result<LabelSetting, E> {
-        Ok(Label::new(name).into())
-    }
-
-    fn visit_u64<E: de::Error>(self, hash: u64) -> Result<LabelSetting, E> {
-        let invalid = |_| E::invalid_value(Unexpected::Unsigned(hash), &self);
-        u32::try_from(hash).map(LabelSetting).map_err(invalid)
-    }
-
-    fn visit_i64<E: de::Error>(self, hash: i64) -> Result<LabelSetting, E> {
-        let invalid = |_| E::invalid_value(Unexpected::Signed(hash), &self);
-        u32::try_from(hash).map(LabelSetting).map_err(invalid)
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<LabelText, E> {
+        let Some(hash) = text.strip_prefix(HASH_PREFIX) else { return Ok(Label::new(text).into()) };
+        match u32::from_str_radix(hash, 16) {
+            Ok(hash) => Ok(Label(hash).into()),
+            Err(_) => Err(E::invalid_value(Unexpected::Str(text), &"a hash in hexadecimal")),
+        }
     }
 }

@@ -161,8 +161,12 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
             to_hour,
             base.with_tuning(|tuning| tuning.min_probe_timeout = hour + tick),
         ),
-        ("gossip_interval", to_hour, base.with_gossip_interval(Duration::from_micros(999))),
-        ("gossip_interval", to_hour, base.with_gossip_interval(hour + tick)),
+        (
+            "gossip_interval",
+            "must be 0, or from 1ms to 1h",
+            base.with_gossip_interval(Duration::from_micros(999)),
+        ),
+        ("gossip_interval", "must be 0, or from 1ms to 1h", base.with_gossip_interval(hour + tick)),
         ("gossip_nodes", "must be from 1 to 8", base.with_gossip_nodes(0)),
         ("gossip_nodes", "must be from 1 to 8", base.with_gossip_nodes(9)),
         (

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_protocol::error::{DatagramTooShort, InitError, InvalidAddress};
 use swim_protocol::storage::Growable;
-use swim_protocol::{Address, Config, Identity, Instant, Node, NodeId};
+use swim_protocol::wire::{Digest, Header, KnownTargetState, Message, Packet, PacketWriter, Ping};
+use swim_protocol::{Address, Config, Identity, Incarnation, Instant, Label, Node, NodeId, Status};
 
 const NOW: Instant = Instant::ZERO;
 
@@ -56,6 +57,28 @@ fn a_longer_address_is_refused_if_the_metadata_fills_the_datagram() {
     assert_eq!(node.set_address(128, NOW), Err(InvalidAddress));
     assert_eq!(node.address(), 1);
     assert_eq!(node.set_address(127, NOW), Ok(()));
+}
+
+#[test]
+fn an_ack_gives_up_its_digest_for_a_refutation() {
+    let mut node = node(1_u16, 20_000, 64).unwrap();
+    node.set_metadata(&[1; 9], NOW).unwrap();
+    let suspected = node.incarnation();
+    let known_state = Some(KnownTargetState { incarnation: suspected, status: Status::Suspect });
+    let digest = Some(Digest { members: 5, fingerprint: 0 });
+    let ping = Message::<u16>::Ping(Ping { seq: 1, target: node.id(), known_state, digest });
+    let (sender, incarnation) = (NodeId::from_name("pump-2"), Incarnation::new(0, 0, 0));
+    let mut buffer = [0; 64];
+    let header = Header { label: Label::default(), sender, incarnation, period: 0 };
+    let mut writer = PacketWriter::new(&mut buffer, &header).unwrap();
+    assert!(writer.write_message(&ping));
+    let len = writer.finish();
+    node.handle_datagram(2, &mut buffer[..len], NOW).unwrap();
+
+    let transmit = node.poll_transmit(NOW, &mut buffer).unwrap();
+    let reply = Packet::<u16>::parse(&buffer[..transmit.len]).unwrap();
+    assert!(matches!(reply.message, Some(Message::Ack(_))));
+    assert!(reply.updates().any(|update| update.state.incarnation > suspected));
 }
 
 fn node<A: Address>(address: A, epoch: u32, len: u16) -> Result<Node<A, Growable>, InitError> {

@@ -47,7 +47,7 @@ fn every_error_names_its_field() {
         (json!({"pause_tolerance": "2h"}), "pause_tolerance must be from 1ms to 1h"),
         (json!({"gossip_nodes": 9}), "gossip_nodes must be from 1 to 8"),
         (json!({"gossip_nodes": 900}), "gossip_nodes: invalid value"),
-        (json!({"label": -1}), "label: invalid value"),
+        (json!({"label": 2024}), "label: invalid type"),
         (json!({"host_pings": "no"}), "host_pings: invalid type"),
     ];
     for (settings, expected) in cases {
@@ -60,7 +60,7 @@ fn every_error_names_its_field() {
 fn every_field_is_written_and_read_back() {
     let seconds = Duration::from_secs;
     let changed = Config::wan()
-        .with_label(Label::new("production"))
+        .with_label(Label(0x1a2b))
         .with_pause_tolerance(seconds(4))
         .with_probe_interval(seconds(2))
         .with_probe_timeout(Duration::from_micros(1_500))
@@ -77,7 +77,7 @@ fn every_field_is_written_and_read_back() {
         .with_max_datagram_len(548)
         .with_key_hints_to_unknown_nodes(false);
     let expected = json!({
-        "preset": "wan", "label": Label::new("production").0, "pause_tolerance": "4s",
+        "preset": "wan", "label": "hash:00001a2b", "pause_tolerance": "4s",
         "probe_interval": "2s", "probe_timeout": "1500us", "indirect_probes": 2,
         "host_pings": false, "paused_process_timeout": "0s", "distrust_icmp": true,
         "isolation_timeout": "never", "gossip_interval": "300ms", "gossip_nodes": 5,

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use swim_protocol::NodeId;
 
 /// The state that a member needs after a restart: its epoch, and the addresses of its peers.
@@ -39,6 +39,8 @@ pub struct Snapshot {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct SavedPeer {
+    /// Text, because JavaScript and TOML cannot hold every 64-bit number.
+    #[serde(serialize_with = "write_id", deserialize_with = "read_id")]
     id: NodeId,
     address: SocketAddr,
 }
@@ -57,4 +59,13 @@ impl Snapshot {
     pub(crate) const fn epoch(&self) -> u32 {
         self.epoch
     }
+}
+
+fn write_id<S: Serializer>(id: &NodeId, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(id)
+}
+
+fn read_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NodeId, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    u64::from_str_radix(&text, 16).map(NodeId::new).map_err(de::Error::custom)
 }

@@ -49,7 +49,8 @@ async fn peers_that_have_not_responded_are_saved_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_of_this_release_sets_a_later_epoch() {
-    let saved = json!({"epoch": 4_000_000_000_u32, "peers": [{"id": 7, "address": "10.0.0.9:1"}]});
+    let saved =
+        json!({"epoch": 4_000_000_000_u32, "peers": [{"id": "f", "address": "10.0.0.9:1"}]});
     let builder = TestNetwork::new(1).builder("a").restore(serde_json::from_value(saved).unwrap());
     let swim = builder.start().await.unwrap();
     assert_eq!(swim.member(swim.id()).unwrap().incarnation.epoch(), 4_000_000_001);

@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use swim_cluster::config::MessageOptions;
 use swim_cluster::encryption::{Key, KeyRing};
-use swim_cluster::messages::{Message, Messages, Query, SendError};
+use swim_cluster::error::BindError;
+use swim_cluster::messages::{MIN_DATAGRAM_LEN, Message, Messages, Query, SendError};
 use swim_cluster::swim_protocol::encryption::KEY_LEN;
 use swim_cluster::testing::TestNetwork;
-use swim_cluster::{Builder, MemberInfo, NodeId, Status};
+use swim_cluster::{Builder, Config, MemberInfo, NodeId, Status};
 use tokio::runtime;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -449,4 +450,17 @@ async fn cancelled_requests_free_their_capacity_and_do_not_arrive() {
     resume.send(()).expect("it waits");
     let arrived = tokio::task::spawn_blocking(|| paused.join()).await.expect("it ends");
     assert!(arrived.expect("no panic") < 50);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_with_messages_does_not_start_on_datagrams_that_are_too_short_for_them() {
+    let network = TestNetwork::new();
+    let start = |max_datagram_len| {
+        let mut config = Config::radio();
+        config.max_datagram_len = max_datagram_len;
+        network.builder("a").config(config).start()
+    };
+    let error = start(MIN_DATAGRAM_LEN - 1).await.unwrap_err();
+    assert!(matches!(error, BindError::DatagramTooShort), "{error}");
+    start(MIN_DATAGRAM_LEN).await.unwrap();
 }

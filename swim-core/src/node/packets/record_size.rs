@@ -70,13 +70,14 @@ impl RecordSize {
     ) -> Result<(), DatagramTooShort> {
         let base = if metadata_len <= SHORT_METADATA_LEN { self.actual } else { self.longest };
         let other_packets = MIN_DATAGRAM_LEN.saturating_add(self.encryption_overhead);
-        let (len, min_len) =
-            (self.datagram_len, base.saturating_add(metadata_len).max(other_packets));
+        let min_len = base.saturating_add(metadata_len).max(other_packets);
+        let len = self.datagram_len;
         if len < min_len { Err(DatagramTooShort { len, min_len }) } else { Ok(()) }
     }
 }
 
-/// Returns the length of a page with one record. No other message that needs a record is longer.
+/// Returns the length of a page with one record. Joins and acks fit then too. A ping may have to go
+/// without its sender's record, which its ack then asks for.
 fn page_len<A: Address>(id: NodeId, epoch: u32, address: A) -> Option<usize> {
     let incarnation = Incarnation::new(epoch.max(MIN_MEASURED_EPOCH), 0, 0);
     let header = Header { label: Label(0), sender: id, incarnation, period: 0 };

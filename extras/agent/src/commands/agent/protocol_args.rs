@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
+use swim_cluster::messages::MIN_DATAGRAM_LEN;
 use swim_cluster::{Config, Label};
-use swim_protocol::limits::{MAX_DATAGRAM_LEN, MIN_DATAGRAM_LEN};
+use swim_protocol::limits::MAX_DATAGRAM_LEN;
 
 use crate::configuration::DerivedDefault;
 use crate::duration;
@@ -59,7 +60,7 @@ pub struct ProtocolArgs {
     /// able to carry them. The member's name and all of its tags must fit in one packet. [default:
     /// from the profile]
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u16)
-        .range(MIN_DATAGRAM_LEN as i64..=MAX_DATAGRAM_LEN as i64))]
+        .range(i64::from(MIN_DATAGRAM_LEN)..=MAX_DATAGRAM_LEN as i64))]
     packet_size: Option<u16>,
 
     /// Do not ping UDP port 9 on the host of an unresponsive member. This ping shows whether the

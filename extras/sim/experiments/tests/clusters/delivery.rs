@@ -24,6 +24,7 @@ const FAULT_MILLIS: [u64; 10] =
 const OPERATIONS: usize = 25;
 /// More than the logs of a device.
 const MANY_JOBS: usize = 18;
+const MAX_EXTRA_MINUTES: usize = 20;
 
 #[test]
 fn a_broadcast_is_delivered_once_or_reported_as_missed_in_any_history() {
@@ -126,6 +127,14 @@ impl History {
         self.end_faults()?;
         let members: Vec<_> = self.cluster.live_nodes().collect();
         self.wait(3 * RETENTION)?;
+        // An idle log that only one member has kept is found by anti-entropy alone, which asks one
+        // random member a minute.
+        for _ in 0..MAX_EXTRA_MINUTES {
+            if self.model.check_accounted_for(&members).is_err() {
+                self.narrate("a report is still missing".to_owned());
+                self.wait(60 * SECOND)?;
+            }
+        }
         self.model.check_accounted_for(&members)
     }
 
