@@ -136,16 +136,26 @@ impl Runner {
             if previous.iter().any(is_known) {
                 continue;
             }
-            let seed = status.seed;
-            match status.last_error {
-                Some(JoinFailure::NoResponse) => {
-                    self.publish_update(Update::SeedUnresponsive { seed })
-                }
-                Some(JoinFailure::PublicAddress) => {
-                    self.publish_update(Update::PublicSeedSkipped { seed })
-                }
-                _ => {}
+            if let Some(update) = seed_failure_update(status) {
+                self.publish_update(update);
             }
         }
+    }
+}
+
+/// Returns the update that tells the application why a seed has not admitted this member.
+fn seed_failure_update(status: SeedStatus) -> Option<Update> {
+    let seed = status.seed;
+    match status.last_error? {
+        JoinFailure::NoResponse => Some(Update::SeedUnresponsive { seed }),
+        // The node reports these with events of its own.
+        JoinFailure::Rejected(_)
+        | JoinFailure::UnknownKey(_)
+        | JoinFailure::PacketsRejected(_)
+        | JoinFailure::AddressUnreachable { .. }
+        | JoinFailure::IdLost { .. } => None,
+        // All members may share one list of seeds, so finding itself there is no mistake.
+        JoinFailure::LocalAddress | JoinFailure::Hairpin => None,
+        reason => Some(Update::SeedUnreachable { seed, reason }),
     }
 }

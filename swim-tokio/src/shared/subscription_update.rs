@@ -29,11 +29,13 @@ pub enum Update {
         /// The seed.
         seed: Seed,
     },
-    /// The host name of a seed has only public addresses, which are not
-    /// [allowed](crate::Builder::allow) by default while this member accepts cleartext.
-    PublicSeedSkipped {
+    /// This member cannot send join requests to a seed, for example because the name does not
+    /// resolve or the host has no route. The member keeps retrying, and reports each reason once.
+    SeedUnreachable {
         /// The seed.
         seed: Seed,
+        /// Why it cannot be contacted.
+        reason: JoinFailure,
     },
     /// A packet from a public address was dropped, because this member accepts cleartext and has no
     /// [allow list](crate::Builder::allow). This update is reported at most once a minute, and
@@ -63,8 +65,8 @@ impl fmt::Display for Update {
             Self::SeedUnresponsive { seed } => {
                 write!(f, "seed {seed} is not responding; check its address and the firewall")
             }
-            Self::PublicSeedSkipped { seed } => {
-                write!(f, "seed {seed} is skipped: {}", JoinFailure::PublicAddress)
+            Self::SeedUnreachable { seed, reason } => {
+                write!(f, "seed {seed} is unreachable: {reason}")
             }
             Self::PublicPacketDropped { from } => write!(
                 f,

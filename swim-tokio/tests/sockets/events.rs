@@ -1,10 +1,13 @@
 //! Event subscribers: each has its own stream, and a slow subscriber does not delay the others.
 
 use std::fs::{self, File};
+use std::future::ready;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swim_tokio::net::Resolver;
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Event, Label, Status, Update};
 use tokio::time::{sleep, timeout};
@@ -101,6 +104,26 @@ async fn events_end_with_the_runner() {
     peer.swim.shutdown().await;
     assert_eq!(completes("the old stream", before.next()).await, None);
     assert_eq!(completes("a new stream", peer.swim.events().next()).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_seed_name_that_does_not_resolve_is_reported_once() {
+    let resolver = Resolver::new(|_, _| ready(Err(io::Error::other("no such host"))));
+    let swim = TestNetwork::new(1).builder("a").resolver(resolver).start().await.unwrap();
+    let mut events = swim.events();
+    swim.join_in_background(["typo"]).await;
+    let update = completes("the report", events.next()).await.unwrap();
+    assert_eq!(update.to_string(), "seed typo is unreachable: cannot resolve: no such host");
+    assert!(timeout(600 * SECOND, events.next()).await.is_err());
+}
+
+#[tokio::test]
+async fn a_seed_that_the_socket_cannot_send_to_is_reported() {
+    let peer = Peer::named("on-loopback").await;
+    let mut events = peer.swim.events();
+    peer.swim.join_in_background(["10.0.0.1:7946"]).await;
+    let update = completes("the report", events.next()).await.unwrap();
+    assert!(matches!(update, Update::SeedUnreachable { .. }), "{update}");
 }
 
 #[tokio::test]

@@ -67,7 +67,8 @@ async fn a_seed_name_with_only_public_addresses_is_reported() {
     let peer = Peer::start(builder("a").resolver(resolver(vec![PUBLIC]))).await;
     let mut events = peer.swim.events();
     assert_eq!(peer.swim.join(["seeds"]).await[0].1, Err(JoinFailure::PublicAddress));
-    let skipped = Update::PublicSeedSkipped { seed: "seeds".into() };
+    let reason = JoinFailure::PublicAddress;
+    let skipped = Update::SeedUnreachable { seed: "seeds".into(), reason };
     assert_eq!(completes("the report", events.next()).await, Some(skipped));
 }
 

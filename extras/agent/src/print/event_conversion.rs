@@ -38,7 +38,7 @@ pub fn to_agent_events(update: &Update) -> Vec<AgentEvent> {
             vec![AgentEvent::SeedUnresponsive { seed: seed.to_string() }]
         }
         // `StatusPoller` reports this, like the other failures of seeds.
-        Update::PublicSeedSkipped { .. } => Vec::new(),
+        Update::SeedUnreachable { .. } => Vec::new(),
         Update::PublicPacketDropped { from } => {
             vec![AgentEvent::PublicPacketDropped { from: *from }]
         }

@@ -454,7 +454,7 @@ async fn cancelled_requests_free_their_capacity_and_do_not_arrive() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_with_messages_does_not_start_on_datagrams_that_are_too_short_for_them() {
-    let network = TestNetwork::new();
+    let network = TestNetwork::new(1);
     let start = |max_datagram_len| {
         let mut config = Config::radio();
         config.max_datagram_len = max_datagram_len;
