@@ -107,11 +107,12 @@ impl Builder {
         );
         runner.layers = self.layers;
         runner.restore_peers(&self.snapshot);
-        // Return seed errors now, because `Swim::seeds` does not list a public IP address, or a
-        // broadcast seed whose setup failed.
+        // A seed that is refused here is never retried. Without an error, the member would start a
+        // cluster of its own.
         for (seed, result) in runner.add_seeds(self.seeds, true).0 {
-            if let Err(source @ (JoinFailure::Discovery(_) | JoinFailure::PublicAddress)) = result {
-                return Err(BindError::Seed { seed, source });
+            match result {
+                Ok(_) | Err(JoinFailure::LocalAddress) => {}
+                Err(source) => return Err(BindError::Seed { seed, source }),
             }
         }
         let swim = Swim {

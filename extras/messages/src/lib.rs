@@ -98,7 +98,8 @@
 //!   is detected.
 //! - **The owner has left before a member hears of it.** The member reads its log all the same.
 //! - **A member returns after the messages have expired.** The others still advertise where each
-//!   log ends and when it was last written, so the member knows what it has missed.
+//!   log ends and when it was last written, so the member knows what it has missed. If only one of
+//!   them has kept the log, anti-entropy can take several minutes to find it.
 //! - **A packet is delayed.** It would make its messages look new, so a member starts reading a log
 //!   only from a prompt response to its own request.
 //!

@@ -37,6 +37,9 @@ pub enum Update {
         /// Why it cannot be contacted.
         reason: JoinFailure,
     },
+    /// No peer from the [snapshot](crate::Builder::restore) has responded in the first three
+    /// seconds, and neither has a seed. The member keeps trying.
+    SavedPeersUnresponsive,
     /// A packet from a public address was dropped, because this member accepts cleartext and has no
     /// [allow list](crate::Builder::allow). This update is reported at most once a minute, and
     /// [`datagrams_denied`](crate::diagnostics::SocketStats::datagrams_denied) counts all packets.
@@ -63,11 +66,14 @@ impl fmt::Display for Update {
                 event.describe(DisplayName::unnamed(event.member().unwrap_or_default())).fmt(f)
             }
             Self::SeedUnresponsive { seed } => {
-                write!(f, "seed {seed} is not responding; check its address and the firewall")
+                write!(f, "seed {seed} is not responding; check its address, key and firewall")
             }
             Self::SeedUnreachable { seed, reason } => {
                 write!(f, "seed {seed} is unreachable: {reason}")
             }
+            Self::SavedPeersUnresponsive => f.write_str(
+                "no saved peer is responding; check that one runs with the same label and key",
+            ),
             Self::PublicPacketDropped { from } => write!(
                 f,
                 "dropped a packet from the public address {from}, because cleartext is accepted; \

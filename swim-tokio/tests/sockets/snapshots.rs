@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 use swim_tokio::net::{JoinFailure, RejectReason};
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{Config, Snapshot, Swim};
+use swim_tokio::{Config, Snapshot, Swim, Update};
 use tokio::time::{sleep, timeout};
 
 use crate::common::eventually;
@@ -45,6 +45,20 @@ async fn peers_that_have_not_responded_are_saved_again() {
     let sorted = |snapshot: &Snapshot| std::collections::BTreeSet::from_iter(snapshot.peers());
     let second = restarted.snapshot().await.unwrap();
     assert_eq!((sorted(&second), second.peers().count()), (sorted(&first), 19));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_member_reports_that_no_peer_responds() {
+    for (label, is_silent) in [("", false), ("typo", true)] {
+        let network = TestNetwork::new(1);
+        let members = cluster(&network, 3).await;
+        let saved = members[0].snapshot().await.unwrap();
+        members[0].shutdown().await;
+        let restarted = network.builder("m0").label(label).restore(saved).start().await.unwrap();
+        let mut events = restarted.events();
+        let report = async { while events.next().await != Some(Update::SavedPeersUnresponsive) {} };
+        assert_eq!(timeout(Duration::from_secs(5), report).await.is_ok(), is_silent);
+    }
 }
 
 #[tokio::test(start_paused = true)]
