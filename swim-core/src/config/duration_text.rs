@@ -91,8 +91,8 @@ fn parse(mut text: &str) -> Option<Duration> {
         let (_, len) = UNITS.into_iter().find(|&(name, _)| name == unit)?;
         nanos = nanos.checked_add(multiply(number.trim(), len)?)?;
         if rest.is_empty() {
-            let seconds = u64::try_from(nanos / const { SECOND as u128 }).ok()?;
-            return Some(Duration::new(seconds, (nanos % const { SECOND as u128 }) as u32));
+            let seconds = u64::try_from(nanos.checked_div(SECOND.into())?).ok()?;
+            return Some(Duration::new(seconds, nanos.checked_rem(SECOND.into())? as u32));
         }
         text = rest;
     }
