@@ -23,6 +23,7 @@ const MIN_PACKETS_PER_SECOND: f64 = 40_000.0;
 /// Runs one flood at a time, because concurrent floods would not reach the required rate.
 static FLOODING: Mutex<()> = Mutex::const_new(());
 const MEMBERS: usize = 5;
+const MAX_NOISE_LEN: usize = 1_200;
 /// The memory growth allowed for five members during the flood, for buffers that grow to their
 /// final size once.
 const MEMORY_MARGIN: u64 = 16 << 20;
@@ -86,6 +87,7 @@ async fn withstand(key: Option<Key>, duration: Duration) -> f64 {
     // A slow machine drops the other packets before they are read, which only confirms the flood.
     assert!(read > u64::from(sent) / 10, "it was no flood: {stats:?}");
     assert!(!has_key || stats.rejected_forged > u64::from(sent) / 10, "not forged: {stats:?}");
+    assert!(has_key || stats.packets_received > read / 10, "no valid pings: {stats:?}");
     assert!(growth.is_none_or(|growth| growth < MEMORY_MARGIN), "{growth:?}");
     println!("{} suspicions", suspicions(&mut events).await);
     let all_live = || peers.iter().all(|peer| peer.swim.live_count() == MEMBERS);
@@ -159,6 +161,8 @@ fn flood(target: SocketAddr, mut junk: Junk, duration: Duration) -> (u32, Durati
 /// from an unknown node or packets that look encrypted.
 struct Junk {
     random: fastrand::Rng,
+    /// Drawn once, because an unoptimized build cannot generate them at the rate of the flood.
+    random_bytes: Vec<u8>,
     target: NodeId,
     key: Option<KeyId>,
     packet: Vec<u8>,
@@ -167,7 +171,10 @@ struct Junk {
 
 impl Junk {
     fn new(target: NodeId, key: Option<KeyId>) -> Self {
-        Self { random: fastrand::Rng::with_seed(6), target, key, packet: Vec::new(), sent: 0 }
+        let mut random = fastrand::Rng::with_seed(6);
+        let mut random_bytes = vec![0; 2 * MAX_NOISE_LEN];
+        random.fill(&mut random_bytes);
+        Self { random, random_bytes, target, key, packet: Vec::new(), sent: 0 }
     }
 
     fn next(&mut self) -> &[u8] {
@@ -194,8 +201,9 @@ impl Junk {
     }
 
     fn noise(&mut self) {
-        let len = self.random.usize(1..1_200);
-        self.packet.extend(std::iter::repeat_with(|| self.random.u8(..)).take(len));
+        let start = self.random.usize(..MAX_NOISE_LEN);
+        let len = self.random.usize(1..MAX_NOISE_LEN);
+        self.packet.extend_from_slice(&self.random_bytes[start..start + len]);
     }
 
     /// Writes the version, flags, default label, a single-use sender ID, its incarnation, and no
@@ -204,7 +212,8 @@ impl Junk {
         self.packet.extend([1, 0]);
         self.packet.extend([0; 4]);
         varint(self.sent, &mut self.packet);
-        self.packet.extend([0, 0, 0]);
+        self.packet.extend([0; 4]);
+        self.packet.extend([0; 2]);
     }
 
     /// Writes the version, the encryption flag, the label, key ID, salt and timestamp.
