@@ -189,6 +189,7 @@ impl Member {
                 Unconfirmed
             }
             Status::Suspect => Suspect,
+            Status::Dead if self.state == Withheld => Withheld,
             Status::Dead if record.accusers.is_empty() => Dead(DeathCause::Report),
             Status::Dead => Dead(DeathCause::Exit),
             Status::Left => Left,
