@@ -119,9 +119,12 @@ impl Net {
     }
 
     pub fn pass(&mut self, millis: u64) {
+        // Asking every member for its deadline at every step would take most of the time.
+        let mut deadlines: BTreeMap<_, _> =
+            self.members.keys().map(|&address| (address, self.deadline(address))).collect();
         let mut rest = millis;
         while rest > 0 {
-            let step = self.idle_millis().clamp(1, rest);
+            let step = self.idle_millis(&deadlines).clamp(1, rest);
             rest -= step;
             self.now = self.now.saturating_add(Duration::from_millis(step));
             let now = self.now;
@@ -132,22 +135,24 @@ impl Net {
                     state.handle_frames(node, &received, now);
                 }
                 self.poll(to);
+                deadlines.insert(to, self.deadline(to));
             }
-            for address in self.members.keys().copied().collect::<Vec<_>>() {
-                if self.deadline(address).is_some_and(|at| at <= now) {
+            for (&address, deadline) in &mut deadlines {
+                if deadline.is_some_and(|at| at <= now) {
                     let (node, state) = self.members.get_mut(&address).unwrap();
                     node.handle_timeout(now);
                     state.handle_timeout(node, now);
                     self.poll(address);
+                    *deadline = self.deadline(address);
                 }
             }
         }
     }
 
     /// Returns the whole milliseconds until the next packet arrives or a timer is due.
-    fn idle_millis(&self) -> u64 {
+    fn idle_millis(&self, deadlines: &BTreeMap<u16, Option<Instant>>) -> u64 {
         let arrival = self.flights.first_key_value().map(|((at, _), _)| *at);
-        let timers = self.members.keys().filter_map(|address| self.deadline(*address));
+        let timers = deadlines.values().copied().flatten();
         timers
             .chain(arrival)
             .min()
