@@ -76,7 +76,9 @@ impl<M: Memory> Messages<M> {
             self.report_if_before_horizon(id, age);
             return false;
         }
-        id.is_owner_live(members) || !members.is_complete() || age.min >= UNLISTED_OWNER_DELAY
+        // While this node is still fetching the member list, the owner may be in the missing part.
+        let has_waited = members.is_synchronized() && age.min >= UNLISTED_OWNER_DELAY;
+        id.is_owner_live(members) || !members.is_complete() || has_waited
     }
 
     /// Updates the clock of a log from a frame that is about to change the copy. Returns `false` if

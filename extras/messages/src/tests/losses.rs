@@ -94,9 +94,10 @@ fn a_burst_from_more_senders_than_logs_is_reported_and_repeats_no_message() {
 /// Without packets for its data, the message is only heard of. With some, it arrives in part.
 #[test]
 fn a_broadcast_whose_sender_crashes_before_it_has_spread_is_reported_once() {
-    for max_packet in [100, usize::MAX] {
+    let losses: [fn(&[u8]) -> bool; 2] = [|packet| packet.len() > 100, |_| false];
+    for (case, is_lost) in losses.into_iter().enumerate() {
         let mut cluster = TestCluster::new(false, 2);
-        cluster.max_packet = max_packet;
+        cluster.is_lost = is_lost;
         cluster.pause(2);
         let now = cluster.now;
         let (node, messages) = cluster.members.get_mut(&2).unwrap();
@@ -110,7 +111,7 @@ fn a_broadcast_whose_sender_crashes_before_it_has_spread_is_reported_once() {
         cluster.settle(2);
         cluster.kill(2);
         cluster.pass(400_000);
-        assert_eq!(cluster.reports, [(1, Report::Missed(id(2), None))], "{max_packet}");
+        assert_eq!(cluster.reports, [(1, Report::Missed(id(2), None))], "case {case}");
     }
 }
 

@@ -3,6 +3,7 @@
 mod amplification;
 mod confirmations;
 mod garbage;
+mod joining;
 mod losses;
 mod pauses;
 mod replays;
@@ -62,8 +63,8 @@ struct TestCluster {
     /// Members whose application does not poll the layer's events.
     busy: Vec<u16>,
     starts: u64,
-    /// Longer packets are lost.
-    max_packet: usize,
+    /// Selects the packets that the network drops.
+    is_lost: fn(&[u8]) -> bool,
 }
 
 fn id(address: u16) -> NodeId {
@@ -88,7 +89,7 @@ impl TestCluster {
             paused: BTreeMap::new(),
             busy: Vec::new(),
             starts: 0,
-            max_packet: usize::MAX,
+            is_lost: |_| false,
         };
         (1..=count).for_each(|address| cluster.start(address));
         if let Some((_, first)) = cluster.members.get_mut(&1) {
@@ -216,11 +217,11 @@ impl TestCluster {
             self.reports.push((address, report));
         }
         while node.poll_event().is_some() {}
-        let (mut buffer, now, max_packet) = ([0; 1_400], self.now, self.max_packet);
+        let (mut buffer, now, is_lost) = ([0; 1_400], self.now, self.is_lost);
         let mut post = |to, packet: &[u8], is_of_layer| {
             let sent = Sent { from: address, to, bytes: packet.to_vec(), is_of_layer };
             self.sent.push(sent.clone());
-            self.flights.extend(Some(sent).filter(|sent| sent.bytes.len() <= max_packet));
+            self.flights.extend(Some(sent).filter(|sent| !is_lost(&sent.bytes)));
         };
         while let Some(transmit) = node.poll_transmit(now, &mut buffer) {
             post(transmit.to, &buffer[..transmit.len], false);

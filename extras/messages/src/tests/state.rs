@@ -98,7 +98,7 @@ fn a_compacted_part_of_a_state_reaches_no_new_member() {
 fn a_complete_frame_ends_the_initial_sync_and_a_retry_does_not() {
     let mut cluster = TestCluster::with(LayerKind::State, false, 3);
     // Member 2 restarts its initial sync, and receives only forged responses.
-    cluster.max_packet = 0;
+    cluster.is_lost = |_| true;
     cluster.set_memory(2, HeapMemory::default());
     let retry =
         cluster.forge(id(3), 2, |writer| assert!(writer.write_frame(53, &[0u8, 1, 2, 3, 4])));
