@@ -76,7 +76,7 @@ pub struct Arrival {
 pub struct Log {
     pub started: u64,
     members: usize,
-    /// By the name of the sender.
+    /// By the ID of the sender.
     pub arrivals: BTreeMap<String, Vec<Arrival>>,
     /// The message bytes that the process has sent, and the bytes that it has received as
     /// duplicates.

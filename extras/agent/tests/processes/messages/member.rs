@@ -1,7 +1,8 @@
 //! A member in its own process: this test binary, started again with [`ADDRESSES`].
 
-use std::env;
+use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
+use std::{env, panic};
 
 use fastrand::Rng;
 use swim_cluster::Swim;
@@ -26,6 +27,8 @@ const FULL_INTERVAL: Duration = Duration::from_millis(20);
 #[ignore = "not a test: other tests run it as a process"]
 fn program() {
     let Ok(addresses) = env::var(ADDRESSES) else { return };
+    // An unexpected line fails the test at once, instead of after its timeout.
+    panic::set_hook(Box::new(|panic| println!("{panic}")));
     let (local_address, seed) = addresses.split_once(' ').expect("two addresses");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(run(local_address, seed));
@@ -42,19 +45,21 @@ async fn run(local_address: &str, seed: &str) {
     let mut commands = BufReader::new(stdin()).lines();
     loop {
         tokio::select! {
-                    Some(_) = events.next() => println!("members {}", swim.live_count()),
-                    Some(message) = messages.next() => print(&message),
-                    command = commands.next_line() => match command.expect("readable") {
-                        Some(command) if command == "counters" => {
-                            let stats = swim.diagnostics().message_stats().await.expect("it runs");
-                            let stats: std::collections::BTreeMap<_, _> = stats.iter().collect();
-        println!("counters {} {}", stats["bytes_sent"], stats["duplicate_bytes"]);
-                        }
-                        Some(command) => _ = tokio::spawn(send(swim.clone(), command)),
-                        None => return,
-                    },
-                }
+            Some(_) = events.next() => println!("members {}", swim.live_count()),
+            Some(message) = messages.next() => print(&message),
+            command = commands.next_line() => match command.expect("readable") {
+                Some(command) if command == "counters" => print_counters(&swim).await,
+                Some(command) => _ = tokio::spawn(send(swim.clone(), command)),
+                None => return,
+            },
+        }
     }
+}
+
+async fn print_counters(swim: &Swim) {
+    let stats = swim.diagnostics().message_stats().await.expect("it runs");
+    let stats = BTreeMap::from_iter(stats.iter());
+    println!("counters {} {}", stats["bytes_sent"], stats["duplicate_bytes"]);
 }
 
 async fn send(swim: Swim, command: String) {
@@ -72,14 +77,13 @@ async fn send(swim: Swim, command: String) {
     }
 }
 
-/// Prints the sender, number and length of a message, when it was sent, and the current time.
+/// Prints the sender's ID, the number and length of a message, when it was sent, and the current time.
 fn print(message: &Message) {
     let Message::Bytes { from, bytes } = message else { return println!("{message:?}") };
     let field = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
     let (number, sent) = (field(0), field(8));
     assert!(content(number, bytes.len(), sent) == **bytes, "other bytes than were sent");
-    let from = from.name().expect("a name");
-    println!("message {from} {number} {} {sent} {}", bytes.len(), micros());
+    println!("message {} {number} {} {sent} {}", from.id, bytes.len(), micros());
 }
 
 /// Builds a payload from the number and the send time, followed by random bytes.
