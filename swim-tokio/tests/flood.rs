@@ -10,6 +10,9 @@ use std::time::{Duration, Instant};
 use common::{Peer, builder, completes, eventually};
 use swim_tokio::encryption::{Key, KeyId, KeyRing};
 use swim_tokio::swim_protocol::encryption::KEY_LEN;
+use swim_tokio::swim_protocol::wire::{
+    ENVELOPE_LEN, EncryptionHeader, Header, Message, PacketWriter, Ping,
+};
 use swim_tokio::{Config, Event, Events, NodeId, Update};
 use tokio::sync::Mutex;
 use tokio::time;
@@ -180,22 +183,25 @@ impl Junk {
     fn next(&mut self) -> &[u8] {
         self.sent += 1;
         self.packet.clear();
-        match self.sent % 3 {
-            0 => self.noise(),
-            1 => {
-                self.header();
+        match (self.sent % 3, self.key) {
+            (0, _) => self.noise(),
+            (1, _) => {
+                self.valid_packet(None);
                 self.noise();
             }
-            _ => match self.key {
-                None => {
-                    self.header();
-                    self.ping();
-                }
-                Some(key) => {
-                    self.envelope(key);
-                    self.noise();
-                }
-            },
+            (_, None) => {
+                let seq = self.random.u32(..);
+                let ping = Ping { seq, target: self.target, known_state: None, digest: None };
+                self.valid_packet(Some(Message::Ping(ping)));
+            }
+            (_, Some(key)) => {
+                self.packet.resize(ENVELOPE_LEN, 0);
+                self.valid_packet(None);
+                self.noise();
+                let (salt, timestamp) = (self.random.u64(..), self.random.u64(..));
+                let envelope = EncryptionHeader { key, salt, timestamp, synthetic_iv: 0 };
+                envelope.insert_into(&mut self.packet).expect("it has a header");
+            }
         }
         &self.packet
     }
@@ -206,40 +212,16 @@ impl Junk {
         self.packet.extend_from_slice(&self.random_bytes[start..start + len]);
     }
 
-    /// Writes the version, flags, default label, a single-use sender ID, its incarnation, and no
-    /// period.
-    fn header(&mut self) {
-        self.packet.extend([1, 0]);
-        self.packet.extend([0; 4]);
-        varint(self.sent, &mut self.packet);
-        self.packet.extend([0; 4]);
-        self.packet.extend([0; 2]);
+    /// Appends a cleartext packet from a single-use sender ID.
+    fn valid_packet(&mut self, message: Option<Message<SocketAddr>>) {
+        let (label, sender) = (Config::lan().label, NodeId::new(self.sent));
+        let header = Header { label, sender, incarnation: Default::default(), period: 0 };
+        let mut buffer = [0; 64];
+        let mut writer = PacketWriter::new(&mut buffer, &header).expect("a header fits");
+        assert!(message.is_none_or(|message| writer.write_message(&message)));
+        let len = writer.finish();
+        self.packet.extend_from_slice(&buffer[..len]);
     }
-
-    /// Writes the version, the encryption flag, the label, key ID, salt and timestamp.
-    fn envelope(&mut self, KeyId(key): KeyId) {
-        self.packet.extend([1, 1, 0, 0, 0, 0]);
-        self.packet.extend(key.to_le_bytes());
-        self.packet.extend([self.random.u8(..); 12]);
-    }
-
-    /// Writes a ping with a sequence number and the target, but no known state or digest.
-    fn ping(&mut self) {
-        const PING: u8 = 1;
-        let mut body = self.random.u32(..).to_le_bytes().to_vec();
-        varint(self.target.number(), &mut body);
-        body.extend([0, 0]);
-        self.packet.extend([body.len() as u8, PING]);
-        self.packet.extend(body);
-    }
-}
-
-fn varint(mut number: u64, out: &mut Vec<u8>) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
 }
 
 /// Returns the resident memory of this process, or `None` if the OS does not report it.
