@@ -77,7 +77,7 @@ async fn send(swim: Swim, command: String) {
     }
 }
 
-/// Prints the sender's ID, the number and length of a message, when it was sent, and the current time.
+/// Prints the sender, number and length of a message, when it was sent, and the current time.
 fn print(message: &Message) {
     let Message::Bytes { from, bytes } = message else { return println!("{message:?}") };
     let field = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
