@@ -27,21 +27,17 @@ AUTO_TRAIT = r"impl(<.*>)? !?(Freeze|RefUnwindSafe|Unpin|UnsafeUnpin|UnwindSafe|
 PROVIDED = r'<section id="method\.[^"]*" class="method trait-impl">.*?</section>'
 
 
-def check(directory, libraries, allowed):
-    """Checks the listings of `libraries` in `directory`, which is docs/api of their workspace.
-
-    `allowed` maps a library to the crates whose types it may expose.
-    """
+def main():
     command = ["cargo", "metadata", "--no-deps", "--format-version", "1"]
-    metadata = json.loads(subprocess.check_output(command, cwd=directory))
+    metadata = json.loads(subprocess.check_output(command, cwd=DIRECTORY))
     pages = Path(metadata["target_directory"]) / "doc"
     problems = []
-    for library in libraries:
+    for library in LIBRARIES:
         signatures = read_signatures(pages / library)
-        if library in allowed:
-            problems += foreign_types(signatures, directory, allowed[library])
+        if library == "swim_tokio":
+            problems += foreign_types(signatures)
         lines = [f"{item}: {plain(signature)}\n" for item, signature in signatures]
-        listing = directory / f"{library.replace('_', '-')}.txt"
+        listing = DIRECTORY / f"{library.replace('_', '-')}.txt"
         if "--write" in sys.argv:
             listing.write_text("".join(lines))
         listed = listing.read_text().splitlines(keepends=True)
@@ -76,11 +72,11 @@ def plain(signature):
     return " ".join(html.unescape(re.sub(r"<[^>]*>", "", signature)).split())
 
 
-def foreign_types(signatures, directory, allowed):
+def foreign_types(signatures):
     # Whether these are links depends on the order in which the crates were documented.
     items = {item for item, _ in signatures}
-    for listing in [*DIRECTORY.glob("*.txt"), *directory.glob("*.txt")]:
-        if listing.stem.replace("-", "_") in allowed:
+    for listing in DIRECTORY.glob("*.txt"):
+        if listing.stem.replace("-", "_") in ALLOWED:
             items |= {line.split(": ")[0] for line in listing.read_text().splitlines()}
     local_types = {"Self"} | {item.split("::")[-1] for item in items}
     problems = []
@@ -93,10 +89,10 @@ def foreign_types(signatures, directory, allowed):
         if re.search(r"pub (async |const )?fn |pub struct ", plain(signature)):
             rest = plain(re.sub(r"<a [^>]*>.*?</a>", "", signature))
             crates |= set(re.findall(r"\b[A-Z][a-z]\w+\b(?! =)", rest)) - local_types
-        for name in sorted(crates - allowed):
+        for name in sorted(crates - ALLOWED):
             problems.append(f"{item} exposes the foreign {name}: {plain(signature)}\n")
     return problems
 
 
 if __name__ == "__main__":
-    check(DIRECTORY, LIBRARIES, {"swim_tokio": ALLOWED})
+    main()
