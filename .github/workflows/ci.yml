@@ -87,7 +87,6 @@ jobs:
           - extras/.ci/run long_consul
           - extras/.ci/run long_lead
           - extras/.ci/run long_soak
-          - extras/.ci/run long_serf serf_clusters
           - extras/.ci/run benches raft transports
           - extras/.ci/run platforms renode msrv_rest
           - extras/.ci/run packages dist

@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
 # Builds the release artifacts in target/archives. The argument `agent` or `c` selects one part.
 #
-#   agent  An archive with static `swim` and `swim-serf` binaries for x86-64 Linux, a Debian package
-#          for each, and an archive with `swim` for aarch64 Linux. Then installs, starts, upgrades
-#          and removes the packages on a clean Debian system. That test requires root and
-#          debootstrap, and is skipped without them.
+#   agent  Archives with a static `swim` binary for x86-64 and aarch64 Linux, and a Debian package
+#          for x86-64. Then installs, starts, upgrades and removes the package on a clean Debian
+#          system. That test requires root and debootstrap, and is skipped without them.
 #   c      The headers, the examples, and libswim.a for servers and microcontrollers. Then links an
 #          example.
 #
@@ -44,20 +43,18 @@ main() {
 
 make_agent() {
     install_tools
-    extras/serf/build.sh --locked --profile "$PROFILE" --target "$TARGET"
+    cargo build --manifest-path extras/agent/Cargo.toml --target-dir "$target" --locked \
+        --profile "$PROFILE" --target "$TARGET"
     check_binary "$build/swim"
-    check_binary "$build/swim-serf"
     rm -rf "$build/share"
     mkdir -p "$build/share/man"
     "$build/swim" man "$build/share/man"
     "$build/swim" completions bash >"$build/share/swim.bash"
     "$build/swim" completions fish >"$build/share/swim.fish"
     "$build/swim" completions zsh >"$build/share/_swim"
-    make_archive x86_64 "$build"/{swim,swim-serf}
+    make_archive x86_64 "$build/swim"
     make_arm_archive
     make_package 1 "$archives"
-    CARGO_TARGET_DIR=$target cargo deb --no-build --manifest-path extras/serf/agent/Cargo.toml \
-        --profile "$PROFILE" --target "$TARGET" --deb-revision 1 --output "$archives/"
     try_package
 }
 
@@ -111,12 +108,12 @@ make_arm_archive() {
     make_archive aarch64 "$binary"
 }
 
-# Usage: make_archive ARCHITECTURE BINARY...
+# Usage: make_archive ARCHITECTURE BINARY
 make_archive() {
     local name
     name=$("$build/swim" --version | tr ' ' -)-$1-linux
     mkdir "$scratch/$name"
-    cp -r LICENSE-* "${@:2}" "$build/share" "$SERVICE"/swim.{service,toml} "$scratch/$name"
+    cp -r LICENSE-* "$2" "$build/share" "$SERVICE"/swim.{service,toml} "$scratch/$name"
     tar --create --gzip --owner 0 --group 0 --directory "$scratch" --file "$archives/$name.tar.gz" \
         "$name"
 }

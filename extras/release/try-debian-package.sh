@@ -23,11 +23,6 @@ main() {
     swim tags | grep -x role=db
     stop
 
-    swim serf --version 2>&1 | grep 'Debian package swim-serf'
-    apt install /try/swim-serf_*_amd64.deb
-    swim serf --version | grep '^swim-serf '
-    apt purge swim-serf
-
     apt remove swim
     [ ! -e /usr/bin/swim ]
     grep -q role=db /etc/swim.toml

@@ -1,5 +1,5 @@
 //! The events that an agent prints, and their JSON format. `swim agent` writes these events, and
-//! `swim demo` parses them.
+//! `swim monitor` parses them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,10 +1,9 @@
 //! The error type of the `swim` command, and its exit statuses.
 
+use std::error::Error;
 use std::fmt;
 use std::io;
 use std::process::ExitCode;
-
-pub use swim_builtin_queries::format_error_chain;
 
 use crate::signals::Signal;
 
@@ -20,6 +19,7 @@ pub enum CliError {
     BrokenPipe,
     /// A signal interrupted the command. The exit status is 128 plus the signal number, as in
     /// shells.
+    #[cfg_attr(not(target_os = "linux"), allow(dead_code))]
     Interrupted(Signal),
     /// The child process of `swim lead` exited with this status, which is passed on. Nothing is
     /// printed.
@@ -62,4 +62,15 @@ impl fmt::Display for CliError {
             Self::ChildExit(status) => write!(f, "the command exited with status {status}"),
         }
     }
+}
+
+/// Formats an error and its chain of sources on one line.
+pub fn format_error_chain(error: &dyn Error) -> String {
+    let mut line = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        line = format!("{line}: {error}");
+        cause = error.source();
+    }
+    line
 }

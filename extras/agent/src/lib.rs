@@ -1,12 +1,10 @@
 //! `swim`: cluster membership from the command line.
 //!
-//! `swim agent` runs one member in the foreground. `swim keygen` generates a key. `swim demo` runs
-//! a cluster and shows how it detects a crash, a restart and a leave. `swim members` and the other
-//! commands query a running agent. Results go to standard output, as text or JSON. Logs and error
-//! messages go to standard error.
+//! `swim agent` runs one member in the foreground. `swim keygen` generates a key. `swim members` and
+//! the other commands query a running agent. Results go to standard output, as text or JSON. Logs
+//! and error messages go to standard error.
 //!
-//! The exit status is 0 on success, 1 on a runtime error, and 2 on a usage error. A demo that is
-//! interrupted by Ctrl-C or SIGTERM exits with 130 or 143, respectively.
+//! The exit status is 0 on success, 1 on a runtime error, and 2 on a usage error.
 
 #![forbid(unsafe_code)]
 
@@ -19,6 +17,7 @@ mod consul;
 mod control;
 mod daemon;
 mod duration;
+mod key_file_editing;
 mod log;
 mod nonblocking_writer;
 mod print;
@@ -34,7 +33,7 @@ use std::process::ExitCode;
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use cli_error::CliError;
-use commands::{completions_and_man, demo, keygen, serf};
+use commands::{completions_and_man, keygen};
 use configuration::MergedCommandLine;
 
 /// Cluster membership and failure detection with SWIM.
@@ -42,7 +41,6 @@ use configuration::MergedCommandLine;
 #[command(name = "swim", version, max_term_width = 100)]
 #[command(after_help = "\
 Examples:
-  swim demo                                    watch five agents handle a crash, restart and leave
   swim agent                                   run an agent on port 7946
   swim agent --bind 127.0.0.1:7947 --name b --join 127.0.0.1:7946
   swim agent --join db-1:7946 --json | jq .    print events as JSON
@@ -66,11 +64,9 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     Agent(Box<commands::agent::Args>),
-    Demo(demo::Args),
     Keygen(keygen::Args),
     #[command(flatten)]
     Control(Box<commands::Command>),
-    Serf(serf::Args),
     Completions(completions_and_man::CompletionsArgs),
     Man(completions_and_man::ManArgs),
     #[cfg(target_os = "linux")]
@@ -107,17 +103,11 @@ fn run(line: MergedCommandLine) -> Result<(), CliError> {
     if !matches!(cli.command, Command::Agent(_)) {
         signals::unblock_sighup();
     }
-    // Skip logging setup for `swim serf`. `swim-serf` reads RUST_LOG itself, so an invalid value
-    // would be reported twice.
-    if !matches!(cli.command, Command::Serf(_)) {
-        log::init(cli.verbose);
-    }
+    log::init(cli.verbose);
     match cli.command {
         Command::Agent(args) => commands::agent::run(*args, line),
-        Command::Demo(demo::Args) => demo::run(),
         Command::Keygen(args) => keygen::run(args),
         Command::Control(command) => commands::run(*command),
-        Command::Serf(_) => serf::run(),
         Command::Completions(args) => completions_and_man::print_completions(&args, Cli::command()),
         Command::Man(args) => completions_and_man::write_man_pages(args, Cli::command()),
         #[cfg(target_os = "linux")]

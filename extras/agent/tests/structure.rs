@@ -6,7 +6,7 @@ use swim_test_support::structure;
 
 /// The modules of the agent in layers, from the bottom up.
 const AGENT_MODULES: &[&[&str]] = &[
-    &["agent_event", "duration", "signals", "terminal", "unix_time"],
+    &["agent_event", "duration", "key_file_editing", "signals", "terminal", "unix_time"],
     &["cli_error", "nonblocking_writer"],
     &["configuration", "print", "runtime", "stderr"],
     &["client", "log"],
@@ -18,18 +18,8 @@ const AGENT_MODULES: &[&[&str]] = &[
     &["main"],
 ];
 
-const PACKAGES: [&str; 10] = [
-    "agent",
-    "agent/builtin-queries",
-    "c",
-    "cluster",
-    "embassy-messages",
-    "messages",
-    "services",
-    "sim",
-    "state",
-    "views",
-];
+const PACKAGES: &[&str] =
+    &["agent", "c", "cluster", "embassy-messages", "messages", "services", "sim", "state", "views"];
 
 #[test]
 fn a_file_imports_only_lower_layers() {

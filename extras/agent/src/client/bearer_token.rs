@@ -7,11 +7,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use ctutils::CtEq;
-use swim_builtin_queries::key_file_editing;
 use swim_cluster::key_file::{self, KeyFileError};
 use zeroize::Zeroizing;
 
 use crate::cli_error::CliError;
+use crate::key_file_editing;
 
 /// The minimum token length in bytes. A shorter token could be guessed.
 const MIN_TOKEN_LEN: usize = 16;

@@ -3,9 +3,8 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use swim_builtin_queries::key_file_editing;
-
 use crate::cli_error::CliError;
+use crate::key_file_editing;
 
 /// Generate a shared encryption key for a cluster, in the format of `swim agent --key-file`.
 ///

@@ -10,7 +10,6 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
-use swim_builtin_queries::key_file_editing;
 use swim_cluster::encryption::KeyId;
 use swim_cluster::key_file;
 use tokio::time::timeout;
@@ -19,9 +18,8 @@ use zeroize::Zeroizing;
 use super::{AgentTarget, remove};
 use crate::cli_error::CliError;
 use crate::control::extractors::{ApiError, JsonBody};
-use crate::daemon::{
-    Agent, KEYS_QUERY, KeyRequest, KeyResponse, KeyRotationStep, is_mirrored, parse_key_id,
-};
+use crate::daemon::{Agent, KEYS_QUERY, KeyRequest, KeyResponse, KeyRotationStep, parse_key_id};
+use crate::key_file_editing;
 use crate::print::{NameResolver, member_name, quote_if_needed};
 use crate::stderr;
 use key_responses::ClusterKeyReport;
@@ -278,7 +276,6 @@ async fn broadcast_key_request(
     absent.extend(agent.keys.absent_members());
     let mut unresponsive = agent.swim.members();
     unresponsive.retain(|member| member.status.is_live() && !responded.contains(&member.id));
-    unresponsive.retain(|member| !is_mirrored(&agent.swim, member));
     unresponsive.iter().for_each(|member| report.record_no_response(member, &query));
     absent.retain(|it| {
         !responded.contains(&it.id) && unresponsive.iter().all(|live| live.id != it.id)

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
+use swim_cluster::MemberInfo;
 use swim_cluster::messages::Query;
-use swim_cluster::{MemberInfo, Swim};
 use tokio::time::timeout_at;
 
 use super::AgentTarget;
@@ -14,7 +14,7 @@ use super::event::check_name_len;
 use crate::cli_error::CliError;
 use crate::control::extractors::{ApiError, JsonBody};
 use crate::control::sse::{SseSender, sse_response};
-use crate::daemon::{Agent, UNKNOWN_QUERY_RESPONSE, is_mirrored};
+use crate::daemon::{Agent, UNKNOWN_QUERY_RESPONSE};
 use crate::duration::parse_in_range;
 use crate::print::{escape_unprintable, member_name, payload_to_string, quote_if_needed};
 use crate::unix_time::duration_to_ms;
@@ -163,8 +163,7 @@ pub struct QuerySummary {
     pub missing: Vec<String>,
     /// Members that died, left or restarted during the query.
     pub gone: Vec<String>,
-    /// Members that do not support messages. Members behind a gateway are omitted if any other
-    /// member responds.
+    /// Members that do not support messages.
     pub unsupported: Vec<String>,
     /// Agents that have no handler for this query. They are not counted in `responses`.
     pub unknown: Vec<String>,
@@ -180,11 +179,10 @@ pub async fn handle_query(
     let timeout = timeout_ms.map_or(MAX_TIMEOUT, Duration::from_millis).min(MAX_TIMEOUT);
     let sent_at = Instant::now();
     let query = swim.query(&tags, &name, payload).await?;
-    Ok(sse_response(move |lines| forward_responses(swim, query, sent_at, timeout, lines)))
+    Ok(sse_response(move |lines| forward_responses(query, sent_at, timeout, lines)))
 }
 
 async fn forward_responses(
-    swim: Swim,
     mut query: Query,
     sent_at: Instant,
     timeout: Duration,
@@ -207,17 +205,11 @@ async fn forward_responses(
         }
     }
     let names = |members: Vec<MemberInfo>| members.iter().map(member_name).collect();
-    let mut unsupported = query.members_without_messaging();
-    // List the members behind a gateway only if the query got no response at all. If there was a
-    // response, the gateway has responded on their behalf.
-    if responses > 0 || !unknown.is_empty() {
-        unsupported.retain(|member| !is_mirrored(&swim, member));
-    }
     let outcome = QuerySummary {
         responses,
         missing: names(query.missing()),
         gone: names(query.departed_recipients()),
-        unsupported: names(unsupported),
+        unsupported: names(query.members_without_messaging()),
         unknown,
     };
     // Sending fails if the client has disconnected.

@@ -62,7 +62,7 @@ pub async fn handle_read(
 ) -> Result<Response, ConsulError> {
     let swim = &api.agent.swim;
     let local = swim.member(swim.id()).ok_or_else(ApiError::shutting_down)?;
-    let node = Node::new(swim, &local, CreateModifyIndexes::new(0));
+    let node = Node::new(&local, CreateModifyIndexes::new(0));
     let json = match endpoint {
         NonBlockingEndpoint::Datacenters => to_json(&json!([api.datacenter])),
         // Clients ask for the leader to find out whether the catalog is available. Each agent
@@ -184,7 +184,7 @@ async fn local_services(api: &ApiState) -> Vec<Service> {
 }
 
 fn member_json(api: &ApiState, member: &MemberInfo) -> Value {
-    let node = Node::new(&api.agent.swim, member, CreateModifyIndexes::new(0));
+    let node = Node::new(member, CreateModifyIndexes::new(0));
     // These are Serf's member status codes.
     let status = match member.status {
         Status::Alive | Status::Suspect => 1,

@@ -92,7 +92,7 @@ impl Catalog {
         let mut previous = std::mem::take(&mut self.nodes);
         let mut is_changed = false;
         for member in self.swim.members().iter().filter(|it| it.status != Status::Left) {
-            let mut node = Node::new(&self.swim, member, CreateModifyIndexes::new(index));
+            let mut node = Node::new(member, CreateModifyIndexes::new(index));
             if let Some(before) = previous.remove(&member.id) {
                 node.indexes = before.indexes;
                 if node == *before {

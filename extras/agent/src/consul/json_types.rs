@@ -8,13 +8,12 @@ use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
-use swim_cluster::{MemberInfo, NodeId, Status, Swim, Tags};
+use swim_cluster::{MemberInfo, NodeId, Status, Tags};
 use swim_services::{CheckResult, CheckStatus, ServiceEntry};
 
 use super::response_memory_limit::track_response_memory;
 use crate::daemon::MAINTENANCE_REASON_PREFIX;
 use crate::daemon::definition::default_check_id;
-use crate::daemon::mirrored_members::reachable_member_ip;
 use crate::print::member_name;
 
 /// The prefix of the ID of a maintenance check. The service ID follows the prefix.
@@ -164,14 +163,14 @@ struct Weights {
 }
 
 impl Node {
-    pub fn new(swim: &Swim, member: &MemberInfo, indexes: CreateModifyIndexes) -> Self {
+    pub fn new(member: &MemberInfo, indexes: CreateModifyIndexes) -> Self {
         let id = member.id.number();
         let tags = member.tags().into_iter().flat_map(Tags::iter);
         Self {
             member: member.id,
             uuid: format!("00000000-0000-0000-{:04x}-{:012x}", id >> 48, id % (1 << 48)),
             name: member_name(member),
-            address: format_ip(reachable_member_ip(swim, member)),
+            address: format_ip(member.address.map(|address| address.ip())),
             meta: tags.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
             is_dead: member.status == Status::Dead,
             indexes,

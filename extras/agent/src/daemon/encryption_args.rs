@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::ValueEnum;
 use swim_cluster::encryption::{EncryptionMode, KeyRing};
 
-use super::key_store::read_key_file;
+use super::keys::read_key_file;
 use crate::cli_error::CliError;
 
 /// Options for encryption.

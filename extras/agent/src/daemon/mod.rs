@@ -3,6 +3,7 @@
 
 mod advertise_address;
 mod background_writer;
+mod builtin_queries;
 pub mod dns;
 mod encryption_args;
 mod event_printer;
@@ -10,6 +11,7 @@ mod fd_budget;
 mod feed;
 mod handlers;
 mod health_transition_times;
+mod keys;
 mod leader_campaigns;
 mod persistent_map;
 mod phi_monitors;
@@ -32,6 +34,7 @@ use tokio::sync::mpsc;
 
 use crate::client::bearer_token::ReloadableToken;
 pub use advertise_address::{AdvertiseAddress, refresh_advertised_address};
+pub use builtin_queries::{RTT_QUERY, Responder, UNKNOWN_QUERY_RESPONSE};
 pub use dns::DnsArgs;
 pub use encryption_args::EncryptionArgs;
 pub use event_printer::EventPrinter;
@@ -40,6 +43,10 @@ pub use feed::member_history::{HistoryEntry, HistoryEvent};
 pub use feed::{EventFeed, INITIAL_SYNC_TIMEOUT};
 pub use handlers::{HandlerArgs, Handlers, MAX_ENV_VAR_LEN, kill_all_commands};
 pub use health_transition_times::HealthTransitionTimes;
+pub use keys::{
+    DepartedMember, KEYS_QUERY, KEYS_RESERVED_ERROR, KeyRequest, KeyResponse, KeyRotationStep,
+    KeyStore, fetch_missed_keys_on_rejoin, parse_key_id,
+};
 pub use leader_campaigns::{CampaignState, Campaigns};
 pub use persistent_map::{ChangeError, ChangeSet};
 pub use phi_monitors::{MonitorArgs, PhiMonitors};
@@ -52,12 +59,6 @@ pub use services::{
 };
 pub use sources::EventSources;
 pub use suspend_detector::SuspendDetector;
-pub use swim_builtin_queries::mirrored_members::is_mirrored;
-pub use swim_builtin_queries::{
-    DepartedMember, KEYS_QUERY, KEYS_RESERVED_ERROR, KeyRequest, KeyResponse, KeyRotationStep,
-    KeyStore, RTT_QUERY, Responder, UNKNOWN_QUERY_RESPONSE, fetch_missed_keys_on_rejoin, key_store,
-    mirrored_members, parse_bind_address, parse_key_id,
-};
 pub use views_args::{ViewsArgs, disk_error, log_view_status};
 
 /// A handle to a running agent. Clones share the same state.

@@ -13,25 +13,6 @@ use serde_json::Value;
 use crate::launch::{TIMEOUT, free_address, lines_of, member_address, swim, text, wait};
 
 #[test]
-fn the_demo_prints_how_long_each_change_takes_to_spread() {
-    let mut demo = Command::new(env!("CARGO_BIN_EXE_swim"));
-    // Agent settings do not apply to the agents of a demo.
-    let output = demo.arg("demo").env("SWIM_PROFILE", "none").stdin(Stdio::null()).output();
-    let output = output.unwrap();
-    let stdout = text(&output.stdout);
-    assert_eq!(output.status.code(), Some(0), "{stdout}{}", text(&output.stderr));
-    assert!(!stdout.contains('\u{1b}'), "no terminal control without a terminal: {stdout:?}");
-    let changes = ["five agents start", "node-2 is killed", "node-2 starts again", "node-3 leaves"];
-    let lines: Vec<_> = stdout.lines().collect();
-    assert_eq!(lines.len(), changes.len(), "{stdout}");
-    for (line, change) in lines.into_iter().zip(changes) {
-        let (begin, time) = line.split_once("known to all others after ").unwrap();
-        assert!(begin.starts_with(change), "{stdout}");
-        assert!(time.strip_suffix(" s").unwrap().parse::<f32>().is_ok(), "{stdout}");
-    }
-}
-
-#[test]
 fn a_wrong_command_line_is_reported_with_exit_status_2() {
     let long_name = "n".repeat(129);
     let long_tags = [format!("a={}", "v".repeat(255)), format!("b={}", "v".repeat(255))];
@@ -281,26 +262,6 @@ fn an_unusable_data_directory_is_reported_with_exit_status_1() {
     assert_eq!(output.status.code(), Some(1), "{stderr}");
     assert!(stderr.starts_with("swim: cannot save the state of this member in "), "{stderr}");
     assert_eq!(stderr.lines().count(), 1, "{stderr}");
-}
-
-#[cfg(unix)]
-#[test]
-fn an_interrupted_demo_has_the_exit_status_of_the_signal() {
-    for (signal, status) in [("-INT", 130), ("-TERM", 143)] {
-        let mut demo = Command::new(env!("CARGO_BIN_EXE_swim"))
-            .arg("demo")
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let mut stdout = BufReader::new(demo.stdout.take().unwrap());
-        stdout.read_line(&mut String::new()).unwrap();
-        let pid = demo.id().to_string();
-        assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
-        stdout.read_to_string(&mut String::new()).unwrap();
-        assert_eq!(wait(&mut demo).code(), Some(status));
-    }
 }
 
 #[test]

@@ -47,8 +47,6 @@ mod replaced;
 #[cfg(target_os = "linux")]
 mod saved;
 #[cfg(unix)]
-mod serf;
-#[cfg(unix)]
 mod service;
 mod settings;
 #[cfg(unix)]

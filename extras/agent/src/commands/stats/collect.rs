@@ -70,7 +70,7 @@ pub struct MemberCoverage {
     pub no_response: Vec<String>,
     /// Members whose response was rejected.
     pub invalid: Vec<String>,
-    /// Members that keep no statistics: embedded devices, gateways, applications, older agents.
+    /// Members that keep no statistics: embedded devices, applications, older agents.
     pub unsupported: Vec<String>,
     /// Members that were not queried because they are dead, including those on the other side of a
     /// partition.

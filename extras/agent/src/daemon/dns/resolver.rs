@@ -10,7 +10,6 @@ use swim_services::{Catalog, Instance, RankedEndpoint};
 
 use super::zone::{LookupError, NameRecords, RankedAddress, label_to_ip};
 use crate::daemon::EventFeed;
-use crate::daemon::mirrored_members::reachable_member_ip;
 
 /// Maximum number of cached service lookups. When the cache is full, it is cleared.
 const MAX_CACHED_LOOKUPS: usize = 1_024;
@@ -173,9 +172,8 @@ impl ZoneResolver {
         }
         let tags = member.tags().into_iter().flat_map(Tags::iter);
         let texts = tags.map(|(key, value)| format!("{key}={value}")).collect();
-        let records = reachable_member_ip(self.catalog.swim(), &member)
-            .map(NameRecords::from_ip)
-            .unwrap_or_default();
+        let records =
+            member.address.map(|address| NameRecords::from_ip(address.ip())).unwrap_or_default();
         Some(NameRecords { texts, ..records })
     }
 
@@ -196,8 +194,7 @@ impl ZoneResolver {
         let start = Instant::now();
         let members = self.catalog.swim().members();
         let instances = self.catalog.services().with_failing().list();
-        let of_members =
-            members.iter().filter_map(|member| reachable_member_ip(self.catalog.swim(), member));
+        let of_members = members.iter().filter_map(|member| Some(member.address?.ip()));
         let ips = of_members.chain(instances.iter().map(|instance| instance.address.ip()));
         self.addresses.known = ips.map(|ip| ip.to_canonical()).collect();
         self.addresses.next_collection_at = next_refresh_time(start, MAX_COLLECTION_DELAY);
