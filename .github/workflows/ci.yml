@@ -82,7 +82,7 @@ jobs:
           - extras/.ci/run long_fuzz
           - extras/.ci/run long_processes
           - extras/.ci/run long_sockets
-          - extras/.ci/run long_kv
+          - extras/.ci/run long_state
           - extras/.ci/run long_views
           - extras/.ci/run long_consul
           - extras/.ci/run long_lead

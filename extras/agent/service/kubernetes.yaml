@@ -78,7 +78,7 @@ spec:
             - name: secret
               mountPath: /etc/swim
               readOnly: true
-            # Keeps the KV store and the member list, even if all pods are deleted.
+            # Keeps the services and the member list, even if all pods are deleted.
             - name: state
               mountPath: /var/lib/swim
             # For the control socket.

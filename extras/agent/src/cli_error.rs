@@ -7,6 +7,10 @@ use std::process::ExitCode;
 
 use crate::signals::Signal;
 
+/// The error message for `swim kv` and `/v1/kv`, which users of Consul expect to exist.
+pub const NO_KV_STORE: &str = "swim has no key-value store. For data that belongs to one node, use \
+    `swim state`. For shared data, use a consistent store: Consul, etcd, or the raft-kv example";
+
 /// The reason for a nonzero exit status. Most variants are printed as one line on standard error.
 #[derive(Debug)]
 pub enum CliError {

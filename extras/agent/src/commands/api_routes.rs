@@ -4,14 +4,15 @@ use axum::extract::{self, Query, State};
 use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
-use axum::routing::{MethodRouter, get, post};
+use axum::routing::{MethodRouter, any, get, post};
 use axum::{Json, Router};
 use serde::Serialize;
 
 use super::{
-    bootstrap, event, health_endpoints, info, join, keys, kv, kv_backup, lead, leave, members,
-    metrics_endpoint, monitor, phi, query, remove, services, state, stats, tags, ui, views, why,
+    bootstrap, event, health_endpoints, info, join, keys, lead, leave, members, metrics_endpoint,
+    monitor, phi, query, remove, services, state, stats, tags, ui, views, why,
 };
+use crate::cli_error::NO_KV_STORE;
 use crate::control::extractors::ApiError;
 use crate::daemon::{Agent, EventFeed};
 
@@ -49,13 +50,6 @@ const ROUTES: &[Route] = &[
     },
     Route { request: "GET /v1/state-find/{*key}", handler: || get(state::handle_find_by_key) },
     Route { request: "GET /v1/state-changes?prefix=", handler: || get(state::handle_watch) },
-    Route { request: "GET /v1/kv?prefix=", handler: || get(kv::handle_list) },
-    Route { request: "POST /v1/kv", handler: || post(kv::handle_update) },
-    Route { request: "GET /v1/kv/{*key}", handler: || get(kv::handle_get) },
-    Route { request: "POST /v1/kv/{*key}", handler: || post(kv::handle_set) },
-    Route { request: "GET /v1/kv-changes?prefix=", handler: || get(kv::handle_watch) },
-    Route { request: "GET /v1/kv-export?prefix=", handler: || get(kv_backup::handle_export) },
-    Route { request: "POST /v1/kv-import", handler: || post(kv_backup::handle_import) },
     Route { request: "GET /v1/views", handler: || get(views::handle_views) },
     Route { request: "POST /v1/views/probe", handler: || post(views::handle_probe_voters) },
     Route { request: "POST /v1/views/bootstrap", handler: || post(views::handle_bootstrap) },
@@ -108,6 +102,8 @@ pub fn router(agent: Agent) -> Router {
     let unknown = async || ApiError::not_found("there is no such path; see /v1");
     let wrong_method =
         async || ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "this path uses a different method");
+    // A client would read status 404 as "no such key".
+    let no_kv_store = any(async || ApiError::new(StatusCode::NOT_IMPLEMENTED, NO_KV_STORE));
     ROUTES
         .iter()
         .fold(Router::new(), |router, route| {
@@ -118,6 +114,9 @@ pub fn router(agent: Agent) -> Router {
             }
             router.route(route.path(), handler.route_layer(check))
         })
+        .route("/v1/kv", no_kv_store.clone())
+        .route("/v1/kv/", no_kv_store.clone())
+        .route("/v1/kv/{*key}", no_kv_store)
         .fallback(unknown)
         .method_not_allowed_fallback(wrong_method)
         .with_state(agent)

@@ -35,7 +35,7 @@ pub struct Counter {
     doc: &'static str,
 }
 
-/// Returns all protocol, socket, message and KV counters.
+/// Returns all protocol, socket and message counters.
 ///
 /// # Errors
 ///
@@ -57,7 +57,6 @@ pub async fn collect_counters(
     let messages = messages.iter().zip(MessageStats::DOCS.iter().copied()).map(counter);
     let messages = messages.map(|it| Counter { name: format!("messages_{}", it.name), ..it });
     let layers = swim.diagnostics().layer_stats();
-    let values = swim.kv().stats();
     let false_positives = stats.false_positives();
     let others = [
         (
@@ -78,14 +77,6 @@ pub async fn collect_counters(
             "Deaths seen by this agent that the supposedly dead process itself refuted.",
         ),
         (
-            ("kv_updates_rejected", values.rejected),
-            "KV updates from other members that were rejected as corrupt, invalid or over a limit.",
-        ),
-        (
-            ("kv_dropped", values.dropped),
-            "KV values and tombstones that this agent dropped because its store was full.",
-        ),
-        (
             ("consul_queries_displaced", consul::QUERIES_DISPLACED.load(Ordering::Relaxed)),
             "Consul blocking queries that returned early because too many were waiting.",
         ),
@@ -100,7 +91,6 @@ pub async fn handle_metrics(State(agent): State<Agent>) -> Result<impl IntoRespo
     add_agent_metrics(&mut metrics, &agent);
     add_phi_metrics(&mut metrics, &agent.monitors);
     add_state_metrics(&mut metrics, &agent.swim);
-    add_kv_metrics(&mut metrics, &agent.swim);
     add_service_metrics(&mut metrics, &agent.catalog);
     add_view_metrics(&mut metrics, &agent);
     for Counter { name, value, doc } in collect_counters(&agent.swim, &agent.stats).await? {
@@ -189,15 +179,6 @@ fn add_state_metrics(metrics: &mut String, swim: &Swim) {
         help,
         [("", state.rejected_members().len())],
     );
-}
-
-fn add_kv_metrics(metrics: &mut String, swim: &Swim) {
-    let stats = swim.kv().stats();
-    add_metric(metrics, "gauge", "swim_kv_keys", "Keys in the KV store.", [("", stats.values)]);
-    let help = "Bytes used of the KV store's 1 MiB capacity: keys, values, and 64 bytes per key.";
-    add_metric(metrics, "gauge", "swim_kv_bytes", help, [("", stats.len)]);
-    let help = "Tombstones that this agent keeps for deleted KV keys.";
-    add_metric(metrics, "gauge", "swim_kv_tombstones", help, [("", stats.tombstones)]);
 }
 
 fn add_service_metrics(metrics: &mut String, catalog: &Catalog) {

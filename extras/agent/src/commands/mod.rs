@@ -12,8 +12,6 @@ mod info;
 mod join;
 pub mod keygen;
 mod keys;
-mod kv;
-mod kv_backup;
 pub mod lead;
 mod leave;
 mod member_diagnosis;
@@ -73,7 +71,6 @@ pub enum Command {
     Bootstrap(ArgsWithAgentTarget<bootstrap::Args>),
     Tags(ArgsWithAgentTarget<tags::Args>),
     State(ArgsWithAgentTarget<state::Args>),
-    Kv(ArgsWithAgentTarget<kv::Args>),
     Views(ArgsWithAgentTarget<views::Args>),
     Lead(ArgsWithAgentTarget<lead::Args>),
     Services(ArgsWithAgentTarget<services::Args>),
@@ -192,7 +189,6 @@ pub fn run(command: Command) -> Result<(), CliError> {
             }
             Command::Tags(ArgsWithAgentTarget { args, target }) => tags::run(args, &target).await,
             Command::State(ArgsWithAgentTarget { args, target }) => state::run(args, &target).await,
-            Command::Kv(ArgsWithAgentTarget { args, target }) => kv::run(args, &target).await,
             Command::Views(ArgsWithAgentTarget { args, target }) => views::run(args, &target).await,
             Command::Lead(ArgsWithAgentTarget { args, target }) => lead::run(args, &target).await,
             Command::Services(ArgsWithAgentTarget { args, target }) => {

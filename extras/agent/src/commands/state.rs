@@ -24,8 +24,7 @@ use set::{DeleteArgs, SetArgs, delete, set};
 ///
 /// Without a subcommand, lists all entries of one member. Every agent has a copy of all entries, so
 /// reading sends nothing to other members. With --data-dir, entries set by this command survive a
-/// restart of the agent. A dead member's entries remain readable until the member is forgotten. For
-/// data that does not belong to one member, use `swim kv`.
+/// restart of the agent. A dead member's entries remain readable until the member is forgotten.
 #[derive(clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "\
@@ -126,7 +125,7 @@ async fn get(GetArgs { key, member }: GetArgs, target: &AgentTarget) -> Result<(
 
 /// Prints a value to standard output. The value is escaped for a terminal because other members
 /// control it; files and pipes get the raw bytes.
-pub fn print_value(value: &[u8]) -> Result<(), CliError> {
+fn print_value(value: &[u8]) -> Result<(), CliError> {
     if io::stdout().is_terminal() {
         return print(&escape_unprintable(&payload_to_string(value)));
     }
@@ -190,7 +189,7 @@ impl StateEntryRecord {
 
 /// Returns the length of `value` in bytes if it is not valid UTF-8. Clients cannot get this length
 /// from the string form, in which invalid bytes are replaced.
-pub fn len_if_binary(value: &[u8]) -> Option<usize> {
+fn len_if_binary(value: &[u8]) -> Option<usize> {
     str::from_utf8(value).is_err().then_some(value.len())
 }
 
@@ -200,7 +199,7 @@ fn format_entry(StateEntryRecord { name, key, value, len }: &StateEntryRecord) -
 
 /// Formats a key and value, such as `load = 0.3`. A long value is shown only as its size, so that
 /// it does not crowd out the others; `get` and `--json` print it in full.
-pub fn format_key_value(key: &str, value: Option<&str>, binary_len: Option<usize>) -> String {
+fn format_key_value(key: &str, value: Option<&str>, binary_len: Option<usize>) -> String {
     let key = escape_unprintable(key);
     let Some(value) = value else { return format!("{key} removed") };
     match binary_len.unwrap_or(value.len()) {

@@ -17,7 +17,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-use crate::cli_error::CliError;
+use crate::cli_error::{CliError, NO_KV_STORE};
 pub use print_config::DerivedDefault;
 
 /// The only subcommand that reads settings from the environment and from a file.
@@ -196,11 +196,14 @@ fn option_combination_error(error: &clap::Error, settings: &[Setting]) -> CliErr
 
 /// Returns a clearer message for the mistakes that clap explains poorly, or `None` for any other.
 fn explain_clap_error(error: &clap::Error) -> Option<CliError> {
+    let subcommand = error.get(ContextKind::InvalidSubcommand);
+    let is_kv = matches!(subcommand, Some(ContextValue::String(name)) if name == "kv");
     let reason = match (error.kind(), error.get(ContextKind::InvalidArg)) {
-        // `swim kv` and `swim state` take either arguments or a subcommand. For clap, any surplus
-        // word, such as `a` in `swim kv put a b`, is a subcommand that conflicts with the
-        // arguments.
-        (ErrorKind::ArgumentConflict, _) if error.get(ContextKind::InvalidSubcommand).is_some() => {
+        // No subcommand with a similar name does what the user wants.
+        (ErrorKind::InvalidSubcommand, _) if is_kv => NO_KV_STORE.to_owned(),
+        // `swim state` takes either arguments or a subcommand. For clap, any surplus word, such as
+        // `b` in `swim state put a b`, is a subcommand that conflicts with the arguments.
+        (ErrorKind::ArgumentConflict, _) if subcommand.is_some() => {
             "too many arguments. If you meant to run a subcommand, check its name and put it \
              before all options"
                 .to_owned()

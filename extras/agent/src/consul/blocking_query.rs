@@ -1,13 +1,13 @@
 //! Consul's blocking queries (long polling): a read waits until its response differs from the
 //! response that the client already has.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use tokio::sync::SemaphorePermit;
 
-use super::change_index::{BlockingQuerySource, ClientIndexStatus, WatchTopic};
+use super::catalog::Catalog;
+use super::change_index::{ClientIndexStatus, WatchTopic};
 use super::request::{ConsulError, QueryParameters};
 use super::response_cache::VersionedBody;
 use super::{ApiState, MAX_NAME_LEN};
@@ -27,28 +27,25 @@ impl ApiState {
     ///
     /// Returns an error if the parameters are malformed, the agent is not ready or is overloaded,
     /// or `respond` fails.
-    pub(super) async fn blocking_query<L: BlockingQuerySource>(
+    pub(super) async fn blocking_query(
         &self,
-        source: &Mutex<L>,
         topic: WatchTopic<'_>,
         parameters: &QueryParameters,
-        respond: impl Fn(&L, u64) -> Result<VersionedBody, ConsulError>,
+        respond: impl Fn(&Catalog, u64) -> Result<VersionedBody, ConsulError>,
     ) -> Result<(VersionedBody, u64), ConsulError> {
         let (client_index, wait) = parameters.index_and_wait()?;
-        // Limit the name length, because the index cache stores the prefixes that clients ask for.
-        if let WatchTopic::Name(name) | WatchTopic::Prefix(name) = topic
+        // Limit the name length, because the response cache stores the names that clients ask for.
+        if let WatchTopic::Name(name) = topic
             && name.len() > MAX_NAME_LEN
         {
-            return Err(ConsulError::bad_request(format!(
-                "the name or key exceeds {MAX_NAME_LEN} bytes"
-            )));
+            return Err(ConsulError::bad_request(format!("the name exceeds {MAX_NAME_LEN} bytes")));
         }
         let _permit = self.try_acquire_read_permit()?;
 
         // 1. Compare the client's index with the current version. Subscribe first, so that no later
         //    change is missed.
-        let mut changes = lock(source).indexes().subscribe();
-        let response = self.current_response(source, topic, &respond).await?;
+        let mut changes = lock(&self.catalog).indexes().subscribe();
+        let response = self.current_response(topic, &respond).await?;
         let first = response.version;
         let position = first.compare_client_index(client_index);
         let wait = match position {
@@ -61,17 +58,14 @@ impl ApiState {
         drop(response);
 
         // 2. Wait for a change to the topic that also changes this response.
-        if L::IS_KV {
-            self.kv_watcher_added.notify_one();
-        }
         let mut changed = None;
         let change = async {
             let mut seen = first.topic_index;
             while changes.changed().await.is_ok() {
-                if lock(source).indexes().topic_index(topic) == seen {
+                if lock(&self.catalog).indexes().topic_index(topic) == seen {
                     continue;
                 }
-                match self.current_response(source, topic, &respond).await {
+                match self.current_response(topic, &respond).await {
                     Ok(same) if same.version.digest == first.digest => {
                         seen = same.version.topic_index;
                     }
@@ -87,7 +81,7 @@ impl ApiState {
         // 3. Respond.
         let response = match changed {
             Some(changed) => changed?,
-            None => self.current_response(source, topic, &respond).await?,
+            None => self.current_response(topic, &respond).await?,
         };
         let version = response.version;
         let is_unchanged = position == ClientIndexStatus::Current && version.digest == first.digest;
@@ -112,27 +106,22 @@ impl ApiState {
         })
     }
 
-    async fn current_response<L: BlockingQuerySource>(
+    async fn current_response(
         &self,
-        source: &Mutex<L>,
         topic: WatchTopic<'_>,
-        respond: &impl Fn(&L, u64) -> Result<VersionedBody, ConsulError>,
+        respond: &impl Fn(&Catalog, u64) -> Result<VersionedBody, ConsulError>,
     ) -> Result<VersionedBody, ConsulError> {
         // Check readiness again after blocking, because the process may have been suspended in the
         // meantime.
-        if L::IS_KV {
-            self.wait_for_kv().await?;
-        } else {
-            self.wait_for_catalog().await?;
-        }
+        self.wait_for_catalog().await?;
         self.read_queue.throttle_expensive_request().await;
-        let mut source = lock(source);
+        let mut catalog = lock(&self.catalog);
         // Refresh first, so that a client always reads its own writes.
-        source.refresh();
+        catalog.refresh();
         // Check for shutdown last. Another thread can make the agent leave the cluster at any time,
         // and leaving removes the agent's own services from the catalog.
         self.ensure_not_shutting_down()?;
-        let topic_index = source.indexes().topic_index(topic);
-        respond(&source, topic_index)
+        let topic_index = catalog.indexes().topic_index(topic);
+        respond(&catalog, topic_index)
     }
 }

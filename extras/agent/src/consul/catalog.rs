@@ -11,7 +11,7 @@ use std::sync::Arc;
 use swim_cluster::{NodeId, Status, Swim};
 use swim_services::{Instance, ServiceEntry, ServiceWatch};
 
-use super::change_index::{BlockingQuerySource, TopicIndexes, WatchTopic};
+use super::change_index::{TopicIndexes, WatchTopic};
 use super::json_types::{CreateModifyIndexes, Node, Service};
 use crate::unix_time::now_unix_ms;
 
@@ -163,12 +163,9 @@ impl Catalog {
         changed_names.extend(previous.into_keys().map(|(name, ..)| name));
         changed_names
     }
-}
 
-impl BlockingQuerySource for Catalog {
-    const IS_KV: bool = false;
-
-    fn refresh(&mut self) {
+    /// Applies pending changes and wakes the blocked clients.
+    pub fn refresh(&mut self) {
         let list = self.watch.list();
         if self.last_list.as_ref().is_some_and(|last_list| Arc::ptr_eq(last_list, &list)) {
             return;
@@ -192,8 +189,8 @@ impl BlockingQuerySource for Catalog {
         self.indexes.notify_watchers(self.instances.len());
     }
 
-    fn indexes(&mut self) -> &mut TopicIndexes {
-        &mut self.indexes
+    pub fn indexes(&self) -> &TopicIndexes {
+        &self.indexes
     }
 }
 

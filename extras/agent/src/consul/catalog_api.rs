@@ -94,8 +94,7 @@ pub async fn handle_request(
         }
         Ok(response)
     };
-    let (response, index) =
-        api.blocking_query(&api.catalog, query.watch_topic(), parameters, respond).await?;
+    let (response, index) = api.blocking_query(query.watch_topic(), parameters, respond).await?;
     Ok(with_index_headers(json_response(response.body), index))
 }
 

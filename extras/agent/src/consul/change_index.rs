@@ -8,7 +8,6 @@
 //! the same content from another agent.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use tokio::sync::watch;
 
@@ -20,12 +19,8 @@ const TAG_BITS: u32 = 11;
 const TAG_MASK: u64 = (1 << TAG_BITS) - 1;
 /// The largest integer that JavaScript represents exactly.
 const MAX_INDEX: u64 = (1 << 53) - 1;
-/// Maximum number of key prefixes whose index is cached. This exceeds the number of clients that
-/// can block at once.
-const MAX_CACHED_PREFIXES: usize = 8_192;
-/// Limits the Consul indexes kept for deleted services and KV keys. If the tracked names outnumber
-/// the existing items by more than this, their indexes are dropped and every name uses the latest
-/// index.
+/// Limits the Consul indexes kept for deleted services. If the tracked names outnumber the existing
+/// instances by more than this, their indexes are dropped and every name uses the latest index.
 const MAX_SPARE_NAMES: usize = 10_000;
 
 /// The set of data that a blocking query watches for changes.
@@ -33,21 +28,8 @@ const MAX_SPARE_NAMES: usize = 10_000;
 pub enum WatchTopic<'n> {
     Everything,
     Nodes,
-    /// The instances of the service with this lowercase name, or the value of this KV key.
+    /// The instances of the service with this lowercase name.
     Name(&'n str),
-    /// All names that start with this prefix.
-    Prefix(&'n str),
-}
-
-/// A data source that supports blocking queries: the service catalog or the KV store.
-pub trait BlockingQuerySource: Send {
-    /// Whether this source is the KV store, which has a different readiness condition than the
-    /// catalog.
-    const IS_KV: bool;
-
-    /// Applies pending changes and wakes the blocked clients.
-    fn refresh(&mut self);
-    fn indexes(&mut self) -> &mut TopicIndexes;
 }
 
 /// Tracks the Consul index of the last change to each topic (a set of data that blocking queries
@@ -58,11 +40,8 @@ pub struct TopicIndexes {
     everything: u64,
     nodes: u64,
     names: BTreeMap<String, u64>,
-    /// The fallback Consul index for service names and KV keys that are not tracked in `names`.
+    /// The fallback Consul index for service names that are not tracked in `names`.
     other_names: u64,
-    /// Caches the index of each prefix until the next change, because hundreds of clients can watch
-    /// the same prefix.
-    prefixes: BTreeMap<String, u64>,
     changes: watch::Sender<()>,
 }
 
@@ -97,37 +76,16 @@ impl TopicIndexes {
             nodes: last_index,
             names: BTreeMap::new(),
             other_names: last_index,
-            prefixes: BTreeMap::new(),
             changes: watch::Sender::new(()),
         }
     }
 
-    pub fn topic_index(&mut self, topic: WatchTopic<'_>) -> u64 {
+    pub fn topic_index(&self, topic: WatchTopic<'_>) -> u64 {
         match topic {
             WatchTopic::Everything => self.everything,
             WatchTopic::Nodes => self.nodes,
             WatchTopic::Name(name) => self.names.get(name).copied().unwrap_or(self.other_names),
-            WatchTopic::Prefix(prefix) => self.prefix_index(prefix),
         }
-    }
-
-    fn prefix_index(&mut self, prefix: &str) -> u64 {
-        if let Some(index) = self.prefixes.get(prefix) {
-            return *index;
-        }
-        let later = self.names.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
-        let below = later.take_while(|(name, _)| name.starts_with(prefix));
-        let index = below.map(|(_, index)| *index).max().unwrap_or(self.other_names);
-        if self.prefixes.len() >= MAX_CACHED_PREFIXES {
-            self.prefixes.clear();
-        }
-        self.prefixes.insert(prefix.to_owned(), index);
-        index
-    }
-
-    /// Returns the highest index assigned so far.
-    pub fn last_index(&self) -> u64 {
-        self.last_index
     }
 
     /// Returns the index for the next change. It is higher than all earlier indexes, even if the
@@ -143,30 +101,24 @@ impl TopicIndexes {
         match topic {
             WatchTopic::Everything => self.everything = index,
             WatchTopic::Nodes => self.nodes = index,
-            WatchTopic::Name(name) | WatchTopic::Prefix(name) => {
+            WatchTopic::Name(name) => {
                 self.names.insert(name.to_owned(), index);
             }
         }
     }
 
     /// Wakes the blocked clients. Call this after setting the index of every changed topic.
-    /// `item_count` is the current number of instances or KV pairs.
-    pub fn notify_watchers(&mut self, item_count: usize) {
-        if self.names.len() > item_count + MAX_SPARE_NAMES {
+    pub fn notify_watchers(&mut self, instance_count: usize) {
+        if self.names.len() > instance_count + MAX_SPARE_NAMES {
             self.names.clear();
             self.other_names = self.last_index;
         }
-        self.prefixes.clear();
         self.changes.send_replace(());
     }
 
     /// Returns a receiver that is notified of every later change.
     pub fn subscribe(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
-    }
-
-    pub fn has_subscribers(&self) -> bool {
-        !self.changes.is_closed()
     }
 }
 
@@ -240,10 +192,8 @@ mod tests {
             indexes.record_change(WEB, indexes.next_index());
             indexes.notify_watchers(1);
             assert!(indexes.topic_index(WEB) > before);
-            assert_eq!(indexes.topic_index(WatchTopic::Prefix("we")), indexes.topic_index(WEB));
         }
         assert_eq!(indexes.topic_index(WatchTopic::Name("db")), of_db);
-        assert_eq!(indexes.topic_index(WatchTopic::Prefix("d")), of_db);
         assert!(indexes.next_index() < MAX_INDEX);
     }
 

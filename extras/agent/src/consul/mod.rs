@@ -1,10 +1,10 @@
-//! The subset of Consul's HTTP API that covers nodes, services, health checks and plain KV access.
+//! The subset of Consul's HTTP API that covers nodes, services and health checks.
 //! A request for an unsupported feature returns an error rather than a misleading response.
 //!
 //! `routes.rs` dispatches each request to its handler. `catalog.rs` holds the services of all
 //! members with their indexes, and `catalog_api.rs` serves them. `agent_api.rs` reads and modifies
-//! the local agent's services, and `kv_api.rs` serves the KV store. `docs/from-consul.md` lists the
-//! endpoints and how they differ from Consul.
+//! the local agent's services. `docs/from-consul.md` lists the endpoints and how they differ from
+//! Consul.
 //!
 //! The API runs on its own thread, so that its clients cannot delay health checks or DNS.
 
@@ -18,7 +18,6 @@ mod change_index;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzed;
 mod json_types;
-mod kv_api;
 mod registration;
 mod request;
 mod response_cache;
@@ -39,7 +38,7 @@ use swim_cluster::Swim;
 use swim_services::ServiceEntry;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -50,8 +49,6 @@ use crate::runtime::single_threaded_runtime;
 pub use blocking_query_limit::QUERIES_DISPLACED;
 use blocking_query_limit::{BlockedClients, ConnectionBudget};
 use catalog::Catalog;
-use change_index::BlockingQuerySource;
-use kv_api::KvMirror;
 use request::ConsulError;
 use response_cache::ResponseCache;
 
@@ -59,7 +56,7 @@ use response_cache::ResponseCache;
 pub static REQUESTS_SUCCEEDED: AtomicU64 = AtomicU64::new(0);
 pub static REQUESTS_FAILED: AtomicU64 = AtomicU64::new(0);
 
-/// Maximum length of a service name or KV key in a request, in bytes. This equals the maximum
+/// Maximum length of a service name in a request, in bytes. This equals the maximum
 /// length of a state entry's key.
 const MAX_NAME_LEN: usize = 255;
 /// The service name under which Consul clients discover agents.
@@ -106,10 +103,7 @@ struct ApiState {
     agent: Agent,
     datacenter: String,
     catalog: Mutex<Catalog>,
-    store: Mutex<KvMirror>,
     cache: Mutex<ResponseCache>,
-    /// Notifies the KV refresh task when a client starts a blocking query for a key.
-    kv_watcher_added: Notify,
     waiters: BlockedClients,
     /// Limits the number of reads in progress.
     read_permits: Semaphore,
@@ -164,9 +158,7 @@ impl BoundServer {
         let clients = ConnectionLimiter::for_blocking_queries(limits.others, limits.writes);
         let api = Arc::new(ApiState {
             catalog: Mutex::new(Catalog::new(&agent.catalog)),
-            store: Mutex::new(KvMirror::new(&agent.swim)),
             cache: Mutex::default(),
-            kv_watcher_added: Notify::new(),
             agent,
             datacenter: self.datacenter,
             waiters: BlockedClients::new(&limits),
@@ -207,36 +199,15 @@ impl Server {
 }
 
 impl ApiState {
-    /// Keeps the catalog and the copy of the KV store up to date, which wakes blocked queries.
+    /// Keeps the catalog up to date, which wakes blocked queries.
     async fn refresh_on_changes(self: Arc<Self>) {
         let instances = self.agent.catalog.services().with_failing();
         let instance_changes = instances.wait_for(|_| {
             lock(&self.catalog).refresh();
             false
         });
-        // The watches return an error only when the agent has shut down.
-        let _ = tokio::join!(
-            instance_changes,
-            self.refresh_kv_on_changes(),
-            self.wakeups.watch_clock()
-        );
-    }
-
-    /// Refreshes the copy of the KV store after each change. A refresh compares all keys, so this
-    /// happens only while clients are blocked on keys.
-    async fn refresh_kv_on_changes(&self) {
-        let values = self.agent.swim.kv().watch("");
-        loop {
-            self.kv_watcher_added.notified().await;
-            let unwatched = values.wait_for(|_| {
-                let mut store = lock(&self.store);
-                store.refresh();
-                !store.indexes().has_subscribers()
-            });
-            if unwatched.await.is_err() {
-                return;
-            }
-        }
+        // The watch returns an error only when the agent has shut down.
+        let _ = tokio::join!(instance_changes, self.wakeups.watch_clock());
     }
 
     /// Returns the name and entry of each service registered on this agent.
@@ -248,20 +219,6 @@ impl ApiState {
             // The process is exiting. Never respond, because an empty list would be wrong.
             Err(_) => std::future::pending().await,
         }
-    }
-
-    /// Waits until the KV store can be read and written. Every `/v1/kv` request calls this
-    /// function.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the agent has neither synchronized the KV store nor loaded a saved copy,
-    /// or if the agent is shutting down.
-    async fn wait_for_kv(&self) -> Result<(), ConsulError> {
-        let checked = self.agent.feed.ensure_kv_ready().await;
-        checked.map_err(|reason| ConsulError::new(StatusCode::INTERNAL_SERVER_ERROR, reason))?;
-        self.wakeups.wait_until_caught_up().await;
-        self.ensure_not_shutting_down()
     }
 
     /// Waits until the agent has received the services of the other members. DNS uses the same

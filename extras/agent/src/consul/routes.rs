@@ -12,7 +12,8 @@ use swim_services::CheckStatus::{Critical, Passing, Warning};
 use super::agent_api::{self, NonBlockingEndpoint, WriteEndpoint};
 use super::catalog_api::{self, CatalogEndpoint};
 use super::request::{ConsulError, QueryParameters};
-use super::{ApiState, access_control, kv_api, response_memory_limit};
+use super::{ApiState, access_control, response_memory_limit};
+use crate::cli_error::NO_KV_STORE;
 use crate::control::extractors::{ApiError, RawBody};
 
 /// The endpoint that a request path maps to.
@@ -107,6 +108,10 @@ pub async fn handle_request(
             return Err(ConsulError::bad_request("swim has no namespaces and no partitions"));
         }
     }
+    // This comes before any readiness check, because retrying would not help the client.
+    if is_kv_path(&merge_slashes(&path)) {
+        return Err(ConsulError::unsupported(NO_KV_STORE));
+    }
     let response = dispatch(api, path, parameters, Request::from_parts(head, body));
     // Clients of Consul retry after status 500, and keep their previous list.
     let unavailable = |reason| ConsulError::new(StatusCode::INTERNAL_SERVER_ERROR, reason);
@@ -123,11 +128,6 @@ async fn dispatch(
     // such paths, but swim merges the slashes instead, because many clients repeat a redirected PUT
     // as a GET.
     let merged = merge_slashes(&path);
-    if let Some(key) = merged.strip_prefix("/v1/kv/").or((merged == "/v1/kv").then_some("")) {
-        let literal = path.split_once("kv/").map_or(key, |(_, literal)| literal);
-        let key = kv_api::key_from_path(api, literal, request.method(), &parameters).await?;
-        return handle_kv_request(api, &key, &parameters, request).await;
-    }
     let mut found = find_route(request.method(), &merged)?;
     // Prefer the original path, because a service or check ID can contain a URL with `//`.
     if !matches!(found.0, Route::Catalog(_)) {
@@ -156,32 +156,8 @@ async fn dispatch(
     }
 }
 
-/// Handles a `/v1/kv` request. Unlike the other endpoints, `/v1/kv` accepts three HTTP methods.
-async fn handle_kv_request(
-    api: &ApiState,
-    key: &str,
-    parameters: &QueryParameters,
-    request: Request,
-) -> Result<Response, ConsulError> {
-    match *request.method() {
-        Method::GET => {
-            parameters.validate(kv_api::GET_PARAMETERS, &api.datacenter)?;
-            kv_api::handle_get(api, key, parameters).await
-        }
-        Method::PUT => {
-            parameters.validate(kv_api::PUT_PARAMETERS, &api.datacenter)?;
-            let RawBody(value) = RawBody::from_request(request, &()).await?;
-            kv_api::handle_put(api, key, parameters, value).await
-        }
-        Method::DELETE => {
-            parameters.validate(kv_api::DELETE_PARAMETERS, &api.datacenter)?;
-            kv_api::handle_delete(api, key, parameters).await
-        }
-        _ => {
-            let reason = "method not allowed: use GET, PUT or DELETE";
-            Err(ConsulError::new(StatusCode::METHOD_NOT_ALLOWED, reason))
-        }
-    }
+fn is_kv_path(path: &str) -> bool {
+    path == "/v1/kv" || path.starts_with("/v1/kv/")
 }
 
 fn merge_slashes(path: &str) -> String {

@@ -11,7 +11,6 @@ use hyper::body::Body as _;
 use serde::de::DeserializeOwned;
 use swim_cluster::error::Closed;
 use swim_cluster::messages::SendError;
-use swim_cluster::state::{KvError, KvUpdateError};
 use tokio::time::timeout;
 
 use crate::client::ErrorBody;
@@ -101,29 +100,6 @@ impl From<SendError> for ApiError {
         let status = match error {
             SendError::TooLong { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             SendError::Full | SendError::TooManyOpen => StatusCode::TOO_MANY_REQUESTS,
-            _ => StatusCode::SERVICE_UNAVAILABLE,
-        };
-        Self::new(status, error)
-    }
-}
-
-impl From<KvError> for ApiError {
-    fn from(error: KvError) -> Self {
-        let status = match error {
-            KvError::Update(KvUpdateError::KeyLength { .. }) => StatusCode::BAD_REQUEST,
-            KvError::Update(KvUpdateError::TooLong { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
-            KvError::Update(KvUpdateError::Busy | KvUpdateError::TooManyTombstones) => {
-                StatusCode::TOO_MANY_REQUESTS
-            }
-            KvError::Update(_) => StatusCode::CONFLICT,
-            KvError::NotSaved(std::io::ErrorKind::StorageFull) => {
-                let advice = "The disk is full; free some space and try again";
-                return Self::new(StatusCode::SERVICE_UNAVAILABLE, format!("{error}. {advice}"));
-            }
-            KvError::NotAcknowledged => {
-                let advice = "Try again, or run `swim bootstrap` if the other agents are gone";
-                return Self::new(StatusCode::SERVICE_UNAVAILABLE, format!("{error}. {advice}"));
-            }
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, error)

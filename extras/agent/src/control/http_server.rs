@@ -300,7 +300,6 @@ fn is_long_running(request: &Request<Incoming>) -> bool {
         || path == "/v1/stats"
         || path == "/metrics/cluster"
         || path == "/v1/state-changes"
-        || path == "/v1/kv-changes"
 }
 
 /// Wraps a connection so that writes time out if the client stops reading.

@@ -19,7 +19,6 @@ const STATUS_ORDER = ['dead', 'suspect', 'alive', 'left']
 
 let members = []
 let services = []
-let values = []
 /** `null` if the agent runs without --views. */
 let consistentView = null
 /** Why the last refresh failed, or an empty string. */
@@ -70,11 +69,6 @@ function selectedMembers() {
   return selected.sort((a, b) => rank(a) - rank(b))
 }
 
-function selectedValues() {
-  const words = view.kind === 'search' ? wordsOf(view.name) : []
-  return values.filter(it => hasWords([it.key, previewOf(it), it.writer].join(' '), words))
-}
-
 // Rendering
 
 function draw() {
@@ -93,7 +87,6 @@ function draw() {
   drawMap(members, services, view.kind === 'member' ? view.name : '')
   drawMembers()
   drawLeaders()
-  drawValues()
 }
 
 function drawProblems() {
@@ -255,24 +248,6 @@ function drawLeaders() {
   ], roles)
 }
 
-function drawValues() {
-  byId('values-section').hidden = values.length === 0
-  drawTable('values', [
-    ['key', it => it.key],
-    ['value', previewOf],
-    ['since', it => age(it.unix_ms), () => 'nowrap'],
-    ['set by', it => link('member', it.writer), () => 'wide'],
-  ], selectedValues())
-}
-
-/** Truncates a value, which can be a megabyte long. `len` is present only for binary values. */
-function previewOf({ value, len }) {
-  if (len !== undefined) {
-    return `${len} bytes`
-  }
-  return value.length > MAX_DETAIL_LEN ? `${value.slice(0, MAX_DETAIL_LEN)}...` : value
-}
-
 /** Draws the agent's diagnosis and history of the selected member. */
 async function drawWhy() {
   const { kind, name } = view
@@ -394,11 +369,9 @@ function refresh() {
 
 async function load() {
   // Requests can fail independently: a starting agent lists members before it knows their services.
-  const requests = ['v1/members', 'v1/services', 'v1/views', 'v1/kv'].map(getJson)
+  const requests = ['v1/members', 'v1/services', 'v1/views'].map(getJson)
   const results = await Promise.allSettled([...requests, getNotReadyReason()])
   notReady = results.pop().value ?? ''
-  // An agent without a token does not serve the KV store here, which is not an error.
-  values = results.pop().value ?? values
   members = results[0].value ?? members
   services = results[1].value ?? services
   consistentView = results[2].status === 'fulfilled' ? results[2].value : consistentView

@@ -81,7 +81,7 @@ async fn send_update(target: &AgentTarget, change: StateUpdateRequest) -> Result
 }
 
 /// Reads a value from `file`, or from standard input if `file` is `-`.
-pub fn read_value_file(file: &path::Path) -> Result<Vec<u8>, CliError> {
+fn read_value_file(file: &path::Path) -> Result<Vec<u8>, CliError> {
     read_with_size_limit(file)
         .map_err(|error| CliError::Runtime(format!("cannot read {}: {error}", file.display())))
 }

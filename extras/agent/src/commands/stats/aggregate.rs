@@ -42,7 +42,7 @@ pub struct TrafficStats {
     pub period_ms: u64,
     /// The traffic for probes, gossip, joins and anti-entropy.
     pub membership: TrafficRate,
-    /// The traffic for messages, queries, per-node state and the KV store.
+    /// The traffic for messages, queries and per-node state.
     pub layers: TrafficRate,
     /// The agent that sent the most membership bytes.
     pub busiest_agent: String,

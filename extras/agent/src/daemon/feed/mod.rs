@@ -26,10 +26,6 @@ use initial_state_sync::SyncState;
 use member_history::{HistoryEntry, HistoryEvent, MemberHistory};
 use readiness::Readiness;
 
-/// The minimum time that a KV request waits for the store to become ready, in case the agent is
-/// just catching up.
-const MIN_KV_READY_WAIT: std::time::Duration = std::time::Duration::from_millis(200);
-
 /// The maximum number of events queued for a slow client, which may total up to 16 MiB. When the
 /// queue is full, a new event evicts the oldest. Events are shared between clients, so many stalled
 /// clients use no more memory than one.
@@ -247,36 +243,6 @@ impl EventFeed {
         self.readiness.initial_sync.wait_for(&self.swim, wanted).await;
     }
 
-    /// Waits until the KV store can be read and written: either the agent is synchronized, or it
-    /// has saved values and its search for other members has timed out. Cancel safe.
-    pub async fn wait_kv_ready(&self) {
-        if self.swim.kv().has_saved_values() {
-            self.wait_catalog_ready().await;
-        } else {
-            self.wait_synchronized().await;
-        }
-    }
-
-    /// Returns `true` if [`wait_kv_ready`](Self::wait_kv_ready) would return immediately.
-    pub fn is_kv_ready(&self) -> bool {
-        self.is_synchronized() || (self.is_catalog_ready() && self.swim.kv().has_saved_values())
-    }
-
-    /// Checks that the KV store is ready, waiting briefly for [`Self::wait_kv_ready`]
-    /// while the agent is starting.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error message if the store is not ready. The agent must then neither report a key
-    /// as missing nor accept a write.
-    pub async fn ensure_kv_ready(&self) -> Result<(), String> {
-        let max_wait =
-            INITIAL_SYNC_TIMEOUT.saturating_sub(self.started.elapsed()).max(MIN_KV_READY_WAIT);
-        let ready = tokio::time::timeout(max_wait, self.wait_kv_ready()).await;
-        let checked = ready.or_else(|_| self.readiness.check(&self.swim));
-        checked.map_err(|reason| format!("the agent does not have the KV data yet: {reason}"))
-    }
-
     /// Returns the error message for a request that needs data from all members before it has
     /// arrived. `missing` names the data, such as "services".
     pub fn not_ready_message(&self, swim: &Swim, missing: &str) -> String {
@@ -289,7 +255,7 @@ impl EventFeed {
     }
 
     /// Like [`name_of`](Self::name_of), but falls back to the ID if the agent has forgotten the
-    /// member. A KV value can still exist after the agent has forgotten the member that wrote it.
+    /// member.
     pub fn name_or_id(&self, id: NodeId) -> String {
         self.name_of(id).unwrap_or_else(|| fallback_name(id))
     }

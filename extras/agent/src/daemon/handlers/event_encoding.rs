@@ -19,9 +19,6 @@ pub enum HandlerEvent {
     Members { change: EventType, lines: String },
     /// A change to a state entry. `value` is `None` if the entry was removed.
     State { member: String, key: Arc<str>, value: Option<Arc<[u8]>> },
-    /// A change in the KV store. `value` is `None` if the key was deleted, and `writer` is also
-    /// `None` if the agent dropped the value.
-    Kv { key: Arc<str>, value: Option<Arc<[u8]>>, writer: Option<String> },
     /// Signals that the handler has caught up with the state that existed when the handler started.
     Complete,
     /// A user event or a query.
@@ -50,18 +47,17 @@ impl HandlerEvent {
         match self {
             Self::Members { change, .. } => *change,
             Self::State { .. } => EventType::State,
-            Self::Kv { .. } => EventType::Kv,
             Self::Complete => EventType::Complete,
             Self::Message(message) => message.event_type(),
         }
     }
 
-    /// Returns the name of a user event or query, or the key of a state entry or KV value. Returns
-    /// an empty string for other events.
+    /// Returns the name of a user event or query, or the key of a state entry. Returns an empty
+    /// string for other events.
     pub fn name(&self) -> &str {
         match self {
             Self::Members { .. } | Self::Complete => "",
-            Self::State { key, .. } | Self::Kv { key, .. } => key,
+            Self::State { key, .. } => key,
             Self::Message(message) => &message.name,
         }
     }
@@ -70,9 +66,7 @@ impl HandlerEvent {
     pub fn stdin_bytes(&self) -> Vec<u8> {
         let payload = match self {
             Self::Members { lines, .. } => lines.as_bytes(),
-            Self::State { value, .. } | Self::Kv { value, .. } => {
-                value.as_deref().unwrap_or_default()
-            }
+            Self::State { value, .. } => value.as_deref().unwrap_or_default(),
             Self::Complete => &[],
             Self::Message(message) => &message.payload,
         };
@@ -98,11 +92,6 @@ impl HandlerEvent {
                 env_var("SWIM_STATE_MEMBER", &shell_safe_name(member)),
                 env_var("SWIM_STATE_KEY", key),
                 env_var("SWIM_STATE_REMOVED", if value.is_none() { "1" } else { "" }),
-            ]),
-            Self::Kv { key, value, writer } => variables.extend([
-                env_var("SWIM_KV_WRITER", &shell_safe_name(writer.as_deref().unwrap_or_default())),
-                env_var("SWIM_KV_KEY", key),
-                env_var("SWIM_KV_REMOVED", if value.is_none() { "1" } else { "" }),
             ]),
             Self::Message(UserEventOrQuery { name, time, response, .. }) => {
                 let [name_variable, time_variable] = match response {

@@ -18,7 +18,6 @@ pub enum EventType {
     User,
     Query,
     State,
-    Kv,
     Complete,
     MemberUnresponsive,
     MemberResponsive,
@@ -33,17 +32,13 @@ impl EventType {
     const fn is_serf_event(self) -> bool {
         !matches!(
             self,
-            Self::State
-                | Self::Kv
-                | Self::Complete
-                | Self::MemberUnresponsive
-                | Self::MemberResponsive
+            Self::State | Self::Complete | Self::MemberUnresponsive | Self::MemberResponsive
         )
     }
 
     /// Returns `true` if a handler can filter these events by name or key.
     const fn supports_name_filter(self) -> bool {
-        matches!(self, Self::User | Self::Query | Self::State | Self::Kv)
+        matches!(self, Self::User | Self::Query | Self::State)
     }
 }
 
@@ -58,14 +53,13 @@ pub struct HandlerSpec {
 enum EventFilter {
     All,
     Type(EventType),
-    /// Matches user events or queries with this name, or state entries or KV values with this key
-    /// prefix.
+    /// Matches user events or queries with this name, or state entries with this key prefix.
     Named(EventType, String),
 }
 
 impl HandlerSpec {
     /// Returns `true` if the handler subscribes to this event. `name` is the name of a user event
-    /// or query, the key of a state entry or KV value, or empty.
+    /// or query, the key of a state entry, or empty.
     pub fn matches(&self, event: EventType, name: &str) -> bool {
         self.filters.iter().any(|filter| match filter {
             // `*` matches only Serf's event types, because Serf has no state entries and they can
@@ -82,11 +76,11 @@ impl HandlerSpec {
             .any(|event| *event <= EventType::MemberUpdate && self.matches(*event, ""))
     }
 
-    /// Returns the key prefixes that the handler subscribes to for state entries or KV values.
-    pub fn subscribed_prefixes(&self, event: EventType) -> Vec<&str> {
+    /// Returns the key prefixes that the handler subscribes to for state entries.
+    pub fn subscribed_prefixes(&self) -> Vec<&str> {
         let prefixes = self.filters.iter().filter_map(|filter| match filter {
-            EventFilter::Type(wanted) if *wanted == event => Some(""),
-            EventFilter::Named(wanted, prefix) if *wanted == event => Some(prefix),
+            EventFilter::Type(EventType::State) => Some(""),
+            EventFilter::Named(EventType::State, prefix) => Some(prefix),
             _ => None,
         });
         prefixes.collect()
@@ -104,9 +98,6 @@ impl EventFilter {
         let Self::Named(wanted, wanted_name) = self else { return false };
         if *wanted != event {
             return false;
-        }
-        if event == EventType::Kv {
-            return name.starts_with(wanted_name);
         }
         if event != EventType::State {
             return wanted_name == name;
@@ -143,7 +134,7 @@ impl FromStr for EventFilter {
             format!(
                 "unknown event type {text:?}; expected member-join, member-leave, member-failed, \
                  member-update, member-reap, user, user:NAME, query, query:NAME, state, \
-                 state:PREFIX, service:NAME, kv, kv:PREFIX, complete, member-unresponsive, \
+                 state:PREFIX, service:NAME, complete, member-unresponsive, \
                  member-responsive or *. A command that contains = needs a type before it: \
                  *=COMMAND"
             )
@@ -196,7 +187,7 @@ mod tests {
         assert!(handler.matches(EventType::State, "service/web/8080"));
         assert!(handler.matches(EventType::State, "service/WEB/8080"));
         assert!(!handler.matches(EventType::State, "service/web-2/8080"));
-        assert_eq!(handler.subscribed_prefixes(EventType::State), ["service/web/"]);
+        assert_eq!(handler.subscribed_prefixes(), ["service/web/"]);
     }
 
     #[test]
@@ -207,7 +198,7 @@ mod tests {
             let of_serf =
                 EventType::value_variants().iter().filter(|event| **event < EventType::State);
             let all = of_serf.into_iter().all(|event| handler.matches(*event, "x"));
-            assert!(!handler.matches(EventType::Kv, "x"), "{text}");
+            assert!(!handler.matches(EventType::State, "x"), "{text}");
             assert!(all && !handler.handles_query_by_name("x"), "{text}");
         }
     }

@@ -2,13 +2,12 @@
 //!
 //! Each handler has its own task, which runs one command at a time. A handler therefore receives
 //! its events in order and does not delay other handlers. Messages are buffered in a queue, while
-//! changes to members, state entries and KV values are coalesced in watches.
+//! changes to members and state entries are coalesced in watches.
 
 mod change_backlog;
 pub mod command_runner;
 mod event_encoding;
 mod event_filter;
-mod kv_events;
 mod member_events;
 mod orphan_guard;
 mod query_response;
@@ -37,7 +36,6 @@ pub use command_runner::{kill_all_commands, reap_orphans};
 pub use event_encoding::MAX_ENV_VAR_LEN;
 use event_encoding::{HandlerEvent, UserEventOrQuery, format_member_line};
 use event_filter::{EventType, HandlerSpec};
-use kv_events::KvEventSource;
 use member_events::MemberEventSource;
 use query_response::PendingQueryResponse;
 use state_events::StateEventSource;
@@ -56,7 +54,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct HandlerArgs {
     /// Run a command on cluster events, as Serf does. Repeatable. TYPES is a comma-separated list
     /// of: member-join, member-leave, member-failed, member-update, member-reap, user, user:NAME,
-    /// query, query:NAME, state, state:PREFIX, service:NAME, kv, kv:PREFIX, complete,
+    /// query, query:NAME, state, state:PREFIX, service:NAME, complete,
     /// member-unresponsive, member-responsive. Without TYPES, the command runs for Serf's events:
     /// the first five member types, user and query. The command receives the members, payload or
     /// value on standard input, and variables such as SERF_EVENT in its environment. For a query,
@@ -140,7 +138,7 @@ impl Handlers {
     }
 
     /// Replaces the set of handlers. Handlers that are not in `args` stop after processing their
-    /// queued events. New handlers start with the current members, state entries and KV values.
+    /// queued events. New handlers start with the current members and state entries.
     /// Must be called inside a Tokio runtime.
     pub fn replace(&self, args: &HandlerArgs) {
         *lock(&self.command_timeout) = args.handler_timeout;
@@ -176,7 +174,6 @@ impl Handlers {
                 .wants_member_events()
                 .then(|| MemberEventSource::new(self.swim.clone())),
             entries: StateEventSource::new(&self.catalog, handler, self.feed.clone()),
-            values: KvEventSource::new(&self.swim, handler, self.feed.clone()),
             swim: self.swim.clone(),
             feed: self.feed.clone(),
             errors: self.errors.clone(),

@@ -42,7 +42,7 @@ impl StateEventSource {
     /// Creates the event source, or returns `None` if the handler does not subscribe to state
     /// entries.
     pub fn new(catalog: &Catalog, handler: &HandlerSpec, feed: EventFeed) -> Option<Self> {
-        let prefixes = handler.subscribed_prefixes(EventType::State);
+        let prefixes = handler.subscribed_prefixes();
         prefixes.first()?;
         let mut names = BTreeSet::new();
         let mut has_all_services = false;

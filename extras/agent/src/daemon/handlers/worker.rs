@@ -13,7 +13,6 @@ use super::change_backlog::ChangeBacklog;
 use super::command_runner;
 use super::event_encoding::{HandlerEvent, UserEventOrQuery};
 use super::event_filter::{EventType, HandlerSpec};
-use super::kv_events::KvEventSource;
 use super::member_events::MemberEventSource;
 use super::state_events::StateEventSource;
 use crate::agent_event::AgentEvent;
@@ -40,8 +39,6 @@ pub struct Worker {
     pub members: Option<MemberEventSource>,
     /// The state entry events, or `None` if the handler does not subscribe to them.
     pub entries: Option<StateEventSource>,
-    /// The KV events, or `None` if the handler does not subscribe to them.
-    pub values: Option<KvEventSource>,
     pub swim: Swim,
     pub feed: EventFeed,
     pub errors: mpsc::Sender<AgentEvent>,
@@ -53,12 +50,11 @@ impl Worker {
     pub async fn run(mut self, run_lock: Arc<sync::Mutex<()>>) {
         let _run_guard = run_lock.lock().await;
         let mut is_complete = !self.handler.matches(EventType::Complete, "");
-        // Backlog marks for the state and KV changes that must be delivered before the `complete`
-        // event.
+        // The backlog mark for the state changes that must precede the `complete` event.
         let mut before_complete = None;
         loop {
             self.feed.wait_for_forgotten_members().await;
-            if before_complete.take_if(|marks| self.is_drained_to(*marks)).is_some() {
+            if before_complete.take_if(|mark| self.is_drained_to(*mark)).is_some() {
                 self.handle_events(vec![HandlerEvent::Complete]).await;
             }
             // Membership events have priority because they are rare. State entries can change
@@ -82,12 +78,10 @@ impl Worker {
                 () = self.feed.wait_synchronized(), if !is_complete => {
                     is_complete = true;
                     let members = self.collect_pending_changes().await;
-                    let marks = self.backlogs().map(|it| it.map_or(0, ChangeBacklog::current_mark));
-                    before_complete = Some(marks);
+                    before_complete = Some(self.backlog().map_or(0, ChangeBacklog::current_mark));
                     members
                 }
                 Some(event) = next_state_event(&mut self.entries) => vec![event],
-                Some(event) = next_kv_event(&mut self.values) => vec![event],
             };
             self.handle_events(events).await;
             self.feed.wait_for_forgotten_members().await;
@@ -100,22 +94,12 @@ impl Worker {
                 }
                 () = ready(()) => {}
             }
-            // Also deliver one KV change, so that a steady stream of other events cannot starve KV
-            // changes.
-            tokio::select! {
-                biased;
-                Some(event) = next_kv_event(&mut self.values) => {
-                    self.handle_events(vec![event]).await;
-                }
-                () = ready(()) => {}
-            }
         }
         // Deliver the final changes, such as the agent's own leave. A replacement worker for this
         // command would start from the then-current state, and would never report these removals.
         for _ in 0..MAX_SHUTDOWN_ROUNDS {
             let mut events = self.collect_pending_changes().await;
             events.extend(std::iter::from_fn(|| self.entries.as_mut()?.try_next()));
-            events.extend(std::iter::from_fn(|| self.values.as_mut()?.try_next()));
             events.extend(before_complete.take().map(|_| HandlerEvent::Complete));
             if events.is_empty() {
                 return;
@@ -124,28 +108,20 @@ impl Worker {
         }
     }
 
-    /// Returns the backlogs of state changes and of KV changes.
-    fn backlogs(&self) -> [Option<&ChangeBacklog>; 2] {
-        [
-            self.entries.as_ref().map(StateEventSource::backlog),
-            self.values.as_ref().map(KvEventSource::backlog),
-        ]
+    fn backlog(&self) -> Option<&ChangeBacklog> {
+        self.entries.as_ref().map(StateEventSource::backlog)
     }
 
-    fn is_drained_to(&self, marks: [u64; 2]) -> bool {
-        let mut backlogs = self.backlogs().into_iter().zip(marks);
-        backlogs.all(|(backlog, mark)| backlog.is_none_or(|it| it.is_drained_to(mark)))
+    fn is_drained_to(&self, mark: u64) -> bool {
+        self.backlog().is_none_or(|backlog| backlog.is_drained_to(mark))
     }
 
-    /// Collects all changes so far. Returns the membership events, and leaves the state and KV
-    /// changes in their backlogs.
+    /// Collects all changes so far. Returns the membership events, and leaves the state changes in
+    /// the backlog.
     async fn collect_pending_changes(&mut self) -> Vec<HandlerEvent> {
         let members = timeout(WATCH_TIMEOUT, next_member_events(&mut self.members)).await;
         if let Some(entries) = &mut self.entries {
             entries.queue_pending_changes();
-        }
-        if let Some(values) = &mut self.values {
-            values.queue_pending_changes();
         }
         members.ok().flatten().unwrap_or_default()
     }
@@ -210,9 +186,4 @@ async fn next_member_events(members: &mut Option<MemberEventSource>) -> Option<V
 /// Waits for the next state entry event. Returns `None` if no more events will arrive. Cancel safe.
 async fn next_state_event(entries: &mut Option<StateEventSource>) -> Option<HandlerEvent> {
     entries.as_mut()?.next().await
-}
-
-/// Waits for the next KV event. Returns `None` if no more events will arrive. Cancel safe.
-async fn next_kv_event(values: &mut Option<KvEventSource>) -> Option<HandlerEvent> {
-    values.as_mut()?.next().await
 }

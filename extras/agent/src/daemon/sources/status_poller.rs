@@ -27,7 +27,7 @@ pub struct StatusPoller {
     pending: VecDeque<AgentEvent>,
     advertised: SocketAddr,
     seed_errors: BTreeMap<Seed, JoinFailure>,
-    data_error: Option<DataError>,
+    data_errors: ReportedDataErrors,
     /// The number of expired tombstones at the last poll.
     reaped: u64,
 }
@@ -43,7 +43,6 @@ impl StatusPoller {
         let pending =
             skipped.into_iter().filter_map(|(seed, why)| seed_failure_event(&seed, &why)).collect();
         let (polls, seed_errors) = (new_poll_interval(), BTreeMap::new());
-        let (data_error, reaped) = (None, 0);
         Self {
             swim,
             feed,
@@ -52,8 +51,8 @@ impl StatusPoller {
             pending,
             advertised,
             seed_errors,
-            data_error,
-            reaped,
+            data_errors: ReportedDataErrors::default(),
+            reaped: 0,
         }
     }
 
@@ -81,10 +80,7 @@ impl StatusPoller {
             self.pending.push_back(AgentEvent::AddressChanged { address, previous });
         }
         let error = self.swim.diagnostics().data_error();
-        if error != self.data_error {
-            self.pending.extend(error.as_ref().map(data_error_event));
-            self.data_error = error;
-        }
+        self.pending.extend(self.data_errors.update(error));
         let members = stats.reaped - replace(&mut self.reaped, stats.reaped);
         if members > 0 {
             self.pending.push_back(AgentEvent::TombstonesExpired { members });
@@ -120,13 +116,25 @@ impl StatusPoller {
     }
 }
 
-fn data_error_event(error: &DataError) -> AgentEvent {
-    match error {
-        // This follows any deletion during a reboot, so it must not suggest undoing the deletion.
-        DataError::KvSnapshotSuperseded { deleted, .. } => AgentEvent::Notice {
-            text: format!("the cluster has deleted {deleted} of the values in the data directory"),
-        },
-        error => AgentEvent::DataError { reason: error.to_string() },
+/// Ensures that a persisting error in the data directory is reported only once.
+#[derive(Default)]
+struct ReportedDataErrors(Vec<DataError>);
+
+impl ReportedDataErrors {
+    /// Returns an event if the `current` error has not been reported yet.
+    fn update(&mut self, current: Option<DataError>) -> Option<AgentEvent> {
+        // A write can fail again after a recovery. The other errors describe what was found at
+        // startup, and are not new when they reappear after a failed write.
+        self.0.retain(|error| {
+            !matches!(error, DataError::WriteFailed { .. }) || current.as_ref() == Some(error)
+        });
+        let error = current?;
+        if self.0.contains(&error) {
+            return None;
+        }
+        let reason = error.to_string();
+        self.0.push(error);
+        Some(AgentEvent::DataError { reason })
     }
 }
 
@@ -169,6 +177,20 @@ mod tests {
     use swim_cluster::net::{RejectReason, ResolveError};
 
     use super::*;
+
+    #[test]
+    fn a_persisting_data_error_is_reported_once() {
+        let error = DataError::StateIgnored {
+            path: "a".into(),
+            moved_to: "b".into(),
+            reason: "corrupt".into(),
+        };
+        let mut reported = ReportedDataErrors::default();
+        assert!(reported.update(Some(error.clone())).is_some());
+        for current in [Some(error.clone()), None, Some(error)] {
+            assert_eq!(reported.update(current), None);
+        }
+    }
 
     #[test]
     fn only_errors_without_a_library_event_are_reported() {
