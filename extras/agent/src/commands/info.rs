@@ -11,14 +11,13 @@ use serde::{Deserialize, Serialize};
 use swim_cluster::{MemberInfo, Swim};
 
 use super::AgentTarget;
-use super::members::format_tags;
+use super::counters::collect_counters;
 use crate::agent_event::MemberRecord;
 use crate::cli_error::CliError;
 use crate::client::Client;
-use crate::commands::metrics_endpoint::collect_counters;
 use crate::control::extractors::ApiError;
 use crate::daemon::Agent;
-use crate::print::{quote_if_needed, to_member_record};
+use crate::print::{format_tags, quote_if_needed, to_member_record};
 use crate::stderr;
 use crate::unix_time::now_unix_ms;
 

@@ -6,6 +6,32 @@ use swim_cluster::{MemberInfo, Status};
 
 use crate::daemon::{HistoryEntry, HistoryEvent};
 
+/// The recent history and the diagnosis of a member or service, as returned by `GET /v1/why/NAME`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DiagnosisReport {
+    pub name: String,
+    pub address: Option<String>,
+    /// The member's status, or `null` if the node is not a member.
+    pub status: Option<String>,
+    /// When the member entered its current status, in Unix milliseconds, or 0 if the node is not a
+    /// member.
+    pub since_unix_ms: u64,
+    /// The recorded history, oldest first.
+    pub history: Vec<HistoryLine>,
+    pub diagnosis: Diagnosis,
+    /// A human-readable explanation of the diagnosis.
+    pub explanation: String,
+    /// What the operator can do about the problem.
+    pub advice: String,
+}
+
+/// One entry in a member's history.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct HistoryLine {
+    pub unix_ms: u64,
+    pub text: String,
+}
+
 /// The most likely reason for a member's status or a service's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -21,9 +21,9 @@ use super::{AgentTarget, print, print_escaped};
 use crate::agent_event::{MemberRecord, StatusDef};
 use crate::cli_error::CliError;
 use crate::control::extractors::ApiError;
-use crate::daemon::{Agent, Tags};
+use crate::daemon::Agent;
 use crate::print::{
-    find_member_by_name, member_name, quote_if_needed, status_suffix, to_member_record,
+    find_member_by_name, format_tags, member_name, quote_if_needed, status_suffix, to_member_record,
 };
 use crate::terminal::{Color, EscapedText, should_use_color};
 use crate::unix_time::{from_unix_ms, to_unix_ms};
@@ -160,14 +160,6 @@ pub fn member_row(state: &MemberListEntry, since: String) -> [String; 6] {
         rtt_us.map(format_us_as_ms).unwrap_or_default(),
         format_tags(&member.tags, " "),
     ]
-}
-
-/// Formats tags as `key=value` pairs joined by `separator`.
-pub fn format_tags(tags: &Tags, separator: &str) -> String {
-    let tags = tags
-        .iter()
-        .map(|(key, value)| format!("{}={}", quote_if_needed(key), quote_if_needed(value)));
-    tags.collect::<Vec<_>>().join(separator)
 }
 
 /// Formats a duration given in microseconds as milliseconds, such as `1.25 ms`.

@@ -7,17 +7,15 @@ use std::sync::atomic::Ordering;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
-use swim_cluster::diagnostics::{SocketStats, Stats};
-use swim_cluster::messages::MessageStats;
 use swim_cluster::{Status, Swim};
 use swim_services::Catalog;
 
+use super::counters::{Counter, collect_counters};
 use super::views;
 use crate::commands::members::{MemberListEntry, list_member_entries};
 use crate::consul;
 use crate::control::extractors::ApiError;
 use crate::daemon::dns::{QUERIES_ANSWERED, QUERIES_IGNORED};
-use crate::daemon::stats::StatsRecorder;
 use crate::daemon::{Agent, PhiMonitors};
 
 /// The content type of the Prometheus text format.
@@ -26,63 +24,6 @@ pub const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=ut
 /// The reported RTT quantiles, as a label and a percentile: the median, the 90th percentile and the
 /// maximum.
 const QUANTILES: [(&str, usize); 3] = [("0.5", 50), ("0.9", 90), ("1", 100)];
-
-/// The name, value and description of one of the agent's counters.
-pub struct Counter {
-    pub name: String,
-    pub value: u64,
-    /// The counter's description, in Markdown.
-    doc: &'static str,
-}
-
-/// Returns all protocol, socket and message counters.
-///
-/// # Errors
-///
-/// Returns an error if the node has stopped.
-pub async fn collect_counters(
-    swim: &Swim,
-    stats: &StatsRecorder,
-) -> Result<Vec<Counter>, ApiError> {
-    let protocol = swim.diagnostics().stats().await?;
-    let messages = swim.diagnostics().message_stats().await?;
-    let counter = |((name, value), doc): ((&str, u64), &'static str)| Counter {
-        name: name.to_owned(),
-        value,
-        doc,
-    };
-    let protocol = protocol.into_iter().zip(Stats::DOCS).map(counter);
-    let sockets = swim.diagnostics().socket_stats().into_iter();
-    let sockets = sockets.zip(SocketStats::DOCS.iter().copied()).map(counter);
-    let messages = messages.iter().zip(MessageStats::DOCS.iter().copied()).map(counter);
-    let messages = messages.map(|it| Counter { name: format!("messages_{}", it.name), ..it });
-    let layers = swim.diagnostics().layer_stats();
-    let false_positives = stats.false_positives();
-    let others = [
-        (
-            ("states_written", layers.states_written),
-            "Successful writes of the state file after startup.",
-        ),
-        (("data_errors", layers.data_errors), "Failed writes of the state file."),
-        (
-            ("responses_dropped", layers.responses_dropped),
-            "Responses to queries that did not fit in the send buffer and were never sent.",
-        ),
-        (
-            ("false_suspicions", false_positives.suspicions),
-            "Suspicions seen by this agent that the suspected process itself refuted.",
-        ),
-        (
-            ("false_deaths", false_positives.deaths),
-            "Deaths seen by this agent that the supposedly dead process itself refuted.",
-        ),
-        (
-            ("consul_queries_displaced", consul::QUERIES_DISPLACED.load(Ordering::Relaxed)),
-            "Consul blocking queries that returned early because too many were waiting.",
-        ),
-    ];
-    Ok(protocol.chain(sockets).chain(messages).chain(others.map(counter)).collect())
-}
 
 /// Handles `GET /metrics`.
 pub async fn handle_metrics(State(agent): State<Agent>) -> Result<impl IntoResponse, ApiError> {

@@ -11,9 +11,8 @@ use serde::{Deserialize, Serialize};
 use swim_services::{Catalog, CheckResult, CheckStatus, Instance};
 use tokio::time::timeout;
 
-use super::member_diagnosis::Diagnosis;
+use super::member_diagnosis::{Diagnosis, DiagnosisReport};
 use super::members::format_table;
-use super::why::DiagnosisReport;
 use super::{AgentTarget, print};
 use crate::cli_error::CliError;
 use crate::control::extractors::{ApiError, JsonBody};

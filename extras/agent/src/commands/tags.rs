@@ -5,10 +5,10 @@ use axum::extract::State;
 
 use super::AgentTarget;
 use super::info::AgentInfo;
-use super::members::format_tags;
 use crate::cli_error::CliError;
 use crate::control::extractors::{ApiError, JsonBody};
 use crate::daemon::{Agent, TagChange, Tags};
+use crate::print::format_tags;
 use crate::print::to_member_record;
 
 /// Show or change the agent's tags.

@@ -5,10 +5,9 @@ use std::io;
 use axum::Json;
 use axum::extract::{Path, State};
 use humantime::{format_rfc3339_millis, format_rfc3339_seconds};
-use serde::{Deserialize, Serialize};
 use swim_cluster::{DisplayName, MemberInfo, Status};
 
-use super::member_diagnosis::Diagnosis;
+use super::member_diagnosis::{Diagnosis, DiagnosisReport, HistoryLine};
 use super::members::unknown_member_error;
 use super::services;
 use super::{AgentTarget, percent_encode};
@@ -69,32 +68,6 @@ fn format_report(why: &DiagnosisReport) -> EscapedText {
 fn status_color(status: &str) -> Option<Color> {
     let statuses = [Status::Suspect, Status::Dead, Status::Left];
     statuses.into_iter().find(|it| it.to_string() == status).and_then(Color::for_status)
-}
-
-/// The recent history and the diagnosis of a member or service, as returned by `GET /v1/why/NAME`.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct DiagnosisReport {
-    pub name: String,
-    pub address: Option<String>,
-    /// The member's status, or `null` if the node is not a member.
-    pub status: Option<String>,
-    /// When the member entered its current status, in Unix milliseconds, or 0 if the node is not a
-    /// member.
-    pub since_unix_ms: u64,
-    /// The recorded history, oldest first.
-    pub history: Vec<HistoryLine>,
-    pub diagnosis: Diagnosis,
-    /// A human-readable explanation of the diagnosis.
-    pub explanation: String,
-    /// What the operator can do about the problem.
-    pub advice: String,
-}
-
-/// One entry in a member's history.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct HistoryLine {
-    pub unix_ms: u64,
-    pub text: String,
 }
 
 /// Handles `GET /v1/why/NAME`, which explains the status of a member or a service.

@@ -15,6 +15,8 @@ mod keys;
 mod leader_campaigns;
 mod persistent_map;
 mod phi_monitors;
+pub mod poll_interval;
+mod query_reply;
 mod saved_state_entries;
 mod saved_tags;
 mod services;

@@ -4,6 +4,7 @@ mod decision_text;
 mod event_conversion;
 mod event_text;
 
+use std::collections::BTreeMap;
 use std::io;
 
 use humantime::format_rfc3339_millis;
@@ -80,4 +81,12 @@ mod tests {
         assert_eq!(line(OutputFormat::Text { has_colors: true }), colored);
         assert!(line(OutputFormat::Json).contains(r#""a\u202e""#));
     }
+}
+
+/// Formats tags as `key=value` pairs joined by `separator`.
+pub fn format_tags(tags: &BTreeMap<String, String>, separator: &str) -> String {
+    let tags = tags
+        .iter()
+        .map(|(key, value)| format!("{}={}", quote_if_needed(key), quote_if_needed(value)));
+    tags.collect::<Vec<_>>().join(separator)
 }

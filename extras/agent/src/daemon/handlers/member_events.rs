@@ -10,7 +10,7 @@ use super::event_filter::EventType;
 use super::event_filter::EventType::{
     MemberFailed, MemberJoin, MemberLeave, MemberReap, MemberUpdate,
 };
-use crate::daemon::sources::new_poll_interval;
+use crate::daemon::poll_interval::new_poll_interval;
 
 /// Produces membership events for one handler by comparing each member with what the handler was
 /// last told about it.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use swim_cluster::messages::IncomingQuery;
 
-use crate::daemon::sources::message_dispatcher::spawn_reply;
+use crate::daemon::query_reply::spawn_reply;
 
 /// A query whose handlers are still running or queued.
 ///

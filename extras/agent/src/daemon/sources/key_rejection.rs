@@ -7,9 +7,9 @@ use std::time::Duration;
 use swim_cluster::diagnostics::Stats;
 use tokio::time::{Instant, Interval};
 
-use super::new_poll_interval;
 use crate::agent_event::AgentEvent;
 use crate::daemon::Agent;
+use crate::daemon::poll_interval::new_poll_interval;
 
 /// The number of probes that must fail before the agent's key counts as rejected, if earlier probes
 /// were acked.

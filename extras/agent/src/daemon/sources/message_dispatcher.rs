@@ -5,15 +5,12 @@ use std::future::{pending, ready};
 
 use swim_cluster::NodeId;
 use swim_cluster::messages::{IncomingQuery, Message, Messages};
-use tokio::sync::Semaphore;
 
 use crate::agent_event::AgentEvent;
+use crate::daemon::query_reply::spawn_reply;
 use crate::daemon::stats::{STATS_QUERY, StatsRecorder};
 use crate::daemon::{Agent, Handlers, KEYS_QUERY, Responder};
 use crate::print::payload_to_string;
-
-/// Limits the number of responses being prepared. Queries beyond this limit get no response.
-static RESPONSE_PERMITS: Semaphore = Semaphore::const_new(256);
 
 /// Receives messages from other members.
 pub struct MessageDispatcher {
@@ -91,15 +88,4 @@ impl MessageDispatcher {
         let response = async move { responder.respond(&name, &payload, from).await.into_bytes() };
         spawn_reply(query, response);
     }
-}
-
-/// Prepares and sends a response in the background.
-pub fn spawn_reply(query: IncomingQuery, response: impl Future<Output = Vec<u8>> + Send + 'static) {
-    let Ok(permit) = RESPONSE_PERMITS.try_acquire() else { return };
-    tokio::spawn(async move {
-        if let Err(error) = query.reply(response.await).await {
-            tracing::info!("cannot send a response to {}: {error}", query.from);
-        }
-        drop(permit);
-    });
 }

@@ -4,16 +4,13 @@ mod decision_logger;
 pub mod encryption_key_events;
 mod events_awaiting_names;
 mod key_rejection;
-pub mod message_dispatcher;
+mod message_dispatcher;
 mod status_poller;
-
-use std::time::Duration;
 
 use swim_cluster::error::Closed;
 use swim_cluster::net::Seed;
 use swim_cluster::{Event, Events, Update};
 use tokio::sync::mpsc;
-use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::Agent;
 use crate::agent_event::AgentEvent;
@@ -23,10 +20,6 @@ use events_awaiting_names::EventsAwaitingNames;
 use key_rejection::KeyRejectionDetector;
 use message_dispatcher::MessageDispatcher;
 use status_poller::StatusPoller;
-
-/// How often the agent polls for status changes that the swim library does not report as events. A
-/// change that is reverted within one interval may go unreported.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Merges all sources of printable events.
 pub struct EventSources {
@@ -123,11 +116,4 @@ impl EventSources {
         }
         self.has_lost_name = !won;
     }
-}
-
-/// Returns a timer that ticks immediately and then every [`POLL_INTERVAL`].
-pub fn new_poll_interval() -> Interval {
-    let mut new_poll_interval = interval(POLL_INTERVAL);
-    new_poll_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    new_poll_interval
 }

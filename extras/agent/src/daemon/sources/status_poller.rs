@@ -11,10 +11,10 @@ use swim_cluster::error::DataError;
 use swim_cluster::net::{JoinFailure, Seed};
 use tokio::time::Interval;
 
-use super::new_poll_interval;
 use crate::agent_event::AgentEvent;
 use crate::daemon::feed::EventFeed;
 use crate::daemon::handlers::reap_orphans;
+use crate::daemon::poll_interval::new_poll_interval;
 use crate::print::PUBLIC_ADDRESS_ADVICE;
 
 /// Detects changes by comparing the node's status with the last reported status.

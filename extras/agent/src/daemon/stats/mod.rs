@@ -12,7 +12,7 @@ use std::time::Instant;
 use swim_cluster::{Swim, Update};
 
 use super::lock;
-use super::sources::new_poll_interval;
+use crate::daemon::poll_interval::new_poll_interval;
 use crate::unix_time::duration_to_ms;
 use incident_log::{FalsePositives, IncidentLog};
 #[cfg(test)]
