@@ -67,8 +67,7 @@ impl ViewsArgs {
 }
 
 /// Logs whether the saved votes were restored, and then logs every change of the disk status, the
-/// quorum, the voters and the leaders. These are rare and important, so they are logged at the
-/// default level.
+/// quorum, the voters and the leaders.
 pub async fn log_view_status(views: Views, config: ViewsConfig) {
     match views.restore_outcome() {
         RestoreOutcome::Intact => tracing::info!("the saved votes are intact"),
@@ -85,14 +84,14 @@ pub async fn log_view_status(views: Views, config: ViewsConfig) {
         if problem != last_problem {
             match &problem {
                 Some(problem) => tracing::warn!("{problem}"),
-                None => tracing::warn!("votes can be saved again"),
+                None => tracing::info!("votes can be saved again"),
             }
         }
         last_problem = problem;
         let has_quorum = views.has_quorum();
         match (had_quorum, has_quorum) {
             (true, false) => tracing::warn!("lost the quorum; `swim views` shows the voters"),
-            (false, true) => tracing::warn!("this agent has a quorum"),
+            (false, true) => tracing::info!("this agent has a quorum"),
             _ => {}
         }
         had_quorum = has_quorum;
@@ -123,7 +122,7 @@ fn log_view_change(views: &Views, old: Option<&View>, new: &View, configured_lea
     let voters: BTreeSet<_> = new.voters().collect();
     if old.is_none_or(|old| voters != old.voters().collect()) {
         let names: Vec<_> = new.voters().map(|id| views.display_name(id)).collect();
-        tracing::warn!("the voters are {}", names.join(", "));
+        tracing::info!("the voters are {}", names.join(", "));
     }
     let roles: BTreeSet<_> = old.into_iter().flat_map(View::roles).chain(new.roles()).collect();
     for role in roles {
@@ -131,7 +130,7 @@ fn log_view_change(views: &Views, old: Option<&View>, new: &View, configured_lea
             continue;
         }
         match new.leader(role) {
-            Some(id) => tracing::warn!("the leader of {role} is {}", views.display_name(id)),
+            Some(id) => tracing::info!("the leader of {role} is {}", views.display_name(id)),
             None => tracing::warn!("{role} has no candidate"),
         }
     }

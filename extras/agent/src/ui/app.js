@@ -15,6 +15,8 @@ const MAX_PROBLEMS = 6
 const MAX_EVENTS = 200
 const MAX_DETAIL_LEN = 200
 
+const TOKEN_ADVICE = 'start the agent with --http-token-file and open the URL from `swim ui`.'
+
 const STATUS_ORDER = ['dead', 'suspect', 'alive', 'left']
 
 let members = []
@@ -25,6 +27,8 @@ let consistentView = null
 let failure = ''
 /** Why the agent is not ready, or an empty string. */
 let notReady = ''
+/** The last 403 error and the token that was sent, or `null`. */
+let forbidden = null
 let view = { kind: 'all', name: '' }
 
 function tagsOf(member) {
@@ -257,11 +261,11 @@ async function drawWhy() {
   }
   let text
   try {
-    const why = await getJson(`v1/why/${encodeURIComponent(name)}`)
+    const why = await (await getRestricted(`v1/why/${encodeURIComponent(name)}`)).json()
     const history = why.history.map(it => `${timeOf(it.unix_ms)}  ${it.text}`)
     text = [why.explanation, why.advice, ...history].join('\n')
   } catch (error) {
-    text = error.message
+    text = error.cause === 403 ? `To see this member's history, ${TOKEN_ADVICE}` : error.message
   }
   // The user may have navigated elsewhere during the request.
   if (view.kind === kind && view.name === name) {
@@ -349,6 +353,25 @@ async function get(path) {
   return response
 }
 
+/**
+ * Requests a path that only an agent with a token serves. A 403 is remembered until the token
+ * changes, because the browser logs each failed request.
+ */
+async function getRestricted(path) {
+  const token = sessionStorage.token
+  if (forbidden && forbidden.token === token) {
+    throw forbidden.error
+  }
+  try {
+    return await get(path)
+  } catch (error) {
+    if (error.cause === 403) {
+      forbidden = { token, error }
+    }
+    throw error
+  }
+}
+
 async function getJson(path) {
   return (await get(path)).json()
 }
@@ -390,9 +413,8 @@ async function load() {
 
 /** Streams events until the agent exits. Uses `fetch` because EventSource cannot send a token. */
 async function streamEvents() {
-  const response = await get('v1/events')
+  const response = await getRestricted('v1/events')
   const lines = response.body.pipeThrough(new TextDecoderStream()).getReader()
-  byId('events-section').hidden = false
   byId('events').replaceChildren()
   let rest = ''
   for (;;) {
@@ -438,9 +460,8 @@ async function streamForever() {
     try {
       await streamEvents()
     } catch (error) {
-      // An agent without a token does not serve events here.
-      byId('events-section').hidden = error.cause === 403
-      byId('events').replaceChildren(createElement('li', { class: 'muted' }, error.message))
+      const text = error.cause === 403 ? `To see events, ${TOKEN_ADVICE}` : error.message
+      byId('events').replaceChildren(createElement('li', { class: 'muted' }, text))
     }
     await wait(REFRESH_MS)
   }
