@@ -5,6 +5,7 @@ use super::members::format_us_as_ms;
 use super::query::run_query;
 use crate::cli_error::CliError;
 use crate::commands::query::QueryRequest;
+use crate::daemon::PING_QUERY;
 use crate::print::quote_if_needed;
 
 /// Show which members respond, and how quickly.
@@ -27,7 +28,7 @@ pub struct Args {
 /// Returns an error if the agent or a pinged member does not respond.
 pub async fn run(Args { name }: Args, target: &AgentTarget) -> Result<(), CliError> {
     let request = QueryRequest {
-        name: "ping".to_owned(),
+        name: PING_QUERY.to_owned(),
         payload: String::new(),
         tags: name.map(|name| format!("name={name}")).unwrap_or_default(),
         timeout_ms: None,

@@ -1,12 +1,14 @@
-//! `swim query`: sends a query to other members and collects their responses.
+//! `swim query`: sends a query to the members and collects their responses.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
-use swim_cluster::MemberInfo;
 use swim_cluster::messages::Query;
+use swim_cluster::{DisplayName, MemberInfo};
+use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
 use super::AgentTarget;
@@ -14,12 +16,13 @@ use super::event::check_name_len;
 use crate::cli_error::CliError;
 use crate::control::extractors::{ApiError, JsonBody};
 use crate::control::sse::{SseSender, sse_response};
-use crate::daemon::{Agent, UNKNOWN_QUERY_RESPONSE};
+use crate::daemon::stats::STATS_QUERY;
+use crate::daemon::{Agent, KEYS_QUERY, PING_QUERY, Requester, UNKNOWN_QUERY_RESPONSE};
 use crate::duration::parse_in_range;
 use crate::print::{escape_unprintable, member_name, payload_to_string, quote_if_needed};
 use crate::unix_time::duration_to_ms;
 
-/// Send a query to other members, and print their responses as they arrive.
+/// Send a query to all members, including this agent, and print their responses as they arrive.
 ///
 /// Every agent responds to the built-in queries ping, uptime, version and rtt. Other queries are
 /// served by handlers (`swim agent --on`) and by applications that use the library. Members that
@@ -171,47 +174,113 @@ pub struct QuerySummary {
 
 /// Handles `POST /v1/query`, which sends the query and streams the responses.
 pub async fn handle_query(
-    State(Agent { swim, .. }): State<Agent>,
+    State(agent): State<Agent>,
     JsonBody(request): JsonBody<QueryRequest>,
 ) -> Result<Response, ApiError> {
     let QueryRequest { name, payload, tags, timeout_ms } = request;
     check_name_len(&name)?;
     let timeout = timeout_ms.map_or(MAX_TIMEOUT, Duration::from_millis).min(MAX_TIMEOUT);
     let sent_at = Instant::now();
-    let query = swim.query(&tags, &name, payload).await?;
-    Ok(sse_response(move |lines| forward_responses(query, sent_at, timeout, lines)))
+    let remote = agent.swim.query(&tags, &name, &payload).await?;
+    let local = query_local_agent(&agent, &tags, &name, payload.as_bytes()).await;
+    Ok(sse_response(move |lines| forward_responses(remote, local, sent_at, timeout, lines)))
+}
+
+/// The part of a query that this agent serves itself, because the library only asks other members.
+struct LocalQuery {
+    member: MemberInfo,
+    response: oneshot::Receiver<Vec<u8>>,
+}
+
+/// Passes a query to this agent. Returns `None` if the agent is not among its recipients.
+async fn query_local_agent(
+    agent: &Agent,
+    filter: &str,
+    name: &str,
+    payload: &[u8],
+) -> Option<LocalQuery> {
+    // A local response would make `swim ping` succeed on an isolated agent. The other two queries
+    // are internal, and must not reach a handler.
+    if matches!(name, PING_QUERY | KEYS_QUERY | STATS_QUERY) {
+        return None;
+    }
+    let member = agent.swim.member(agent.swim.id())?;
+    if !matches_filter(&member, filter) {
+        return None;
+    }
+    let (sender, response) = oneshot::channel();
+    let requester = Requester::Local(sender);
+    if agent.handlers.uses_builtin_response(name) {
+        requester.reply(agent.responder.respond(name, payload, member.id).await.into_bytes());
+    } else {
+        agent.handlers.dispatch_query(&name.into(), &payload.into(), requester);
+    }
+    Some(LocalQuery { member, response })
+}
+
+/// Applies a tag filter by the rules of [`swim_cluster::Swim::query`].
+fn matches_filter(member: &MemberInfo, filter: &str) -> bool {
+    let mut tags = filter.split(',').map(str::trim).filter(|tag| !tag.is_empty());
+    tags.all(|tag| match tag.split_once('=') {
+        Some(("name", name)) => member.id == DisplayName::parse_id(name),
+        Some((key, value)) => member.tag(key) == Some(value),
+        None => member.tag(tag).is_some(),
+    })
+}
+
+/// Waits for the next response. Returns `None` if no more will arrive. `local` becomes `None` when
+/// this agent responds. Cancel safe.
+async fn next_response(
+    remote: &mut Query,
+    local: &mut Option<LocalQuery>,
+) -> Option<(MemberInfo, Arc<[u8]>)> {
+    tokio::select! {
+        biased;
+        Some(payload) = local_response(local) => Some((local.take()?.member, payload.into())),
+        Some(response) = remote.next() => Some((response.from, response.payload)),
+        else => None,
+    }
+}
+
+async fn local_response(local: &mut Option<LocalQuery>) -> Option<Vec<u8>> {
+    let response = &mut local.as_mut()?.response;
+    // A failed handler closes the channel, which must not be polled again.
+    if response.is_terminated() {
+        return None;
+    }
+    response.await.ok()
 }
 
 async fn forward_responses(
-    mut query: Query,
+    mut remote: Query,
+    mut local: Option<LocalQuery>,
     sent_at: Instant,
     timeout: Duration,
     lines: SseSender,
 ) {
-    let (mut responses, mut unknown) = (0, Vec::new());
-    while let Ok(Some(response)) = timeout_at((sent_at + timeout).into(), query.next()).await {
-        if *response.payload == *UNKNOWN_QUERY_RESPONSE.as_bytes() {
-            unknown.push(member_name(&response.from));
+    let deadline = (sent_at + timeout).into();
+    let mut summary = QuerySummary::default();
+    while let Ok(Some((from, payload))) =
+        timeout_at(deadline, next_response(&mut remote, &mut local)).await
+    {
+        if *payload == *UNKNOWN_QUERY_RESPONSE.as_bytes() {
+            summary.unknown.push(member_name(&from));
             continue;
         }
-        responses += 1;
+        summary.responses += 1;
         let reply = QueryStreamItem::Response {
-            name: member_name(&response.from),
-            payload: payload_to_string(&response.payload),
+            name: member_name(&from),
+            payload: payload_to_string(&payload),
             elapsed_us: sent_at.elapsed().as_micros().try_into().unwrap_or(u64::MAX),
         };
         if lines.send(&reply).await.is_err() {
             return;
         }
     }
-    let names = |members: Vec<MemberInfo>| members.iter().map(member_name).collect();
-    let outcome = QuerySummary {
-        responses,
-        missing: names(query.missing()),
-        gone: names(query.departed_recipients()),
-        unsupported: names(query.members_without_messaging()),
-        unknown,
-    };
+    summary.missing.extend(local.map(|local| member_name(&local.member)));
+    summary.missing.extend(remote.missing().iter().map(member_name));
+    summary.gone.extend(remote.departed_recipients().iter().map(member_name));
+    summary.unsupported.extend(remote.members_without_messaging().iter().map(member_name));
     // Sending fails if the client has disconnected.
-    let _ = lines.send(&QueryStreamItem::Finished(outcome)).await;
+    let _ = lines.send(&QueryStreamItem::Finished(summary)).await;
 }

@@ -7,6 +7,8 @@ use swim_cluster::{DisplayName, NodeId, Swim};
 
 use super::keys::{KEYS_QUERY, KeyRequest, KeyResponse, KeyStore};
 
+/// The name of the query that tests whether members are reachable. Its response is empty.
+pub const PING_QUERY: &str = "ping";
 /// The name of the query that asks a member for its typical round-trip time (RTT) to another
 /// member. Its payload is the name of the target member.
 pub const RTT_QUERY: &str = "rtt";
@@ -30,7 +32,7 @@ impl Responder {
 
     /// Returns `true` if `name` is a built-in query.
     pub fn is_builtin(name: &str) -> bool {
-        matches!(name, "ping" | "uptime" | "version" | RTT_QUERY | KEYS_QUERY)
+        matches!(name, PING_QUERY | "uptime" | "version" | RTT_QUERY | KEYS_QUERY)
     }
 
     /// Returns the response to a built-in query, or an empty string if the query is unknown.

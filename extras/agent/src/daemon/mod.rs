@@ -36,7 +36,7 @@ use tokio::sync::mpsc;
 
 use crate::client::bearer_token::ReloadableToken;
 pub use advertise_address::{AdvertiseAddress, refresh_advertised_address};
-pub use builtin_queries::{RTT_QUERY, Responder, UNKNOWN_QUERY_RESPONSE};
+pub use builtin_queries::{PING_QUERY, RTT_QUERY, Responder, UNKNOWN_QUERY_RESPONSE};
 pub use dns::DnsArgs;
 pub use encryption_args::EncryptionArgs;
 pub use event_printer::EventPrinter;
@@ -52,6 +52,7 @@ pub use keys::{
 pub use leader_campaigns::{CampaignState, Campaigns};
 pub use persistent_map::{ChangeError, ChangeSet};
 pub use phi_monitors::{MonitorArgs, PhiMonitors};
+pub use query_reply::Requester;
 pub use saved_state_entries::{SavedEntry, SavedStateEntries};
 pub use saved_tags::{SavedTags, TagChange, Tags};
 pub use services::definition::{self, ServiceDefinition};
@@ -76,6 +77,7 @@ pub struct Agent {
     pub health_transitions: HealthTransitionTimes,
     pub stats: stats::StatsRecorder,
     pub handlers: Handlers,
+    pub responder: Responder,
     pub monitors: PhiMonitors,
     pub campaigns: Campaigns,
     /// Sending on this channel asks the agent to leave the cluster.

@@ -126,7 +126,7 @@ fn unknown_parameters_are_rejected_with_a_list_of_valid_ones() {
 #[test]
 fn queries_print_the_responses_and_name_the_members_that_sent_none() {
     let machine = Machine::pair("query");
-    let version = format!("b  {}\n", env!("CARGO_PKG_VERSION"));
+    let version = format!("a  {0}\nb  {0}\n", env!("CARGO_PKG_VERSION"));
     assert_eq!(machine.output(&["query", "version", "--agent", "a"]), version);
     assert!(machine.output(&["ping", "b", "--agent", "a"]).starts_with("b  "));
     let replies =

@@ -180,10 +180,37 @@ fn a_serf_query_script_responds_to_queries() {
     let ask = |query: &[&str]| machine.output(&[&["query"], query, &["--agent", "b"]].concat());
     assert_eq!(ask(&["load", "core"]), "a  0.25 per core on a\n");
     assert_eq!(ask(&["silence"]), "a\n", "a handler without output has run");
-    assert_eq!(ask(&["version"]), format!("a  {}\n", env!("CARGO_PKG_VERSION")));
-    assert_eq!(ask(&["uptime"]), "a  up\n", "a handler that names the query replaces the agent");
+    assert_eq!(ask(&["version"]), format!("b  {0}\na  {0}\n", env!("CARGO_PKG_VERSION")));
+    let uptime = ask(&["uptime", "--tag", "name=a"]);
+    assert_eq!(uptime, "a  up\n", "a handler that names the query replaces the agent");
     let failing = ["query", "disk", "--timeout", "300ms", "--agent", "b"];
     assert_eq!(machine.failure(&failing, 1), "swim: no response from a\n");
+}
+
+#[test]
+fn a_query_runs_the_local_handlers_if_the_agent_matches_the_filter() {
+    let mut machine = Machine::new("local-query");
+    machine.script("load.sh", LOAD);
+    let handlers = [("query", "./load.sh")];
+    let seed = machine.start_with("a", &["--tag", "role=db"], &handlers);
+    let [of_a, of_b] = ["a  0.25 per core on a", "b  0.25 per core on b"];
+    assert_eq!(machine.output(&["query", "load", "core"]).trim_end(), of_a);
+    assert_eq!(machine.failure(&["query", "disk"], 1), "swim: no response from a\n");
+    assert!(machine.failure(&["ping"], 1).contains("no member was queried"));
+
+    machine.start_with("b", &["--join", &seed, "--tag", "role=web"], &handlers);
+    machine.wait_for_members("a", 2);
+    for (filter, expected) in [
+        (&[][..], &[of_a, of_b][..]),
+        (&["--tag", "role=db"], &[of_a]),
+        (&["--tag", "name=a"], &[of_a]),
+        (&["--tag", "role=web"], &[of_b]),
+    ] {
+        let output = machine.output(&[&["query", "load", "core", "--agent", "a"], filter].concat());
+        let mut lines: Vec<_> = output.lines().collect();
+        lines.sort_unstable();
+        assert_eq!(lines, expected, "{filter:?}");
+    }
 }
 
 #[test]

@@ -485,7 +485,7 @@ fn query_with_a_death(test: &str, count: usize) {
     let ask = ["query", "uptime", "--agent", "0", "--json"];
     let replies = json_lines(&machine.output(&ask));
     let (finished, responses) = replies.split_last().unwrap();
-    assert_eq!((responses.len(), &finished["responses"]), (count - 1, &(count - 1).into()));
+    assert_eq!((responses.len(), &finished["responses"]), (count, &count.into()));
     let slowest = responses.iter().map(|response| response["elapsed_us"].as_u64().unwrap()).max();
     println!("{count} agents: the last answer came after {} ms", slowest.unwrap() / 1_000);
 
@@ -497,7 +497,7 @@ fn query_with_a_death(test: &str, count: usize) {
     next(&lines, "response");
     kill_process(victim, Signal::KILL).unwrap();
     let finished = next(&lines, "finished");
-    assert_eq!((&finished["responses"], &finished["missing"]), (&(count - 2).into(), &json!([])));
+    assert_eq!((&finished["responses"], &finished["missing"]), (&(count - 1).into(), &json!([])));
     assert_eq!((wait(&mut query).code(), &finished["gone"]), (Some(1), &json!(["1"])));
 }
 

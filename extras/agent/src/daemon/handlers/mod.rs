@@ -19,14 +19,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use swim_cluster::mailbox::{Sender, mailbox};
-use swim_cluster::messages::IncomingQuery;
 use swim_cluster::{MemberInfo, Swim};
 use swim_services::Catalog;
 use tokio::sync::{self, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{EncryptionArgs, EventFeed, UNKNOWN_QUERY_RESPONSE, lock};
+use super::query_reply::Requester;
+use super::{EncryptionArgs, EventFeed, KEYS_QUERY, Responder, UNKNOWN_QUERY_RESPONSE, lock};
 use crate::agent_event::AgentEvent;
 use crate::cli_error::CliError;
 use crate::duration::parse_up_to_hour;
@@ -238,9 +238,9 @@ impl Handlers {
 
     /// Dispatches a query to the matching handlers. If no handler matches, responds with
     /// [`UNKNOWN_QUERY_RESPONSE`] so that the requester does not have to wait.
-    pub fn dispatch_query(&self, query: IncomingQuery) {
-        let message = self.message_with_ltime(&query.name, &query.payload);
-        let response = PendingQueryResponse::new(query);
+    pub fn dispatch_query(&self, name: &Arc<str>, payload: &Arc<[u8]>, requester: Requester) {
+        let message = self.message_with_ltime(name, payload);
+        let response = PendingQueryResponse::new(requester);
         if !self.dispatch_message(&UserEventOrQuery {
             response: Some(Arc::clone(&response)),
             ..message
@@ -249,8 +249,14 @@ impl Handlers {
         }
     }
 
+    /// Returns `true` if the agent itself responds to this query. A handler for the query's name
+    /// overrides the built-in response, except for [`KEYS_QUERY`].
+    pub fn uses_builtin_response(&self, name: &str) -> bool {
+        Responder::is_builtin(name) && (name == KEYS_QUERY || !self.handles_query_by_name(name))
+    }
+
     /// Returns `true` if any handler subscribes to this query by name.
-    pub fn handles_query_by_name(&self, name: &str) -> bool {
+    fn handles_query_by_name(&self, name: &str) -> bool {
         lock(&self.running).iter().any(|running| running.handler.handles_query_by_name(name))
     }
 

@@ -1,27 +1,27 @@
 //! Builds the response to a query from the output of its handlers.
 
-use std::future::ready;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
-use swim_cluster::messages::IncomingQuery;
-
-use crate::daemon::query_reply::spawn_reply;
+use crate::daemon::lock;
+use crate::daemon::query_reply::Requester;
 
 /// A query whose handlers are still running or queued.
 ///
 /// The first non-empty output becomes the response. If the handlers succeed without output, an
 /// empty response is sent to show that they ran. A handler that fails does not respond.
 pub struct PendingQueryResponse {
-    query: IncomingQuery,
-    has_responded: AtomicBool,
+    /// `None` once the response has been sent.
+    requester: Mutex<Option<Requester>>,
     has_succeeded: AtomicBool,
 }
 
 impl PendingQueryResponse {
-    pub fn new(query: IncomingQuery) -> Arc<Self> {
-        let (has_responded, has_succeeded) = Default::default();
-        Arc::new(Self { query, has_responded, has_succeeded })
+    pub fn new(requester: Requester) -> Arc<Self> {
+        Arc::new(Self {
+            requester: Mutex::new(Some(requester)),
+            has_succeeded: AtomicBool::new(false),
+        })
     }
 
     /// Records that one of the handlers has finished. `output` is `None` if the handler failed.
@@ -41,8 +41,8 @@ impl PendingQueryResponse {
     }
 
     fn reply(&self, response: Vec<u8>) {
-        if !self.has_responded.swap(true, Ordering::Relaxed) {
-            spawn_reply(self.query.clone(), ready(response));
+        if let Some(requester) = lock(&self.requester).take() {
+            requester.reply(response);
         }
     }
 }

@@ -7,9 +7,9 @@ use swim_cluster::NodeId;
 use swim_cluster::messages::{IncomingQuery, Message, Messages};
 
 use crate::agent_event::AgentEvent;
-use crate::daemon::query_reply::spawn_reply;
+use crate::daemon::query_reply::{Requester, spawn_reply};
 use crate::daemon::stats::{STATS_QUERY, StatsRecorder};
-use crate::daemon::{Agent, Handlers, KEYS_QUERY, Responder};
+use crate::daemon::{Agent, Handlers, Responder};
 use crate::print::payload_to_string;
 
 /// Receives messages from other members.
@@ -22,10 +22,9 @@ pub struct MessageDispatcher {
 
 impl MessageDispatcher {
     pub fn new(agent: &Agent) -> Self {
-        let (swim, keys) = (agent.swim.clone(), agent.keys.clone());
         Self {
-            messages: swim.messages(),
-            responder: Responder::new(swim, keys),
+            messages: agent.swim.messages(),
+            responder: agent.responder.clone(),
             stats: agent.stats.clone(),
             handlers: agent.handlers.clone(),
         }
@@ -55,14 +54,15 @@ impl MessageDispatcher {
                 spawn_reply(query, ready(response));
                 return None;
             }
-            Message::Query(query) if self.uses_builtin_response(&query.name) => {
+            Message::Query(query) if self.handlers.uses_builtin_response(&query.name) => {
                 self.respond_builtin(query);
                 return None;
             }
             Message::Query(query) => {
                 let (name, payload) = (query.name.to_string(), payload_to_string(&query.payload));
                 let from = query.from.id;
-                self.handlers.dispatch_query(query);
+                let requester = Requester::Remote(query.clone());
+                self.handlers.dispatch_query(&query.name, &query.payload, requester);
                 (AgentEvent::Query { name, payload, from: String::new() }, Some(from))
             }
             Message::Missed { from, .. } => {
@@ -72,13 +72,6 @@ impl MessageDispatcher {
             // Unnamed raw messages are meant for applications that use the library.
             _ => return None,
         })
-    }
-
-    /// Returns `true` if the agent itself responds to this query. A handler for the query's name
-    /// overrides the built-in response, except for [`KEYS_QUERY`].
-    fn uses_builtin_response(&self, name: &str) -> bool {
-        Responder::is_builtin(name)
-            && (name == KEYS_QUERY || !self.handlers.handles_query_by_name(name))
     }
 
     fn respond_builtin(&self, query: IncomingQuery) {
