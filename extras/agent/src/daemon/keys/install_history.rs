@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use swim_cluster::encryption::KeyId;
 
+/// The maximum number of keys to track. Beyond this limit, the key with the lowest ID is forgotten.
+const MAX_TRACKED_KEYS: usize = 256;
+
 /// Tracks the keys that were installed since the agent started.
 #[derive(Default)]
 pub struct KeyInstallHistory(BTreeMap<KeyId, KeyUsageState>);

@@ -22,8 +22,6 @@ const MAX_PEERS_QUERIED: usize = 5;
 const FETCH_DELAY_AFTER_REJOIN: Duration = Duration::from_secs(1);
 /// The minimum interval between two attempts to fetch missed keys.
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(60);
-/// The maximum number of keys to track. Beyond this limit, the key with the lowest ID is forgotten.
-const MAX_TRACKED_KEYS: usize = 256;
 
 /// Fetches missed keys whenever this agent or another member rejoins, since either side of a healed
 /// partition may have missed a key. Runs until the agent stops.
