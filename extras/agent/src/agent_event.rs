@@ -227,22 +227,6 @@ pub enum AgentEvent {
     Left,
 }
 
-impl AgentEvent {
-    /// Returns the member that this event is about and its status, if the event implies a status.
-    pub fn member_and_implied_status(&self) -> Option<(&MemberRecord, Status)> {
-        match self {
-            Self::MemberJoined(member)
-            | Self::MemberRecovered(member)
-            | Self::MemberRestarted(member) => Some((member, Status::Alive)),
-            Self::MemberSuspected(member) => Some((member, Status::Suspect)),
-            Self::MemberDead { member, .. } => Some((member, Status::Dead)),
-            Self::MemberLeft(member) => Some((member, Status::Left)),
-            Self::MemberKnown { status, member } => Some((member, *status)),
-            _ => None,
-        }
-    }
-}
-
 /// A member of the cluster, as it appears in an agent's output.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberRecord {

@@ -1,8 +1,8 @@
 //! `swim`: cluster membership from the command line.
 //!
-//! `swim agent` runs one member in the foreground. `swim keygen` generates a key. `swim members` and
-//! the other commands query a running agent. Results go to standard output, as text or JSON. Logs
-//! and error messages go to standard error.
+//! `swim agent` runs one member in the foreground. `swim keygen` generates a key. `swim members`
+//! and the other commands query a running agent. Results go to standard output, as text or JSON.
+//! Logs and error messages go to standard error.
 //!
 //! The exit status is 0 on success, 1 on a runtime error, and 2 on a usage error.
 

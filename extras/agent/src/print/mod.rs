@@ -64,6 +64,14 @@ fn event_line_color(text: &str) -> Option<Color> {
     }
 }
 
+/// Formats tags as `key=value` pairs joined by `separator`.
+pub fn format_tags(tags: &BTreeMap<String, String>, separator: &str) -> String {
+    let tags = tags
+        .iter()
+        .map(|(key, value)| format!("{}={}", quote_if_needed(key), quote_if_needed(value)));
+    tags.collect::<Vec<_>>().join(separator)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -81,12 +89,4 @@ mod tests {
         assert_eq!(line(OutputFormat::Text { has_colors: true }), colored);
         assert!(line(OutputFormat::Json).contains(r#""a\u202e""#));
     }
-}
-
-/// Formats tags as `key=value` pairs joined by `separator`.
-pub fn format_tags(tags: &BTreeMap<String, String>, separator: &str) -> String {
-    let tags = tags
-        .iter()
-        .map(|(key, value)| format!("{}={}", quote_if_needed(key), quote_if_needed(value)));
-    tags.collect::<Vec<_>>().join(separator)
 }

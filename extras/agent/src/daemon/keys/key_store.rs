@@ -146,11 +146,6 @@ impl KeyStore {
         self.key_ids().iter().map(KeyId::to_string).collect()
     }
 
-    /// Returns a copy of the active key ring.
-    pub fn ring(&self) -> Option<KeyRing> {
-        lock(&self.0.ring).clone()
-    }
-
     /// Waits until [`handle_request`](Self::handle_request) has changed the keys. Cancel safe.
     pub async fn wait_for_key_change(&self) {
         self.0.changed.notified().await;
