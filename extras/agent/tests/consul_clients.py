@@ -178,10 +178,10 @@ def wait_for(what, read_value, expected=True):
         time.sleep(0.1)
 
 
-def run(*command, input=None, **variables):
+def run(*command, **variables):
     """Returns the exit status and the combined output of a command."""
     done = subprocess.run(
-        [str(arg) for arg in command], input=input, env={**os.environ, **variables}, text=True,
+        [str(arg) for arg in command], env={**os.environ, **variables}, text=True,
         stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=2 * WAIT_SECONDS)
     return done.returncode, done.stdout
 
@@ -434,8 +434,8 @@ def vault(fixture):
 def consul_command(fixture):
     one, two, three = fixture.agents('one', 'two', 'three')
 
-    def command(agent, line, status=0, input=None):
-        seen, output = run('consul', *line.split(), input=input, CONSUL_HTTP_ADDR=agent.address)
+    def command(agent, line, status=0):
+        seen, output = run('consul', *line.split(), CONSUL_HTTP_ADDR=agent.address)
         assert seen == status, f'consul {line}: {output}'
         return output
 
@@ -451,23 +451,6 @@ def consul_command(fixture):
         def seen():
             return sorted(it['Service']['Port'] for it in passing() or [])
         wait_for('consul watch', seen, list(ports))
-    settings = watch('-type=keyprefix -prefix=config/')
-
-    def wait_for_keys(*keys):
-        wait_for('the keys', lambda: [it['Key'] for it in settings() or []], list(keys))
-    command(three, 'kv put config/db/host 10.0.0.7')
-    command(three, 'kv put config/web -', input='a b\n')
-    wait_for_keys('config/db/host', 'config/web')
-    assert command(one, 'kv get config/db/host') == '10.0.0.7\n'
-    assert command(one, 'kv get config//db/host') == '10.0.0.7\n'
-    assert command(one, 'kv get -keys config/').split() == ['config/db/', 'config/web']
-    assert 'No key exists' in command(one, 'kv get none', status=1)
-    exported = command(one, 'kv export config/')
-    command(one, 'kv delete -recurse config/')
-    wait_for_keys()
-    command(three, 'kv import -', input=exported)
-    wait_for_keys('config/db/host', 'config/web')
-    assert 'no check-and-set' in command(one, 'kv put -cas -modify-index=1 x 1', status=1)
 
     backends = three_instances(fixture, [one, two, three])
     first, second, third = backends
@@ -492,11 +475,10 @@ def consul_command(fixture):
     one.restart()
     fixture.backend(second)
     wait_for_watch(first, second)
-    # The values survive although their writer is dead.
-    assert command(one, 'kv export config/') == exported
-    command(two, 'kv delete config/web')
-    wait_for_keys('config/db/host')
+    for line in ['kv get a', 'kv get -recurse', 'kv put a 1', 'kv delete a']:
+        assert '501' in command(one, line, status=1)
     for line, reason in [
+        ('kv put a 1', 'no key-value store'),
         ('lock x true', 'no sessions'),
         ('acl token list', 'no ACLs'),
         ('intention check a b', 'no service mesh'),
@@ -551,10 +533,6 @@ def py_consul(fixture):
             lambda it: it.health.node('one')[1],
             lambda it: it.health.state('any')[1],
             lambda it: it.health.state('critical')[1],
-            lambda it: it.kv.get('a/b')[1],
-            lambda it: it.kv.get('', recurse=True)[1],
-            lambda it: it.kv.get('', keys=True, separator='/')[1],
-            lambda it: it.kv.get('a/', keys=True)[1],
         ]):
             def difference():
                 real, ours = [comparable(read(client)) for client in clients]
@@ -578,9 +556,6 @@ def py_consul(fixture):
     both(lambda it: it.agent.check.deregister('service:w 1'))
     both(lambda it: it.agent.service.register('web', 'w2', port=2, check=ttl))
     both(lambda it: it.agent.service.deregister('w 1'))
-    both(lambda it: it.kv.put('a/b', b'\0x'))
-    both(lambda it: it.kv.put('a/empty', ''))
-    both(lambda it: it.kv.delete('a', recurse=True))
 
 
 def blocking_queries(fixture):

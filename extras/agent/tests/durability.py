@@ -1,20 +1,18 @@
 #!/usr/bin/env python3
-"""Checks on real agents that no acknowledged write is lost and no deleted key returns.
+"""Checks on real agents that no acknowledged registration is lost and no removed one returns.
 
 extras/agent/tests/durability.py --swim PATH [--rounds 40] [--seed N]
 extras/agent/tests/durability.py --swim PATH --measure
 
-Clients write and delete keys on five agents through the Consul API, while agents are killed,
-stopped, paused, partitioned and restarted in turn. Two agents have no disk, and the disks of the
-others fill up. A write is guaranteed only while a member that stored it survives, so only one agent
-is killed at a time.
+Clients register and deregister services through the Consul API, while five agents are killed,
+stopped, paused, partitioned and restarted in turn. Three agents take registrations, and their disks
+fill up. The other two have no disk, and must list the same instances.
 
---measure compares write latency with three Consul servers, and measures the time to readiness.
+--measure measures the time to readiness instead.
 
-Requires root, `ip`, `nft` and `unshare`; --measure also requires `consul`.
+Requires root, `ip`, `nft` and `unshare`.
 """
 import argparse
-import base64
 import collections
 import contextlib
 import http.client
@@ -78,15 +76,16 @@ class Agent:
             except OSError:
                 return False
 
-    def values(self):
-        status, body = self.request('GET', 'kv/?recurse')
+    def versions(self):
+        """Returns the version of each instance by ID, or None if the agent is not ready."""
+        status, body = self.request('GET', 'catalog/service/web')
         if status != 200:
-            return {} if status == 404 else None
-        return {pair['Key']: base64.b64decode(pair['Value']).decode() for pair in json.loads(body)}
+            return None
+        return {it['ServiceID']: it['ServiceMeta']['version'] for it in json.loads(body)}
 
 
 class History:
-    """The values that each key may have. A key has a single writer, so its writes are ordered."""
+    """The versions that each instance may have. It has a single writer, so writes are ordered."""
 
     def __init__(self):
         # The latest acknowledged result, and those of later writes that may have taken effect.
@@ -95,15 +94,19 @@ class History:
         self.numbers = itertools.count()
         self.lock = threading.Lock()
 
-    def write(self, agent, key, value):
-        status, _ = agent.request('DELETE' if value is DELETED else 'PUT', f'kv/{key}', value)
+    def write(self, agent, instance, version):
+        if version is DELETED:
+            status, _ = agent.request('PUT', f'agent/service/deregister/{instance}')
+        else:
+            service = {'Name': 'web', 'ID': instance, 'Meta': {'version': version}}
+            status, _ = agent.request('PUT', 'agent/service/register', json.dumps(service))
         with self.lock:
             if status == 200:
-                self.allowed[key] = {value}
-                kind = 'deletes' if value is DELETED else 'puts'
+                self.allowed[instance] = {version}
+                kind = 'deregistrations' if version is DELETED else 'registrations'
                 self.counts[f'acknowledged {kind}'] += 1
             else:
-                self.allowed[key].add(value)
+                self.allowed[instance].add(version)
                 self.counts['unacknowledged writes'] += 1
         return status == 200
 
@@ -111,23 +114,31 @@ class History:
         """Writes through one agent, since a request held by a paused agent could be reordered."""
         generation = next(self.numbers)
         while not is_done.is_set():
-            key = f'm{agent.number}/{generation}/{rng.randrange(20)}'
-            value = DELETED if rng.random() < 0.4 else str(next(self.numbers))
-            if not self.write(agent, key, value):
-                # The failed request may still be applied, so its keys are not written again.
+            instance = f'm{agent.number}-{generation}-{rng.randrange(5)}'
+            is_registered = DELETED not in self.allowed[instance]
+            version = DELETED if is_registered and rng.random() < 0.4 else str(next(self.numbers))
+            if not self.write(agent, instance, version):
+                # The failed request may still be applied, so its IDs are not written again.
                 generation = next(self.numbers)
                 time.sleep(0.2)
             time.sleep(0.02)
 
     def check(self, agents):
-        """Returns when all agents agree on allowed values."""
+        """Returns when all agents agree on allowed versions."""
         def problems():
-            tables = [agent.values() for agent in agents]
+            tables = [agent.versions() for agent in agents]
             if any(table is None or table != tables[0] for table in tables):
                 return ['the agents differ']
-            return [f'{key} is {tables[0].get(key)}, not one of {allowed}'
-                    for key, allowed in self.allowed.items() if tables[0].get(key) not in allowed]
+            return [f'{instance} is {tables[0].get(instance)}, not one of {allowed}'
+                    for instance, allowed in self.allowed.items()
+                    if tables[0].get(instance) not in allowed]
         wait(lambda: not problems(), lambda: '; '.join(problems()[:10]))
+
+    def deregister_all(self, agents):
+        """Keeps the agents below their limit on the number of services."""
+        for agent in agents:
+            for instance in json.loads(agent.request('GET', 'agent/services')[1]):
+                assert self.write(agent, instance, DELETED), instance
 
 
 def wait(condition, describe, interval=0.2):
@@ -202,8 +213,7 @@ def full_disk(agents, rng):
 
 
 def stop_all(agents, rng):
-    """Agents without a disk stop first, so that the others persist their writes."""
-    for agent in reversed(agents):
+    for agent in agents:
         agent.stop(signal.SIGTERM)
     for agent in rng.sample(agents, len(agents)):
         agent.start()
@@ -226,7 +236,7 @@ def check_history():
         is_done = threading.Event()
         clients = [threading.Thread(target=history.run_client, daemon=True,
                                     args=(agent, random.Random(rng.random()), is_done))
-                   for agent in agents]
+                   for agent in agents[:WITH_DISK]]
         for client in clients:
             client.start()
         time.sleep(1)
@@ -238,17 +248,8 @@ def check_history():
             client.join()
         history.counts[fault.__name__] += 1
         history.check(agents)
-    print(f'no acknowledged write was lost, and no deleted key returned: {dict(history.counts)}')
-
-
-def time_writes(ip, count):
-    connection = http.client.HTTPConnection(ip, 8500)
-    start = time.monotonic()
-    for number in range(count):
-        connection.request('PUT', f'/v1/kv/key/{number}', b'x')
-        response = connection.getresponse()
-        assert response.read().strip() == b'true', response.status
-    return time.monotonic() - start
+        history.deregister_all(agents)
+    print(f'no registration was lost, and no removed one returned: {dict(history.counts)}')
 
 
 def measure():
@@ -262,31 +263,6 @@ def measure():
             agent.stop(signal.SIGKILL)
     print(f'five new agents are ready after {statistics.median(times):.2f} s '
           f'(median of 20; at most {max(times):.2f} s)')
-
-    agents = [Agent(n, 3, tempfile.mkdtemp(dir=arguments.directory)) for n in (1, 2, 3)]
-    for number in (11, 12, 13):
-        ip = f'127.0.0.{number}'
-        subprocess.Popen(['consul', 'agent', '-server', '-bootstrap-expect=3', f'-node=c{number}',
-                          f'-bind={ip}', f'-client={ip}', '-retry-join=127.0.0.11',
-                          '-retry-interval=1s', f'-data-dir={arguments.directory}/c{number}'],
-                         stdout=subprocess.DEVNULL)
-    wait_until_ready(agents)
-
-    def has_leader():
-        try:
-            return time_writes('127.0.0.11', 1)
-        except (OSError, AssertionError):
-            return False
-    wait(has_leader, lambda: 'Consul has no leader')
-    runs = [(time_writes('127.0.0.1', 1000), time_writes('127.0.0.11', 1000)) for _ in range(3)]
-    swim, consul = map(statistics.median, zip(*runs))
-    print(f'1 000 sequential writes: swim {swim:.2f} s, Consul {consul:.2f} s (medians of 3)')
-
-    backup = json.dumps([{'key': f'import/{number}', 'value': 'eA=='} for number in range(5000)])
-    start = time.monotonic()
-    subprocess.run([arguments.swim, 'kv', 'import', '-', f'--control={agents[0].control}'],
-                   input=backup, text=True, check=True)
-    print(f'an import of 5 000 keys: {time.monotonic() - start:.2f} s')
 
 
 parser = argparse.ArgumentParser(usage=__doc__)

@@ -186,21 +186,6 @@ def check_problems(browser, url, agents, replica):
     wait_for('the member again', lambda: browser.text('#detail-title') == 'batch-1')
 
 
-def check_kv(browser, swim, url):
-    """Shows KV values from another agent, including a hostile one and a long one."""
-    browser.open(url)
-    wait_for('the members', lambda: '4 of 5' in browser.text('h1'))
-    assert browser.run('document.querySelector("#values-section").hidden')
-    values = [f'{HOSTILE[5]}={HOSTILE[0]}', 'flags/beta=on', f'long={"x" * 5_000}']
-    command = [swim, 'kv', 'set', *values, '--agent', 'db-1']
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-    wait_for('a value', lambda: 'flags/betaon' in browser.text('#values'))
-    assert 'db-1' in browser.text('#values a') and len(browser.text('#values')) < 1_000
-    assert browser.run('document.querySelectorAll("main img").length') == 0
-    browser.press('#search', 'beta')
-    wait_for('one value', lambda: 'long' not in browser.text('#values'))
-
-
 def check_shared_url(url):
     """Another user opens the URL of a service and enters the token."""
     browser = Browser(False)
@@ -255,6 +240,7 @@ class Proxy(http.server.BaseHTTPRequestHandler):
     """Forwards requests to the agent, and replaces its member and service lists."""
     agent = None
     lists = None
+    forbidden = []
 
     def do_GET(self):
         request = urllib.request.Request(self.agent + self.path, headers=dict(self.headers))
@@ -263,6 +249,8 @@ class Proxy(http.server.BaseHTTPRequestHandler):
         except urllib.error.HTTPError as error:
             response = error
         body = response.read()
+        if response.status == 403:
+            self.forbidden.append(self.path)
         if self.path in self.lists:
             body = json.dumps(self.lists[self.path]).encode()
         self.send_response(response.status)
@@ -295,7 +283,11 @@ def check_large_cluster(browser, swim, pictures):
     subprocess.run([swim, 'bootstrap', '--agent', 'own'], check=True, stdout=subprocess.DEVNULL)
     wait_for('the services', lambda: 'orders is unhealthy on ' in browser.text('#problems'))
     wait_for('a ready agent', lambda: 'not ready' not in browser.text('#problems'))
-    assert browser.run('document.querySelector("#events-section").hidden')
+    wait_for('how to get events', lambda: '--http-token-file' in browser.text('#events'))
+    browser.run('(location.hash = "#/member/node-001")')
+    wait_for('how to get the history', lambda: '--http-token-file' in browser.text('#why'))
+    time.sleep(5)  # two refreshes
+    assert Proxy.forbidden == ['/v1/events'], Proxy.forbidden
     for view in ['', '#/service/orders', '#/member/node-001', '#/search/zone%3Db%20service-1']:
         browser.open(url + view)
         wait_for('members', lambda: '199 of 200' in browser.text('h1'))
@@ -374,13 +366,12 @@ def check_ui(swim, pictures):
     light, dark = Browser(False), Browser(True)
     check_problems(light, url, agents, replica)
     check_shared_url(url)
-    check_kv(light, swim, url)
     for name, browser in [('light', light), ('dark', dark)]:
         browser.open(url)
         wait_for('the members', lambda: '4 of 5' in browser.text('h1'))
         check_sizes(browser, name, pictures)
     check_large_cluster(light, swim, pictures)
-    print('web UI: checked a dead member, a failing service, shared URLs, the KV store, search, '
+    print('web UI: checked a dead member, a failing service, shared URLs, search, '
           'and 200 members with hostile input')
 
 

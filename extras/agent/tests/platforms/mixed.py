@@ -92,10 +92,10 @@ def check_discovery():
 
 
 def check_gossip():
-    run_at('a', 'kv', 'set', 'from/a=1')
-    run_at('foreign', 'kv', 'set', 'from/foreign=2')
-    check('it receives values', lambda: 'from/a' in run_at('foreign', 'kv'))
-    check('it sends values', lambda: 'from/foreign' in run_at('b', 'kv'))
+    run_at('a', 'state', 'set', 'from/a=1')
+    run_at('foreign', 'state', 'set', 'from/foreign=2')
+    check('it receives state entries', lambda: 'from/a' in run_at('foreign', 'state', 'a'))
+    check('it sends state entries', lambda: 'from/foreign' in run_at('b', 'state', 'foreign'))
     run_at('a', 'event', 'deploy', 'v2')
     check('a handler gets an event', lambda: 'user' in read('handler.txt'))
     check('a handler with quotes runs', lambda: 'two words' in read('quoted.txt'))
@@ -121,7 +121,7 @@ def check_restarts(options):
     # wineserver sometimes keeps the sockets of a killed process open.
     if not IS_WINDOWS:
         start('foreign', 7004, *options)
-        check('it starts after the kill', lambda: 'from/a' in run_at('foreign', 'kv'))
+        check('it starts after the kill', lambda: 'from/foreign' in run_at('foreign', 'state'))
         run_at('foreign', 'leave')
         check('it exits on `swim leave`', lambda: agents['foreign'].poll() is not None)
 

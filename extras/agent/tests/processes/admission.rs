@@ -85,7 +85,7 @@ impl Server {
         let args = [&listeners[..], &["--join", &seed, "--on", &handler, "--handlers-without-key"]];
         let (_, events) = machine.start_and_read("x", &args.concat());
         next(&events, "ready");
-        machine.output(&["kv", "set", "color=red", "--agent", "x"]);
+        machine.output(&["state", "set", "color=red", "--agent", "x"]);
         let server = Self { machine, seed, dns, api, events };
         wait_for_value(|| server.handled(), |log| log.contains("state"));
         server.assert_serves();
@@ -103,7 +103,7 @@ impl Server {
     fn assert_serves(&self) {
         assert_eq!(query_dns(self.dns, "web.service.swim.internal", TYPE::SRV).1, ["80"]);
         assert!(self.api.call("GET catalog/service/web", "").body.contains("\"web\""));
-        assert!(self.get("/v1/kv/color").ends_with("red"));
+        assert!(self.get("/v1/state-value/color").ends_with("red"));
         assert!(self.get("/readyz").ends_with("ok\n"));
     }
 
@@ -112,17 +112,18 @@ impl Server {
             let answer = query_dns(self.dns, &format!("{name}.swim.internal"), TYPE::A);
             assert_eq!(answer, (RCODE::ServerFailure, Vec::new()), "{name}");
         }
-        for request in ["GET catalog/service/web", "GET kv/color", "PUT kv/color", "GET agent/self"]
-        {
+        for request in ["GET catalog/service/web", "PUT agent/service/register", "GET agent/self"] {
             let response = self.api.call(request, "");
             assert!(response.status == 500 && response.body.contains(winner), "{request}");
         }
-        for path in ["/readyz", "/v1/members", "/v1/services", "/v1/kv/color", "/v1/state-changes"]
+        assert_eq!(self.api.call("GET kv/color", "").status, 501);
+        for path in
+            ["/readyz", "/v1/members", "/v1/services", "/v1/state-value/color", "/v1/state-changes"]
         {
             let response = self.get(path);
             assert!(response.contains(" 503 ") && response.contains(winner), "{response}");
         }
-        let put = self.machine.failure(&["kv", "set", "color=blue", "--agent", "x"], 1);
+        let put = self.machine.failure(&["state", "set", "color=blue", "--agent", "x"], 1);
         assert!(put.contains(winner), "{put}");
         assert!(self.machine.output(&["info", "--agent", "x"]).contains(winner));
         assert!(self.get("/healthz").ends_with("ok\n"));

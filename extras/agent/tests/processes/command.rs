@@ -1,7 +1,7 @@
 //! The output and the exit status of the `swim` command.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStderr, ChildStdout, Command, ExitStatus, Output, Stdio};
@@ -31,8 +31,10 @@ fn a_wrong_command_line_is_reported_with_exit_status_2() {
         (&["agent", "--advertise", "here:http"], "expected HOST or HOST:PORT"),
         (&["agent", "--join", "db-1:0"], "expected HOST or HOST:PORT"),
         (&["agent", "--seed", "db-1"], "`swim agent --join HOST`"),
-        (&["kv", "put", "a", "b"], "run a subcommand, check its name"),
-        (&["kv", "--agent", "b", "get", "x"], "put it before all options"),
+        (&["kv"], "no key-value store"),
+        (&["kv", "put", "a", "b"], "use `swim state`"),
+        (&["state", "put", "a", "b"], "run a subcommand, check its name"),
+        (&["state", "--agent", "b", "get", "x"], "put it before all options"),
         (&["state", "--json", "set", "a=1"], "put it before all options"),
         (&["dance"], "unrecognized subcommand 'dance'"),
     ] {

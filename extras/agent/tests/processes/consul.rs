@@ -248,8 +248,6 @@ fn unknown_and_unsupported_requests_fail_with_a_reason() {
     for (request, body, status, reason) in [
         ("GET catalog/services", "", 500, "has not received the services of other members"),
         ("GET health/service/a?index=1", "", 500, "has not received the services of other members"),
-        ("GET kv/a", "", 500, "does not have the KV data yet"),
-        ("PUT kv/a", "", 500, "does not have the KV data yet"),
         ("GET status/leader", "", 200, "\"\""),
         ("PUT txn", "[]", 501, "no transactions"),
         ("PUT session/create", "", 501, "no sessions"),
@@ -324,95 +322,62 @@ fn web_pages_get_nothing_and_other_users_register_nothing() {
 }
 
 #[test]
-fn the_kv_api_serves_the_kv_store_without_locks() {
-    let mut machine = Machine::new("consul-keys");
-    let (one, seed) = Api::start(&mut machine, "one", &[]);
-    let (two, _) = Api::start(&mut machine, "two", &["--join", &seed]);
-    for (key, value) in [("a/b/1", "x"), ("a/b/2", ""), ("a/c%20d", "y"), ("ab", "z")] {
-        assert_eq!(one.call(&format!("PUT kv/{key}?flags=0"), value).body, "true");
-    }
-    let index = two.wait_for("kv/ab", |pairs| pairs[0]["Value"].clone(), &json!("eg=="));
-    assert_eq!(two.call("GET kv/ab", "").json()[0]["ModifyIndex"], index);
-    assert_eq!(two.call("GET kv/a/c%20d?raw", "").body, "y");
-    assert_eq!(two.call("GET kv/a/?keys&separator=/", "").json(), json!(["a/b/", "a/c d"]));
-    let below = two.call("GET kv/a/b?recurse", "");
-    assert_eq!(below.json()[1]["Value"], Value::Null);
+fn every_kv_request_names_the_alternatives_whether_or_not_the_agent_is_ready() {
+    let mut machine = Machine::new("consul-kv");
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let seed = silent.local_addr().unwrap().to_string();
+    let (api, _) = Api::start(&mut machine, "one", &["--join", &seed]);
+    assert_kv_is_unsupported(&machine, api);
+    machine.output(&["bootstrap"]);
+    assert_kv_is_unsupported(&machine, api);
+}
 
-    // Deleting a key wakes the client, but changing an unrelated key does not.
-    let waiting = two.send(&format!("GET kv/a/b?recurse&index={}", below.index), "", "");
-    one.call("PUT kv/ab", "other");
-    one.call("DELETE kv/a/?recurse", "");
-    let removed = HttpResponse::read_from(waiting);
-    assert!(removed.status == 404 && removed.index > below.index, "{}", removed.body);
-    assert_eq!(two.call("GET kv/?keys", "").json(), json!(["ab"]));
-
-    let long = "x".repeat(1 << 20);
-    for (request, body, status, reason) in [
-        ("PUT kv/ab?cas=0", "", 501, "no check-and-set"),
-        ("DELETE kv/ab?cas=1", "", 501, "no check-and-set"),
-        ("PUT kv/ab?acquire=s", "", 501, "no locks"),
-        ("PUT kv/ab?flags=42", "", 400, "no flags"),
-        ("PUT kv/ab?recurse", "", 400, "no parameter"),
-        ("DELETE kv/", "", 400, "Missing key"),
-        ("PUT kv/ab", &long, 413, "the maximum is"),
-    ] {
-        let response = one.call(request, body);
-        assert!(response.body.contains(reason), "{request}: {}", response.body);
-        assert_eq!(response.status, status, "{request}");
+fn assert_kv_is_unsupported(machine: &Machine, api: Api) {
+    for method in ["GET", "PUT", "POST", "DELETE", "PATCH"] {
+        for path in ["kv", "kv/", "kv/?recurse", "kv//a/b?consistent", "kv/a?cas=0"] {
+            let consul = api.call(&format!("{method} {path}"), "");
+            assert_eq!(consul.status, 501, "{method} {path}");
+            let control = machine.request("one", &format!("{method} /v1/{path} HTTP/1.0\r\n\r\n"));
+            assert!(control.contains(" 501 "), "{method} {path}: {control}");
+            for alternative in ["`swim state`", "Consul", "etcd", "raft-kv"] {
+                assert!(consul.body.contains(alternative), "{}", consul.body);
+                assert!(control.contains(alternative), "{control}");
+            }
+        }
     }
-    assert_eq!(one.call("GET kv/ab?raw", "").body, "other");
 }
 
 #[test]
 fn an_index_changes_only_with_the_response() {
     let mut machine = Machine::new("consul-index");
-    let (one, seed) = Api::start(&mut machine, "one", &[]);
-    let (two, _) = Api::start(&mut machine, "two", &["--join", &seed]);
-    let value = |pairs: &Value| pairs[0]["Value"].clone();
-    assert_eq!(one.call("PUT kv/a/b", "x").body, "true");
-    let index = one.wait_for("kv/a/b", value, &json!("eA=="));
-    // A restarted agent computes the same index as any other agent.
-    assert_eq!(two.wait_for("kv/a/b", value, &json!("eA==")), index);
-
+    let (one, _) = Api::start(&mut machine, "one", &[]);
+    one.wait_for("catalog/services", Value::clone, &json!({}));
     one.put("service/register", &json!({ "Name": "web", "Check": { "TTL": "1h" } }));
     let indexes = |paths: &[&str]| {
         Vec::from_iter(paths.iter().map(|path| one.call(&format!("GET {path}"), "").index))
     };
-    let of_values = ["kv/a/b", "kv/a/b?raw", "kv/a/?recurse"];
-    let of_names = ["kv/a/?keys", "catalog/services", "catalog/service/web", "catalog/node/one"];
-    let before = [indexes(&of_values), indexes(&of_names)];
+    let of_names = ["catalog/services", "catalog/service/web", "catalog/node/one"];
+    let before = indexes(&of_names);
     let health = indexes(&["health/service/web"]);
-    one.call("PUT kv/a/b", "x");
     one.put("check/pass/service:web", &Value::Null);
-    assert_eq!([indexes(&of_values), indexes(&of_names)], before);
+    assert_eq!(indexes(&of_names), before);
     assert!(indexes(&["health/service/web"]) > health);
-    one.call("PUT kv/a/b", "");
-    assert!(indexes(&of_values).iter().zip(&before[0]).all(|(now, before)| now > before));
-    assert_eq!(indexes(&of_names), before[1]);
-    assert_eq!(one.call("GET kv/a/b?raw", "").status, 200);
-    assert_eq!(one.call("GET kv/a/c?raw", "").status, 404);
+    one.put("service/register", &json!({ "Name": "web", "Port": 1 }));
+    let after = indexes(&of_names);
+    assert_eq!(after[0], before[0], "the list of names has no ports");
+    assert!(after[1] > before[1] && after[2] > before[2]);
 }
 
 #[test]
-fn repeated_slashes_in_a_path_name_the_same_key() {
+fn repeated_slashes_in_a_path_are_merged() {
     let mut machine = Machine::new("consul-slashes");
     let (api, _) = Api::start(&mut machine, "one", &[]);
     api.wait_for("catalog/services", Value::clone, &json!({}));
-    machine.output(&["kv", "set", "a//b=literal", "--agent", "one"]);
-    assert_eq!(api.call("GET kv/a//b?raw", "").body, "literal");
-    assert_eq!(api.call("DELETE kv/a//b", "").body, "true");
-
-    for path in ["shop/limit", "/shop//limit", "shop%2F%2Flimit", "shop/./x/../limit"] {
-        assert_eq!(api.call(&format!("PUT kv/{path}"), path).body, "true");
-        assert_eq!(api.call("GET /kv//shop///limit?raw", "").body, path);
-    }
-    assert_eq!(api.call("GET kv//?keys", "").json(), json!(["shop/limit"]));
-    assert_eq!(api.call("GET kv//shop//?recurse", "").json()[0]["Key"], "shop/limit");
+    api.put("/service//register", &json!({ "Name": "web", "ID": "a//b" }));
+    assert_eq!(api.call("GET agent/service/a//b", "").json()["ID"], "a//b");
+    assert_eq!(api.call("GET catalog/service//web", "").json()[0]["ServiceID"], "a//b");
     assert_eq!(api.call("GET /catalog//nodes", "").json()[0]["Node"], "one");
-    assert_eq!(api.call("DELETE kv/shop//?recurse", "").status, 400);
-    assert_eq!(api.call("DELETE /kv/shop//?recurse", "").status, 400);
-    assert_eq!(api.call("DELETE kv/shop//limit", "").body, "true");
-    assert_eq!(api.call("GET kv/shop/limit", "").status, 404);
+    assert!(api.call("GET /kv//a", "").body.contains("no key-value store"));
 }
 
 #[test]

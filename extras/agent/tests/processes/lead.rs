@@ -149,6 +149,7 @@ fn start_voter(machine: &mut Machine) {
         "a",
         &[
             "--views",
+            "-v",
             "--lease-duration=4s",
             "--key-file",
             &keys,

@@ -26,8 +26,6 @@ mod islands;
 mod isolated;
 mod keys;
 mod killed;
-#[cfg(unix)]
-mod kv;
 #[cfg(target_os = "linux")]
 mod lead;
 mod machines;
@@ -41,6 +39,8 @@ mod paused;
 #[cfg(unix)]
 mod phi;
 mod readers;
+#[cfg(unix)]
+mod readiness;
 mod reasons;
 mod regions;
 mod replaced;

@@ -50,33 +50,6 @@ fn a_handler_is_told_when_it_has_the_initial_state() {
 }
 
 #[test]
-fn a_handler_gets_the_existing_values_and_each_change_to_their_bytes() {
-    let mut machine = Machine::new("value-handler");
-    let seed = machine.start("a", &[]);
-    machine.start("b", &["--join", &seed]);
-    let set = ["kv", "set", "flags/a=1", "other=1", "--agent", "a"];
-    let deadline = Instant::now() + TIMEOUT;
-    // An agent that has just started rejects the write.
-    while !machine.swim(&set).status.success() {
-        assert!(Instant::now() < deadline);
-    }
-    machine.wait_for_output(&["kv", "get", "other", "--agent", "b"], "1");
-    let print = "echo $SERF_EVENT $SWIM_KV_KEY $SWIM_KV_WRITER $SWIM_KV_REMOVED $(cat) >>log";
-    machine.start_with("c", &["--join", &seed], &[("kv:flags/,complete", print)]);
-    let mut log = "kv flags/a a 1\ncomplete\n".to_owned();
-    machine.wait_for_file("log", &log);
-    for (change, line) in [
-        (["set", "flags/a=1", "flags/b=2"], "kv flags/b b 2\n"),
-        (["set", "flags/a=3", "other=3"], "kv flags/a b 3\n"),
-        (["delete", "flags/b", "flags/none"], "kv flags/b b 1\n"),
-    ] {
-        machine.output(&[&["kv"], &change[..], &["--agent", "b"]].concat());
-        log += line;
-        machine.wait_for_file("log", &log);
-    }
-}
-
-#[test]
 fn a_reload_that_changes_the_timeout_does_not_replay_events() {
     let mut machine = Machine::new("new-limit");
     let command = format!("{WAIT}; {LOG}");

@@ -1,21 +1,19 @@
-//! The KV store across a network partition, with six agents on separate machines.
+//! The service catalog across a network partition, with six agents on separate machines.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::BufReader;
 use std::process::Stdio;
+use std::time::{Duration, Instant};
 
 use swim_protocol::internals::Rng;
 
-use crate::launch::lines_of;
+use crate::launch::{TIMEOUT, lines_of};
 use crate::machine::{Machine, next};
 use crate::network::{self, Network};
 
 /// Agents 0 to 2 are on one side of the partition, and 3 to 5 on the other.
 const AGENTS: usize = 6;
 const PER_SIDE: usize = 3;
-
-/// The number of the latest change of each key, and whether it has set the value to that number.
-type Changes = BTreeMap<&'static str, (usize, bool)>;
 
 struct Cluster {
     /// Owns the processes and their control sockets.
@@ -24,40 +22,38 @@ struct Cluster {
     /// The index of each running agent in `commands`.
     running: BTreeMap<usize, usize>,
     is_partitioned: bool,
-    /// The expected contents of the store on each side.
-    expected: [Changes; 2],
-    change_count: usize,
+    /// The services that are registered on each agent.
+    services: [BTreeSet<String>; AGENTS],
     _network: Network,
 }
 
 #[test]
 #[ignore = "slow"]
-fn the_later_write_wins_when_a_partition_heals() {
-    let Some(mut cluster) = Cluster::new("values-cut") else { return };
-    for key in ["flag", "mode", "gone", "left"] {
-        cluster.change(1, key, true);
+fn the_changes_of_both_sides_spread_when_a_partition_heals() {
+    let Some(mut cluster) = Cluster::new("ready-cut") else { return };
+    for agent in [1, 5] {
+        cluster.toggle_service(agent, "old");
     }
     cluster.set_partitioned(true);
     for agent in ["m0", "m4"] {
         cluster.commands.wait_for_members(agent, PER_SIDE);
     }
-    for (agent, key) in [(0, "flag"), (4, "mode"), (0, "left"), (4, "flag"), (0, "mode")] {
-        cluster.change(agent, key, true);
+    for (agent, name) in [(0, "new"), (3, "new"), (4, "new"), (5, "old")] {
+        cluster.toggle_service(agent, name);
     }
-    cluster.change(4, "gone", false);
-    // The other side never gets the entries of this writer.
+    // The other side never gets the service of this agent.
     cluster.kill(4);
     cluster.commands.wait_for_members("m3", PER_SIDE - 1);
     cluster.set_partitioned(false);
-    assert_eq!(cluster.expected_at(0), "flag=8 left=7 mode=9");
+    assert_eq!(Vec::from_iter(cluster.expected_at(0)), ["new-0", "new-3", "old-1"]);
     cluster.start(4);
 }
 
 /// `SWIM_SEED=7` selects different faults.
 #[test]
 #[ignore = "slow"]
-fn each_key_has_its_last_write_after_random_kills_restarts_and_partitions() {
-    let Some(mut cluster) = Cluster::new("values-chaos") else { return };
+fn agents_list_the_reachable_services_after_random_kills_restarts_and_partitions() {
+    let Some(mut cluster) = Cluster::new("ready-chaos") else { return };
     let seed = std::env::var("SWIM_SEED").ok().and_then(|text| text.parse().ok());
     let mut rng = Rng::new(seed.unwrap_or(1));
     for _ in 0..60 {
@@ -66,13 +62,13 @@ fn each_key_has_its_last_write_after_random_kills_restarts_and_partitions() {
         let is_last = neighbors.count() == 1;
         match rng.below(10) {
             _ if !cluster.running.contains_key(&agent) => cluster.start(agent),
-            0..6 => cluster.change(agent, ["a", "b", "c", "d"][rng.below(4)], rng.below(4) > 0),
+            0..6 => cluster.toggle_service(agent, ["a", "b", "c", "d"][rng.below(4)]),
             6..9 if !is_last => cluster.kill(agent),
             _ => cluster.set_partitioned(!cluster.is_partitioned),
         }
         // Vary the delay, so that faults occur both while and after the others detect the previous
         // ones.
-        std::thread::sleep(std::time::Duration::from_millis(rng.below(1_500) as u64));
+        std::thread::sleep(Duration::from_millis(rng.below(1_500) as u64));
     }
     cluster.set_partitioned(false);
 }
@@ -86,8 +82,7 @@ impl Cluster {
             machines: machines.collect(),
             running: BTreeMap::new(),
             is_partitioned: false,
-            expected: Default::default(),
-            change_count: 0,
+            services: Default::default(),
             _network: network,
         };
         for agent in 0..AGENTS {
@@ -100,13 +95,16 @@ impl Cluster {
         Some(cluster)
     }
 
-    /// Starts an agent, whose first response must contain the values of its side.
+    /// Starts an agent, whose first response must contain the services of its side.
     fn start(&mut self, agent: usize) {
         self.spawn(agent);
-        assert_eq!(self.commands.values(&format!("m{agent}")), self.expected_at(agent), "m{agent}");
+        let listed = self.commands.services_when_ready(&format!("m{agent}"));
+        // The services of a killed agent remain until its death is detected.
+        assert!(listed.is_superset(&self.expected_at(agent)), "m{agent}: {listed:?}");
+        self.wait_for_all();
     }
 
-    /// Every second agent saves its values.
+    /// Every second agent saves its services.
     fn spawn(&mut self, agent: usize) {
         let mut command = self.machines[agent].command(env!("CARGO_BIN_EXE_swim"));
         command.args(["agent", "--json", "--leave-on-stdin-close", "--profile", "local"]);
@@ -116,6 +114,8 @@ impl Cluster {
         }
         if agent % 2 == 1 {
             command.arg("--data-dir").arg(self.commands.runtime.join("data"));
+        } else {
+            self.services[agent].clear();
         }
         command.env("XDG_RUNTIME_DIR", &self.commands.runtime);
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -131,15 +131,15 @@ impl Cluster {
         self.commands.kill(self.running.remove(&agent).unwrap());
     }
 
-    fn change(&mut self, agent: usize, key: &'static str, is_set: bool) {
-        self.change_count += 1;
-        let value = format!("{key}={}", self.change_count);
-        let change = if is_set { ["set", &value] } else { ["delete", key] };
-        self.commands.output(&["kv", change[0], change[1], "--agent", &format!("m{agent}")]);
-        for (side, expected) in self.expected.iter_mut().enumerate() {
-            if !self.is_partitioned || side == agent / PER_SIDE {
-                expected.insert(key, (self.change_count, is_set));
-            }
+    /// Registers a service, or deregisters it if it exists.
+    fn toggle_service(&mut self, agent: usize, name: &str) {
+        let service = format!("{name}-{agent}");
+        let target = format!("--agent=m{agent}");
+        if self.services[agent].remove(&service) {
+            self.commands.output(&["service", "remove", &service, &target]);
+        } else {
+            self.commands.output(&["service", "add", &format!("{service}:80 no-check"), &target]);
+            self.services[agent].insert(service);
         }
         self.wait_for_all();
     }
@@ -157,25 +157,32 @@ impl Cluster {
                 ));
             }
         }
-        if !is_partitioned {
-            let [mut latest, other] = self.expected.clone();
-            for (key, change) in other {
-                let known = latest.entry(key).or_insert(change);
-                *known = change.max(*known);
-            }
-            self.expected = [latest.clone(), latest];
-        }
         self.wait_for_all();
     }
 
     fn wait_for_all(&self) {
-        for agent in self.running.keys() {
-            self.commands.wait_for_values(&format!("m{agent}"), &self.expected_at(*agent));
+        let deadline = Instant::now() + TIMEOUT;
+        for &agent in self.running.keys() {
+            let expected = self.expected_at(agent);
+            loop {
+                let listed = self.commands.services_when_ready(&format!("m{agent}"));
+                if listed == expected {
+                    break;
+                }
+                assert!(Instant::now() < deadline, "m{agent}: {listed:?}, not {expected:?}");
+                std::thread::sleep(Duration::from_millis(20));
+            }
         }
     }
 
-    fn expected_at(&self, agent: usize) -> String {
-        let set = self.expected[agent / PER_SIDE].iter().filter(|(_, (_, is_set))| *is_set);
-        set.map(|(key, (number, _))| format!("{key}={number}")).collect::<Vec<_>>().join(" ")
+    /// Returns the services of the running agents that `agent` can reach.
+    fn expected_at(&self, agent: usize) -> BTreeSet<String> {
+        let mut expected = BTreeSet::new();
+        for &other in self.running.keys() {
+            if !self.is_partitioned || other / PER_SIDE == agent / PER_SIDE {
+                expected.extend(self.services[other].iter().cloned());
+            }
+        }
+        expected
     }
 }
