@@ -100,7 +100,9 @@ fn fail_if_responses_missing(query: &str, outcome: &QuerySummary) -> Result<(), 
         let names: Vec<_> = names.iter().map(|name| quote_if_needed(name)).collect();
         format!("{what} {}", names.join(", "))
     });
-    let is_unknown = *responses == 0 && !unknown.is_empty();
+    // A member that did not respond may have a handler.
+    let is_unknown =
+        *responses == 0 && !unknown.is_empty() && missing.is_empty() && gone.is_empty();
     let is_unknown = is_unknown.then(|| {
         let query = quote_if_needed(query);
         format!("no member handles the query {query}; start agents with --on query:{query}=COMMAND")
