@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 /// # Errors
 ///
 /// Returns an error if `work` fails or panics, or if the thread cannot be spawned.
-pub(crate) async fn run_on_thread<T: Send + 'static>(
+pub async fn run_on_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let (sender, outcome) = oneshot::channel();

@@ -39,6 +39,7 @@
 //!
 //! [`Layer`]: swim_protocol::layer::Layer
 
+pub use crate::blocking::run_on_thread;
 pub use crate::runner::extension::{Closing, Context, Extension};
 pub use crate::runner::layer_handle::LayerHandle;
 pub use crate::shared::{Clock, Node};

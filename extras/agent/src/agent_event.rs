@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use swim_cluster::Status;
-use swim_cluster::encryption::EncryptionMode;
+use swim_tokio::Status;
+use swim_tokio::encryption::EncryptionMode;
 
 /// A timestamped event: one line of the output of `swim agent --json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

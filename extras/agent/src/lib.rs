@@ -115,6 +115,13 @@ fn run(line: MergedCommandLine) -> Result<(), CliError> {
     }
 }
 
+/// Starts a member called `a` that has no peers.
+#[cfg(test)]
+async fn start_test_member() -> swim_cluster::Cluster {
+    let member = swim_tokio::Swim::builder("a").bind("127.0.0.1:0");
+    swim_cluster::Cluster::builder(member).start().await.unwrap()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::io::IsTerminal;
 
-use swim_cluster::Status;
+use swim_tokio::Status;
 
 /// Returns whether a character could reorder, hide or move other text, as control characters and
 /// bidirectional overrides do.

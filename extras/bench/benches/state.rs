@@ -18,7 +18,8 @@ use std::time::{Duration, Instant};
 
 use chitchat::transport::UdpTransport;
 use chitchat::{Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId};
-use swim_cluster::Swim;
+use swim_cluster::Cluster;
+use swim_tokio::Swim;
 use tokio::time;
 
 const SHORT_LEN: usize = 50;
@@ -68,13 +69,13 @@ trait LibraryAdapter: Sized {
     async fn stop(self);
 }
 
-impl LibraryAdapter for Swim {
+impl LibraryAdapter for Cluster {
     const NAME: &str = "swim";
 
     async fn start(number: usize, seed: Option<usize>, entries: Vec<(String, String)>) -> Self {
         let builder = Swim::builder(&node_name(number)).bind(address::<Self>(number));
         let builder = builder.join_all(seed.map(address::<Self>));
-        let builder = entries.iter().fold(builder, |builder, (key, value)| {
+        let builder = entries.iter().fold(Cluster::builder(builder), |builder, (key, value)| {
             if value.len() == SHORT_LEN { builder.entry(key, value) } else { builder }
         });
         let swim = builder.start().await.expect("loopback");
@@ -89,12 +90,12 @@ impl LibraryAdapter for Swim {
     }
 
     async fn has_entry(&self, member: usize, key: &str, value: &str) -> bool {
-        let found = self.entries().get(swim_cluster::NodeId::from_name(&node_name(member)), key);
+        let found = self.entries().get(swim_tokio::NodeId::from_name(&node_name(member)), key);
         found.is_some_and(|found| *found == *value.as_bytes())
     }
 
     async fn count_entries(&self, members: usize, prefix: &str) -> usize {
-        let ids = (0..members).map(|member| swim_cluster::NodeId::from_name(&node_name(member)));
+        let ids = (0..members).map(|member| swim_tokio::NodeId::from_name(&node_name(member)));
         ids.map(|id| self.entries().list(id, prefix).len()).sum()
     }
 
@@ -295,8 +296,8 @@ async fn main() {
     println!("{} members, {} bytes each", load.members, load.total_bytes() / load.members);
     let plain = measure_udp_baseline(everywhere);
     println!("{everywhere} bytes between plain sockets: {:.2} s", plain.as_secs_f64());
-    println!("{:<42} {:>10} {:>10}", "", Swim::NAME, ChitchatHandle::NAME);
-    let swim = benchmark_library::<Swim>(load).await;
+    println!("{:<42} {:>10} {:>10}", "", Cluster::NAME, ChitchatHandle::NAME);
+    let swim = benchmark_library::<Cluster>(load).await;
     let chitchat = benchmark_library::<ChitchatHandle>(load).await;
     for (row, (what, swim)) in swim.iter().enumerate() {
         let chitchat = chitchat.get(row).map_or("-", |(_, value)| value);

@@ -13,8 +13,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::{env, error::Error, time::Duration};
 
+use swim_cluster::Cluster;
 use swim_cluster::messages::Message;
-use swim_cluster::{MemberWatch, Swim};
+use swim_tokio::{MemberWatch, Swim};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 /// How long to wait for a response from another cache.
@@ -26,8 +27,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (Some(name), Some(address)) = (args.next(), args.next()) else {
         return Err("usage: cache_router NAME ADDRESS [SEED]...".into());
     };
-    let swim =
-        Swim::builder(&name).bind(address).tag("role", "cache").join_all(args).start().await?;
+    let member = Swim::builder(&name).bind(address).tag("role", "cache").join_all(args);
+    let swim = Cluster::builder(member).start().await?;
     let mut caches = swim.watch(|member| member.tag("role") == Some("cache"));
     let cache = CacheShard::new(swim.clone());
     tokio::spawn(cache.clone().serve_lookups());
@@ -52,13 +53,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
 /// The local cache shard, which holds the keys that this member has loaded.
 #[derive(Clone)]
 pub struct CacheShard {
-    swim: Swim,
+    swim: Cluster,
     keys: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl CacheShard {
     /// Creates an empty cache.
-    pub fn new(swim: Swim) -> Self {
+    pub fn new(swim: Cluster) -> Self {
         Self { swim, keys: Arc::default() }
     }
 

@@ -7,8 +7,9 @@
 
 use std::{env, error::Error};
 
-use swim_cluster::Swim;
+use swim_cluster::Cluster;
 use swim_cluster::messages::Message;
+use swim_tokio::Swim;
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 #[tokio::main]
@@ -17,7 +18,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (Some(name), Some(address)) = (args.next(), args.next()) else {
         return Err("usage: chat NAME ADDRESS [SEED]...".into());
     };
-    let swim = Swim::builder(&name).bind(address).join_all(args).start().await?;
+    let member = Swim::builder(&name).bind(address).join_all(args);
+    let swim = Cluster::builder(member).start().await?;
     let (mut events, mut messages) = (swim.events(), swim.messages());
     let mut lines = BufReader::new(stdin()).lines();
     loop {

@@ -7,9 +7,10 @@
 use std::error::Error;
 use std::time::Duration;
 
-use swim_cluster::encryption::{Key, KeyRing};
-use swim_cluster::testing::TestNetwork;
+use swim_cluster::Cluster;
 use swim_cluster::views::{BootstrapMode, Voting};
+use swim_tokio::encryption::{Key, KeyRing};
+use swim_tokio::testing::TestNetwork;
 
 /// A fenced store. The SQL equivalent is `UPDATE config SET value = $1, token = $2 WHERE token <=
 /// $2`.
@@ -38,7 +39,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let start = async |name| {
         // A real application would load its key with `key_file::read`.
         let keys = KeyRing::new(Key::new([7; 32]));
-        let builder = network.builder(name).join("a").keys(keys).data_dir(&directory);
+        let builder =
+            Cluster::builder(network.builder(name).join("a").keys(keys)).data_dir(&directory);
         builder.views(Voting::Voter).start().await
     };
     let members = [start("a").await?, start("b").await?, start("c").await?];

@@ -1,7 +1,8 @@
 //! A job queue that retries a job on another worker if its worker dies.
 use std::{env, error::Error, time::Duration};
-use swim_cluster::Swim;
+use swim_cluster::Cluster;
 use swim_cluster::messages::Message;
+use swim_tokio::Swim;
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 /// `job_queue ADDRESS` runs the queue, which reads one job per line from standard input.
@@ -13,8 +14,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return Err("usage: job_queue ADDRESS [QUEUE]".into());
     };
     let role = if queue.is_empty() { "queue" } else { "worker" };
-    let swim = Swim::builder(address).bind(address).tag("role", role).join_all(queue);
-    let swim = swim.start().await?;
+    let member = Swim::builder(address).bind(address).tag("role", role).join_all(queue);
+    let swim = Cluster::builder(member).start().await?;
     let (mut messages, mut lines) = (swim.messages(), BufReader::new(stdin()).lines());
     while role == "worker"
         && let Some(message) = messages.next().await
@@ -31,7 +32,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// Sends a job to the workers in round-robin order until one of them completes it.
-pub async fn dispatch_job(swim: Swim, number: usize, job: String) {
+pub async fn dispatch_job(swim: Cluster, number: usize, job: String) {
     for attempt in number.. {
         let workers =
             swim.nearest(9, |it| it.tag("role") == Some("worker")).await.unwrap_or_default();

@@ -10,9 +10,10 @@ use std::error::Error;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use swim_cluster::Cluster;
 use swim_cluster::error::BindError;
-use swim_cluster::net::Seed;
-use swim_cluster::{NodeId, Swim};
+use swim_tokio::net::Seed;
+use swim_tokio::{NodeId, Swim};
 use tokio::time;
 
 const HEALTHY: &[u8] = b"ok";
@@ -23,14 +24,18 @@ pub async fn join_and_register(
     bind: SocketAddr,
     seed: Seed,
     address: &str,
-) -> Result<Swim, BindError> {
+) -> Result<Cluster, BindError> {
     // Other members receive both entries atomically.
     let member = Swim::builder(name).bind(bind).join(seed);
-    member.entry("api/address", address).entry("api/health", HEALTHY).start().await
+    Cluster::builder(member)
+        .entry("api/address", address)
+        .entry("api/health", HEALTHY)
+        .start()
+        .await
 }
 
 /// Returns the member ID and address of each healthy instance of `service`.
-pub fn healthy_instances(swim: &Swim, service: &str) -> Vec<(NodeId, String)> {
+pub fn healthy_instances(swim: &Cluster, service: &str) -> Vec<(NodeId, String)> {
     let state = swim.entries();
     let instances = state.members_with(&format!("{service}/health"));
     let healthy_instances = instances.into_iter().filter(|(_, health)| **health == *HEALTHY);
@@ -57,7 +62,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
             }
         }
         ["find", bind, seed] => {
-            let swim = Swim::builder("client").bind(bind).join(seed).start().await?;
+            let member = Swim::builder("client").bind(bind).join(seed);
+            let swim = Cluster::builder(member).start().await?;
             // If no seed responds in time, start with the entries received so far.
             let _ =
                 time::timeout(Duration::from_secs(10), swim.entries().wait_synchronized()).await;

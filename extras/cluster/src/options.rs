@@ -5,39 +5,37 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use swim_messages::MIN_DATAGRAM_LEN;
-use swim_protocol::NodeId;
 use thiserror::Error;
 
 /// What the layers need to know of the settings in a [`Builder`](crate::Builder).
 #[derive(Debug)]
 pub(crate) struct Options {
-    /// The member's ID, or `None` if it is random.
-    pub id: Option<NodeId>,
-    pub subscriber_capacity: usize,
     pub messages: Option<MessageOptions>,
     pub entries: Option<EntryOptions>,
+    pub initial_entries: Vec<(String, Option<Vec<u8>>)>,
     pub views: Option<swim_views::ViewsConfig>,
     pub data_dir: Option<PathBuf>,
     pub data_interval: Duration,
 }
 
-impl Options {
-    pub(crate) fn new(id: Option<NodeId>) -> Self {
+impl Default for Options {
+    fn default() -> Self {
         Self {
-            id,
-            subscriber_capacity: 1_024,
             messages: Some(MessageOptions::default()),
             entries: Some(EntryOptions::default()),
+            initial_entries: Vec::new(),
             views: None,
             data_dir: None,
             data_interval: Duration::from_secs(5),
         }
     }
+}
 
+impl Options {
     /// Returns the capability bits of the enabled layers.
     pub(crate) fn capabilities(&self) -> u8 {
         self.messages.map_or(0, |_| swim_messages::CAPABILITY)
-            | self.entries.map_or(0, |_| swim_state::Replica::CAPABILITIES)
+            | self.entries.map_or(0, |_| swim_state::Replica::CAPABILITY)
             | self.views.map_or(0, |_| swim_views::CAPABILITY)
     }
 }
@@ -59,12 +57,13 @@ macro_rules! setters {
 ///
 /// ```
 /// use swim_cluster::config::MessageOptions;
-/// use swim_cluster::Swim;
+/// use swim_cluster::Cluster;
 ///
 /// // Messages of up to 64 MiB. Members with a lower limit miss the larger ones.
 /// let messages =
 ///     MessageOptions::new().with_max_local_len(64 << 20).with_max_remote_len(256 << 20);
-/// let builder = Swim::builder("db-1").message_options(Some(messages));
+/// let member = swim_tokio::Swim::builder("db-1");
+/// let builder = Cluster::builder(member).message_options(Some(messages));
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -83,9 +82,12 @@ pub struct MessageOptions {
     /// How long messages are retained for members that are partitioned. Maximum: 1 h. Default: 2
     /// min.
     pub retention: Duration,
-    /// How long `Swim::send` waits for an acknowledgment, and `Swim::query` waits for responses.
-    /// Default: 10 s.
+    /// How long `Cluster::send` waits for an acknowledgment, and `Cluster::query` waits for
+    /// responses. Default: 10 s.
     pub timeout: Duration,
+    /// How many messages are queued for each subscriber before it gets `Message::Lagged`. Maximum:
+    /// 2²⁰. Default: 1,024.
+    pub subscriber_capacity: usize,
 }
 
 impl MessageOptions {
@@ -96,6 +98,7 @@ impl MessageOptions {
             max_remote_len: 16 << 20,
             retention: Duration::from_secs(120),
             timeout: Duration::from_secs(10),
+            subscriber_capacity: 1_024,
         }
     }
 
@@ -104,6 +107,7 @@ impl MessageOptions {
         with_max_remote_len(max_remote_len: usize);
         with_retention(retention: Duration);
         with_timeout(timeout: Duration);
+        with_subscriber_capacity(subscriber_capacity: usize);
     }
 }
 
@@ -122,13 +126,12 @@ pub struct EntryOptions {
     /// value plus 8 bytes. Default: 1 MiB.
     ///
     /// This member also rejects a peer's entries if they exceed this limit or the default,
-    /// whichever is larger. To raise the limit, raise it on all members. The KV store has a
-    /// separate limit.
+    /// whichever is larger. To raise the limit, raise it on all members.
     pub max_local_len: usize,
     /// The total memory for other members' entries, in bytes. Default: 64 MiB.
     ///
-    /// Each entry is charged the length of its key and value plus 136 bytes of overhead. A KV value
-    /// is charged as two entries. The replication logs can use the same amount of memory again.
+    /// Each entry is charged the length of its key and value plus 136 bytes of overhead. The
+    /// replication logs can use the same amount of memory again.
     /// When the limit is reached, the entries of the member that uses the most memory are rejected.
     pub max_remote_len: usize,
     /// How long a member without seeds waits before it bootstraps a new cluster. See
@@ -174,10 +177,10 @@ pub enum BindError {
     DatagramTooShort,
     /// An entry passed to [`Builder::entry`](crate::Builder::entry) was rejected.
     #[error("cannot set an initial entry")]
-    Entry(#[source] swim_state::UpdateError),
+    Entry(#[source] crate::state::EntryError),
     /// The data directory cannot be used because the path is invalid, permission was denied, or the
     /// member has neither a name nor an ID. A full or read-only disk is reported by
-    /// [`Diagnostics::data_error`](crate::diagnostics::Diagnostics::data_error) instead.
+    /// [`Cluster::data_error`](crate::Cluster::data_error) instead.
     #[error("cannot save the state of this member in {directory}")]
     DataDir {
         /// The data directory.

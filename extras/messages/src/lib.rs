@@ -179,8 +179,6 @@ pub use log_record::PayloadKind;
 pub use messages::Messages;
 #[cfg(feature = "alloc")]
 pub use query_tracker::{Queries, Query};
-#[doc(hidden)] // for swim-state
-pub use rate_limit::RateLimiter;
 pub use stats::Stats;
 #[cfg(feature = "alloc")]
 pub use storage_backends::HeapMemory;

@@ -4,7 +4,7 @@ use swim_protocol::{CompactDuration as Duration, Instant};
 
 /// A token bucket that limits how often an action may be performed, while allowing bursts.
 #[derive(Clone, Copy, Debug)]
-pub struct RateLimiter {
+pub(crate) struct RateLimiter {
     per_second: u16,
     burst: u16,
     /// The time at which the bucket will be full again (the theoretical arrival time in GCRA).
@@ -14,12 +14,12 @@ pub struct RateLimiter {
 impl RateLimiter {
     /// Creates a full bucket of `burst` tokens that refills at `per_second` tokens per second. If
     /// `per_second` is 0, no token can ever be acquired.
-    pub const fn new(per_second: u16, burst: u16) -> Self {
+    pub(crate) const fn new(per_second: u16, burst: u16) -> Self {
         Self { per_second, burst, full_at: Instant::ZERO }
     }
 
     /// Takes one token. Returns `false` if the bucket is empty.
-    pub fn try_acquire(&mut self, now: Instant) -> bool {
+    pub(crate) fn try_acquire(&mut self, now: Instant) -> bool {
         let full_at = self.full_at.max(now).saturating_add(self.refill_time(1));
         let allowed =
             full_at.duration_since(now) <= self.refill_time(self.burst) && self.per_second > 0;

@@ -1,18 +1,6 @@
 //! An example of a replicated key-value store. openraft orders the writes, while swim discovers the
 //! nodes and detects their failures. `voter_management.rs` and `leader_monitor.rs` connect the two
-//! libraries.
-//!
-//! ```sh
-//! N='127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003'   # the initial nodes, the same list for all
-//! cargo build
-//! for n in $N; do ../../target/debug/kv $n /tmp/kv-${n#*:} $N & done
-//! echo set color blue | nc -N 127.0.0.1 7001
-//! echo get color | nc -N 127.0.0.1 7003
-//! ```
-//!
-//! To add a node, start it with the addresses of running nodes, and leave the new node's address
-//! out of that list. A node that has lost its data directory must use a new address, or else it
-//! could vote twice in one term.
+//! libraries. `README.md` explains how to run the nodes, and what the example lacks.
 
 mod leader_monitor;
 mod raft_log_store;
@@ -27,8 +15,10 @@ use std::time::Duration;
 use std::{env, io, path::PathBuf};
 
 use openraft::async_runtime::WatchReceiver;
+use openraft::raft::StreamAppendResult;
 use openraft::{Config, EmptyNode, ReadPolicy, SnapshotPolicy};
-use swim_cluster::{NodeId, Swim};
+use swim_cluster::Cluster;
+use swim_tokio::{NodeId, Swim};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -55,12 +45,12 @@ const MAX_WRITE_LEN: usize = 1 << 14;
 async fn main() -> Result<()> {
     let args: Vec<_> = env::args().skip(1).collect();
     let [address, directory, initial_nodes @ ..] = &args[..] else {
-        return Err("usage: kv ADDRESS DIRECTORY FIRST_NODE...".into());
+        return Err("usage: raft-kv ADDRESS DIRECTORY FIRST_NODE...".into());
     };
     let directory = PathBuf::from(directory);
     std::fs::create_dir_all(&directory)?;
-    let swim = Swim::builder(address).bind(address).data_dir(&directory).tag("role", "kv");
-    let swim = swim.join_all(initial_nodes).start().await?;
+    let member = Swim::builder(address).bind(address).tag("role", "kv").join_all(initial_nodes);
+    let swim = Cluster::builder(member).data_dir(&directory).start().await?.swim().clone();
 
     let election_timeout = env_u64("ELECTION_MILLIS", 1_000);
     let config = Config {
@@ -191,7 +181,11 @@ impl KvServer {
     async fn handle_raft_rpc(&self, rpc: RaftRequest) -> Result<String> {
         Ok(match rpc {
             RaftRequest::Append(request) => {
-                serde_json::to_string(&self.raft.append_entries(request).await?)?
+                // `AppendResult` is not serializable. The conversion drops the conflict hint, so
+                // the leader finds the last matching log entry by binary search.
+                let response: StreamAppendResult<Types> =
+                    self.raft.append_entries(request).await?.map_err(Into::into);
+                serde_json::to_string(&response)?
             }
             RaftRequest::Vote(request) => serde_json::to_string(&self.raft.vote(request).await?)?,
             RaftRequest::PreVote(request) => {

@@ -1,5 +1,5 @@
 //! The Raft transport: JSON lines over TCP, sent to each node's address in the swim member table.
-//! TCP is used because responses would take eight times as long with [`Swim::request`].
+//! TCP is used because responses would take eight times as long with `Cluster::request`.
 
 use std::future::Future;
 use std::io;
@@ -10,11 +10,12 @@ use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult, VoteRequest,
+    VoteResponse,
 };
 use openraft::{AnyError, EmptyNode, RaftNetworkFactory, RaftNetworkV2};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use swim_cluster::{NodeId, Swim};
+use swim_tokio::{NodeId, Swim};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -115,8 +116,10 @@ impl RaftNetworkV2<Types> for PeerClient {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        Ok(self.send_rpc(RaftRequest::Append(request), option.hard_ttl()).await?)
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let response: StreamAppendResult<Types> =
+            self.send_rpc(RaftRequest::Append(request), option.hard_ttl()).await?;
+        Ok(response.map_err(Into::into))
     }
 
     async fn vote(

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{EmptyNode, raft::TransferLeaderRequest};
-use swim_cluster::{NodeId, Swim};
+use swim_tokio::{NodeId, Swim};
 use tokio::time::{sleep, timeout};
 
 use crate::{Metrics, NodeIdSet, Raft, Result};

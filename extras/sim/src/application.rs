@@ -1,10 +1,8 @@
 //! The simulated application, which starts the layers, reads their events and owns their disks.
 
 use core::any::Any;
-use core::time::Duration;
 
 use swim_messages::{HeapMemory, LayerKind, MessagesConfig};
-use swim_protocol::Instant;
 use swim_sim::{Application, Cluster, Host, Scenario, SimLayer, SimNode, Violation};
 use swim_state::{Limits, Replica, ReplicaConfig};
 
@@ -12,9 +10,6 @@ use crate::layer_stack::LayerStack;
 use crate::messaging::MessageEvent;
 use crate::messaging_layer::MessagingLayer;
 use crate::views::{ViewOracle, ViewScenario, ViewsHost};
-
-/// The Unix time at the start of a run.
-const START_UNIX_TIME: Duration = Duration::from_secs(1_800_000_000);
 
 /// A function that returns the messaging configuration and memory for the node with a given index.
 /// A node with embedded storage has fixed memory instead.
@@ -47,13 +42,13 @@ impl Layers {
         self.with_messaging(|_| (MessagesConfig::embedded(), HeapMemory::default()))
     }
 
-    /// Adds replicated state and the KV store, with the default limits.
+    /// Adds replicated state, with the default limits.
     #[must_use]
     pub fn with_state(self) -> Self {
         self.with_state_limits(Limits::default())
     }
 
-    /// Adds replicated state and the KV store, with the given limits.
+    /// Adds replicated state, with the given limits.
     #[must_use]
     pub fn with_state_limits(self, limits: Limits) -> Self {
         Self { state: Some(limits), ..self }
@@ -104,7 +99,7 @@ pub(crate) struct Machine {
 impl Application for LayerApplication {
     fn capabilities(&self) -> u8 {
         let messages = self.layers.messaging.map_or(0, |_| LayerKind::Messages.capability());
-        let replica = self.layers.state.map_or(0, |_| Replica::CAPABILITIES);
+        let replica = self.layers.state.map_or(0, |_| Replica::CAPABILITY);
         let views = self.layers.views.map_or(0, |_| swim_views::CAPABILITY);
         messages | replica | views
     }
@@ -157,13 +152,8 @@ pub(crate) fn with_machine<R>(
     })
 }
 
-/// Returns the Unix time at the simulation time `now`.
-pub(crate) fn unix_time(now: Instant) -> Duration {
-    START_UNIX_TIME + now.saturating_duration_since(Instant::ZERO)
-}
-
 fn start_replica(limits: Limits, host: &mut Host<'_>, node: &SimNode) -> Replica {
     let config = ReplicaConfig::default().with_limits(limits);
     let now = host.clock.to_local_time(host.now);
-    Replica::new(node, config, host.rng.next_u64(), unix_time(host.now), now)
+    Replica::new(node, config, host.rng.next_u64(), now)
 }

@@ -1,8 +1,8 @@
-//! Access to the replicated state and the KV store of simulated nodes.
+//! Access to the replicated state of simulated nodes.
 
 use swim_protocol::Instant;
-use swim_sim::{Cluster, SimNode};
-use swim_state::{EntryUpdate, KvUpdateError, Replica, State, UpdateError};
+use swim_sim::Cluster;
+use swim_state::{EntryUpdate, Replica, State, UpdateError};
 
 use crate::layer_stack::LayerStack;
 
@@ -18,24 +18,17 @@ pub trait Replication {
     fn update_state(&mut self, node: usize, changes: &[EntryUpdate<'_>])
     -> Result<(), UpdateError>;
 
-    /// Writes to the cluster-wide KV store through a node.
-    ///
-    /// # Errors
-    ///
-    /// Returns a [`KvUpdateError`] if the node rejects the write.
-    fn update_kv(&mut self, node: usize, changes: &[EntryUpdate<'_>]) -> Result<(), KvUpdateError>;
-
     /// Runs `change` on a node's replica, and then sends any resulting packets.
     fn with_replica<R>(
         &mut self,
         node: usize,
-        change: impl FnOnce(&mut Replica, &SimNode, Instant) -> R,
+        change: impl FnOnce(&mut Replica, Instant) -> R,
     ) -> R;
 
     /// Returns a running node's copy of the per-node state of all members.
     fn replicated_state(&self, node: usize) -> Option<&State>;
 
-    /// Returns a running node's replica, which holds the state entries and the KV store.
+    /// Returns a running node's replica.
     fn replica(&self, node: usize) -> Option<&Replica>;
 }
 
@@ -45,20 +38,16 @@ impl Replication for Cluster {
         node: usize,
         changes: &[EntryUpdate<'_>],
     ) -> Result<(), UpdateError> {
-        self.with_replica(node, |replica, _, now| replica.update_entries(changes, None, now))
-    }
-
-    fn update_kv(&mut self, node: usize, changes: &[EntryUpdate<'_>]) -> Result<(), KvUpdateError> {
-        self.with_replica(node, |replica, node, now| replica.update_kv(node, changes, now))
+        self.with_replica(node, |replica, now| replica.update_entries(changes, None, now))
     }
 
     fn with_replica<R>(
         &mut self,
         node: usize,
-        change: impl FnOnce(&mut Replica, &SimNode, Instant) -> R,
+        change: impl FnOnce(&mut Replica, Instant) -> R,
     ) -> R {
-        let result = self.with_layer(node, |stack: &mut LayerStack, node, now| {
-            change(stack.replica.as_mut().expect("the node must have a state layer"), node, now)
+        let result = self.with_layer(node, |stack: &mut LayerStack, _, now| {
+            change(stack.replica.as_mut().expect("the node must have a state layer"), now)
         });
         result.expect("the node must be running")
     }

@@ -26,10 +26,6 @@ const RESTARTED_SEED_DELAY: Duration = Duration::from_millis(600);
 /// How long a node waits for the member list if it knows no other member that runs the state layer.
 /// The list arrives after the seed's response.
 const MEMBER_LIST_DELAY: Duration = Duration::from_secs(1);
-/// How long a node that is blocking the cluster's bootstrap waits for a synchronized member (see
-/// `State::withhold_bootstrap`). The delay is longer than a running cluster needs to find a
-/// restarted seed.
-const WITHHOLDING_DELAY: Duration = Duration::from_secs(5);
 
 /// The synchronization status of all other live members that run the state layer, not only the
 /// seeds.
@@ -37,8 +33,6 @@ const WITHHOLDING_DELAY: Duration = Duration::from_secs(5);
 pub(crate) enum ClusterSyncStatus {
     None,
     Unsynchronized,
-    /// No peer has reported that it is synchronized, but some peers have not responded.
-    NotAllResponded,
     MaybeSynchronized,
 }
 
@@ -87,10 +81,6 @@ impl BootstrapTimer {
         }
         let delay = match (peers, seeds.joined, seeds.missing) {
             (ClusterSyncStatus::MaybeSynchronized, ..) => return false,
-            (ClusterSyncStatus::NotAllResponded, 0, 0) => {
-                return now.saturating_duration_since(self.started_at) >= WITHHOLDING_DELAY;
-            }
-            (ClusterSyncStatus::NotAllResponded, _, 0) => WITHHOLDING_DELAY,
             (_, 0, 0) => return now.saturating_duration_since(self.started_at) >= seedless_delay,
             (ClusterSyncStatus::Unsynchronized, _, 0) => RESTARTED_SEED_DELAY,
             (ClusterSyncStatus::None, _, 0) => MEMBER_LIST_DELAY,

@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use core::ops::Bound;
 
-use crate::record_codec::{EntryUpdate, REPLICA_PREFIX};
+use crate::record_codec::EntryUpdate;
 
 /// A changed key and its new value, which is `None` if the entry was removed.
 pub(crate) type KeyChange = (Arc<str>, Option<Arc<[u8]>>);
@@ -14,28 +14,13 @@ const RECORD_OVERHEAD: usize = 8;
 /// The additional memory that a stored entry uses, in bytes, for two allocations and its slot in
 /// the map.
 const MEMORY_OVERHEAD: usize = 128;
-/// The smallest string that sorts after all keys reserved for replicating the KV store.
-const AFTER_REPLICA_KEYS: &str = ">";
-/// The maximum total size, in bytes, of the entries through which a member replicates KV values.
-/// Regular entries have a separate limit. It is large enough for one member to replicate every
-/// value and tombstone that it stores.
-pub(crate) const MAX_REPLICA_ENTRIES_LEN: usize = 16 << 20;
 
 /// The state entries of one member, sorted by key.
 #[derive(Debug, Default)]
 pub(crate) struct EntryMap {
     values: BTreeMap<Arc<str>, StoredValue>,
-    size_totals: EntrySizeTotals,
-}
-
-/// The total [`entry_len`] of the regular entries and of the replica entries, which have separate
-/// limits.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct EntrySizeTotals {
-    pub regular: usize,
-    pub replicas: usize,
-    /// The number of regular entries.
-    regular_count: usize,
+    /// The sum of the [`entry_len`] of all entries.
+    len: usize,
 }
 
 #[derive(Debug)]
@@ -52,7 +37,7 @@ impl EntryMap {
     pub(crate) fn apply(&mut self, entry: &EntryUpdate<'_>, end: u64) -> Option<KeyChange> {
         let Some(bytes) = entry.value else {
             let (key, previous) = self.values.remove_entry(entry.key)?;
-            self.size_totals.subtract(&key, &previous.bytes);
+            self.len = self.len.saturating_sub(entry_len(&key, &previous.bytes));
             return Some((key, None));
         };
         if let Some(previous) = self.values.get_mut(entry.key) {
@@ -60,9 +45,9 @@ impl EntryMap {
                 previous.end = end;
                 return None;
             }
-            self.size_totals.subtract(entry.key, &previous.bytes);
+            self.len = self.len.saturating_sub(entry_len(entry.key, &previous.bytes));
         }
-        self.size_totals.add(entry.key, bytes);
+        self.len = self.len.saturating_add(entry_len(entry.key, bytes));
         let key: Arc<str> = entry.key.into();
         let bytes: Arc<[u8]> = bytes.into();
         self.values.insert(Arc::clone(&key), StoredValue { bytes: Arc::clone(&bytes), end });
@@ -78,7 +63,7 @@ impl EntryMap {
         self.values.retain(|key, value| {
             let is_current = value.end > position;
             if !is_current {
-                self.size_totals.subtract(key, &value.bytes);
+                self.len = self.len.saturating_sub(entry_len(key, &value.bytes));
                 on_change((Arc::clone(key), None));
             }
             is_current
@@ -104,25 +89,7 @@ impl EntryMap {
         &'e self,
         prefix: &'e str,
     ) -> impl Iterator<Item = (&'e Arc<str>, &'e Arc<[u8]>)> {
-        self.iter_from(prefix, prefix)
-    }
-
-    /// Like [`iter`](Self::iter), but omits replica entries. There can be many of them, so they are
-    /// skipped with a single range lookup.
-    pub(crate) fn iter_non_replica<'e>(
-        &'e self,
-        prefix: &'e str,
-    ) -> impl Iterator<Item = (&'e Arc<str>, &'e Arc<[u8]>)> {
-        let before = self.iter(prefix).take_while(|(key, _)| ***key < *REPLICA_PREFIX);
-        before.chain(self.iter_from(prefix.max(AFTER_REPLICA_KEYS), prefix))
-    }
-
-    fn iter_from<'e>(
-        &'e self,
-        first: &'e str,
-        prefix: &'e str,
-    ) -> impl Iterator<Item = (&'e Arc<str>, &'e Arc<[u8]>)> {
-        let range = (Bound::Included(first), Bound::Unbounded);
+        let range = (Bound::Included(prefix), Bound::Unbounded);
         let entries = self.values.range::<str, _>(range).map(|(key, value)| (key, &value.bytes));
         entries.take_while(move |(key, _)| key.starts_with(prefix))
     }
@@ -133,55 +100,18 @@ impl EntryMap {
 
     /// Returns the encoded length of all entries, in bytes.
     pub(crate) const fn len(&self) -> usize {
-        self.size_totals.total()
+        self.len
     }
 
-    /// Returns the number of regular entries, and the total length of their keys and values.
-    pub(crate) const fn regular_totals(&self) -> (usize, usize) {
-        let EntrySizeTotals { regular, regular_count, .. } = self.size_totals;
-        (regular_count, regular.saturating_sub(regular_count.saturating_mul(RECORD_OVERHEAD)))
-    }
-
-    pub(crate) const fn size_totals(&self) -> EntrySizeTotals {
-        self.size_totals
+    /// Returns the number of entries, and the total length of their keys and values.
+    pub(crate) fn totals(&self) -> (usize, usize) {
+        let count = self.values.len();
+        (count, self.len.saturating_sub(count.saturating_mul(RECORD_OVERHEAD)))
     }
 
     /// Returns the memory used by all entries, in bytes.
     pub(crate) fn memory_usage(&self) -> usize {
         self.values.len().saturating_mul(MEMORY_OVERHEAD).saturating_add(self.len())
-    }
-}
-
-impl EntrySizeTotals {
-    pub(crate) fn add(&mut self, key: &str, value: &[u8]) {
-        let sum = self.total_for_key_mut(key);
-        *sum = sum.saturating_add(entry_len(key, value));
-        if !key.starts_with(REPLICA_PREFIX) {
-            self.regular_count = self.regular_count.saturating_add(1);
-        }
-    }
-
-    pub(crate) fn subtract(&mut self, key: &str, value: &[u8]) {
-        let sum = self.total_for_key_mut(key);
-        *sum = sum.saturating_sub(entry_len(key, value));
-        if !key.starts_with(REPLICA_PREFIX) {
-            self.regular_count = self.regular_count.saturating_sub(1);
-        }
-    }
-
-    pub(crate) const fn total(self) -> usize {
-        self.regular.saturating_add(self.replicas)
-    }
-
-    /// Returns whether the regular entries and the KV replica entries each fit within `factor`
-    /// times their per-member size limit.
-    pub(crate) const fn is_within_limits(self, max_regular_len: usize, factor: usize) -> bool {
-        self.regular <= max_regular_len.saturating_mul(factor)
-            && self.replicas <= MAX_REPLICA_ENTRIES_LEN.saturating_mul(factor)
-    }
-
-    fn total_for_key_mut(&mut self, key: &str) -> &mut usize {
-        if key.starts_with(REPLICA_PREFIX) { &mut self.replicas } else { &mut self.regular }
     }
 }
 

@@ -3,13 +3,12 @@
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::ops::Range;
 use core::time::Duration;
 
 use swim_messages::{HeapMemory, Messages};
 use swim_protocol::Instant;
 
-use crate::entry_map::{EntryMap, KeyChange, MAX_REPLICA_ENTRIES_LEN, entry_len};
+use crate::entry_map::{EntryMap, KeyChange, entry_len};
 use crate::record_codec::{EntryUpdate, MAX_KEY_LEN, encode_record, is_valid_key};
 
 /// The minimum interval between two published batches of state changes. Changes within the interval
@@ -37,9 +36,6 @@ pub enum UpdateError {
         /// Length of the key, in bytes.
         len: usize,
     },
-    /// A key starts with `=`, which is reserved for the KV store.
-    #[error("the key of an entry cannot begin with '=', which is reserved for the KV store")]
-    ReservedKey,
     /// The local node's entries would exceed their size limit.
     #[error("the state would grow to {len} bytes; the maximum is {max_len}")]
     TooLong {
@@ -100,23 +96,17 @@ impl LocalEntries {
             return Err(UpdateError::KeyLength { len: invalid.key.len() });
         }
         let changes: BTreeMap<_, _> = changes.iter().map(|it| (it.key, it.value)).collect();
-        let mut lengths = self.entries.size_totals();
+        let mut len = self.entries.len();
         for (key, value) in &changes {
             if let Some(previous) = self.get(key) {
-                lengths.subtract(key, previous);
+                len = len.saturating_sub(entry_len(key, previous));
             }
             if let Some(value) = value {
-                lengths.add(key, value);
+                len = len.saturating_add(entry_len(key, value));
             }
         }
-        if lengths.regular > self.max_len {
-            return Err(UpdateError::TooLong { len: lengths.regular, max_len: self.max_len });
-        }
-        if lengths.replicas > MAX_REPLICA_ENTRIES_LEN {
-            return Err(UpdateError::TooLong {
-                len: lengths.replicas,
-                max_len: MAX_REPLICA_ENTRIES_LEN,
-            });
+        if len > self.max_len {
+            return Err(UpdateError::TooLong { len, max_len: self.max_len });
         }
         self.publish_at = self.publish_at.max(now);
         let (mut changed, mut batch) = (Vec::new(), PendingBatch::new());
@@ -181,24 +171,6 @@ impl LocalEntries {
         let len = self.append_pending_changes(messages, now);
         self.charge_rate_limit(len, now);
         self.publish_at = self.publish_at.max(now.saturating_add(PUBLISH_INTERVAL));
-    }
-
-    /// Publishes the pending changes immediately, and returns the range that was appended to the
-    /// log. The rate limit does not apply, because the caller is already paced by waiting for an
-    /// acknowledgment.
-    pub(crate) fn publish_now(
-        &mut self,
-        messages: &mut Messages<HeapMemory>,
-        now: Instant,
-    ) -> Range<u64> {
-        let start = self.log.1;
-        self.append_pending_changes(messages, now);
-        start..self.log.1
-    }
-
-    /// Returns the end position of the local log.
-    pub(crate) const fn log_end(&self) -> u64 {
-        self.log.1
     }
 
     /// Appends the pending changes to the log, compacts the log if necessary, and returns the

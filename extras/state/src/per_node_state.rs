@@ -1,7 +1,7 @@
 //! [`State`], which publishes the local node's entries and keeps copies of all other members'
 //! entries.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use core::time::Duration;
 
@@ -11,11 +11,10 @@ use swim_protocol::layer::PacketWriter;
 use swim_protocol::{AcceptedPacket, Instant, NodeId};
 
 use crate::bootstrap::{BootstrapTimer, ClusterSyncStatus};
-use crate::entry_map::{EntryMap, KeyChange, MAX_REPLICA_ENTRIES_LEN};
+use crate::entry_map::{EntryMap, KeyChange};
 use crate::local_entries::{LocalEntries, UpdateError};
-use crate::record_codec::{EntryUpdate, REPLICA_PREFIX};
+use crate::record_codec::EntryUpdate;
 use crate::remote_entries::{RemoteEntries, RemoteLogRecord};
-use crate::write_acks::{AckTracker, WriteId};
 
 /// The interval between sweeps that remove the entries of members that are gone.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -34,7 +33,7 @@ pub struct Limits {
     /// overhead. Default: 1 MiB.
     ///
     /// A remote member's entries are rejected if they exceed both this limit and the default, so
-    /// raise the limit on all members. The [`KvStore`](crate::KvStore) has a separate limit.
+    /// raise the limit on all members.
     pub max_local_len: usize,
     /// The maximum memory for the entries of all remote members together, counting each key, its
     /// value and 136 bytes of overhead. Default: 64 MiB.
@@ -42,9 +41,6 @@ pub struct Limits {
     /// The members' logs are up to twice as long as their keys and values, and have a separate
     /// memory budget of the same size. When the limit is reached, the largest member's state is
     /// rejected.
-    ///
-    /// The replica entries of the [`KvStore`](crate::KvStore), two for each value, also count
-    /// against this limit.
     pub max_remote_len: usize,
 }
 
@@ -81,8 +77,7 @@ impl Default for Limits {
 pub struct Change {
     /// The member that owns the entry.
     pub member: NodeId,
-    /// The entry's key. If the key starts with `=`, the change is meant for the
-    /// [`KvStore`](crate::KvStore).
+    /// The entry's key.
     pub key: Arc<str>,
     /// The new value, or `None` if the entry or its member was removed.
     pub value: Option<Arc<[u8]>>,
@@ -100,8 +95,7 @@ impl Change {
     }
 }
 
-/// The state entries of all members. A [`Replica`](crate::Replica) drives this together with the KV
-/// store.
+/// The state entries of all members. A [`Replica`](crate::Replica) runs this as a layer of a node.
 pub struct State {
     id: NodeId,
     messages: Messages<HeapMemory>,
@@ -117,18 +111,7 @@ pub struct State {
     /// bytes.
     rejected_members: BTreeMap<NodeId, u64>,
     sweep_at: Instant,
-    /// Whether the local node may have a value that no live member replicates. While this is set,
-    /// the node does not tell peers that they are synchronized.
-    has_unreplicated: bool,
-    /// Whether the local node has started replicating a KV value that had no replica, but has not
-    /// published the value yet.
-    is_taking_over: bool,
     bootstrap: BootstrapTimer,
-    is_bootstrap_withheld: bool,
-    acks: AckTracker,
-    /// The members that have requested a write acknowledgment and whose writes have all been
-    /// applied locally. The [`KvStore`](crate::KvStore) decides whether to send the acks.
-    ackable: BTreeSet<NodeId>,
 }
 
 impl State {
@@ -142,17 +125,14 @@ impl State {
         // A node with a low limit for its local entries must still accept default-sized states from
         // its peers.
         let max_member_len = limits.max_local_len.max(Limits::default().max_local_len);
-        let max_entries_len = max_member_len.saturating_add(MAX_REPLICA_ENTRIES_LEN);
         let max_log_len =
-            max_entries_len.saturating_mul(MAX_LOG_GROWTH_FACTOR).saturating_add(LOG_MARGIN);
+            max_member_len.saturating_mul(MAX_LOG_GROWTH_FACTOR).saturating_add(LOG_MARGIN);
         let memory = HeapMemory::default()
             .with_max_log_len(max_log_len)
             .with_max_store(limits.max_remote_len);
-        let messages = Messages::new(config, memory, run, secret, now);
         Self {
             id: run.0,
-            acks: AckTracker::new(run.1, messages.instance()),
-            messages,
+            messages: Messages::new(config, memory, run, secret, now),
             local: LocalEntries::new(limits.max_local_len, now),
             remote: BTreeMap::new(),
             memory_usage: 0,
@@ -161,11 +141,7 @@ impl State {
             changes: VecDeque::new(),
             rejected_members: BTreeMap::new(),
             sweep_at: now.saturating_add(SWEEP_INTERVAL),
-            has_unreplicated: false,
-            is_taking_over: false,
             bootstrap: BootstrapTimer::new(now),
-            is_bootstrap_withheld: false,
-            ackable: BTreeSet::new(),
         }
     }
 
@@ -174,20 +150,12 @@ impl State {
     ///
     /// # Errors
     ///
-    /// Returns an [`UpdateError`] if a key starts with `=`, a key is empty or too long, or the
-    /// entries would exceed their size limit. The entries are then unchanged.
+    /// Returns an [`UpdateError`] if a key is empty or too long, or if the entries would exceed
+    /// their size limit. The entries are then unchanged.
     pub fn update(&mut self, changes: &[EntryUpdate<'_>], now: Instant) -> Result<(), UpdateError> {
-        if changes.iter().any(|change| change.key.starts_with(REPLICA_PREFIX)) {
-            return Err(UpdateError::ReservedKey);
-        }
         self.changes
             .extend(self.local.update(changes, now)?.into_iter().map(Change::for_member(self.id)));
         Ok(())
-    }
-
-    /// Returns when the pending local changes will be published, or `None` if there are none.
-    pub fn publish_at(&self) -> Option<Instant> {
-        self.local.deadline()
     }
 
     /// Handles the frames of a packet that the node has accepted.
@@ -197,23 +165,16 @@ impl State {
         received: &AcceptedPacket<'_>,
         now: Instant,
     ) {
-        let lacks_replica = self.has_unreplicated || self.is_taking_over;
-        self.messages.set_unpublished(
-            self.local.awaits_first_publish() || lacks_replica || self.is_bootstrap_withheld,
-        );
+        self.messages.set_unpublished(self.local.awaits_first_publish());
         self.messages.handle_frames(members, received, now);
         self.apply_received_records(now);
-        self.acks.set_instance(self.messages.instance());
-        self.acks.handle_packet(members, received);
-        self.mark_ackable_if_applied(received.sender);
     }
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         let sweep_at = (!self.remote.is_empty()).then_some(self.sweep_at);
-        let deadlines =
-            [self.messages.poll_timeout(), self.local.deadline(), self.acks.deadline(), sweep_at];
+        let deadlines = [self.messages.poll_timeout(), self.local.deadline(), sweep_at];
         deadlines.into_iter().flatten().min()
     }
 
@@ -221,13 +182,7 @@ impl State {
     /// longer in the member table.
     pub fn handle_timeout(&mut self, members: &dyn Members, now: Instant) {
         self.local.publish_if_due(&mut self.messages, now);
-        self.is_taking_over &= self.local.deadline().is_some();
         self.messages.handle_timeout(members, now);
-        for member in self.acks.retry_if_due(members, now) {
-            // Announce only the end of the log, without data. The member then fetches whatever it
-            // lacks.
-            self.messages.announce_state_to(member, self.local.log_end());
-        }
         self.apply_received_records(now);
         if self.sweep_at <= now {
             self.remove_departed_member_entries(members, now);
@@ -243,11 +198,9 @@ impl State {
     pub fn poll_transmit<T>(
         &mut self,
         now: Instant,
-        mut write_packet: impl FnMut(NodeId, &mut dyn FnMut(&mut PacketWriter<'_>)) -> Option<T>,
+        write_packet: impl FnMut(NodeId, &mut dyn FnMut(&mut PacketWriter<'_>)) -> Option<T>,
     ) -> Option<T> {
-        // Send log data first, so that an ack request follows the bytes that it refers to.
-        let transmit = self.messages.poll_transmit(now, &mut write_packet);
-        transmit.or_else(|| self.acks.poll_transmit(write_packet))
+        self.messages.poll_transmit(now, write_packet)
     }
 
     /// Returns the next change to any member's entries. After every input, call this until it
@@ -267,9 +220,6 @@ impl State {
 
     /// Returns the value of `key` in the entries of `member`, which may be the local node.
     pub fn get(&self, member: NodeId, key: &str) -> Option<&Arc<[u8]>> {
-        if key.starts_with(REPLICA_PREFIX) {
-            return None;
-        }
         self.entries_of(member)?.get(key)
     }
 
@@ -279,15 +229,13 @@ impl State {
         member: NodeId,
         prefix: &'s str,
     ) -> impl Iterator<Item = (&'s Arc<str>, &'s Arc<[u8]>)> {
-        self.entries_of(member)
-            .into_iter()
-            .flat_map(move |entries| entries.iter_non_replica(prefix))
+        self.entries_of(member).into_iter().flat_map(move |entries| entries.iter(prefix))
     }
 
     /// Returns the number of entries of `member`, and the total length of their keys and values in
     /// bytes. This takes constant time.
     pub fn entry_totals(&self, member: NodeId) -> (usize, usize) {
-        self.entries_of(member).map_or((0, 0), EntryMap::regular_totals)
+        self.entries_of(member).map_or((0, 0), EntryMap::totals)
     }
 
     fn entries_of(&self, member: NodeId) -> Option<&EntryMap> {
@@ -306,8 +254,7 @@ impl State {
         self.remote.get(&member).is_none_or(|copy| copy.is_from_generation(generation))
     }
 
-    /// Returns the members that have state entries or replicate KV values, including the local
-    /// node.
+    /// Returns the members that have state entries, including the local node.
     pub fn members(&self) -> impl Iterator<Item = NodeId> {
         let local = (!self.local.entries().is_empty()).then_some(self.id);
         local.into_iter().chain(self.remote.keys().copied())
@@ -355,15 +302,14 @@ impl State {
         let has_recovered = self.bootstrap.update_saved_majority(members, now)
             && peers == ClusterSyncStatus::Unsynchronized
             && members.is_synchronized();
-        let is_due = self.bootstrap.is_due(seeds, peers, seedless_delay, now) || has_recovered;
-        if is_due && !self.is_bootstrap_withheld {
+        if self.bootstrap.is_due(seeds, peers, seedless_delay, now) || has_recovered {
             self.bootstrap();
         }
         self.is_synchronized()
     }
 
     /// Sets the members that the node knew in its previous run, so that the cluster recovers from
-    /// an outage even if its seeds are gone. Call this only if that run's values are restored too.
+    /// an outage even if its seeds are gone.
     pub fn set_saved_members(&mut self, members: impl IntoIterator<Item = NodeId>) {
         self.bootstrap.saved_members = members.into_iter().filter(|id| *id != self.id).collect();
     }
@@ -378,44 +324,6 @@ impl State {
     /// synchronize from this node.
     pub fn bootstrap(&mut self) {
         self.messages.bootstrap();
-    }
-
-    /// Prevents or allows a bootstrap of the cluster. While `is_withheld` is `true`, the node does
-    /// not respond when peers compare their state with it, so they cannot conclude that the cluster
-    /// is new.
-    ///
-    /// This is for a node with a KV snapshot that may only be restored into a new cluster. See
-    /// [`is_cluster_new`](Self::is_cluster_new).
-    pub fn withhold_bootstrap(&mut self, is_withheld: bool) {
-        self.is_bootstrap_withheld = is_withheld;
-    }
-
-    /// Returns whether the cluster appears to be new: enough seeds are reachable for a bootstrap,
-    /// and no synchronized member has responded for 5 s.
-    ///
-    /// Unlike [`try_bootstrap`](Self::try_bootstrap), this method does not require responses from
-    /// peers, because the peers may be withholding their responses too. Call this method every 10
-    /// to 100 ms.
-    pub fn is_cluster_new(&mut self, seeds: SeedCount, now: Instant) -> bool {
-        let may_exist = self.is_synchronized() || self.messages.is_synchronizing(now);
-        let peers = if may_exist {
-            ClusterSyncStatus::MaybeSynchronized
-        } else {
-            ClusterSyncStatus::NotAllResponded
-        };
-        self.bootstrap.is_due(seeds, peers, Duration::ZERO, now)
-    }
-
-    /// Returns the ID of the latest local write that another member has acknowledged. The ack also
-    /// covers all earlier writes. See [`KvStore::request_ack`](crate::KvStore::request_ack).
-    pub const fn last_acked_write(&self) -> WriteId {
-        self.acks.last_acked_write()
-    }
-
-    /// Returns the number of acks and ack requests that were dropped because too many were queued.
-    /// Writers retry their requests.
-    pub const fn acks_dropped(&self) -> u64 {
-        self.acks.dropped_count()
     }
 
     /// Returns the counters of the underlying log replication.
@@ -456,7 +364,6 @@ impl State {
                     copy.apply(&record, self.max_member_len, on_change);
                     self.memory_usage = self.memory_usage.saturating_add(copy.memory_usage());
                     self.evict_largest_member_states();
-                    self.mark_ackable_if_applied(from);
                 }
                 Event::Missed { from, bytes: Some(len) } => {
                     self.rejected_members.insert(from, len);
@@ -467,19 +374,6 @@ impl State {
                 _ => {}
             }
         }
-    }
-
-    fn mark_ackable_if_applied(&mut self, writer: NodeId) {
-        if self.position_to_ack(writer).is_some() {
-            self.ackable.insert(writer);
-        }
-    }
-
-    /// Returns the log position in the pending ack request from `writer`, if all its writes up to
-    /// that position have been applied locally.
-    fn position_to_ack(&self, writer: NodeId) -> Option<u64> {
-        let request = self.acks.pending_request(writer)?;
-        self.remote.get(&writer)?.has_applied(request).then_some(request.end)
     }
 
     /// Drops the entries of the members that use the most memory until the memory limit is met, so
@@ -499,7 +393,6 @@ impl State {
     /// previous processes. If a member's entries were rejected as too large but may fit now, clears
     /// the rejection so that they are fetched again.
     fn remove_departed_member_entries(&mut self, members: &dyn Members, now: Instant) {
-        self.ackable.retain(|writer| self.remote.contains_key(writer));
         self.rejected_members.retain(|member, _| members.peer(*member).is_some());
         let mut free = self.max_memory.saturating_sub(self.memory_usage);
         let Self { changes, messages, .. } = self;
@@ -523,61 +416,6 @@ impl State {
         self.memory_usage =
             self.remote.values().map(RemoteEntries::memory_usage).fold(0, usize::saturating_add);
     }
-}
-
-/// The internal interface used by [`KvStore`](crate::KvStore).
-impl State {
-    pub(crate) const fn id(&self) -> NodeId {
-        self.id
-    }
-
-    /// Returns the value of one of a member's replica entries. `name` is the entry's key, including
-    /// the prefix.
-    pub(crate) fn kv_replication_entry(&self, member: NodeId, name: &str) -> Option<&[u8]> {
-        self.complete_entries_of(member)?.get(name).map(|bytes| &**bytes)
-    }
-
-    /// Returns a member's replica entries as pairs of KV key and encoded version.
-    pub(crate) fn replica_entries(&self, member: NodeId) -> impl Iterator<Item = (&str, &[u8])> {
-        let entries = self.complete_entries_of(member);
-        let replica_entries = entries.into_iter().flat_map(|it| it.iter(REPLICA_PREFIX));
-        replica_entries
-            .filter_map(|(name, bytes)| Some((name.strip_prefix(REPLICA_PREFIX)?, &**bytes)))
-    }
-
-    /// Sets and removes the local node's replica entries. These updates are not reported by
-    /// `poll_change`.
-    pub(crate) fn update_replica_entries(
-        &mut self,
-        changes: &[EntryUpdate<'_>],
-        now: Instant,
-    ) -> Result<(), UpdateError> {
-        self.local.update(changes, now).map(drop)
-    }
-
-    /// Publishes the local changes immediately, and asks another member to acknowledge them.
-    pub(crate) fn request_ack(&mut self, members: &dyn Members, now: Instant) -> WriteId {
-        let written = self.local.publish_now(&mut self.messages, now);
-        self.is_taking_over = false;
-        if let Some(member) = self.acks.request_ack(members, self.id, written.end, now) {
-            self.messages.announce_state_to(member, written.start);
-        }
-        WriteId(written.end)
-    }
-
-    /// Responds to the ack requests of writers whose logs have been applied. `is_stored` reports
-    /// whether the KV store has all of a writer's writes. Does nothing while there are changes left
-    /// to poll.
-    pub(crate) fn send_acks(&mut self, mut is_stored: impl FnMut(&Self, NodeId) -> bool) {
-        if !self.changes.is_empty() {
-            return;
-        }
-        for writer in core::mem::take(&mut self.ackable) {
-            let Some(end) = self.position_to_ack(writer) else { continue };
-            let end = is_stored(self, writer).then_some(end);
-            self.acks.finish_pending_request(writer, end);
-        }
-    }
 
     /// Makes the node unsynchronized, like a process that has just started.
     pub(crate) fn restart_initial_sync(&mut self, now: Instant) {
@@ -588,21 +426,5 @@ impl State {
     /// Makes the next timeout look for the entries of processes that are gone.
     pub(crate) const fn schedule_sweep(&mut self) {
         self.sweep_at = Instant::ZERO;
-    }
-
-    pub(crate) fn set_has_unreplicated_values(&mut self, has_unreplicated: bool) {
-        self.has_unreplicated = has_unreplicated;
-    }
-
-    /// Records that the local node has just become the only replica of some values.
-    pub(crate) fn note_replica_takeover(&mut self) {
-        self.is_taking_over = self.local.deadline().is_some();
-    }
-
-    fn complete_entries_of(&self, member: NodeId) -> Option<&EntryMap> {
-        if member == self.id {
-            return Some(self.local.entries());
-        }
-        self.remote.get(&member)?.loaded_entries()
     }
 }

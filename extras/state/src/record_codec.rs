@@ -5,16 +5,11 @@ use serde::{Deserialize, Serialize};
 
 /// The maximum length of a state entry's key, in bytes.
 pub const MAX_KEY_LEN: usize = 255;
-/// The key prefix of *replica entries*, which are the state entries that replicate the values of
-/// the KV store.
-#[cfg(feature = "alloc")]
-pub(crate) const REPLICA_PREFIX: &str = "=";
 
 /// A change to one key: either a new value or a removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryUpdate<'r> {
-    /// The key, which is 1 to 255 bytes long. State entries whose keys start with `=` are reserved
-    /// for the KV store.
+    /// The key, which is 1 to 255 bytes long.
     pub key: &'r str,
     /// The new value, or `None` to remove the entry.
     pub value: Option<&'r [u8]>,

@@ -1,13 +1,11 @@
 //! The local copy of a remote member's state entries, built from the records in that member's log.
 
-use alloc::sync::Arc;
 use core::time::Duration;
 
 use swim_protocol::Instant;
 
-use crate::entry_map::{EntryMap, EntrySizeTotals, KeyChange};
-use crate::record_codec::{REPLICA_PREFIX, decode_record};
-use crate::write_acks::AckPosition;
+use crate::entry_map::{EntryMap, KeyChange, entry_len};
+use crate::record_codec::decode_record;
 
 /// How long the entries of a member's previous process are kept. A new process that sets its
 /// entries within about two seconds replaces them without a gap.
@@ -18,7 +16,7 @@ const RESTART_GRACE_PERIOD: Duration = Duration::from_secs(3);
 pub(crate) struct RemoteEntries {
     /// The generation of the process that wrote the entries, or `None` before the first record.
     generation: Option<u16>,
-    /// The [instance](swim_messages::Messages::instance) of that process's log.
+    /// The [instance](swim_messages::Event::Record) of that process's log.
     instance: u32,
     /// The position where the member's log starts, and the position where its latest record ends.
     log: (u64, u64),
@@ -26,10 +24,6 @@ pub(crate) struct RemoteEntries {
     /// The entries received since the member restarted or since records were skipped. Once
     /// complete, they replace `entries`.
     staged: Option<EntryMap>,
-    /// Whether the member's log is being read from the beginning and has not been fully received
-    /// yet. Replica entries are ignored while the log is loading, because an early record may hold
-    /// a deleted value whose tombstone the cluster has already purged.
-    is_loading: bool,
     /// Whether the entries were written by a previous process of the member.
     is_from_previous_process: bool,
     /// When to drop the entries, if the member table lists a different generation for this member.
@@ -69,8 +63,7 @@ pub(crate) struct RemoteLogRecord<'r> {
 impl RemoteEntries {
     /// Applies a record from the member's log, and calls `on_change` for each entry that changes.
     ///
-    /// Rejects all of the member's entries if the regular entries exceed `max_len`, or if the
-    /// replica entries exceed their own limit.
+    /// Rejects all of the member's entries if they exceed `max_len`.
     pub(crate) fn apply(
         &mut self,
         record: &RemoteLogRecord<'_>,
@@ -97,20 +90,16 @@ impl RemoteEntries {
         }
         // A valid record can at most remove all entries and set as many new ones. Reject a longer
         // record before allocating memory for it.
-        let mut lengths = EntrySizeTotals::default();
-        for entry in decode_record(record.bytes) {
-            lengths.add(entry.key, entry.value.unwrap_or_default());
-        }
-        if lengths.is_within_limits(max_len, 2) {
+        let mut len = decode_record(record.bytes)
+            .map(|entry| entry_len(entry.key, entry.value.unwrap_or_default()))
+            .fold(0, usize::saturating_add);
+        if len <= max_len.saturating_mul(2) {
             self.store_record(record, is_new_log, &mut on_change);
-            lengths = self.staged.as_ref().unwrap_or(&self.entries).size_totals();
+            len = self.staged.as_ref().unwrap_or(&self.entries).len();
         }
-        if !lengths.is_within_limits(max_len, 1) {
+        if len > max_len {
             self.log.0 = record.first;
-            self.reject(
-                SizeRejection { len: lengths.total(), memory_needed_to_reload: None },
-                on_change,
-            );
+            self.reject(SizeRejection { len, memory_needed_to_reload: None }, on_change);
         }
     }
 
@@ -125,27 +114,7 @@ impl RemoteEntries {
         if is_new_log || record.start != self.log.1 {
             self.log = (0, 0);
             self.staged = (!self.entries.is_empty()).then(EntryMap::default);
-            self.is_loading |= self.staged.is_none();
         }
-        let is_loading = self.is_loading;
-        self.apply_to_entries(record, |(key, value)| {
-            if !is_loading || !key.starts_with(REPLICA_PREFIX) {
-                on_change((key, value));
-            }
-        });
-        if is_loading && record.is_latest {
-            self.is_loading = false;
-            for (name, bytes) in self.entries.iter(REPLICA_PREFIX) {
-                on_change((Arc::clone(name), Some(Arc::clone(bytes))));
-            }
-        }
-    }
-
-    fn apply_to_entries(
-        &mut self,
-        record: &RemoteLogRecord<'_>,
-        mut on_change: impl FnMut(KeyChange),
-    ) {
         self.log.1 = record.end;
         if let Some(mut staged) = self.staged.take() {
             decode_record(record.bytes).for_each(|entry| drop(staged.apply(&entry, record.end)));
@@ -206,15 +175,6 @@ impl RemoteEntries {
             || (self.generation == Some(generation) && !self.is_from_previous_process)
     }
 
-    /// Returns whether all records of a log up to `position` have been applied.
-    pub(crate) fn has_applied(&self, position: AckPosition) -> bool {
-        let is_same_log =
-            self.generation == Some(position.generation) && self.instance == position.instance;
-        let is_loaded = !self.is_loading && self.staged.is_none();
-        let is_kept = self.rejection.is_none() && !self.is_dropped;
-        is_same_log && self.log.1 >= position.end && is_loaded && is_kept
-    }
-
     /// Compares the entries with the `generation` that the member table lists. Drops the entries if
     /// they belong to a different generation and no new entries have arrived for
     /// [`RESTART_GRACE_PERIOD`].
@@ -240,12 +200,6 @@ impl RemoteEntries {
     /// Returns when [`drop_if_outdated`](Self::drop_if_outdated) will drop the entries.
     pub(crate) const fn expires_at(&self) -> Option<Instant> {
         self.expires_at
-    }
-
-    /// Returns the entries, or `None` while the log is still loading and its replica entries must
-    /// be ignored.
-    pub(crate) fn loaded_entries(&self) -> Option<&EntryMap> {
-        (!self.is_loading).then_some(&self.entries)
     }
 
     pub(crate) fn entries(&self) -> &EntryMap {

@@ -11,8 +11,9 @@ mod quic;
 use std::error::Error;
 use std::net::SocketAddr;
 
-use swim_cluster::net::{Inbox, Transport};
-use swim_cluster::{Config, Swim};
+use swim_cluster::Cluster;
+use swim_tokio::net::{Inbox, Transport};
+use swim_tokio::{Config, Swim};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 use quic::QuicTransport;
@@ -27,14 +28,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let inbox = Inbox::new();
     let quic = QuicTransport::listen(address, inbox.clone())?;
-    let (swim, runner) = Swim::builder(name)
+    let member = Swim::builder(name)
         .bind(address)
         .transport(Transport::new(inbox, move |packet, to| quic.send(packet, to)))
         .config(Config::wan().with_max_datagram_len(quic::MAX_PACKET_LEN))
-        .data_dir("members")
-        .join_all(seeds)
-        .build()
-        .await?;
+        .join_all(seeds);
+    let (swim, runner) = Cluster::builder(member).data_dir("members").build().await?;
     let mut events = swim.events();
     tokio::spawn(runner.run());
 

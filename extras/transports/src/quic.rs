@@ -16,7 +16,7 @@ use std::time::Duration;
 use quinn::rustls::RootCertStore;
 use quinn::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use quinn::{ClientConfig, Connection, Endpoint, ServerConfig};
-use swim_cluster::net::Inbox;
+use swim_tokio::net::Inbox;
 use tokio::sync::mpsc;
 use tokio::time;
 

@@ -7,8 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use swim_cluster::Swim;
-use swim_cluster::net::{Inbox, Transport};
+use swim_cluster::Cluster;
+use swim_tokio::Swim;
+use swim_tokio::net::{Inbox, Transport};
 use tokio::time::sleep;
 use turmoil::net::UdpSocket;
 
@@ -18,7 +19,7 @@ const PORT: u16 = 7946;
 /// The state of the hosts that the test observes.
 #[derive(Default)]
 struct Observed {
-    members: BTreeMap<&'static str, Swim>,
+    members: BTreeMap<&'static str, Cluster>,
     log: Vec<String>,
 }
 
@@ -56,13 +57,12 @@ async fn run_member(
     let socket = Arc::new(UdpSocket::bind(("0.0.0.0", PORT)).await?);
     let (inbox, sender) = (Inbox::new(), Arc::clone(&socket));
     let send = move |packet: &[u8], to| sender.try_send_to(packet, to).map(drop);
-    let swim = Swim::builder(name)
+    let member = Swim::builder(name)
         .bind((turmoil::lookup(name), PORT))
         .transport(Transport::new(inbox.clone(), send))
         .deterministic(seed, UNIX_EPOCH + turmoil::since_epoch().unwrap())
-        .join(SocketAddr::new(turmoil::lookup(NAMES[0]), PORT))
-        .start()
-        .await?;
+        .join(SocketAddr::new(turmoil::lookup(NAMES[0]), PORT));
+    let swim = Cluster::builder(member).start().await?;
     let (mut events, mut buffer) = (swim.events(), [0; 1_500]);
     observed.borrow_mut().members.insert(name, swim);
     loop {
@@ -86,12 +86,14 @@ async fn partition_and_heal(observed: Rc<RefCell<Observed>>) -> turmoil::Result 
     links().for_each(|(left, right)| turmoil::partition(left, right));
     sleep(Duration::from_secs(30)).await;
     assert_eq!(live_counts(), [3, 3, 3, 2, 2]);
-    members[4].kv().set("flag", "on").await?;
+    members[4].entries().set("flag", "on").await?;
 
     links().for_each(|(left, right)| turmoil::repair(left, right));
     sleep(Duration::from_secs(40)).await;
     assert_eq!(live_counts(), [5; 5]);
-    let values = members.iter().map(|swim| format!("{:?}", swim.kv().get("flag").unwrap()));
+    let values = members
+        .iter()
+        .map(|swim| format!("{:?}", swim.entries().get(members[4].id(), "flag").unwrap()));
     observed.borrow_mut().log.extend(values);
     Ok(())
 }

@@ -21,6 +21,7 @@ use crate::shared::{Clock, MemberInfo, Node, Shared};
 pub struct Context<'r> {
     pub(crate) node: &'r mut Node,
     pub(crate) seeds: &'r SeedList,
+    pub(crate) saved_peers: &'r mut SavedPeers<SocketAddr>,
     pub(crate) shared: &'r Shared,
 }
 
@@ -54,11 +55,6 @@ impl Context<'_> {
     /// Derive the layer's random choices from it to keep such tests reproducible.
     pub fn test_seed(&self) -> Option<u64> {
         self.shared.test_seed
-    }
-
-    /// Contacts members that a previous run has saved. See [`Node::add_saved_peers`].
-    pub fn add_saved_peers(&mut self, peers: &mut SavedPeers<SocketAddr>) {
-        self.node.add_saved_peers(peers, self.shared.clock.now());
     }
 }
 
@@ -101,7 +97,7 @@ pub trait Extension: Layer<SocketAddr, Growable> + Any + Send {
 
     /// Finishes the extension's work. [`Swim::shutdown`](crate::Swim::shutdown) waits for this. If
     /// the runner is dropped instead, so is the extension, without a call to this method.
-    fn close<'a>(&'a mut self, node: &'a Node) -> Closing<'a> {
+    fn close<'a>(&'a mut self, member: &'a Context<'_>) -> Closing<'a> {
         Box::pin(async {})
     }
 }

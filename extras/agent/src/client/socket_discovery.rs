@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use swim_cluster::NodeId;
+use swim_tokio::NodeId;
 use tokio::time::timeout;
 
 use super::Client;

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use swim_cluster::Swim;
-use swim_cluster::diagnostics::{SocketStats, Stats};
+use swim_cluster::Cluster;
 use swim_cluster::messages::MessageStats;
+use swim_tokio::diagnostics::{SocketStats, Stats};
 
 use crate::consul;
 use crate::control::extractors::ApiError;
@@ -24,11 +24,11 @@ pub struct Counter {
 ///
 /// Returns an error if the node has stopped.
 pub async fn collect_counters(
-    swim: &Swim,
+    swim: &Cluster,
     stats: &StatsRecorder,
 ) -> Result<Vec<Counter>, ApiError> {
     let protocol = swim.diagnostics().stats().await?;
-    let messages = swim.diagnostics().message_stats().await?;
+    let messages = swim.message_stats().await?;
     let counter = |((name, value), doc): ((&str, u64), &'static str)| Counter {
         name: name.to_owned(),
         value,
@@ -39,7 +39,7 @@ pub async fn collect_counters(
     let sockets = sockets.zip(SocketStats::DOCS.iter().copied()).map(counter);
     let messages = messages.iter().zip(MessageStats::DOCS.iter().copied()).map(counter);
     let messages = messages.map(|it| Counter { name: format!("messages_{}", it.name), ..it });
-    let layers = swim.diagnostics().layer_stats();
+    let layers = swim.layer_stats();
     let false_positives = stats.false_positives();
     let others = [
         (

@@ -8,7 +8,8 @@ use axum::Json;
 use axum::extract::State;
 use humantime::format_duration;
 use serde::{Deserialize, Serialize};
-use swim_cluster::{MemberInfo, Swim};
+use swim_cluster::Cluster;
+use swim_tokio::MemberInfo;
 
 use super::AgentTarget;
 use super::counters::collect_counters;
@@ -141,7 +142,7 @@ impl AgentInfo {
 }
 
 /// Describes a local send error that explains why no other member responds, if there is one.
-fn describe_local_send_error(swim: &Swim) -> Option<String> {
+fn describe_local_send_error(swim: &Cluster) -> Option<String> {
     let others = swim.members().into_iter().filter(|member| member.id != swim.id());
     let error =
         |member: MemberInfo| Some((swim.diagnostics().send_error(member.address?)?, member));

@@ -10,8 +10,8 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
-use swim_cluster::encryption::KeyId;
 use swim_cluster::key_file;
+use swim_tokio::encryption::KeyId;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 

@@ -1,8 +1,8 @@
 //! Diagnoses a member's status from its recorded history, for `swim why`.
 
 use serde::{Deserialize, Serialize};
-use swim_cluster::diagnostics::Decision;
-use swim_cluster::{MemberInfo, Status};
+use swim_tokio::diagnostics::Decision;
+use swim_tokio::{MemberInfo, Status};
 
 use crate::daemon::{HistoryEntry, HistoryEvent};
 
@@ -281,8 +281,8 @@ fn was_previously_dead(entries: &[HistoryEntry]) -> bool {
 mod tests {
     use std::time::Duration;
 
-    use swim_cluster::NodeId;
-    use swim_cluster::encryption::Key;
+    use swim_tokio::NodeId;
+    use swim_tokio::encryption::Key;
 
     use super::*;
 
@@ -311,7 +311,7 @@ mod tests {
             member: a,
             before: Status::Alive,
             after: Status::Suspect,
-            incarnation: swim_cluster::Incarnation::default(),
+            incarnation: swim_tokio::Incarnation::default(),
             accusers: BY,
             host_responded: true,
             by: a,

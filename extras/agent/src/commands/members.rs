@@ -13,8 +13,9 @@ use comfy_table::presets::NOTHING;
 use humantime::format_rfc3339_seconds;
 use regex_lite::Regex;
 use serde::{Deserialize, Serialize};
-use swim_cluster::{MemberInfo, Status, Swim};
-use swim_services::ServiceEntry;
+use swim_cluster::Cluster;
+use swim_cluster::services::ServiceEntry;
+use swim_tokio::{MemberInfo, Status};
 
 use super::info::warn_if_isolated;
 use super::{AgentTarget, print, print_escaped};
@@ -215,7 +216,7 @@ fn lost_services(agent: &Agent, member: &MemberInfo) -> Vec<String> {
 /// # Errors
 ///
 /// Returns an error if no member has this name.
-pub fn find_member(swim: &Swim, name: &str) -> Result<MemberInfo, ApiError> {
+pub fn find_member(swim: &Cluster, name: &str) -> Result<MemberInfo, ApiError> {
     find_member_by_name(swim, name).ok_or_else(|| unknown_member_error(name))
 }
 

@@ -7,8 +7,9 @@ use std::sync::atomic::Ordering;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
-use swim_cluster::{Status, Swim};
-use swim_services::Catalog;
+use swim_cluster::Cluster;
+use swim_cluster::services::Catalog;
+use swim_tokio::Status;
 
 use super::counters::{Counter, collect_counters};
 use super::views;
@@ -100,7 +101,7 @@ fn add_phi_metrics(metrics: &mut String, monitors: &PhiMonitors) {
     add_metric(metrics, "gauge", "swim_phi", help, values);
 }
 
-fn add_state_metrics(metrics: &mut String, swim: &Swim) {
+fn add_state_metrics(metrics: &mut String, swim: &Cluster) {
     let state = swim.entries();
     let (mut count, mut len) = (0, 0);
     for member in swim.members() {

@@ -6,8 +6,8 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
-use swim_cluster::Monitor;
-use swim_cluster::error::{CallError, MonitorError};
+use swim_tokio::Monitor;
+use swim_tokio::error::{CallError, MonitorError};
 use tokio::time::Instant;
 
 use super::members::unknown_member_error;

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use swim_cluster::messages::Query;
-use swim_cluster::{DisplayName, MemberInfo};
+use swim_tokio::{DisplayName, MemberInfo};
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
@@ -220,7 +220,7 @@ async fn query_local_agent(
     Some(LocalQuery { member, response })
 }
 
-/// Applies a tag filter by the rules of [`swim_cluster::Swim::query`].
+/// Applies a tag filter by the rules of [`swim_cluster::Cluster::query`].
 fn matches_filter(member: &MemberInfo, filter: &str) -> bool {
     let mut tags = filter.split(',').map(str::trim).filter(|tag| !tag.is_empty());
     tags.all(|tag| match tag.split_once('=') {

@@ -3,9 +3,10 @@
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
-use swim_cluster::error::{CallError, RemoveError};
+use swim_cluster::Cluster;
 use swim_cluster::messages::{Query, SendError};
-use swim_cluster::{DisplayName, NodeId, Swim};
+use swim_tokio::error::{CallError, RemoveError};
+use swim_tokio::{DisplayName, NodeId};
 
 use super::AgentTarget;
 use super::members::find_member;
@@ -71,7 +72,7 @@ pub async fn handle_remove(
 }
 
 /// Tells all members that key changes no longer have to wait for the member `id`.
-pub async fn exclude_from_key_changes(swim: &Swim, id: NodeId) -> Result<Query, SendError> {
+pub async fn exclude_from_key_changes(swim: &Cluster, id: NodeId) -> Result<Query, SendError> {
     // Serializing a request to JSON cannot fail.
     let request = serde_json::to_string(&KeyRequest::Removed(id)).unwrap_or_default();
     swim.query("", KEYS_QUERY, request).await

@@ -1,7 +1,7 @@
 //! `swim rtt`: prints the round-trip time between two members.
 
 use serde::Serialize;
-use swim_cluster::DisplayName;
+use swim_tokio::DisplayName;
 
 use super::AgentTarget;
 use super::members::format_us_as_ms;

@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
-use swim_services::{Catalog, CheckResult, CheckStatus, Instance};
+use swim_cluster::services::{Catalog, CheckResult, CheckStatus, Instance};
 use tokio::time::timeout;
 
 use super::member_diagnosis::{Diagnosis, DiagnosisReport};
@@ -356,13 +356,12 @@ pub fn explain_service_health(catalog: &Catalog, name: &str) -> Option<Diagnosis
 
 #[cfg(test)]
 mod tests {
-    use swim_cluster::Swim;
 
     use super::*;
 
     #[tokio::test]
     async fn the_reason_of_a_failing_service_adds_no_line() {
-        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let swim = crate::start_test_member().await;
         let reason = "1 failing=no answer\n2026-01-01T00:00:00.000Z  x db-1  dead";
         swim.entries().set("service/web/1", reason).await.unwrap();
         let explanation = explain_service_health(&Catalog::new(&swim), "web").unwrap().explanation;

@@ -6,10 +6,10 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
-use swim_cluster::net::{JoinFailure, SeedStatus};
 use swim_cluster::views::{
     BootstrapError, BootstrapFailure, BootstrapMode, DiskStatus, ProbeReport, View, Views,
 };
+use swim_tokio::net::{JoinFailure, SeedStatus};
 
 use super::AgentTarget;
 use crate::cli_error::CliError;

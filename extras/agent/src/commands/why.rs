@@ -5,7 +5,7 @@ use std::io;
 use axum::Json;
 use axum::extract::{Path, State};
 use humantime::{format_rfc3339_millis, format_rfc3339_seconds};
-use swim_cluster::{DisplayName, MemberInfo, Status};
+use swim_tokio::{DisplayName, MemberInfo, Status};
 
 use super::member_diagnosis::{Diagnosis, DiagnosisReport, HistoryLine};
 use super::members::unknown_member_error;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
-use swim_cluster::{MemberInfo, Status};
-use swim_services::CheckStatus;
+use swim_cluster::services::CheckStatus;
+use swim_tokio::{MemberInfo, Status};
 
 use super::json_types::{
     CreateModifyIndexes, MAINTENANCE_CHECK_PREFIX, Node, Service, json_response, to_json,

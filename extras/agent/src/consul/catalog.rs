@@ -8,8 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use swim_cluster::{NodeId, Status, Swim};
-use swim_services::{Instance, ServiceEntry, ServiceWatch};
+use swim_cluster::Cluster;
+use swim_cluster::services::{Instance, ServiceEntry, ServiceWatch};
+use swim_tokio::{NodeId, Status};
 
 use super::change_index::{TopicIndexes, WatchTopic};
 use super::json_types::{CreateModifyIndexes, Node, Service};
@@ -29,7 +30,7 @@ const DEAD_FIELD_OVERHEAD: usize = 80;
 type InstanceKey = (Arc<str>, NodeId, Arc<str>);
 
 pub struct Catalog {
-    swim: Swim,
+    swim: Cluster,
     watch: ServiceWatch,
     /// The instance list that the catalog was last built from, or `None` before the first refresh.
     /// `swim_services` returns a new list after every change to an instance or a member.
@@ -57,7 +58,7 @@ struct InstanceInputs {
 }
 
 impl Catalog {
-    pub fn new(services: &swim_services::Catalog) -> Self {
+    pub fn new(services: &swim_cluster::services::Catalog) -> Self {
         Self {
             swim: services.swim().clone(),
             watch: services.services().with_failing(),

@@ -6,8 +6,8 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::response::Response;
 use serde::Serialize;
-use swim_cluster::NodeId;
-use swim_services::CheckStatus;
+use swim_cluster::services::CheckStatus;
+use swim_tokio::NodeId;
 
 use super::ApiState;
 use super::catalog::{Catalog, CatalogInstance};

@@ -1,6 +1,6 @@
 //! Parses arbitrary bytes as registrations. The `registration` fuzz target calls this module.
 
-use swim_services::{CheckStatus, ServiceEntry};
+use swim_cluster::services::{CheckStatus, ServiceEntry};
 
 use super::registration;
 use crate::daemon::definition::{CheckKind, MAX_REASON_LEN, ServiceDefinition};

@@ -8,8 +8,8 @@ use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
-use swim_cluster::{MemberInfo, NodeId, Status, Tags};
-use swim_services::{CheckResult, CheckStatus, ServiceEntry};
+use swim_cluster::services::{CheckResult, CheckStatus, ServiceEntry};
+use swim_tokio::{MemberInfo, NodeId, Status, Tags};
 
 use super::response_memory_limit::track_response_memory;
 use crate::daemon::MAINTENANCE_REASON_PREFIX;

@@ -34,8 +34,8 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use swim_cluster::Swim;
-use swim_services::ServiceEntry;
+use swim_cluster::Cluster;
+use swim_cluster::services::ServiceEntry;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
@@ -255,7 +255,7 @@ impl ApiState {
 
 /// Publishes this agent as an instance of the `consul` service, unless its API listens on a
 /// loopback address.
-async fn publish_consul_service(swim: Swim, address: SocketAddr) {
+async fn publish_consul_service(swim: Cluster, address: SocketAddr) {
     let ip = address.ip().to_canonical();
     if ip.is_loopback() {
         return;

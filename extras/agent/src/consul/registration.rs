@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
-use swim_services::CheckStatus;
+use swim_cluster::services::CheckStatus;
 
 use crate::daemon::definition::{Check, CheckKind, HttpOptions, ServiceDefinition};
 

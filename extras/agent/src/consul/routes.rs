@@ -7,7 +7,7 @@ use axum::extract::{FromRequest, Request};
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use percent_encoding::percent_decode_str;
-use swim_services::CheckStatus::{Critical, Passing, Warning};
+use swim_cluster::services::CheckStatus::{Critical, Passing, Warning};
 
 use super::agent_api::{self, NonBlockingEndpoint, WriteEndpoint};
 use super::catalog_api::{self, CatalogEndpoint};

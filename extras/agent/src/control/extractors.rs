@@ -9,8 +9,8 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hyper::body::Body as _;
 use serde::de::DeserializeOwned;
-use swim_cluster::error::Closed;
 use swim_cluster::messages::SendError;
+use swim_tokio::error::Closed;
 use tokio::time::timeout;
 
 use crate::client::ErrorBody;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
-use swim_cluster::Swim;
-use swim_cluster::net::{Seed, SeedError};
+use swim_cluster::Cluster;
+use swim_tokio::net::{Seed, SeedError};
 use tokio::time::sleep;
 
 use crate::cli_error::CliError;
@@ -68,7 +68,7 @@ impl AdvertiseAddress {
 
 /// Periodically resolves the `--advertise` host name and advertises its current address, until the
 /// agent stops.
-pub async fn refresh_advertised_address(swim: Swim, advertise: AdvertiseAddress) {
+pub async fn refresh_advertised_address(swim: Cluster, advertise: AdvertiseAddress) {
     loop {
         sleep(LOOKUP_INTERVAL).await;
         // If the lookup fails, keep the current advertised address.

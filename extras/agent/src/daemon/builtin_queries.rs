@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use humantime::format_duration;
-use swim_cluster::{DisplayName, NodeId, Swim};
+use swim_cluster::Cluster;
+use swim_tokio::{DisplayName, NodeId};
 
 use super::keys::{KEYS_QUERY, KeyRequest, KeyResponse, KeyStore};
 
@@ -19,14 +20,14 @@ pub const UNKNOWN_QUERY_RESPONSE: &str = "swim:unknown";
 /// Responds to built-in queries.
 #[derive(Clone)]
 pub struct Responder {
-    swim: Swim,
+    swim: Cluster,
     started: Instant,
     keys: KeyStore,
 }
 
 impl Responder {
     /// Creates a responder. The reported uptime is measured from this call.
-    pub fn new(swim: Swim, keys: KeyStore) -> Self {
+    pub fn new(swim: Cluster, keys: KeyStore) -> Self {
         Self { swim, started: Instant::now(), keys }
     }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::ValueEnum;
-use swim_cluster::encryption::{EncryptionMode, KeyRing};
+use swim_tokio::encryption::{EncryptionMode, KeyRing};
 
 use super::keys::read_key_file;
 use crate::cli_error::CliError;

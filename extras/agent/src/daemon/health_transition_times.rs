@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use swim_cluster::NodeId;
-use swim_services::{Catalog, Instance, ServiceEntry};
+use swim_cluster::services::{Catalog, Instance, ServiceEntry};
+use swim_tokio::NodeId;
 
 use super::lock;
 use crate::unix_time::now_unix_ms;

@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swim_cluster::error::CallError;
 use swim_cluster::views::{CampaignError, Candidate, Lease, Views};
 use swim_protocol::Instant;
+use swim_tokio::error::CallError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 

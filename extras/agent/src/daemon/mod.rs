@@ -30,8 +30,8 @@ mod views_args;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use swim_cluster::Swim;
-use swim_services::Catalog;
+use swim_cluster::Cluster;
+use swim_cluster::services::Catalog;
 use tokio::sync::mpsc;
 
 use crate::client::bearer_token::ReloadableToken;
@@ -67,7 +67,7 @@ pub use views_args::{ViewsArgs, disk_error, log_view_status};
 /// A handle to a running agent. Clones share the same state.
 #[derive(Clone)]
 pub struct Agent {
-    pub swim: Swim,
+    pub swim: Cluster,
     pub catalog: Catalog,
     pub feed: EventFeed,
     pub keys: KeyStore,

@@ -9,9 +9,10 @@ use std::{fs, io};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use swim_cluster::NodeId;
+use swim_cluster::private_file;
 use swim_cluster::state::EntryError;
-use swim_cluster::{blocking, private_file};
+use swim_tokio::NodeId;
+use swim_tokio::layer::run_on_thread;
 
 use super::background_writer::BackgroundFileWriter;
 use crate::stderr;
@@ -77,7 +78,7 @@ impl<V: PartialEq + Serialize + DeserializeOwned> PersistentMap<V> {
         let writer = file.map(|file| {
             BackgroundFileWriter::start(kind, move |text| {
                 let file = file.clone();
-                blocking::run_on_thread(move || private_file::replace(&file, text.as_bytes()))
+                run_on_thread(move || private_file::replace(&file, text.as_bytes()))
             })
         });
         Self { kind, writer, values }

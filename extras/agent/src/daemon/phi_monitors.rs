@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swim_cluster::{DisplayName, Monitor, Swim, swim_protocol};
+use swim_cluster::Cluster;
+use swim_tokio::{DisplayName, Monitor, swim_protocol};
 use tokio::sync::mpsc;
 
 use super::Handlers;
@@ -16,7 +17,7 @@ use crate::print::to_member_record;
 
 /// The maximum number of `--monitor` options. This is half of the library's limit, which leaves the
 /// other half for `swim phi`.
-const MAX_MONITORS: usize = swim_cluster::MAX_MONITORS / 2;
+const MAX_MONITORS: usize = swim_tokio::MAX_MONITORS / 2;
 
 /// Options for φ-accrual monitors.
 #[derive(clap::Args)]
@@ -66,7 +67,7 @@ impl PhiMonitors {
     /// Returns an error if the node has stopped.
     pub async fn start(
         args: &MonitorArgs,
-        swim: &Swim,
+        swim: &Cluster,
         handlers: &Handlers,
         reports: &mpsc::Sender<AgentEvent>,
     ) -> Result<Self, CliError> {
@@ -102,7 +103,7 @@ impl PhiMonitors {
 struct PhiThresholdReporter {
     monitor: Monitor,
     threshold: f64,
-    swim: Swim,
+    swim: Cluster,
     handlers: Handlers,
     reports: mpsc::Sender<AgentEvent>,
 }

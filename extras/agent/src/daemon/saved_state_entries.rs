@@ -11,7 +11,7 @@ use std::time::Duration;
 use base64ct::{Base64, Encoding};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use swim_cluster::Swim;
+use swim_cluster::Cluster;
 use swim_cluster::state::EntryError;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::sleep;
@@ -85,7 +85,7 @@ fn boot_id() -> Option<String> {
 pub struct SavedStateEntries(Arc<SavedStateEntriesInner>);
 
 struct SavedStateEntriesInner {
-    swim: Swim,
+    swim: Cluster,
     entries: Mutex<DirtyTrackedEntries>,
     changed: Notify,
 }
@@ -105,7 +105,7 @@ impl SavedStateEntries {
     /// Returns [`EntryError`] if the `--state` entries are too large. Saved entries that do not fit
     /// are reported and dropped.
     pub async fn start(
-        swim: &Swim,
+        swim: &Cluster,
         data_dir: Option<&Path>,
         configured: &[(String, String)],
         interval: Duration,
@@ -193,7 +193,7 @@ impl SavedStateEntries {
 /// Publishes all entries in one update, so that they replace the previous run's entries without a
 /// gap. Returns `true` if `configured` overrode any saved entries.
 async fn publish_initial_entries(
-    swim: &Swim,
+    swim: &Cluster,
     configured: &[(String, String)],
     saved: &mut PersistentMap<SavedEntry>,
 ) -> Result<bool, EntryError> {
@@ -229,7 +229,7 @@ mod tests {
     async fn an_entry_that_the_settings_have_replaced_does_not_return() {
         let directory = std::env::temp_dir().join(format!("swim-state-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
-        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let swim = crate::start_test_member().await;
         let file = directory.join(format!("{}.entries", swim.id()));
         fs::write(&file, r#"{"a": {"value": "1"}, "b": {"value": "2"}}"#).unwrap();
         let configured = [("b".to_owned(), "3".to_owned())];

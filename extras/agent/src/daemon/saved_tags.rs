@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use swim_cluster::error::TagsError;
-use swim_cluster::{NodeId, Swim, TagsBuf};
+use swim_cluster::Cluster;
+use swim_tokio::error::TagsError;
+use swim_tokio::{NodeId, TagsBuf};
 use tokio::sync::Mutex;
 
 use super::persistent_map::{ChangeError, ChangeSet, PersistentMap};
@@ -52,7 +53,7 @@ impl SavedTags {
     /// Returns an error message if the combined tags are too large, or if the agent has stopped.
     pub async fn apply_config_change(
         &self,
-        swim: &Swim,
+        swim: &Cluster,
         before: &TagsBuf,
         now: &TagsBuf,
     ) -> Result<(), String> {
@@ -68,7 +69,11 @@ impl SavedTags {
     ///
     /// Returns [`ChangeError::Rejected`] if the tags are unchanged, or [`ChangeError::NotSaved`] if
     /// they were changed but could not be saved.
-    pub async fn apply_and_save(&self, swim: &Swim, change: TagChange) -> Result<(), ChangeError> {
+    pub async fn apply_and_save(
+        &self,
+        swim: &Cluster,
+        change: TagChange,
+    ) -> Result<(), ChangeError> {
         let mut saved = self.0.lock().await;
         update_live_tags(swim, &change).await.map_err(ChangeError::Rejected)?;
         saved.apply_in_memory(change);
@@ -78,7 +83,7 @@ impl SavedTags {
     }
 }
 
-async fn update_live_tags(swim: &Swim, change: &TagChange) -> Result<(), String> {
+async fn update_live_tags(swim: &Cluster, change: &TagChange) -> Result<(), String> {
     let local = swim.member(swim.id());
     let tags = local.and_then(|local| TagsBuf::decode(&local.metadata));
     let tags = tags.ok_or(TagsError::NoName).and_then(|tags| tags_after_change(tags, change));

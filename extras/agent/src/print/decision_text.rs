@@ -2,8 +2,9 @@
 
 use std::fmt::{Debug, Display};
 
-use swim_cluster::diagnostics::{AccuserIds, Decision};
-use swim_cluster::{NodeId, Status, Swim};
+use swim_cluster::Cluster;
+use swim_tokio::diagnostics::{AccuserIds, Decision};
+use swim_tokio::{NodeId, Status};
 
 use super::event_conversion::{fallback_name, member_name};
 
@@ -13,7 +14,7 @@ pub trait NameResolver {
     fn name(&self, id: NodeId) -> String;
 }
 
-impl NameResolver for Swim {
+impl NameResolver for Cluster {
     fn name(&self, id: NodeId) -> String {
         self.member(id).map_or_else(|| fallback_name(id), |member| member_name(&member))
     }
@@ -35,7 +36,7 @@ pub fn decision_subject_id<A>(decision: &Decision<A>, local_id: NodeId) -> Optio
 }
 
 /// Formats decisions as human-readable text.
-pub struct DecisionFormatter<N = Swim>(pub N);
+pub struct DecisionFormatter<N = Cluster>(pub N);
 
 impl<N: NameResolver> DecisionFormatter<N> {
     /// Describes what was decided and why. The caller adds the name of the member concerned.

@@ -2,13 +2,14 @@
 
 use std::net::SocketAddr;
 
-use swim_cluster::net::RejectReason;
-use swim_cluster::{DeathCause, DisplayName, Event, MemberInfo, NodeId, Swim, Tags, Update};
+use swim_cluster::Cluster;
+use swim_tokio::net::RejectReason;
+use swim_tokio::{DeathCause, DisplayName, Event, MemberInfo, NodeId, Tags, Update};
 
 use crate::agent_event::{AgentEvent, MemberRecord};
 
 /// Creates the `listening` event, which is the first event that an agent prints.
-pub fn listening_event(swim: &Swim) -> AgentEvent {
+pub fn listening_event(swim: &Cluster) -> AgentEvent {
     let local = swim.member(swim.id());
     AgentEvent::Listening {
         id: swim.id().to_string(),
@@ -144,7 +145,7 @@ pub fn local_agent_name(local: &MemberInfo) -> String {
 
 /// Looks up a member by its display name (see [`member_name`]). The lookup also finds a member that
 /// is only known by its ID because it died or left before this agent started.
-pub fn find_member_by_name(swim: &Swim, name: &str) -> Option<MemberInfo> {
+pub fn find_member_by_name(swim: &Cluster, name: &str) -> Option<MemberInfo> {
     swim.member(DisplayName::parse_id(name))
 }
 

@@ -16,8 +16,8 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
-use swim_cluster::encryption::EncryptionMode;
-use swim_cluster::{IdHolder, Incarnation, Status};
+use swim_tokio::encryption::EncryptionMode;
+use swim_tokio::{IdHolder, Incarnation, Status};
 
 use crate::agent_event::{AgentEvent, MemberRecord};
 use crate::terminal::needs_escaping;

@@ -8,7 +8,8 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use swim_cluster::Swim;
+use swim_cluster::Cluster;
+use swim_tokio::Swim;
 
 use crate::launch::{TIMEOUT, member_address, wait};
 use crate::machine::{Machine, next};
@@ -120,7 +121,7 @@ fn a_handler_runs_for_an_event_with_a_very_long_name() {
     let print = r#"echo "${#SERF_USER_EVENT} $(cat)" >>events"#;
     let seed = machine.start_with("a", &[], &[("user", print)]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let program = Swim::builder("b").bind(member_address()).join(&*seed).start();
+    let program = Cluster::builder(Swim::builder("b").bind(member_address()).join(&*seed)).start();
     let program = runtime.block_on(program).unwrap();
     machine.wait_for_members("a", 2);
     for len in [200 << 10, 3 << 20, 1_024] {

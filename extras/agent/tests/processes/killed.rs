@@ -11,10 +11,10 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
-use swim_cluster::NodeId;
-use swim_cluster::swim_protocol::wire::{Header, PacketWriter, Update};
-use swim_cluster::swim_protocol::{Incarnation, Label, MemberState, Status};
+use serde_json::{Value, json};
+use swim_tokio::NodeId;
+use swim_tokio::swim_protocol::wire::{Header, PacketWriter, Update};
+use swim_tokio::swim_protocol::{Incarnation, Label, MemberState, Status};
 
 use crate::launch::{TIMEOUT, member_address, wait};
 
@@ -59,20 +59,17 @@ fn a_killed_agent_leaves_a_complete_state_file() {
 }
 
 fn earlier_state(address: SocketAddr) -> String {
-    let mut text = "swim-data 1\nepoch 1\n".to_owned();
-    (1..=SAVED_MEMBERS).for_each(|id| text += &format!("member {id:x} {address}\n"));
-    let checksum = crc32fast::hash(text.as_bytes());
-    format!("{text}crc32 {checksum:08x}\n")
+    let peers =
+        (1..=SAVED_MEMBERS).map(|id| json!({ "id": format!("{id:x}"), "address": address }));
+    json!({ "epoch": 1, "peers": peers.collect::<Vec<_>>() }).to_string()
 }
 
 /// The epoch in a complete file.
 fn epoch_in(file: &Path) -> u32 {
-    let text = fs::read_to_string(file).unwrap();
-    let (checked, checksum) = text.split_at(text.rfind("crc32 ").expect("a complete file"));
-    assert_eq!(checksum, format!("crc32 {:08x}\n", crc32fast::hash(checked.as_bytes())));
-    assert_eq!(checked.matches("\nmember ").count() as u64, SAVED_MEMBERS);
-    let epoch = checked.lines().find_map(|line| line.strip_prefix("epoch "));
-    epoch.unwrap().parse().unwrap()
+    let state: Value = serde_json::from_slice(&fs::read(file).unwrap()).expect("a complete file");
+    let ids: Vec<_> = state["peers"].as_array().unwrap().iter().map(|peer| &peer["id"]).collect();
+    assert!((1..=SAVED_MEMBERS).all(|id| ids.contains(&&json!(format!("{id:x}")))), "{ids:?}");
+    state["epoch"].as_u64().unwrap().try_into().unwrap()
 }
 
 /// Starts an agent that writes each change immediately.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::Value;
-use swim_cluster::NodeId;
+use swim_tokio::NodeId;
 
 use crate::launch::{TIMEOUT, lines_of, text, wait};
 use crate::machine::Machine;

@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::sync::mpsc::Receiver;
 
 use simple_dns::{RCODE, TYPE};
-use swim_cluster::{NodeId, Swim, TagsBuf};
+use swim_cluster::Cluster;
+use swim_tokio::{NodeId, Swim, TagsBuf};
 use tokio::runtime::Runtime;
 
 use crate::discovery::query_dns;
@@ -17,7 +18,7 @@ use crate::machine::{Machine, next};
 
 /// The agents `a` and `db`. Agent `a` serves DNS and runs handlers. The name `db` is also a valid
 /// hexadecimal number.
-struct Cluster {
+struct Fixture {
     machine: Machine,
     runtime: Runtime,
     seed: String,
@@ -26,7 +27,7 @@ struct Cluster {
     events: Receiver<String>,
 }
 
-impl Cluster {
+impl Fixture {
     fn new(test: &str) -> Self {
         let mut machine = Machine::new(test);
         let dns = free_address();
@@ -50,9 +51,9 @@ impl Cluster {
     }
 
     /// Starts a member with any name and any ID.
-    fn join(&self, name: &str, id: NodeId) -> Swim {
+    fn join(&self, name: &str, id: NodeId) -> Cluster {
         let builder = Swim::builder(name).bind(member_address()).join(&*self.seed);
-        self.runtime.block_on(builder.id(id).start()).unwrap()
+        self.runtime.block_on(Cluster::builder(builder.id(id)).start()).unwrap()
     }
 
     fn handled(&self) -> String {
@@ -89,7 +90,7 @@ impl Cluster {
 
 #[test]
 fn names_that_differ_only_in_case_conflict() {
-    let mut cluster = Cluster::new("names-case");
+    let mut cluster = Fixture::new("names-case");
     let bind = member_address().to_string();
     let agent = ["agent", "--name", "DB", "--bind", &bind, "--no-control"];
     let mut duplicate =
@@ -106,7 +107,7 @@ fn names_that_differ_only_in_case_conflict() {
 
 #[test]
 fn a_member_with_another_id_is_shown_as_name_and_id() {
-    let cluster = Cluster::new("names-id");
+    let cluster = Fixture::new("names-id");
     let liar = cluster.join("db", NodeId::new(5));
     cluster.wait_for_handler("member-join db@5");
     assert_eq!(cluster.field(&["members"], "name"), ["a", "db", "db@5"]);
@@ -134,7 +135,7 @@ fn a_member_with_another_id_is_shown_as_name_and_id() {
 
 #[test]
 fn a_name_that_is_only_claimed_is_not_in_dns_and_selects_no_member() {
-    let cluster = Cluster::new("names-dns");
+    let cluster = Fixture::new("names-dns");
     // The ID belongs to another name.
     let id = NodeId::from_name("valve");
     let _pump = cluster.join("pump", id);
@@ -157,7 +158,7 @@ fn a_name_that_is_only_claimed_is_not_in_dns_and_selects_no_member() {
 
 #[test]
 fn no_imitation_of_a_name_reports_the_death_of_its_member() {
-    let cluster = Cluster::new("names-imitations");
+    let cluster = Fixture::new("names-imitations");
     let _board = cluster.join("pump", NodeId::new(5));
     cluster.wait_for_handler("member-join pump@5");
     let mut liars = Vec::new();

@@ -9,7 +9,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use swim_cluster::Swim;
+use swim_cluster::Cluster;
+use swim_tokio::Swim;
 
 use crate::launch::{TIMEOUT, free_address, json_lines, lines_of, member_address, text};
 use crate::machine::{Machine, next};
@@ -179,7 +180,8 @@ fn monitors_that_do_not_read_share_a_memory_limit() {
     let seed = machine.start("a", &[]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let programs = ["b", "c", "d"].map(|name| {
-        let program = Swim::builder(name).bind(member_address()).join(&*seed).start();
+        let program =
+            Cluster::builder(Swim::builder(name).bind(member_address()).join(&*seed)).start();
         runtime.block_on(program).unwrap()
     });
     machine.wait_for_members("a", 4);

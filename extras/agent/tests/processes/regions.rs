@@ -8,8 +8,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use swim_cluster::Swim;
-use swim_cluster::swim_protocol::Config;
+use swim_tokio::Swim;
+use swim_tokio::swim_protocol::Config;
 
 use crate::network::delayed_link::DelayedLink;
 use crate::network::{Agent, Machine, Network};
@@ -56,7 +56,7 @@ fn the_nearest_members_are_those_of_the_nearest_regions() {
     thread::scope(|scope| scope.spawn(observe).join().expect("they are sorted"));
 }
 
-/// Joins, and waits until `Swim::nearest` returns the `others` in the order of their regions.
+/// Joins, and waits until `Cluster::nearest` returns the `others` in the order of their regions.
 async fn wait_until_sorted(others: usize) {
     let observer = Swim::builder("observer").config(Config::wan()).join("10.0.0.1");
     let swim = observer.start().await.expect("it starts");

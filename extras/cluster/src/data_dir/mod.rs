@@ -1,30 +1,28 @@
-//! Persists a member's state to its data directory in the background, and reconnects to the peers
-//! saved by the previous run.
+//! Reads a member's state from its data directory at startup, and saves it in the background.
 
-mod saved_peers;
-pub(crate) mod state_file;
+mod departed_peers;
+mod state_file;
 
-use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::{self, Poll, ready};
 use std::time::Duration;
+use std::{fs, io};
 
-use swim_protocol::{Event, Incarnation, Instant};
-use swim_tokio::layer::Context;
+use swim_protocol::{Event, Instant, NodeId};
+use swim_tokio::Snapshot;
+use swim_tokio::layer::{Context, run_on_thread};
 use tokio::task::JoinSet;
 use tokio::time;
 
-use crate::blocking;
 use crate::disk::data_error::DataError;
 use crate::disk::private_file;
 use crate::options::{BindError, Options};
 use crate::shared::{Node, Shared};
-use crate::state::{KvPersistence, KvSaveJob};
 
-use saved_peers::SavedPeerReconnector;
-use state_file::{MAX_SAVED_MEMBERS, SavedLocalState, SavedState};
+use departed_peers::DepartedPeers;
+use state_file::{SavedLocalState, SavedState};
 
 /// The extra delay between writes of the state file for each member in it, so that larger files are
 /// written less often.
@@ -38,43 +36,63 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The error message for a data directory that is used without a stable member ID.
 const NO_STABLE_ID: &str = "saving state requires a name or an id";
 
-/// The result of reading the state file that the previous run left behind.
+/// What the previous run left in the data directory.
 #[derive(Debug)]
-pub(crate) struct LoadedStateFile {
+pub(crate) struct PreviousRun {
     path: PathBuf,
-    contents: Option<Result<SavedState, DataError>>,
+    has_file: bool,
+    state: SavedState,
+    /// Which files are not used, and why.
+    ignored: Option<DataError>,
 }
 
-impl LoadedStateFile {
-    /// Reads the state file. Returns `None` if there is no data directory.
-    pub(crate) async fn read(options: &Options) -> Result<Option<Self>, BindError> {
+impl PreviousRun {
+    /// Reads the state file of the member `id`. Returns `None` if there is no data directory.
+    pub(crate) async fn read(
+        options: &Options,
+        id: Option<NodeId>,
+    ) -> Result<Option<Self>, BindError> {
         let Some(directory) = &options.data_dir else { return Ok(None) };
         let failed = |source| BindError::DataDir { directory: directory.clone(), source };
-        let Some(id) = options.id else {
+        let Some(id) = id else {
             // A random ID changes on every restart, so the file would never be found again.
             return Err(failed(io::Error::new(io::ErrorKind::InvalidInput, NO_STABLE_ID)));
         };
-        let path = directory.join(format!("{id}.state"));
-        let file = path.clone();
-        let contents =
-            blocking::run_on_thread(move || SavedState::read(&file)).await.map_err(failed)?;
-        Ok(Some(Self { path, contents }))
+        let directory = directory.clone();
+        run_on_thread(move || Self::read_blocking(&directory, id)).await.map(Some).map_err(failed)
     }
 
-    /// Starts in a later epoch than the previous run, if its epoch was saved.
-    pub(crate) fn resume(&self, builder: swim_tokio::Builder) -> swim_tokio::Builder {
-        let Some(Ok(SavedState { local, .. })) = &self.contents else { return builder };
-        builder.resume(Incarnation::new(local.epoch, 0, 0))
+    pub(crate) fn snapshot(&self) -> &Snapshot {
+        &self.state.snapshot
+    }
+
+    fn read_blocking(directory: &Path, id: NodeId) -> io::Result<Self> {
+        let path = directory.join(format!("{id}.state"));
+        let contents = SavedState::read(&path)?;
+        let has_file = contents.is_some();
+        let (state, ignored) = match contents.transpose() {
+            Ok(state) => (state.unwrap_or_default(), find_obsolete_files(directory)),
+            Err(error) => (SavedState::default(), Some(error)),
+        };
+        Ok(Self { path, has_file, state, ignored })
     }
 }
 
-/// Writes a member's state file and KV snapshot to the data directory in the background.
+fn find_obsolete_files(directory: &Path) -> Option<DataError> {
+    let mut files = fs::read_dir(directory).ok()?.flatten();
+    let is_found = files.any(|file| file.file_name().to_string_lossy().contains(".values"));
+    is_found.then(|| DataError::ObsoleteFiles { directory: directory.to_owned() })
+}
+
+/// Writes a member's state file in the background.
 #[derive(Debug)]
 pub(crate) struct DataDirWriter {
     path: PathBuf,
     interval: Duration,
-    pub former_members: SavedPeerReconnector,
-    pub kv_file: KvPersistence,
+    departed: DepartedPeers,
+    was_last_member: bool,
+    /// The epoch of the local node as of the last write.
+    epoch: u32,
     /// The state of the local node as of the last write.
     local: SavedLocalState,
     /// Whether there are changes that have not been written yet.
@@ -98,62 +116,44 @@ impl DataDirWriter {
     /// # Errors
     ///
     /// Returns [`BindError::DataDir`] if there is no state file yet and permission to create it is
-    /// denied, which indicates a misconfiguration, or if permission to read the KV snapshot is
-    /// denied.
+    /// denied, which indicates a misconfiguration.
     pub(crate) async fn start(
-        LoadedStateFile { path, contents }: LoadedStateFile,
-        node: &Node,
-        shared: Arc<Shared>,
+        previous: PreviousRun,
+        member: &Context<'_>,
+        shared: &Arc<Shared>,
         options: &Options,
     ) -> Result<Self, BindError> {
-        let now = shared.clock.now();
-        let is_new = contents.is_none();
-        let was_synchronized = matches!(&contents, Some(Ok(saved)) if saved.local.was_synchronized);
-        let (members, previous_address, ignored) = match contents {
-            Some(Ok(SavedState { local, members })) => (members, local.address, None),
-            Some(Err(error)) => (Vec::new(), None, Some(error)),
-            None => (Vec::new(), None, None),
-        };
-        let previous_address = previous_address.filter(|address| *address != node.address());
-        let former_members = SavedPeerReconnector::new(&members, previous_address, now);
-        let (kv_file, ignored) = match KvPersistence::restore(&path, node, &shared).await {
-            // Only one error can be reported, and losing KV data is worse than losing peer
-            // addresses.
-            Ok((kv, kv_ignored)) => (kv, kv_ignored.or(ignored)),
-            Err(source) => {
-                let directory = options.data_dir.clone().unwrap_or_default();
-                return Err(BindError::DataDir { directory, source });
-            }
-        };
-        // Members that never had the values, or have lost them, must wait for those that do.
-        let was_synchronized = was_synchronized && ignored.is_none();
-        if was_synchronized {
-            KvPersistence::set_saved_members(&shared, members.iter().map(|member| member.id));
+        let PreviousRun { path, has_file, state, ignored } = previous;
+        // Members that were never synchronized may know only a part of the cluster, so a majority
+        // of them must not bootstrap it.
+        if state.local.was_synchronized
+            && let Some(mut replica) = shared.table.lock_replica()
+        {
+            replica.set_saved_members(state.members());
         }
+        let was_last_member = state.generations.is_empty() && state.members().next().is_some();
         let mut writer = Self {
             path,
             interval: options.data_interval,
-            former_members,
-            kv_file,
-            local: capture_local_state(node, was_synchronized),
+            was_last_member,
+            epoch: member.node().incarnation().epoch(),
+            local: state.local,
+            departed: DepartedPeers::new(state, member),
             is_dirty: false,
-            next_write_at: now,
+            next_write_at: member.now(),
             retry_delay: None,
             has_written: false,
             running: JoinSet::new(),
-            shared,
+            shared: Arc::clone(shared),
         };
-        writer.start_write(node);
+        writer.start_write(member);
         match writer.wait_for_write().await {
-            Some(Err(source)) if is_new && source.kind() == io::ErrorKind::PermissionDenied => {
+            Some(Err(source)) if !has_file && source.kind() == io::ErrorKind::PermissionDenied => {
                 let directory = options.data_dir.clone().unwrap_or_default();
                 return Err(BindError::DataDir { directory, source });
             }
             Some(Err(error)) => writer.handle_write_result(Err(error)),
-            _ => {
-                writer.has_written = true;
-                writer.kv_file.handle_save_result(true, &writer.shared);
-            }
+            _ => writer.has_written = true,
         }
         // An error about the ignored old file takes precedence over a write error. If the new file
         // cannot be written, the next write attempt reports the error.
@@ -163,41 +163,29 @@ impl DataDirWriter {
         Ok(writer)
     }
 
+    /// Returns `true` if the previous run had peers, and all of them had died or left by its end.
+    pub(crate) fn was_last_member(&self) -> bool {
+        self.was_last_member
+    }
+
     /// Starts a write if one is due. Call this after every change to the node.
     pub(crate) fn write_if_due(&mut self, member: &mut Context<'_>) {
         let now = self.shared.clock.now();
-        self.is_dirty |= self.former_members.contact_saved_members(member, now);
-        let node = member.node();
-        self.save_kv_if_due(node, now);
-        self.is_dirty |= self.has_unsaved_changes(node);
+        self.departed.contact_if_due(member);
+        self.is_dirty |= self.has_unsaved_changes(member.node());
         if self.is_dirty && self.next_write_at <= now && self.running.is_empty() {
-            let members = u32::try_from(self.start_write(node)).unwrap_or(u32::MAX);
+            let members = u32::try_from(self.start_write(member)).unwrap_or(u32::MAX);
             let interval = self.interval + WRITE_INTERVAL_PER_MEMBER.saturating_mul(members);
             self.next_write_at = now + interval;
         }
     }
 
-    fn save_kv_if_due(&mut self, node: &Node, now: Instant) {
-        self.kv_file.reconcile_startup_snapshot(node, &self.shared, false);
-        if self.kv_file.update_cluster_identity(node) {
-            self.next_write_at = now;
-        }
-        if self.running.is_empty() && self.kv_file.take_due_save(now) {
-            if !self.has_written {
-                // Do a full write, because the data directory may not exist yet.
-                self.start_write(node);
-            } else if let Some(save) = self.kv_file.next_save_job(&self.shared) {
-                self.running.spawn(blocking::run_on_thread(move || save.write_blocking()));
-            }
-        }
-    }
-
     /// Writes the final state, waiting at most [`CLOSE_TIMEOUT`] for the disk.
-    pub(crate) async fn close(mut self, node: &Node) {
+    pub(crate) async fn close(mut self, member: &Context<'_>) {
         let write_last = async {
             self.finish_running_write().await;
-            if self.is_dirty || self.has_unsaved_changes(node) {
-                self.start_write(node);
+            if self.is_dirty || self.has_unsaved_changes(member.node()) {
+                self.start_write(member);
                 self.finish_running_write().await;
             }
         };
@@ -206,36 +194,39 @@ impl DataDirWriter {
         }
     }
 
-    /// Returns `true` if the local node or the KV store has unsaved changes. No event reports such
-    /// changes.
+    /// Returns `true` if the local node has unsaved changes. No event reports such changes.
     fn has_unsaved_changes(&self, node: &Node) -> bool {
-        self.kv_file.needs_save(&self.shared) || self.local_state(node) != self.local
+        node.incarnation().epoch() != self.epoch || self.local_state(node) != self.local
     }
 
     fn local_state(&self, node: &Node) -> SavedLocalState {
-        let was_synchronized =
-            self.local.was_synchronized || KvPersistence::is_synchronized(&self.shared);
-        capture_local_state(node, was_synchronized)
+        SavedLocalState {
+            address: Some(node.address()),
+            was_synchronized: self.local.was_synchronized || self.shared.table.is_synchronized(),
+        }
     }
 
-    /// Starts writing the state of `node` in the background. Returns the number of members saved.
-    fn start_write(&mut self, node: &Node) -> usize {
-        let members: Vec<_> =
-            self.former_members.members_to_save(node).take(MAX_SAVED_MEMBERS).collect();
-        let count = members.len();
-        (self.local, self.is_dirty) = (self.local_state(node), false);
-        let state = SavedState { local: self.local, members };
-        let (path, has_written) = (self.path.clone(), self.has_written);
-        let kv = self.kv_file.next_save_job(&self.shared);
-        self.running.spawn(blocking::run_on_thread(move || {
+    /// Starts writing the member's state in the background. Returns the number of peers saved.
+    fn start_write(&mut self, member: &Context<'_>) -> usize {
+        let node = member.node();
+        self.epoch = node.incarnation().epoch();
+        self.local = self.local_state(node);
+        self.is_dirty = false;
+        let live = node.members().skip(1).filter(|peer| peer.status.is_live());
+        let state = SavedState {
+            snapshot: member.snapshot(),
+            local: self.local,
+            left: self.departed.to_save(node),
+            generations: live.map(|peer| (peer.id, peer.generation)).collect(),
+        };
+        let count = state.members().count();
+        let path = self.path.clone();
+        let has_written = self.has_written;
+        self.running.spawn(run_on_thread(move || {
             if !has_written {
                 path.parent().map_or(Ok(()), private_file::create_directory)?;
             }
-            // Try both files even if one fails, because the smaller one may still fit on a nearly
-            // full disk.
-            let written = private_file::replace(&path, state.encode());
-            kv.map_or(Ok(()), KvSaveJob::write_blocking)?;
-            written
+            state.write(&path)
         }));
         count
     }
@@ -263,7 +254,6 @@ impl DataDirWriter {
     }
 
     fn handle_write_result(&mut self, written: io::Result<()>) {
-        self.kv_file.handle_save_result(written.is_ok(), &self.shared);
         match written {
             Ok(()) => {
                 self.has_written = true;
@@ -291,11 +281,7 @@ impl DataDirWriter {
         if let Event::MemberJoined(id) = event
             && let Some(found) = node.member(*id)
         {
-            self.former_members.handle_member_joined(
-                *id,
-                found.generation,
-                self.shared.clock.now(),
-            );
+            self.departed.handle_member_joined(*id, found.generation);
         }
         self.is_dirty |= matches!(
             event,
@@ -309,16 +295,7 @@ impl DataDirWriter {
 
     /// Returns when [`write_if_due`](Self::write_if_due) must be called next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let write_at = self.is_dirty.then_some(self.next_write_at).into_iter();
-        let write_at = write_at.chain(self.kv_file.deadline()).filter(|_| self.running.is_empty());
-        write_at.chain(self.former_members.contact_left_at).min()
-    }
-}
-
-fn capture_local_state(node: &Node, was_synchronized: bool) -> SavedLocalState {
-    SavedLocalState {
-        epoch: node.incarnation().epoch(),
-        address: Some(node.address()),
-        was_synchronized,
+        let write_at = (self.is_dirty && self.running.is_empty()).then_some(self.next_write_at);
+        write_at.into_iter().chain(self.departed.deadline()).min()
     }
 }

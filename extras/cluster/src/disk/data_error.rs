@@ -26,49 +26,16 @@ pub enum DataError {
         /// Why the file was ignored.
         reason: String,
     },
-    /// The KV snapshot was corrupt or owned by another user, so this member started with an empty
-    /// KV store and fetches the values from its peers.
+    /// The directory has files of the key-value store that development versions had. They are
+    /// neither read nor changed.
     #[error(
-        "the saved values {} are ignored{}: {reason}; this member fetches them from its peers",
-        path.display(),
-        describe_moved_file(path, moved_to)
+        "ignoring the *.values files in {}, because there is no KV store any more; export them \
+         with the version that wrote them, or delete them",
+        directory.display()
     )]
-    KvSnapshotIgnored {
-        /// The path of the KV snapshot.
-        path: PathBuf,
-        /// Where the file was moved, replacing any older file at that path. Equal to `path` if the
-        /// move failed.
-        moved_to: PathBuf,
-        /// Why the file was ignored.
-        reason: String,
-    },
-    /// The KV snapshot belongs to another cluster: its label differs, or it shares no encryption
-    /// key with this member. Its values were not merged into the KV store.
-    #[error(
-        "the saved values {} belong to another cluster (different label or no shared key), so \
-         they are ignored and moved to {}; if this cluster should have them, import that file",
-        path.display(),
-        moved_to.display()
-    )]
-    ForeignKvSnapshot {
-        /// The path of the KV snapshot.
-        path: PathBuf,
-        /// Where the file was moved, replacing any older file at that path.
-        moved_to: PathBuf,
-    },
-    /// The cluster deleted some of the values in the KV snapshot while this member was stopped.
-    /// This is normal, unless the snapshot was a backup that was meant to restore those values.
-    #[error(
-        "the cluster has deleted {deleted} of the saved values, and they stay deleted; to restore \
-         them, import the backup copy {}",
-        copy.display()
-    )]
-    KvSnapshotSuperseded {
-        /// The number of deleted values.
-        deleted: usize,
-        /// The path of a copy of the snapshot as it was at startup. The copy replaces any older
-        /// one.
-        copy: PathBuf,
+    ObsoleteFiles {
+        /// The data directory.
+        directory: PathBuf,
     },
     /// The latest state could not be written. The write is retried automatically.
     #[error("cannot write the state to {}: {reason}", path.display())]

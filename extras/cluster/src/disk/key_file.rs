@@ -7,7 +7,7 @@
 //!
 //! To rotate the key of a running cluster, update the key files of all members in three steps:
 //! append the new key, move it to the first line, and remove the old key. After each step, every
-//! member must reload its key file (see [`Swim::set_keys`](swim_tokio::Swim::set_keys);
+//! member must reload its key file (see [`Cluster::set_keys`](swim_tokio::Swim::set_keys);
 //! `swim agent` reloads on SIGHUP).
 
 use std::fs::{File, OpenOptions};

@@ -69,16 +69,21 @@ pub(crate) struct MessageDriver {
 
 impl MessageDriver {
     /// Creates the message layer. Returns `None` if messaging is disabled.
-    pub(crate) fn new(options: &Options, node: &Node, shared: &Arc<Shared>) -> Option<Self> {
+    pub(crate) fn new(
+        options: &Options,
+        node: &Node,
+        shared: &Arc<Shared>,
+        secret: u64,
+    ) -> Option<Self> {
         let options = options.messages?;
         let settings = MessagesConfig::lan().with_retention(options.retention);
         let memory = HeapMemory::default()
             .with_max_log_len(options.max_local_len)
             .with_max_store(options.max_remote_len);
         let run = (node.id(), node.local().generation);
-        let (seed, now) = (shared.messaging.random.next_u64(), shared.clock.now());
+        let now = shared.clock.now();
         Some(Self {
-            messages: swim_messages::Messages::new(settings, memory, run, seed, now),
+            messages: swim_messages::Messages::new(settings, memory, run, secret, now),
             unconfirmed: BTreeMap::new(),
             waiting: WaitingResponses::default(),
             shared: Arc::clone(shared),

@@ -12,21 +12,21 @@ use swim_protocol::NodeId;
 
 use super::message::{IncomingQuery, Message, SendError};
 use super::query::Query;
-use crate::handle::{Diagnostics, Swim};
-use crate::shared::mailbox::Receiver;
+use crate::handle::Cluster;
+use crate::mailbox::Receiver;
 
 /// The maximum number of bytes that the [`swim_messages`] encoding adds to the name, payload and
 /// filter.
 const ENCODING_OVERHEAD: usize = 40;
 
 /// # Messages
-impl Swim {
+impl Cluster {
     /// Sends bytes to all other members. Every running member receives the message once, and
     /// receives this member's broadcasts in the order they were sent. This method returns without
     /// waiting for delivery.
     ///
     /// ```no_run
-    /// # async fn run(swim: swim_cluster::Swim) -> Result<(), swim_cluster::messages::SendError> {
+    /// # async fn run(swim: swim_cluster::Cluster) -> Result<(), Box<dyn std::error::Error>> {
     /// swim.broadcast("user/4711 has changed").await?;
     /// # Ok(())
     /// # }
@@ -57,7 +57,7 @@ impl Swim {
     /// [`broadcast`](Self::broadcast), and are ordered with respect to broadcasts.
     ///
     /// ```no_run
-    /// # async fn deploy(swim: swim_cluster::Swim) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn deploy(swim: swim_cluster::Cluster) -> Result<(), Box<dyn std::error::Error>> {
     /// swim.broadcast_event("deploy", "v2").await?;
     /// # Ok(())
     /// # }
@@ -80,8 +80,8 @@ impl Swim {
     ///
     /// ```no_run
     /// # use swim_cluster::messages::SendError;
-    /// # use swim_cluster::NodeId;
-    /// # async fn assign(swim: swim_cluster::Swim) -> Result<(), SendError> {
+    /// # use swim_tokio::NodeId;
+    /// # async fn assign(swim: swim_cluster::Cluster) -> Result<(), SendError> {
     /// let cache = NodeId::from_name("cache-1");
     /// match swim.send(cache, "forget", "user/4711").await {
     ///     Err(SendError::TimedOut) => println!("{cache} may not have received the message"),
@@ -118,8 +118,8 @@ impl Swim {
     /// call [`request_within`](Self::request_within).
     ///
     /// ```no_run
-    /// # async fn run(swim: swim_cluster::Swim) -> Result<(), swim_cluster::messages::SendError> {
-    /// let worker = swim_cluster::NodeId::from_name("worker-1");
+    /// # async fn run(swim: swim_cluster::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+    /// let worker = swim_tokio::NodeId::from_name("worker-1");
     /// let result = swim.request(worker, "job", "resize 7.png").await?;
     /// println!("{}", String::from_utf8_lossy(&result));
     /// # Ok(())
@@ -150,8 +150,8 @@ impl Swim {
     ///
     /// ```no_run
     /// # use std::time::Duration;
-    /// # async fn run(swim: swim_cluster::Swim) -> Result<(), swim_cluster::messages::SendError> {
-    /// let worker = swim_cluster::NodeId::from_name("worker-1");
+    /// # async fn run(swim: swim_cluster::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+    /// let worker = swim_tokio::NodeId::from_name("worker-1");
     /// let film = swim.request_within(worker, "encode", "7.mov", Duration::from_secs(600)).await?;
     /// println!("{}", String::from_utf8_lossy(&film));
     /// # Ok(())
@@ -190,7 +190,7 @@ impl Swim {
     /// members, and `"name=cache-1"` selects a single member by name.
     ///
     /// ```no_run
-    /// # async fn versions(swim: swim_cluster::Swim) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn versions(swim: swim_cluster::Cluster) -> Result<(), Box<dyn std::error::Error>> {
     /// let mut responses = swim.query("role=cache", "version", "").await?;
     /// while let Some(response) = responses.next().await {
     ///     println!("{}: {}", response.from, String::from_utf8_lossy(&response.payload));
@@ -232,7 +232,7 @@ impl Swim {
     /// ```no_run
     /// use swim_cluster::messages::Message;
     ///
-    /// # async fn read(swim: swim_cluster::Swim) -> Result<(), swim_cluster::messages::SendError> {
+    /// # async fn read(swim: swim_cluster::Cluster) -> Result<(), Box<dyn std::error::Error>> {
     /// let mut messages = swim.messages();
     /// while let Some(message) = messages.next().await {
     ///     match message {
@@ -274,7 +274,7 @@ impl Swim {
     /// Encodes a query and returns it with its sequence number. The number is random, so that
     /// responses meant for a previous run of this member do not match.
     fn encode_query(&self, filter: &str, name: &str, payload: &[u8]) -> (u32, Vec<u8>) {
-        let seq = self.shared.messaging.random.next_u64() as u32;
+        let seq = self.shared.messaging.rng.lock().u32(..);
         let request = swim_messages::QueryRequest { seq, filter: Filter(filter), name, payload };
         let len = filter.len().saturating_add(name.len()).saturating_add(payload.len());
         (seq, encode_message_body(len, |buffer| request.write(buffer)))
@@ -282,7 +282,8 @@ impl Swim {
 }
 
 /// # Messages
-impl Diagnostics<'_> {
+/// # Message counters
+impl Cluster {
     /// Returns the counters of the messaging layer.
     ///
     /// # Errors
@@ -290,7 +291,7 @@ impl Diagnostics<'_> {
     /// Returns [`SendError::Disabled`] if messaging is disabled, or [`SendError::Closed`] if this
     /// member has stopped.
     pub async fn message_stats(&self) -> Result<MessageStats, SendError> {
-        let driver = self.0.shared.messaging.driver()?;
+        let driver = self.shared.messaging.driver()?;
         Ok(MessageStats(driver.call(|driver, _| driver.stats()).await?))
     }
 }
@@ -313,7 +314,7 @@ impl IncomingQuery {
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`Swim::send`](crate::Swim::send), except for
+    /// Returns the same errors as [`Cluster::send`](crate::Cluster::send), except for
     /// [`SendError::TimedOut`]. Nothing is then sent, so after [`SendError::TooLong`], send a short
     /// response that spares the sender its timeout.
     pub async fn reply(&self, response: impl AsRef<[u8]>) -> Result<(), SendError> {
@@ -327,11 +328,11 @@ impl IncomingQuery {
 }
 
 /// A `Stream` of messages from other members. Created by
-/// [`Swim::messages`](crate::Swim::messages).
+/// [`Cluster::messages`](crate::Cluster::messages).
 ///
 /// A slow subscriber does not delay other subscribers. It misses the oldest messages if its queue
-/// exceeds [`Builder::subscriber_capacity`](crate::Builder::subscriber_capacity) messages or 16
-/// MiB.
+/// exceeds [`subscriber_capacity`](crate::config::MessageOptions::subscriber_capacity) messages or
+/// 16 MiB.
 #[derive(Debug)]
 pub struct Messages(Receiver<Message>);
 
@@ -353,7 +354,7 @@ impl Stream for Messages {
 }
 
 /// The counters of the messaging layer. Returned by
-/// [`Diagnostics::message_stats`](crate::diagnostics::Diagnostics::message_stats).
+/// [`Cluster::message_stats`](crate::Cluster::message_stats).
 #[derive(Clone, Copy, Debug)]
 pub struct MessageStats(pub(super) swim_messages::Stats);
 

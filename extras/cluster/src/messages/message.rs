@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swim_messages::Queries;
 use swim_protocol::NodeId;
 use swim_tokio::layer::LayerHandle;
@@ -11,13 +12,11 @@ use tokio::sync::oneshot;
 
 use super::driver::MessageDriver;
 use super::query::Response;
-use crate::lock::NonPoisoningMutex;
+use crate::mailbox::{self, Receiver, Sender};
 use crate::options::Options;
-use crate::random::RandomSource;
-use crate::shared::mailbox::{self, Receiver, Sender};
 use crate::shared::{Clock, Closed, MemberInfo};
 
-/// The upper limit of [`Builder::subscriber_capacity`](crate::Builder::subscriber_capacity).
+/// The upper limit of [`subscriber_capacity`](crate::config::MessageOptions::subscriber_capacity).
 const MAX_SUBSCRIBER_CAPACITY: usize = 1 << 20;
 
 /// A message from another member, or a notification that messages were lost. All subscribers share
@@ -28,7 +27,7 @@ const MAX_SUBSCRIBER_CAPACITY: usize = 1 << 20;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Message {
-    /// Bytes sent to all members with [`Swim::broadcast`](crate::Swim::broadcast).
+    /// Bytes sent to all members with [`Cluster::broadcast`](crate::Cluster::broadcast).
     Bytes {
         /// The sender.
         from: MemberInfo,
@@ -36,7 +35,7 @@ pub enum Message {
         bytes: Arc<[u8]>,
     },
     /// A named event sent to all members with
-    /// [`Swim::broadcast_event`](crate::Swim::broadcast_event).
+    /// [`Cluster::broadcast_event`](crate::Cluster::broadcast_event).
     Event {
         /// The sender.
         from: MemberInfo,
@@ -45,7 +44,7 @@ pub enum Message {
         /// The payload.
         payload: Arc<[u8]>,
     },
-    /// A named message sent only to this member with [`Swim::send`](crate::Swim::send).
+    /// A named message sent only to this member with [`Cluster::send`](crate::Cluster::send).
     Direct {
         /// The sender.
         from: MemberInfo,
@@ -54,8 +53,8 @@ pub enum Message {
         /// The payload.
         payload: Arc<[u8]>,
     },
-    /// A query sent with [`Swim::query`](crate::Swim::query) or
-    /// [`Swim::request`](crate::Swim::request), to which this member should
+    /// A query sent with [`Cluster::query`](crate::Cluster::query) or
+    /// [`Cluster::request`](crate::Cluster::request), to which this member should
     /// [respond](IncomingQuery::reply).
     Query(IncomingQuery),
     /// Broadcasts were lost, because this member or their sender was out of reach for too long,
@@ -165,19 +164,21 @@ pub(crate) struct SharedMessaging {
     pub subscribers: MessageSubscribers,
     /// How long to wait for message acknowledgments and query responses.
     pub timeout: Duration,
-    pub queries: NonPoisoningMutex<Queries<Sender<Response>>>,
-    pub random: RandomSource,
+    pub queries: Mutex<Queries<Sender<Response>>>,
+    /// Generates the sequence numbers of queries.
+    pub rng: Mutex<fastrand::Rng>,
 }
 
 impl SharedMessaging {
-    pub(crate) fn new(options: &Options, random: RandomSource) -> Self {
-        let capacity = options.subscriber_capacity.clamp(1, MAX_SUBSCRIBER_CAPACITY);
+    pub(crate) fn new(options: &Options, seed: u64) -> Self {
+        let settings = options.messages.unwrap_or_default();
+        let capacity = settings.subscriber_capacity.clamp(1, MAX_SUBSCRIBER_CAPACITY);
         Self {
             driver: OnceLock::new(),
             subscribers: MessageSubscribers::new(capacity, options.messages.is_some()),
-            timeout: options.messages.unwrap_or_default().timeout,
-            queries: NonPoisoningMutex::default(),
-            random,
+            timeout: settings.timeout,
+            queries: Mutex::default(),
+            rng: Mutex::new(fastrand::Rng::with_seed(seed)),
         }
     }
 
@@ -201,13 +202,13 @@ impl SharedMessaging {
 #[derive(Debug)]
 pub(crate) struct MessageSubscribers {
     /// One mailbox per subscriber, or `None` if messaging is disabled or the member has stopped.
-    inboxes: NonPoisoningMutex<Option<Vec<Sender<Message>>>>,
+    inboxes: Mutex<Option<Vec<Sender<Message>>>>,
     max_items: usize,
 }
 
 impl MessageSubscribers {
     fn new(max_items: usize, is_open: bool) -> Self {
-        let inboxes = NonPoisoningMutex::new(is_open.then(Vec::new));
+        let inboxes = Mutex::new(is_open.then(Vec::new));
         Self { inboxes, max_items }
     }
 

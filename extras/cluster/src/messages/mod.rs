@@ -1,9 +1,9 @@
-//! Messages between members. Start at [`Swim::broadcast`], [`Swim::request`] and
-//! [`Swim::messages`].
+//! Messages between members. Start at [`Cluster::broadcast`], [`Cluster::request`] and
+//! [`Cluster::messages`].
 //!
-//! [`Swim::broadcast`]: crate::Swim::broadcast
-//! [`Swim::messages`]: crate::Swim::messages
-//! [`Swim::request`]: crate::Swim::request
+//! [`Cluster::broadcast`]: crate::Cluster::broadcast
+//! [`Cluster::messages`]: crate::Cluster::messages
+//! [`Cluster::request`]: crate::Cluster::request
 
 mod driver;
 mod handle;

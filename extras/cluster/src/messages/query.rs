@@ -11,14 +11,14 @@ use futures_core::Stream;
 use swim_protocol::NodeId;
 
 use super::message::{SendError, or_placeholder};
-use crate::shared::mailbox::{self, Receiver, Sender};
+use crate::mailbox::{self, Receiver, Sender};
 use crate::shared::{MemberInfo, Shared};
 
 /// The messaging layer's record of a query that is in progress.
 type OpenQuery = swim_messages::Query<Sender<Response>>;
 
 /// A query in progress, which yields responses as they arrive. Created by
-/// [`Swim::query`](crate::Swim::query).
+/// [`Cluster::query`](crate::Cluster::query).
 #[derive(Debug)]
 pub struct Query {
     responses: Receiver<Response>,

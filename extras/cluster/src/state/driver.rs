@@ -1,5 +1,4 @@
-//! Drives the replication of per-node state and the KV store, including bootstrapping a new cluster
-//! and making writes durable.
+//! Drives the replication of per-node state, and decides when to bootstrap a new cluster.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,42 +9,71 @@ use swim_protocol::driver::SeedCount;
 use swim_protocol::layer::{Layer, WritePacket};
 use swim_protocol::storage::Growable;
 use swim_protocol::{AcceptedPacket, Event, Instant, Lifecycle, NodeId, Transmit};
-use swim_state::{KvUpdateError, WriteId};
+use swim_state::{EntryUpdate, Replica, ReplicaEvent};
 use swim_tokio::layer::{Closing, Context, Extension};
+use tokio::sync::watch;
 
-use super::replica::{EntryError, KvError};
+use super::entries::EntryError;
+use super::replica::SharedState;
 use crate::data_dir::DataDirWriter;
-use crate::shared::{MemberInfo, Node, Shared};
+use crate::shared::{MemberInfo, Node};
 
-/// How long a local write waits for further writes to share its save. This leaves a margin to the
-/// documented 100 ms.
-const SAVE_DELAY: Duration = Duration::from_millis(90);
+/// How long a bootstrap waits for saved peers, which may be recovering from a network outage or a
+/// failure of all hosts. The wait has a limit, because a deployment may not start the other members
+/// until this one is ready.
+const SAVED_PEERS_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same, if all saved peers had died or left before the previous run stopped.
+const DEPARTED_PEERS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Runs the shared replica and the data directory in the member's task. Each call locks the
 /// replica.
 pub(crate) struct StateDriver {
-    shared: Arc<Shared>,
+    table: Arc<SharedState>,
+    /// Wakes the watches.
+    notifier: watch::Sender<()>,
     data_writer: Option<DataDirWriter>,
+    awaits_saved_peers_until: Instant,
     /// Whether the application has ever waited for this member's initial state sync.
     is_synchronization_awaited: bool,
-    /// Whether a member has changed in this round of the event loop.
-    has_member_changed: bool,
 }
 
 impl StateDriver {
-    pub(crate) fn new(shared: Arc<Shared>, data_writer: Option<DataDirWriter>) -> Self {
-        Self { shared, data_writer, is_synchronization_awaited: false, has_member_changed: false }
+    pub(crate) fn new(
+        member: &Context<'_>,
+        table: Arc<SharedState>,
+        notifier: watch::Sender<()>,
+        data_writer: Option<DataDirWriter>,
+    ) -> Self {
+        let timeout = if data_writer.as_ref().is_some_and(DataDirWriter::was_last_member) {
+            DEPARTED_PEERS_TIMEOUT
+        } else if member.snapshot().peers().next().is_some() {
+            SAVED_PEERS_TIMEOUT
+        } else {
+            Duration::ZERO
+        };
+        Self {
+            table,
+            notifier,
+            data_writer,
+            awaits_saved_peers_until: member.now() + timeout,
+            is_synchronization_awaited: false,
+        }
     }
 
     /// Sets local state entries, and removes those whose value is `None`. If `ttl` is set, the
     /// entries expire after that time.
-    pub(super) fn update_entries(
+    pub(crate) fn update_entries(
         &self,
         changes: &[(String, Option<Vec<u8>>)],
         ttl: Option<Duration>,
+        now: Instant,
     ) -> Result<(), EntryError> {
-        let mut replica = self.shared.table.lock_replica().ok_or(EntryError::Disabled)?;
-        replica.update_entries(changes, ttl, self.shared.clock.now()).map_err(EntryError::Update)
+        let changes: Vec<_> = changes
+            .iter()
+            .map(|(key, value)| EntryUpdate { key, value: value.as_deref() })
+            .collect();
+        let result = self.modify(|replica| replica.update_entries(&changes, ttl, now));
+        result.ok_or(EntryError::Disabled)?.map_err(EntryError::Update)
     }
 
     /// Records that the application is waiting for synchronization, and returns whether this member
@@ -53,90 +81,33 @@ impl StateDriver {
     pub(super) fn mark_sync_awaited(&mut self, member: &Context<'_>) -> bool {
         self.is_synchronization_awaited = true;
         self.bootstrap_if_due(member);
-        self.shared.table.lock_replica().is_none_or(|replica| replica.is_synchronized())
+        self.table.is_synchronized()
     }
 
-    /// Bootstraps the replicated state of a new cluster when due, based on which seeds have joined
-    /// and which are still missing. The driver decides this, because it knows the data directory.
-    fn bootstrap_if_due(&mut self, member: &Context<'_>) {
-        let now = member.now();
-        let shared = Arc::clone(&self.shared);
-        let Some(mut replica) = shared.table.lock_replica() else { return };
-        if !replica.is_bootstrap_check_due(now) {
-            return;
-        }
-        let seeds = self.seeds_for_bootstrap(member, now);
-        let has_foreign_file = replica.has_foreign_snapshot;
-        replica
-            .modify(|it| it.try_bootstrap(member.node(), seeds.filter(|_| !has_foreign_file), now));
-        if let Some(seeds) = seeds.filter(|_| has_foreign_file)
-            && replica.modify(|it| it.is_cluster_new(seeds, now))
-        {
-            drop(replica);
-            self.handle_new_cluster(member);
-        }
-    }
-
-    /// Bootstraps the KV store on an operator's command, without waiting for a synchronized member
-    /// or for dead members.
-    pub(super) fn force_kv_bootstrap(&mut self, member: &Context<'_>) -> Result<(), KvError> {
+    /// Bootstraps the cluster on an operator's command, without waiting for a synchronized member.
+    pub(super) fn force_bootstrap(&self, member: &Context<'_>) -> Result<(), EntryError> {
         if member.node().lifecycle() == Lifecycle::IdLost {
-            return Err(KvError::IdLost);
+            return Err(EntryError::IdLost);
         }
-        if !self.shared.table.lock_replica().ok_or(KvError::Disabled)?.state().is_synchronized() {
-            self.handle_new_cluster(member);
-        }
-        self.shared.table.lock_replica().ok_or(KvError::Disabled)?.modify(|it| it.bootstrap());
-        Ok(())
+        self.modify(Replica::bootstrap).ok_or(EntryError::Disabled)
     }
 
-    /// Sets values in the KV store, and deletes the keys whose value is `None`.
-    pub(super) fn update_kv(
-        &mut self,
-        member: &Context<'_>,
-        changes: &[(String, Option<Vec<u8>>)],
-    ) -> Result<(), KvError> {
-        let mut replica = self.shared.table.lock_replica().ok_or(KvError::Disabled)?;
-        replica.update_kv(member.node(), changes, member.now()).map_err(|error| match error {
-            KvUpdateError::Leaving => KvError::Leaving,
-            KvUpdateError::IdLost => KvError::IdLost,
-            error => KvError::Update(error),
-        })?;
-        // A peer's acknowledgment does not replace the save, because both may lose power at once.
-        if let Some(data_writer) = &mut self.data_writer {
-            data_writer.kv_file.schedule_save(member.now() + SAVE_DELAY);
-        }
-        Ok(())
-    }
-
-    /// Starts making all previous writes durable, either through a peer's acknowledgment or by
-    /// saving them to disk.
-    pub(super) fn start_making_writes_durable(
-        &mut self,
-        member: &Context<'_>,
-    ) -> Result<WriteId, KvError> {
+    /// Bootstraps a new cluster when due, based on which seeds have joined and which are still
+    /// missing. The driver decides this, because it knows the saved peers.
+    fn bootstrap_if_due(&self, member: &Context<'_>) {
         let now = member.now();
-        let node = member.node();
-        let mut replica = self.shared.table.lock_replica().ok_or(KvError::Disabled)?;
-        let write = replica.modify(|it| it.request_ack(node, now));
-        if let Some(data_writer) = &mut self.data_writer {
-            if !replica.has_live_kv_peer(node) {
-                data_writer.kv_file.schedule_save(now);
+        self.modify(|replica| {
+            if replica.is_bootstrap_check_due(now) {
+                replica.try_bootstrap(member.node(), self.seeds_for_bootstrap(member, now), now);
             }
-        } else if replica.is_only_replica(node) {
-            replica.mark_durable(write);
-        }
-        Ok(write)
+        });
     }
 
     /// Counts the seeds. Returns `None` while this member is alone but may still find a cluster,
     /// through a later `join` call or a peer saved by its previous run.
     fn seeds_for_bootstrap(&self, member: &Context<'_>, now: Instant) -> Option<SeedCount> {
-        let awaits_former = self
-            .data_writer
-            .as_ref()
-            .is_some_and(|it| it.former_members.is_awaiting_saved_members(now));
-        if member.node().is_alone() && (!self.is_synchronization_awaited || awaits_former) {
+        let awaits_saved_peers = now < self.awaits_saved_peers_until;
+        if member.node().is_alone() && (!self.is_synchronization_awaited || awaits_saved_peers) {
             return None;
         }
         // The seeds that the node expects just after startup must not delay a seedless bootstrap.
@@ -147,17 +118,22 @@ impl StateDriver {
         })
     }
 
-    /// Handles the discovery that no member has synchronized state. A KV snapshot that was saved
-    /// under earlier encryption keys can then be restored.
-    fn handle_new_cluster(&mut self, member: &Context<'_>) {
-        if let Some(data_writer) = &mut self.data_writer {
-            data_writer.kv_file.reconcile_startup_snapshot(member.node(), &self.shared, true);
+    /// Calls `change` with the locked replica, and tells the watches what has changed. Returns
+    /// `None` if per-node state is disabled.
+    fn modify<R>(&self, change: impl FnOnce(&mut Replica) -> R) -> Option<R> {
+        let mut replica = self.table.lock_replica()?;
+        let result = change(&mut replica);
+        while let Some(event) = replica.poll_event() {
+            match event {
+                ReplicaEvent::EntryChanged(entry) => {
+                    self.table.publish_change(entry.member, Some(entry.key));
+                }
+                ReplicaEvent::EntriesCurrent(member) => self.table.publish_change(member, None),
+                _ => {}
+            }
+            self.notifier.send_replace(());
         }
-    }
-
-    /// Calls `change` with the locked replica. Returns `None` if per-node state is disabled.
-    fn modify<R>(&self, change: impl FnOnce(&mut swim_state::Replica) -> R) -> Option<R> {
-        Some(self.shared.table.lock_replica()?.modify(change))
+        Some(result)
     }
 }
 
@@ -171,35 +147,20 @@ impl Extension for StateDriver {
         if let Some(data_writer) = &mut self.data_writer {
             data_writer.write_if_due(member);
         }
-        // Wake the watches again, because `swim-tokio` publishes a change only after
-        // `member_changed` returns. A watch on another thread may have been woken too early.
-        if std::mem::take(&mut self.has_member_changed) {
-            self.shared.table.notifier.notify();
-        }
     }
 
     fn member_changed(&mut self, id: NodeId, member: Option<&MemberInfo>) {
         let health = member.filter(|it| it.status.is_live()).map(MemberInfo::health);
-        self.shared.table.set_health(id, health);
-        self.has_member_changed = true;
+        self.table.set_health(id, health);
+        self.notifier.send_replace(());
     }
 
-    fn close<'a>(&'a mut self, node: &'a Node) -> Closing<'a> {
+    fn close<'a>(&'a mut self, member: &'a Context<'_>) -> Closing<'a> {
         Box::pin(async {
             if let Some(data_writer) = self.data_writer.take() {
-                data_writer.close(node).await;
+                data_writer.close(member).await;
             }
         })
-    }
-}
-
-/// Lets all watches report their last changes, and then return `Closed`.
-impl Drop for StateDriver {
-    fn drop(&mut self) {
-        if self.has_member_changed {
-            self.shared.table.notifier.notify();
-        }
-        self.shared.table.notifier.close();
     }
 }
 
@@ -228,13 +189,9 @@ impl Layer<SocketAddr, Growable> for StateDriver {
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
-        let replica = self.shared.table.lock_replica();
-        let replica = replica.and_then(|it| Layer::<SocketAddr, Growable>::poll_timeout(&**it));
+        let replica = self.table.lock_replica();
+        let replica = replica.and_then(|it| Layer::<SocketAddr, Growable>::poll_timeout(&*it));
         let write = self.data_writer.as_ref().and_then(DataDirWriter::deadline);
         replica.into_iter().chain(write).min()
-    }
-
-    fn flush(&mut self, node: &Node, requested_at: Instant, now: Instant) -> Option<Instant> {
-        self.modify(|replica| replica.flush(node, requested_at, now))?
     }
 }

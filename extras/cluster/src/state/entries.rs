@@ -4,25 +4,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swim_protocol::NodeId;
+use thiserror::Error;
 use tokio::time;
 
-use super::entry_watch::{ChangedMembers, EntryWatch, EntryWatchFilter};
-use super::replica::EntryError;
-use crate::handle::Swim;
-use crate::shared::MemberInfo;
+use super::entry_watch::{EntryWatch, EntryWatchFilter};
+use crate::handle::Cluster;
+use crate::shared::{Closed, MemberInfo};
 use crate::watch::RequiredHealth;
 
 /// How often to check whether this member has received the cluster's existing state entries.
 const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A handle to the per-node state of all members. Returned by [`Swim::entries`].
+/// A handle to the per-node state of all members. Returned by [`Cluster::entries`].
 ///
 /// Each member publishes a set of entries, which map string keys to arbitrary bytes, and keeps a
 /// copy of every other member's entries. A member can only change its own entries.
 ///
 /// ```no_run
 /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
-/// let swim = swim_cluster::Swim::builder("db-1").entry("grpc", "10.0.0.7:5000").start().await?;
+/// # use swim_cluster::Cluster;
+/// let member = swim_tokio::Swim::builder("db-1");
+/// let swim = Cluster::builder(member).entry("grpc", "10.0.0.7:5000").start().await?;
 /// let entries = swim.entries();
 /// entries.set("load", "0.3").await?;
 /// entries.wait_synchronized().await?;
@@ -38,13 +40,27 @@ const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// have died or left, but you can still read them by member ID for as long as the member remains in
 /// the [member table](swim_tokio::Swim::members).
 #[derive(Clone, Debug)]
-pub struct Entries(Swim);
+pub struct Entries(Cluster);
 
 /// # Per-node state
-impl Swim {
+impl Cluster {
     /// Returns a handle to the per-node state: the key-value entries that each member publishes.
     pub fn entries(&self) -> Entries {
         Entries(self.clone())
+    }
+
+    /// Bootstraps the cluster: this member becomes [synchronized](Entries::wait_synchronized) with
+    /// the entries that it already has, and the other members synchronize from it.
+    ///
+    /// Only call this method at an operator's request. If the missing members are only partitioned,
+    /// their entries and services are missing here until the partition heals.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`EntryError::Disabled`] if entries are disabled, [`EntryError::IdLost`] if another
+    /// process has this member's ID, or [`EntryError::Closed`] if this member has stopped.
+    pub async fn bootstrap(&self) -> Result<(), EntryError> {
+        self.state_driver.call(|driver, member| driver.force_bootstrap(member)).await?
     }
 }
 
@@ -57,8 +73,8 @@ impl Entries {
     ///
     /// # Errors
     ///
-    /// Returns [`EntryError::Update`] if the key is empty, is longer than 255 bytes or starts with
-    /// `=`, or if this member's entries would exceed
+    /// Returns [`EntryError::Update`] if the key is empty or longer than 255 bytes, or if this
+    /// member's entries would exceed
     /// [`max_local_len`](crate::config::EntryOptions::max_local_len). On error, nothing is changed.
     pub async fn set(&self, key: &str, value: impl AsRef<[u8]>) -> Result<(), EntryError> {
         self.update([(key, Some(value))]).await
@@ -72,7 +88,7 @@ impl Entries {
     ///
     /// ```no_run
     /// # use std::time::Duration;
-    /// # async fn run(swim: swim_cluster::Swim) -> Result<(), swim_cluster::state::EntryError> {
+    /// # async fn run(swim: swim_cluster::Cluster) -> Result<(), swim_cluster::state::EntryError> {
     /// swim.entries().set_with_ttl("draining", "until 12:30", Duration::from_secs(600)).await?;
     /// # Ok(())
     /// # }
@@ -131,7 +147,10 @@ impl Entries {
             (key.as_ref().to_owned(), value.map(|value| value.as_ref().to_vec()))
         };
         let changes: Vec<_> = changes.into_iter().map(owned).collect();
-        self.0.state_driver.call(move |driver, _| driver.update_entries(&changes, ttl)).await?
+        self.0
+            .state_driver
+            .call(move |driver, member| driver.update_entries(&changes, ttl, member.now()))
+            .await?
     }
 
     /// Returns the value of a member's entry from the local copy. Unlike a watch, this also returns
@@ -162,9 +181,7 @@ impl Entries {
         let with_value = |member: MemberInfo| {
             let replica = table.lock_replica()?;
             let value = replica.state().get(member.id, key)?;
-            replica
-                .is_live_with_current_entries(table, member.id)
-                .then(|| (member, Arc::clone(value)))
+            table.has_current_entries(&replica, member.id).then(|| (member, Arc::clone(value)))
         };
         let mut members = self.0.members().into_iter().filter_map(with_value).collect();
         MemberInfo::retain_healthy(&mut members, |(member, _)| member);
@@ -175,7 +192,7 @@ impl Entries {
     /// [healthy](crate::Watch) members, including the local member.
     ///
     /// ```no_run
-    /// # async fn watch(swim: swim_cluster::Swim) -> Result<(), swim_cluster::error::Closed> {
+    /// # async fn watch(swim: swim_cluster::Cluster) -> Result<(), swim_tokio::error::Closed> {
     /// let mut shards = swim.entries().watch("shard/");
     /// loop {
     ///     let changes = shards.changed().await?; // the first call reports all entries
@@ -198,7 +215,7 @@ impl Entries {
     /// includes suspected members.
     ///
     /// `visit` blocks the protocol while it runs, so it must return quickly and must not call this
-    /// `Swim`.
+    /// `Cluster`.
     pub fn for_each(
         &self,
         member: NodeId,
@@ -206,23 +223,15 @@ impl Entries {
         mut visit: impl FnMut(&Arc<str>, &Arc<[u8]>),
     ) {
         let table = &self.0.shared.table;
-        if let Some(replica) = table
-            .lock_replica()
-            .filter(|replica| replica.is_live_with_current_entries(table, member))
+        if let Some(replica) =
+            table.lock_replica().filter(|replica| table.has_current_entries(replica, member))
         {
             replica.state().entries(member, prefix).for_each(|(key, value)| visit(key, value));
         }
     }
 
-    /// Returns a tracker that reports which members have changed an entry under `prefix`. Unlike a
-    /// [watch](Self::watch), the tracker does not copy the entries, so it suits an index that has
-    /// its own memory budget.
-    pub fn changed_members(&self, prefix: &str) -> ChangedMembers {
-        ChangedMembers::new(Arc::clone(&self.0.shared.table), prefix)
-    }
-
-    /// Waits until this member is synchronized, meaning that it has received all state entries and
-    /// KV values from a member that is itself synchronized. Cancel safe.
+    /// Waits until this member is synchronized, meaning that it has received all state entries from
+    /// a member that is itself synchronized. Cancel safe.
     ///
     /// A new cluster has no synchronized member, so one member has to *bootstrap* it. This member
     /// bootstraps the cluster once all live members have reported that they are unsynchronized, and
@@ -231,16 +240,18 @@ impl Entries {
     /// - All of its seeds are among those members, and a majority has been for 0.6 s.
     /// - A majority of its seeds has been among those members for 20 s.
     /// - It has no seed other than itself, and has been running for [3
-    ///   s](crate::config::EntryOptions::bootstrap_delay). Members saved in
-    ///   [`Builder::data_dir`](crate::Builder::data_dir) by the previous run get 30 s to respond,
-    ///   or 4 s if none of them was alive when that run stopped.
+    ///   s](crate::config::EntryOptions::bootstrap_delay). Saved peers get 30 s to respond, or 4 s
+    ///   if the [data directory](crate::Builder::data_dir) shows that none of them was alive when
+    ///   the previous run stopped.
+    /// - It was synchronized in an earlier run, and a majority of the members in its data directory
+    ///   has been among those members for 20 s.
     ///
-    /// Otherwise, this method waits indefinitely, or until [`Swim::bootstrap`] is called. Use a
+    /// Otherwise, this method waits indefinitely, or until [`Cluster::bootstrap`] is called. Use a
     /// timeout if the application should continue without the other members:
     ///
     /// ```no_run
     /// # use std::time::Duration;
-    /// # async fn start(swim: swim_cluster::Swim) {
+    /// # async fn start(swim: swim_cluster::Cluster) {
     /// let entries = swim.entries();
     /// let timeout = Duration::from_secs(10);
     /// if tokio::time::timeout(timeout, entries.wait_synchronized()).await.is_err() {
@@ -263,6 +274,11 @@ impl Entries {
         Ok(())
     }
 
+    /// Returns `true` if this member is [synchronized](Self::wait_synchronized). Does not wait.
+    pub fn is_synchronized(&self) -> bool {
+        self.0.shared.table.is_synchronized()
+    }
+
     /// Returns `true` if this member has not completed its initial state sync and has no peer to
     /// sync from: it is alone, or no live peer is synchronized either. In that state, this member
     /// has already received the entries of all live members. Does not wait.
@@ -277,5 +293,30 @@ impl Entries {
     pub fn rejected_members(&self) -> Vec<(NodeId, u64)> {
         let replica = self.0.shared.table.lock_replica();
         replica.map_or_else(Vec::new, |replica| replica.state().rejected_members().collect())
+    }
+}
+
+/// The error returned by operations on state [`Entries`]. No entry was changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum EntryError {
+    /// A key is empty or too long, or the entries would exceed their size limit.
+    #[error(transparent)]
+    Update(swim_state::UpdateError),
+    /// This member has [entries](crate::Builder::entry_options) disabled.
+    #[error("state entries are disabled on this member")]
+    Disabled,
+    /// Another process [has this member's ID](swim_tokio::Lifecycle::IdLost), so this member cannot
+    /// [bootstrap](Cluster::bootstrap) the cluster.
+    #[error("another process has this member's ID; bootstrap on another member instead")]
+    IdLost,
+    /// This member has stopped.
+    #[error("this member has stopped")]
+    Closed,
+}
+
+impl From<Closed> for EntryError {
+    fn from(Closed: Closed) -> Self {
+        Self::Closed
     }
 }

@@ -1,18 +1,18 @@
 //! Watches over the state entries whose keys start with a given prefix.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
 use swim_protocol::NodeId;
-use swim_protocol::health::MemberHealth;
+use swim_protocol::health::{HealthFilter, MemberHealth};
+use swim_state::Replica;
+use swim_tokio::Changes;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::watch;
 
-use super::replica::{ChangedEntry, Replica};
-use crate::shared::SharedState;
-use crate::watch::change_tracking::{ChangeSubscriber, ChangeTrackingMap, Changes};
-use crate::watch::member_health_filter::WatchHealthTracker;
+use super::replica::{ChangedEntry, SharedState};
+use crate::watch::change_tracking::{ChangeSubscriber, ChangeTrackingMap};
 use crate::watch::{ChangeTracker, RequiredHealth, SharedListCache, Watch, WatchSource};
 
 /// A key-value entry in a member's per-node state.
@@ -33,10 +33,10 @@ pub struct Entry {
 /// All changes from a single [`update`](crate::state::Entries::update) are reported together.
 pub type EntryWatch = Watch<Entry>;
 
-/// Tracks which members' entries may have changed. Created by
-/// [`Entries::changed_members`](crate::state::Entries::changed_members).
+/// Tracks which members' entries may have changed. Unlike a watch it copies no entries, so it suits
+/// an index that has its own memory budget.
 #[derive(Debug)]
-pub struct ChangedMembers {
+pub(crate) struct ChangedMembers {
     table: Arc<SharedState>,
     prefix: Box<str>,
     changes: Receiver<ChangedEntry>,
@@ -66,7 +66,11 @@ struct EntryWatchSource {
 pub(super) struct EntryChangeTracker {
     selection: EntryWatchFilter,
     entries: ChangeTrackingMap<EntryId, Arc<[u8]>>,
-    health: WatchHealthTracker,
+    /// The health of the available members that have selected entries.
+    health: BTreeMap<NodeId, MemberHealth>,
+    filter: HealthFilter,
+    /// Whether `health` has changed since `filter` was computed.
+    is_filter_stale: bool,
     changes: Receiver<ChangedEntry>,
 }
 
@@ -78,7 +82,7 @@ impl Entry {
 }
 
 impl ChangedMembers {
-    pub(super) fn new(table: Arc<SharedState>, prefix: &str) -> Self {
+    pub(crate) fn new(table: Arc<SharedState>, prefix: &str) -> Self {
         let changes = table.subscribe_entry_changes();
         let (changed, known) = Default::default();
         let mut members = Self { table, prefix: prefix.into(), changes, changed, known };
@@ -89,7 +93,7 @@ impl ChangedMembers {
     /// Returns the members whose entries or health may have changed since the previous call. The
     /// first call returns every member that has entries. Use
     /// [`Entries::for_each`](crate::state::Entries::for_each) to read their entries. Does not wait.
-    pub fn take(&mut self) -> BTreeSet<NodeId> {
+    pub(crate) fn take(&mut self) -> BTreeSet<NodeId> {
         self.apply_pending_changes();
         self.known.extend(&self.changed);
         if self.known.len() > 2 * self.table.live_count() {
@@ -128,7 +132,7 @@ impl EntryWatchFilter {
     /// unavailable.
     fn health(&self, replica: &Replica, member: NodeId) -> MemberHealth {
         let has_entries = replica.state().entries(member, &self.prefix).next().is_some();
-        if !has_entries || !replica.is_live_with_current_entries(&self.table, member) {
+        if !has_entries || !self.table.has_current_entries(replica, member) {
             return MemberHealth::Unavailable;
         }
         match self.scope {
@@ -148,7 +152,7 @@ impl WatchSource<Entry> for EntryWatchSource {
     }
 
     fn change_notifications(&self) -> watch::Receiver<()> {
-        self.selection.table.notifier.subscribe()
+        self.selection.table.subscribe()
     }
 
     fn with_required_health(&self, scope: RequiredHealth) -> Arc<dyn WatchSource<Entry>> {
@@ -161,8 +165,14 @@ impl EntryChangeTracker {
     pub(super) fn new(selection: EntryWatchFilter) -> Self {
         let changes = selection.table.subscribe_entry_changes();
         let entries = ChangeTrackingMap::new(Arc::eq);
-        let mut tracker =
-            Self { selection, entries, health: WatchHealthTracker::default(), changes };
+        let mut tracker = Self {
+            selection,
+            entries,
+            health: BTreeMap::new(),
+            filter: HealthFilter::default(),
+            is_filter_stale: false,
+            changes,
+        };
         tracker.apply_change(None);
         tracker
     }
@@ -174,7 +184,7 @@ impl EntryChangeTracker {
         let mut members: BTreeSet<_> = replica.iter().flat_map(|it| it.state().members()).collect();
         drop(replica);
         members.extend(self.entries.current.keys().map(|(member, _)| *member));
-        members.extend(self.health.tracked_members());
+        members.extend(self.health.keys());
         members
     }
 }
@@ -187,7 +197,15 @@ impl ChangeTracker<Entry> for EntryChangeTracker {
 
     fn catch_up(&mut self) {
         self.apply_pending_changes();
-        for member in self.health.recompute_exclusions() {
+        if !std::mem::take(&mut self.is_filter_stale) {
+            return;
+        }
+        // Only a fraction of the members is omitted for flapping, so a change in one member's
+        // health can add or remove another member.
+        let members = self.health.iter().map(|(&id, &health)| (id, health));
+        self.filter = HealthFilter::new(members.clone());
+        let unstable: Vec<_> = members.filter(|(_, health)| health.is_unstable()).collect();
+        for (member, _) in unstable {
             self.apply_change(Some((member, None)));
         }
     }
@@ -222,8 +240,13 @@ impl ChangeSubscriber for EntryChangeTracker {
             return;
         }
         let Some(replica) = table.lock_replica() else { return };
-        let is_listed =
-            self.health.record_member_health(member, self.selection.health(&replica, member));
+        let health = self.selection.health(&replica, member);
+        let previous = match health {
+            MemberHealth::Unavailable => self.health.remove(&member),
+            _ => self.health.insert(member, health),
+        };
+        self.is_filter_stale |= previous.unwrap_or(MemberHealth::Unavailable) != health;
+        let is_listed = self.filter.includes(member, health);
         if let Some(key) = key {
             let value = replica.state().get(member, &key).filter(|_| is_listed).cloned();
             drop(replica);

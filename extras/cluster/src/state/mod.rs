@@ -1,20 +1,14 @@
-//! Per-node state and the key-value store. Start at [`Swim::entries`](crate::Swim::entries) and
-//! [`Swim::kv`](crate::Swim::kv).
+//! Per-node state. Start at [`Cluster::entries`](crate::Cluster::entries).
 
 mod driver;
 mod entries;
-pub(crate) mod entry_watch;
-pub(crate) mod kv;
-mod kv_persistence;
-mod kv_snapshot;
+mod entry_watch;
 mod replica;
 
-pub use entries::Entries;
-pub use entry_watch::{ChangedMembers, Entry, EntryWatch};
-pub use kv::{KvStore, KvWatch, Tombstone, Value};
-pub use replica::{EntryError, KvError};
-pub use swim_state::{CorruptSnapshot, KvStats, KvUpdateError, UpdateError};
+pub use entries::{Entries, EntryError};
+pub use entry_watch::{Entry, EntryWatch};
+pub use swim_state::UpdateError;
 
 pub(crate) use driver::StateDriver;
-pub(crate) use kv_persistence::{KvPersistence, KvSaveJob};
-pub(crate) use replica::Replica;
+pub(crate) use entry_watch::ChangedMembers;
+pub(crate) use replica::SharedState;

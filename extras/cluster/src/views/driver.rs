@@ -10,7 +10,7 @@ use std::time::Duration;
 use swim_protocol::layer::{Layer, WritePacket};
 use swim_protocol::storage::Growable;
 use swim_protocol::{AcceptedPacket, Instant, Transmit};
-use swim_tokio::layer::{Closing, Context, Extension};
+use swim_tokio::layer::{Closing, Context, Extension, run_on_thread};
 use swim_tokio::net::JoinFailure;
 use swim_views::{BootstrapError, BootstrapMode, DiskStatus, StartError, Views};
 use tokio::sync::mpsc;
@@ -19,9 +19,7 @@ use tokio::time;
 
 use super::SharedViews;
 use super::voter_file::VoterFile;
-use crate::blocking;
 use crate::options::{BindError, Options};
-use crate::random::RandomSource;
 use crate::shared::Node;
 
 /// How long shutdown waits for a save in progress, which holds the lock on the voter file.
@@ -50,7 +48,7 @@ impl ViewsDriver {
     pub(crate) async fn start(
         options: &Options,
         member: &Context<'_>,
-        random: &RandomSource,
+        secret: u64,
     ) -> Result<Option<Self>, BindError> {
         let Some(settings) = options.views else { return Ok(None) };
         let node = member.node();
@@ -58,7 +56,7 @@ impl ViewsDriver {
         let (file, saved) = match &options.data_dir {
             Some(directory) => {
                 let (path, id) = (directory.clone(), node.id());
-                let opened = blocking::run_on_thread(move || Ok(VoterFile::open(&path, id))).await;
+                let opened = run_on_thread(move || Ok(VoterFile::open(&path, id))).await;
                 let unusable = |source| BindError::DataDir { directory: directory.clone(), source };
                 let (file, saved) = opened.map_err(unusable)??;
                 (Some(Arc::new(file)), saved)
@@ -66,10 +64,8 @@ impl ViewsDriver {
             None if settings.may_vote => return Err(BindError::VoterWithoutDataDir),
             None => (None, None),
         };
-        let seed =
-            random.generate_secret().map_err(swim_tokio::error::BindError::NoRandomness)? as u64;
         let now = clock.now();
-        let layer = match (Views::new(node, settings, saved.as_deref(), seed, now), &file) {
+        let layer = match (Views::new(node, settings, saved.as_deref(), secret, now), &file) {
             (Err(StartError::ForeignVotes), Some(file)) => {
                 return Err(BindError::ForeignVotes { path: file.path().to_owned() });
             }
@@ -162,7 +158,7 @@ impl ViewsDriver {
         if self.saves_inline {
             report(save());
         } else {
-            tokio::spawn(async move { report(blocking::run_on_thread(save).await) });
+            tokio::spawn(async move { report(run_on_thread(save).await) });
         }
         receiver
     }
@@ -228,7 +224,7 @@ impl Extension for ViewsDriver {
 
     /// Closes the handles and waits for any save in progress, so that the member can be restarted
     /// immediately.
-    fn close<'a>(&'a mut self, _: &'a Node) -> Closing<'a> {
+    fn close<'a>(&'a mut self, _: &'a Context<'_>) -> Closing<'a> {
         Box::pin(async {
             self.close_and_revoke_leases();
             if let Some(saving) = self.saving.take() {

@@ -12,7 +12,7 @@ use tokio::time;
 
 use super::lease::Candidate;
 use super::{SharedViews, ViewsDriver};
-use crate::handle::Swim;
+use crate::handle::Cluster;
 use crate::shared::{CallError, Closed};
 
 /// How long to wait for the peers and the disk to be ready when bootstrapping the first membership
@@ -28,7 +28,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// documentation](crate::views).
 #[derive(Clone, Debug)]
 pub struct Views {
-    swim: Swim,
+    swim: Cluster,
     driver: LayerHandle<ViewsDriver>,
     shared: Arc<SharedViews>,
 }
@@ -73,7 +73,7 @@ pub enum BootstrapFailure {
 }
 
 /// # Views and leases
-impl Swim {
+impl Cluster {
     /// Returns the handle to [consistent views and leases](crate::views).
     ///
     /// # Errors

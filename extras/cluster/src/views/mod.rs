@@ -5,24 +5,22 @@
 //! then write as if nothing had happened. The only protection is a store that checks the [fencing
 //! token](Lease::token), as shown in `examples/fencing.rs`.
 //!
-//! Ordinary membership ([`Swim::watch`](crate::Swim::watch)) is only eventually consistent, so
+//! Ordinary membership ([`swim_tokio::Swim::watch`]) is only eventually consistent, so
 //! electing a leader from it yields two leaders during a partition. A [`View`] is a numbered member
 //! list on which up to five voters have agreed. The cost is a quorum requirement: without a
 //! majority of the voters, no leases are granted and no new views are created.
 //!
 //! ```no_run
 //! use swim_cluster::views::Voting;
-//! use swim_cluster::{Swim, key_file};
+//! use swim_cluster::{Cluster, key_file};
 //!
 //! # async fn schedule_jobs(token: u64) {}
 //! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let swim = Swim::builder("db-1")
+//! let member = swim_tokio::Swim::builder("db-1")
 //!     .join_all(["db-1", "db-2", "db-3"])
-//!     .keys(key_file::read("/etc/swim.keys".as_ref())?)
-//!     .data_dir("/var/lib/scheduler")
-//!     .views(Voting::Voter)
-//!     .start()
-//!     .await?;
+//!     .keys(key_file::read("/etc/swim.keys".as_ref())?);
+//! let builder = Cluster::builder(member).data_dir("/var/lib/scheduler");
+//! let swim = builder.views(Voting::Voter).start().await?;
 //! let candidate = swim.views()?.campaign("scheduler")?;
 //! loop {
 //!     let lease = candidate.lead().await?;

@@ -1,20 +1,20 @@
 //! Shared state for consistent views: the views layer, and the leases that the application holds.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use swim_protocol::Instant;
 use swim_views::{Candidacy, Lease, View, Views};
 use tokio::sync::{mpsc, watch};
 
-use crate::lock::NonPoisoningMutex;
 use crate::shared::{Clock, Closed};
 
 /// The views state that the runner shares with the handles. No I/O is performed while its lock is
 /// held.
 #[derive(Debug)]
 pub(crate) struct SharedViews {
-    state: NonPoisoningMutex<ViewsState>,
+    state: Mutex<ViewsState>,
     pub clock: Clock,
     /// Wakes the runner after a handle has modified the state, or a save to disk has finished.
     wakeups: mpsc::Sender<()>,
@@ -69,7 +69,7 @@ impl SharedViews {
             retiring: BTreeSet::new(),
         };
         let changed = watch::Sender::new(());
-        Self { state: NonPoisoningMutex::new(state), clock, wakeups, changed }
+        Self { state: Mutex::new(state), clock, wakeups, changed }
     }
 
     pub(crate) fn wake_runner(&self) {

@@ -4,41 +4,13 @@
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
+use swim_tokio::Changes;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::TryRecvError;
 
 /// The maximum number of changes to apply one by one before reloading the whole list. Without this
 /// limit, a member could change its entries faster than a watch can keep up.
 const MAX_INCREMENTAL_CHANGES: usize = 2_048;
-
-/// The changes to a watched list since the previous call to
-/// [`Watch::changed`](crate::Watch::changed).
-///
-/// The first call reports every item as [`added`](Self::added), so you can maintain an exact copy
-/// of the list from these changes alone.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Changes<T> {
-    /// The items that were added to the list.
-    pub added: Vec<T>,
-    /// The items that are still in the list, but whose contents have changed.
-    pub changed: Vec<T>,
-    /// The items that were removed from the list, with their last reported contents.
-    pub removed: Vec<T>,
-}
-
-impl<T> Changes<T> {
-    /// Returns `true` if nothing has changed.
-    pub fn is_empty(&self) -> bool {
-        self.added.is_empty() && self.changed.is_empty() && self.removed.is_empty()
-    }
-}
-
-impl<T> Default for Changes<T> {
-    fn default() -> Self {
-        Self { added: Vec::new(), changed: Vec::new(), removed: Vec::new() }
-    }
-}
 
 /// A list that stays up to date by subscribing to changes from the runner.
 pub(crate) trait ChangeSubscriber {
@@ -166,7 +138,7 @@ mod tests {
             let has_changed = told != list.current;
             let changes = list.take_changes(|key, value| (key, value));
             assert_eq!(changes.is_empty(), !has_changed);
-            let Changes { added, changed, removed } = changes;
+            let Changes { added, changed, removed, .. } = changes;
             for (key, value) in added {
                 assert_eq!(told.insert(key, value), None);
             }

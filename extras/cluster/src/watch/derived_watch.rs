@@ -1,19 +1,19 @@
-//! Watches over application-defined lists, such as a service catalog derived from members and their
-//! entries.
+//! Watches over a list that is derived from members and their entries, such as the service catalog.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use swim_tokio::Changes;
 use tokio::sync::watch::Receiver;
 
-use super::change_tracking::{ChangeTrackingMap, Changes};
+use super::change_tracking::ChangeTrackingMap;
 use super::{ChangeTracker, RequiredHealth, Watch, WatchSource};
-use crate::handle::Swim;
-use crate::shared::ChangeNotifier;
+use crate::handle::Cluster;
+use crate::state::SharedState;
 
-/// A list that the application derives from members, state entries or the KV store. Pass it to
-/// [`Swim::watch_derived`] to get a [`Watch`].
-pub trait DerivedList: Send + Sync + 'static {
+/// A list that is derived from members and state entries. Pass it to
+/// [`Cluster::watch_derived`] to get a [`Watch`].
+pub(crate) trait DerivedList: Send + Sync + 'static {
     /// The type of the list's items.
     type Item: Clone + Send + Sync;
     /// The type that uniquely identifies an item.
@@ -37,7 +37,7 @@ pub trait DerivedList: Send + Sync + 'static {
 struct DerivedWatchSource<L> {
     list: Arc<L>,
     scope: RequiredHealth,
-    notifier: Arc<ChangeNotifier>,
+    table: Arc<SharedState>,
 }
 
 struct DerivedChangeTracker<L: DerivedList> {
@@ -47,29 +47,21 @@ struct DerivedChangeTracker<L: DerivedList> {
     items: ChangeTrackingMap<L::Key, L::Item>,
 }
 
-/// # Derived lists
-impl Swim {
-    /// Returns a watch over an application-defined list. The watch rereads the list whenever a
-    /// member, a state entry or a KV value changes.
-    pub fn watch_derived<L: DerivedList>(&self, list: L) -> Watch<L::Item> {
-        let notifier = Arc::clone(&self.shared.table.notifier);
+impl Cluster {
+    /// Returns a watch over `list`, which it rereads whenever a member or a state entry changes.
+    pub(crate) fn watch_derived<L: DerivedList>(&self, list: L) -> Watch<L::Item> {
+        let table = Arc::clone(&self.shared.table);
         Watch::new(DerivedWatchSource {
             list: Arc::new(list),
             scope: RequiredHealth::Healthy,
-            notifier,
+            table,
         })
-    }
-
-    /// Returns a version number that changes whenever a member or its health
-    /// changes. RTT updates do not count. Use the number to invalidate a cache.
-    pub fn members_version(&self) -> u64 {
-        self.shared.table.version()
     }
 }
 
 impl<L> DerivedWatchSource<L> {
     fn clone_with_required_health(&self, scope: RequiredHealth) -> Self {
-        Self { list: Arc::clone(&self.list), scope, notifier: Arc::clone(&self.notifier) }
+        Self { list: Arc::clone(&self.list), scope, table: Arc::clone(&self.table) }
     }
 }
 
@@ -85,7 +77,7 @@ impl<L: DerivedList> WatchSource<L::Item> for DerivedWatchSource<L> {
     }
 
     fn change_notifications(&self) -> Receiver<()> {
-        self.notifier.subscribe()
+        self.table.subscribe()
     }
 
     fn with_required_health(&self, scope: RequiredHealth) -> Arc<dyn WatchSource<L::Item>> {

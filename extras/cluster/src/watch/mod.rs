@@ -1,20 +1,18 @@
-//! The generic [`Watch`], a self-updating list of members, entries, values or derived items.
+//! [`Watch`], a self-updating list of state entries or service instances.
 
 pub(crate) mod change_tracking;
 pub(crate) mod derived_watch;
-pub(crate) mod member_health_filter;
-pub(crate) mod member_watch;
 
-use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use std::{fmt, vec};
 
+use parking_lot::Mutex;
 use swim_protocol::health::ChangeDebouncer;
+use swim_tokio::Changes;
 use tokio::sync::watch::Receiver;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use self::change_tracking::Changes;
-use crate::lock::NonPoisoningMutex;
 use crate::shared::Closed;
 
 /// The minimum delay between two polls for changes, as a multiple of the time that the previous
@@ -27,22 +25,9 @@ const MAX_POLL_DELAY: Duration = Duration::from_millis(500);
 
 /// A self-updating list that can also wait for changes.
 ///
-/// A watch lists healthy members ([`Swim::watch`](crate::Swim::watch)), their
-/// [entries](crate::state::Entries::watch), [values](crate::state::KvStore::watch), or a
-/// [list of your own](crate::Swim::watch_derived).
-///
-/// ```no_run
-/// # async fn route(swim: swim_cluster::Swim) -> Result<(), swim_cluster::error::Closed> {
-/// let mut caches = swim.watch(|member| member.tag("role") == Some("cache"));
-/// for cache in &caches {
-///     println!("{cache} is healthy");
-/// }
-/// loop {
-///     let changes = caches.changed().await?; // the first call reports all caches
-///     println!("{} caches, {} are new", caches.len(), changes.added.len());
-/// }
-/// # }
-/// ```
+/// A watch lists the [state entries](crate::state::Entries::watch) or the
+/// [service instances](crate::services::Catalog::service) of healthy members. For the members
+/// themselves, use [`swim_tokio::Swim::watch`].
 ///
 /// - [`list`](Self::list) returns the current items. It never waits, and stays up to date even if
 ///   no task calls `changed`, unless the watch is batched. Clones are cheap, so you can keep a
@@ -70,7 +55,7 @@ struct Batching<T> {
 
 /// The list as of the latest report to any clone. The reference is weak, so that the other clones
 /// do not keep an outdated list forever after the reporting one is dropped.
-type LatestReport<T> = Arc<NonPoisoningMutex<Weak<Arc<[T]>>>>;
+type LatestReport<T> = Arc<Mutex<Weak<Arc<[T]>>>>;
 
 /// How healthy a member must be to appear in a watch. Each variant includes all members of the
 /// previous one.
@@ -106,12 +91,6 @@ pub(crate) trait ChangeTracker<T>: Send + Sync {
     fn take_changes(&mut self) -> Changes<T>;
     /// Returns the total number of changes to the list so far.
     fn change_count(&self) -> u64;
-
-    /// Returns how long to wait for further changes after the first one, so that they are reported
-    /// together.
-    fn debounce_delay(&self) -> Duration {
-        Duration::ZERO
-    }
 }
 
 struct WatchSubscription<T> {
@@ -137,14 +116,14 @@ struct PendingChangeBatch<T> {
 
 /// A cached list that all clones of a watch share, together with the tracker `K` that keeps it up
 /// to date. The list is only rebuilt after a change.
-pub(crate) struct SharedListCache<T, K>(NonPoisoningMutex<Option<(K, Arc<[T]>)>>);
+pub(crate) struct SharedListCache<T, K>(Mutex<Option<(K, Arc<[T]>)>>);
 
 impl<T> Watch<T> {
     pub(crate) fn new(source: impl WatchSource<T> + 'static) -> Self {
         Self { source: Arc::new(source), reader: None, batching: None }
     }
 
-    /// Returns a watch that also includes suspected and sleeping members, and their entries. Use it
+    /// Returns a watch that also includes the items of suspected and sleeping members. Use it
     /// when reacting to a change is expensive, such as moving data or replacing a Raft voter.
     #[must_use]
     pub fn with_suspected(self) -> Self {
@@ -162,8 +141,8 @@ impl<T> Watch<T> {
     ///
     /// ```no_run
     /// # use std::time::Duration;
-    /// # async fn rebalance(swim: swim_cluster::Swim) -> Result<(), swim_cluster::error::Closed> {
-    /// let shards = swim.watch(|member| member.tag("role") == Some("shard"));
+    /// # async fn rebalance(swim: swim_cluster::Cluster) -> Result<(), swim_tokio::error::Closed> {
+    /// let shards = swim.entries().watch("shard/");
     /// let mut shards = shards.batched(Duration::from_secs(2), Duration::from_secs(10));
     /// loop {
     ///     let changes = shards.changed().await?;
@@ -175,8 +154,8 @@ impl<T> Watch<T> {
     /// Two probe intervals make a good quiet period. A member that drops out of the list and
     /// returns within one batch is not reported. The first call to `changed` is not delayed.
     ///
-    /// From then on, [`list`](Self::list) and [`owner`](Self::owner) use the list that `changed`
-    /// has reported, so keys move only when the application is told. **Keep calling `changed`, or
+    /// From then on, [`list`](Self::list) returns the list that `changed` has reported, so the
+    /// list changes only when the application is told. **Keep calling `changed`, or
     /// the list stays the same.** A clone that never calls it, such as one in a request handler,
     /// follows the latest report to any other clone, or the current list once that one is dropped.
     /// Therefore call `changed` and `take_changes` on only one clone.
@@ -203,8 +182,11 @@ impl<T> Watch<T> {
 
     /// Returns an iterator over clones of the current items. You can also write
     /// `for item in &watch`.
-    pub fn iter(&self) -> WatchIter<T> {
-        WatchIter { list: self.list(), position: 0 }
+    pub fn iter(&self) -> vec::IntoIter<T>
+    where
+        T: Clone,
+    {
+        Vec::from(&*self.list()).into_iter()
     }
 
     /// Returns the number of items in the [list](Self::list).
@@ -218,8 +200,8 @@ impl<T> Watch<T> {
     }
 
     /// Waits until the list changes, and returns the changes. The first call returns immediately
-    /// and reports every item as added. An item that stays in the list can change too, such as a
-    /// member whose status or tags changed. Cancel safe.
+    /// and reports every item as added. An item that stays in the list can change too, such as an
+    /// entry with a new value. Cancel safe.
     ///
     /// # Errors
     ///
@@ -265,8 +247,8 @@ impl<T> Watch<T> {
     /// [batching](Self::batched), so [`list`](Self::list) may lag behind it. Cancel safe.
     ///
     /// ```no_run
-    /// # async fn start(swim: swim_cluster::Swim) -> Result<(), swim_cluster::error::Closed> {
-    /// let databases = swim.watch(|member| member.tag("role") == Some("db"));
+    /// # async fn start(swim: swim_cluster::Cluster) -> Result<(), swim_tokio::error::Closed> {
+    /// let databases = swim.entries().watch("database");
     /// let three = databases.wait_for(|databases| databases.len() >= 3).await?;
     /// # Ok(())
     /// # }
@@ -299,8 +281,6 @@ impl<T> WatchSubscription<T> {
         if !self.is_pending {
             self.notifications.changed().await.map_err(|_| Closed)?;
             self.is_pending = true;
-            self.next_poll_at =
-                self.next_poll_at.max(Instant::now() + self.tracker.debounce_delay());
         }
         sleep_unless_past(self.next_poll_at).await;
         Ok(())
@@ -348,7 +328,7 @@ impl<T> WatchSubscription<T> {
 
 impl<T> Batching<T> {
     fn new(times: ChangeDebouncer) -> Self {
-        Self { times, latest_report: Arc::new(NonPoisoningMutex::new(Weak::new())) }
+        Self { times, latest_report: Arc::new(Mutex::new(Weak::new())) }
     }
 }
 
@@ -386,7 +366,7 @@ async fn sleep_unless_past(time: Instant) {
 
 impl<T, K: ChangeTracker<T>> SharedListCache<T, K> {
     pub(crate) fn new() -> Self {
-        Self(NonPoisoningMutex::new(None))
+        Self(Mutex::new(None))
     }
 
     pub(crate) fn refreshed_list(&self, new: impl FnOnce() -> K) -> Arc<[T]> {
@@ -412,27 +392,10 @@ impl<T> Clone for Watch<T> {
 /// Iterates over clones of the items in the current [list](Watch::list).
 impl<T: Clone> IntoIterator for &Watch<T> {
     type Item = T;
-    type IntoIter = WatchIter<T>;
+    type IntoIter = vec::IntoIter<T>;
 
-    fn into_iter(self) -> WatchIter<T> {
+    fn into_iter(self) -> vec::IntoIter<T> {
         self.iter()
-    }
-}
-
-/// An iterator over a snapshot of the items in a [`Watch`]. Created by [`Watch::iter`].
-#[derive(Clone, Debug)]
-pub struct WatchIter<T> {
-    list: Arc<[T]>,
-    position: usize,
-}
-
-impl<T: Clone> Iterator for WatchIter<T> {
-    type Item = T;
-
-    fn next(&mut self) -> Option<T> {
-        let item = self.list.get(self.position)?.clone();
-        self.position += 1;
-        Some(item)
     }
 }
 

@@ -2,23 +2,27 @@
 
 use std::collections::BTreeSet;
 
+use tokio::sync::watch::Sender;
+
 use super::change_tracking::ChangeTrackingMap;
 use super::*;
-use crate::shared::ChangeNotifier;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// The numbers of the live members. Its watches list only those below 10.
 #[derive(Clone, Default)]
 struct Table {
-    alive: Arc<NonPoisoningMutex<BTreeSet<u64>>>,
-    notifier: Arc<ChangeNotifier>,
+    alive: Arc<Mutex<BTreeSet<u64>>>,
+    /// `None` once the member has stopped.
+    notifier: Arc<Mutex<Option<Sender<()>>>>,
 }
 
 impl Table {
     fn fail(&self, number: u64) {
         self.alive.lock().remove(&number);
-        self.notifier.notify();
+        if let Some(notifier) = &*self.notifier.lock() {
+            notifier.send_replace(());
+        }
     }
 }
 
@@ -32,7 +36,7 @@ impl WatchSource<u64> for Table {
     }
 
     fn change_notifications(&self) -> Receiver<()> {
-        self.notifier.subscribe()
+        self.notifier.lock().as_ref().unwrap().subscribe()
     }
 
     fn with_required_health(&self, _: RequiredHealth) -> Arc<dyn WatchSource<u64>> {
@@ -61,18 +65,17 @@ impl ChangeTracker<u64> for Tracker {
     fn change_count(&self) -> u64 {
         self.listed.change_count()
     }
-
-    fn debounce_delay(&self) -> Duration {
-        member_watch::SETTLE_TIME
-    }
 }
 
 /// Returns a batching watch over ten members, whose first report has been consumed.
 fn batching() -> (Table, Watch<u64>) {
     let table = Table::default();
+    *table.notifier.lock() = Some(Sender::new(()));
     table.alive.lock().extend(0..20);
-    let mut watch =
-        Watch::new(table.clone()).batched(2 * SECOND, 5 * SECOND).with_suspected().clone();
+    let mut watch = Watch::new(table.clone())
+        .batched(2 * SECOND, Duration::from_millis(5_500))
+        .with_suspected()
+        .clone();
     assert_eq!(watch.take_changes().added.len(), 10);
     (table, watch)
 }
@@ -123,7 +126,7 @@ async fn a_batch_ends_at_its_bound_and_when_the_member_stops() {
     assert_eq!(watch.changed().await.unwrap().removed.len(), 6);
     assert_eq!(start.elapsed().as_secs(), 5);
     table.fail(9);
-    table.notifier.close();
+    *table.notifier.lock() = None;
     assert_eq!(watch.changed().await.unwrap().removed, [9]);
     assert!(watch.changed().await.is_err());
 }

@@ -1,14 +1,11 @@
 //! Test fixtures for members on loopback, with generous timeouts for slow machines.
 
-#![allow(dead_code)]
-
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_cluster::config::EntryOptions;
-use swim_cluster::{
-    Builder, Config, Event, Events, Label, MemberInfo, NodeId, Status, Swim, Update,
-};
+use swim_cluster::{Builder, Cluster};
+use swim_tokio::{Config, Label, NodeId, Status, Swim};
 use tokio::task::JoinHandle;
 use tokio::time;
 
@@ -37,15 +34,24 @@ pub fn fast() -> Config {
         })
 }
 
-/// Returns a builder for a member on loopback, with a dedicated port and fast timeouts.
-pub fn builder(name: &str) -> Builder {
+/// Returns the settings of a member on loopback, with a dedicated port and fast timeouts.
+pub fn member(name: &str) -> swim_tokio::Builder {
+    Swim::builder(name).bind(member_address()).config(fast())
+}
+
+/// Adds the layers to `member`, which bootstraps at once if it has no seeds.
+pub fn with_layers(member: swim_tokio::Builder) -> Builder {
     let entries = EntryOptions::default().with_bootstrap_delay(Duration::ZERO);
-    Swim::builder(name).bind(member_address()).config(fast()).entry_options(Some(entries))
+    Cluster::builder(member).entry_options(Some(entries))
+}
+
+pub fn builder(name: &str) -> Builder {
+    with_layers(member(name))
 }
 
 /// A running member. If dropped, it keeps running until the test ends.
 pub struct Peer {
-    pub swim: Swim,
+    pub swim: Cluster,
     pub task: JoinHandle<()>,
 }
 
@@ -101,20 +107,6 @@ pub async fn eventually(what: &str, condition: impl Fn() -> bool) {
         }
     };
     time::timeout(DEADLINE, polled).await.unwrap_or_else(|_| panic!("never: {what}"));
-}
-
-/// Waits for `expected` and returns the member it came with.
-pub async fn event(events: &mut Events, expected: Event<SocketAddr>) -> Option<MemberInfo> {
-    let found = async {
-        loop {
-            match events.next().await.expect("the runner runs") {
-                Update::Event { event, member } if event == expected => return member,
-                Update::Lagged { missed, .. } => panic!("missed {missed} events"),
-                _ => {}
-            }
-        }
-    };
-    time::timeout(DEADLINE, found).await.unwrap_or_else(|_| panic!("never: {expected:?}"))
 }
 
 /// Awaits `future`, and panics if it does not complete within [`DEADLINE`].

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
-use swim_cluster::Swim;
+use swim_cluster::Cluster;
 use swim_cluster::messages::Message;
-use swim_cluster::testing::TestNetwork;
+use swim_tokio::testing::TestNetwork;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -77,7 +77,7 @@ async fn a_broadcast_arrives_although_its_sender_came_and_went_during_a_partitio
 async fn a_new_member_gets_no_broadcast_from_before_the_senders_suspension() {
     for (seed, minutes) in seeds().zip((3..=60).cycle()) {
         let (network, suspension) = (TestNetwork::new(seed), minutes * 60 * SECOND);
-        let (a, runner) = network.builder("a").build().await.unwrap();
+        let (a, runner) = Cluster::builder(network.builder("a")).build().await.unwrap();
         tokio::spawn(async move {
             let mut run = Box::pin(runner.run());
             let _ = timeout(10 * SECOND, &mut run).await;
@@ -131,7 +131,7 @@ async fn a_lone_member_wakes_no_more_often_than_one_with_a_peer() {
 /// Returns how often the task of an idle member is polled in 20 s.
 async fn count_wakeups(seed: u64, has_peer: bool) -> u32 {
     let network = TestNetwork::new(seed);
-    let (swim, runner) = network.builder("a").build().await.unwrap();
+    let (swim, runner) = Cluster::builder(network.builder("a")).build().await.unwrap();
     let polls = Arc::new(AtomicU32::new(0));
     let (counter, mut run) = (Arc::clone(&polls), Box::pin(runner.run()));
     tokio::spawn(poll_fn(move |context| {
@@ -154,12 +154,12 @@ fn seeds() -> Range<u64> {
     first..first + count.parse::<u64>().unwrap()
 }
 
-async fn start(network: &TestNetwork, name: &str, seed: &str) -> Swim {
+async fn start(network: &TestNetwork, name: &str, seed: &str) -> Cluster {
     let seeds = Some(seed).filter(|seed| *seed != name);
-    network.builder(name).join_all(seeds).start().await.unwrap()
+    Cluster::builder(network.builder(name).join_all(seeds)).start().await.unwrap()
 }
 
-async fn shut_down(members: impl IntoIterator<Item = &Swim>) {
+async fn shut_down(members: impl IntoIterator<Item = &Cluster>) {
     for member in members {
         member.shutdown().await;
     }

@@ -3,9 +3,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use swim_cluster::Cluster;
 use swim_cluster::messages::Message;
-use swim_cluster::testing::TestNetwork;
-use swim_cluster::{Swim, Update};
+use swim_tokio::Update;
+use swim_tokio::testing::TestNetwork;
 use tokio::time::{self, Instant};
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -14,19 +15,19 @@ async fn sleep(seconds: u64) {
     time::sleep(Duration::from_secs(seconds)).await;
 }
 
-async fn start_cluster(network: &TestNetwork) -> Vec<Swim> {
+async fn start_cluster(network: &TestNetwork) -> Vec<Cluster> {
     let mut members = Vec::new();
     for name in NAMES {
-        members.push(network.builder(name).join("a").start().await.unwrap());
+        members.push(Cluster::builder(network.builder(name).join("a")).start().await.unwrap());
     }
     members
 }
 
-fn live_counts(members: &[Swim]) -> Vec<usize> {
+fn live_counts(members: &[Cluster]) -> Vec<usize> {
     members.iter().map(|it| it.live_count()).collect()
 }
 
-/// The events of five members during a partition in which one sets a value, with their times. The
+/// The events of five members during a partition in which one sets an entry, with their times. The
 /// runtime has no I/O driver.
 fn event_log(seed: u64) -> Vec<String> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -49,11 +50,13 @@ fn event_log(seed: u64) -> Vec<String> {
         network.partition(["d", "e"]);
         sleep(30).await;
         assert_eq!(live_counts(&members), [3, 3, 3, 2, 2]);
-        members[4].kv().set("flag", "on").await.unwrap();
+        members[4].entries().set("flag", "on").await.unwrap();
         network.heal();
         sleep(40).await;
         assert_eq!(live_counts(&members), [5; 5]);
-        let values = members.iter().map(|swim| format!("{:?}", swim.kv().get("flag").unwrap()));
+        let values = members
+            .iter()
+            .map(|swim| format!("{:?}", swim.entries().get(members[4].id(), "flag").unwrap()));
         log.lock().unwrap().drain(..).chain(values).collect()
     })
 }
@@ -71,7 +74,7 @@ fn equal_seeds_give_identical_event_logs() {
 async fn a_broadcast_reaches_all_other_members() {
     let members = start_cluster(&TestNetwork::new(1)).await;
     sleep(10).await;
-    let subscribers = Vec::from_iter(members[1..].iter().map(Swim::messages));
+    let subscribers = Vec::from_iter(members[1..].iter().map(Cluster::messages));
     members[0].broadcast("hello").await.unwrap();
     for mut messages in subscribers {
         let message = time::timeout(Duration::from_secs(5), messages.next()).await;

@@ -31,9 +31,9 @@ async fn discover(members: impl IntoIterator<Item = Builder>, seed: SocketAddr) 
 #[tokio::test]
 async fn only_another_seed_lets_discovered_members_bootstrap() {
     let peers = discover(["a", "b"].map(builder), free_seed()).await;
-    let values = peers[0].swim.kv();
-    let write = time::timeout(Duration::from_millis(500), values.set("key", "value")).await;
-    assert!(write.is_err(), "{write:?}");
+    let entries = peers[0].swim.entries();
+    let synchronized = time::timeout(Duration::from_millis(500), entries.wait_synchronized()).await;
+    assert!(synchronized.is_err(), "{synchronized:?}");
     assert_eq!(peers[0].swim.join_in_background([peers[1].addr()]).await, []);
-    completes("a write", values.set("key", "value")).await.unwrap();
+    completes("the bootstrap", entries.wait_synchronized()).await.unwrap();
 }

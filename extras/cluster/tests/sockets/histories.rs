@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use swim_cluster::state::EntryWatch;
-use swim_cluster::{Changes, Config, MemberInfo, MemberWatch, NodeId};
+use swim_tokio::{Changes, Config, MemberInfo, MemberWatch, NodeId};
 use tokio::time;
 
 use crate::isolation::{Server, follow};

@@ -5,13 +5,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swim_cluster::Cluster;
 use swim_cluster::state::EntryWatch;
-use swim_cluster::{Changes, Config, Event, MemberInfo, NodeId, Status, Swim, Update};
+use swim_tokio::{Changes, Config, NodeId, Status};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time;
 
-use crate::common::{builder, member_address};
+use crate::common::{member, member_address, with_layers};
 
 /// After this long, an isolated member of a five-node cluster has declared the others dead.
 const SILENCE: Duration = Duration::from_secs(300);
@@ -20,20 +21,26 @@ const RETURN: Duration = Duration::from_secs(40);
 
 /// A member that can be suspended, so that the others hear nothing from it.
 pub struct Server {
-    pub swim: Swim,
+    pub swim: Cluster,
     is_stopped: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
 impl Server {
-    pub async fn start(name: &str, seed: Option<&Swim>, config: Config) -> Self {
+    pub async fn start(name: &str, seed: Option<&Cluster>, config: Config) -> Self {
         Self::start_at(member_address(), name, seed, config).await
     }
 
-    async fn start_at(bind: SocketAddr, name: &str, seed: Option<&Swim>, config: Config) -> Self {
+    async fn start_at(
+        bind: SocketAddr,
+        name: &str,
+        seed: Option<&Cluster>,
+        config: Config,
+    ) -> Self {
         // Disable host pings, because the host would respond to them.
         let config = config.with_host_pings(false).with_isolation_timeout(Duration::MAX);
-        let (swim, runner) = builder(name).bind(bind).config(config).build().await.unwrap();
+        let (swim, runner) =
+            with_layers(member(name).bind(bind).config(config)).build().await.unwrap();
         let (is_stopped, mut gate) = watch::channel(false);
         let task = tokio::spawn(async move {
             let mut run = std::pin::pin!(runner.run());
@@ -117,16 +124,10 @@ async fn an_isolated_member_keeps_all_entries_however_long_it_takes() {
     assert_eq!(balancer.swim.entries().members_with("grpc").len(), 4);
     assert_eq!((follow(&mut watch, &mut list).await, list.len()), (0, 4));
 
-    let mut events = balancer.swim.events();
     servers[1..].iter().for_each(|server| server.stop(false));
     time::sleep(RETURN).await;
     let gone = servers[0].swim.id();
     assert_eq!((follow(&mut watch, &mut list).await, list.contains_key(&gone)), (1, false));
-    let deaths = deaths(&mut events).await;
-    assert_eq!(deaths.len(), 1);
-    let member = deaths[0].as_ref().expect("the member as it was");
-    let address = Some(servers[0].swim.advertised_addr());
-    assert_eq!((member.id, member.address, member.status), (gone, address, Status::Dead));
 }
 
 #[tokio::test(start_paused = true)]
@@ -134,7 +135,6 @@ async fn members_that_were_replaced_during_an_isolation_are_reported_after_it() 
     let (balancer, servers) = start(3).await;
     let (mut watch, mut list) =
         (balancer.swim.entries().watch("grpc").with_suspected(), BTreeMap::new());
-    let mut events = balancer.swim.events();
     servers.iter().for_each(|server| server.stop(true));
     time::sleep(SILENCE + Config::lan().tombstone_timeout * 2).await;
     let new = Server::start("server-9", Some(&balancer.swim), Config::lan()).await;
@@ -144,23 +144,6 @@ async fn members_that_were_replaced_during_an_isolation_are_reported_after_it() 
     time::sleep(RETURN).await;
     assert_eq!((follow(&mut watch, &mut list).await, balancer.swim.live_count()), (3, 2));
     assert!(list.contains_key(&new.swim.id()));
-    let mut addresses: Vec<_> =
-        servers.iter().map(|server| server.swim.advertised_addr()).collect();
-    let deaths = deaths(&mut events).await.into_iter().flatten();
-    let mut reported: Vec<_> = deaths.filter_map(|member| member.address).collect();
-    addresses.sort();
-    reported.sort();
-    assert_eq!(reported, addresses);
-}
-
-async fn deaths(events: &mut swim_cluster::Events) -> Vec<Option<MemberInfo>> {
-    let mut deaths = Vec::new();
-    while let Ok(Some(update)) = time::timeout(Duration::from_millis(10), events.next()).await {
-        if let Update::Event { event: Event::MemberDead { .. }, member } = update {
-            deaths.push(member);
-        }
-    }
-    deaths
 }
 
 /// The seed's response arrives before the report that its member is alive.

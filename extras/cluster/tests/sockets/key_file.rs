@@ -66,7 +66,7 @@ fn a_pipe_is_read_and_one_without_a_writer_does_not_block() {
 
     let (reader, mut writer) = std::io::pipe().unwrap();
     let path = PathBuf::from(format!("/dev/fd/{}", reader.as_raw_fd()));
-    let (id, line) = (swim_cluster::encryption::KeyRing::from_text(KEY).unwrap().primary_id(), KEY);
+    let (id, line) = (swim_tokio::encryption::KeyRing::from_text(KEY).unwrap().primary_id(), KEY);
     let writing = std::thread::spawn(move || {
         std::thread::sleep(std::time::Duration::from_millis(100));
         writer.write_all(line.as_bytes()).unwrap();
@@ -75,6 +75,6 @@ fn a_pipe_is_read_and_one_without_a_writer_does_not_block() {
     writing.join().unwrap();
     assert!(matches!(
         key_file::read(&path),
-        Err(KeyFileError::Text(swim_cluster::encryption::KeyTextError::NoKey))
+        Err(KeyFileError::Text(swim_tokio::encryption::KeyTextError::NoKey))
     ));
 }

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use swim_cluster::Swim;
-use swim_cluster::layer::LayerHandle;
+use swim_cluster::Cluster;
 use swim_cluster::messages::Message;
-use swim_cluster::testing::TestNetwork;
 use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Layer, WritePacket};
 use swim_protocol::storage::Storage;
 use swim_protocol::{AcceptedPacket, Address, Instant, Node, NodeId, Transmit};
+use swim_tokio::layer::LayerHandle;
+use swim_tokio::testing::TestNetwork;
 use tokio::time::{sleep, timeout};
 
 const REPORT: u8 = *APPLICATION_FRAME_KINDS.start();
@@ -54,14 +54,14 @@ async fn receive(reports: &LayerHandle<Reports>) -> Option<(NodeId, u32)> {
     received.ok().map(Result::unwrap)
 }
 
-async fn start(network: &TestNetwork, name: &str) -> (Swim, LayerHandle<Reports>) {
+async fn start(network: &TestNetwork, name: &str) -> (Cluster, LayerHandle<Reports>) {
     let mut builder = network.builder(name).join("a");
     let reports = builder.add_layer(Reports::new(REPORT));
-    (builder.start().await.unwrap(), reports)
+    (Cluster::builder(builder).start().await.unwrap(), reports)
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_own_layer_runs_beside_messages_and_values() {
+async fn an_own_layer_runs_beside_messages_and_entries() {
     let network = TestNetwork::new(1);
     let (a, sender) = start(&network, "a").await;
     let (b, receiver) = start(&network, "b").await;
@@ -70,10 +70,11 @@ async fn an_own_layer_runs_beside_messages_and_values() {
 
     send(&sender, b.id(), 7).await;
     a.broadcast("hello").await.unwrap();
-    a.kv().set("flag", "on").await.unwrap();
+    a.entries().set("flag", "on").await.unwrap();
     assert_eq!(receive(&receiver).await, Some((a.id(), 7)));
     assert!(matches!(timeout(SETTLE, messages.next()).await, Ok(Some(Message::Bytes { .. }))));
-    assert!(b.kv().get("flag").is_some());
+    sleep(SETTLE).await;
+    assert!(b.entries().get(a.id(), "flag").is_some());
 
     // The first record announces all layers, so none of them has to change it.
     assert_eq!(b.member(a.id()).unwrap().incarnation.number(), 0);

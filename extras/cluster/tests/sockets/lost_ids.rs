@@ -4,12 +4,13 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use swim_cluster::encryption::{Key, KeyRing};
 use swim_cluster::messages::SendError;
-use swim_cluster::state::KvError;
-use swim_cluster::testing::TestNetwork;
+use swim_cluster::state::EntryError;
 use swim_cluster::views::{BootstrapMode, Voting};
-use swim_cluster::{Builder, NodeId, Swim};
+use swim_cluster::{Builder, Cluster};
+use swim_tokio::NodeId;
+use swim_tokio::encryption::{Key, KeyRing};
+use swim_tokio::testing::TestNetwork;
 use tokio::time::{sleep, timeout};
 
 const SETTLE: Duration = Duration::from_secs(20);
@@ -18,15 +19,20 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
     timeout(Duration::from_secs(120), future).await.expect("it takes less than two minutes")
 }
 
+fn member(network: &TestNetwork, name: &str) -> swim_tokio::Builder {
+    network.builder(name).keys(KeyRing::new(Key::new([7; 32]))).join("a")
+}
+
 fn builder(network: &TestNetwork, name: &str) -> Builder {
-    network.builder(name).keys(KeyRing::new(Key::new([7; 32]))).join("a").entry("host", name)
+    Cluster::builder(member(network, name)).entry("host", name)
 }
 
 /// Replaces the member `c` during a partition, which then heals. Returns the replacement.
-async fn replace(network: &TestNetwork) -> Swim {
+async fn replace(network: &TestNetwork) -> Cluster {
     network.partition(["c"]);
     sleep(SETTLE).await;
-    let winner = builder(network, "d").id(NodeId::from_name("c")).start().await.unwrap();
+    let winner = Cluster::builder(member(network, "d").id(NodeId::from_name("c")));
+    let winner = winner.entry("host", "d").start().await.unwrap();
     sleep(SETTLE).await;
     network.heal();
     winner
@@ -37,28 +43,25 @@ async fn a_member_without_its_id_serves_nothing_until_it_takes_the_id_back() {
     let network = TestNetwork::new(1);
     let start = async |name| builder(&network, name).start().await.unwrap();
     let (a, _b, loser) = (start("a").await, start("b").await, start("c").await);
-    loser.kv().set("before", "1").await.unwrap();
+    loser.entries().wait_synchronized().await.unwrap();
     let winner = replace(&network).await;
     sleep(2 * SETTLE).await;
 
-    assert!(!loser.kv().is_synchronized());
-    assert_eq!(loser.kv().set("lost", "1").await, Err(KvError::IdLost));
-    assert_eq!(loser.bootstrap().await, Err(KvError::IdLost));
+    assert!(!loser.entries().is_synchronized());
+    assert_eq!(loser.bootstrap().await, Err(EntryError::IdLost));
     assert_eq!(loser.broadcast("hello").await, Err(SendError::Leaving));
     assert!(loser.entries().members_with("host").is_empty());
-    assert!(timeout(SETTLE, loser.kv().wait_synchronized()).await.is_err());
+    assert!(timeout(SETTLE, loser.entries().wait_synchronized()).await.is_err());
     loser.entries().set("host", "changed").await.unwrap();
-    a.kv().set("missed", "1").await.unwrap();
+    a.entries().set("missed", "1").await.unwrap();
     sleep(SETTLE).await;
     assert_eq!(a.entries().get(loser.id(), "host").as_deref(), Some(&b"d"[..]));
 
     winner.shutdown().await;
-    soon(loser.kv().wait_synchronized()).await.unwrap();
-    assert!(loser.kv().get("missed").is_some());
-    loser.kv().set("after", "1").await.unwrap();
+    soon(loser.entries().wait_synchronized()).await.unwrap();
+    assert!(loser.entries().get(a.id(), "missed").is_some());
     loser.broadcast("hello").await.unwrap();
     sleep(SETTLE).await;
-    assert!(a.kv().get("after").is_some() && a.kv().get("lost").is_none());
     assert_eq!(a.entries().get(loser.id(), "host").as_deref(), Some(&b"changed"[..]));
     assert_eq!(loser.entries().members_with("host").len(), 3);
 }
@@ -83,7 +86,7 @@ async fn a_sole_voter_loses_its_lease_with_its_id_and_saves_the_epoch_that_it_re
     assert!(timeout(SETTLE, candidate.lead()).await.is_err());
     assert!(!views.has_quorum());
 
-    let epoch_of = |swim: &Swim| swim.member(swim.id()).unwrap().incarnation.epoch();
+    let epoch_of = |swim: &Cluster| swim.member(swim.id()).unwrap().incarnation.epoch();
     let winner_epoch = epoch_of(&winner);
     winner.shutdown().await;
     assert!(soon(candidate.lead()).await.unwrap().token() > lease.token());
@@ -93,5 +96,5 @@ async fn a_sole_voter_loses_its_lease_with_its_id_and_saves_the_epoch_that_it_re
     tokio::time::resume();
     loser.shutdown().await;
     let saved = fs::read_to_string(directory.join(format!("{}.state", loser.id()))).unwrap();
-    assert!(saved.contains(&format!("epoch {epoch}\n")), "{saved}");
+    assert!(saved.contains(&format!("\"epoch\":{epoch},")), "{saved}");
 }

@@ -6,18 +6,18 @@ mod delivery;
 mod determinism;
 #[cfg(target_os = "linux")]
 mod discovery;
+mod examples;
 #[cfg(target_os = "linux")]
 mod histories;
 #[cfg(target_os = "linux")]
 mod isolation;
 mod key_file;
-mod kv;
 mod layers;
 mod lost_ids;
 mod member_lists;
 mod messages;
 mod restarts_and_leaves;
 mod saved;
+mod services;
 mod state;
 mod views;
-mod watch;

@@ -1,12 +1,13 @@
-//! Queries and values during failures and joins, in virtual time and without ICMP. Set
+//! Queries and entries during failures and joins, in virtual time and without ICMP. Set
 //! `SWIM_SEED=0..100` to run more seeds.
 
 use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use swim_cluster::testing::TestNetwork;
-use swim_cluster::{Config, Swim};
+use swim_cluster::Cluster;
+use swim_tokio::Config;
+use swim_tokio::testing::TestNetwork;
 use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -20,39 +21,21 @@ fn seeds() -> Range<u64> {
 }
 
 /// Starts a cluster whose members are called `n0`, `n1` and so on.
-async fn start(seed: u64, count: usize, config: Config) -> (TestNetwork, Vec<Swim>) {
+async fn start(seed: u64, count: usize, config: Config) -> (TestNetwork, Vec<Cluster>) {
     println!("seed {seed}");
     let network = TestNetwork::new(seed);
     let mut members = Vec::new();
     for number in 0..count {
         let builder = network.builder(&format!("n{number}")).config(config);
-        members.push(builder.join("n0").start().await.unwrap());
+        members.push(Cluster::builder(builder.join("n0")).start().await.unwrap());
     }
     sleep(15 * SECOND).await;
     (network, members)
 }
 
-async fn shut_down(members: &[Swim]) {
+async fn shut_down(members: &[Cluster]) {
     for member in members {
         member.shutdown().await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_lone_survivor_keeps_its_values_but_accepts_no_write() {
-    for seed in seeds() {
-        let config = Config::lan().with_isolation_timeout(Duration::ZERO);
-        let (_network, members) = start(seed, 6, config).await;
-        members[1].kv().set("old", "kept").await.unwrap();
-        sleep(SECOND).await;
-        shut_down(&members[1..]).await;
-        sleep(20 * SECOND).await;
-        let survivor = &members[0];
-        assert_eq!(survivor.watch(|_| true).len(), 1);
-        assert!(survivor.is_isolated());
-        assert!(survivor.kv().set("new", "has no second replica").await.is_err());
-        assert!(survivor.kv().get("old").is_some());
-        survivor.shutdown().await;
     }
 }
 
@@ -60,7 +43,7 @@ async fn a_lone_survivor_keeps_its_values_but_accepts_no_write() {
 async fn a_query_after_join_accounts_for_every_member() {
     for seed in seeds() {
         let (network, members) = start(seed, 20, Config::lan()).await;
-        let tool = network.builder("tool").start().await.unwrap();
+        let tool = Cluster::builder(network.builder("tool")).start().await.unwrap();
         assert!(tool.join(["n0"]).await[0].1.is_ok());
         let mut query = tool.query("", "version", "").await.unwrap();
         // No member reads its messages, so all of them must be reported as missing.
@@ -77,7 +60,10 @@ async fn a_member_with_all_entries_has_the_complete_list_despite_loss() {
         let (network, mut members) = start(seed, 20, Config::lan()).await;
         network.set_loss(0.2);
         for number in 20..30 {
-            let new = network.builder(&format!("n{number}")).join("n0").start().await.unwrap();
+            let new = Cluster::builder(network.builder(&format!("n{number}")).join("n0"))
+                .start()
+                .await
+                .unwrap();
             new.entries().wait_synchronized().await.unwrap();
             assert!(members[..20].iter().all(|it| new.member(it.id()).is_some()));
             members.push(new);

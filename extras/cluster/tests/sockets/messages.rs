@@ -9,18 +9,21 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use swim_cluster::config::MessageOptions;
-use swim_cluster::encryption::{Key, KeyRing};
 use swim_cluster::error::BindError;
 use swim_cluster::messages::{MIN_DATAGRAM_LEN, Message, Messages, Query, SendError};
-use swim_cluster::swim_protocol::encryption::KEY_LEN;
-use swim_cluster::testing::TestNetwork;
-use swim_cluster::{Builder, Config, MemberInfo, NodeId, Status};
+use swim_cluster::{Builder, Cluster};
+use swim_tokio::encryption::{Key, KeyRing};
+use swim_tokio::swim_protocol::encryption::KEY_LEN;
+use swim_tokio::testing::TestNetwork;
+use swim_tokio::{Config, MemberInfo, NodeId, Status};
 use tokio::runtime;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time;
 
-use crate::common::{Peer, builder, cluster, completes, eventually, fast, member_address};
+use crate::common::{
+    Peer, builder, cluster, completes, eventually, fast, member, member_address, with_layers,
+};
 
 const LONG: usize = 1 << 20;
 /// A timeout that no test ever reaches.
@@ -98,8 +101,8 @@ async fn messages_of_all_members_at_once_reach_all() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_are_encrypted_like_all_packets() {
     let keys = || KeyRing::new(Key::new([3; KEY_LEN]));
-    let first = Peer::start(builder("first").keys(keys())).await;
-    let second = join(&first, builder("second").keys(keys())).await;
+    let first = Peer::start(with_layers(member("first").keys(keys()))).await;
+    let second = join(&first, with_layers(member("second").keys(keys()))).await;
     let mut messages = second.swim.messages();
     first.swim.broadcast("secret").await.expect("capacity");
     assert_eq!(bytes(&mut messages).await.1, b"secret");
@@ -192,9 +195,11 @@ async fn a_request_can_wait_longer_or_shorter_than_others() {
 async fn no_job_is_lost_when_workers_die() {
     let queue = Peer::named("queue").await;
     let worker = async |name| {
-        let builder =
-            swim_cluster::Swim::builder(name).bind(member_address()).tag("role", "worker");
-        builder.config(crate::common::fast()).join(queue.addr()).start().await.expect("it starts")
+        let builder = swim_tokio::Swim::builder(name).bind(member_address()).tag("role", "worker");
+        Cluster::builder(builder.config(crate::common::fast()).join(queue.addr()))
+            .start()
+            .await
+            .expect("it starts")
     };
     let workers = [worker("one").await, worker("two").await, worker("three").await];
     eventually("all are known", || queue.swim.live_count() == 4).await;
@@ -265,8 +270,8 @@ async fn a_query_completes_when_the_last_member_has_responded_or_died() {
 async fn a_query_names_the_members_that_have_not_responded() {
     let asker = Peer::start(with_timeout(Duration::from_secs(2), builder("asker"))).await;
     let cache = |name| {
-        let builder = swim_cluster::Swim::builder(name).bind(member_address()).tag("role", "cache");
-        builder.config(crate::common::fast()).join(asker.addr())
+        let builder = swim_tokio::Swim::builder(name).bind(member_address()).tag("role", "cache");
+        Cluster::builder(builder.config(crate::common::fast()).join(asker.addr()))
     };
     let other = cache("other").start().await.expect("it starts");
     let mute = cache("mute").start().await.expect("it starts");
@@ -294,7 +299,10 @@ async fn a_query_names_the_members_that_have_not_responded() {
 
 #[tokio::test]
 async fn a_slow_subscriber_learns_how_many_messages_it_has_missed() {
-    let reader = Peer::start(builder("reader").subscriber_capacity(4)).await;
+    let reader = Peer::start(
+        builder("reader").message_options(Some(MessageOptions::new().with_subscriber_capacity(4))),
+    )
+    .await;
     let sender = join(&reader, builder("sender")).await;
     let (mut slow, mut fast) = (reader.swim.messages(), reader.swim.messages());
     for number in 0..10 {
@@ -339,9 +347,13 @@ async fn a_new_member_gets_nothing_from_before() {
 async fn join_after_broadcast(seed: u64, delay: Duration) {
     let network = TestNetwork::new(seed);
     network.set_delay(delay..=delay);
-    let sender = network.builder("sender").start().await.expect("it starts");
-    let first = network.builder("first").join("sender").start().await.expect("it starts");
-    let second = network.builder("second").join("sender").start().await.expect("it starts");
+    let sender = Cluster::builder(network.builder("sender")).start().await.expect("it starts");
+    let first =
+        Cluster::builder(network.builder("first").join("sender")).start().await.expect("it starts");
+    let second = Cluster::builder(network.builder("second").join("sender"))
+        .start()
+        .await
+        .expect("it starts");
     let mut messages = [first.messages(), second.messages()];
     for swim in [&sender, &first, &second] {
         eventually("all join", || swim.live_count() == 3).await;
@@ -350,7 +362,8 @@ async fn join_after_broadcast(seed: u64, delay: Duration) {
     sender.broadcast("before").await.expect("capacity");
     // The documented limit for three hops, the longest path to the new member.
     time::sleep(Duration::from_millis(30) + 3 * (Duration::from_millis(10) + delay)).await;
-    let late = network.builder("late").join("second").start().await.expect("it starts");
+    let late =
+        Cluster::builder(network.builder("late").join("second")).start().await.expect("it starts");
     let mut late_messages = late.messages();
     time::sleep(Duration::from_secs(5)).await;
     sender.broadcast("after").await.expect("capacity");
@@ -410,7 +423,7 @@ fn run_stalled_member(
 
 /// Returns a builder for a member for which a stall of several seconds is not mistaken for a crash.
 fn patient(name: &str) -> Builder {
-    builder(name).config(fast().with_pause_tolerance(Duration::from_secs(20)))
+    with_layers(member(name).config(fast().with_pause_tolerance(Duration::from_secs(20))))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -458,7 +471,7 @@ async fn a_member_with_messages_does_not_start_on_datagrams_that_are_too_short_f
     let start = |max_datagram_len| {
         let mut config = Config::radio();
         config.max_datagram_len = max_datagram_len;
-        network.builder("a").config(config).start()
+        Cluster::builder(network.builder("a").config(config)).start()
     };
     let error = start(MIN_DATAGRAM_LEN - 1).await.unwrap_err();
     assert!(matches!(error, BindError::DatagramTooShort), "{error}");

@@ -2,40 +2,29 @@
 
 use std::time::Duration;
 
-use swim_cluster::Swim;
+use swim_cluster::Cluster;
 use swim_cluster::config::MessageOptions;
 use swim_cluster::messages::{Message, SendError};
-use swim_cluster::testing::TestNetwork;
+use swim_tokio::testing::TestNetwork;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Starts a cluster whose members are called `n0`, `n1` and so on.
-async fn start(count: usize) -> (TestNetwork, Vec<Swim>) {
+async fn start(count: usize) -> (TestNetwork, Vec<Cluster>) {
     let network = TestNetwork::new(1);
     let mut members = Vec::new();
     for number in 0..count {
-        members.push(network.builder(&format!("n{number}")).join("n0").start().await.unwrap());
+        members.push(
+            Cluster::builder(network.builder(&format!("n{number}")).join("n0"))
+                .start()
+                .await
+                .unwrap(),
+        );
     }
     sleep(15 * SECOND).await;
     (network, members)
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_owner_in_a_batched_watch_changes_only_with_a_report() {
-    let (network, members) = start(5).await;
-    let mut watch = members[0].watch(|_| true).batched(2 * SECOND, 10 * SECOND);
-    watch.changed().await.unwrap();
-    let owner = members[1].id();
-    let mut keys = (0..1_000).map(|number| number.to_string());
-    let key = keys.find(|key| watch.owner(key).unwrap().id == owner).unwrap();
-
-    network.partition(["n1"]);
-    members[0].watch(|_| true).wait_for(|list| list.len() == 4).await.unwrap();
-    assert_eq!(watch.owner(&key).unwrap().id, owner);
-    timeout(60 * SECOND, watch.changed()).await.unwrap().unwrap();
-    assert_ne!(watch.owner(&key).unwrap().id, owner);
 }
 
 #[tokio::test(start_paused = true)]
@@ -69,8 +58,12 @@ async fn a_restarted_member_is_not_listed_with_its_old_entries() {
     // The readers' periodic sweeps must not matter.
     for uptime in 15..25 {
         let network = TestNetwork::new(1);
-        let router = network.builder("router").start().await.unwrap();
-        let old = network.builder("db").entry("ready", "yes").join("router").start().await.unwrap();
+        let router = Cluster::builder(network.builder("router")).start().await.unwrap();
+        let old = Cluster::builder(network.builder("db").join("router"))
+            .entry("ready", "yes")
+            .start()
+            .await
+            .unwrap();
         sleep(uptime * SECOND).await;
         assert_eq!(router.entries().members_with("ready").len(), 1);
 
@@ -78,7 +71,7 @@ async fn a_restarted_member_is_not_listed_with_its_old_entries() {
             old.leave().await.unwrap();
         }
         old.shutdown().await;
-        let _new = network.builder("db").join("router").start().await.unwrap();
+        let _new = Cluster::builder(network.builder("db").join("router")).start().await.unwrap();
         sleep(5 * SECOND).await;
         assert_eq!(router.entries().get(old.id(), "ready"), None, "after {uptime} s");
     }
@@ -121,7 +114,7 @@ async fn a_response_that_waits_for_capacity_is_dropped_at_its_deadline() {
     let Some(Message::Query(query)) = messages.next().await else { panic!("no query") };
     query.reply(vec![7; 1_500_000]).await.unwrap();
 
-    let dropped = || members[0].diagnostics().layer_stats().responses_dropped;
+    let dropped = || members[0].layer_stats().responses_dropped;
     sleep(9 * SECOND).await;
     assert_eq!(dropped(), 0);
     sleep(2 * SECOND).await;
@@ -153,9 +146,10 @@ async fn a_response_that_can_never_fit_is_too_long() {
     let small = MessageOptions::new().with_max_remote_len(1 << 20);
     for (options, len) in [(MessageOptions::new(), 16 << 20), (small, 1 << 20)] {
         let network = TestNetwork::new(1);
-        let server = network.builder("server").message_options(Some(options));
+        let server = Cluster::builder(network.builder("server")).message_options(Some(options));
         let server = server.start().await.unwrap();
-        let client = network.builder("client").join("server").start().await.unwrap();
+        let client =
+            Cluster::builder(network.builder("client").join("server")).start().await.unwrap();
         let mut messages = server.messages();
         sleep(5 * SECOND).await;
         let _ = client.request_within(server.id(), "dump", "", Duration::from_millis(20)).await;
@@ -191,30 +185,34 @@ async fn a_subscription_ends_once_its_member_has_left_and_has_no_handles() {
 async fn a_send_fails_early_if_the_recipient_restarts_without_messaging() {
     let (network, members) = start(3).await;
     members[1].shutdown().await;
-    let thin = network.builder("n1").message_options(None).entry_options(None);
+    let thin = Cluster::builder(network.builder("n1").join("n0"))
+        .message_options(None)
+        .entry_options(None);
     let (sent, _restarted) = tokio::join!(
         timeout(3 * SECOND, members[0].send(members[1].id(), "hello", "")),
-        thin.join("n0").start(),
+        thin.start(),
     );
     assert_eq!(sent, Ok(Err(SendError::TimedOut)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_joins_through_a_restarted_seed_waits_for_the_values_of_the_others() {
+async fn a_member_that_joins_through_a_restarted_seed_waits_for_the_entries_of_the_others() {
     for seed in 0..8 {
         let network = TestNetwork::new(seed);
-        let old_seed = network.builder("seed").start().await.unwrap();
-        let writer = network.builder("writer").join("seed").start().await.unwrap();
-        let _other = network.builder("other").join("seed").start().await.unwrap();
+        let old_seed = Cluster::builder(network.builder("seed")).start().await.unwrap();
+        let writer =
+            Cluster::builder(network.builder("writer").join("seed")).start().await.unwrap();
+        let _other = Cluster::builder(network.builder("other").join("seed")).start().await.unwrap();
         sleep(6 * SECOND).await;
-        writer.kv().set("mode", "live").await.unwrap();
+        writer.entries().set("mode", "live").await.unwrap();
         old_seed.shutdown().await;
         sleep(30 * SECOND + Duration::from_millis(seed * 250)).await;
 
-        let _new_seed = network.builder("seed").start().await.unwrap();
-        let reader = network.builder("reader").join("seed").start().await.unwrap();
-        reader.kv().wait_synchronized().await.unwrap();
-        assert!(reader.kv().get("mode").is_some(), "seed {seed}");
+        let _new_seed = Cluster::builder(network.builder("seed")).start().await.unwrap();
+        let reader =
+            Cluster::builder(network.builder("reader").join("seed")).start().await.unwrap();
+        reader.entries().wait_synchronized().await.unwrap();
+        assert!(reader.entries().get(writer.id(), "mode").is_some(), "seed {seed}");
     }
 }
 
@@ -232,17 +230,6 @@ async fn responses_that_exceed_the_send_buffer_together_all_arrive() {
         requests.spawn(async move { client.request(server, "blob", "").await.map(|it| it.len()) });
     }
     assert_eq!(requests.join_all().await, [Ok(1 << 20); 6]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_stopped_member_owns_no_keys() {
-    let (_network, members) = start(3).await;
-    let mut watch = members[1].watch(|_| true);
-    watch.changed().await.unwrap();
-    members[1].shutdown().await;
-    assert!(watch.iter().all(|member| member.id != members[1].id()));
-    assert_eq!(watch.changed().await.unwrap().removed[0].id, members[1].id());
-    assert!(watch.changed().await.is_err());
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,9 +8,12 @@ use std::time::{Duration, Instant, SystemTime};
 
 use swim_cluster::Builder;
 use swim_cluster::error::{BindError, DataError};
+use swim_tokio::Snapshot;
 use tokio::time;
 
-use crate::common::{Peer, builder, completes, eventually, member_address, remove_while_in_use};
+use crate::common::{
+    Peer, builder, completes, eventually, member, member_address, remove_while_in_use, with_layers,
+};
 
 /// An empty directory that no other test uses.
 fn directory(test: &str) -> PathBuf {
@@ -19,23 +22,17 @@ fn directory(test: &str) -> PathBuf {
     directory
 }
 
-fn builder_with_data_dir(name: &str, directory: &Path) -> Builder {
+fn with_data_dir(member: swim_tokio::Builder, directory: &Path) -> Builder {
     let data_interval = Duration::from_millis(200);
-    builder(name).data_dir(directory).data_interval(data_interval)
+    with_layers(member).data_dir(directory).data_interval(data_interval)
 }
 
 async fn start(name: &str, directory: &Path) -> Peer {
-    Peer::start(builder_with_data_dir(name, directory)).await
+    Peer::start(with_data_dir(member(name), directory)).await
 }
 
 fn epoch(peer: &Peer) -> u32 {
     peer.swim.member(peer.id()).expect("it knows itself").incarnation.epoch()
-}
-
-/// Changes the metadata, and gives the member a value to save.
-async fn change(peer: &Peer, metadata: &str) {
-    peer.swim.set_metadata(metadata.into()).await.expect("it is short");
-    peer.swim.kv().update_unacknowledged([("key", Some(metadata))]).await.expect("it is short");
 }
 
 async fn shut_down(peer: Peer) {
@@ -55,6 +52,10 @@ fn saved_contents(directory: &Path) -> String {
     fs::read_to_string(file(directory)).expect("text")
 }
 
+fn saved_snapshot(directory: &Path) -> Snapshot {
+    serde_json::from_str(&saved_contents(directory)).expect("a snapshot")
+}
+
 /// Stops a member without notifying its peers, as a crash would.
 async fn crash(peer: Peer) {
     peer.task.abort();
@@ -68,12 +69,12 @@ async fn every_run_has_a_later_epoch_than_the_last_even_if_the_clock_goes_back()
     for life in 0..3 {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000 - life * 1_000);
         let peer =
-            Peer::start(builder_with_data_dir("phoenix", &directory).deterministic(life, now))
+            Peer::start(with_data_dir(member("phoenix").deterministic(life, now), &directory))
                 .await;
         assert!(epoch(&peer) > last);
         last = epoch(&peer);
-        assert_eq!(peer.swim.diagnostics().data_error(), None);
-        assert!(saved_contents(&directory).contains(&format!("epoch {last}\n")));
+        assert_eq!(peer.swim.data_error(), None);
+        assert!(saved_contents(&directory).contains(&format!("\"epoch\":{last},")));
         crash(peer).await;
     }
 }
@@ -83,7 +84,7 @@ async fn changes_are_written_and_the_last_ones_at_shutdown() {
     let directory = directory("changes");
     let data_interval = Duration::from_secs(3_600);
     let peer =
-        Peer::start(builder_with_data_dir("busy", &directory).data_interval(data_interval)).await;
+        Peer::start(with_data_dir(member("busy"), &directory).data_interval(data_interval)).await;
     let is_saved = |other: &Peer| saved_contents(&directory).contains(&other.id().to_string());
     let (first, second) = (Peer::named("first").await, Peer::named("second").await);
     first.join(&peer).await;
@@ -100,18 +101,14 @@ async fn a_member_of_a_busy_cluster_writes_no_more_often_than_it_may() {
     let started = Instant::now();
     let data_interval = Duration::from_secs(1);
     let peer =
-        Peer::start(builder_with_data_dir("busy", &directory).data_interval(data_interval)).await;
+        Peer::start(with_data_dir(member("busy"), &directory).data_interval(data_interval)).await;
     for number in 0..20 {
         Peer::named(&format!("friend-{number}")).await.join(&peer).await;
     }
     let swim = peer.swim.clone();
     shut_down(peer).await;
     let max_writes = started.elapsed().as_secs() + 2;
-    assert!(
-        swim.diagnostics().layer_stats().states_written <= max_writes,
-        "{:?}",
-        swim.diagnostics().layer_stats()
-    );
+    assert!(swim.layer_stats().states_written <= max_writes, "{:?}", swim.layer_stats());
 }
 
 #[tokio::test]
@@ -119,7 +116,7 @@ async fn members_can_share_a_directory() {
     let directory = directory("shared");
     let tomorrow = SystemTime::now() + Duration::from_secs(86_400);
     let one =
-        Peer::start(builder_with_data_dir("one", &directory).deterministic(1, tomorrow)).await;
+        Peer::start(with_data_dir(member("one").deterministic(1, tomorrow), &directory)).await;
     let epoch_of_one = epoch(&one);
     shut_down(one).await;
     assert!(epoch(&start("other", &directory).await) < epoch_of_one);
@@ -135,13 +132,13 @@ async fn an_unusable_file_is_reported_and_moved_aside() {
     for content in [&text.as_bytes()[..text.len() - 3], b"", b"swim-state 9\n", &[0xff; 4_096]] {
         fs::write(&file, content).expect("written");
         let peer = start("torn", &directory).await;
-        let error = peer.swim.diagnostics().data_error().expect("reported");
+        let error = peer.swim.data_error().expect("reported");
         let DataError::StateIgnored { path, moved_to, .. } = &error else { panic!("{error}") };
         assert_eq!((path, &fs::read(moved_to).expect("kept")[..]), (&file, content));
         let last = epoch(&peer);
         shut_down(peer).await;
         let again = start("torn", &directory).await;
-        assert_eq!(again.swim.diagnostics().data_error(), None);
+        assert_eq!(again.swim.data_error(), None);
         assert!(epoch(&again) > last);
         shut_down(again).await;
     }
@@ -153,7 +150,7 @@ async fn an_unwritable_directory_prevents_startup() {
     fs::create_dir_all(&directory).expect("created");
     let blocked = directory.join("file").join("state");
     fs::write(directory.join("file"), "in the way").expect("written");
-    let error = builder_with_data_dir("blocked", &blocked).build().await.expect_err("in the way");
+    let error = with_data_dir(member("blocked"), &blocked).build().await.expect_err("in the way");
     assert!(matches!(&error, BindError::DataDir { directory, .. } if *directory == blocked));
     assert!(error.to_string().contains(&*blocked.to_string_lossy()), "{error}");
     assert!(error.source().is_some(), "the system's reason is kept");
@@ -171,20 +168,20 @@ async fn a_member_uses_its_saved_state_even_if_writes_fail() {
     let friend = Peer::named("friend").await;
     let peer = start("peer", &directory).await;
     friend.join(&peer).await;
-    let line = format!("member {} {}", friend.id(), friend.addr());
-    eventually("it is kept", || saved_contents(&directory).contains(&line)).await;
+    let expected = (friend.id(), friend.addr());
+    eventually("it is kept", || saved_snapshot(&directory).peers().any(|it| it == expected)).await;
     let last = epoch(&peer);
     crash(peer).await;
     let before = saved_contents(&directory);
     let obstacle = obstacle(&directory);
     fs::create_dir(&obstacle).expect("created");
     let again = start("peer", &directory).await;
-    assert!(matches!(again.swim.diagnostics().data_error(), Some(DataError::WriteFailed { .. })));
+    assert!(matches!(again.swim.data_error(), Some(DataError::WriteFailed { .. })));
     assert!(epoch(&again) > last, "it outranks its former life");
     eventually("it finds its friend", || again.swim.live_count() == 2).await;
     assert_eq!(saved_contents(&directory), before);
     fs::remove_dir(&obstacle).expect("removed");
-    eventually("written after all", || again.swim.diagnostics().data_error().is_none()).await;
+    eventually("written after all", || again.swim.data_error().is_none()).await;
     assert_ne!(saved_contents(&directory), before);
 }
 
@@ -198,10 +195,9 @@ async fn an_unusable_file_that_cannot_be_moved_is_reported_too() {
         fs::create_dir_all(obstacle.join("full")).expect("created");
     }
     let peer = start("peer", &directory).await;
-    let error = peer.swim.diagnostics().data_error().expect("reported");
+    let error = peer.swim.data_error().expect("reported");
     assert!(matches!(&error, DataError::StateIgnored { moved_to, .. } if *moved_to == file));
-    let is_not_written =
-        || matches!(peer.swim.diagnostics().data_error(), Some(DataError::WriteFailed { .. }));
+    let is_not_written = || matches!(peer.swim.data_error(), Some(DataError::WriteFailed { .. }));
     eventually("what is wrong with the new one follows", is_not_written).await;
 }
 
@@ -214,7 +210,7 @@ async fn a_member_whose_port_is_in_use_does_not_touch_the_state_file() {
     fs::create_dir_all(&directory).unwrap();
     fs::write(&file, "corrupt").unwrap();
 
-    let second = builder_with_data_dir("running", &directory).bind(running.addr());
+    let second = with_data_dir(member("running").bind(running.addr()), &directory);
     let error = second.build().await.expect_err("the port is in use");
     assert!(error.to_string().ends_with("is in use by another process"), "{error}");
     assert_eq!(fs::read_to_string(file).unwrap(), "corrupt");
@@ -223,7 +219,8 @@ async fn a_member_whose_port_is_in_use_does_not_touch_the_state_file() {
 #[tokio::test]
 async fn a_member_without_a_stable_id_cannot_save_state() {
     let directory = directory("nameless");
-    let nameless = Builder::default().bind(member_address()).data_dir(directory);
+    let nameless =
+        with_layers(swim_tokio::Builder::default().bind(member_address())).data_dir(directory);
     let error = nameless.build().await.expect_err("another member every time");
     let reason = error.source().expect("a reason").to_string();
     assert!(reason.contains("a name or an id"), "{reason}");
@@ -236,20 +233,20 @@ async fn a_member_whose_disk_fails_keeps_running_and_reports_the_error() {
     let friend = Peer::named("friend").await;
     friend.join(&peer).await;
     remove_while_in_use(&directory).await;
-    change(&peer, "unkept").await;
-    let not_written =
-        || matches!(peer.swim.diagnostics().data_error(), Some(DataError::WriteFailed { .. }));
+    peer.swim.set_metadata("unkept".into()).await.expect("it is short");
+    Peer::named("unsaved").await.join(&peer).await;
+    let not_written = || matches!(peer.swim.data_error(), Some(DataError::WriteFailed { .. }));
     eventually("reported", not_written).await;
-    assert!(peer.swim.diagnostics().layer_stats().data_errors > 0);
+    assert!(peer.swim.layer_stats().data_errors > 0);
     let is_known = || friend.swim.member(peer.id()).is_some_and(|it| *it.metadata == *b"unkept");
     eventually("the others know it", is_known).await;
     fs::create_dir_all(&directory).expect("created");
-    eventually("written after all", || peer.swim.diagnostics().data_error().is_none()).await;
+    eventually("written after all", || peer.swim.data_error().is_none()).await;
 }
 
 /// Restarts a member with its saved state and its previous address.
 async fn restart_at(name: &str, address: SocketAddr, directory: &Path) -> Peer {
-    Peer::start(builder_with_data_dir(name, directory).bind(address)).await
+    Peer::start(with_data_dir(member(name).bind(address), directory)).await
 }
 
 #[tokio::test]
@@ -261,11 +258,7 @@ async fn a_member_finds_its_cluster_again_without_seeds() {
     third.join(&peers[0]).await;
     let [one, two] = peers;
     let known = |peer: &Peer| {
-        saved_contents(&directory.join("1")).contains(&format!(
-            "member {} {}",
-            peer.id(),
-            peer.addr()
-        ))
+        saved_snapshot(&directory.join("1")).peers().any(|it| it == (peer.id(), peer.addr()))
     };
     eventually("both are kept", || known(&two) && known(&third)).await;
     let id = one.id();
@@ -293,8 +286,7 @@ async fn a_cluster_that_crashed_is_whole_again_without_seeds() {
     for peer in &peers[1..] {
         peer.join(&peers[0]).await;
     }
-    let members =
-        |name: &String| saved_contents(&directory.join(name)).matches("\nmember ").count();
+    let members = |name: &String| saved_snapshot(&directory.join(name)).peers().count();
     eventually("all are kept by all", || names.iter().all(|name| members(name) == 4)).await;
     for peer in peers {
         crash(peer).await;
@@ -367,11 +359,11 @@ async fn a_member_that_has_left_a_running_cluster_is_not_contacted() {
     let three = Peer::named("three").await;
     two.join(&one).await;
     three.join(&one).await;
-    let (address, line) = (three.addr(), format!("left {} {}", three.id(), three.addr()));
+    let address = three.addr();
     stop(three).await;
     eventually("it has left", || one.swim.live_count() == 2).await;
     stop(one).await;
-    assert!(saved_contents(&directory).contains(&line));
+    assert!(saved_contents(&directory).contains(&address.to_string()));
     let successor = tokio::net::UdpSocket::bind(address).await.expect("it is free");
     let again = start("one", &directory).await;
     eventually("it finds the other one", || again.swim.live_count() == 2).await;
@@ -384,17 +376,16 @@ async fn a_member_that_finds_no_peer_forgets_none() {
     let directory = directory("lonely");
     let (one, two) = (start("one", &directory).await, Peer::named("two").await);
     two.join(&one).await;
-    let line = format!("member {} {}", two.id(), two.addr());
-    eventually("it is kept", || saved_contents(&directory).contains(&line)).await;
+    let expected = (two.id(), two.addr());
+    eventually("it is kept", || saved_snapshot(&directory).peers().any(|it| it == expected)).await;
     crash(one).await;
     crash(two).await;
     for _ in 0..3 {
         let lonely = start("one", &directory).await;
-        change(&lonely, "still looking").await;
-        eventually("a write", || lonely.swim.diagnostics().layer_stats().states_written > 0).await;
-        assert!(saved_contents(&directory).contains(&line));
+        assert_eq!(lonely.swim.snapshot().await.unwrap(), saved_snapshot(&directory));
+        assert!(saved_snapshot(&directory).peers().any(|it| it == expected));
         shut_down(lonely).await;
-        assert!(saved_contents(&directory).contains(&line));
+        assert!(saved_snapshot(&directory).peers().any(|it| it == expected));
     }
 }
 
@@ -449,7 +440,7 @@ async fn after_a_planned_stop_of_all_a_member_synchronizes_with_or_without_the_o
     let addresses = [first.addr(), last.addr()];
     let again = async |index: usize| {
         let name = ["first", "last"][index];
-        Peer::start(builder_with_data_dir(name, &directories[index]).bind(addresses[index])).await
+        Peer::start(with_data_dir(member(name).bind(addresses[index]), &directories[index])).await
     };
     for returns in [true, false] {
         for peer in [first, last] {
@@ -466,4 +457,65 @@ async fn after_a_planned_stop_of_all_a_member_synchronizes_with_or_without_the_o
         completes("complete", last.swim.entries().wait_synchronized()).await.unwrap();
         assert_eq!(last.swim.entries().members_with("grpc").len(), usize::from(returns));
     }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn saved_members_recover_without_their_seed_only_if_they_were_synchronized() {
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let mut restarted = Vec::new();
+    for was_synchronized in [false, true] {
+        let directory = directory(&format!("recovery-{was_synchronized}"));
+        for is_first_run in [true, false] {
+            let [a, b] = [start("a", &directory).await, start("b", &directory).await];
+            for (peer, other) in [(&a, &b), (&b, &a)] {
+                peer.swim.join_in_background([silent.local_addr().unwrap(), other.addr()]).await;
+            }
+            eventually("they meet", || a.swim.live_count() == 2).await;
+            if !is_first_run {
+                restarted.push([a, b]);
+                break;
+            }
+            if was_synchronized {
+                a.swim.bootstrap().await.unwrap();
+            }
+            shut_down(a).await;
+            shut_down(b).await;
+        }
+    }
+    tokio::time::sleep(Duration::from_secs(22)).await;
+    eventually("they recover", || {
+        restarted[1].iter().all(|it| it.swim.entries().is_synchronized())
+    })
+    .await;
+    assert!(restarted[0].iter().all(|it| !it.swim.entries().is_synchronized()));
+}
+
+#[tokio::test]
+async fn the_peers_that_the_application_restores_are_found_with_or_without_a_data_directory() {
+    let other = Peer::start(builder("other").entry("grpc", "10.0.0.7:5000")).await;
+    other.swim.bootstrap().await.unwrap();
+    let first_run = Peer::named("one").await;
+    first_run.join(&other).await;
+    let snapshot = first_run.swim.snapshot().await.unwrap();
+    stop(first_run).await;
+    let restored = || member("one").restore(snapshot.clone());
+    for builder in [with_layers(restored()), with_data_dir(restored(), &directory("restored"))] {
+        let one = Peer::start(builder).await;
+        completes("complete", one.swim.entries().wait_synchronized()).await.unwrap();
+        assert_eq!(one.swim.entries().members_with("grpc").len(), 1);
+        stop(one).await;
+    }
+}
+
+#[tokio::test]
+async fn files_of_a_kv_store_are_reported_and_left_untouched() {
+    let directory = directory("obsolete");
+    shut_down(start("one", &directory).await).await;
+    let values = file(&directory).with_extension("values");
+    fs::write(&values, "precious").unwrap();
+    let one = start("one", &directory).await;
+    assert_eq!(one.swim.data_error(), Some(DataError::ObsoleteFiles { directory }));
+    stop(one).await;
+    assert_eq!(fs::read_to_string(values).unwrap(), "precious");
 }

@@ -8,14 +8,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swim_cluster::Cluster;
 use swim_cluster::config::EntryOptions;
-use swim_cluster::error::Closed;
 use swim_cluster::state::{Entry, EntryError, EntryWatch, UpdateError};
-use swim_cluster::{Changes, Label, NodeId, Swim};
+use swim_tokio::error::Closed;
+use swim_tokio::{Changes, Label, NodeId, Status, Swim};
 
 use tokio::time;
 
-use crate::common::{Peer, builder, cluster, completes, eventually, fast, member_address};
+use crate::common::{
+    Peer, builder, cluster, completes, eventually, fast, member, member_address, with_layers,
+};
 
 /// What has changed: members, keys, and values, or `None` for removed entries.
 async fn next(watch: &mut EntryWatch) -> Vec<(NodeId, String, Option<Vec<u8>>)> {
@@ -35,7 +38,7 @@ fn rows(watch: &EntryWatch) -> Vec<(NodeId, String, String)> {
     watch.iter().map(|it| (it.member, it.key.to_string(), text(&it.value))).collect()
 }
 
-fn value(swim: &Swim, member: NodeId, key: &str) -> Option<Arc<[u8]>> {
+fn value(swim: &Cluster, member: NodeId, key: &str) -> Option<Arc<[u8]>> {
     swim.entries().get(member, key)
 }
 
@@ -104,12 +107,12 @@ async fn a_watch_has_the_present_entries_first_and_then_the_changes() {
 async fn the_entries_of_a_restarted_member_replace_the_former_ones_without_a_gap() {
     // Probe so rarely that the death of the previous process goes unnoticed.
     let config = fast().with_probe_interval(Duration::from_secs(60));
-    let seed = Peer::start(builder("seed").config(config)).await;
+    let seed = Peer::start(with_layers(member("seed").config(config))).await;
     let start = async |entries: &[(&str, &str)]| {
-        let builder = Swim::builder("db-1").bind(member_address()).join(seed.addr()).config(fast());
+        let builder = member("db-1").join(seed.addr());
         let add =
             |builder: swim_cluster::Builder, (key, value): &(&str, &str)| builder.entry(key, value);
-        entries.iter().fold(builder, add).start().await.unwrap()
+        entries.iter().fold(Cluster::builder(builder), add).start().await.unwrap()
     };
     let former = start(&[("kept", "1"), ("gone", "2")]).await;
     let id = former.id();
@@ -137,8 +140,8 @@ async fn a_member_is_synchronized_when_it_has_what_the_others_had() {
         peers.iter().all(has)
     };
     eventually("the others are complete", everywhere).await;
-    let newcomer = Swim::builder("new").bind(member_address()).join(peers[1].addr()).config(fast());
-    let newcomer = newcomer.start().await.unwrap();
+    let newcomer = member("new").join(peers[1].addr());
+    let newcomer = Cluster::builder(newcomer).start().await.unwrap();
     completes("complete", newcomer.entries().wait_synchronized()).await.unwrap();
     assert!(peers.iter().all(|peer| value(&newcomer, peer.id(), "long").is_some()));
 }
@@ -149,8 +152,8 @@ async fn a_new_member_whose_seed_is_leaving_is_not_synchronized() {
     let seed = Peer::named("seed").await;
     seed.swim.entries().set("grpc", "10.0.0.7:5000").await.unwrap();
     seed.swim.leave().await.unwrap();
-    let newcomer = Swim::builder("new").bind(member_address()).join(seed.addr()).config(fast());
-    let newcomer = newcomer.start().await.unwrap();
+    let newcomer = member("new").join(seed.addr());
+    let newcomer = Cluster::builder(newcomer).start().await.unwrap();
     let state = newcomer.entries();
     let early = tokio::time::timeout(Duration::from_secs(2), state.wait_synchronized()).await;
     assert!(early.is_err(), "{early:?}");
@@ -226,7 +229,7 @@ async fn what_does_not_fit_is_an_error_and_changes_nothing() {
 async fn a_client_always_has_a_healthy_service() {
     // The example has no label.
     let config = fast().with_label(Label::default());
-    let seed = Peer::start(builder("client").config(config)).await;
+    let seed = Peer::start(with_layers(member("client").config(config))).await;
     let start = async |name: &str| {
         let (bind, seed) = (member_address(), seed.addr());
         services::join_and_register(name, bind, seed.into(), "10.0.0.7:5000").await.unwrap()
@@ -247,7 +250,7 @@ async fn entries_of_a_member_count_while_it_lives() {
     let seed = Peer::named("client").await;
     let start = async |name: &str, port: u16, value: &str| {
         let builder = Swim::builder(name).bind(("127.0.0.1", port)).join(seed.addr());
-        builder.config(fast()).entry("grpc", value).start().await.unwrap()
+        Cluster::builder(builder.config(fast())).entry("grpc", value).start().await.unwrap()
     };
     let mut watch = seed.swim.entries().watch("grpc").with_suspected();
     assert_eq!(next(&mut watch).await, []);
@@ -287,8 +290,9 @@ async fn starts_complete(count: usize) {
         peer.swim.entries().set("grpc", "10.0.0.7:5000").await.unwrap();
     }
     for start in 0..count {
-        let newcomer = Swim::builder(&format!("new-{start}")).bind(member_address()).config(fast());
-        let newcomer = newcomer.join(peers[start % 3].addr()).start().await.unwrap();
+        let newcomer = member(&format!("new-{start}"));
+        let newcomer =
+            Cluster::builder(newcomer.join(peers[start % 3].addr())).start().await.unwrap();
         completes("complete", newcomer.entries().wait_synchronized()).await.unwrap();
         assert_eq!(newcomer.entries().members_with("grpc").len(), 3, "start {start}");
         newcomer.shutdown().await;
@@ -298,7 +302,7 @@ async fn starts_complete(count: usize) {
 /// A server that is started, killed, restarted and asked to leave.
 struct Server {
     name: &'static str,
-    running: Option<Swim>,
+    running: Option<Cluster>,
     value: Option<String>,
 }
 
@@ -321,9 +325,8 @@ impl Server {
                 (self.running, self.value) = (Some(swim), Some(value));
             }
             None => {
-                let swim =
-                    Swim::builder(self.name).bind(member_address()).join(seed).config(fast());
-                let swim = swim.entry("grpc", "as before").start().await.unwrap();
+                let swim = member(self.name).join(seed);
+                let swim = Cluster::builder(swim).entry("grpc", "as before").start().await.unwrap();
                 (self.running, self.value) = (Some(swim), Some("as before".to_owned()));
             }
         }
@@ -395,4 +398,19 @@ async fn histories(seeds: std::ops::Range<u64>) {
         }
         eventually("all are gone", || query().is_empty()).await;
     }
+}
+
+#[tokio::test]
+async fn members_that_miss_a_seed_do_not_make_each_other_synchronized() {
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let [a, b] = [Peer::named("a").await, Peer::named("b").await];
+    for (peer, other) in [(&a, &b), (&b, &a)] {
+        peer.swim.join_in_background(&[silent.local_addr().unwrap(), other.addr()]).await;
+    }
+    assert!(
+        time::timeout(Duration::from_secs(5), a.swim.entries().wait_synchronized()).await.is_err()
+    );
+    assert!(a.sees(b.id(), Status::Alive) && !b.swim.entries().is_synchronized());
+    a.swim.bootstrap().await.unwrap();
+    completes("the other one", b.swim.entries().wait_synchronized()).await.unwrap();
 }

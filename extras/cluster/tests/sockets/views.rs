@@ -4,41 +4,47 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use swim_cluster::encryption::{Key, KeyRing};
-use swim_cluster::error::{BindError, Closed};
-use swim_cluster::testing::TestNetwork;
+use swim_cluster::error::BindError;
 use swim_cluster::views::{
     BootstrapError, BootstrapFailure, BootstrapMode, Candidate, DiskStatus, Lease, RestoreOutcome,
     StartError, ViewsConfig, ViewsDisabled, Voting,
 };
-use swim_cluster::{Builder, NodeId, Swim};
+use swim_cluster::{Builder, Cluster};
+use swim_tokio::NodeId;
+use swim_tokio::encryption::{Key, KeyRing};
+use swim_tokio::error::Closed;
+use swim_tokio::testing::TestNetwork;
 use tokio::time::{Instant, sleep, timeout};
 
 const LEASE_DURATION: Duration = Duration::from_secs(8);
 /// Long enough for a view change, but shorter than what a healthy lease has left.
 const HANDOVER_TIME: Duration = Duration::from_secs(2);
 
-struct Cluster {
+struct Fixture {
     network: TestNetwork,
     directory: PathBuf,
 }
 
-impl Cluster {
+impl Fixture {
     fn new(test: &str) -> Self {
         let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("views-{test}"));
         let _ = fs::remove_dir_all(&directory);
         Self { network: TestNetwork::new(1), directory }
     }
 
-    fn builder(&self, name: &str) -> Builder {
+    fn member(&self, name: &str) -> swim_tokio::Builder {
         self.network.builder(name).keys(KeyRing::new(Key::new([7; 32])))
     }
 
     fn voter(&self, name: &str) -> Builder {
-        self.builder(name).join("a").data_dir(&self.directory).views(Voting::Voter)
+        self.voter_from(self.member(name))
     }
 
-    async fn three_voters(&self) -> [Swim; 3] {
+    fn voter_from(&self, member: swim_tokio::Builder) -> Builder {
+        Cluster::builder(member.join("a")).data_dir(&self.directory).views(Voting::Voter)
+    }
+
+    async fn three_voters(&self) -> [Cluster; 3] {
         let start = async |name| self.voter(name).start().await.unwrap();
         let members = [start("a").await, start("b").await, start("c").await];
         let views = members[0].views().unwrap();
@@ -59,7 +65,10 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// A leader with its lease, and a successor that only needs the leader to go.
-async fn leader_and_successor(leader: &Swim, successor: &Swim) -> (Candidate, Lease, Candidate) {
+async fn leader_and_successor(
+    leader: &Cluster,
+    successor: &Cluster,
+) -> (Candidate, Lease, Candidate) {
     let first = leader.views().unwrap().campaign("job").unwrap();
     let lease = soon(first.lead()).await.unwrap();
     let second = successor.views().unwrap().campaign("job").unwrap();
@@ -70,12 +79,20 @@ async fn leader_and_successor(leader: &Swim, successor: &Swim) -> (Candidate, Le
 
 #[tokio::test(start_paused = true)]
 async fn a_member_does_not_start_without_what_views_need() {
-    let cluster = Cluster::new("refusals");
-    let error = cluster.network.builder("a").views(Voting::NonVoter).start().await.unwrap_err();
+    let cluster = Fixture::new("refusals");
+    let error = Cluster::builder(cluster.network.builder("a"))
+        .views(Voting::NonVoter)
+        .start()
+        .await
+        .unwrap_err();
     assert!(matches!(error, BindError::Views(StartError::EncryptionRequired)), "{error}");
-    let error = cluster.builder("a").views(Voting::Voter).start().await.unwrap_err();
+    let error =
+        Cluster::builder(cluster.member("a")).views(Voting::Voter).start().await.unwrap_err();
     assert!(matches!(error, BindError::VoterWithoutDataDir), "{error}");
-    assert_eq!(cluster.builder("a").start().await.unwrap().views().err(), Some(ViewsDisabled));
+    assert_eq!(
+        Cluster::builder(cluster.member("a")).start().await.unwrap().views().err(),
+        Some(ViewsDisabled)
+    );
 
     let running = cluster.voter("b").start().await.unwrap();
     let error = cluster.voter("b").start().await.unwrap_err();
@@ -90,8 +107,10 @@ async fn a_member_does_not_start_without_what_views_need() {
 
 #[tokio::test(start_paused = true)]
 async fn a_bootstrap_waits_for_all_seeds() {
-    let cluster = Cluster::new("seeds");
-    let start = async |name| cluster.voter(name).join_all(["b", "c"]).start().await.unwrap();
+    let cluster = Fixture::new("seeds");
+    let start = async |name| {
+        cluster.voter_from(cluster.member(name).join_all(["b", "c"])).start().await.unwrap()
+    };
     let views = start("a").await.views().unwrap();
     start("b").await;
     let refusal = BootstrapFailure::Rejected(BootstrapError::PeersUnknown);
@@ -103,7 +122,7 @@ async fn a_bootstrap_waits_for_all_seeds() {
 
 #[tokio::test(start_paused = true)]
 async fn a_partitioned_leader_loses_its_lease_for_good_before_the_next_one_begins() {
-    let cluster = Cluster::new("partition");
+    let cluster = Fixture::new("partition");
     let [a, b, _c] = cluster.three_voters().await;
     let (first, old, second) = leader_and_successor(&a, &b).await;
     cluster.network.partition(["a"]);
@@ -128,7 +147,7 @@ async fn a_partitioned_leader_loses_its_lease_for_good_before_the_next_one_begin
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_expires_while_the_runner_is_stalled_and_is_not_revived() {
-    let cluster = Cluster::new("stall");
+    let cluster = Fixture::new("stall");
     let (swim, runner) = cluster.voter("a").build().await.unwrap();
     let mut runner = Box::pin(runner.run());
     let views = swim.views().unwrap();
@@ -153,7 +172,7 @@ async fn a_lease_expires_while_the_runner_is_stalled_and_is_not_revived() {
 
 #[tokio::test(start_paused = true)]
 async fn two_tasks_cannot_both_hold_a_lease_of_one_candidate() {
-    let [a, ..] = &Cluster::new("two-tasks").three_voters().await;
+    let [a, ..] = &Fixture::new("two-tasks").three_voters().await;
     let candidate = a.views().unwrap().campaign("job").unwrap();
     let first = soon(candidate.own("key")).await.unwrap();
     assert!(candidate.try_own("key").is_none() && candidate.try_own("other").is_some());
@@ -163,7 +182,7 @@ async fn two_tasks_cannot_both_hold_a_lease_of_one_candidate() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dropped_candidate_leads_until_its_lease_is_dropped() {
-    let cluster = Cluster::new("drop");
+    let cluster = Fixture::new("drop");
     let [a, b, _c] = cluster.three_voters().await;
     let (first, lease, second) = leader_and_successor(&a, &b).await;
     drop(first);
@@ -175,7 +194,7 @@ async fn a_dropped_candidate_leads_until_its_lease_is_dropped() {
 
 #[tokio::test(start_paused = true)]
 async fn a_resignation_waits_until_a_kept_lease_has_expired() {
-    let cluster = Cluster::new("resign");
+    let cluster = Fixture::new("resign");
     let [a, b, _c] = cluster.three_voters().await;
     let (first, lease, second) = leader_and_successor(&a, &b).await;
     first.resign();
@@ -186,7 +205,7 @@ async fn a_resignation_waits_until_a_kept_lease_has_expired() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leave_waits_until_a_kept_lease_has_expired_but_not_for_a_dropped_one() {
-    let cluster = Cluster::new("leave");
+    let cluster = Fixture::new("leave");
     let [a, b, c] = cluster.three_voters().await;
     let (_first, kept, second) = leader_and_successor(&a, &b).await;
     let succeed = async {
@@ -211,7 +230,7 @@ async fn a_leave_waits_until_a_kept_lease_has_expired_but_not_for_a_dropped_one(
 
 #[tokio::test(start_paused = true)]
 async fn a_member_leads_again_after_a_rejoin() {
-    let cluster = Cluster::new("rejoin");
+    let cluster = Fixture::new("rejoin");
     let [a, b, _c] = cluster.three_voters().await;
     let (first, lease, _) = leader_and_successor(&a, &b).await;
     let cancel = async {
@@ -229,14 +248,18 @@ async fn a_member_leads_again_after_a_rejoin() {
 
 #[tokio::test(start_paused = true)]
 async fn only_the_keys_that_move_to_a_new_candidate_lose_their_leases() {
-    let cluster = Cluster::new("keys");
+    let cluster = Fixture::new("keys");
     let [a, _b, _c] = cluster.three_voters().await;
     let first = a.views().unwrap().campaign("shards").unwrap();
     let mut leases = Vec::new();
     for key in 0..16u8 {
         leases.push(soon(first.own([key])).await.unwrap());
     }
-    let d = cluster.builder("d").join("a").views(Voting::NonVoter).start().await.unwrap();
+    let d = Cluster::builder(cluster.member("d").join("a"))
+        .views(Voting::NonVoter)
+        .start()
+        .await
+        .unwrap();
     let second = d.views().unwrap().campaign("shards").unwrap();
     sleep(LEASE_DURATION * 5).await;
 
@@ -250,7 +273,7 @@ async fn only_the_keys_that_move_to_a_new_candidate_lose_their_leases() {
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_keeps_its_view_across_a_restart_and_rejects_a_second_bootstrap() {
-    let cluster = Cluster::new("restart");
+    let cluster = Fixture::new("restart");
     let swim = cluster.voter("a").start().await.unwrap();
     let number = swim.views().unwrap().bootstrap(BootstrapMode::First).await.unwrap();
     swim.shutdown().await;
@@ -263,7 +286,7 @@ async fn a_voter_keeps_its_view_across_a_restart_and_rejects_a_second_bootstrap(
 
 #[tokio::test(start_paused = true)]
 async fn no_view_is_chosen_while_the_only_voter_cannot_save() {
-    let cluster = Cluster::new("disk");
+    let cluster = Fixture::new("disk");
     let views = cluster.voter("a").start().await.unwrap().views().unwrap();
     let number = views.bootstrap(BootstrapMode::First).await.unwrap();
     let obstacle = cluster.file("a", "views.new");
@@ -281,13 +304,14 @@ async fn no_view_is_chosen_while_the_only_voter_cannot_save() {
 
 #[tokio::test(start_paused = true)]
 async fn a_wrong_key_keeps_the_votes_and_a_start_with_both_keys_replaces_it() {
-    let cluster = Cluster::new("wrong-key");
+    let cluster = Fixture::new("wrong-key");
     let members = cluster.three_voters().await;
     for member in &members {
         member.shutdown().await;
     }
     let new = KeyRing::new(Key::new([8; 32]));
-    let error = cluster.voter("a").keys(new.clone()).start().await.unwrap_err();
+    let error =
+        cluster.voter_from(cluster.member("a").keys(new.clone())).start().await.unwrap_err();
     assert!(
         matches!(&error, BindError::ForeignVotes { path } if *path == cluster.file("a", "views")),
         "{error}"
@@ -296,7 +320,7 @@ async fn a_wrong_key_keeps_the_votes_and_a_start_with_both_keys_replaces_it() {
     let mut both = new.clone();
     both.add(Key::new([7; 32])).unwrap();
     for keys in [both, new] {
-        let swim = cluster.voter("a").keys(keys).start().await.unwrap();
+        let swim = cluster.voter_from(cluster.member("a").keys(keys)).start().await.unwrap();
         sleep(HANDOVER_TIME).await;
         assert!(swim.views().unwrap().is_voter());
         assert_eq!(swim.views().unwrap().display_name(members[1].id()), "b");
@@ -306,7 +330,7 @@ async fn a_wrong_key_keeps_the_votes_and_a_start_with_both_keys_replaces_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_forced_bootstrap_shortens_the_lease_after_waiting_for_the_old_one() {
-    let cluster = Cluster::new("shorter-lease");
+    let cluster = Fixture::new("shorter-lease");
     let [a, b, c] = cluster.three_voters().await;
     let _candidates = leader_and_successor(&a, &b).await;
     c.shutdown().await;

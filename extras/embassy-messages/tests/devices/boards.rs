@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddrV4;
 use std::sync::{Arc, Mutex};
 
-use swim_cluster::Swim;
 use swim_cluster::messages::{Message, Messages};
 use swim_protocol::{Config, NodeId};
+use swim_tokio::Swim;
 use tokio::runtime::Runtime;
 
 use crate::emulator::board::{Board, parse_id};
@@ -124,7 +124,7 @@ fn wait_until_received(boards: &mut [Board], servers: &[Server], message: &Heard
 }
 
 /// Queries all members, and returns those that responded.
-async fn responders(server: &Swim) -> BTreeSet<NodeId> {
+async fn responders(server: &Cluster) -> BTreeSet<NodeId> {
     let mut query = server.query("", "status", "").await.expect("capacity");
     let mut members = BTreeSet::new();
     while let Some(response) = query.next().await {
@@ -147,7 +147,7 @@ fn parse_message(line: &str) -> Option<Heard> {
 
 /// A server that records its messages and responds to queries.
 struct Server {
-    swim: Swim,
+    swim: swim_cluster::Cluster,
     heard: Arc<Mutex<Vec<Heard>>>,
 }
 
@@ -166,10 +166,12 @@ fn start_server(
     config: Config,
 ) -> swim_tokio::Swim {
     let builder = Swim::builder(name).bind(address).config(config);
-    let swim = runtime.block_on(builder.start()).expect("an address that was free");
+    let swim = runtime
+        .block_on(swim_cluster::Cluster::builder(builder).start())
+        .expect("an address that was free");
     let heard = Arc::default();
     runtime.spawn(receive(swim.messages(), Arc::clone(&heard)));
-    let membership = swim_tokio::Swim::clone(&swim);
+    let membership = swim.swim().clone();
     servers.push(Server { swim, heard });
     membership
 }

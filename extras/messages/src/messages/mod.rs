@@ -233,9 +233,8 @@ impl<M: Memory> Messages<M> {
         &self.stats
     }
 
-    /// Returns the number that identifies this process's logs among those of processes with the
-    /// same ID and generation. For [`LayerKind::State`], it can change: see [`Event::Record`].
-    pub fn instance(&self) -> u32 {
+    #[cfg(test)]
+    pub(crate) fn instance(&self) -> u32 {
         self.instance
     }
 

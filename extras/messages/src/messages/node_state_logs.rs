@@ -6,7 +6,7 @@ use swim_protocol::layer::Members;
 use swim_protocol::{Instant, NodeId};
 
 use crate::event::SendError;
-use crate::frame::{Complete, DigestBucket, DigestScope, FrameFlags, ResponseHeader};
+use crate::frame::{Complete, DigestBucket, DigestScope, ResponseHeader};
 use crate::layer_kind::LayerKind;
 use crate::list::List;
 use crate::log_buffer::Buffer;
@@ -232,15 +232,6 @@ impl<M: Memory> Messages<M> {
         Ok(end)
     }
 
-    /// Immediately announces this node's state from position `since` onward to a single member.
-    pub fn announce_state_to(&mut self, member: NodeId, since: u64) {
-        let log = self.local_log_id(LogKind::State);
-        self.queue_frame(
-            member,
-            UnencodedFrame::Announcement { log, since, flags: FrameFlags::default() },
-        );
-    }
-
     /// Returns how many more bytes of state can be published. Each record needs up to 8 bytes for
     /// its header in addition to its payload.
     pub fn state_capacity_left(&self) -> usize {
@@ -369,7 +360,7 @@ impl<M: Memory> Messages<M> {
     }
 
     /// Returns `true` if a synchronized peer has responded recently or states are being fetched.
-    pub fn is_synchronizing(&self, now: Instant) -> bool {
+    fn is_synchronizing(&self, now: Instant) -> bool {
         let responded_at = self.initial_sync.synchronized_peer_at;
         responded_at.is_some_and(|at| now.duration_since(at) < BOOTSTRAP_HOLDOFF)
             || !self.fetches.is_empty()

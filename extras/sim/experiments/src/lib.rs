@@ -30,7 +30,7 @@ struct Arguments {
 enum Command {
     Messages(WithCommonOptions<broadcast_experiment::BroadcastExperiment>),
     PartialViews(WithCommonOptions<partial_views::PartialViewsWithMessages>),
-    SeedName(WithCommonOptions<seed_name::SeedNameWithValues>),
+    SeedName(WithCommonOptions<seed_name::SeedNameWithEntries>),
     Rapid(WithCommonOptions<rapid_and_failover::RapidPaperExperiment>),
     Failover(WithCommonOptions<rapid_and_failover::FailoverExperiment>),
     Check(CheckResultsCommand),

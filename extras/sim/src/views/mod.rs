@@ -11,7 +11,7 @@ use swim_protocol::Instant;
 use swim_sim::{Cluster, SimNode};
 use swim_views::{BootstrapError, BootstrapMode, Candidacy, Views, ViewsConfig};
 
-use crate::application::{LayerApplication, machine, unix_time, with_machine};
+use crate::application::{LayerApplication, machine, with_machine};
 use crate::layer_stack::LayerStack;
 
 pub use fault_history::{ViewHistoryStats, run_view_history};
@@ -22,6 +22,8 @@ pub(crate) use oracle::ViewOracle;
 
 /// The role in whose leader election the simulated applications run as candidates.
 pub const ROLE: &str = "job";
+/// The Unix time at the start of a run.
+const START_UNIX_TIME: Duration = Duration::from_secs(1_800_000_000);
 
 /// The configuration of the views layer in a scenario. The layer also requires
 /// [keys](swim_sim::Scenario::keys).
@@ -124,7 +126,7 @@ impl ConsistentViews for Cluster {
         node: usize,
         mode: BootstrapMode,
     ) -> Option<Result<u64, BootstrapError>> {
-        let unix_time = unix_time(self.now());
+        let unix_time = START_UNIX_TIME + self.now().saturating_duration_since(Instant::ZERO);
         with_views(self, node, |views, node, now| views.bootstrap(node, mode, unix_time, now))
     }
 

@@ -311,6 +311,52 @@ fn the_entries_that_a_new_process_sets_at_its_start_leave_no_gap() {
     assert_eq!(net.changes.iter().filter(|(_, change)| change.value.is_none()).count(), 0);
 }
 
+/// An agent checks its services for up to a second before it publishes them.
+#[test]
+fn the_entries_that_a_new_process_sets_after_a_delay_leave_no_gap() {
+    let mut net = Net::new(2);
+    net.restarts_per_repeated_generation = u64::MAX;
+    net.update(2, &[("service", Some(b"1"))]);
+    net.pass(10_000);
+    net.restart(2, Limits::default());
+    net.pass(1_500);
+    net.update(2, &[("service", Some(b"2"))]);
+    net.pass(10_000);
+    assert!(net.changes.iter().all(|(_, change)| change.value.is_some()));
+    assert_eq!(net.get(1, 2, "service"), Some(b"2".to_vec()));
+}
+
+/// The peer has applied a longer log of the same member and generation.
+#[test]
+fn a_restart_with_the_same_generation_replaces_the_entries() {
+    let mut net = Net::new(2);
+    net.restarts_per_repeated_generation = 1;
+    for run in 0..10 {
+        net.update(2, &[("filler", Some(&[run; 500]))]);
+        net.pass(1_000);
+        net.restart(2, Limits::default());
+        net.update(2, &[("run", Some(&[run]))]);
+        net.pass(2_000);
+        assert_eq!((net.count(1, 2), net.get(1, 2, "run")), (1, Some(vec![run])));
+    }
+}
+
+#[test]
+fn a_remote_log_above_the_local_limit_is_rejected_until_it_shrinks() {
+    let mut net = Net::new(2);
+    net.start(3, Limits::default().with_max_local_len(8 << 20), ROWS);
+    net.update(3, &[("address", Some(b"1"))]);
+    net.pass(5_000);
+    net.update(3, &[("plan", Some(&vec![1; 6 << 20]))]);
+    net.pass(60_000);
+    assert_eq!((net.members[&1].1.rejected_members().count(), net.count(1, 3)), (1, 0));
+    net.start(4, Limits::default(), ROWS);
+    assert!(net.wait_synchronized(4, 5_000));
+    net.update(3, &[("plan", None)]);
+    net.pass(30_000);
+    assert_eq!((net.members[&1].1.rejected_members().count(), net.count(1, 3)), (0, 1));
+}
+
 /// Sets `count` entries with short keys and no value.
 fn set_short_entries(net: &mut Net, at: u16, count: usize) {
     let keys: Vec<_> = (0..count).map(|number| format!("{number:x}")).collect();

@@ -8,14 +8,12 @@ use swim_protocol::internals::Rng;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 
-use crate::{Change, EntryUpdate, KV_CAPABILITY, KvStore, Limits, SeedCount, State};
+use crate::{Change, EntryUpdate, Limits, SeedCount, State};
 
 pub type Member = (Node<u16, Growable>, State);
 type Flight = (u16, u16, Vec<u8>);
 
 pub const ROWS: usize = 4_096;
-/// The initial time of all clocks, in milliseconds since the Unix epoch.
-pub const UNIX_TIME: u64 = 1_800_000_000_000;
 
 pub fn id(address: u16) -> NodeId {
     NodeId::new(address.into())
@@ -43,15 +41,7 @@ pub struct Net {
     rng: Rng,
     /// The number of packets sent by the state layer.
     pub sent: usize,
-    /// The bytes sent by the state layer, per sender.
-    pub bytes_sent: BTreeMap<u16, usize>,
     pub changes: Vec<(u16, Change)>,
-    /// The KV stores of the members that run one.
-    pub kv_stores: BTreeMap<u16, KvStore>,
-    /// The Unix time at [`Instant::ZERO`], and how far each member's clock is ahead, in
-    /// milliseconds.
-    pub epoch: u64,
-    pub ahead: BTreeMap<u16, i64>,
     seeds: BTreeMap<u16, Vec<u16>>,
 }
 
@@ -77,11 +67,7 @@ impl Net {
             jitter: 1,
             rng: Rng::new(1),
             sent: 0,
-            bytes_sent: BTreeMap::new(),
             changes: Vec::new(),
-            kv_stores: BTreeMap::new(),
-            epoch: UNIX_TIME,
-            ahead: BTreeMap::new(),
             seeds: BTreeMap::new(),
         };
         (1..=count).for_each(|address| net.start(address, Limits::default(), ROWS));
@@ -97,7 +83,7 @@ impl Net {
 
     pub fn start_with_seeds(&mut self, address: u16, limits: Limits, rows: usize, seeds: &[u16]) {
         self.starts += 1;
-        let capabilities = LayerKind::State.capability() | KV_CAPABILITY;
+        let capabilities = LayerKind::State.capability();
         let identity = Identity::new(id(address), address).with_capabilities(capabilities);
         let identity = identity.with_epoch(self.starts);
         let draw = Rng::new(self.now.as_micros() ^ self.number).next_u64();
@@ -113,9 +99,27 @@ impl Net {
             node.join(*seed, self.now).unwrap();
         }
         self.seeds.insert(address, seeds.to_vec());
-        self.kv_stores.insert(address, KvStore::new(self.now));
         self.members.insert(address, (node, state));
         self.poll(address);
+    }
+
+    /// Starts a new process of a member, with up to four running members as its seeds.
+    pub fn restart(&mut self, address: u16, limits: Limits) {
+        self.members.remove(&address);
+        let seeds: Vec<_> = self.members.keys().copied().take(4).collect();
+        self.start_with_seeds(address, limits, ROWS, &seeds);
+    }
+
+    /// Advances time until a member is synchronized. Returns `false` if that takes more than
+    /// `millis`.
+    pub fn wait_synchronized(&mut self, at: u16, millis: u64) -> bool {
+        for _ in 0..millis {
+            if self.is_synchronized(at) {
+                return true;
+            }
+            self.pass(1);
+        }
+        false
     }
 
     pub fn pass(&mut self, millis: u64) {
@@ -161,20 +165,12 @@ impl Net {
 
     fn deadline(&self, address: u16) -> Option<Instant> {
         let (node, state) = &self.members[&address];
-        let values = self.kv_stores.get(&address).and_then(KvStore::poll_timeout);
-        [node.poll_timeout(), state.poll_timeout(), values].into_iter().flatten().min()
+        [node.poll_timeout(), state.poll_timeout()].into_iter().flatten().min()
     }
 
-    /// Returns the time on a member's system clock.
-    pub fn unix_time(&self, at: u16) -> Duration {
-        let ahead = self.ahead.get(&at).copied().unwrap_or_default();
-        self.now.saturating_duration_since(Instant::ZERO)
-            + Duration::from_millis(self.epoch.saturating_add_signed(ahead))
-    }
-
-    /// Passes a member's events and changes to its KV store.
+    /// Lets a member bootstrap if it may, and collects its changes.
     fn poll_events(&mut self, address: u16) {
-        let (unix_time, now) = (self.unix_time(address), self.now);
+        let now = self.now;
         let (node, state) = self.members.get_mut(&address).unwrap();
         if !state.is_synchronized() {
             let seeds = &self.seeds[&address];
@@ -184,22 +180,9 @@ impl Net {
             let seeds = SeedCount { joined, missing: seeds.len() - joined, includes_self: false };
             state.try_bootstrap(node, seeds, crate::BOOTSTRAP_DELAY, now);
         }
-        let mut values = self.kv_stores.get_mut(&address);
-        while let Some(event) = node.poll_event() {
-            if let (Some(values), Some(member)) = (&mut values, event.member()) {
-                values.handle_member_change(state, member);
-            }
-        }
+        while node.poll_event().is_some() {}
         while let Some(change) = state.poll_change() {
-            if !values.as_mut().is_some_and(|it| it.handle_change(state, &change, unix_time, now)) {
-                self.changes.push((address, change));
-            }
-        }
-        if let Some(values) = &mut values {
-            values.send_acks(state, now);
-        }
-        if let Some(values) = values.filter(|it| it.poll_timeout().is_some_and(|at| at <= now)) {
-            values.handle_timeout(state, node, unix_time, now);
+            self.changes.push((address, change));
         }
     }
 
@@ -210,11 +193,9 @@ impl Net {
             let (node, state) = self.members.get_mut(&address).unwrap();
             let sent = node.poll_transmit(now, &mut buffer).or_else(|| {
                 self.sent += 1;
-                let sent = state.poll_transmit(now, |to, fill| {
+                state.poll_transmit(now, |to, fill| {
                     node.write_layer_packet(to, now, &mut buffer, fill)
-                })?;
-                *self.bytes_sent.entry(address).or_default() += sent.len;
-                Some(sent)
+                })
             });
             let Some(sent) = sent else { return self.sent -= 1 };
             let is_cut = self.partitioned.contains(&address) != self.partitioned.contains(&sent.to);

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
-use swim_cluster::net::DEFAULT_PORT;
+use swim_tokio::net::DEFAULT_PORT;
 
 /// Parses the value of `--bind`: a local IP address with an optional port and an optional IPv6
 /// scope (interface name).

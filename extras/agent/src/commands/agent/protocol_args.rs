@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use swim_cluster::messages::MIN_DATAGRAM_LEN;
-use swim_cluster::{Config, Label};
 use swim_protocol::limits::MAX_DATAGRAM_LEN;
+use swim_tokio::{Config, Label};
 
 use crate::configuration::DerivedDefault;
 use crate::duration;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use clap::FromArgMatches;
-use swim_cluster::TagsBuf;
-use swim_cluster::blocking;
+use swim_tokio::TagsBuf;
+use swim_tokio::layer::run_on_thread;
 use tokio::sync::mpsc;
 
 use super::{Args, reject_reserved_state_keys, tag_args};
@@ -106,6 +106,6 @@ impl ConfigReloader {
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, CliError> + Send + 'static,
 ) -> Result<T, CliError> {
-    let outcome = blocking::run_on_thread(move || Ok(work())).await;
+    let outcome = run_on_thread(move || Ok(work())).await;
     outcome.map_err(|error| CliError::Runtime(error.to_string()))?
 }

@@ -1,7 +1,7 @@
 //! systemd readiness and watchdog notifications for units with `Type=notify`. Without systemd,
 //! these functions do nothing.
 
-use swim_cluster::Swim;
+use swim_cluster::Cluster;
 
 /// Sends `state` to systemd: `READY=1`, `STOPPING=1` or `WATCHDOG=1`.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "no systemd"))]
@@ -15,7 +15,7 @@ pub fn notify(state: &str) {
 /// Feeds the systemd watchdog (`WatchdogSec=`) for as long as the node is responsive. Returns
 /// immediately if no watchdog is configured.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "no watchdog"))]
-pub async fn feed_watchdog(swim: Swim) {
+pub async fn feed_watchdog(swim: Cluster) {
     #[cfg(target_os = "linux")]
     if let Some(timeout) = sd_notify::watchdog_enabled() {
         let mut ticks = tokio::time::interval(timeout / 2);

@@ -1,6 +1,6 @@
 //! Parses the `--name` and `--tag` options.
 
-use swim_cluster::TagsBuf;
+use swim_tokio::TagsBuf;
 
 use crate::cli_error::CliError;
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use swim_cluster::MemberInfo;
 use swim_cluster::messages::Query;
+use swim_tokio::MemberInfo;
 
 use crate::daemon::{DepartedMember, KEYS_RESERVED_ERROR};
 use crate::print::{fallback_name, member_name, quote_if_needed};

@@ -20,8 +20,8 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
-use swim_cluster::error::CallError;
 use swim_cluster::views::CampaignError;
+use swim_tokio::error::CallError;
 
 use super::views::require_views_enabled;
 use crate::control::extractors::{ApiError, JsonBody};

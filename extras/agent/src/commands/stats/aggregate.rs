@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use swim_cluster::{DisplayName, Incarnation, NodeId};
+use swim_tokio::{DisplayName, Incarnation, NodeId};
 
 use super::StatsQueryParams;
 use super::collect::{AgentStatsReport, EventTimeBounds, MemberCoverage};

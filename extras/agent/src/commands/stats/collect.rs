@@ -8,7 +8,8 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swim_cluster::{MemberInfo, NodeId, Status, Swim};
+use swim_cluster::Cluster;
+use swim_tokio::{MemberInfo, NodeId, Status};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
@@ -138,7 +139,7 @@ pub async fn query_all_agents(
 /// Improves imprecise clock offsets by requesting each affected agent's uptime directly. A direct
 /// request gives tighter bounds than the broadcast query, whose long response can take much more
 /// than one RTT, especially if the agent was paused.
-async fn refine_clock_offsets(swim: &Swim, reports: &mut [AgentStatsReport], origin: Instant) {
+async fn refine_clock_offsets(swim: &Cluster, reports: &mut [AgentStatsReport], origin: Instant) {
     reports.sort_by(|a, b| b.measured_at.max_error().total_cmp(&a.measured_at.max_error()));
     let imprecise = reports.iter().enumerate().filter(|(_, report)| {
         // Only agents that report deaths need a precise clock offset, because no other times are
@@ -167,7 +168,7 @@ async fn refine_clock_offsets(swim: &Swim, reports: &mut [AgentStatsReport], ori
 
 /// Returns an agent's uptime in milliseconds, and when it was measured.
 async fn query_agent_uptime(
-    swim: &Swim,
+    swim: &Cluster,
     id: NodeId,
     origin: Instant,
 ) -> Option<(u64, EventTimeBounds)> {

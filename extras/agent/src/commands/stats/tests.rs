@@ -1,6 +1,6 @@
 //! Tests of the statistics computed from given reports.
 
-use swim_cluster::NodeId;
+use swim_tokio::NodeId;
 
 use super::aggregate::{ClusterStats, MAX_LISTED, MemberFalsePositives, TrafficRate};
 use super::collect::{AgentStatsReport, EventTimeBounds, MemberCoverage};

@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex};
 
-use swim_services::Catalog;
+use swim_cluster::services::Catalog;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use swim_cluster::{NodeId, Tags};
-use swim_services::{Catalog, Instance, RankedEndpoint};
+use swim_cluster::services::{Catalog, Instance, RankedEndpoint};
+use swim_tokio::{NodeId, Tags};
 
 use super::zone::{LookupError, NameRecords, RankedAddress, label_to_ip};
 use crate::daemon::EventFeed;

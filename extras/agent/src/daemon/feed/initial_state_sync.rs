@@ -7,8 +7,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_cluster::Swim;
-use swim_cluster::net::JoinFailure;
+use swim_cluster::Cluster;
+use swim_tokio::net::JoinFailure;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -54,7 +54,7 @@ impl SyncState {
 pub struct InitialSyncTracker(watch::Sender<SyncState>);
 
 impl InitialSyncTracker {
-    pub fn state(&self, swim: &Swim) -> SyncState {
+    pub fn state(&self, swim: &Cluster) -> SyncState {
         // Ask the node, because its lists are empty before the event about the loss is read.
         if let Some(holder) = swim.id_holder() {
             self.set_state(SyncState::NameLost(holder.address));
@@ -67,7 +67,7 @@ impl InitialSyncTracker {
     }
 
     /// Waits until the state is `wanted`. Cancel safe.
-    pub async fn wait_for(&self, swim: &Swim, wanted: impl Fn(SyncState) -> bool) {
+    pub async fn wait_for(&self, swim: &Cluster, wanted: impl Fn(SyncState) -> bool) {
         let mut changes = self.0.subscribe();
         while !wanted(self.state(swim)) {
             // This cannot fail, because `self` is the sender.
@@ -76,7 +76,7 @@ impl InitialSyncTracker {
     }
 
     /// Follows the initial sync, and repeats it whenever the agent regains its name. Never returns.
-    pub async fn track(&self, swim: &Swim) {
+    pub async fn track(&self, swim: &Cluster) {
         loop {
             tokio::select! {
                 biased;
@@ -91,7 +91,7 @@ impl InitialSyncTracker {
     }
 
     /// Records the progress of one sync. Never returns.
-    async fn follow_sync(&self, swim: &Swim) {
+    async fn follow_sync(&self, swim: &Cluster) {
         let entries = swim.entries();
         tokio::select! {
             Ok(()) = entries.wait_synchronized() => self.advance_to(SyncState::Synchronized),
@@ -111,7 +111,7 @@ impl InitialSyncTracker {
 
     /// Marks the catalog as ready after [`PEER_SEARCH_TIMEOUT`] without a synchronized member.
     /// Never returns.
-    async fn mark_catalog_ready_on_timeout(&self, swim: &Swim) {
+    async fn mark_catalog_ready_on_timeout(&self, swim: &Cluster) {
         let mut searched = Duration::ZERO;
         while searched < PEER_SEARCH_TIMEOUT {
             sleep(PEER_SEARCH_INTERVAL).await;
@@ -128,7 +128,7 @@ impl InitialSyncTracker {
 
 /// Returns `true` if a seed responds but does not admit this agent, for example because it uses a
 /// different key. In that case other members exist, and this agent does not know their services.
-fn is_rejected_by_seed(swim: &Swim) -> bool {
+fn is_rejected_by_seed(swim: &Cluster) -> bool {
     let seeds = swim.seeds();
     let mut errors = seeds.iter().filter_map(|seed| seed.last_error.as_ref());
     errors.any(|error| {

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-use swim_cluster::diagnostics::Decision;
-use swim_cluster::encryption::KeyId;
-use swim_cluster::{Event, NodeId, Status, Update};
+use swim_tokio::diagnostics::Decision;
+use swim_tokio::encryption::KeyId;
+use swim_tokio::{Event, NodeId, Status, Update};
 
 use crate::unix_time::now_unix_ms;
 
@@ -117,7 +117,7 @@ impl HistoryEvent {
 
 #[cfg(all(test, unix))]
 mod tests {
-    use swim_cluster::Incarnation;
+    use swim_tokio::Incarnation;
 
     use super::*;
 

@@ -12,10 +12,11 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Instant;
 
-use swim_cluster::diagnostics::Decision;
+use swim_cluster::Cluster;
 use swim_cluster::mailbox::{Receiver, Sender, mailbox};
 use swim_cluster::state::Entry;
-use swim_cluster::{Changes, Event, NodeId, Swim, Update};
+use swim_tokio::diagnostics::Decision;
+use swim_tokio::{Changes, Event, NodeId, Update};
 
 use super::lock;
 use crate::agent_event::{AgentEvent, TimestampedEvent, json_len};
@@ -36,7 +37,7 @@ const MIN_PRUNE_THRESHOLD: usize = 256;
 /// Publishes events to subscribers, and records what the events reveal about members.
 #[derive(Clone)]
 pub struct EventFeed {
-    swim: Swim,
+    swim: Cluster,
     started: Instant,
     subscribers: Arc<Mutex<Vec<Sender<Arc<TimestampedEvent>>>>>,
     names: Arc<Mutex<NameCache>>,
@@ -54,7 +55,7 @@ struct NameCache {
 }
 
 impl EventFeed {
-    pub fn new(swim: Swim, started: Instant) -> Self {
+    pub fn new(swim: Cluster, started: Instant) -> Self {
         let (subscribers, names, readiness, member_history) = Default::default();
         Self { swim, started, subscribers, names, readiness, member_history }
     }
@@ -245,7 +246,7 @@ impl EventFeed {
 
     /// Returns the error message for a request that needs data from all members before it has
     /// arrived. `missing` names the data, such as "services".
-    pub fn not_ready_message(&self, swim: &Swim, missing: &str) -> String {
+    pub fn not_ready_message(&self, swim: &Cluster, missing: &str) -> String {
         let reason = self.readiness.isolation_cause(swim);
         let reason = reason.unwrap_or_else(|| "synchronization is in progress".to_owned());
         format!(
@@ -273,13 +274,13 @@ impl EventFeed {
 
 #[cfg(test)]
 mod tests {
-    use swim_cluster::{Event, Status, TagsBuf};
+    use swim_tokio::{Event, Status, TagsBuf};
 
     use super::*;
 
     #[tokio::test]
     async fn a_member_that_was_removed_from_the_table_keeps_its_name() {
-        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let swim = crate::start_test_member().await;
         let feed = EventFeed::new(swim.clone(), Instant::now());
         let id = NodeId::from_name("b");
         assert_eq!(feed.name_of(id), None);
@@ -290,14 +291,14 @@ mod tests {
         feed.record_update(&Update::Event { event, member: Some(b.clone()) });
         // A tombstone carries no metadata.
         (b.metadata, b.status) = ([].into(), Status::Dead);
-        let event = Event::MemberDead { id, cause: swim_cluster::DeathCause::Report };
+        let event = Event::MemberDead { id, cause: swim_tokio::DeathCause::Report };
         feed.record_update(&Update::Event { event, member: Some(b) });
         assert_eq!(feed.name_of(id).as_deref(), Some("b"));
     }
 
     #[tokio::test]
     async fn a_name_that_is_only_claimed_is_remembered_with_the_id() {
-        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let swim = crate::start_test_member().await;
         let feed = EventFeed::new(swim.clone(), Instant::now());
         let mut other = swim.member(swim.id()).unwrap();
         other.id = NodeId::new(5);

@@ -3,8 +3,9 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use swim_cluster::net::{JoinFailure, SeedStatus};
-use swim_cluster::{Event, Status, Swim, Update};
+use swim_cluster::Cluster;
+use swim_tokio::net::{JoinFailure, SeedStatus};
+use swim_tokio::{Event, Status, Update};
 
 use super::initial_state_sync::{InitialSyncTracker, SyncState};
 use crate::agent_event::AgentEvent;
@@ -50,7 +51,7 @@ impl Readiness {
 
     /// Returns `true` if no other member responds, because all of them have failed or none has
     /// admitted this agent.
-    pub fn is_isolated(&self, swim: &Swim) -> bool {
+    pub fn is_isolated(&self, swim: &Cluster) -> bool {
         if self.key_rejection_message().is_some() {
             return true;
         }
@@ -65,7 +66,7 @@ impl Readiness {
     /// # Errors
     ///
     /// Returns the reason and the remedy if the agent is not ready.
-    pub fn check(&self, swim: &Swim) -> Result<(), String> {
+    pub fn check(&self, swim: &Cluster) -> Result<(), String> {
         if self.is_leaving.load(Ordering::Relaxed) {
             return Err("the agent is leaving the cluster".to_owned());
         }
@@ -97,7 +98,7 @@ impl Readiness {
     /// # Errors
     ///
     /// Returns the reason and the remedy if one has. The agent must then serve nothing.
-    pub fn ensure_has_name(&self, swim: &Swim) -> Result<(), String> {
+    pub fn ensure_has_name(&self, swim: &Cluster) -> Result<(), String> {
         match self.initial_sync.state(swim) {
             SyncState::NameLost(holder) => Err(format!(
                 "the node at {holder} has this agent's name; stop that node, or choose a different \
@@ -109,7 +110,7 @@ impl Readiness {
 
     /// Explains why the agent has no contact with other members, if its name, keys or seeds show
     /// why.
-    pub fn isolation_cause(&self, swim: &Swim) -> Option<String> {
+    pub fn isolation_cause(&self, swim: &Cluster) -> Option<String> {
         if let Err(reason) = self.ensure_has_name(swim) {
             return Some(reason);
         }
@@ -138,7 +139,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_agent_is_ready_from_its_synchronization_until_it_leaves() {
-        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let swim = crate::start_test_member().await;
         let readiness = Readiness::default();
         assert!(readiness.check(&swim).is_err());
         swim.bootstrap().await.unwrap();

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use swim_cluster::NodeId;
+use swim_tokio::NodeId;
 
 /// After this many service failures have been delivered in a row, another kind of change is
 /// delivered. Otherwise a member whose instances keep failing would starve all new instances.

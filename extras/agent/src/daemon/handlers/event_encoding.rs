@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use swim_cluster::{DisplayName, MemberInfo, Tags};
+use swim_tokio::{DisplayName, MemberInfo, Tags};
 
 use super::event_filter::EventType;
 use super::query_response::PendingQueryResponse;

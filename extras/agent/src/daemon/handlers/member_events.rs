@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use swim_cluster::{Changes, MemberInfo, MemberWatch, NodeId, Status, Swim};
+use swim_cluster::Cluster;
+use swim_tokio::{Changes, MemberInfo, MemberWatch, NodeId, Status};
 use tokio::time::Interval;
 
 use super::event_encoding::{HandlerEvent, format_member_line};
@@ -18,7 +19,7 @@ use crate::daemon::poll_interval::new_poll_interval;
 /// Member liveness comes only from the member watch, not from the member table. The table may be
 /// ahead of the watch, so reading the table could make the handler miss a change.
 pub struct MemberEventSource {
-    swim: Swim,
+    swim: Cluster,
     watch: MemberWatch,
     known: BTreeMap<NodeId, KnownMember>,
     /// The pending events for the handler, by event type, with one line per member.
@@ -34,7 +35,7 @@ struct KnownMember {
 }
 
 impl MemberEventSource {
-    pub fn new(swim: Swim) -> Self {
+    pub fn new(swim: Cluster) -> Self {
         let watch = swim.watch(|_| true).with_suspected();
         let (known, lines) = Default::default();
         Self { swim, watch, known, lines, poll_timer: new_poll_interval() }
@@ -121,7 +122,7 @@ mod tests {
     #[tokio::test]
     async fn changes_use_serf_event_names() {
         use Status::{Alive, Dead, Left};
-        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let swim = crate::start_test_member().await;
         let a = swim.member(swim.id()).unwrap();
         let mut members = MemberEventSource::new(swim);
         for (status, expected) in [

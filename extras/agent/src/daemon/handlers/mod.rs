@@ -18,9 +18,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use swim_cluster::Cluster;
 use swim_cluster::mailbox::{Sender, mailbox};
-use swim_cluster::{MemberInfo, Swim};
-use swim_services::Catalog;
+use swim_cluster::services::Catalog;
+use swim_tokio::MemberInfo;
 use tokio::sync::{self, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -103,7 +104,7 @@ impl HandlerArgs {
 /// The running event handlers. Clones share the same state.
 #[derive(Clone)]
 pub struct Handlers {
-    swim: Swim,
+    swim: Cluster,
     catalog: Catalog,
     feed: EventFeed,
     running: Arc<Mutex<Vec<RunningHandler>>>,

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Poll;
 
+use swim_cluster::services::{Catalog, Instance, ServiceEntry, ServiceWatch};
 use swim_cluster::state::{Entry, EntryWatch};
-use swim_cluster::{Changes, NodeId};
-use swim_services::{Catalog, Instance, ServiceEntry, ServiceWatch};
+use swim_tokio::{Changes, NodeId};
 
 use super::change_backlog::{ChangeBacklog, EntryChange};
 use super::event_encoding::HandlerEvent;
@@ -212,13 +212,11 @@ fn to_single_line(value: &[u8]) -> Arc<[u8]> {
 mod tests {
     use std::time::Instant;
 
-    use swim_cluster::Swim;
-
     use super::*;
 
     #[tokio::test]
     async fn handlers_get_only_instances_and_each_on_one_line() {
-        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let swim = crate::start_test_member().await;
         let entries = [
             ("load", "1\n2"),
             ("service/web/1", "1 failing=\n\u{1b}[2J\\n"),

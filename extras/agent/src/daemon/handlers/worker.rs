@@ -4,8 +4,9 @@ use std::future::{pending, ready};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use swim_cluster::Cluster;
 use swim_cluster::mailbox::Receiver;
-use swim_cluster::{MemberInfo, Swim};
+use swim_tokio::MemberInfo;
 use tokio::sync::{self, mpsc};
 use tokio::time::timeout;
 
@@ -39,7 +40,7 @@ pub struct Worker {
     pub members: Option<MemberEventSource>,
     /// The state entry events, or `None` if the handler does not subscribe to them.
     pub entries: Option<StateEventSource>,
-    pub swim: Swim,
+    pub swim: Cluster,
     pub feed: EventFeed,
     pub errors: mpsc::Sender<AgentEvent>,
 }

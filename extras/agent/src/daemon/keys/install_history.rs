@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use swim_cluster::encryption::KeyId;
+use swim_tokio::encryption::KeyId;
 
 /// The maximum number of keys to track. Beyond this limit, the key with the lowest ID is forgotten.
 const MAX_TRACKED_KEYS: usize = 256;

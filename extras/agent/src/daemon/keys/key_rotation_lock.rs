@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use swim_cluster::NodeId;
+use swim_tokio::NodeId;
 
 /// How long a reservation stays valid. A key change takes at most 20 s (two cluster queries), so a
 /// member whose reservation expires is presumed to have exited.

@@ -6,10 +6,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
-use swim_cluster::blocking;
-use swim_cluster::encryption::{EncryptionMode, KeyId, KeyRing};
+use swim_cluster::Cluster;
 use swim_cluster::key_file;
-use swim_cluster::{NodeId, Status, Swim};
+use swim_tokio::encryption::{EncryptionMode, KeyId, KeyRing};
+use swim_tokio::layer::run_on_thread;
+use swim_tokio::{NodeId, Status};
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 
 use super::install_history::KeyInstallHistory;
@@ -92,7 +93,7 @@ pub struct DepartedMember {
 pub struct KeyStore(Arc<KeyStoreInner>);
 
 struct KeyStoreInner {
-    swim: Swim,
+    swim: Cluster,
     file: Option<PathBuf>,
     encryption: EncryptionMode,
     /// The active key ring.
@@ -109,7 +110,7 @@ struct KeyStoreInner {
 impl KeyStore {
     /// Creates a key store. `ring` holds the keys that the agent loaded at startup.
     pub fn new(
-        swim: Swim,
+        swim: Cluster,
         file: Option<PathBuf>,
         encryption: EncryptionMode,
         ring: Option<KeyRing>,
@@ -160,7 +161,7 @@ impl KeyStore {
     pub async fn reload(&self) -> Result<Vec<KeyId>, String> {
         let file = self.key_file_path()?.to_owned();
         let _change = self.0.change.lock().await;
-        let ring = blocking::run_on_thread(move || Ok(read_key_file(&file))).await;
+        let ring = run_on_thread(move || Ok(read_key_file(&file))).await;
         self.activate_key_ring(ring.map_err(|error| error.to_string())??).await
     }
 
@@ -220,7 +221,7 @@ impl KeyStore {
             reservation.release(by, Instant::now())?;
         }
         let in_use = self.key_ids();
-        let ring = blocking::run_on_thread(move || Ok(edit_key_file(&file, &step, &in_use))).await;
+        let ring = run_on_thread(move || Ok(edit_key_file(&file, &step, &in_use))).await;
         let ring = ring.map_err(|error| error.to_string())??;
         if !ring.ids().eq(self.key_ids()) {
             self.activate_key_ring(ring).await?;
@@ -242,7 +243,7 @@ impl KeyStore {
     /// key.
     pub async fn never_primary_key_lines(&self) -> Vec<String> {
         let Ok(file) = self.key_file_path().map(Path::to_owned) else { return Vec::new() };
-        let text = blocking::run_on_thread(move || Ok(key_file::read_secret(&file))).await;
+        let text = run_on_thread(move || Ok(key_file::read_secret(&file))).await;
         let Ok(Ok(text)) = text else { return Vec::new() };
         let installed = lock(&self.0.installed);
         let is_new = |line: &&str| {
@@ -331,8 +332,8 @@ mod tests {
         let [(_, old), (new, line)] = [(); 2].map(|()| key_file_editing::generate_key().unwrap());
         key_file_editing::create_key_file(&file, &old).unwrap();
         let ring = read_key_file(&file).unwrap();
-        let builder = Swim::builder("a").bind("127.0.0.1:0").keys(ring.clone());
-        let swim = builder.start().await.unwrap();
+        let builder = swim_tokio::Swim::builder("a").bind("127.0.0.1:0").keys(ring.clone());
+        let swim = Cluster::builder(builder).start().await.unwrap();
         let (path, require) = (Some(file.clone()), EncryptionMode::Require);
         let store = KeyStore::new(swim.clone(), path, require, Some(ring));
         let install = KeyRequest::Change(KeyRotationStep::Install(line.to_string()));

@@ -7,9 +7,10 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-use swim_cluster::encryption::EncryptionMode;
-use swim_cluster::{Event, Events, MemberInfo, Swim, Update};
+use swim_cluster::Cluster;
 use swim_protocol::encryption::MAX_KEYS;
+use swim_tokio::encryption::EncryptionMode;
+use swim_tokio::{Event, Events, MemberInfo, Update};
 use tokio::time::{sleep, timeout};
 
 use super::key_store::{KEYS_QUERY, KeyRequest, KeyResponse, KeyRotationStep, KeyStore};
@@ -25,7 +26,7 @@ const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Fetches missed keys whenever this agent or another member rejoins, since either side of a healed
 /// partition may have missed a key. Runs until the agent stops.
-pub async fn fetch_missed_keys_on_rejoin(swim: Swim, keys: KeyStore) {
+pub async fn fetch_missed_keys_on_rejoin(swim: Cluster, keys: KeyStore) {
     if !keys.has_file() || keys.encryption_mode() != EncryptionMode::Require {
         return;
     }
@@ -59,7 +60,7 @@ async fn wait_for_rejoin(events: &mut Events) -> Option<()> {
     }
 }
 
-async fn fetch_keys_from_peers(swim: &Swim, keys: &KeyStore) {
+async fn fetch_keys_from_peers(swim: &Cluster, keys: &KeyStore) {
     let order = RandomState::new();
     let mut others = swim.members();
     others.retain(|member: &MemberInfo| member.status.is_live() && member.id != swim.id());

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
-use swim_cluster::blocking;
+use swim_tokio::layer::run_on_thread;
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::definition::{CheckAddress, ServiceDefinition};
@@ -86,7 +86,7 @@ impl CheckEndpoint {
 /// resources.
 pub async fn resolve_host(host: &str, port: u16) -> Result<Vec<SocketAddr>, CheckError> {
     let name = host.to_owned();
-    let found = blocking::run_on_thread(move || {
+    let found = run_on_thread(move || {
         let found = (name.as_str(), port).to_socket_addrs();
         // When file descriptors are exhausted, the C library can report the name as unknown. Open a
         // socket to detect that case.

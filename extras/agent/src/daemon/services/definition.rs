@@ -11,7 +11,7 @@ use hyper::header::{CONTENT_LENGTH, HeaderName, HeaderValue, TRANSFER_ENCODING};
 use hyper::{Method, Uri};
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
-use swim_services::{CheckResult, CheckStatus, ServiceEntry, ServiceEntryError};
+use swim_cluster::services::{CheckResult, CheckStatus, ServiceEntry, ServiceEntryError};
 
 use crate::duration::{parse_up_to_day, parse_up_to_hour, parse_up_to_month};
 

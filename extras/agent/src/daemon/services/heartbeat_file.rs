@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use swim_cluster::blocking;
+use swim_tokio::layer::run_on_thread;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -33,7 +33,7 @@ impl HeartbeatFileTracker {
         self.pending.take_if(|pending| pending.is_finished());
         let pending = self.pending.get_or_insert_with(|| {
             let path = path.to_owned();
-            tokio::spawn(blocking::run_on_thread(move || path.metadata()?.modified()))
+            tokio::spawn(run_on_thread(move || path.metadata()?.modified()))
         });
         let modified = pending.await;
         self.pending = None;

@@ -118,15 +118,14 @@ async fn choose_address(
 mod tests {
     use std::net::TcpListener;
 
-    use swim_cluster::Swim;
-    use swim_services::Catalog;
+    use swim_cluster::services::Catalog;
 
     use super::*;
     use crate::daemon::ServiceSelector;
 
     #[tokio::test]
     async fn a_service_follows_its_host_name_and_only_the_published_address_is_checked() {
-        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let swim = crate::start_test_member().await;
         let (services, _) = LocalServices::load(&Catalog::new(&swim), None, &[]).await;
         let program = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = program.local_addr().unwrap();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use swim_services::{CheckResult, CheckStatus, ServiceEntry};
+use swim_cluster::services::{CheckResult, CheckStatus, ServiceEntry};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 

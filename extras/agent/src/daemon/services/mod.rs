@@ -21,9 +21,9 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use swim_cluster::Swim;
+use swim_cluster::Cluster;
+use swim_cluster::services::{Catalog, CheckStatus, ServiceAllowList, ServiceEntry};
 use swim_cluster::state::EntryError;
-use swim_services::{Catalog, CheckStatus, ServiceAllowList, ServiceEntry};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
@@ -124,7 +124,7 @@ impl ServiceArgs {
 pub struct LocalServices(Arc<LocalServicesInner>);
 
 struct LocalServicesInner {
-    swim: Swim,
+    swim: Cluster,
     catalog: Catalog,
     /// Every check needs this lock to publish its result, so never wait for disk I/O while holding
     /// it.
@@ -675,7 +675,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_instance_is_the_last_one_if_clients_would_find_no_other() {
-        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let swim = crate::start_test_member().await;
         let texts = ["web:1 tag=blue", "web:2", "web:3", "db:4"];
         let configured =
             texts.map(|text| format!("{text} no-check").parse::<ServiceDefinition>().unwrap());
@@ -692,8 +692,8 @@ mod tests {
     }
 
     /// Starts an agent with the service `job`, which has this check.
-    async fn with_job(check: Check) -> (Swim, LocalServices) {
-        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+    async fn with_job(check: Check) -> (Cluster, LocalServices) {
+        let swim = crate::start_test_member().await;
         let (services, _) = LocalServices::load(&Catalog::new(&swim), None, &[]).await;
         let job = ServiceDefinition {
             name: "job".into(),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swim_cluster::Swim;
+use swim_cluster::Cluster;
 use tokio::time::{Instant, timeout};
 
 use super::definition::{Check, ServiceDefinition};
@@ -33,7 +33,7 @@ pub struct ServiceWithInitialChecks {
 
 /// Runs one health check of a service periodically.
 pub struct PeriodicChecker {
-    swim: Swim,
+    swim: Cluster,
     /// The service definition at the time the check was added. The service may have been edited
     /// since, so rely only on its state key, its address and this check.
     pub definition: Arc<ServiceDefinition>,
@@ -57,7 +57,7 @@ pub struct PeriodicChecker {
 impl ServiceWithInitialChecks {
     /// Runs the initial checks of all given services concurrently.
     pub async fn run_initial_checks(
-        swim: &Swim,
+        swim: &Cluster,
         definitions: impl IntoIterator<Item = ServiceDefinition>,
     ) -> Vec<Self> {
         let mut running = Vec::new();
@@ -88,7 +88,7 @@ impl PeriodicChecker {
     /// Creates a checker and runs its initial check. A failure that may be transient counts only if
     /// an immediate retry fails too.
     async fn with_initial_check(
-        swim: Swim,
+        swim: Cluster,
         definition: Arc<ServiceDefinition>,
         check_index: usize,
     ) -> Self {

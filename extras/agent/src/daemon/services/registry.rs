@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swim_services::ServiceEntry;
+use swim_cluster::services::ServiceEntry;
 use tokio::time::Instant;
 
 use super::definition::{Check, CheckKind, ServiceDefinition};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swim_services::CheckStatus;
+use swim_cluster::services::CheckStatus;
 use tokio::time::Instant;
 
 use super::run_check::sanitize_reason;
@@ -159,7 +159,7 @@ impl TtlReport {
 
 #[cfg(test)]
 mod tests {
-    use swim_services::CheckStatus::{Critical, Passing};
+    use swim_cluster::services::CheckStatus::{Critical, Passing};
 
     use super::*;
 

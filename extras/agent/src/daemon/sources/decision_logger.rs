@@ -4,8 +4,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_cluster::diagnostics::{Decision, Decisions};
-use swim_cluster::error::Closed;
+use swim_tokio::diagnostics::{Decision, Decisions};
+use swim_tokio::error::Closed;
 use tokio::time::{Instant, sleep_until};
 
 use crate::agent_event::AgentEvent;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use swim_cluster::encryption::{EncryptionMode, KeyId};
+use swim_tokio::encryption::{EncryptionMode, KeyId};
 
 use crate::agent_event::AgentEvent;
 use crate::daemon::{Agent, KeyStore};

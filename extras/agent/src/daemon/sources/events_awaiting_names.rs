@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::future::pending;
 use std::time::Duration;
 
-use swim_cluster::NodeId;
+use swim_tokio::NodeId;
 use tokio::time::{Instant, sleep_until};
 
 use crate::agent_event::AgentEvent;
@@ -87,13 +87,13 @@ fn with_member_name(mut event: AgentEvent, name: Option<String>) -> AgentEvent {
 
 #[cfg(test)]
 mod tests {
-    use swim_cluster::{Event, Swim, TagsBuf, Update};
+    use swim_tokio::{Event, TagsBuf, Update};
 
     use super::*;
 
     #[tokio::test]
     async fn messages_wait_for_the_names_of_new_members_and_stay_in_order() {
-        let swim = Swim::builder("a").bind("127.0.0.1:0").start().await.unwrap();
+        let swim = crate::start_test_member().await;
         let feed = EventFeed::new(swim.clone(), std::time::Instant::now());
         let mut unnamed = EventsAwaitingNames::new(feed.clone());
         let lost = |from: &str| Some(AgentEvent::MessagesLost { from: Some(from.to_owned()) });

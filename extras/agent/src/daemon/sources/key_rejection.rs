@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_cluster::diagnostics::Stats;
+use swim_tokio::diagnostics::Stats;
 use tokio::time::{Instant, Interval};
 
 use crate::agent_event::AgentEvent;

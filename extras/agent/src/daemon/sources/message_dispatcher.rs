@@ -3,8 +3,8 @@
 
 use std::future::{pending, ready};
 
-use swim_cluster::NodeId;
 use swim_cluster::messages::{IncomingQuery, Message, Messages};
+use swim_tokio::NodeId;
 
 use crate::agent_event::AgentEvent;
 use crate::daemon::query_reply::{Requester, spawn_reply};

@@ -7,9 +7,9 @@ mod key_rejection;
 mod message_dispatcher;
 mod status_poller;
 
-use swim_cluster::error::Closed;
-use swim_cluster::net::Seed;
-use swim_cluster::{Event, Events, Update};
+use swim_tokio::error::Closed;
+use swim_tokio::net::Seed;
+use swim_tokio::{Event, Events, Update};
 use tokio::sync::mpsc;
 
 use super::Agent;

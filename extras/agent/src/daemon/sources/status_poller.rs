@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem::replace;
 use std::net::SocketAddr;
 
-use swim_cluster::Swim;
-use swim_cluster::diagnostics::Stats;
+use swim_cluster::Cluster;
 use swim_cluster::error::DataError;
-use swim_cluster::net::{JoinFailure, Seed};
+use swim_tokio::diagnostics::Stats;
+use swim_tokio::net::{JoinFailure, Seed};
 use tokio::time::Interval;
 
 use crate::agent_event::AgentEvent;
@@ -19,7 +19,7 @@ use crate::print::PUBLIC_ADDRESS_ADVICE;
 
 /// Detects changes by comparing the node's status with the last reported status.
 pub struct StatusPoller {
-    swim: Swim,
+    swim: Cluster,
     feed: EventFeed,
     /// The readiness that was last reported, if any.
     was_ready: Option<bool>,
@@ -34,7 +34,7 @@ pub struct StatusPoller {
 
 impl StatusPoller {
     /// Starts joining through all seeds in the background, retrying indefinitely.
-    pub async fn start_joining(swim: Swim, feed: EventFeed, seeds: Vec<Seed>) -> Self {
+    pub async fn start_joining(swim: Cluster, feed: EventFeed, seeds: Vec<Seed>) -> Self {
         let advertised = swim.advertised_addr();
         for seed in &seeds {
             tracing::info!("joining {seed}");
@@ -79,7 +79,7 @@ impl StatusPoller {
             let previous = replace(&mut self.advertised, address);
             self.pending.push_back(AgentEvent::AddressChanged { address, previous });
         }
-        let error = self.swim.diagnostics().data_error();
+        let error = self.swim.data_error();
         self.pending.extend(self.data_errors.update(error));
         let members = stats.reaped - replace(&mut self.reaped, stats.reaped);
         if members > 0 {
@@ -173,8 +173,8 @@ fn seed_failure_event(seed: &Seed, error: &JoinFailure) -> Option<AgentEvent> {
 
 #[cfg(test)]
 mod tests {
-    use swim_cluster::encryption::KeyId;
-    use swim_cluster::net::{RejectReason, ResolveError};
+    use swim_tokio::encryption::KeyId;
+    use swim_tokio::net::{RejectReason, ResolveError};
 
     use super::*;
 

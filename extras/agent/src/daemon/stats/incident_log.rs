@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use swim_cluster::{Event, Incarnation, MemberInfo, NodeId, Status, Update};
+use swim_tokio::{Event, Incarnation, MemberInfo, NodeId, Status, Update};
 
 use super::query_types::{
     Incident, IncidentOutcome, MAX_NAME_LEN, MAX_RESPONSE_INCIDENTS, StatsRequest,
@@ -166,7 +166,7 @@ mod tests {
         let event = match status {
             Alive => Event::MemberJoined(member.id),
             Suspect => Event::MemberSuspected(member.id),
-            Dead => Event::MemberDead { id: member.id, cause: swim_cluster::DeathCause::Report },
+            Dead => Event::MemberDead { id: member.id, cause: swim_tokio::DeathCause::Report },
             Left => Event::MemberLeft(member.id),
         };
         Update::Event { event, member: Some(member) }

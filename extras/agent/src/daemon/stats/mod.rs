@@ -9,7 +9,8 @@ mod traffic_log;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use swim_cluster::{Swim, Update};
+use swim_cluster::Cluster;
+use swim_tokio::Update;
 
 use super::lock;
 use crate::daemon::poll_interval::new_poll_interval;
@@ -25,7 +26,7 @@ pub use traffic_log::{MAX_TRAFFIC_WINDOW, TrafficCounters};
 /// state.
 #[derive(Clone)]
 pub struct StatsRecorder {
-    swim: Swim,
+    swim: Cluster,
     started: Instant,
     incidents: Arc<Mutex<IncidentLog>>,
     traffic: Arc<Mutex<TrafficLog>>,
@@ -33,7 +34,7 @@ pub struct StatsRecorder {
 
 impl StatsRecorder {
     /// Spawns the task that samples the traffic counters.
-    pub fn start(swim: Swim, started: Instant) -> Self {
+    pub fn start(swim: Cluster, started: Instant) -> Self {
         let recorder = Self { swim, started, incidents: Arc::default(), traffic: Arc::default() };
         tokio::spawn(recorder.clone().sample_traffic());
         recorder

@@ -1,5 +1,5 @@
-use swim_cluster::net::RejectReason;
-use swim_cluster::{Event, Update};
+use swim_tokio::net::RejectReason;
+use swim_tokio::{Event, Update};
 
 use super::*;
 use crate::print::event_conversion::to_agent_events;

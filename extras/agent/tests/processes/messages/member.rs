@@ -5,9 +5,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use std::{env, panic};
 
 use fastrand::Rng;
-use swim_cluster::Swim;
+use swim_cluster::Cluster;
 use swim_cluster::config::MessageOptions;
 use swim_cluster::messages::{Message, SendError};
+use swim_tokio::Swim;
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 /// The environment variable that holds the member's own address and the address of a seed.
@@ -37,7 +38,7 @@ fn program() {
 async fn run(local_address: &str, seed: &str) {
     let messages = Some(MessageOptions::default().with_max_local_len(MEMORY));
     let builder = Swim::builder(local_address).bind(local_address).join(seed);
-    let builder = builder.message_options(messages);
+    let builder = Cluster::builder(builder).message_options(messages);
     let swim = builder.start().await.expect("it starts");
     let (mut events, mut messages) = (swim.events(), swim.messages());
     // The test harness may have printed a partial line.
@@ -56,13 +57,13 @@ async fn run(local_address: &str, seed: &str) {
     }
 }
 
-async fn print_counters(swim: &Swim) {
-    let stats = swim.diagnostics().message_stats().await.expect("it runs");
+async fn print_counters(swim: &Cluster) {
+    let stats = swim.message_stats().await.expect("it runs");
     let stats = BTreeMap::from_iter(stats.iter());
     println!("counters {} {}", stats["bytes_sent"], stats["duplicate_bytes"]);
 }
 
-async fn send(swim: Swim, command: String) {
+async fn send(swim: Cluster, command: String) {
     let numbers = command.split(' ').skip(1).map(|number| number.parse().expect("a number"));
     let [count, len, interval] = numbers.collect::<Vec<u64>>()[..] else { panic!("{command}") };
     for number in 0..count {

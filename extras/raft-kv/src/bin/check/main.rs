@@ -3,6 +3,7 @@
 //!
 //! ```sh
 //! cargo build && PATH=../../target/debug:$PATH
+//! check demo                 # a value survives a leader crash
 //! check history 600          # seconds; the history must be linearizable
 //! check members 2            # new nodes become voters; dead nodes lose their votes
 //! check replacements 3       # replaces nodes one at a time; writes keep succeeding
@@ -13,6 +14,7 @@
 //! unshare -rn sh -c 'ip link set lo up; check partitions 4'   # nor do partitioned followers
 //! ```
 
+mod demo;
 mod linearizability;
 mod process_cluster;
 mod spurious_elections;
@@ -30,10 +32,19 @@ async fn main() {
     let args: Vec<_> = env::args().skip(1).collect();
     let (check_name, count) = match &args[..] {
         [check_name, count] => (&**check_name, count.parse().unwrap_or(0)),
+        [check_name] if check_name == "demo" => ("demo", 0),
         _ => ("", 0),
     };
     let mut cluster = ProcessCluster::start(3);
     match check_name {
+        "demo" => tokio::select! {
+            () = demo::read_after_leader_crash(&mut cluster) => {}
+            // Without a handler, Ctrl-C would leave the data directories behind.
+            Ok(()) = tokio::signal::ctrl_c() => {
+                drop(cluster);
+                process::exit(130);
+            }
+        },
         "members" => check_voter_changes(&mut cluster, count as usize).await,
         "replacements" => check_rolling_replacement(&mut cluster, count as usize).await,
         "lines" => check_oversized_requests(&cluster, count as usize).await,
@@ -47,7 +58,7 @@ async fn main() {
         _ => {
             drop(cluster);
             eprintln!(
-                "usage: check history SECONDS, check lines MIB, or \
+                "usage: check demo, check history SECONDS, check lines MIB, or \
                  check members|replacements|kills|hangs|pauses|partitions COUNT"
             );
             process::exit(2);

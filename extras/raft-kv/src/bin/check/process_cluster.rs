@@ -1,4 +1,4 @@
-//! A test cluster of `kv` processes, and a client for its nodes.
+//! A test cluster of `raft-kv` processes, and a client for its nodes.
 
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::SECOND;
 
-/// A cluster of `kv` processes, which are killed when this value is dropped.
+/// A cluster of `raft-kv` processes, which are killed when this value is dropped.
 pub struct ProcessCluster {
     /// The process of each node, or `None` if the node has been killed.
     nodes: Vec<Option<Child>>,
@@ -57,7 +57,7 @@ impl ProcessCluster {
         let others = (0..self.initial_size.max(node)).map(|node| self.address(node));
         let mut command = Command::new(kv);
         command.arg(self.address(node)).arg(directory).args(others).stderr(Stdio::null());
-        self.nodes[node] = Some(command.spawn().expect("build the `kv` binary first"));
+        self.nodes[node] = Some(command.spawn().expect("build the `raft-kv` binary first"));
     }
 
     pub fn kill_node(&mut self, node: usize) {

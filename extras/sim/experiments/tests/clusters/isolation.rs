@@ -54,50 +54,19 @@ fn an_isolated_member_keeps_the_entries_of_all_others() -> Outcome {
 }
 
 #[test]
-fn the_isolation_timeout_does_not_make_a_node_the_only_replica() -> Outcome {
-    let name = "the_isolation_timeout_does_not_make_a_node_the_only_replica";
-    let mut cluster = start(Scenario { config: Config::lan(), ..scenario(name, 0) }, 6)?;
-    cluster.sleep(5, Duration::from_secs(400));
-    cluster.run_for(Duration::from_secs(5))?;
-    (1..6).for_each(|node| cluster.crash_host(node));
-    cluster.run_for(Duration::from_secs(300) + OUTAGE)?;
-    assert_eq!(cluster.node(0).unwrap().live_count(), 1);
-    assert!(!cluster.with_replica(0, |replica, node, _| replica.is_only_replica(node)));
-    Ok(())
-}
-
-#[test]
-fn a_write_of_a_lone_survivor_needs_an_ack_until_an_operator_bootstraps_it() -> Outcome {
-    let name = "a_write_of_a_lone_survivor_needs_an_ack_until_an_operator_bootstraps_it";
-    let mut cluster = start(scenario(name, 0), 3)?;
-    (1..3).for_each(|node| cluster.crash_host(node));
-    cluster.run_for(Duration::from_secs(300))?;
-    assert!(!cluster.with_replica(0, |replica, node, _| replica.is_only_replica(node)));
-    cluster.with_replica(0, |replica, _, _| replica.bootstrap());
-    cluster.run_for(RECOVERY_TIME)?;
-    assert!(cluster.with_replica(0, |replica, node, _| replica.is_only_replica(node)));
-    Ok(())
-}
-
-#[test]
-fn a_new_member_gets_the_values_that_only_lost_members_replicated() -> Outcome {
-    let name = "a_new_member_gets_the_values_that_only_lost_members_replicated";
+fn a_new_member_synchronizes_from_a_lone_survivor() -> Outcome {
+    let name = "a_new_member_synchronizes_from_a_lone_survivor";
     for isolation_timeout in [Duration::ZERO, Duration::MAX] {
         let config = Config::lan().with_isolation_timeout(isolation_timeout);
         let mut cluster = start(Scenario { config, ..scenario(name, 0) }, 5)?;
-        let keys = Vec::from_iter((0..20).map(|number| number.to_string()));
-        let values = Vec::from_iter(keys.iter().map(|key| EntryUpdate { key, value: Some(b"on") }));
-        cluster.update_kv(1, &values).unwrap();
-        cluster.run_for(RECOVERY_TIME)?;
         (1..5).for_each(|node| cluster.crash_host(node));
         cluster.run_for(OUTAGE)?;
         cluster.add_nodes(1);
         cluster.join(5, 0);
         let time = cluster
             .run_until(RECOVERY_TIME, |cluster| cluster.replica(5).unwrap().is_synchronized())?;
-        let count = cluster.replica(5).unwrap().kv().stats().values;
-        cluster
-            .expect("it has all values when it is synchronized", time.is_some() && count == 20)?;
+        let has_entry = cluster.replicated_state(5).unwrap().get(cluster.id(0), "grpc").is_some();
+        cluster.expect("it has the entry when it is synchronized", time.is_some() && has_entry)?;
     }
     Ok(())
 }

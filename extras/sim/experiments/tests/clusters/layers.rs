@@ -6,7 +6,7 @@ use swim_extras_sim::{Layers, MessageEventKind, Messaging, Replication};
 use swim_messages::PayloadKind;
 use swim_protocol::Lifecycle;
 use swim_sim::{CheckLevel, Cluster, Failure, Link, Scenario, storage, test_rng_seeds};
-use swim_state::{EntryUpdate, KvUpdateError};
+use swim_state::EntryUpdate;
 
 type Outcome = Result<(), Failure>;
 
@@ -47,18 +47,13 @@ fn has_message(cluster: &mut Cluster, node: usize) -> bool {
 }
 
 #[test]
-fn writes_just_before_a_leave_arrive_despite_loss() -> Outcome {
-    let name = "writes_just_before_a_leave_arrive_despite_loss";
+fn messages_just_before_a_leave_arrive_despite_loss() -> Outcome {
+    let name = "messages_just_before_a_leave_arrive_despite_loss";
     for seed in test_rng_seeds(0..24) {
         let mut cluster = start(name, seed)?;
-        cluster.network.link = Link::lan().with_loss([0, 100][seed as usize / 3 % 2]);
-        let arrives = match seed % 3 {
+        cluster.network.link = Link::lan().with_loss([0, 100][seed as usize / 2 % 2]);
+        let arrives = match seed % 2 {
             0 => {
-                cluster.update_kv(0, &[FLAG]).unwrap();
-                leave_and_exit(&mut cluster)?;
-                (1..MEMBERS).all(|it| cluster.replica(it).unwrap().kv().get("flag").is_some())
-            }
-            1 => {
                 cluster.broadcast(0, b"bye").unwrap();
                 leave_and_exit(&mut cluster)?;
                 (1..MEMBERS).all(|node| has_message(&mut cluster, node))
@@ -73,7 +68,7 @@ fn writes_just_before_a_leave_arrive_despite_loss() -> Outcome {
                 has_message(&mut cluster, 3)
             }
         };
-        cluster.expect("the last write arrives", arrives)?;
+        cluster.expect("the last message arrives", arrives)?;
     }
     Ok(())
 }
@@ -111,21 +106,11 @@ fn an_unconfirmed_broadcast_delays_a_leave_by_at_most_five_seconds() -> Outcome 
 }
 
 #[test]
-fn a_leave_waits_only_if_there_is_something_to_flush_and_only_for_a_limited_time() -> Outcome {
-    let name = "a_leave_waits_only_if_there_is_something_to_flush_and_only_for_a_limited_time";
+fn a_leave_waits_only_if_there_is_something_to_flush() -> Outcome {
+    let name = "a_leave_waits_only_if_there_is_something_to_flush";
     let mut cluster = start(name, 0)?;
     cluster.leave(2);
     assert_eq!(cluster.node(2).unwrap().lifecycle(), Lifecycle::Leaving);
-
-    cluster.network.drop_inbound(0);
-    cluster.update_kv(0, &[FLAG]).unwrap();
-    cluster.leave(0);
-    cluster.run_for(Duration::from_secs(7))?;
-    assert!(cluster.node(0).unwrap().is_leave_pending());
-    assert_eq!(cluster.update_kv(0, &[FLAG]), Err(KvUpdateError::Leaving));
-    cluster.run_for(Duration::from_secs(2))?;
-    assert_ne!(cluster.node(0).unwrap().lifecycle(), Lifecycle::Alive);
-    assert_eq!(cluster.replica(0).unwrap().unconfirmed_at_leave(), 1);
     Ok(())
 }
 
@@ -158,9 +143,7 @@ fn an_entry_expires_after_its_ttl_unless_it_is_set_again() -> Outcome {
     };
     for _ in 0..3 {
         let ttl = Some(Duration::from_secs(10));
-        cluster
-            .with_replica(0, |replica, _, now| replica.update_entries(&[FLAG], ttl, now))
-            .unwrap();
+        cluster.with_replica(0, |replica, now| replica.update_entries(&[FLAG], ttl, now)).unwrap();
         cluster.run_for(Duration::from_secs(9))?;
         assert!(is_listed(&cluster));
     }
@@ -184,6 +167,21 @@ fn a_member_bootstraps_without_seeds_but_not_while_its_seed_is_missing() -> Outc
     cluster.network.heal_partitions();
     cluster.run_for(SETTLE_TIME)?;
     assert!(is_complete(&cluster, 1));
+    Ok(())
+}
+
+#[test]
+fn an_operator_can_bootstrap_a_member_whose_seed_is_missing() -> Outcome {
+    let mut cluster = new_cluster("an_operator_can_bootstrap_a_member_whose_seed_is_missing", 0);
+    cluster.add_nodes(2);
+    cluster.crash_host(0);
+    cluster.join(1, 0);
+    cluster.run_for(SETTLE_TIME)?;
+    cluster.with_replica(1, |replica, _| {
+        assert!(replica.awaits_bootstrap() && !replica.is_synchronized());
+        replica.bootstrap();
+        assert!(!replica.awaits_bootstrap() && replica.is_synchronized());
+    });
     Ok(())
 }
 
@@ -216,7 +214,7 @@ fn a_majority_of_the_saved_members_bootstraps_after_20_s_without_its_seeds() -> 
         for node in 0..back {
             cluster.join(node, saved - 1);
             cluster.with_node(node, |node, now| node.add_lost_peer(ids[0], first, now));
-            cluster.with_replica(node, |replica, _, _| replica.set_saved_members(ids.clone()));
+            cluster.with_replica(node, |replica, _| replica.set_saved_members(ids.clone()));
         }
         for (time, expected) in
             [(19 * SECOND, false), (5 * SECOND, bootstraps), (60 * SECOND, bootstraps)]

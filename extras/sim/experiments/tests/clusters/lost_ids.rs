@@ -9,7 +9,7 @@ use swim_messages::PayloadKind;
 use swim_protocol::Lifecycle;
 use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing};
 use swim_sim::{Cluster, Failure, Scenario, storage, test_rng_seeds};
-use swim_state::{EntryUpdate, KvUpdateError};
+use swim_state::EntryUpdate;
 use swim_views::{BootstrapError, BootstrapMode};
 
 type Outcome = Result<(), Failure>;
@@ -62,12 +62,8 @@ fn regain_id(cluster: &mut Cluster) -> Outcome {
     cluster.expect_within(30 * SECOND, "it takes the ID back", |it| !has_lost_id(it))
 }
 
-fn set(key: &'static str, value: &'static str) -> [EntryUpdate<'static>; 1] {
-    [EntryUpdate { key, value: Some(value.as_bytes()) }]
-}
-
-fn has_value(cluster: &Cluster, node: usize, key: &str) -> bool {
-    cluster.replica(node).unwrap().kv().get(key).is_some()
+fn set(value: &'static str) -> [EntryUpdate<'static>; 1] {
+    [EntryUpdate { key: "process", value: Some(value.as_bytes()) }]
 }
 
 fn lists_entry(cluster: &Cluster, node: usize, owner: usize, value: &str) -> bool {
@@ -76,8 +72,8 @@ fn lists_entry(cluster: &Cluster, node: usize, owner: usize, value: &str) -> boo
 }
 
 #[test]
-fn a_process_without_its_id_is_not_synchronized_and_accepts_no_write() -> Outcome {
-    let name = "a_process_without_its_id_is_not_synchronized_and_accepts_no_write";
+fn a_process_without_its_id_is_not_synchronized_and_cannot_bootstrap() -> Outcome {
+    let name = "a_process_without_its_id_is_not_synchronized_and_cannot_bootstrap";
     for seed in test_rng_seeds(0..4) {
         let mut cluster = formed(name, seed, Layers::default().with_state())?;
         assert!(cluster.replica(LOSER).unwrap().is_synchronized());
@@ -85,10 +81,9 @@ fn a_process_without_its_id_is_not_synchronized_and_accepts_no_write() -> Outcom
         lose_id(&mut cluster)?;
         for _ in 0..3 {
             assert!(!cluster.replica(LOSER).unwrap().is_synchronized());
-            assert_eq!(cluster.update_kv(LOSER, &set("flag", "on")), Err(KvUpdateError::IdLost));
-            cluster.with_replica(LOSER, |replica, node, _| {
+            cluster.with_replica(LOSER, |replica, _| {
                 replica.bootstrap();
-                assert!(!replica.is_only_replica(node) && !replica.awaits_bootstrap());
+                assert!(!replica.is_synchronized() && !replica.awaits_bootstrap());
             });
             cluster.run_for(30 * SECOND)?;
         }
@@ -101,13 +96,13 @@ fn a_process_that_regains_its_id_synchronizes_and_replicates_again() -> Outcome 
     let name = "a_process_that_regains_its_id_synchronizes_and_replicates_again";
     for seed in test_rng_seeds(0..8) {
         let mut cluster = formed(name, seed, Layers::default().with_state())?;
-        cluster.update_state(LOSER, &set("process", "loser")).unwrap();
-        cluster.update_state(2, &set("process", "peer")).unwrap();
+        cluster.update_state(LOSER, &set("loser")).unwrap();
+        cluster.update_state(2, &set("peer")).unwrap();
         cluster.run_for(SECOND)?;
         replace(&mut cluster)?;
-        cluster.update_state(WINNER, &set("process", "winner")).unwrap();
+        cluster.update_state(WINNER, &set("winner")).unwrap();
         lose_id(&mut cluster)?;
-        cluster.update_kv(WINNER, &set("missed", "on")).unwrap();
+        cluster.update_state(3, &set("missed")).unwrap();
         cluster.run_for([1, 600][seed as usize / 2 % 2] * SECOND)?;
         assert!(lists_entry(&cluster, 2, WINNER, "winner"));
 
@@ -115,16 +110,14 @@ fn a_process_that_regains_its_id_synchronizes_and_replicates_again() -> Outcome 
         let is_synchronized = |it: &Cluster| it.replica(LOSER).unwrap().is_synchronized();
         cluster.expect_within(10 * SECOND, "it synchronizes", is_synchronized)?;
         let has_all =
-            has_value(&cluster, LOSER, "missed") && lists_entry(&cluster, LOSER, 2, "peer");
+            lists_entry(&cluster, LOSER, 3, "missed") && lists_entry(&cluster, LOSER, 2, "peer");
         cluster.expect("it has what it missed", has_all)?;
-        cluster.update_kv(LOSER, &set("flag", "on")).unwrap();
-        let write =
-            cluster.with_replica(LOSER, |replica, node, now| replica.request_ack(node, now));
-        cluster.expect_within(2 * SECOND, "its write is acknowledged", |it| {
-            it.replicated_state(LOSER).unwrap().last_acked_write() >= write
+        cluster.expect_within(5 * SECOND, "all have its entry", |it| {
+            (1..MEMBERS).all(|at| lists_entry(it, at, LOSER, "loser"))
         })?;
-        cluster.expect_within(5 * SECOND, "all have its value and its entry", |it| {
-            (1..MEMBERS).all(|at| has_value(it, at, "flag") && lists_entry(it, at, LOSER, "loser"))
+        cluster.update_state(LOSER, &set("back")).unwrap();
+        cluster.expect_within(2 * SECOND, "all have its change", |it| {
+            (1..MEMBERS).all(|at| lists_entry(it, at, LOSER, "back"))
         })?;
     }
     Ok(())

@@ -1,0 +1,141 @@
+//! The [`Catalog`] handle, which registers services and looks up their instances.
+
+use std::fmt;
+use std::sync::Arc;
+
+use fastrand::Rng;
+use parking_lot::{Mutex, MutexGuard};
+
+use super::instance::Instance;
+use super::registration_rules::ServiceAllowList;
+use super::service_entry::ServiceEntry;
+use super::service_index::ServiceIndex;
+use crate::Cluster;
+use crate::state::EntryError;
+
+/// A catalog of the instances of all services in a cluster.
+///
+/// Clones share one index, so create one catalog per application and clone it. The catalog and its
+/// watches each hold a [`Cluster`] handle, so stop the node explicitly with `Swim::shutdown`.
+///
+/// The index is updated lazily on each read, so it never delays the protocol and costs nothing
+/// until it is first used.
+///
+/// # Limits
+///
+/// The catalog uses only the first [`MAX_INSTANCES`](ServiceEntry::MAX_INSTANCES) entries per
+/// service and member. All instances share a memory budget of 8 MiB plus 1 MiB for each member that
+/// has services, up to 256 MiB; a plain instance counts as 2 KiB. If the budget is exceeded, the
+/// catalog omits the newest instances of the members that have the most.
+#[derive(Clone)]
+pub struct Catalog {
+    swim: Cluster,
+    index: Arc<Mutex<ServiceIndex>>,
+    rng: Arc<Mutex<Rng>>,
+}
+
+impl Catalog {
+    /// Creates a catalog in which any member may register any service.
+    pub fn new(swim: &Cluster) -> Self {
+        Self::with_rules(swim, Vec::new())
+    }
+
+    /// Creates a catalog that ignores instances registered by members that `rules` do not allow.
+    /// Any member may register a service that has no rule.
+    pub fn with_rules(swim: &Cluster, rules: Vec<ServiceAllowList>) -> Self {
+        let index = Arc::new(Mutex::new(ServiceIndex::new(swim.clone(), rules)));
+        // Seed the random number generator from the node's identity, so that different clients
+        // shuffle addresses differently but seeded tests are reproducible.
+        let generation = swim.member(swim.id()).map_or(0, |member| member.generation);
+        let rng = Rng::with_seed(swim.id().number() ^ u64::from(generation));
+        Self { swim: swim.clone(), index, rng: Arc::new(Mutex::new(rng)) }
+    }
+
+    /// Returns the handle of the node that this catalog reads from.
+    pub fn swim(&self) -> &Cluster {
+        &self.swim
+    }
+
+    /// Registers an instance of a service on the local node.
+    ///
+    /// The instance replaces any existing one with the same ID or, if it has no ID, with the same
+    /// address and port. It stays registered until it is deregistered or the node stops.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`RegisterError::InvalidName`] if `service` is not a valid name, or
+    /// [`RegisterError::Entry`] if the state entry cannot be set. In both cases nothing is changed.
+    pub async fn register(&self, service: &str, entry: &ServiceEntry) -> Result<(), RegisterError> {
+        Ok(self
+            .swim
+            .entries()
+            .set(&validated_entry_key(service, entry)?, entry.to_string())
+            .await?)
+    }
+
+    /// Removes an instance that was added with [`register`](Self::register).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`RegisterError::InvalidName`] if `service` is not a valid name, or
+    /// [`RegisterError::Entry`] if the state entry cannot be removed. In both cases nothing is
+    /// changed.
+    pub async fn deregister(
+        &self,
+        service: &str,
+        entry: &ServiceEntry,
+    ) -> Result<(), RegisterError> {
+        Ok(self.swim.entries().remove(&validated_entry_key(service, entry)?).await?)
+    }
+
+    /// Returns the number of state entries that live members have published under `service/`,
+    /// including invalid and ignored entries.
+    pub fn entry_count(&self) -> usize {
+        self.lock_index().entry_count()
+    }
+
+    /// Returns the instances of the service `name`, which must be lowercase, or of all services if
+    /// `name` is `None`.
+    pub(crate) fn instances(&self, name: Option<&str>) -> Arc<[Instance]> {
+        match name {
+            Some(name) => self.lock_index().service_instances(name),
+            None => self.lock_index().all_instances(),
+        }
+    }
+
+    /// Returns a new random number generator for shuffling one list of addresses.
+    pub(crate) fn fork_rng(&self) -> Rng {
+        self.rng.lock().fork()
+    }
+
+    fn lock_index(&self) -> MutexGuard<'_, ServiceIndex> {
+        self.index.lock()
+    }
+}
+
+/// The error returned when a service instance cannot be registered or deregistered.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RegisterError {
+    /// The service name is empty or contains a character that is not allowed.
+    #[error("{0:?} is not a valid service name; use ASCII letters, digits, '-', '_' and '.'")]
+    InvalidName(String),
+    /// The local node's state entries could not be updated.
+    #[error(transparent)]
+    Entry(#[from] EntryError),
+}
+
+fn validated_entry_key(service: &str, entry: &ServiceEntry) -> Result<String, RegisterError> {
+    let name = service.to_ascii_lowercase();
+    let key = entry.key(&name);
+    if ServiceEntry::service_name_from_key(&key) != Some(&name) {
+        return Err(RegisterError::InvalidName(service.to_owned()));
+    }
+    Ok(key)
+}
+
+impl fmt::Debug for Catalog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Catalog").finish_non_exhaustive()
+    }
+}
