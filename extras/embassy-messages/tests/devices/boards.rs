@@ -124,7 +124,7 @@ fn wait_until_received(boards: &mut [Board], servers: &[Server], message: &Heard
 }
 
 /// Queries all members, and returns those that responded.
-async fn responders(server: &Cluster) -> BTreeSet<NodeId> {
+async fn responders(server: &swim_cluster::Cluster) -> BTreeSet<NodeId> {
     let mut query = server.query("", "status", "").await.expect("capacity");
     let mut members = BTreeSet::new();
     while let Some(response) = query.next().await {
