@@ -109,6 +109,8 @@ impl Cluster {
         let mut command = self.machines[agent].command(env!("CARGO_BIN_EXE_swim"));
         command.args(["agent", "--json", "--leave-on-stdin-close", "--profile", "local"]);
         command.args(["--name", &format!("m{agent}")]);
+        // By default, the last agent on its side would keep listing the other side indefinitely.
+        command.args(["--isolation-timeout", "1s"]);
         for seed in 1..=AGENTS {
             command.args(["--join", &format!("10.0.0.{seed}")]);
         }
