@@ -1,4 +1,4 @@
-//! Five members under turmoil, with a partition and a write to the KV store.
+//! Five members under turmoil, with a partition and a state entry.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,9 +1,9 @@
 //! The catalog that Consul clients see: the nodes and services of all members, with their indexes.
 //!
-//! The catalog is built from the `swim_services` instance list, which DNS and the web UI also use.
-//! That list drops a dead member's services, but the catalog keeps the member and its services
-//! until the member is forgotten. The reason is that Prometheus alerts on a target that is down,
-//! but not on a target that disappears.
+//! The catalog is built from the `swim_cluster::services` instance list, which DNS and the web UI
+//! also use. That list drops a dead member's services, but the catalog keeps the member and its
+//! services until the member is forgotten. The reason is that Prometheus alerts on a target that is
+//! down, but not on a target that disappears.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub struct Catalog {
     swim: Cluster,
     watch: ServiceWatch,
     /// The instance list that the catalog was last built from, or `None` before the first refresh.
-    /// `swim_services` returns a new list after every change to an instance or a member.
+    /// `swim_cluster::services` returns a new list after every change to an instance or a member.
     last_list: Option<Arc<[Instance]>>,
     nodes: BTreeMap<NodeId, Arc<Node>>,
     instances: BTreeMap<InstanceKey, Arc<CatalogInstance>>,
@@ -197,7 +197,7 @@ impl Catalog {
 
 impl InstanceInputs {
     /// Builds a [`Service`] from the per-node state entry that describes the instance. Parsing
-    /// cannot fail in practice, because `swim_services` has already parsed the same entry.
+    /// cannot fail in practice, because `swim_cluster::services` has already parsed the same entry.
     fn to_service(&self, key: &str, indexes: CreateModifyIndexes) -> Option<Service> {
         let mut entry: ServiceEntry = String::from_utf8_lossy(&self.value).parse().ok()?;
         if !self.is_unhealthy {

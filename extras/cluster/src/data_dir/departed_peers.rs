@@ -1,8 +1,9 @@
 //! Finds the other members again after a planned stop of the whole cluster.
 //!
 //! A [`Snapshot`](swim_tokio::Snapshot) omits the members that have left, so the last members to
-//! stop would know no peer. Those that had left are therefore contacted too, unless the cluster
-//! turns out to have kept running: their addresses may then belong to other nodes.
+//! stop would know no peer. Those that had left are therefore contacted too, unless a quick
+//! response shows that the cluster has kept running: their addresses may then belong to other
+//! nodes. Once contacted, they are retried and saved like members that have died.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -131,11 +131,10 @@ impl DataDirWriter {
         {
             replica.set_saved_members(state.members());
         }
-        let was_last_member = state.generations.is_empty() && state.members().next().is_some();
         let mut writer = Self {
             path,
             interval: options.data_interval,
-            was_last_member,
+            was_last_member: state.was_last_member(),
             epoch: member.node().incarnation().epoch(),
             local: state.local,
             departed: DepartedPeers::new(state, member),
@@ -163,7 +162,7 @@ impl DataDirWriter {
         Ok(writer)
     }
 
-    /// Returns `true` if the previous run had peers, and all of them had died or left by its end.
+    /// Returns `true` if the previous run had peers, and knew none to be alive when it stopped.
     pub(crate) fn was_last_member(&self) -> bool {
         self.was_last_member
     }

@@ -73,6 +73,14 @@ impl SavedState {
         peers.chain(self.left.keys().copied()).filter(|id| *id != UNKNOWN_MEMBER_ID)
     }
 
+    /// Returns `true` if the member had peers, and knew none of them to be alive.
+    pub(super) fn was_last_member(&self) -> bool {
+        // A plain snapshot, which has no address, does not say which peers were alive.
+        self.local.address.is_some()
+            && self.generations.is_empty()
+            && self.members().next().is_some()
+    }
+
     fn decode(text: &str) -> serde_json::Result<Self> {
         match convert_text_format(text) {
             Some(converted) => serde_json::from_value(converted),
@@ -90,17 +98,22 @@ fn convert_text_format(text: &str) -> Option<Value> {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["epoch", epoch] => state["epoch"] = epoch.parse().ok()?,
             ["synchronized", "true"] => state["local"]["was_synchronized"] = true.into(),
-            ["member" | "left", id, address, ref generation @ ..] => {
+            ["address", address] => state["local"]["address"] = address.into(),
+            ["left", id, address] => state["left"][hex_to_decimal(id)?] = address.into(),
+            ["member", id, address, ref generation @ ..] => {
                 state["peers"].as_array_mut()?.push(json!({ "id": id, "address": address }));
                 if let [generation] = generation {
-                    let number = u64::from_str_radix(id, 16).ok()?;
-                    state["generations"][number.to_string()] = generation.parse().ok()?;
+                    state["generations"][hex_to_decimal(id)?] = generation.parse().ok()?;
                 }
             }
             _ => {}
         }
     }
     Some(state)
+}
+
+fn hex_to_decimal(id: &str) -> Option<String> {
+    Some(u64::from_str_radix(id, 16).ok()?.to_string())
 }
 
 fn move_aside(path: &Path, reason: &io::Error) -> DataError {
@@ -142,11 +155,8 @@ mod tests {
     #[test]
     fn the_file_of_a_development_version_keeps_its_peers() {
         let text = "swim-data 1\nepoch 17\naddress 10.0.0.9:7\nsynchronized true\n\
-                    member ab 10.0.0.1:7 65535\ncrc32 00000000\n";
-        let saved = SavedState::decode(text).unwrap();
-        assert_eq!(saved.snapshot, state().snapshot);
-        assert_eq!(saved.generations, state().generations);
-        assert!(saved.local.was_synchronized);
+                    member ab 10.0.0.1:7 65535\nleft ffffffffffffffff 10.0.0.9:7\ncrc32 00000000\n";
+        assert_eq!(SavedState::decode(text).unwrap(), state());
     }
 
     #[test]

@@ -29,8 +29,8 @@ pub enum DataError {
     /// The directory has files of the key-value store that development versions had. They are
     /// neither read nor changed.
     #[error(
-        "ignoring the *.values files in {}, because there is no KV store any more; export them \
-         with the version that wrote them, or delete them",
+        "ignoring the *.values* files in {}, because there is no KV store any more; export them \
+         from a copy of the directory with the version that wrote them, or delete them",
         directory.display()
     )]
     ObsoleteFiles {

@@ -22,7 +22,7 @@ use crate::shared::{MemberInfo, Node};
 /// failure of all hosts. The wait has a limit, because a deployment may not start the other members
 /// until this one is ready.
 const SAVED_PEERS_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same, if all saved peers had died or left before the previous run stopped.
+/// The same, if no saved peer was known to be alive when the previous run stopped.
 const DEPARTED_PEERS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Runs the shared replica and the data directory in the member's task. Each call locks the
