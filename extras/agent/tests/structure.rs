@@ -21,7 +21,7 @@ const AGENT_MODULES: &[&[&str]] = &[
 ];
 
 const PACKAGES: &[&str] =
-    &["agent", "c", "cluster", "embassy-messages", "messages", "services", "sim", "state", "views"];
+    &["agent", "c", "cluster", "embassy-messages", "messages", "sim", "state", "views"];
 
 #[test]
 fn a_file_imports_only_lower_layers() {

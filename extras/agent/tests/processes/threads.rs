@@ -100,7 +100,7 @@ fn a_state_write_that_fails_without_a_thread_is_reported_and_repeated() {
         fs::read_to_string(files.next().unwrap()).unwrap()
     };
     let deadline = Instant::now() + TIMEOUT;
-    while !kept().contains("\nmember ") {
+    while !kept().contains(&swim_tokio::NodeId::from_name("b").to_string()) {
         assert!(Instant::now() < deadline, "{}", kept());
         std::thread::sleep(std::time::Duration::from_millis(50));
     }
