@@ -84,9 +84,16 @@ async fn ten_members_get_all_messages_in_order() {
 }
 
 /// Members forward messages while they receive others.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn messages_of_all_members_at_once_reach_all() {
-    let peers = cluster(40).await;
+    let network = TestNetwork::new(1);
+    let mut peers = Vec::new();
+    for number in 0..40 {
+        let member = network.builder(&format!("n{number}")).join("n0");
+        peers.push(Peer::start(Cluster::builder(member)).await);
+    }
+    all_know_all(&peers.iter().collect::<Vec<_>>()).await;
+    network.set_loss(0.02);
     let inboxes: Vec<_> = peers.iter().map(|peer| peer.swim.messages()).collect();
     for peer in &peers {
         peer.swim.broadcast(vec![1; 10_000]).await.expect("capacity");
