@@ -190,7 +190,7 @@ pub enum AgentEvent {
     /// This machine's clock is behind the cluster time that is used for encryption.
     ClockBehind {
         seconds: u32,
-        /// The name of the member whose packet contained the later time.
+        /// The name of the member that passed on the cluster time. Its own clock may be correct.
         by: String,
     },
     /// Another member broadcast a user event.

@@ -176,8 +176,8 @@ fn format_key_event(event: &AgentEvent) -> Option<String> {
             format_sender(name, from)
         ),
         AgentEvent::ClockBehind { seconds, by } => format!(
-            "! clock skew: {} is {seconds} s ahead of this machine. Fix whichever clock is wrong, \
-             then rotate the key",
+            "! clock skew: the cluster time, received from {}, is {seconds} s ahead of this \
+             machine. Check the clocks of all members, then rotate the key",
             quote_if_needed(by)
         ),
         _ => return None,

@@ -141,8 +141,8 @@ fn a_key_mismatch_is_reported_with_both_keys() {
         ),
         (
             AgentEvent::ClockBehind { seconds: 3_600, by: "db 2".to_owned() },
-            "! clock skew: \"db 2\" is 3600 s ahead of this machine. Fix whichever clock is wrong, \
-             then rotate the key",
+            "! clock skew: the cluster time, received from \"db 2\", is 3600 s ahead of this \
+             machine. Check the clocks of all members, then rotate the key",
         ),
     ] {
         assert_eq!(format_event(&event), expected);
