@@ -52,22 +52,21 @@ pub const APPLICATION_CAPABILITY: u8 = 1 << 5;
 /// ```
 ///
 /// A driver that stores the node and the layers separately can build a temporary `Layered` from
-/// references for each call. `N` is then `&mut Node<A, S>`.
+/// references for each call, because it has no state of its own. `N` is then `&mut Node<A, S>`.
 #[derive(Debug)]
 pub struct Layered<A: Address, S: Storage, L, N = Node<A, S>> {
     /// The underlying node.
     pub node: N,
     /// The layers that run on top of the node.
     pub layers: L,
-    discovery: Option<Discovery<A>>,
-    storage: PhantomData<fn() -> S>,
+    storage: PhantomData<fn() -> (A, S)>,
 }
 
 impl<A: Address, S: Storage, L: Layer<A, S>, N: BorrowMut<Node<A, S>>> Layered<A, S, L, N> {
     /// Combines a node with its layers, and announces their [capabilities](Layer::capabilities), so
     /// that other members send this node their packets.
     pub fn new(node: N, layers: L) -> Self {
-        let mut layered = Self { node, layers, discovery: None, storage: PhantomData };
+        let mut layered = Self { node, layers, storage: PhantomData };
         layered.announce_capabilities();
         layered
     }
@@ -134,7 +133,7 @@ impl<A: Address, S: Storage, L: Layer<A, S>, N: BorrowMut<Node<A, S>>> Layered<A
     pub fn poll_timeout(&self) -> Option<Instant> {
         let node = self.node.borrow();
         let leave_deadline = node.pending_leave().map(|leave| leave.check_at);
-        let discovery_deadline = self.discovery.as_ref().map(|it| it.poll_timeout(node));
+        let discovery_deadline = node.discovery.as_ref().map(|it| it.poll_timeout(node));
         let others = earliest_deadline(
             earliest_deadline(self.layers.poll_timeout(), leave_deadline),
             discovery_deadline.filter(|&deadline| deadline != Instant::MAX),
@@ -204,21 +203,27 @@ impl<A: Address, S: Storage, L: Layer<A, S>, N: BorrowMut<Node<A, S>>> Layered<A
     /// that, the application must tell it.
     pub fn start_discovery(&mut self, now: Instant) {
         self.expect_seeds(true);
-        self.discovery.get_or_insert(Discovery::new(now));
+        self.node.borrow_mut().discovery.get_or_insert(Discovery::new(now));
     }
 
     /// Handles a datagram that was received as a broadcast. Ignores it unless discovery has been
     /// [started](Self::start_discovery).
     pub fn handle_broadcast(&mut self, datagram: &[u8], now: Instant) {
-        if let Some(discovery) = &mut self.discovery {
-            discovery.handle_datagram(self.node.borrow_mut(), datagram, now);
+        let node = self.node.borrow_mut();
+        if let Some(mut discovery) = node.discovery.take() {
+            discovery.handle_datagram(node, datagram, now);
+            node.discovery = Some(discovery);
         }
     }
 
     /// Writes the next datagram for the broadcast address into `buffer`, and returns its length.
     #[must_use]
     pub fn poll_broadcast(&mut self, now: Instant, buffer: &mut [u8]) -> Option<usize> {
-        self.discovery.as_mut()?.poll_transmit(self.node.borrow_mut(), now, buffer)
+        let node = self.node.borrow_mut();
+        let mut discovery = node.discovery.take()?;
+        let len = discovery.poll_transmit(node, now, buffer);
+        node.discovery = Some(discovery);
+        len
     }
 }
 

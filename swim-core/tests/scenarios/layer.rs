@@ -201,6 +201,15 @@ fn the_deadline_of_a_layered_node_includes_discovery() {
 }
 
 #[test]
+fn discovery_outlives_a_temporary_layered_node() {
+    let identity = Identity::new(NodeId::new(1), 1);
+    let mut node = Device::new(identity, Config::lan(), Fixed::new(), 1, NOW).unwrap();
+    Layered::new(&mut node, ()).start_discovery(NOW);
+    assert!(Layered::new(&mut node, ()).poll_broadcast(NOW, &mut [0; 64]).is_some());
+    assert!(Layered::new(&mut node, ()).poll_broadcast(NOW, &mut [0; 64]).is_none());
+}
+
+#[test]
 fn a_boxed_layer_announces_its_capability_and_sends() {
     let [sender, receiver] = members();
     let layer: Box<dyn Layer<u16, Table>> = Box::new(Outbox(vec![receiver.id()]));
