@@ -9,4 +9,4 @@ pub mod structure;
 pub use free_address::{free_address, member_address};
 #[cfg(feature = "proptest")]
 pub use random_cases::random_cases;
-pub use skip::skip;
+pub use skip::{lacks_ipv6, skip};

@@ -326,7 +326,10 @@ mod tests {
     async fn the_system_reports_the_address_whose_port_is_unreachable() {
         let counters = NonPoisoningMutex::<SocketStats>::default();
         for bind in ["127.0.0.1:0", "0.0.0.0:0", "[::]:0"] {
-            let datagrams = DatagramSocket::open(address(bind)).expect("this test needs IPv6");
+            if address(bind).is_ipv6() && swim_test_support::lacks_ipv6() {
+                continue;
+            }
+            let datagrams = DatagramSocket::open(address(bind)).unwrap();
             let v4 = send_to_closed_port(&datagrams, Ipv4Addr::LOCALHOST.into(), &counters);
             assert_eq!(wait_for_errors(&datagrams, 1).await, [unreachable(v4)], "{bind}");
             if datagrams.local_addr.is_ipv6() {

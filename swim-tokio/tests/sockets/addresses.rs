@@ -1,9 +1,9 @@
 //! Where members listen and how they are reached: one port, IPv4, IPv6, both.
 
 use std::error::Error;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
-use swim_test_support::free_address;
+use swim_test_support::{free_address, lacks_ipv6};
 use swim_tokio::error::BindError;
 use swim_tokio::swim_protocol::error::InitError;
 use swim_tokio::{Config, Status};
@@ -128,12 +128,4 @@ async fn a_dual_stack_member_joins_both_families() {
     let newcomer = Peer::start(builder("newcomer").bind(bind)).await;
     let admissions = newcomer.swim.join(&[over_v4.addr()]).await;
     assert_eq!(admissions, [(over_v4.addr().into(), Ok(over_v4.id()))]);
-}
-
-fn lacks_ipv6() -> bool {
-    let lacks = UdpSocket::bind((IpAddr::from(Ipv6Addr::LOCALHOST), 0)).is_err();
-    if lacks {
-        swim_test_support::skip("IPv6 on the loopback interface");
-    }
-    lacks
 }
