@@ -25,17 +25,25 @@ pub(crate) type EventSubscriber<'d, A> =
 /// A subscription to cluster events, created by [`Swim::events`](crate::Swim::events). It receives
 /// all events that occur after its creation.
 ///
-/// A slow subscriber does not delay the others. Dropping the subscription frees its subscriber
-/// slot.
+/// The runner yields after each event, so a task that only waits for events gets all of them,
+/// however many members change at once. The runner does not wait for a task that awaits a timer or
+/// I/O between two events. Such a task [lags](Lagged) once it is more than [`MAX_EVENTS`] behind.
+///
+/// Dropping the subscription frees its subscriber slot.
 pub struct Events<'d, A: Address = Endpoint>(pub(crate) EventSubscriber<'d, A>);
 
 impl<A: Address> Events<'_, A> {
-    /// Waits for the next event. Cancel safe.
+    /// Waits for the next event.
     ///
     /// # Errors
     ///
     /// Returns [`Lagged`] if this subscriber fell behind and missed events. The next call returns
     /// the oldest event that is still buffered.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If it is used in `select` and another branch completes first, no
+    /// event is lost.
     pub async fn next(&mut self) -> Result<Event<A>, Lagged> {
         match self.0.next_message().await {
             WaitResult::Message(event) => Ok(event),

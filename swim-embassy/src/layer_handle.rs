@@ -72,7 +72,7 @@ impl<'d, L, const MEMBERS: usize, const METADATA: usize, A: Address>
     }
 
     /// Waits until `poll` returns `Some`, and returns that value. `poll` is called at once, and
-    /// again whenever the layer or the node may have changed. Cancel safe.
+    /// again whenever the layer or the node may have changed.
     ///
     /// The runner is only woken when the wait ends, so `poll` should not queue packets and then
     /// return `None`. The waiting task counts toward [`MAX_WAITERS`](crate::MAX_WAITERS).
@@ -80,6 +80,11 @@ impl<'d, L, const MEMBERS: usize, const METADATA: usize, A: Address>
     /// # Panics
     ///
     /// Panics under the same conditions as [`call`](Self::call).
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. The future completes as soon as `poll` returns a value, so no
+    /// output is lost in a `select` or with a timeout.
     pub async fn wait_for<R>(
         self,
         mut poll: impl FnMut(&mut L, &Node<MEMBERS, METADATA, A>) -> Option<R>,

@@ -81,7 +81,11 @@ pub struct Monitor<'d, const MEMBERS: usize, const METADATA: usize, A: Address =
 }
 
 impl<const MEMBERS: usize, const METADATA: usize, A: Address> Monitor<'_, MEMBERS, METADATA, A> {
-    /// Waits until φ is at least `threshold`. Cancel safe.
+    /// Waits until φ is at least `threshold`.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, but the monitor sends no pings until it is awaited again.
     pub async fn above(&mut self, threshold: Phi) {
         self.process_ack_or_timeout();
         while self.phi() < threshold {
@@ -89,7 +93,11 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address> Monitor<'_, MEMBER
         }
     }
 
-    /// Waits until φ is less than `threshold`, or zero. Cancel safe.
+    /// Waits until φ is less than `threshold`, or zero.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, but the monitor sends no pings until it is awaited again.
     pub async fn below(&mut self, threshold: Phi) {
         self.process_ack_or_timeout();
         while self.phi() >= threshold.max(Phi::from_hundredths(1)) {
@@ -98,7 +106,11 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address> Monitor<'_, MEMBER
     }
 
     /// Waits for the next ping or ack, and returns φ. Use this method to watch several thresholds
-    /// at once. Cancel safe.
+    /// at once.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, but the monitor sends no pings until it is awaited again.
     pub async fn changed(&mut self) -> Phi {
         while !self.process_ack_or_timeout() {
             let timer = clock::sleep_until(Some(self.state.poll_timeout()));

@@ -73,6 +73,8 @@ pub(crate) struct SignalsAndCounters<const MEMBERS: usize, const METADATA: usize
     counters: Cell<SocketStats>,
     /// The number of times the node has gone to sleep.
     sleep_count: Cell<u32>,
+    /// The number of calls of `Swim::wake`, each of which cancels the sleeps that have not begun.
+    pub wake_count: Cell<u32>,
     pub events: EventChannel<A>,
     pub discovery: RefCell<Option<RunningDiscovery<Node<MEMBERS, METADATA, A>, A>>>,
     /// Wakes the runner after a handle has modified the node.
@@ -92,6 +94,7 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address>
             supports_broadcast: transport.supports_broadcast(),
             counters: Cell::default(),
             sleep_count: Cell::default(),
+            wake_count: Cell::default(),
             // A constant is written in place, whereas a call would need a copy on the stack.
             events: const { EventChannel::new() },
             discovery: RefCell::new(None),

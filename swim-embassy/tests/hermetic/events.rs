@@ -1,9 +1,13 @@
 //! Fast and slow event subscribers.
 
-use swim_embassy::swim_protocol::Event;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use embassy_futures::yield_now;
+use swim_embassy::swim_protocol::{Event, TagsBuf};
 use swim_embassy::{Lagged, MAX_EVENTS, MAX_SUBSCRIBERS, Options, TooManySubscribers};
 
-use crate::world::{World, id, secs};
+use crate::world::{MEMBERS, World, id, secs};
 
 #[test]
 fn a_slow_subscriber_lags_without_blocking_others() {
@@ -28,6 +32,45 @@ fn a_slow_subscriber_lags_without_blocking_others() {
         assert_eq!(slow.try_next(), Ok(Some(updated)));
     }
     assert_eq!(slow.try_next(), Ok(None));
+}
+
+#[test]
+fn a_subscriber_that_keeps_up_gets_every_event_when_all_members_change_at_once() {
+    let mut world = World::new(3);
+    let boards = world.cluster(MEMBERS as u8, Options::default());
+    let last = &boards[MEMBERS - 1];
+    let _never_read = boards[0].swim.events().unwrap();
+    // This subscriber needs several turns of the executor for each event.
+    let mut events = last.swim.events().unwrap();
+    let told = Rc::new(RefCell::new(Vec::new()));
+    let log = Rc::clone(&told);
+    world.spawn(last.number, async move {
+        loop {
+            let event = events.next().await;
+            log.borrow_mut().push(event);
+            for _ in 0..3 {
+                yield_now().await;
+            }
+        }
+    });
+    world.run_until(secs(30), || boards.iter().all(|board| board.live().len() == MEMBERS));
+    boards[..MEMBERS - 1].iter().for_each(|board| world.kill(board));
+    world.run_for(secs(60));
+
+    assert!(boards.iter().flat_map(|board| board.events()).all(|(_, event)| event.is_ok()));
+    assert!(last.has_event(Event::Isolated));
+    assert_eq!(last.deaths().len(), MEMBERS - 1);
+    assert_eq!(*told.borrow(), Vec::from_iter(last.events().into_iter().map(|(_, event)| event)));
+}
+
+#[test]
+fn a_tag_that_does_not_change_is_not_announced() {
+    let tags = TagsBuf::<16>::new("a").unwrap().with("k", "v").unwrap();
+    let swim = World::new(1).board_with_metadata(1, Options::default(), tags.as_bytes()).swim;
+    let before = swim.local().incarnation;
+    swim.set_tag("k", "v").unwrap();
+    swim.set_metadata(tags.as_bytes()).unwrap();
+    assert_eq!(swim.local().incarnation, before);
 }
 
 #[test]

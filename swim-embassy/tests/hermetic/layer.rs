@@ -100,6 +100,28 @@ fn a_layer_delays_a_sleep() {
     assert!(other.member(id(1)).unwrap().asleep);
 }
 
+#[test]
+fn a_sleep_that_is_canceled_before_it_begins_fails_at_once() {
+    for is_delayed in [false, true] {
+        let (mut world, [(swim, reports), (other, _)]) = two_boards();
+        if is_delayed {
+            reports.delay_sleep(swim_embassy::now() + secs(3));
+        }
+        world.hub.set_link(1, false);
+        world.run_for(AT_ONCE);
+        let at = embassy_time::Instant::now() + embassy_time::Duration::from_secs(60);
+        let asleep = result_of(&mut world, 1, swim.sleep_until(at));
+        world.run_for(AT_ONCE);
+        swim.wake();
+        world.run_for(AT_ONCE);
+        assert_eq!(asleep.get(), Some(Err(SleepError::Canceled)));
+
+        world.hub.set_link(1, true);
+        world.run_for(secs(5));
+        assert!(!other.member(id(1)).unwrap().asleep);
+    }
+}
+
 /// Returns a settled cluster of the boards 1 and 2.
 fn two_boards() -> (World, [(Handle, ReportsHandle); 2]) {
     let mut world = World::new(1);
