@@ -5,7 +5,7 @@ use std::thread;
 
 use tokio::sync::oneshot;
 
-/// Runs `work` on a new thread. Dropping the future does not stop the thread.
+/// Runs `work` on a new thread.
 ///
 /// If the operating system cannot create another thread, this function returns an error, whereas
 /// `tokio::task::spawn_blocking` would panic or wait forever.
@@ -13,6 +13,11 @@ use tokio::sync::oneshot;
 /// # Errors
 ///
 /// Returns an error if `work` fails or panics, or if the thread cannot be spawned.
+///
+/// # Cancel safety
+///
+/// This function is not cancel safe. Dropping the future does not stop the thread, and the result
+/// of `work` is lost.
 pub async fn run_on_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {

@@ -111,6 +111,9 @@ pub unsafe extern "C" fn swim_node_set_tag(
             let value = unsafe { borrow_str(value) }?;
             tags.set(key, value).map_err(|_| Error::InvalidTag)?;
         }
+        if tags.as_bytes() == node.local().metadata {
+            return Ok(());
+        }
         node.set_metadata(tags.as_bytes(), Instant::from_micros(now)).map_err(|_| Error::InvalidTag)
     })
 }

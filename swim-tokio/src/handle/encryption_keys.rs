@@ -23,6 +23,11 @@ impl Swim {
     /// Returns an error if the metadata does not fit in an encrypted datagram, the random number
     /// generator fails, the mode would exclude this member's own address, or this member has
     /// stopped. On error, nothing is changed.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped before it completes, the call takes effect either in full or not at
+    /// all.
     pub async fn set_keys(
         &self,
         keys: KeyRing,

@@ -33,7 +33,12 @@ impl Events {
     }
 
     /// Waits for the next event. Returns `None` once the member has stopped and all events have
-    /// been read. Cancel safe.
+    /// been read.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If it is used in `select!` and another branch completes first,
+    /// no item is lost.
     pub async fn next(&mut self) -> Option<Update> {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
@@ -73,7 +78,12 @@ pub struct Decisions(pub(crate) broadcast::Receiver<Decision<SocketAddr>>);
 impl Decisions {
     /// Waits for the next decision. Returns `None` once the member has stopped and all decisions
     /// have been read. A subscriber that falls behind receives [`Decision::Dropped`] with the
-    /// number of decisions it missed. Cancel safe.
+    /// number of decisions it missed.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If it is used in `select!` and another branch completes first,
+    /// no item is lost.
     pub async fn next(&mut self) -> Option<Decision<SocketAddr>> {
         match self.0.recv().await {
             Ok(decision) => Some(decision),

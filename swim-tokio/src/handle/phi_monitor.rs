@@ -43,6 +43,10 @@ impl Swim {
     /// Returns an error if the interval is out of range, `id` is the local member,
     /// 32 monitors are already running, or this
     /// member has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. Dropping the future is like dropping the monitor.
     pub async fn monitor(
         &self,
         id: NodeId,
@@ -94,31 +98,43 @@ impl Monitor {
         Ok(self.state.borrow().timeout_for_phi(threshold))
     }
 
-    /// Waits until φ is at least `threshold`. Cancel safe.
+    /// Waits until φ is at least `threshold`.
     ///
     /// # Errors
     ///
     /// Returns an error if `threshold` is out of range, or if the local member has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. A new call starts from the current φ.
     pub async fn above(&mut self, threshold: f64) -> Result<(), CallError<InvalidThreshold>> {
         validate_threshold(threshold).map_err(CallError::Rejected)?;
         Ok(self.wait_for_phi(|phi| phi >= threshold).await?)
     }
 
-    /// Waits until φ is less than `threshold`. Cancel safe.
+    /// Waits until φ is less than `threshold`.
     ///
     /// # Errors
     ///
     /// Returns an error if `threshold` is out of range, or if the local member has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. A new call starts from the current φ.
     pub async fn below(&mut self, threshold: f64) -> Result<(), CallError<InvalidThreshold>> {
         validate_threshold(threshold).map_err(CallError::Rejected)?;
         Ok(self.wait_for_phi(|phi| phi < threshold).await?)
     }
 
-    /// Waits for the next ping or ack, and returns φ. Cancel safe.
+    /// Waits for the next ping or ack, and returns φ.
     ///
     /// # Errors
     ///
     /// Returns [`Closed`] if the local member has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. A canceled call marks no change as seen.
     pub async fn changed(&mut self) -> Result<f64, Closed> {
         self.state.changed().await.map_err(|_| Closed)?;
         Ok(self.phi())

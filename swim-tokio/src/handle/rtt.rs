@@ -16,6 +16,10 @@ impl Swim {
     /// # Errors
     ///
     /// Returns [`Closed`] if this member has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, because it changes nothing.
     pub async fn rtt(&self, id: NodeId) -> Result<Option<Duration>, Closed> {
         self.call_node(move |node, _| node.rtt(id)).await
     }
@@ -36,6 +40,10 @@ impl Swim {
     /// # Errors
     ///
     /// Returns [`Closed`] if this member has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, because it changes nothing.
     pub async fn nearest(
         &self,
         count: usize,

@@ -9,6 +9,8 @@ use CallError::Rejected;
 use super::Swim;
 
 /// # Tags
+///
+/// A call that changes nothing causes no traffic.
 impl Swim {
     /// Adds a tag to this member, or replaces the tag's value. All members see the change within
     /// seconds.
@@ -26,6 +28,11 @@ impl Swim {
     /// Returns an error if [`TagsBuf::set`](crate::TagsBuf::set) rejects the key or value, this
     /// member's metadata is not in the tag format, or this member has stopped. On error, nothing is
     /// changed.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped before it completes, the call takes effect either in full or not at
+    /// all.
     pub async fn set_tag(
         &self,
         key: impl Into<String>,
@@ -43,6 +50,11 @@ impl Swim {
     /// # Errors
     ///
     /// Returns the same errors as [`set_tag`](Self::set_tag).
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped before it completes, the call takes effect either in full or not at
+    /// all.
     pub async fn remove_tag(&self, key: impl Into<String>) -> Result<bool, CallError<TagsError>> {
         let key = key.into();
         self.call_runner(move |it| it.set_tag(&key, None)).await?.map_err(Rejected)
@@ -57,7 +69,12 @@ impl Swim {
     ///
     /// Returns an error if the metadata is too long, or if this member has stopped. On error,
     /// nothing is changed.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped before it completes, the call takes effect either in full or not at
+    /// all.
     pub async fn set_metadata(&self, metadata: Vec<u8>) -> Result<(), CallError<MetadataTooLong>> {
-        self.call_node(move |node, now| node.set_metadata(&metadata, now)).await?.map_err(Rejected)
+        self.call_runner(move |it| it.set_metadata(&metadata)).await?.map_err(Rejected)
     }
 }

@@ -1,6 +1,5 @@
 //! A layer's access to its member, and the hooks of a layer that does its own I/O.
 
-use std::any::Any;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -63,7 +62,7 @@ impl Context<'_> {
 ///
 /// All methods are optional. None may block, because failure detection runs in the same task.
 #[expect(unused_variables, reason = "the defaults do nothing")]
-pub trait Extension: Layer<SocketAddr, Growable> + Any + Send {
+pub trait Extension: Layer<SocketAddr, Growable> + Send + 'static {
     /// Returns `Ready` to wake the member for work that no packet, timer or call announces, such as
     /// a finished disk write.
     fn poll_ready(&mut self, context: &mut task::Context<'_>) -> Poll<()> {
@@ -123,7 +122,8 @@ impl Runner {
             extension.member_changed(member.id, Some(&member));
         }
         LayerHandle {
-            key: self.layers.add_extension(extension),
+            has_unpublished_events: self.layers.has_unpublished_events.subscribe(),
+            slot: self.layers.add_extension(extension),
             commands: self.command_sender.clone(),
             table: Arc::clone(&self.shared.table),
         }

@@ -92,6 +92,11 @@ impl Seed {
     ///
     /// Returns an error if the string is not a valid seed address, or if the host name cannot be
     /// resolved.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the lookup finishes on its thread and the result is discarded. A
+    /// new call starts over.
     pub async fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
         match self.parse_target() {
             Ok(ParsedSeed::Address(address)) => Ok(vec![address]),

@@ -1,7 +1,11 @@
 //! Members started by the builder, with names and tags.
 
-use swim_tokio::Swim;
+use std::time::Duration;
+
 use swim_tokio::error::{BindError, CallError, TagsError};
+use swim_tokio::testing::TestNetwork;
+use swim_tokio::{Config, Swim};
+use tokio::time::timeout;
 
 use crate::common::{Peer, builder, completes, eventually};
 
@@ -68,4 +72,28 @@ async fn an_open_socket_holds_its_port_until_the_builder_binds_another() {
 
     let swim = opened.bind("127.0.0.1:0").start().await.expect("it starts");
     assert_ne!(swim.local_addr(), address);
+}
+
+#[tokio::test]
+async fn a_host_name_to_listen_on_is_resolved_at_the_start() {
+    let named = builder("a").bind(("localhost", 0));
+    assert!(format!("{named:?}").contains("localhost:0"), "not resolved yet: {named:?}");
+    assert!(named.start().await.expect("it starts").local_addr().ip().is_loopback());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_without_seeds_is_synchronized_after_a_second_whatever_its_probe_interval() {
+    let config = Config::lan().with_probe_interval(Duration::from_secs(60));
+    let swim = TestNetwork::new(1).builder("a").config(config).start().await.unwrap();
+    assert_eq!(timeout(Duration::from_millis(1_010), swim.wait_synchronized()).await, Ok(Ok(())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tag_that_does_not_change_is_not_announced() {
+    let swim = TestNetwork::new(1).builder("a").tag("role", "db").start().await.unwrap();
+    let before = swim.member(swim.id()).unwrap();
+    assert_eq!(swim.remove_tag("absent").await, Ok(false));
+    swim.set_tag("role", "db").await.unwrap();
+    swim.set_metadata(before.metadata.to_vec()).await.unwrap();
+    assert_eq!(swim.member(swim.id()).unwrap().incarnation, before.incarnation);
 }

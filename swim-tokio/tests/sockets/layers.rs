@@ -12,6 +12,8 @@ use swim_tokio::testing::TestNetwork;
 use swim_tokio::{MemberInfo, Status, Swim};
 use tokio::time::{sleep, timeout};
 
+use crate::common::completes;
+
 const REPORT: u8 = *APPLICATION_FRAME_KINDS.start();
 const SETTLE: Duration = Duration::from_secs(10);
 
@@ -83,6 +85,53 @@ async fn a_canceled_wait_takes_no_later_output() {
     assert_eq!(receive(&receiver).await, None);
     send(&sender, b.id(), 7).await;
     assert_eq!(receive(&receiver).await, Some((a.id(), 7)));
+}
+
+/// Reads a layer's output while another task produces it, and cancels every wait that is not ready.
+async fn read_in_a_busy_select() {
+    const COUNT: u32 = 1_000;
+    let mut builder = TestNetwork::new(1).builder("a");
+    let reports = builder.add_layer(Reports::new(REPORT));
+    let id = builder.start().await.unwrap().id();
+    let producer = reports.clone();
+    tokio::spawn(async move {
+        for number in 0..COUNT {
+            producer.call(move |layer, _| layer.received.push_back((id, number))).await.unwrap();
+        }
+    });
+    let mut expected = 0;
+    while expected < COUNT {
+        tokio::select! {
+            report = reports.wait_for(|layer| layer.received.pop_front()) => {
+                assert_eq!(report, Ok((id, expected)));
+                expected += 1;
+            }
+            () = tokio::task::yield_now() => {}
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_busy_select_gets_all_output_on_one_thread() {
+    completes("the output", read_in_a_busy_select()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_busy_select_gets_all_output_on_several_threads() {
+    completes("the output", read_in_a_busy_select()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_packet_that_is_queued_when_a_wait_ends_is_sent_at_once() {
+    let (swim, [reports, _]) = start(&TestNetwork::new(1), "a").await;
+    let id = swim.id();
+    let queued = reports.wait_for(move |layer| {
+        layer.outgoing.push_back((id, 7));
+        Some(())
+    });
+    queued.await.unwrap();
+    let sent = reports.wait_for(|layer| layer.outgoing.is_empty().then_some(()));
+    assert_eq!(timeout(Duration::from_millis(1), sent).await, Ok(Ok(())));
 }
 
 #[tokio::test(start_paused = true)]

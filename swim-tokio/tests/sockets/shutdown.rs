@@ -2,7 +2,8 @@
 
 use std::net::SocketAddr;
 
-use swim_tokio::error::{CallError, Closed, LeaveError};
+use swim_tokio::error::{CallError, Closed, LeaveError, SyncError};
+use swim_tokio::testing::TestNetwork;
 use tokio::runtime::Handle;
 
 use crate::common::{Peer, builder, cluster, completes, eventually};
@@ -75,4 +76,28 @@ async fn a_member_without_handles_keeps_running() {
     })
     .await;
     assert!(!silent.task.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_member_is_not_synchronized_and_owns_no_key() {
+    for cause in ["shutdown", "abort", "panic"] {
+        let mut builder = TestNetwork::new(1).builder("a");
+        let layer = builder.add_layer(());
+        let Peer { swim, task } = Peer::start(builder).await;
+        swim.wait_synchronized().await.unwrap();
+        let members = swim.watch(|_| true).with_suspected();
+        assert!(members.owner("key").is_some());
+        assert!(!swim.is_closed());
+        match cause {
+            "shutdown" => swim.shutdown().await,
+            "abort" => task.abort(),
+            _ => assert_eq!(layer.call::<()>(|_, _| panic!("on purpose")).await, Err(Closed)),
+        }
+        completes(cause, swim.closed()).await;
+        assert!(swim.is_closed(), "{cause}");
+        assert!(!swim.is_synchronized(), "{cause}");
+        assert_eq!(swim.wait_synchronized().await, Err(SyncError::Closed), "{cause}");
+        assert_eq!(members.owner("key"), None, "{cause}");
+        assert_eq!(layer.wait_for(|()| Some(())).await, Err(Closed), "{cause}");
+    }
 }

@@ -274,9 +274,10 @@ impl Entries {
         Ok(())
     }
 
-    /// Returns `true` if this member is [synchronized](Self::wait_synchronized). Does not wait.
+    /// Returns `true` if this member is running and [synchronized](Self::wait_synchronized). Does
+    /// not wait.
     pub fn is_synchronized(&self) -> bool {
-        self.0.shared.table.is_synchronized()
+        !self.0.is_closed() && self.0.shared.table.is_synchronized()
     }
 
     /// Returns `true` if this member has not completed its initial state sync and has no peer to
