@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use swim_experiments::{ExperimentResult, SWIM_SIM};
+use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_protocol::{Config, Node};
 use swim_sim::{CheckLevel, Cluster, Failure, Scenario, storage, test_rng_seeds};
 
@@ -31,6 +32,63 @@ fn a_hundred_nodes_join_through_one_seed() {
         assert!(max_convergence_time(column) <= limit);
         assert_eq!(column.metric_value("false_deaths"), Some(0.0));
     }
+}
+
+fn with_key(scenario: Scenario) -> Scenario {
+    Scenario {
+        keys: Some(|_| (KeyRing::new(Key::new([1; 32])), EncryptionMode::Require)),
+        checks: CheckLevel::Light,
+        ..scenario
+    }
+}
+
+/// With a key, a member serves its table only to the nodes that it already lists.
+fn join_at_once_with_a_key(name: &'static str, count: usize, limit: Duration) -> Outcome {
+    let scenario = Scenario::new(name, 1, storage::server(count + 1, 0));
+    let mut cluster = Cluster::new(with_key(scenario));
+    cluster.add_nodes(count);
+    cluster.join_all(0);
+    let time = cluster.run_until(limit, |cluster| {
+        let mut nodes = (0..count).filter_map(|node| cluster.node(node));
+        nodes.all(|node| node.is_synchronized() && node.live_count() == count)
+    })?;
+    println!("{count} nodes are synchronized after {time:?}");
+    cluster.expect("all have the whole table", time.is_some())
+}
+
+#[test]
+fn a_hundred_nodes_with_a_key_join_at_once() -> Outcome {
+    join_at_once_with_a_key("a_hundred_nodes_with_a_key", 100, seconds(6))
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_thousand_nodes_with_a_key_join_at_once() -> Outcome {
+    join_at_once_with_a_key("a_thousand_nodes_with_a_key", 1_000, seconds(20))
+}
+
+/// The source of its packets is not its advertised address, as with two interfaces, or behind a NAT
+/// that forwards one port and sends from another.
+#[test]
+fn with_a_key_the_table_reaches_a_node_that_sends_from_another_address() -> Outcome {
+    for seed in test_rng_seeds(0..4) {
+        let scenario = Scenario::new("with_a_key_the_table_reaches", seed, storage::server(256, 0));
+        let mut cluster = Cluster::new(with_key(scenario));
+        cluster.add_nodes(200);
+        cluster.fill_tables();
+        cluster.add_nodes(1);
+        cluster.make_multi_homed(200);
+        if seed.is_multiple_of(2) {
+            cluster.make_multi_homed(0);
+        }
+        cluster.join(200, 0);
+        let time = cluster.run_until(seconds(2), |cluster| {
+            cluster.node(200).is_some_and(|node| node.is_synchronized() && node.live_count() == 201)
+        })?;
+        println!("synchronized after {time:?}");
+        cluster.expect("it has the whole table", time.is_some())?;
+    }
+    Ok(())
 }
 
 /// The nodes that join first must not depend on gossip to learn of the last ones.

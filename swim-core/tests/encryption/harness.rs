@@ -121,6 +121,11 @@ impl World {
         self.expect_all_alive();
     }
 
+    /// Gives the processes that start from now on other secrets.
+    pub fn skip_secrets(&mut self, count: u64) {
+        self.starts += count;
+    }
+
     pub fn start(&mut self, member: u16) -> &mut TestNode {
         self.start_at(member, member)
     }

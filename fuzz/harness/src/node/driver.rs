@@ -365,7 +365,8 @@ impl<'l, S: Storage> Driver<'l, S> {
             // The packet's own updates can change the address that is listed for its sender.
             let is_from_member = was_from_member || self.is_listed_at(packet.header.sender, from);
             let len = datagram.len();
-            let inbound = InboundPacket { from, len, is_encrypted, is_from_member, packet };
+            let listed = self.node.member(packet.header.sender).and_then(|it| it.address);
+            let inbound = InboundPacket { from, listed, len, is_encrypted, is_from_member, packet };
             self.requests.record_received(&inbound, self.node.keys().is_some());
             self.requests.check_ack_counters(packet, &before, &after);
             self.record_rivals(packet);

@@ -16,6 +16,8 @@ pub(super) const MAX_AMPLIFICATION: usize = 3;
 /// A packet that the node receives.
 pub(super) struct InboundPacket<'p> {
     pub from: Addr,
+    /// The address that the node lists for the sender after it has handled the packet.
+    pub listed: Option<Addr>,
     /// The packet's length on the wire.
     pub len: usize,
     pub is_encrypted: bool,
@@ -43,6 +45,8 @@ pub(super) struct RequestTracker {
 
 struct ReceivedRequest {
     from: Addr,
+    /// The only address to which rows of the table may be sent in response.
+    table_destination: Option<Addr>,
     message: Message<Addr>,
     /// The maximum length of a reply.
     max_len: usize,
@@ -79,7 +83,7 @@ impl RequestTracker {
     /// Records a packet that the node has received. `has_keys` indicates that replies may be
     /// encrypted.
     pub fn record_received(&mut self, inbound: &InboundPacket<'_>, has_keys: bool) {
-        let &InboundPacket { from, len, is_encrypted, is_from_member, packet } = inbound;
+        let &InboundPacket { from, listed, len, is_encrypted, is_from_member, packet } = inbound;
         let len = if has_keys && !is_encrypted { len + ENCRYPTION_OVERHEAD } else { len };
         let max_len = if is_from_member { usize::MAX } else { MAX_AMPLIFICATION * len };
         let Some(message) = packet.message else { return };
@@ -102,7 +106,15 @@ impl RequestTracker {
         if matches!(message, Message::Ack(_) | Message::Nack(_)) {
             return;
         }
-        self.requests.push(ReceivedRequest { from, message, max_len, has_cookie, is_acked: false });
+        let table_destination = if is_encrypted { listed } else { Some(from) };
+        self.requests.push(ReceivedRequest {
+            from,
+            table_destination,
+            message,
+            max_len,
+            has_cookie,
+            is_acked: false,
+        });
     }
 
     /// Checks that the node counted a packet as an ack or a nack only if its sequence number
@@ -178,7 +190,7 @@ impl RequestTracker {
     }
 
     /// Returns whether `reply` matches the kind and sequence number of `request`, and is addressed
-    /// to the request's source.
+    /// as the protocol requires.
     fn is_reply_to(&self, request: &ReceivedRequest, to: Addr, reply: &Message<Addr>) -> bool {
         use Message::*;
         let (seq, reply_seq) = match (request.message, *reply) {
@@ -205,7 +217,11 @@ impl RequestTracker {
             (Sync(it), Busy(busy)) => (it.seq, busy.seq),
             _ => return false,
         };
-        seq == reply_seq && request.from == to
+        let destination = match reply {
+            Page(_) | SyncReply(_) => request.table_destination,
+            _ => Some(request.from),
+        };
+        seq == reply_seq && destination == Some(to)
     }
 
     fn has_pinged(&self, seq: u32, target: NodeId) -> bool {
