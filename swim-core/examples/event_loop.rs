@@ -5,8 +5,8 @@
 //! cargo run -p swim-protocol --example event_loop -F alloc -- b 127.0.0.1:7002 127.0.0.1:7001
 //! ```
 //!
-//! The first command bootstraps a cluster, and the second joins it. The address must be one that
-//! peers can reach. Any other member can also serve as the seed. `SWIM_KEY_FILE` is the path of the
+//! The first command bootstraps a cluster, and the second joins it. For several hosts, bind to
+//! `0.0.0.0`. Any other member can also serve as the seed. `SWIM_KEY_FILE` is the path of the
 //! cluster's key file; without one, the member talks only to private addresses. Type `leave` to
 //! leave gracefully. Ctrl-C acts as a crash, which the other members detect.
 

@@ -5,7 +5,7 @@ use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
-use crate::address::Address;
+use crate::address::{Address, Reach};
 
 /// An IPv4 address and a UDP port, stored in 8 bytes.
 ///
@@ -44,6 +44,18 @@ impl Endpoint {
 }
 
 impl Address for Endpoint {
+    fn reach(&self) -> Reach {
+        self.0.reach()
+    }
+
+    fn with_host_of(self, other: Self) -> Self {
+        Self(self.0.with_host_of(other.0))
+    }
+
+    fn wildcard_to_loopback(&self) -> Option<Self> {
+        self.0.wildcard_to_loopback().map(Self)
+    }
+
     fn subnet(&self) -> u64 {
         self.0.subnet()
     }

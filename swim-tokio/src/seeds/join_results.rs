@@ -48,12 +48,12 @@ pub enum JoinFailure {
     /// [`Event::PacketsRejected`](swim_protocol::Event::PacketsRejected).
     #[error("cannot read the packets of this member; it uses key {0}")]
     PacketsRejected(KeyId),
-    /// The seed cannot reach this member at the address set by
-    /// [`Builder::advertise`](crate::Builder::advertise). See
+    /// The seed cannot reach this member at the address that it
+    /// [advertises](crate::Builder::advertise). See
     /// [`Event::AddressUnreachable`](swim_protocol::Event::AddressUnreachable).
     #[error(
-        "cannot reach this member at {advertised}; its packets come from {observed}: advertise \
-         that address, or check the firewall"
+        "cannot reach this member at {advertised}; its packets come from {observed}: open or \
+         forward the port, or advertise a reachable address"
     )]
     AddressUnreachable {
         /// The address that this member advertises.

@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use swim_cluster::Cluster;
+use swim_tokio::error::CallError;
 use swim_tokio::net::{Seed, SeedError};
 use tokio::time::sleep;
 
@@ -69,15 +70,22 @@ impl AdvertiseAddress {
 /// Periodically resolves the `--advertise` host name and advertises its current address, until the
 /// agent stops.
 pub async fn refresh_advertised_address(swim: Cluster, advertise: AdvertiseAddress) {
+    let mut last_rejected = None;
     loop {
         sleep(LOOKUP_INTERVAL).await;
         // If the lookup fails, keep the current advertised address.
         let found = advertise.resolve(swim.local_addr()).await.ok();
         let changed = found.filter(|address| *address != swim.advertised_addr());
-        if let Some(address) = changed
-            && swim.advertise(address).await.is_err()
-        {
-            return;
+        let Some(address) = changed else { continue };
+        match swim.advertise(address).await {
+            Ok(()) => last_rejected = None,
+            // The name may resolve to a usable address again.
+            Err(CallError::Rejected(error)) => {
+                if last_rejected.replace(address) != Some(address) {
+                    tracing::warn!("cannot advertise {address}; keeping the last address: {error}");
+                }
+            }
+            Err(_) => return,
         }
     }
 }

@@ -122,9 +122,11 @@ fn format_address_event(event: &AgentEvent) -> Option<String> {
         }
         AgentEvent::AddressUnreachable { advertised, observed } => format!(
             "! other members cannot reach this agent at {advertised}. Its packets come from \
-             {observed}: restart it with --advertise {observed}, or forward {advertised} to it. If \
-             forwarding is already set up, a stale NAT entry still sends packets to a previous \
-             process: run `conntrack -D -p udp --dport {}` on the forwarding host",
+             {observed}: forward {advertised} to it, or restart it with --advertise {}:PORT for a \
+             port that is open or forwarded. If forwarding is already set up, a stale NAT entry \
+             still sends packets to a previous process: run `conntrack -D -p udp --dport {}` on \
+             the forwarding host",
+            if observed.is_ipv6() { format!("[{}]", observed.ip()) } else { observed.ip().to_string() },
             advertised.port()
         ),
         AgentEvent::PublicPacketDropped { from } => format!(

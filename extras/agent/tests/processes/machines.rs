@@ -35,7 +35,7 @@ const CASES: [(&str, Case); 14] = cases![
     a_machine_with_a_new_address_advertises_it,
     an_agent_with_a_wrong_advertised_address_is_rejected_with_the_reason,
     containers_with_the_same_inner_address_are_reachable_through_their_hosts,
-    a_replaced_container_is_reachable_at_the_source_address_of_its_packets,
+    a_container_that_only_its_seed_can_reach_stays_out_and_reports_the_reason,
     an_isolated_agent_reports_that_it_cannot_detect_failures,
     an_agent_with_ipv6_only_joins_members_that_advertise_ipv4,
     an_agent_with_ipv4_only_joins_members_that_advertise_ipv6,
@@ -254,7 +254,7 @@ fn containers_with_the_same_inner_address_are_reachable_through_their_hosts(
 }
 
 /// The host's published port still forwards to the address of the previous container.
-fn a_replaced_container_is_reachable_at_the_source_address_of_its_packets(
+fn a_container_that_only_its_seed_can_reach_stays_out_and_reports_the_reason(
     network: &Network,
     quiet: Duration,
 ) {
@@ -275,13 +275,17 @@ fn a_replaced_container_is_reachable_at_the_source_address_of_its_packets(
     assert!(refused.wait_for(TIMEOUT, unreachable).is_some(), "it does not report the reason");
     drop(refused);
 
+    // The source port of its packets belongs to the NAT flow to the seed.
+    let start = Instant::now();
     let replacement = container.agent("x", &["--join", "10.0.0.1"]);
+    assert!(replacement.wait_for(TIMEOUT, unreachable).is_some(), "it does not report the reason");
+    thread::sleep(quiet);
     for other in [&first, &second] {
-        let moved = |event: &Value| event["name"] == "x" && event["address"] != "10.0.0.3:7946";
-        assert!(other.wait_for(TIMEOUT, moved).is_some(), "{} does not know it", other.name);
+        for event in other.events_since(start) {
+            let is_admitted = event["event"] == "member_joined" || event["event"] == "member_restarted";
+            assert!(!is_admitted, "{}: {event}", other.name);
+        }
     }
-    check_quiet(&[&first, &second, &replacement], quiet);
-    power_off(&host, "x", &[&first, &second]);
 }
 
 fn an_agent_with_ipv6_only_joins_members_that_advertise_ipv4(network: &Network, quiet: Duration) {

@@ -45,6 +45,7 @@ fn main() -> ! {
             ping(id, round, now)
             set_metadata(metadata, now)
             set_address(address, now)
+            offer_address(address, source, now)
             set_address_filter(predicate)
             add_lost_peer(id, address, now)
             sleep(duration, now)

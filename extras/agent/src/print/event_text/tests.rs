@@ -53,7 +53,7 @@ fn an_unreachable_address_is_reported_with_the_option_that_fixes_it() {
     let [line] = &events.iter().map(format_event).collect::<Vec<_>>()[..] else {
         panic!("one line: {event:?}")
     };
-    for part in ["10.0.0.9:1", "--advertise 10.0.0.3:2", "conntrack -D"] {
+    for part in ["10.0.0.9:1", "--advertise 10.0.0.3:PORT", "conntrack -D"] {
         assert!(line.contains(part), "{line}");
     }
 }
