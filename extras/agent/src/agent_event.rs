@@ -58,6 +58,8 @@ pub enum AgentEvent {
     SeedHairpin { seed: String },
     /// The agent does not use this seed.
     SeedSkipped { seed: String, reason: String },
+    /// The agent does not use some addresses of this seed, of which `address` is the first.
+    SeedAddressSkipped { seed: String, address: SocketAddr, reason: String },
     /// A packet from a public address was dropped, because the agent accepts cleartext and has no
     /// `--allow`. Reported at most once a minute.
     PublicPacketDropped { from: SocketAddr },

@@ -6,9 +6,9 @@ use std::net::{SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::str::FromStr;
 use std::time::Duration;
 
-use swim_protocol::driver::{AddressPredicate, AddressSource, Endpoint, Reach};
+use swim_protocol::driver::{AddressPredicate, AddressSource, Reach};
 use swim_protocol::storage::Fixed;
-use swim_protocol::{Address, Config, Event, Identity, Instant, Node, NodeId};
+use swim_protocol::{Address, Config, Endpoint, Event, Identity, Instant, Node, NodeId};
 
 struct Process<A: Address> {
     /// The host's IP address, with the bound port.

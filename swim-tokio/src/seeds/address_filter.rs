@@ -40,6 +40,24 @@ impl SeedAddressFilter {
         Ok(addresses.into_iter().collect())
     }
 
+    /// Returns the addresses in `found` that may be other members, but that
+    /// [`filter_contactable`](Self::filter_contactable) drops, each with the reason.
+    pub(crate) fn find_skipped(&self, found: &[SocketAddr]) -> Vec<(SocketAddr, JoinFailure)> {
+        let mut skipped = Vec::new();
+        for address in found.iter().copied().map(normalize_address) {
+            if !self.can_send_to(address) {
+                // `localhost` lists the same host once for each IP version.
+                if !address.ip().is_loopback() {
+                    let reason = JoinFailure::Unresolved(ResolveError::AddressFamilyMismatch);
+                    skipped.push((address, reason));
+                }
+            } else if !self.allow.permits(address) && !self.is_self(address) {
+                skipped.push((address, self.denial()));
+            }
+        }
+        skipped
+    }
+
     /// Checks that the socket can send to a broadcast address and that the allow list permits it.
     pub(crate) fn check_broadcast_allowed(&self, address: SocketAddr) -> Result<(), JoinFailure> {
         if !self.can_send_to(address) {

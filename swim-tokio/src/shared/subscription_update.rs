@@ -37,6 +37,17 @@ pub enum Update {
         /// Why it cannot be contacted.
         reason: JoinFailure,
     },
+    /// This member does not contact some addresses of a seed name, because they are not
+    /// [allowed](crate::Builder::allow) or have another IP version than its socket. Members that
+    /// have only such addresses may form a separate cluster. Each reason is reported once per seed.
+    SeedAddressSkipped {
+        /// The seed.
+        seed: Seed,
+        /// The first address that was skipped for this reason.
+        address: SocketAddr,
+        /// Why it is skipped.
+        reason: JoinFailure,
+    },
     /// No peer from the [snapshot](crate::Builder::restore) has responded in the first three
     /// seconds, and neither has a seed. The member keeps trying.
     SavedPeersUnresponsive,
@@ -70,6 +81,16 @@ impl fmt::Display for Update {
             }
             Self::SeedUnreachable { seed, reason } => {
                 write!(f, "seed {seed} is unreachable: {reason}")
+            }
+            Self::SeedAddressSkipped { seed, address, reason: JoinFailure::Unresolved(_) } => {
+                write!(
+                    f,
+                    "skipping {address} of seed {seed}: it has another IP version than the bind \
+                 address; if that is a further member, bind to [::]"
+                )
+            }
+            Self::SeedAddressSkipped { seed, address, reason } => {
+                write!(f, "skipping {address} of seed {seed}: {reason}")
             }
             Self::SavedPeersUnresponsive => f.write_str(
                 "no saved peer is responding; check that one runs with the same label and key",

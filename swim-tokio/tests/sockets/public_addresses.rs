@@ -62,6 +62,22 @@ async fn the_public_addresses_of_a_seed_name_are_skipped() {
     assert_eq!(peer.swim.seeds()[0].addresses, [seed.addr()]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn each_reason_to_skip_some_addresses_of_a_seed_is_reported_once() {
+    let [loopback, v6] = ["[::1]:7", "[fd00::1]:7"].map(|text| text.parse().unwrap());
+    let records = vec![PUBLIC, loopback, v6, crate::common::member_address()];
+    let peer = Peer::start(builder("a").resolver(resolver(records)).join("seeds")).await;
+    let mut events = peer.swim.events();
+    let mut skipped = Vec::new();
+    while let Ok(Some(update)) = tokio::time::timeout(crate::common::DEADLINE, events.next()).await
+    {
+        if let Update::SeedAddressSkipped { address, .. } = update {
+            skipped.push((address, update.to_string().contains("require encryption")));
+        }
+    }
+    assert_eq!(skipped, [(PUBLIC, true), (v6, false)]);
+}
+
 #[tokio::test]
 async fn a_seed_name_with_only_public_addresses_is_reported() {
     let peer = Peer::start(builder("a").resolver(resolver(vec![PUBLIC]))).await;

@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 
 use swim_cluster::Cluster;
-use swim_tokio::net::RejectReason;
+use swim_tokio::net::{JoinFailure, RejectReason};
 use swim_tokio::{DeathCause, DisplayName, Event, MemberInfo, NodeId, Tags, Update};
 
 use crate::agent_event::{AgentEvent, MemberRecord};
+use crate::print::PUBLIC_ADDRESS_ADVICE;
 
 /// Creates the `listening` event, which is the first event that an agent prints.
 pub fn listening_event(swim: &Cluster) -> AgentEvent {
@@ -40,6 +41,18 @@ pub fn to_agent_events(update: &Update) -> Vec<AgentEvent> {
         }
         // `StatusPoller` reports this, like the other failures of seeds.
         Update::SeedUnreachable { .. } => Vec::new(),
+        Update::SeedAddressSkipped { seed, address, reason } => {
+            let reason = match reason {
+                JoinFailure::PublicAddress => format!(
+                    "the address is public, and this agent accepts cleartext; \
+                     {PUBLIC_ADDRESS_ADVICE}"
+                ),
+                JoinFailure::Unresolved(_) => "it has another IP version than --bind".to_owned(),
+                other => other.to_string(),
+            };
+            let seed = seed.to_string();
+            vec![AgentEvent::SeedAddressSkipped { seed, address: *address, reason }]
+        }
         Update::PublicPacketDropped { from } => {
             vec![AgentEvent::PublicPacketDropped { from: *from }]
         }

@@ -100,6 +100,9 @@ fn format_seed_event(event: &AgentEvent) -> Option<String> {
             "= seed {seed} routes back to this agent, as a load-balanced address can; retrying \
              from other source ports"
         ),
+        AgentEvent::SeedAddressSkipped { seed, address, reason } => {
+            format!("! skipping {address} of seed {seed}: {reason}")
+        }
         AgentEvent::SeedSkipped { seed, reason } => format!("! skipping seed {seed}: {reason}"),
         _ => return None,
     })
@@ -126,7 +129,11 @@ fn format_address_event(event: &AgentEvent) -> Option<String> {
              port that is open or forwarded. If forwarding is already set up, a stale NAT entry \
              still sends packets to a previous process: run `conntrack -D -p udp --dport {}` on \
              the forwarding host",
-            if observed.is_ipv6() { format!("[{}]", observed.ip()) } else { observed.ip().to_string() },
+            if observed.is_ipv6() {
+                format!("[{}]", observed.ip())
+            } else {
+                observed.ip().to_string()
+            },
             advertised.port()
         ),
         AgentEvent::PublicPacketDropped { from } => format!(

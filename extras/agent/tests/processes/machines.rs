@@ -282,7 +282,8 @@ fn a_container_that_only_its_seed_can_reach_stays_out_and_reports_the_reason(
     thread::sleep(quiet);
     for other in [&first, &second] {
         for event in other.events_since(start) {
-            let is_admitted = event["event"] == "member_joined" || event["event"] == "member_restarted";
+            let is_admitted =
+                event["event"] == "member_joined" || event["event"] == "member_restarted";
             assert!(!is_admitted, "{}: {event}", other.name);
         }
     }

@@ -59,9 +59,11 @@ impl InvariantChecker {
 
     /// Checks an event that the node has emitted.
     pub fn check_event<S: Storage>(&mut self, node: &Node<Addr, S>, event: &Event<Addr>) {
-        // `Joined` and `ClockBehind` events only identify the sender of a packet, and say nothing
-        // about the sender's membership state.
-        if matches!(event, Event::Joined { .. } | Event::ClockBehind { .. }) {
+        // These events name a member, but say nothing about its membership state.
+        if matches!(
+            event,
+            Event::Joined { .. } | Event::ClockBehind { .. } | Event::RecordTooLong(_)
+        ) {
             return;
         }
         let Some(id) = event.member() else { return };

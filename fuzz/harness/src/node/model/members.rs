@@ -628,7 +628,10 @@ impl Model {
 
     pub(super) fn check_events(&mut self, events: &[Event<Addr>]) {
         let is_about_table = |event: &&Event<Addr>| {
-            !matches!(event, Event::Joined { .. } | Event::ClockBehind { .. })
+            !matches!(
+                event,
+                Event::Joined { .. } | Event::ClockBehind { .. } | Event::RecordTooLong(_)
+            )
         };
         for (id, member) in &mut self.members {
             let emitted =
