@@ -531,9 +531,17 @@ fn the_rotation_survives_joins_leaves_and_crashes() {
 
 /// SWIM 4.3: the time until a failure is detected is bounded, because two probes of a target by the
 /// same member are at most 2n - 1 periods apart.
+#[test]
+fn a_node_probes_every_member_within_two_passes() {
+    for window in targets_of::<8>(1, &[], 140).windows(2 * 7 - 1) {
+        assert!(others(7).iter().all(|member| window.contains(member)), "{window:?}");
+    }
+}
+
+/// SWIM 4.3 bounds the time between two probes by the same member.
 ///
-/// Deviation: in the shared rotation, the bound holds for the group and not for a single prober.
-/// While the tables agree, each member is probed by exactly one other in every period.
+/// Deviation: the shared rotation adds a bound for the group. While the tables agree, each member
+/// is probed by exactly one other in every period.
 #[test]
 fn every_member_is_probed_once_in_every_period() {
     for count in [2, 3, 7, 16] {

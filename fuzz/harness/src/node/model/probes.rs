@@ -126,7 +126,9 @@ impl Model {
         }
         let mut ring = self.ids(Member::is_live);
         ring.sort_by_key(|id| id.sort_key().wrapping_sub(LOCAL.id().sort_key()));
-        let offset = (NodeId::new(self.period.into()).sort_key() >> 32) as usize % ring.len();
+        let (period, others) = (u64::from(self.period), ring.len() as u64);
+        let start = NodeId::new(period / others).sort_key() >> 32;
+        let offset = ((start + period) % others) as usize;
         if self.members[&ring[offset]].is_awake() {
             return self.start_probe("Probe rotation", ring[offset], false);
         }
