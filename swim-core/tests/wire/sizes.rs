@@ -235,7 +235,7 @@ fn longest(datagram_len: u16) -> Vec<Draft<SocketAddr>> {
         says(longest_sync(datagram_len)).with_updates(vec![row()]),
         says(longest_sync_reply(datagram_len)).with_updates(vec![row()]),
         says(Message::Cookie(Cookie { seq, cookie })),
-        says(Message::Busy(Busy { seq })).with_updates(vec![row()]),
+        says(Message::Busy(Busy { seq })),
         Draft::new(longest_header()).with_updates(vec![state(
             target,
             LAST,

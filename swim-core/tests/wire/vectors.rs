@@ -154,7 +154,7 @@ fn anti_entropy_drafts() -> Vec<Named<SocketAddr>> {
         ("sync-rows", sync(COOKIE, 2).with_updates(vec![newer])),
         ("sync-reply-last", reply(3)),
         ("cookie", draft_with(Message::Cookie(Cookie { seq, cookie: COOKIE }))),
-        ("busy", draft_with(Message::Busy(Busy { seq })).with_updates(vec![local()])),
+        ("busy", draft_with(Message::Busy(Busy { seq }))),
         ("fingerprints", states(fingerprints(5, &[1, 0, 3, u32::MAX]))),
         ("fingerprint", states(fingerprints(1 << 20, &[0x0102_0304]))),
         ("fingerprint-narrowest", states(fingerprints(u64::MAX, &[0x0102_0304]))),

@@ -139,8 +139,11 @@ impl Model {
         is_timeout: bool,
     ) {
         use Message::*;
-        if let Some(Page(_) | Welcome(_) | Sync(_) | SyncReply(_) | Busy(_)) = sent.message {
+        if let Some(Page(_) | Welcome(_) | Sync(_) | SyncReply(_)) = sent.message {
             return;
+        }
+        if let Some(Busy(_)) = sent.message {
+            return assert_eq!(packet.update_count, 0, "Table pull: a Busy carries updates");
         }
         let max_len = usize::from(self.config.max_datagram_len).min(FULL_PACKET_LEN);
         if sent.has_gossip && len + MAX_UPDATE_LEN <= max_len {

@@ -324,7 +324,7 @@ impl Model {
             _ => self.observe_period(packet.header.period),
         }
         let is_table_copy =
-            matches!(packet.message, Some(Page(_) | Welcome(_) | Sync(_) | SyncReply(_) | Busy(_)));
+            matches!(packet.message, Some(Page(_) | Welcome(_) | Sync(_) | SyncReply(_)));
         for update in packet.updates().filter(|update| update.id != LOCAL.id()) {
             self.receive_update(&update, packet.header.sender, is_table_copy);
         }
