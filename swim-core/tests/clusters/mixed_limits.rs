@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use swim_protocol::NodeId;
-use swim_sim::{Cluster, Failure, Name, Operation, Scenario, SimStorage, storage, test_rng_seeds};
+use swim_protocol::{NodeId, Status};
+use swim_sim::{
+    CheckLevel, Cluster, Failure, Name, Operation, Scenario, SimStorage, storage, test_rng_seeds,
+};
 
 type Outcome<T = ()> = Result<T, Failure>;
 
@@ -60,6 +62,53 @@ fn the_last_survivor_admits_a_member_that_restarts_at_another_address() -> Outco
         cluster.crash_host(1);
         cluster.apply(&Operation::RestartAtNewAddress { member: Name(2), seed: Name(0) })?;
         cluster.heal_and_converge()?;
+    }
+    Ok(())
+}
+
+/// Lets node 0, the only server, sleep through `change`. There are too many devices for its own
+/// probes to find the change in time.
+fn sleep_among_devices(
+    name: &'static str,
+    seed: u64,
+    change: fn(&mut Cluster),
+) -> Outcome<Cluster> {
+    let scenario = Scenario::new(name, seed, storage::embedded(128, 32));
+    let mut cluster = Cluster::new(Scenario { checks: CheckLevel::Light, ..scenario });
+    cluster.add_node_with_storage(NodeId::new(1_000), storage::server(128, 32));
+    cluster.add_nodes(80);
+    cluster.join_all(0);
+    cluster.run_until_formed()?;
+    cluster.sleep(0, SECOND * 25);
+    cluster.run_for(SECOND * 2)?;
+    change(&mut cluster);
+    cluster.run_for(SECOND * 23)?;
+    Ok(cluster)
+}
+
+#[test]
+fn a_server_among_devices_learns_what_it_has_slept_through() -> Outcome {
+    const GONE: usize = 8;
+    let name = "a_server_among_devices_learns_what_it_has_slept_through";
+    let changes: [fn(&mut Cluster); 3] = [
+        |cluster| cluster.crash_host(GONE),
+        |cluster| cluster.leave(GONE),
+        // The number of members stays the same.
+        |cluster| {
+            cluster.crash_host(GONE);
+            let new = cluster.add_node(NodeId::new(1_001));
+            cluster.join(new, 1);
+        },
+    ];
+    for seed in test_rng_seeds(0..2) {
+        for change in changes {
+            let mut cluster = sleep_among_devices(name, seed, change)?;
+            cluster.expect_within(SECOND * 10, "the server notices", |cluster| {
+                cluster.status_seen_by(0, GONE) != Some(Status::Alive)
+                    && cluster.status_seen_by(0, cluster.len() - 1) == Some(Status::Alive)
+            })?;
+            cluster.expect_within(SECOND * 15, "all agree", Cluster::all_tables_agree)?;
+        }
     }
     Ok(())
 }

@@ -42,6 +42,11 @@ pub(crate) enum SyncKind {
     Reconcile { step: u8 },
 }
 
+impl SyncKind {
+    /// The start of a pull of all rows from one peer.
+    pub(crate) const WHOLE_TABLE: Self = Self::Pull { from: 0, last: u64::MAX, pages: 0 };
+}
+
 /// How a received page affects the download of a peer's member table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PageOutcome {

@@ -265,6 +265,13 @@ impl Model {
                 if self.has_sent_join && is_join_response {
                     return Some("a seed may have responded");
                 }
+                if let Some(Message::SyncReply(reply)) = packet.message
+                    && reply.max_len == 0
+                    && reply.step % 2 == 1
+                    && (reply.members as usize) <= node.members.len()
+                {
+                    return Some("a sync may have started a sweep");
+                }
                 let mut alive = packet.updates().filter(|update| update.info.is_some());
                 let is_lost_peer = alive.any(|it| self.removed.contains(&it.id));
                 is_lost_peer.then_some("a record may be about a lost peer")
