@@ -265,6 +265,13 @@ impl Model {
                 if self.has_sent_join && is_join_response {
                     return Some("a seed may have responded");
                 }
+                if let Some(Message::SyncReply(reply)) = packet.message
+                    && reply.max_len == 0
+                    && reply.step % 2 == 1
+                    && (reply.members as usize) <= node.members.len()
+                {
+                    return Some("a sync may have started a sweep");
+                }
                 let mut alive = packet.updates().filter(|update| update.info.is_some());
                 let is_lost_peer = alive.any(|it| self.removed.contains(&it.id));
                 is_lost_peer.then_some("a record may be about a lost peer")
@@ -324,7 +331,7 @@ impl Model {
             _ => self.observe_period(packet.header.period),
         }
         let is_table_copy =
-            matches!(packet.message, Some(Page(_) | Welcome(_) | Sync(_) | SyncReply(_) | Busy(_)));
+            matches!(packet.message, Some(Page(_) | Welcome(_) | Sync(_) | SyncReply(_)));
         for update in packet.updates().filter(|update| update.id != LOCAL.id()) {
             self.receive_update(&update, packet.header.sender, is_table_copy);
         }
