@@ -174,7 +174,7 @@ impl Driver {
     fn drain_outputs(&mut self) {
         while let Some(event) = self.node.poll_event() {
             println!("{}", self.node.describe(event));
-            self.has_left |= event == Event::LeftCluster;
+            self.has_left |= matches!(event, Event::LeftCluster(_));
         }
         let silent_seeds: Vec<_> = self.node.unresponsive_seeds().collect();
         for seed in silent_seeds.iter().filter(|seed| !self.silent_seeds.contains(seed)) {

@@ -47,7 +47,7 @@ pub const APPLICATION_CAPABILITY: u8 = 1 << 5;
 /// let mut member = Layered::new(node, ()); // or `monitor`, or `(monitor, reports)`
 /// member.leave(now);
 /// member.handle_timeout(now);
-/// assert_eq!(member.poll_event(), Some(Event::LeftCluster));
+/// assert!(matches!(member.poll_event(), Some(Event::LeftCluster(_))));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///

@@ -9,7 +9,7 @@ use embassy_time::{Duration, Timer};
 use swim_protocol::driver::Discovery;
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Fixed;
-use swim_protocol::{Address, Event, Instant, Layered};
+use swim_protocol::{Address, AnnouncementOutcome, Event, Instant, Layered};
 
 use crate::event_subscription::EventChannel;
 use crate::phi_monitor::MonitorAckInbox;
@@ -71,8 +71,10 @@ pub(crate) struct SignalsAndCounters<const MEMBERS: usize, const METADATA: usize
     pub is_unicast: fn(A) -> bool,
     pub supports_broadcast: bool,
     counters: Cell<SocketStats>,
-    /// The number of times the node has gone to sleep.
-    sleep_count: Cell<u32>,
+    /// The outcome of the latest sleep announcement, once it has ended.
+    pub sleep_outcome: Cell<Option<AnnouncementOutcome>>,
+    /// The outcome of the latest leave, once it has ended.
+    pub leave_outcome: Cell<Option<AnnouncementOutcome>>,
     pub events: EventChannel<A>,
     pub discovery: RefCell<Option<RunningDiscovery<Node<MEMBERS, METADATA, A>, A>>>,
     /// Wakes the runner after a handle has modified the node.
@@ -91,7 +93,8 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address>
             is_unicast: T::is_unicast,
             supports_broadcast: transport.supports_broadcast(),
             counters: Cell::default(),
-            sleep_count: Cell::default(),
+            sleep_outcome: Cell::new(None),
+            leave_outcome: Cell::new(None),
             // A constant is written in place, whereas a call would need a copy on the stack.
             events: const { EventChannel::new() },
             discovery: RefCell::new(None),
@@ -146,8 +149,10 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address>
 
     /// Publishes an event to all subscribers and wakes the waiting tasks.
     pub(crate) fn publish_event(&self, event: Event<A>) {
-        if event == Event::Asleep {
-            self.signals.sleep_count.update(|sleep_count| sleep_count.wrapping_add(1));
+        match event {
+            Event::Asleep(outcome) => self.signals.sleep_outcome.set(Some(outcome)),
+            Event::LeftCluster(outcome) => self.signals.leave_outcome.set(Some(outcome)),
+            _ => {}
         }
         self.signals.events.immediate_publisher().publish_immediate(event);
         self.notify_waiters();
@@ -179,10 +184,6 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address>
     /// Waits until `condition` holds for the node.
     pub(crate) async fn wait_until(&self, condition: impl Fn(&Node<MEMBERS, METADATA, A>) -> bool) {
         self.wait_for(|node| condition(node).then_some(())).await;
-    }
-
-    pub(crate) fn sleep_count(&self) -> u32 {
-        self.signals.sleep_count.get()
     }
 
     pub(crate) fn socket_stats(&self) -> SocketStats {

@@ -223,6 +223,8 @@ pub enum AgentEvent {
     TableFull,
     /// The agent is leaving the cluster.
     Leaving,
+    /// No member has acknowledged the leave, so the cluster may report this agent as failed.
+    LeaveUnacknowledged,
     /// The agent has left the cluster. This is always the last event.
     Left,
 }

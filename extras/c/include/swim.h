@@ -115,7 +115,7 @@ int swim_node_join(swim_node *node, const struct swim_node_address *seed, uint64
 /* Stops contacting `seed`, if it is a seed. A node keeps its seeds until they are cancelled. */
 int swim_node_cancel_join(swim_node *node, const struct swim_node_address *seed);
 /* Starts leaving the cluster gracefully. Keep driving the node until it emits the event
- * SWIM_NODE_LEFT_CLUSTER. */
+ * SWIM_NODE_LEFT_CLUSTER, whose `cause` says whether a member has acknowledged the leave. */
 int swim_node_leave(swim_node *node, uint64_t now);
 /* Sets a tag that all members can see, or removes it if `value` is NULL. The name and all tags
  * share 512 bytes (32 on embedded targets). A single value can have up to 255 bytes. */
@@ -217,9 +217,16 @@ enum swim_node_death_cause {
     SWIM_NODE_CAUSE_REPORT       /* another member declared it dead */
 };
 
+/* What has caused SWIM_NODE_LEFT_CLUSTER. */
+enum swim_node_leave_cause {
+    SWIM_NODE_CAUSE_ACKNOWLEDGED = 5, /* a member has acknowledged the leave */
+    SWIM_NODE_CAUSE_NO_PEERS,         /* no other member is live and awake */
+    SWIM_NODE_CAUSE_UNACKNOWLEDGED    /* no ack came; the others may report this node as dead */
+};
+
 struct swim_node_event {
     uint32_t kind;                  /* an enum swim_node_event_kind */
-    uint32_t cause;                 /* an enum swim_node_death_cause for a death, otherwise 0 */
+    uint32_t cause;                 /* a SWIM_NODE_CAUSE_ value, or 0 if the kind has none */
     struct swim_node_member member; /* its current state; zero if the event concerns no member */
 };
 /* Writes the next event to `event`. Returns false if no event is pending. */

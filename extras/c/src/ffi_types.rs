@@ -3,7 +3,7 @@
 use core::net::{Ipv6Addr, SocketAddr, SocketAddrV6};
 
 use swim_protocol::limits::MAX_NAME_LEN;
-use swim_protocol::{DeathCause, NodeId, Status};
+use swim_protocol::{AnnouncementOutcome, DeathCause, NodeId, Status};
 
 use crate::string_output;
 
@@ -111,7 +111,7 @@ impl Event {
         member: Option<swim_protocol::Member<'_, PeerAddress>>,
     ) -> Self {
         let member = Member::new(event.member().unwrap_or_default(), member);
-        Self { kind: event_kind(event), cause: death_cause(event), member }
+        Self { kind: event_kind(event), cause: event_cause(event), member }
     }
 }
 
@@ -131,7 +131,7 @@ fn event_kind(event: &swim_protocol::Event<PeerAddress>) -> u32 {
         Event::MemberUpdated(_) => 8,
         Event::MemberForgotten(_) => 9,
         Event::Conflict { won: false, .. } => 10,
-        Event::LeftCluster => 11,
+        Event::LeftCluster(_) => 11,
         Event::Isolated => 12,
         Event::IsolationEnded => 13,
         Event::DeclaredDead { .. } => 14,
@@ -139,8 +139,16 @@ fn event_kind(event: &swim_protocol::Event<PeerAddress>) -> u32 {
     }
 }
 
-/// Maps a death to its `enum swim_node_death_cause`, and any other event to 0.
-fn death_cause(event: &swim_protocol::Event<PeerAddress>) -> u32 {
+/// Maps a death to its `enum swim_node_death_cause`, the end of a leave to its
+/// `enum swim_node_leave_cause`, and any other event to 0.
+fn event_cause(event: &swim_protocol::Event<PeerAddress>) -> u32 {
+    if let swim_protocol::Event::LeftCluster(outcome) = event {
+        return match outcome {
+            AnnouncementOutcome::Acknowledged => 5,
+            AnnouncementOutcome::NoPeers => 6,
+            AnnouncementOutcome::Unacknowledged => 7,
+        };
+    }
     let swim_protocol::Event::MemberDead { cause, .. } = event else { return 0 };
     match cause {
         DeathCause::Silence => 1,

@@ -65,7 +65,7 @@ static void run(int seconds) {
             while (swim_node_poll_event(node, &event)) {
                 EXPECT(swim_node_event_to_string(node, text, sizeof text) > 0, 1);
                 nodes[i].events[event.kind]++;
-                if (event.kind == SWIM_NODE_MEMBER_DEAD) nodes[i].last_cause = event.cause;
+                if (event.cause) nodes[i].last_cause = event.cause;
             }
         }
     }
@@ -167,6 +167,7 @@ static void events_have_the_numbers_of_the_header(void) {
     EXPECT(nodes[1].events[SWIM_NODE_MEMBER_UPDATED], 1);
     EXPECT(nodes[1].events[SWIM_NODE_MEMBER_LEFT], 1);
     EXPECT(nodes[3].events[SWIM_NODE_LEFT_CLUSTER], 1);
+    EXPECT(nodes[3].last_cause, SWIM_NODE_CAUSE_ACKNOWLEDGED);
     EXPECT(nodes[4].events[SWIM_NODE_NAME_LOST], 1);
 }
 

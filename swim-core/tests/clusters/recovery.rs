@@ -258,7 +258,7 @@ fn events_are_taken_once_and_statuses_are_those_of_live_nodes() -> Result<(), Fa
     assert!(cluster.events().is_empty());
     cluster.leave(0);
     cluster.run_for(Duration::from_secs(10))?;
-    assert!(cluster.events().iter().any(|it| it.event == Event::LeftCluster));
+    assert!(cluster.events().iter().any(|it| matches!(it.event, Event::LeftCluster(_))));
     assert_eq!(deaths(cluster.events(), cluster.id(3)), 0);
     Ok(())
 }

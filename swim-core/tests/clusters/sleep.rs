@@ -48,7 +48,7 @@ fn put_to_sleep(
     let start = cluster.now();
     let asleep = cluster.run_until(config.leave_timeout() * 2, |cluster| {
         let heard = cluster.events().iter().rev().take_while(|heard| heard.at >= start);
-        heard.into_iter().any(|heard| heard.node == node && heard.event == Event::Asleep)
+        heard.into_iter().any(|heard| heard.node == node && matches!(heard.event, Event::Asleep(_)))
     })?;
     cluster.expect("it is told that it sleeps", asleep.is_some())?;
     let due = cluster.sleeps_until(node);

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use swim_protocol::AnnouncementOutcome::Acknowledged;
 use swim_protocol::{Event, Identity, Status};
 
 use crate::harness::*;
@@ -11,7 +12,7 @@ use crate::harness::*;
 fn leave_and_exit(world: &mut World) -> Duration {
     let start = world.now;
     world.act(B, |twin, now| twin.leave(now));
-    let end = world.until(B, Event::LeftCluster);
+    let end = world.until_announced(B).0;
     world.kill(B);
     end.saturating_duration_since(start)
 }
@@ -78,7 +79,7 @@ fn a_node_with_a_duplicate_id_cannot_make_the_member_leave() {
     world.join(50, A);
     world.next(|sent| sent.from == 50 && sent.to == A);
     world.act(50, |twin, now| twin.leave(now));
-    world.until(50, Event::LeftCluster);
+    world.until_announced(50);
     world.kill(50);
     let events = events_about_b(&mut world);
     assert!(events.iter().all(Vec::is_empty), "{events:?}");
@@ -106,7 +107,7 @@ fn a_rejoin_cancels_an_early_leave() {
     world.act(B, |twin, now| twin.leave(now));
     world.act(B, |twin, now| twin.rejoin(now));
     world.run(10_000);
-    assert!(!world.events(B).contains(&Event::LeftCluster));
+    assert!(!world.events(B).iter().any(|it| matches!(it, Event::LeftCluster(_))));
     assert_eq!([A, C].map(|node| world.status(node, B)), [Some(Status::Alive); 2]);
 }
 
@@ -119,7 +120,7 @@ fn a_node_that_sleeps_before_its_seed_responds_is_not_suspected() {
     world.next(|sent| sent.from == B && sent.to == A);
     let sleep = Duration::from_secs(40);
     world.act(B, |twin, now| twin.sleep(sleep, now)).unwrap();
-    world.until(B, Event::Asleep);
+    world.until(B, Event::Asleep(Acknowledged));
     world.suspend(B);
     world.run(30_000);
     assert_eq!([A, C].map(|node| world.status(node, B)), [Some(Status::Alive); 2]);

@@ -17,8 +17,8 @@ use swim_protocol::storage::MAX_OUTBOX_LEN;
 use swim_protocol::storage::{Fixed, Growable, ServerLimits, WithLimits};
 use swim_protocol::wire::{Header, Message, Update};
 use swim_protocol::{
-    Config, DeathCause, Event, IdHolder, Identity, Instant, Lifecycle, Member, Node, NodeId,
-    NodeInfo, Stats, Status, Transmit,
+    AnnouncementOutcome, Config, DeathCause, Event, IdHolder, Identity, Instant, Lifecycle, Member,
+    Node, NodeId, NodeInfo, Stats, Status, Transmit,
 };
 
 pub use crate::packets::*;
@@ -575,6 +575,19 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
             assert!(self.step(end), "no {event:?} in a day");
         }
         self.now
+    }
+
+    /// Runs until `node` has left or is asleep, and returns the time and the outcome.
+    pub fn until_announced(&mut self, node: u16) -> (Instant, AnnouncementOutcome) {
+        let end = self.now.saturating_add(MAX_WAIT);
+        loop {
+            for event in self.events.get(&node).into_iter().flatten() {
+                if let Event::LeftCluster(outcome) | Event::Asleep(outcome) = *event {
+                    return (self.now, outcome);
+                }
+            }
+            assert!(self.step(end), "the announcement does not end in a day");
+        }
     }
 
     /// Runs until `node` reports the death of `member` for any cause, and returns the time.

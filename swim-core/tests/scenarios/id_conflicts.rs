@@ -267,6 +267,37 @@ fn the_id_returns_after_a_minute_if_members_do_not_know_its_holder() {
 }
 
 #[test]
+fn the_holder_is_unreachable_after_a_silence_that_scales_with_the_preset() {
+    for (config, millis) in [(Config::lan(), 120_000), (Config::radio(), 1_440_000)] {
+        let mut world = alone_with(config, &[B]);
+        lose_id(&mut world, A);
+        // A node that does not run has not asked.
+        world.pause(A, 2 * millis);
+        world.run(millis - 1);
+        assert!(!world.node(A).id_holder().unwrap().is_unreachable);
+        world.run(1);
+        assert!(world.node(A).id_holder().unwrap().is_unreachable);
+        let seq = next_query(&mut world, B);
+        world.inject(A, B, id_status(seq, Some(Status::Alive)), &[]).unwrap();
+        assert!(!world.node(A).id_holder().unwrap().is_unreachable);
+    }
+}
+
+#[test]
+fn the_last_member_hands_over_its_id_despite_a_short_outage() {
+    let mut world = cluster(quiet(), &[A]);
+    world.start_as(50, Identity::new(id(A), 50));
+    world.join(50, A);
+    world.run(5_500);
+    assert_eq!(world.node(50).lifecycle(), Lifecycle::IdLost);
+    let end = world.now.saturating_add(world.config.probe_interval);
+    world.lose(move |sent| sent.at < end);
+    world.act(A, |twin, now| twin.leave(now));
+    world.until_announced(A);
+    assert_eq!(world.node(50).lifecycle(), Lifecycle::Alive);
+}
+
+#[test]
 fn the_loser_sends_only_four_queries_a_second_and_asks_all_its_contacts() {
     let mut world = alone_with(quiet(), &[B, C, D, E, F]);
     lose_id(&mut world, A);

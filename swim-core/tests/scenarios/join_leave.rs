@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swim_protocol::AnnouncementOutcome::{Acknowledged, NoPeers};
 use swim_protocol::error::{JoinError, RemoveError};
 use swim_protocol::storage::MAX_SEEDS;
 use swim_protocol::wire::{Join, Message, RejectReason};
@@ -164,7 +165,7 @@ fn a_cancelled_join_stops_and_ignores_a_late_response() {
 }
 
 #[test]
-fn a_leave_is_complete_when_it_was_sent_as_often_as_any_update() {
+fn a_leave_is_complete_when_it_was_acked_and_gossiped_as_often_as_any_update() {
     let mut world = cluster(quiet(), &[A, B, C]);
     world.run(3_000);
     world.sent();
@@ -172,8 +173,10 @@ fn a_leave_is_complete_when_it_was_sent_as_often_as_any_update() {
     world.act(A, |twin, now| twin.leave(now));
     assert_eq!(world.node(A).lifecycle(), Lifecycle::Leaving);
     assert_eq!(world.events(A), [], "not at once");
-    let departed = world.until(A, Event::LeftCluster);
-    let sent = world.sent();
+    let departed = world.until(A, Event::LeftCluster(Acknowledged));
+    let (pings, sent): (Vec<_>, Vec<_>) =
+        world.sent().into_iter().partition(|s| s.from == A && s.ping().is_some());
+    assert_eq!(pings.len(), 1);
     let goodbyes = sent.iter().filter(|s| s.from == A && s.about(A) == Some(left(A, 0))).count();
     // Two packets are sent immediately, and two on each gossip tick.
     assert_eq!(goodbyes, 8);
@@ -188,13 +191,17 @@ fn a_leave_is_complete_after_the_timeout() {
         cluster(quiet().with_tuning(|tuning| tuning.leave_timeout = leave_timeout), &[A, B]);
     world.act(A, |twin, now| twin.leave(now));
     let start = world.now;
-    let departed = world.until(A, Event::LeftCluster);
+    let departed = world.until(A, Event::LeftCluster(Acknowledged));
     assert!(departed.saturating_duration_since(start) <= leave_timeout);
     let mut world =
         cluster(passive().with_tuning(|tuning| tuning.leave_timeout = leave_timeout), &[A, B]);
     world.act(A, |twin, now| twin.leave(now));
     let start = world.now;
-    assert_eq!(millis(start, world.until(A, Event::LeftCluster)), 300, "no gossip, no ticks");
+    assert_eq!(
+        millis(start, world.until(A, Event::LeftCluster(Acknowledged))),
+        300,
+        "no gossip, no ticks"
+    );
 }
 
 #[test]
@@ -202,7 +209,7 @@ fn a_node_that_is_alone_leaves_at_once() {
     let mut world = world(quiet());
     world.start(A);
     world.act(A, |twin, now| twin.leave(now));
-    assert_eq!(world.events(A), [Event::LeftCluster]);
+    assert_eq!(world.events(A), [Event::LeftCluster(NoPeers)]);
     assert_eq!(world.node(A).poll_timeout(), None);
 }
 
@@ -300,7 +307,7 @@ fn a_rejoin_cancels_a_leave_in_progress() {
         (world.known(B, A), world.known(C, A)),
         (Some((Status::Alive, 1)), Some((Status::Alive, 1)))
     );
-    assert!(!world.events(A).contains(&Event::LeftCluster));
+    assert!(!world.events(A).iter().any(|it| matches!(it, Event::LeftCluster(_))));
 }
 
 #[test]

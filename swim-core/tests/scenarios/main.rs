@@ -113,6 +113,7 @@
 //! - forged responses, floods and faulty clocks: `floods`
 
 mod addresses;
+mod announcements;
 mod bounds;
 mod contract;
 mod corrections;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use swim_protocol::AnnouncementOutcome::Acknowledged;
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_protocol::error::PacketError;
 use swim_protocol::limits::MIN_DATAGRAM_LEN;
@@ -239,7 +240,9 @@ fn run_scenario(seed: u64, loss_permille: u64) -> (RadioNetwork, [u64; 6]) {
     });
     assert_eq!(deaths.count(), usize::from(DEVICES) - 1);
     network.command(9, |device, now| device.leave(now));
-    network.run_until(|network| network.count_events(Event::LeftCluster) == 1).expect("it departs");
+    network
+        .run_until(|network| network.count_events(Event::LeftCluster(Acknowledged)) == 1)
+        .expect("it departs");
     network.devices.remove(&9);
     settle(&mut network, 3);
     assert!(network.count_events(Event::MemberLeft(id(9))) > 0);

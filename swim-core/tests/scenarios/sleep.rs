@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swim_protocol::AnnouncementOutcome::{Acknowledged, NoPeers};
 use swim_protocol::error::SleepError;
 use swim_protocol::limits::MAX_SLEEP;
 use swim_protocol::wire::{KnownTargetState, Message, PingRequest};
@@ -20,7 +21,7 @@ fn cluster_with_sleeper() -> (World, Instant) {
     world.run(2_000);
     world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("awake, and not for too long");
     let until = world.now.saturating_add(SLEEP_TIME);
-    world.until(A, Event::Asleep);
+    world.until(A, Event::Asleep(Acknowledged));
     world.run(500);
     for member in [A, B, C, D, E] {
         world.events(member);
@@ -177,11 +178,11 @@ fn a_node_that_is_alone_sleeps_at_once() {
     let mut world = world(exact());
     world.start(A);
     world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("a sleep");
-    assert_eq!(world.events(A), [Event::Asleep]);
+    assert_eq!(world.events(A), [Event::Asleep(NoPeers)]);
     let mut world = cluster(passive().with_gossip_interval(Duration::ZERO), &[A, B]);
     let began = world.now;
     world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("a sleep");
-    let asleep_at = world.until(A, Event::Asleep);
+    let asleep_at = world.until(A, Event::Asleep(Acknowledged));
     assert_eq!(asleep_at, began.saturating_add(world.config.leave_timeout()));
 }
 
@@ -238,7 +239,7 @@ fn a_node_that_oversleeps_declares_no_member_dead() {
     world.add_stub(C);
     world.introduce(A, &[C]);
     world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("a sleep");
-    world.until(A, Event::Asleep);
+    world.until(A, Event::Asleep(Acknowledged));
     world.gossip(A, &[suspect(C, 0, B)]);
     world.pause(A, 25_000);
     world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("another");
@@ -254,7 +255,7 @@ fn a_node_that_lost_its_id_asleep_is_awake_after_rejoining() {
     world.join(50, C);
     world.run(3_000);
     world.act(50, |twin, now| twin.sleep(Duration::from_secs(3_000), now)).expect("a sleep");
-    world.until(50, Event::Asleep);
+    world.until(50, Event::Asleep(Acknowledged));
     world.sent();
     lose_id(&mut world, 50);
     world.act(50, |twin, now| twin.rejoin(now));
@@ -271,7 +272,7 @@ fn every_sleep_is_reported_to_the_application() {
     let short = Duration::from_millis(100);
     world.act(A, |twin, now| twin.sleep(short, now)).expect("a sleep");
     world.run(1_000);
-    assert!(world.events(A).contains(&Event::Asleep), "over before it was announced");
+    assert!(world.events(A).contains(&Event::Asleep(Acknowledged)), "over before it was announced");
     let incarnation = world.node(A).incarnation();
     let refused = world.act(A, |twin, now| twin.sleep(Duration::ZERO, now));
     assert_eq!(
@@ -288,7 +289,7 @@ fn a_late_sleeper_is_not_suspected_within_the_margin() {
     world.run(2_000);
     world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("a sleep");
     let until = world.now.saturating_add(SLEEP_TIME);
-    world.until(A, Event::Asleep);
+    world.until(A, Event::Asleep(Acknowledged));
     world.run(500);
     world.kill(A);
     world.run_to(until.saturating_add(Duration::from_millis(100)));

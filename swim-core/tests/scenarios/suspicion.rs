@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swim_protocol::AnnouncementOutcome::Unacknowledged;
 use swim_protocol::wire::{KnownTargetState, Message, Nack, NackReason};
 use swim_protocol::{Accuser, Event, Status};
 
@@ -475,7 +476,7 @@ fn a_node_that_left_verifies_no_suspicion() {
     let mut world = six_members();
     world.gossip(A, &[accused(B, 0, &[A, 77, 78, 79])]);
     world.act(A, |twin, now| twin.leave(now));
-    world.until(A, Event::LeftCluster);
+    world.until(A, Event::LeftCluster(Unacknowledged));
     let pings = world.stats(A).verification_pings;
     world.sent();
     world.run(60_000);
@@ -509,7 +510,7 @@ fn a_node_that_left_reports_no_suspicion_until_it_rejoins() {
     world.gossip(A, &[suspect(B, 0, C)]);
     world.act(A, |twin, now| twin.leave(now));
     world.run(60_000);
-    assert_eq!(world.events(A), [Event::LeftCluster]);
+    assert_eq!(world.events(A), [Event::LeftCluster(Unacknowledged)]);
     world.act(A, |twin, now| twin.rejoin(now));
     world.until(A, Event::MemberSuspected(id(B)));
 }

@@ -68,7 +68,7 @@ async fn leave_and_exit(swim: Swim) {
 async fn announce_and_sleep(swim: Swim, duration: Duration) {
     let at = Instant::now() + duration;
     match swim.sleep_until(at).await {
-        Ok(()) => console_println!("asleep"),
+        Ok(_) => console_println!("asleep"),
         Err(error) => return console_println!("error sleep={error}"),
     }
     Timer::at(at).await;

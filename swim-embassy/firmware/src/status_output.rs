@@ -55,8 +55,8 @@ fn print_event(swim: Swim, event: &Event<Endpoint>) {
         Event::MemberUpdated(_) => about("updated"),
         Event::MemberForgotten(_) => about("forgotten"),
         Event::DeclaredDead { by } => console_println!("event=declared-dead id={by} at_ms={at_ms}"),
-        Event::Asleep => console_println!("event=asleep at_ms={at_ms}"),
-        Event::LeftCluster => console_println!("event=left-cluster at_ms={at_ms}"),
+        Event::Asleep(_) => console_println!("event=asleep at_ms={at_ms}"),
+        Event::LeftCluster(_) => console_println!("event=left-cluster at_ms={at_ms}"),
         Event::Conflict { other_address, won } => {
             console_println!("event=conflict other_address={other_address} won={won}")
         }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use embassy_futures::poll_once;
+use swim_embassy::swim_protocol::AnnouncementOutcome::Acknowledged;
 use swim_embassy::swim_protocol::error::SleepError;
 use swim_embassy::swim_protocol::layer::APPLICATION_CAPABILITY;
 use swim_embassy::swim_protocol::{Identity, Status};
@@ -95,7 +96,7 @@ fn a_layer_delays_a_sleep() {
     world.run_for(secs(2));
     assert!(!other.member(id(1)).unwrap().asleep);
 
-    world.run_until(secs(3), || asleep.get() == Some(Ok(())));
+    world.run_until(secs(3), || asleep.get() == Some(Ok(Acknowledged)));
     world.run_for(AT_ONCE);
     assert!(other.member(id(1)).unwrap().asleep);
 }

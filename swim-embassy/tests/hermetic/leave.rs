@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use swim_embassy::swim_protocol::AnnouncementOutcome::{Acknowledged, Unacknowledged};
 use swim_embassy::swim_protocol::Status;
 use swim_embassy::{MAX_WAITERS, Options};
 
@@ -69,6 +70,25 @@ fn a_leave_announcement_waits_for_the_link() {
         for board in boards.iter().filter(|board| board.number != 3) {
             assert_eq!(board.status(3), Some(Status::Left), "seed {seed}");
         }
+    }
+}
+
+#[test]
+fn a_leave_and_a_sleep_say_whether_they_were_acknowledged() {
+    for (is_link_up, expected) in [(true, Acknowledged), (false, Unacknowledged)] {
+        let mut world = World::new(1);
+        let swim = world.cluster(3, Options::default())[LEAVER].swim;
+        world.run_for(secs(5));
+        world.hub.set_link(3, is_link_up);
+        let outcomes = Rc::new(Cell::new(None));
+        let noted = Rc::clone(&outcomes);
+        world.spawn(3, async move {
+            let at = embassy_time::Instant::now() + embassy_time::Duration::from_secs(60);
+            let sleep = swim.sleep_until(at).await.unwrap();
+            noted.set(Some([sleep, swim.leave().await, swim.leave().await]));
+        });
+        world.run_for(secs(11));
+        assert_eq!(outcomes.get(), Some([expected; 3]));
     }
 }
 

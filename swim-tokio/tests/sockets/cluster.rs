@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime};
 
+use swim_tokio::AnnouncementOutcome::Acknowledged;
 use swim_tokio::error::CallError;
 use swim_tokio::{Builder, Event, Status};
 
@@ -180,7 +181,7 @@ async fn a_member_that_said_it_would_sleep_is_not_suspected_until_it_is_due() {
     let mut seen = friend.swim.events();
     let (began, nap) = (Instant::now(), Duration::from_secs(3));
     sleeper.swim.sleep(nap).await.expect("awake");
-    event(&mut events, Event::Asleep).await;
+    event(&mut events, Event::Asleep(Acknowledged)).await;
     eventually("it is known to sleep", || {
         friend.swim.member(sleeper.id()).is_some_and(|member| member.asleep)
     })

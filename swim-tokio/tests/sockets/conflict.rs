@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use swim_tokio::AnnouncementOutcome::NoPeers;
 use swim_tokio::error::LeaveError;
 use swim_tokio::{Event, Events, Status, Update};
 
@@ -54,7 +55,7 @@ async fn leaving_after_a_lost_conflict_is_an_error_and_final() {
     let ConflictingMembers { loser, mut events_of_loser, winner, .. } = start_conflict().await;
     let lost = Err(LeaveError::IdLost { other_address: winner.addr() });
     assert_eq!(completes("leave", loser.swim.leave()).await, lost);
-    event(&mut events_of_loser, Event::LeftCluster).await;
+    event(&mut events_of_loser, Event::LeftCluster(NoPeers)).await;
     assert_eq!(completes("leave again", loser.swim.leave()).await, lost);
     completes("shutdown", winner.swim.shutdown()).await;
     drop(loser.swim);

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use swim_tokio::Swim;
+use swim_tokio::error::LeaveError;
 use swim_tokio::testing::TestNetwork;
+use swim_tokio::{Status, Swim};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -17,6 +19,43 @@ async fn start(count: usize) -> (TestNetwork, Vec<Swim>) {
     }
     sleep(15 * SECOND).await;
     (network, members)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leave_succeeds_only_if_the_cluster_has_learned_of_it() {
+    let unacknowledged = Err(LeaveError::Unacknowledged);
+    for (outage, result, status) in
+        [(SECOND / 2, Ok(()), Status::Left), (6 * SECOND, unacknowledged, Status::Dead)]
+    {
+        let (network, members) = start(4).await;
+        network.partition(["n3"]);
+        tokio::spawn(async move {
+            sleep(outage).await;
+            network.heal();
+        });
+        assert_eq!(members[3].leave().await, result);
+        assert_eq!(members[3].leave().await, result, "a second call");
+        members[3].shutdown().await;
+        sleep(20 * SECOND).await;
+        assert_eq!(members[0].member(members[3].id()).unwrap().status, status);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_shuts_down_together_does_not_wait_for_the_timeout() {
+    for (count, gap_ms) in [(2, 0), (3, 0), (8, 0), (8, 1), (40, 0), (40, 10)] {
+        let (_network, members) = start(count).await;
+        let mut leaves = JoinSet::new();
+        for (number, member) in (0..).zip(members) {
+            leaves.spawn(async move {
+                sleep(Duration::from_millis(number * gap_ms)).await;
+                let result = timeout(2 * SECOND, member.leave()).await;
+                assert_eq!(result, Ok(Ok(())), "{count} members, {gap_ms} ms apart");
+                member.shutdown().await;
+            });
+        }
+        leaves.join_all().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

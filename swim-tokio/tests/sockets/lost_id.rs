@@ -98,12 +98,15 @@ async fn waiting_for_the_member_list_fails_once_the_holder_is_staying() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silence_neither_confirms_the_holder_nor_returns_the_id() {
+async fn silence_ends_the_wait_but_neither_confirms_the_holder_nor_returns_the_id() {
     let network = TestNetwork::new(4);
     let [_, db] = cluster(&network, ["a", "db"]).await;
     let copy = twin(&network, &db).join("a").start().await.unwrap();
     sleep(5 * SECOND).await;
     network.partition(["twin"]);
+    assert!(timeout(115 * SECOND, copy.wait_synchronized()).await.is_err());
+    let result = timeout(10 * SECOND, copy.wait_synchronized()).await;
+    assert_eq!(result, Ok(Err(SyncError::IdLost { other_address: db.local_addr() })));
     sleep(600 * SECOND).await;
     assert!(copy.id_holder().unwrap().confirmed_for <= 5 * SECOND);
 }
@@ -122,5 +125,59 @@ async fn a_replacement_is_listed_soon_after_its_predecessor_has_left() {
         let watch = a.watch(move |member| member.address == Some(address));
         let listed = timeout(5 * SECOND, watch.wait_for(|list| list.len() == 1)).await;
         assert!(listed.is_ok(), "seed {seed}");
+    }
+}
+
+/// Starts `count` members and a replacement for each. The first `seeds` of both kinds are the seeds
+/// of the replacements. Returns the old and the new processes.
+async fn overlap(network: &TestNetwork, count: usize, seeds: usize) -> [Vec<Swim>; 2] {
+    let [mut old, mut new] = [Vec::new(), Vec::new()];
+    for number in 0..count {
+        old.push(network.builder(&format!("old{number}")).join("old0").start().await.unwrap());
+    }
+    sleep(5 * SECOND).await;
+    for (number, member) in old.iter().enumerate() {
+        let names = (0..seeds).flat_map(|it| [format!("old{it}"), format!("new{it}")]);
+        let builder = network.builder(&format!("new{number}")).id(member.id());
+        new.push(builder.join_all(names.map(|it| network.address(&it))).start().await.unwrap());
+        sleep(SECOND * 3 / 10).await;
+    }
+    sleep(5 * SECOND).await;
+    [old, new]
+}
+
+async fn assert_one_cluster_and_stop(members: &[Swim]) {
+    for member in members {
+        assert_eq!((member.is_synchronized(), member.watch(|_| true).len()), (true, members.len()));
+        member.shutdown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replacements_take_over_within_seconds_when_all_members_leave() {
+    for (count, seeds) in [(2, 2), (5, 1), (5, 5), (12, 3), (12, 12)] {
+        let [old, new] = overlap(&TestNetwork::new(5), count, seeds).await;
+        for member in old {
+            tokio::spawn(async move {
+                member.leave().await.unwrap();
+                member.shutdown().await;
+            });
+        }
+        sleep(SECOND / 10).await;
+        assert!(new.iter().all(|it| it.lifecycle() == Lifecycle::Alive), "{count}, {seeds}");
+        sleep(5 * SECOND).await;
+        assert_one_cluster_and_stop(&new).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replacements_form_a_cluster_after_all_members_have_crashed() {
+    for (count, seeds) in [(2, 2), (5, 1), (5, 5)] {
+        let [old, new] = overlap(&TestNetwork::new(6), count, seeds).await;
+        for member in old {
+            member.shutdown().await;
+        }
+        sleep(75 * SECOND).await;
+        assert_one_cluster_and_stop(&new).await;
     }
 }

@@ -13,7 +13,7 @@ use crate::daemon::Agent;
 /// Make the agent leave its cluster gracefully and exit.
 ///
 /// This has the same effect as pressing Ctrl-C in the agent. The command returns once the agent has
-/// left.
+/// left, and fails if no member has acknowledged the leave.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
@@ -22,10 +22,16 @@ pub struct Args;
 
 /// # Errors
 ///
-/// Returns an error if the agent does not respond, or exits before it has left.
+/// Returns an error if the agent does not respond, exits before it has left, or gets no
+/// acknowledgment of its leave.
 pub async fn run(target: &AgentTarget) -> Result<(), CliError> {
     let mut events = target.client().await?.post_stream("/v1/leave", &()).await?;
     while let Some(report) = events.next::<TimestampedEvent>().await? {
+        if report.event == AgentEvent::LeaveUnacknowledged {
+            let reason = "the agent has left, but no member has acknowledged that; if it is \
+                          reported as failed, run `swim remove` on another member";
+            return Err(CliError::Runtime(reason.to_owned()));
+        }
         if report.event == AgentEvent::Left {
             return target
                 .print_text_or_json(&report, |_| "the agent has left the cluster".to_owned());

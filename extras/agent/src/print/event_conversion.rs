@@ -28,7 +28,7 @@ pub fn to_agent_events(update: &Update) -> Vec<AgentEvent> {
         // Skip these events: `EventSources` reports the first two with the member's name, and the
         // agent itself reports that it has left.
         Update::Event {
-            event: Event::Joined { .. } | Event::DeclaredDead { .. } | Event::LeftCluster,
+            event: Event::Joined { .. } | Event::DeclaredDead { .. } | Event::LeftCluster(_),
             ..
         } => Vec::new(),
         Update::Event { event, member } => {

@@ -114,7 +114,7 @@ fn format_address_event(event: &AgentEvent) -> Option<String> {
         AgentEvent::Conflict { other_address, won: false } => format!(
             "! name conflict: the node at {other_address} has this agent's name (names are \
              case-insensitive). This agent serves nothing until that node is gone, and exits if \
-             the node keeps responding for {} s",
+             the node keeps responding for {} s or stays unreachable",
             IdHolder::MAX_HANDOVER.as_secs()
         ),
         AgentEvent::NameRegained { other_address } => {
@@ -322,6 +322,9 @@ fn format_local_agent_event(event: &AgentEvent) -> String {
         AgentEvent::IsolationEnded => "= this agent is no longer isolated".to_owned(),
         AgentEvent::TableFull => "! the member table is full: some members are not listed".into(),
         AgentEvent::Leaving => "= leaving the cluster".to_owned(),
+        AgentEvent::LeaveUnacknowledged => {
+            "! no member has acknowledged the leave: this agent may be reported as failed".into()
+        }
         AgentEvent::Left => "= left the cluster".to_owned(),
         // Unreachable in practice: `format_event` tries the formatters for all other events first.
         other => format!("! {other:?}"),

@@ -319,7 +319,7 @@ impl Layer<SocketAddr, Growable> for MessageDriver {
         if let MemberDead { id, .. } | MemberLeft(id) | MemberRestarted(id) = event {
             // The process that received the query is gone, so its response will never arrive.
             self.shared.messaging.queries.lock().handle_member_gone(*id);
-        } else if let LeftCluster | Conflict { won: false, .. } = event {
+        } else if let LeftCluster(_) | Conflict { won: false, .. } = event {
             // Other members send nothing to one that has left or has lost its ID.
             self.shared.messaging.queries.lock().close_all();
             for response in std::mem::take(&mut self.waiting).responses {

@@ -78,10 +78,13 @@ impl StateDriver {
 
     /// Records that the application is waiting for synchronization, and returns whether this member
     /// is already synchronized.
-    pub(super) fn mark_sync_awaited(&mut self, member: &Context<'_>) -> bool {
+    pub(super) fn mark_sync_awaited(&mut self, member: &Context<'_>) -> Result<bool, EntryError> {
+        if member.node().id_holder().is_some_and(|it| it.is_staying() || it.is_unreachable) {
+            return Err(EntryError::IdLost);
+        }
         self.is_synchronization_awaited = true;
         self.bootstrap_if_due(member);
-        self.table.is_synchronized()
+        Ok(self.table.is_synchronized())
     }
 
     /// Bootstraps the cluster on an operator's command, without waiting for a synchronized member.

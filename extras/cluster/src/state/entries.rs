@@ -263,12 +263,13 @@ impl Entries {
     /// # Errors
     ///
     /// Returns [`EntryError::Disabled`] if entries are disabled, or [`EntryError::Closed`] if this
-    /// member has stopped.
+    /// member has stopped. Returns [`EntryError::IdLost`] when
+    /// [the wait for a lost ID](swim_tokio::Swim::wait_synchronized) fails.
     pub async fn wait_synchronized(&self) -> Result<(), EntryError> {
         if self.0.shared.table.lock_replica().is_none() {
             return Err(EntryError::Disabled);
         }
-        while !self.0.state_driver.call(|driver, member| driver.mark_sync_awaited(member)).await? {
+        while !self.0.state_driver.call(|driver, member| driver.mark_sync_awaited(member)).await?? {
             time::sleep(SYNC_POLL_INTERVAL).await;
         }
         Ok(())
@@ -307,8 +308,8 @@ pub enum EntryError {
     #[error("state entries are disabled on this member")]
     Disabled,
     /// Another process [has this member's ID](swim_tokio::Lifecycle::IdLost), so this member cannot
-    /// [bootstrap](Cluster::bootstrap) the cluster.
-    #[error("another process has this member's ID; bootstrap on another member instead")]
+    /// [bootstrap](Cluster::bootstrap) the cluster or become synchronized.
+    #[error("this member has lost its ID to another process; use another member or another name")]
     IdLost,
     /// This member has stopped.
     #[error("this member has stopped")]

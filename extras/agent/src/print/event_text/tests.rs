@@ -189,7 +189,8 @@ fn messages_from_other_members_cannot_control_the_terminal() {
 
 #[test]
 fn an_event_without_its_own_format_uses_the_library_text() {
-    let update = Update::Event { event: Event::Asleep, member: None };
+    let event = Event::Asleep(swim_tokio::AnnouncementOutcome::Acknowledged);
+    let update = Update::Event { event, member: None };
     let lines: Vec<_> = to_agent_events(&update).iter().map(format_event).collect();
     assert_eq!(lines, ["* this node has announced its sleep"]);
 }

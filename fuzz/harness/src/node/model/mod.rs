@@ -13,6 +13,7 @@
 
 mod gossip;
 mod isolation;
+mod leave;
 mod members;
 mod probes;
 mod relaying;
@@ -34,6 +35,7 @@ use swim_protocol::{
 use super::setup::{Addr, LOCAL};
 use gossip::Gossip;
 use isolation::{Isolation, Sweep};
+use leave::Leave;
 use members::{Member, State};
 use probes::Probe;
 use relaying::RelayedPing;
@@ -170,6 +172,7 @@ pub(super) struct Model {
     sweep: Option<Sweep>,
     isolation: Isolation,
     gossip: Gossip,
+    leave: Leave,
 }
 
 impl Model {
@@ -202,6 +205,7 @@ impl Model {
             sweep: None,
             isolation: Isolation::default(),
             gossip: Gossip::default(),
+            leave: Leave::default(),
         }
     }
 
@@ -233,6 +237,7 @@ impl Model {
             });
         }
         let covered_before = self.ids(Member::is_covered);
+        let had_peer = self.members.values().any(Member::is_awake);
 
         let has_stalled = self.detect_stall(step.was_due_at);
         self.detect_absence();
@@ -242,6 +247,7 @@ impl Model {
         self.check_table(node);
         self.check_events(step.events);
         self.check_gossip(step, &packets, node);
+        self.check_leave(step, had_peer);
         self.check_deadline(node);
         self.incarnation = node.local.incarnation;
     }
@@ -277,6 +283,7 @@ impl Model {
     fn handle(&mut self, input: Input<'_>, has_stalled: bool) {
         match input {
             Input::Timeout => {
+                self.run_leave_timer();
                 self.run_member_timers();
                 self.run_relay_timers();
                 if self.is_active {
@@ -297,19 +304,21 @@ impl Model {
             }
             Input::ProbeNow(id) if self.is_active => self.start_extra_probe(id),
             Input::Remove(id) => self.remove(id),
-            Input::Leave => {
+            Input::Leave if self.is_active => {
+                self.start_leave();
                 self.is_active = false;
                 self.probes.clear();
             }
             Input::Rejoin if !self.is_active => {
                 self.is_active = true;
+                self.leave.cancel();
                 self.relayed.clear();
                 self.stop_sweep();
                 self.isolation.last_contact_at = self.now;
                 self.next_probe_at = self.now + self.timers.probe_interval;
                 self.detect_absence();
             }
-            Input::ProbeNow(_) | Input::Rejoin | Input::Other => {}
+            Input::ProbeNow(_) | Input::Leave | Input::Rejoin | Input::Other => {}
         }
     }
 
@@ -328,10 +337,12 @@ impl Model {
         for update in packet.updates().filter(|update| update.id != LOCAL.id()) {
             self.receive_update(&update, packet.header.sender, is_table_copy);
         }
+        self.linger_for(packet.header.sender);
         match packet.message {
             Some(Ack(ack)) => {
                 self.handle_digest(ack.digest_result);
-                let is_response = self.handle_ack(ack.seq, packet.header.sender);
+                let is_response = self.handle_ack(ack.seq, packet.header.sender)
+                    || self.handle_leave_ack(ack, packet.header.sender);
                 if is_response || (is_reconnect_ack && self.is_active) {
                     self.record_contact(&packet.header);
                 }
@@ -494,6 +505,7 @@ impl Model {
     fn check_deadline(&self, node: &NodeView<'_>) {
         let mut timers: Vec<_> = self.members.values().map(|member| member.timer).collect();
         timers.extend(self.relayed.iter().map(RelayedPing::deadline));
+        timers.push(self.leave.deadline());
         if self.is_active {
             timers.extend(self.probes.iter().map(|probe| probe.step_at));
             timers.extend([Some(self.next_probe_at), self.withheld_until(), self.gossip.round_by]);
