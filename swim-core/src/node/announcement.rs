@@ -31,9 +31,15 @@ pub(super) struct Announcement {
     next_key: u64,
     is_acked: bool,
     retry_at: Instant,
-    /// Until when other departing members may still need a response from this node.
-    linger_until: Instant,
     timeout_at: Instant,
+}
+
+/// Until when other members may need an ack from this node for their own announcements. They get no
+/// gossip, so they would ping this node until their timeout if it went before they have asked.
+#[derive(Default)]
+pub(super) struct Linger {
+    for_leavers: Instant,
+    for_sleepers: Instant,
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
@@ -46,7 +52,6 @@ impl<A: Address, S: Storage> Node<A, S> {
             next_key: self.id().sort_key(),
             is_acked: false,
             retry_at: self.next_announcement_retry(),
-            linger_until: Instant::ZERO,
             timeout_at: self.now.saturating_add(self.config.leave_timeout),
         };
         self.ping_next_recipient();
@@ -118,15 +123,15 @@ impl<A: Address, S: Storage> Node<A, S> {
         true
     }
 
-    /// Prolongs the announcement if a packet's sender is departing too. Such members get no gossip,
-    /// so they would ping this node until their timeout if it went before they have asked.
+    /// Records a packet from a member that leaves or sleeps. That counts before an announcement
+    /// too, because the last member of a cluster would otherwise go at once.
     pub(super) fn linger_for_departing_sender(&mut self, context: &PacketContext<'_, A>) {
-        if self.is_announcing()
-            && let Some(sender) = self.sender_row(context)
-            && (sender.status() == Status::Left || sender.is_asleep())
-        {
-            self.local.announcement.linger_until =
-                self.now.saturating_add(self.config.probe_timeout);
+        let Some(sender) = self.sender_row(context) else { return };
+        let until = self.now.saturating_add(self.config.probe_timeout);
+        if sender.status() == Status::Left {
+            self.local.linger.for_leavers = until;
+        } else if sender.is_asleep() {
+            self.local.linger.for_sleepers = until;
         }
     }
 
@@ -144,15 +149,19 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn is_announcement_done(&self) -> bool {
-        let Announcement { is_acked, linger_until, timeout_at, .. } = self.local.announcement;
+        let Announcement { is_acked, timeout_at, .. } = self.local.announcement;
         if self.now >= timeout_at {
             return true;
         }
-        if self.now < linger_until {
+        if self.now < self.local.linger.for_leavers {
             return false;
         }
         if self.has_recipient() {
             return is_acked && !self.table.is_queued_for_gossip(LOCAL);
+        }
+        // This comes second, or devices that sleep often would keep each other awake.
+        if self.now < self.local.linger.for_sleepers {
+            return false;
         }
         // No other member is left to tell a replacement that its ID is free.
         if self.local.lifecycle == Lifecycle::Leaving && self.expects_query_from_rival() {

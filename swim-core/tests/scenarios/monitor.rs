@@ -106,7 +106,6 @@ fn a_stall_of_the_observer_counts_as_one_step_at_most() {
 fn phi_is_frozen_while_the_observer_has_left_or_sleeps() {
     for has_left in [true, false] {
         let mut pair = Pair::new();
-        pair.disconnect();
         if has_left {
             pair.observer.leave(pair.now);
         } else {
@@ -115,6 +114,7 @@ fn phi_is_frozen_while_the_observer_has_left_or_sleeps() {
         while pair.observer.ping(id(B), pair.now, pair.now) != Err(PingError::Inactive) {
             pair.run(1);
         }
+        pair.is_connected = false;
         pair.run(100);
         let phi = pair.phi();
         pair.run(5_000);

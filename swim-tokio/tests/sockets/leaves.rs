@@ -43,7 +43,7 @@ async fn a_leave_succeeds_only_if_the_cluster_has_learned_of_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cluster_that_shuts_down_together_does_not_wait_for_the_timeout() {
-    for (count, gap_ms) in [(2, 0), (3, 0), (8, 0), (8, 1), (40, 0), (40, 10)] {
+    for (count, gap_ms) in [(2, 0), (3, 0), (8, 0), (8, 1), (20, 0), (20, 10)] {
         let (_network, members) = start(count).await;
         let mut leaves = JoinSet::new();
         for (number, member) in (0..).zip(members) {

@@ -3,7 +3,7 @@
 use swim_protocol::wire::{Ack, Introduction, KnownTargetState, Message};
 use swim_protocol::{AnnouncementOutcome, Event, NodeId, Status};
 
-use super::members::{Member, State};
+use super::members::Member;
 use super::{Input, Micros, Model, Step, micros};
 use crate::node::setup::LOCAL;
 
@@ -37,6 +37,7 @@ impl Model {
             last_key: LOCAL.id().sort_key(),
             retry_at: self.now + micros(self.config.probe_timeout) / 2,
             timeout_at: self.now + micros(self.config.leave_timeout()),
+            linger_until: self.leave.linger_until,
             ..Leave::default()
         };
         self.expect_leave_pings(1);
@@ -83,10 +84,10 @@ impl Model {
         true
     }
 
-    /// **Lingering**
+    /// **Lingering**, for members that have left.
     pub(super) fn linger_for(&mut self, sender: NodeId) {
         let Some(member) = self.members.get(&sender) else { return };
-        if member.state.status() == Status::Left || member.state == State::Asleep {
+        if member.state.status() == Status::Left {
             self.leave.linger_until = self.now + micros(self.config.probe_timeout);
         }
     }
