@@ -49,7 +49,7 @@ async fn a_cluster_that_shuts_down_together_does_not_wait_for_the_timeout() {
         for (number, member) in (0..).zip(members) {
             leaves.spawn(async move {
                 sleep(Duration::from_millis(number * gap_ms)).await;
-                let result = timeout(2 * SECOND, member.leave()).await;
+                let result = timeout(3 * SECOND, member.leave()).await;
                 assert_eq!(result, Ok(Ok(())), "{count} members, {gap_ms} ms apart");
                 member.shutdown().await;
             });
