@@ -114,6 +114,7 @@
 
 mod addresses;
 mod advertised_address;
+mod announcements;
 mod bounds;
 mod contract;
 mod corrections;
