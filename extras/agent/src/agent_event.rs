@@ -58,6 +58,8 @@ pub enum AgentEvent {
     SeedHairpin { seed: String },
     /// The agent does not use this seed.
     SeedSkipped { seed: String, reason: String },
+    /// The agent does not use some addresses of this seed, of which `address` is the first.
+    SeedAddressSkipped { seed: String, address: SocketAddr, reason: String },
     /// A packet from a public address was dropped, because the agent accepts cleartext and has no
     /// `--allow`. Reported at most once a minute.
     PublicPacketDropped { from: SocketAddr },
@@ -190,7 +192,7 @@ pub enum AgentEvent {
     /// This machine's clock is behind the cluster time that is used for encryption.
     ClockBehind {
         seconds: u32,
-        /// The name of the member whose packet contained the later time.
+        /// The name of the member that passed on the cluster time. Its own clock may be correct.
         by: String,
     },
     /// Another member broadcast a user event.
@@ -223,6 +225,8 @@ pub enum AgentEvent {
     TableFull,
     /// The agent is leaving the cluster.
     Leaving,
+    /// No member has acknowledged the leave, so the cluster may report this agent as failed.
+    LeaveUnacknowledged,
     /// The agent has left the cluster. This is always the last event.
     Left,
 }

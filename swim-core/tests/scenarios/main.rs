@@ -113,6 +113,8 @@
 //! - forged responses, floods and faulty clocks: `floods`
 
 mod addresses;
+mod advertised_address;
+mod announcements;
 mod bounds;
 mod contract;
 mod corrections;

@@ -100,6 +100,9 @@ fn format_seed_event(event: &AgentEvent) -> Option<String> {
             "= seed {seed} routes back to this agent, as a load-balanced address can; retrying \
              from other source ports"
         ),
+        AgentEvent::SeedAddressSkipped { seed, address, reason } => {
+            format!("! skipping {address} of seed {seed}: {reason}")
+        }
         AgentEvent::SeedSkipped { seed, reason } => format!("! skipping seed {seed}: {reason}"),
         _ => return None,
     })
@@ -114,7 +117,7 @@ fn format_address_event(event: &AgentEvent) -> Option<String> {
         AgentEvent::Conflict { other_address, won: false } => format!(
             "! name conflict: the node at {other_address} has this agent's name (names are \
              case-insensitive). This agent serves nothing until that node is gone, and exits if \
-             the node keeps responding for {} s",
+             the node keeps responding for {} s or stays unreachable",
             IdHolder::MAX_HANDOVER.as_secs()
         ),
         AgentEvent::NameRegained { other_address } => {
@@ -122,9 +125,15 @@ fn format_address_event(event: &AgentEvent) -> Option<String> {
         }
         AgentEvent::AddressUnreachable { advertised, observed } => format!(
             "! other members cannot reach this agent at {advertised}. Its packets come from \
-             {observed}: restart it with --advertise {observed}, or forward {advertised} to it. If \
-             forwarding is already set up, a stale NAT entry still sends packets to a previous \
-             process: run `conntrack -D -p udp --dport {}` on the forwarding host",
+             {observed}: forward {advertised} to it, or restart it with --advertise {}:PORT for a \
+             port that is open or forwarded. If forwarding is already set up, a stale NAT entry \
+             still sends packets to a previous process: run `conntrack -D -p udp --dport {}` on \
+             the forwarding host",
+            if observed.is_ipv6() {
+                format!("[{}]", observed.ip())
+            } else {
+                observed.ip().to_string()
+            },
             advertised.port()
         ),
         AgentEvent::PublicPacketDropped { from } => format!(
@@ -176,8 +185,8 @@ fn format_key_event(event: &AgentEvent) -> Option<String> {
             format_sender(name, from)
         ),
         AgentEvent::ClockBehind { seconds, by } => format!(
-            "! clock skew: {} is {seconds} s ahead of this machine. Fix whichever clock is wrong, \
-             then rotate the key",
+            "! clock skew: the cluster time, received from {}, is {seconds} s ahead of this \
+             machine. Check the clocks of all members, then rotate the key",
             quote_if_needed(by)
         ),
         _ => return None,
@@ -322,6 +331,9 @@ fn format_local_agent_event(event: &AgentEvent) -> String {
         AgentEvent::IsolationEnded => "= this agent is no longer isolated".to_owned(),
         AgentEvent::TableFull => "! the member table is full: some members are not listed".into(),
         AgentEvent::Leaving => "= leaving the cluster".to_owned(),
+        AgentEvent::LeaveUnacknowledged => {
+            "! no member has acknowledged the leave: this agent may be reported as failed".into()
+        }
         AgentEvent::Left => "= left the cluster".to_owned(),
         // Unreachable in practice: `format_event` tries the formatters for all other events first.
         other => format!("! {other:?}"),

@@ -53,7 +53,7 @@ fn an_unreachable_address_is_reported_with_the_option_that_fixes_it() {
     let [line] = &events.iter().map(format_event).collect::<Vec<_>>()[..] else {
         panic!("one line: {event:?}")
     };
-    for part in ["10.0.0.9:1", "--advertise 10.0.0.3:2", "conntrack -D"] {
+    for part in ["10.0.0.9:1", "--advertise 10.0.0.3:PORT", "conntrack -D"] {
         assert!(line.contains(part), "{line}");
     }
 }
@@ -141,8 +141,8 @@ fn a_key_mismatch_is_reported_with_both_keys() {
         ),
         (
             AgentEvent::ClockBehind { seconds: 3_600, by: "db 2".to_owned() },
-            "! clock skew: \"db 2\" is 3600 s ahead of this machine. Fix whichever clock is wrong, \
-             then rotate the key",
+            "! clock skew: the cluster time, received from \"db 2\", is 3600 s ahead of this \
+             machine. Check the clocks of all members, then rotate the key",
         ),
     ] {
         assert_eq!(format_event(&event), expected);
@@ -189,7 +189,8 @@ fn messages_from_other_members_cannot_control_the_terminal() {
 
 #[test]
 fn an_event_without_its_own_format_uses_the_library_text() {
-    let update = Update::Event { event: Event::Asleep, member: None };
+    let event = Event::Asleep(swim_tokio::AnnouncementOutcome::Acknowledged);
+    let update = Update::Event { event, member: None };
     let lines: Vec<_> = to_agent_events(&update).iter().map(format_event).collect();
     assert_eq!(lines, ["* this node has announced its sleep"]);
 }
