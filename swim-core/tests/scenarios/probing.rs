@@ -439,3 +439,15 @@ fn the_packets_that_an_ack_triggers_do_not_go_to_its_spoofed_source() {
     let sent = world.intercept();
     assert!(!sent.is_empty() && sent.iter().all(|it| it.to == B), "{sent:?}");
 }
+
+/// The requester may be the target's successor, which would give up its ID for an ack.
+#[test]
+fn a_relay_forwards_the_leave_of_its_target_instead_of_the_ack() {
+    let mut world = alone_with(passive(), &[B, C]);
+    world.inject(A, B, request(77, C, 200), &[]).unwrap();
+    let ping = world.sent().iter().find_map(Sent::ping).unwrap();
+    world.inject(A, C, ack(ping.seq), &[left(C, 0)]).unwrap();
+    let sent = world.sent();
+    assert!(sent.iter().all(|sent| sent.ack().is_none()));
+    assert!(sent.iter().any(|sent| sent.to == B && sent.updates() == [left(C, 0)]));
+}

@@ -338,7 +338,7 @@ impl Model {
         match packet.message {
             Some(Ack(ack)) => {
                 self.handle_digest(ack.digest_result);
-                let is_response = self.handle_ack(ack.seq, packet.header.sender);
+                let is_response = self.handle_ack(ack.seq, packet);
                 if is_response || (is_reconnect_ack && self.is_active) {
                     self.record_contact(&packet.header);
                 }
@@ -370,9 +370,10 @@ impl Model {
     }
 
     /// Returns whether the ack responds to a probe, a relayed ping, a suspicion or a sweep.
-    fn handle_ack(&mut self, seq: u32, sender: NodeId) -> bool {
+    fn handle_ack(&mut self, seq: u32, packet: &Packet<'_, Addr>) -> bool {
+        let sender = packet.header.sender;
         self.handle_probe_ack(seq, sender)
-            || self.handle_relayed_ack(seq, sender)
+            || self.handle_relayed_ack(seq, packet)
             || self.handle_suspect_ack(seq, sender)
             || self.handle_sweep_ack(seq, sender)
     }

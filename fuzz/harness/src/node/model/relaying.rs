@@ -1,8 +1,8 @@
 //! The rule **Nacks**: what the node does as a relay.
 
-use swim_protocol::NodeId;
 use swim_protocol::driver::ICMP_CAPABILITY;
-use swim_protocol::wire::{Ack, Message, Nack, NackReason, PingRequest};
+use swim_protocol::wire::{Ack, Message, Nack, NackReason, Packet, PingRequest};
+use swim_protocol::{NodeId, Status};
 
 use super::members::State;
 use super::timers::MILLISECOND;
@@ -93,11 +93,18 @@ impl Model {
     }
 
     /// Returns whether an ack responds to a relayed ping.
-    pub(super) fn handle_relayed_ack(&mut self, seq: u32, sender: NodeId) -> bool {
+    pub(super) fn handle_relayed_ack(&mut self, seq: u32, packet: &Packet<'_, Addr>) -> bool {
+        let sender = packet.header.sender;
         let found = self.relayed.iter().position(|it| (it.seq, it.request.target) == (seq, sender));
         let Some(index) = found else { return false };
         let RelayedPing { requester, request, .. } = self.relayed.remove(index);
         let ack = Message::Ack(Ack::new(request.seq));
+        let record = packet.updates().find(|update| update.id == sender);
+        if record.is_some_and(|it| it.state.status == Status::Left) {
+            let is_forwarded = self.sent.iter().any(|sent| sent.message == Some(ack));
+            assert!(!is_forwarded, "Nacks: the ack of a leaving target is forwarded");
+            return true;
+        }
         self.expect("Nacks: forwarded ack", |sent| {
             (sent.to, sent.message) == (requester, Some(ack))
         });
