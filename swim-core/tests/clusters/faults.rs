@@ -520,30 +520,33 @@ fn an_invalid_config_fails_the_run() {
 #[test]
 fn fixed_tables_have_capacity_for_a_burst_of_changes() -> Outcome {
     let name = "fixed_tables_have_capacity_for_a_burst_of_changes";
-    for (seed, config) in [(1, Config::lan()), (2, Config::radio())] {
-        let link = Link::lan().with_loss(200);
-        let scenario =
-            Scenario { link, config, ..Scenario::new(name, seed, storage::embedded(32, 0)) };
-        let mut cluster = Cluster::new(scenario);
-        cluster.add_nodes(24);
-        cluster.join_all(0);
-        cluster.run_for(seconds(300))?;
-        (12..20).for_each(|node| cluster.crash_host(node));
-        cluster.run_for(seconds(600))?;
-        let total = |counter: fn(&Stats) -> u64| cluster.sum_stat(counter);
-        let dropped = (total(|stats| stats.outbox_full), total(|stats| stats.probes_skipped));
-        cluster.expect("no packet is dropped, no probe left out", dropped == (0, 0))?;
-        let (relayed, refused) =
-            (total(|stats| stats.relays), total(|stats| stats.relays_rejected));
-        println!("{relayed} pings relayed, {refused} refused");
-        cluster.expect("few relays are refused", refused < relayed / 3)?;
-        let buried = cluster.live_nodes().all(|node| {
-            (12..20).all(|dead| {
-                cluster.status_seen_by(node, dead).is_none_or(|status| !status.is_live())
-            })
-        });
-        cluster.expect("all the dead are known to be", buried)?;
-        println!("{}", cluster.run_summary());
+    // With `radio`, the share of refused relays varies too much to be judged by one run.
+    for (seeds, config) in [(1..2, Config::lan()), (2..12, Config::radio())] {
+        let (mut relayed, mut refused) = (0, 0);
+        for seed in seeds {
+            let link = Link::lan().with_loss(200);
+            let scenario =
+                Scenario { link, config, ..Scenario::new(name, seed, storage::embedded(32, 0)) };
+            let mut cluster = Cluster::new(scenario);
+            cluster.add_nodes(24);
+            cluster.join_all(0);
+            cluster.run_for(seconds(300))?;
+            (12..20).for_each(|node| cluster.crash_host(node));
+            cluster.run_for(seconds(600))?;
+            let total = |counter: fn(&Stats) -> u64| cluster.sum_stat(counter);
+            let dropped = (total(|stats| stats.outbox_full), total(|stats| stats.probes_skipped));
+            cluster.expect("no packet is dropped, no probe left out", dropped == (0, 0))?;
+            relayed += total(|stats| stats.relays);
+            refused += total(|stats| stats.relays_rejected);
+            let buried = cluster.live_nodes().all(|node| {
+                (12..20).all(|dead| {
+                    cluster.status_seen_by(node, dead).is_none_or(|status| !status.is_live())
+                })
+            });
+            cluster.expect("all the dead are known to be", buried)?;
+            println!("{}", cluster.run_summary());
+        }
+        assert!(refused < relayed / 3, "{relayed} pings relayed, {refused} refused");
     }
     Ok(())
 }
