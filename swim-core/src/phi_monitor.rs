@@ -86,6 +86,8 @@ const MIN_ICMP_PROBE_INTERVAL: time::Duration = time::Duration::from_secs(1);
 ///   follows an ID across restarts and address changes.
 /// - φ is frozen while the local node is stalled or asleep, or after it has left, because the node
 ///   cannot observe the member then.
+/// - The monitor notices that either node has left or is asleep, or that the member is dead, only
+///   when the next ping is due, which can be a full interval later.
 /// - Until the first ack arrives, the round-trip time is assumed to be one second.
 /// - **φ is only available for monitored members.** Without a monitor, a node hears from a given
 ///   member only about once per round-robin pass through the cluster, so a φ based on that traffic

@@ -69,7 +69,8 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, A: Address> Swim<'d, MEMBE
 /// **A monitor only sends pings while one of its `async` methods is being awaited**, so give it its
 /// own task or a branch of a `select`. φ does not advance at other times, nor while the local node
 /// is stalled, is asleep or has left. φ is [`Phi::MAX`] if the monitored member is dead, has left,
-/// is asleep or is unknown.
+/// is asleep or is unknown. These states take effect when the next ping is due, which can be a full
+/// interval later.
 ///
 /// φ underestimates the probability that the monitored process has merely paused. See
 /// [`swim_protocol::health::Monitor`] for the statistical model, its source and its limitations.
@@ -81,7 +82,8 @@ pub struct Monitor<'d, const MEMBERS: usize, const METADATA: usize, A: Address =
 }
 
 impl<const MEMBERS: usize, const METADATA: usize, A: Address> Monitor<'_, MEMBERS, METADATA, A> {
-    /// Waits until φ is at least `threshold`. Cancel safe.
+    /// Waits until φ is at least `threshold`. φ is checked at each ping, so a peak between two
+    /// pings is missed. Cancel safe.
     pub async fn above(&mut self, threshold: Phi) {
         self.process_ack_or_timeout();
         while self.phi() < threshold {

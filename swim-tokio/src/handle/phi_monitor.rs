@@ -77,7 +77,8 @@ impl Monitor {
 
     /// Returns the current φ, from 0 to 100. φ is 100 if the monitored member is dead, has left, is
     /// asleep or is unknown. φ is frozen while the local member is stalled or asleep, and after it
-    /// has left or stopped.
+    /// has left or stopped. These states take effect when the next ping is due, which can be a full
+    /// interval later.
     pub fn phi(&self) -> f64 {
         f64::from(self.state.borrow().phi(self.clock.now()).hundredths()) / 100.0
     }
@@ -94,7 +95,8 @@ impl Monitor {
         Ok(self.state.borrow().timeout_for_phi(threshold))
     }
 
-    /// Waits until φ is at least `threshold`. Cancel safe.
+    /// Waits until φ is at least `threshold`. φ is checked at each ping, so a peak between two
+    /// pings is missed. Cancel safe.
     ///
     /// # Errors
     ///

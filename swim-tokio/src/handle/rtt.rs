@@ -42,8 +42,10 @@ impl Swim {
         filter: impl Fn(&MemberInfo) -> bool,
     ) -> Result<Vec<MemberInfo>, Closed> {
         let mut members = self.members();
-        members.retain(|member| member.id != self.id() && filter(member));
+        members.retain(|member| filter(member));
+        // As in a watch, the local member counts toward the cap on excluding unstable members.
         MemberInfo::retain_healthy(&mut members, |member| member);
+        members.retain(|member| member.id != self.id());
         let ids: Vec<_> = members.iter().map(|member| member.id).collect();
         let mut distances = Vec::with_capacity(ids.len());
         for page in ids.chunks(PAGE_LEN) {

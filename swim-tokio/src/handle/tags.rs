@@ -42,7 +42,8 @@ impl Swim {
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`set_tag`](Self::set_tag).
+    /// Returns an error if this member's metadata is not in the tag format, or if this member has
+    /// stopped.
     pub async fn remove_tag(&self, key: impl Into<String>) -> Result<bool, CallError<TagsError>> {
         let key = key.into();
         self.call_runner(move |it| it.set_tag(&key, None)).await?.map_err(Rejected)

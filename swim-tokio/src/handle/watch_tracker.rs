@@ -79,8 +79,10 @@ impl Tracker {
                 (Some(reported), Some(member)) if !reported.is_same(member) => {
                     changes.changed.push(member.clone());
                 }
+                // Keep the row that was reported, although its incarnation or RTT may be outdated.
+                (Some(reported), Some(_)) => _ = self.listed.insert(id, reported),
                 (Some(reported), None) => changes.removed.push(reported),
-                _ => {}
+                (None, None) => {}
             }
         }
         changes

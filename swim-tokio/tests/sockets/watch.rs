@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::task::Poll;
 
 use swim_tokio::error::Closed;
+use swim_tokio::testing::TestNetwork;
 use swim_tokio::{MemberWatch, NodeId, Swim};
 
 use crate::common::{completes, eventually, fast, member_address};
@@ -106,4 +107,17 @@ async fn only_the_keys_of_a_failed_cache_move() {
     let moved = routes(&caches).into_iter().filter(|(key, cache)| before[key] != *cache);
     assert!(moved.map(|(key, _)| before[&key]).all(|cache| cache == second.id()));
     assert!(before.values().any(|cache| *cache == second.id()), "it had keys");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_is_removed_as_it_was_last_reported() {
+    let swim = TestNetwork::new(1).builder("a").tag("role", "cache").start().await.unwrap();
+    let mut caches = swim.watch(|member| member.tag("role") == Some("cache"));
+    let added = caches.take_changes().added;
+    assert_eq!(added.len(), 1);
+    // Setting the same value only raises the incarnation.
+    swim.set_tag("role", "cache").await.unwrap();
+    assert!(caches.take_changes().is_empty());
+    swim.remove_tag("role").await.unwrap();
+    assert_eq!(caches.take_changes().removed, added);
 }
