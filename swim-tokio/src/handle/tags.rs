@@ -49,7 +49,8 @@ impl Swim {
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`set_tag`](Self::set_tag).
+    /// Returns an error if this member's metadata is not in the tag format, or if this member has
+    /// stopped.
     ///
     /// # Cancel safety
     ///
