@@ -81,7 +81,7 @@ pub trait Extension: Layer<SocketAddr, Growable> + Send + 'static {
 
     /// Called when a row of [`Swim::members`](crate::Swim::members) has changed or been removed,
     /// before any watch or event reports that. The last call marks the local member as dead when
-    /// the runner is dropped, which is after [`close`](Self::close).
+    /// the member stops, which is before [`close`](Self::close).
     fn member_changed(&mut self, id: NodeId, member: Option<&MemberInfo>) {}
 
     /// Called when the application wants to leave, and then in each round until it returns `true`.

@@ -13,7 +13,7 @@ use crate::daemon::Agent;
 /// Make the agent leave its cluster gracefully and exit.
 ///
 /// This has the same effect as pressing Ctrl-C in the agent. The command returns once the agent has
-/// left, and fails if no member has acknowledged the leave.
+/// left, and fails if it lists live members and none has acknowledged the leave.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:

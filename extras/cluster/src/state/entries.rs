@@ -254,8 +254,8 @@ impl Entries {
     /// # async fn start(swim: swim_cluster::Cluster) {
     /// let entries = swim.entries();
     /// let timeout = Duration::from_secs(10);
-    /// if tokio::time::timeout(timeout, entries.wait_synchronized()).await.is_err() {
-    ///     eprintln!("no seed is responding; continuing with incomplete state");
+    /// if tokio::time::timeout(timeout, entries.wait_synchronized()).await != Ok(Ok(())) {
+    ///     eprintln!("not synchronized; continuing with incomplete state");
     /// }
     /// # }
     /// ```
