@@ -272,8 +272,9 @@ impl Model {
                     return Some("a seed may have responded");
                 }
                 if let Some(Message::SyncReply(reply)) = packet.message
-                    && reply.max_len == 0
-                    && reply.step % 2 == 1
+                    && reply.step == 1
+                    && packet.sync_entries().next().is_none()
+                    && packet.updates().next().is_some()
                     && (reply.members as usize) <= node.members.len()
                 {
                     return Some("a sync may have started a sweep");
