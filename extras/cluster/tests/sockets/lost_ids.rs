@@ -13,6 +13,8 @@ use swim_tokio::encryption::{Key, KeyRing};
 use swim_tokio::testing::TestNetwork;
 use tokio::time::{sleep, timeout};
 
+use crate::common::eventually;
+
 const SETTLE: Duration = Duration::from_secs(20);
 
 async fn soon<T>(future: impl Future<Output = T>) -> T {
@@ -51,13 +53,14 @@ async fn a_member_without_its_id_serves_nothing_until_it_takes_the_id_back() {
     assert_eq!(loser.bootstrap().await, Err(EntryError::IdLost));
     assert_eq!(loser.broadcast("hello").await, Err(SendError::Leaving));
     assert!(loser.entries().members_with("host").is_empty());
-    assert!(timeout(SETTLE, loser.entries().wait_synchronized()).await.is_err());
+    assert_eq!(soon(loser.entries().wait_synchronized()).await, Err(EntryError::IdLost));
     loser.entries().set("host", "changed").await.unwrap();
     a.entries().set("missed", "1").await.unwrap();
     sleep(SETTLE).await;
     assert_eq!(a.entries().get(loser.id(), "host").as_deref(), Some(&b"d"[..]));
 
     winner.shutdown().await;
+    eventually("it has the ID again", || loser.id_holder().is_none()).await;
     soon(loser.entries().wait_synchronized()).await.unwrap();
     assert!(loser.entries().get(a.id(), "missed").is_some());
     loser.broadcast("hello").await.unwrap();

@@ -297,6 +297,7 @@ fn an_embedded_node_is_not_stuck_after_a_state_that_is_too_long() {
 #[test]
 fn the_entries_that_a_new_process_sets_at_its_start_leave_no_gap() {
     let mut net = Net::new(4);
+    net.restarts_per_repeated_generation = u64::MAX;
     let set = |net: &mut Net| {
         (0..60).for_each(|key| net.update(2, &[(&format!("service-{key}"), Some(&[1; 50]))]));
     };
