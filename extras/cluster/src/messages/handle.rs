@@ -127,7 +127,8 @@ impl Cluster {
     /// ```
     ///
     /// Dropping the future cancels the request, unless part of it has already been sent. A member
-    /// cannot send to itself, so handle the keys that it [owns](crate::Watch::owner) locally.
+    /// cannot send to itself, so handle the keys that it [owns](swim_tokio::MemberWatch::owner)
+    /// locally.
     ///
     /// # Errors
     ///
