@@ -1,7 +1,7 @@
 //! Typed message payloads: named events, queries with their member filters, and query responses.
 
 use serde::{Deserialize, Serialize};
-use swim_protocol::{DisplayName, Member};
+use swim_protocol::{DisplayName, Member, NodeId, Tags};
 
 use crate::log_record::PayloadKind;
 
@@ -128,11 +128,16 @@ impl Filter<'_> {
     /// [`DisplayName`] and compared with the member's ID, so a member cannot match by merely
     /// claiming the name.
     pub fn matches<A>(&self, member: &Member<'_, A>) -> bool {
+        self.matches_tags(member.id, member.tags())
+    }
+
+    /// Like [`matches`](Self::matches), for the member with this ID and these tags.
+    pub fn matches_tags(&self, id: NodeId, tags: Option<Tags<'_>>) -> bool {
         self.0.split(',').map(str::trim).filter(|tag| !tag.is_empty()).all(|tag| {
             match tag.split_once('=') {
-                Some(("name", name)) => member.id == DisplayName::parse_id(name),
-                Some((key, value)) => member.tag(key) == Some(value),
-                None => member.tag(tag).is_some(),
+                Some(("name", name)) => id == DisplayName::parse_id(name),
+                Some((key, value)) => tags.and_then(|tags| tags.get(key)) == Some(value),
+                None => tags.and_then(|tags| tags.get(tag)).is_some(),
             }
         })
     }

@@ -7,7 +7,8 @@ use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use swim_cluster::messages::Query;
-use swim_tokio::{DisplayName, MemberInfo};
+use swim_messages::Filter;
+use swim_tokio::MemberInfo;
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
@@ -207,7 +208,7 @@ async fn query_local_agent(
         return None;
     }
     let member = agent.swim.member(agent.swim.id())?;
-    if !matches_filter(&member, filter) {
+    if !Filter(filter).matches_tags(member.id, member.tags()) {
         return None;
     }
     let (sender, response) = oneshot::channel();
@@ -218,16 +219,6 @@ async fn query_local_agent(
         agent.handlers.dispatch_query(&name.into(), &payload.into(), requester);
     }
     Some(LocalQuery { member, response })
-}
-
-/// Applies a tag filter by the rules of [`swim_cluster::Cluster::query`].
-fn matches_filter(member: &MemberInfo, filter: &str) -> bool {
-    let mut tags = filter.split(',').map(str::trim).filter(|tag| !tag.is_empty());
-    tags.all(|tag| match tag.split_once('=') {
-        Some(("name", name)) => member.id == DisplayName::parse_id(name),
-        Some((key, value)) => member.tag(key) == Some(value),
-        None => member.tag(tag).is_some(),
-    })
 }
 
 /// Waits for the next response. Returns `None` if no more will arrive. `local` becomes `None` when
