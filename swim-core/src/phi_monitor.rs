@@ -8,7 +8,7 @@ use crate::address::Address;
 use crate::error::InvalidInterval;
 use crate::layered::Layer;
 use crate::member::NodeId;
-use crate::node::monitor_ping::{AckId, PingError};
+use crate::node::layers::{AckId, PingError};
 use crate::node::{AcceptedPacket, Node};
 use crate::storage::Storage;
 use crate::time::{self, Instant};

@@ -7,7 +7,7 @@ use chacha20poly1305::aead::inout::InOutBuf;
 use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305, XNonce};
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
-use crate::crypto::secret_hash::Secret;
+use crate::crypto::secret::Secret;
 use crate::wire::{KeyId, TAG_LEN};
 
 /// Length of a [`Key`] in bytes.

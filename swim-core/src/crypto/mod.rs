@@ -11,11 +11,8 @@
 //!
 //! Without the `crypto` feature, packets are sent and received unencrypted.
 
-pub(crate) mod cookie;
 #[cfg(feature = "crypto")]
 mod key;
-#[cfg(feature = "crypto")]
-mod key_file;
 pub(crate) mod key_mismatch;
 #[cfg(feature = "crypto")]
 mod key_ring;
@@ -23,14 +20,12 @@ mod key_ring;
 mod nonce_timestamps;
 #[cfg_attr(not(feature = "crypto"), path = "no_crypto.rs")]
 mod packet_crypto;
-pub(crate) mod secret_hash;
+pub(crate) mod secret;
 
 #[cfg(feature = "crypto")]
 pub use key::{KEY_LEN, Key};
 #[cfg(feature = "crypto")]
-pub use key_file::KeyTextError;
-#[cfg(feature = "crypto")]
-pub use key_ring::{KeyError, KeyRing, MAX_KEYS};
+pub use key_ring::{KeyError, KeyRing, KeyTextError, MAX_KEYS};
 #[cfg(feature = "crypto")]
 pub use nonce_timestamps::{NonceParams, REPLAY_WINDOW};
 #[cfg(feature = "crypto")]
@@ -43,7 +38,7 @@ use crate::member::NodeId;
 use crate::wire::{Header, KeyId, PacketNumber, ParseError};
 
 use key_mismatch::KeyMismatchTracker;
-use secret_hash::Secret;
+use secret::Secret;
 
 /// A node's cryptographic state: packet encryption, key mismatch tracking, and the secret behind
 /// cookies and sequence numbers.

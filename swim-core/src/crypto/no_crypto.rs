@@ -1,10 +1,9 @@
 //! The [`PacketCrypto`] stub for builds without the `crypto` feature: packets are sent and received
 //! unencrypted.
 
+use crate::crypto::{DecryptedPacket, DecryptionError};
 use crate::time::{Duration, Instant};
 use crate::wire::{KeyId, OuterHeader};
-
-use super::{DecryptedPacket, DecryptionError};
 
 /// A no-op implementation that passes packets through unchanged.
 #[derive(Default)]

@@ -3,10 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::crypto::{KeyRing, MAX_KEYS};
 use crate::time::{Duration, Instant};
 use crate::wire::KeyId;
-
-use super::{KeyRing, MAX_KEYS};
 
 /// Maximum age of an encrypted packet. Older packets are rejected as replays.
 ///

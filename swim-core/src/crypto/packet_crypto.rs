@@ -2,15 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::crypto::key::NONCE_LEN;
+use crate::crypto::nonce_timestamps::NonceTimestamps;
+use crate::crypto::{DecryptedPacket, DecryptionError, KeyRing, NonceParams, REPLAY_WINDOW};
 use crate::member::NodeId;
 use crate::time::{Duration, Instant};
 use crate::wire::{
     ENCRYPTION_OVERHEAD, ENVELOPE_LEN, EncryptionHeader, Header, KeyId, OuterHeader, TAG_LEN,
 };
-
-use super::key::NONCE_LEN;
-use super::nonce_timestamps::NonceTimestamps;
-use super::{DecryptedPacket, DecryptionError, KeyRing, NonceParams, REPLAY_WINDOW};
 
 /// How much longer than the replay window tombstones are kept.
 const TOMBSTONE_MARGIN: Duration = Duration::from_secs(30);

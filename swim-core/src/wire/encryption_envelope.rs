@@ -5,8 +5,8 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::error::ParseError;
-use super::header::{ENCRYPTED, Header, Preamble};
+use crate::wire::ParseError;
+use crate::wire::header::{ENCRYPTED, Header, Preamble};
 
 /// Identifies an encryption key. A key has the same ID on all nodes, and the ID reveals nothing
 /// about the key. It is displayed as eight hexadecimal digits.

@@ -56,7 +56,7 @@
 //! - 43 TransmitLimited: `papers::the_newest_updates_are_sent_first`,
 //!   `papers::each_update_is_sent_lambda_log_n_times`,
 //!   `papers::packets_respect_the_maximum_length_without_losing_updates`; unit tests of
-//!   `members/gossip_queue.rs`
+//!   `table/gossip_queue.rs`
 //! - 44 UserData, 45 SendTo: `layer`; reliable messages are a layer outside the core
 //! - 46 delegateMeta:
 //!   `dissemination::metadata_and_its_changes_are_visible_on_both_sides`

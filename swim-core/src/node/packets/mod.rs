@@ -1,7 +1,9 @@
 //! The path of a packet: receiving, dispatching, queueing and encoding.
 
-pub(super) mod dispatch;
+pub(crate) mod dispatch;
+pub(crate) mod key_hints;
+#[cfg(feature = "crypto")]
+pub(crate) mod keys;
 pub(crate) mod outbox;
-pub(super) mod receive;
-pub(super) mod record_size;
-pub(super) mod transmit;
+pub(crate) mod receive;
+pub(crate) mod transmit;

@@ -1,0 +1,259 @@
+//! Protocol decisions and their reasons, for logging.
+//!
+//! Records protocol decisions and their reasons so that the application can log them.
+
+#[cfg(feature = "alloc")]
+pub(crate) use queue::DecisionQueue;
+
+use core::time::Duration;
+
+use crate::address::Address;
+use crate::member::{Incarnation, NodeId, Status};
+use crate::merge::{Accusers, MAX_ACCUSERS};
+use crate::node::Node;
+use crate::storage::Storage;
+use crate::wire::{RejectReason, Update};
+
+/// The IDs of the members whose reports led to a decision, as far as the node knows them.
+pub type AccuserIds = [Option<NodeId>; MAX_ACCUSERS];
+
+/// A protocol decision made by a node, together with the reason for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Decision<A> {
+    /// A probe sent by this node got no ack, either directly or through relays.
+    ProbeFailed {
+        /// The target of the probe.
+        member: NodeId,
+        /// The number of relays that were asked to ping the target.
+        relays: u8,
+        /// The number of relays that responded with a nack.
+        nacks: u8,
+        /// Some of the relays that sent a nack.
+        nacked_by: AccuserIds,
+        /// Whether the member's host responded, which indicates that only the process is paused.
+        host_responded: bool,
+        /// Whether this node now suspects the member. This is `false` if no relay responded,
+        /// because this node itself may then be partitioned, and while it is isolated.
+        suspects: bool,
+    },
+    /// A packet from another member changed the status of a member in this node's table.
+    StatusChanged {
+        /// The member whose status changed.
+        member: NodeId,
+        /// The previous status.
+        before: Status,
+        /// The new status.
+        after: Status,
+        /// The incarnation that the new status belongs to.
+        incarnation: Incarnation,
+        /// The members that suspect this member, or that got "port unreachable" from its host.
+        accusers: AccuserIds,
+        /// For a suspect, whether its host responded, which indicates that only the process is
+        /// paused.
+        host_responded: bool,
+        /// The sender of the packet.
+        by: NodeId,
+    },
+    /// This node downgraded a reported death to a suspicion, because the member had not had time to
+    /// refute it.
+    DeathDowngraded {
+        /// The member that is reported dead.
+        member: NodeId,
+        /// The sender of the report.
+        by: NodeId,
+    },
+    /// This node declared a suspect dead, because the suspicion timed out and the final
+    /// verification pings got no ack.
+    SuspicionExpired {
+        /// The member that is declared dead.
+        member: NodeId,
+        /// How long the member was suspected.
+        after: Duration,
+        /// Pings sent to verify the suspicion.
+        pings: u8,
+        /// The members that suspected it.
+        accusers: AccuserIds,
+    },
+    /// This node declared a member dead, because the member's host reported "port unreachable".
+    PortUnreachable {
+        /// The member that is declared dead.
+        member: NodeId,
+        /// The members that got the ICMP "port unreachable" error.
+        by: AccuserIds,
+    },
+    /// This node refuted a report about itself. The report either said that the node was suspect,
+    /// dead or departed, or described the node's previous process.
+    Refuted {
+        /// The status that was reported.
+        claimed: Status,
+        /// The incarnation of the refutation.
+        incarnation: Incarnation,
+        /// The members that suspect this node, if the report names them.
+        accusers: AccuserIds,
+        /// The sender of the report.
+        by: NodeId,
+    },
+    /// This process stalled, because it was suspended or starved of CPU time. Other members may
+    /// have declared it dead in the meantime.
+    Stalled {
+        /// How late the overdue timer fired.
+        lateness: Duration,
+    },
+    /// This node rejected a join request.
+    JoinRejected {
+        /// The node that tried to join.
+        joiner: NodeId,
+        /// The source address of the join request.
+        from: A,
+        /// The reason for the rejection.
+        reason: RejectReason,
+    },
+    /// This node started an anti-entropy sync, because another member's digest differs from its
+    /// own.
+    SyncStarted {
+        /// The address of the other member.
+        with: A,
+    },
+    /// The number of decisions that were dropped because they were not polled in time.
+    #[cfg(feature = "alloc")]
+    Dropped(u32),
+}
+
+#[cfg(feature = "alloc")]
+mod queue {
+    use alloc::collections::VecDeque;
+
+    use super::Decision;
+
+    /// The capacity of the queue. Further decisions are dropped and counted.
+    const MAX_QUEUED_DECISIONS: usize = 256;
+
+    /// A bounded queue of decisions that have not been polled yet.
+    #[derive(Debug)]
+    pub(crate) struct DecisionQueue<A> {
+        queue: VecDeque<Decision<A>>,
+        dropped: u32,
+    }
+
+    impl<A> Default for DecisionQueue<A> {
+        fn default() -> Self {
+            Self { queue: VecDeque::new(), dropped: 0 }
+        }
+    }
+
+    impl<A> DecisionQueue<A> {
+        pub(crate) fn push(&mut self, decision: Decision<A>) {
+            match self.queue.len() < MAX_QUEUED_DECISIONS && self.dropped == 0 {
+                true => self.queue.push_back(decision),
+                false => self.dropped = self.dropped.saturating_add(1),
+            }
+        }
+
+        pub(crate) fn pop(&mut self) -> Option<Decision<A>> {
+            self.queue.pop_front().or_else(|| {
+                let dropped = core::mem::take(&mut self.dropped);
+                (dropped > 0).then_some(Decision::Dropped(dropped))
+            })
+        }
+    }
+
+    #[cfg(test)]
+    mod tests {
+        use super::*;
+
+        #[test]
+        fn decisions_that_are_not_polled_are_counted() {
+            let mut decisions = DecisionQueue::default();
+            for with in 0..MAX_QUEUED_DECISIONS + 3 {
+                decisions.push(Decision::SyncStarted { with });
+            }
+            for with in 0..MAX_QUEUED_DECISIONS {
+                assert_eq!(decisions.pop(), Some(Decision::SyncStarted { with }));
+            }
+            assert_eq!(decisions.pop(), Some(Decision::Dropped(3)));
+            assert_eq!(decisions.pop(), None);
+        }
+    }
+}
+
+#[cfg(feature = "alloc")]
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Starts recording decisions for [`poll_decision`](Self::poll_decision).
+    pub fn record_decisions(&mut self) {
+        self.decisions.get_or_insert_default();
+    }
+
+    /// Returns the oldest decision recorded since [`record_decisions`](Self::record_decisions) was
+    /// called. Call this after every input until it returns `None`. The protocol works the same
+    /// whether or not decisions are polled.
+    #[must_use]
+    pub fn poll_decision(&mut self) -> Option<Decision<A>> {
+        self.decisions.as_mut()?.pop()
+    }
+
+    fn is_recording_decisions(&self) -> bool {
+        self.decisions.is_some()
+    }
+
+    /// Records a decision, if recording is enabled.
+    pub(super) fn log_decision(&mut self, decision: impl FnOnce(&Self) -> Decision<A>) {
+        if self.is_recording_decisions() {
+            let decision = decision(self);
+            self.decisions.iter_mut().for_each(|decisions| decisions.push(decision));
+        }
+    }
+}
+
+/// Without an allocator no decisions are recorded, and the compiler removes all of these calls.
+#[cfg(not(feature = "alloc"))]
+impl<A: Address, S: Storage> Node<A, S> {
+    const fn is_recording_decisions(&self) -> bool {
+        false
+    }
+
+    pub(super) fn log_decision(&self, _: impl FnOnce(&Self) -> Decision<A>) {}
+}
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Resolves accusers to node IDs. An accuser that is not in the table yields `None`.
+    pub(super) fn accuser_ids(&self, accusers: &Accusers) -> AccuserIds {
+        let mut ids =
+            accusers.as_slice().iter().map(|&accuser| self.table.member_by_accuser(accuser));
+        core::array::from_fn(|_| ids.next().flatten().map(|row| row.id))
+    }
+
+    /// Returns a member's current status, or `None` if decisions are not being recorded.
+    pub(super) fn status_for_log(&self, member: NodeId) -> Option<Status> {
+        let row = self.is_recording_decisions().then(|| self.table.find_row(member))?;
+        row.map(|row| row.status())
+    }
+
+    /// Records the status change caused by an update from the member `by`, if the status now
+    /// differs from `before`.
+    pub(super) fn log_status_change(
+        &mut self,
+        before: Option<Status>,
+        update: &Update<'_, A>,
+        by: NodeId,
+    ) {
+        let after = self.status_for_log(update.id);
+        if let Some((before, after)) = before.zip(after).filter(|(before, after)| before != after) {
+            let (member, state) = (update.id, &update.state);
+            let incarnation = state.incarnation;
+            self.log_decision(|node| {
+                let accusers = node.accuser_ids(&state.accusers);
+                let host_responded = state.accusers.has_host_response();
+                Decision::StatusChanged {
+                    member,
+                    before,
+                    after,
+                    incarnation,
+                    accusers,
+                    host_responded,
+                    by,
+                }
+            });
+        }
+    }
+}

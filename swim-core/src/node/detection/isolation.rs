@@ -1,0 +1,279 @@
+//! Isolation. A node to which no member responds cannot tell whether those members or its own
+//! network failed, so it *presumes* them dead:
+//!
+//! - The node stops probing them, and looks for its cluster through seeds and reconnect pings.
+//! - The deaths are never gossiped, so the node can undo them without a refutation.
+//! - For `isolation_timeout`, the deaths are also *withheld* from the application, so that a load
+//!   balancer whose link is down does not drop all of its backends.
+
+use crate::address::Address;
+use crate::event::Event;
+use crate::member::Status;
+use crate::merge::MemberState;
+use crate::node::Node;
+use crate::node::packets::receive::PacketContext;
+use crate::storage::Storage;
+use crate::table::{Input, Phase, RowChange, RowId};
+use crate::time::{Duration, Instant};
+use crate::wire::Update;
+
+/// How long deaths stay withheld after an isolation has ended, because the other members may be
+/// recovering from the same outage. The wait is this duration or [`RETURN_PROBE_INTERVALS`] probe
+/// intervals, whichever is longer.
+const MIN_RETURN_TIMEOUT: Duration = Duration::from_secs(15);
+const RETURN_PROBE_INTERVALS: u32 = 15;
+
+/// How long a node must be without responses to be isolated, as a multiple of `pause_tolerance` or
+/// of the probe interval, whichever is longer. This equals the longest suspicion timeout.
+const SILENCE_FACTOR: u32 = 4;
+
+/// How many members must be silent before this node assumes that its own network has failed, rather
+/// than those members. One silent member is not enough, because a two-node cluster has no third
+/// member that could ever confirm a death.
+const MIN_SILENT_MEMBERS: usize = 2;
+
+/// Tracks whether this node is isolated, in a cluster of three or more members.
+#[derive(Default)]
+pub(in crate::node) struct IsolationTracker {
+    is_isolated: bool,
+    /// When `is_isolated` last changed.
+    since: Instant,
+    /// When the isolation began that withheld the oldest death. A peer that comes and goes must not
+    /// restart the timeout for the members that stay away.
+    withheld_since: Instant,
+    /// The value of `is_isolated` that was last reported to the application.
+    reported: bool,
+    has_death_since_contact: bool,
+}
+
+impl IsolationTracker {
+    pub(in crate::node) const fn has_event(&self) -> bool {
+        self.is_isolated != self.reported
+    }
+
+    /// Returns the next event and records it as reported.
+    pub(in crate::node) fn pop_event<A>(&mut self) -> Option<Event<A>> {
+        if !self.has_event() {
+            return None;
+        }
+        self.reported = self.is_isolated;
+        Some(if self.is_isolated { Event::Isolated } else { Event::IsolationEnded })
+    }
+
+    const fn set_isolated(&mut self, is_isolated: bool, now: Instant) {
+        if self.is_isolated != is_isolated {
+            self.is_isolated = is_isolated;
+            self.since = now;
+        }
+    }
+}
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Returns whether this node has pinged all awake members, at least two, and none has responded
+    /// for four times `pause_tolerance` (10 s on a LAN). Either they have all failed, or this node
+    /// cannot send or cannot receive.
+    ///
+    /// An isolated node keeps its member list for
+    /// [`isolation_timeout`](crate::Config::isolation_timeout), and then reports the members as
+    /// dead. It stays isolated until a member responds, or until you have [removed](Self::remove)
+    /// all of them. [`Event::Isolated`] and [`Event::IsolationEnded`] report each change.
+    pub fn is_isolated(&self) -> bool {
+        self.local.isolation.is_isolated
+    }
+
+    /// Returns the number of members whose death is [withheld](crate::Member::withheld).
+    pub fn withheld_count(&self) -> usize {
+        self.table.withheld_death_count()
+    }
+
+    /// Records a response to one of this node's requests. Other packets do not count as contact,
+    /// because they also reach a node that cannot send.
+    pub(in crate::node) fn record_contact(&mut self, context: &PacketContext<'_, A>) {
+        // Witness rule: only a live member can be the witness of a suspicion.
+        let Some(sender) = self.live_sender(context) else { return };
+        self.confirm_row(sender);
+        let was_sweeping_alone =
+            self.has_lost_contact() && self.detector.sweep.is_some_and(|it| !it.has_witness());
+        self.detector.last_contact_at = self.now;
+        self.local.isolation.has_death_since_contact = false;
+        if let Some(sweep) = &mut self.detector.sweep {
+            sweep.record_contact();
+        }
+        if self.is_isolated() || was_sweeping_alone {
+            self.end_isolation();
+            // A running sweep has no witness, or has skipped the members that are presumed dead.
+            self.stop_sweep();
+            self.start_sweep();
+        }
+    }
+
+    /// Returns whether no member has responded for so long that this node may be isolated.
+    pub(in crate::node) fn has_lost_contact(&self) -> bool {
+        self.now.duration_since(self.detector.last_contact_at) > self.silence_timeout()
+    }
+
+    /// Returns how long this node can be out of contact before its table is in doubt.
+    pub(in crate::node) fn silence_timeout(&self) -> Duration {
+        self.config.pause_tolerance.max(self.config.probe_interval).saturating_mul(SILENCE_FACTOR)
+    }
+
+    /// Returns when the isolation timeout expires, or [`Instant::MAX`] if it is not running.
+    pub(in crate::node) fn isolation_deadline(&self) -> Instant {
+        if self.withheld_count() == 0 {
+            return Instant::MAX;
+        }
+        let IsolationTracker { is_isolated, since, withheld_since, .. } = self.local.isolation;
+        let deadline = withheld_since.saturating_add(self.config.isolation_timeout);
+        if is_isolated {
+            return deadline;
+        }
+        // A sweep reports the deaths sooner, unless the contact is too unreliable for a result.
+        deadline.max(since.saturating_add(self.return_timeout().saturating_mul(2)))
+    }
+
+    pub(in crate::node) fn run_isolation_timers(&mut self) {
+        if self.isolation_deadline() <= self.now {
+            let IsolationTracker { since, withheld_since, .. } = self.local.isolation;
+            // The members that were lost in a later isolation get the full timeout too.
+            self.reveal_deaths_before(if withheld_since < since { since } else { Instant::MAX });
+            self.local.isolation.withheld_since = since;
+        }
+        if !self.detector.prober.is_period_over(self.now) {
+            return;
+        }
+        if self.is_alone() {
+            // A node without peers expects no responses.
+            self.detector.last_contact_at = self.now;
+            self.local.isolation.has_death_since_contact = false;
+        } else if self.has_lost_contact() || self.is_return_overdue(self.now) {
+            self.start_sweep();
+        }
+    }
+
+    /// Returns whether enough members are silent to blame the local network. Sleeping members do
+    /// not count, because they are expected to be silent.
+    pub(in crate::node) fn are_enough_members_silent(&self) -> bool {
+        if self.is_isolated() || self.withheld_count() > 0 {
+            return true;
+        }
+        let has_lost_member = self.local.isolation.has_death_since_contact;
+        let awake =
+            self.table.count_matching_live_peers(MIN_SILENT_MEMBERS, &|row| !row.is_asleep());
+        awake.saturating_add(has_lost_member.into()) >= MIN_SILENT_MEMBERS
+    }
+
+    /// Marks this node as isolated, and presumes all members dead that have not responded.
+    pub(in crate::node) fn isolate(&mut self) {
+        if !self.is_isolated() && self.withheld_count() == 0 {
+            self.local.isolation.withheld_since = self.now;
+        }
+        self.start_isolation();
+        self.for_each_peer(
+            &|row| row.phase() == Phase::Swept || row.status() == Status::Suspect,
+            &mut |node, row| {
+                let Some(member) = node.table.record(row) else { return };
+                let state = MemberState::new(member.incarnation, Status::Dead);
+                node.merge_state(member.id, state, false);
+            },
+        );
+    }
+
+    fn start_isolation(&mut self) {
+        // With a short `pause_tolerance`, probing stops before enough probes have failed.
+        self.detector.witnesses.report_all_probes_failing(self.now);
+        self.local.isolation.set_isolated(true, self.now);
+    }
+
+    /// Updates the isolation state after a live member died or left. While this node is isolated,
+    /// every death is only presumed.
+    pub(in crate::node) fn update_isolation_on_departure(&mut self, change: &RowChange) {
+        // The only member that reappeared after the isolation is gone again, before it could report
+        // on the members whose death is withheld.
+        if self.is_alone() && self.withheld_count() > 0 {
+            self.start_isolation();
+        }
+        if change.after != Status::Dead {
+            return;
+        }
+        if self.is_isolated() {
+            self.step_member(change.row, Input::DiedDuringIsolation);
+        } else {
+            self.local.isolation.has_death_since_contact = true;
+        }
+    }
+
+    /// Ends the isolation once there is no member left to be isolated from.
+    pub(in crate::node) fn end_isolation_if_all_removed(&mut self) {
+        if self.table.next_matching_peer(0, &|row| row.is_presumed_dead()).is_none() {
+            self.end_isolation();
+        }
+    }
+
+    pub(in crate::node) fn end_isolation(&mut self) {
+        self.local.isolation.set_isolated(false, self.now);
+    }
+
+    /// Lists a member as alive again if its death was only presumed. Returns whether it did so.
+    pub(in crate::node) fn revive_if_presumed_dead(&mut self, row: RowId) -> bool {
+        let Some(change) = self.table.revive(row, self.now) else { return false };
+        self.handle_row_change(change, Duration::ZERO, false)
+    }
+
+    /// Handles a member that is presumed dead, but alive in a table requested from a peer.
+    /// Returns whether that undid the death.
+    pub(in crate::node) fn revive_if_listed_by_peer(
+        &mut self,
+        alive: &Update<'_, A>,
+        context: &PacketContext<'_, A>,
+    ) -> bool {
+        let Some(index) = self.table.find_row_index(alive.id) else { return false };
+        let Some(row) = self.table.row(index) else { return false };
+        if row.incarnation != alive.state.incarnation {
+            return false;
+        }
+        let sender = context.packet.header.sender;
+        if sender == alive.id || !row.is_presumed_dead() {
+            return self.revive_if_presumed_dead(index);
+        }
+        // The peer may have slept or been isolated too, so the member itself must respond.
+        if self.has_return_timeout_expired(self.now)
+            && let Some(request) = self.build_derived_ping(&row, row.since)
+        {
+            // The direct path may be broken. A relayed ping makes the member refute its death.
+            self.send_ping_request(sender, request);
+        } else if !self.is_isolated() {
+            self.start_sweep();
+        }
+        false
+    }
+
+    /// Reports the withheld deaths after a sweep in which those members did not ack, provided that
+    /// they had time to return before the sweep started.
+    pub(in crate::node) fn reveal_deaths_after_isolation(&mut self, sweep_started_at: Instant) {
+        if self.is_return_overdue(sweep_started_at) {
+            self.reveal_deaths_before(Instant::MAX);
+        }
+    }
+
+    /// Returns whether withheld members should have reappeared by `at`, after an isolation.
+    fn is_return_overdue(&self, at: Instant) -> bool {
+        self.withheld_count() > 0 && self.has_return_timeout_expired(at)
+    }
+
+    fn has_return_timeout_expired(&self, at: Instant) -> bool {
+        !self.is_isolated()
+            && at.duration_since(self.local.isolation.since) >= self.return_timeout()
+    }
+
+    fn return_timeout(&self) -> Duration {
+        self.config.probe_interval.saturating_mul(RETURN_PROBE_INTERVALS).max(MIN_RETURN_TIMEOUT)
+    }
+
+    fn reveal_deaths_before(&mut self, end: Instant) {
+        self.for_each_peer(&|row| row.is_death_withheld() && row.since < end, &mut |node, row| {
+            let now = node.now;
+            node.table.modify_local_only_state(row, &|dead| dead.record.since = now);
+            node.step_member(row, Input::ReturnOverdue);
+        });
+    }
+}

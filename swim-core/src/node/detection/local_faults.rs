@@ -1,0 +1,347 @@
+//! The local health multiplier (Lifeguard section IV-A), which estimates whether failed probes are
+//! the local node's own fault.
+//!
+//! Tracking of stalls of the local process.
+//!
+//! When a process is suspended, swapped out or starved of CPU, all of its timers fire late at once,
+//! and its packets are old. Neither says anything about other members.
+//!
+//! Detection of local process stalls, such as being suspended, swapped out or starved of CPU time.
+//!
+//! Flap detection, which decides whether the local node is unstable.
+//!
+//! A node is unstable if it has to refute suspicions repeatedly while its own probes are also late
+//! or lost. As with Lifeguard's self-awareness, each node judges its own health. The node announces
+//! the verdict in its record, so all members agree on it. Refutations alone are not evidence of
+//! instability, because a healthy node also refutes after a partition, or when a faulty member
+//! accuses it. A repeated refutation therefore counts only while the node has a local problem.
+//!
+//! Flap damping: collects evidence that this node is unstable, and lists healthy members.
+
+use crate::address::Address;
+use crate::health_filter::{HealthFilter, MemberHealth};
+use crate::member::{Member, Status};
+use crate::node::decisions::Decision;
+use crate::node::detection::prober::{AckSource, MatchedProbeAck};
+use crate::node::{Lifecycle, Node};
+use crate::storage::{Counter, Storage};
+use crate::time::{Duration, Instant};
+
+/// The highest (least healthy) score.
+const MAX_SCORE: u8 = 8;
+
+/// A saturating local health score. Zero means healthy, and the higher the score, the more likely
+/// it is that the local node is the cause of failed probes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LocalHealth {
+    pub score: u8,
+}
+
+impl LocalHealth {
+    /// Lowers the score after a probe was acked.
+    pub(crate) const fn improve(&mut self) {
+        self.score = self.score.saturating_sub(1);
+    }
+
+    /// Raises the score after no relay of a probe responded, or after the local process stalled.
+    pub(crate) fn worsen(&mut self) {
+        self.score = self.score.saturating_add(1).min(MAX_SCORE);
+    }
+
+    /// Extends `timeout` while the local node is unhealthy. Every two points of the health
+    /// score add the original timeout once more.
+    pub(crate) fn scale_timeout(self, timeout: Duration) -> Duration {
+        timeout.saturating_mul(u32::from(self.score / 2).saturating_add(1))
+    }
+}
+
+/// Time after a stall within which the process is assumed to have read all the packets that queued
+/// up.
+const BACKLOG_DRAIN_TIME: Duration = Duration::from_secs(1);
+
+/// The most recent stall.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StallTracker {
+    began_at: Instant,
+    /// When the last stall or sleep ended, or when the node started if there has been neither.
+    pub ended_at: Instant,
+}
+
+impl StallTracker {
+    pub(crate) const fn new(now: Instant) -> Self {
+        Self { began_at: now, ended_at: now }
+    }
+
+    /// Returns how long a packet read at `now` may have been queued because of a stall.
+    pub(crate) fn max_queueing_delay(self, now: Instant) -> Duration {
+        let is_drained = now.duration_since(self.ended_at) >= BACKLOG_DRAIN_TIME;
+        if is_drained { Duration::ZERO } else { self.ended_at.duration_since(self.began_at) }
+    }
+
+    /// Records the end of a sleep, during which no packets were queued.
+    pub(crate) fn record_planned_pause(&mut self, now: Instant) {
+        *self = Self::new(now);
+    }
+
+    /// Records a stall that lasted from `began_at` to `now`.
+    pub(crate) fn record_stall(&mut self, began_at: Instant, now: Instant) {
+        // Packets that arrived during the previous stall may still be unread.
+        if began_at.duration_since(self.ended_at) >= BACKLOG_DRAIN_TIME {
+            self.began_at = began_at;
+        }
+        self.ended_at = now;
+    }
+}
+
+/// A stall is long enough to cause a suspicion if it lasts `pause_tolerance` divided by this value.
+const LONG_STALL_DIVISOR: u32 = 2;
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Detects that this process stalled, based on an input that arrives long after a timer was
+    /// due. After a stall, all running probes are discarded.
+    #[cold]
+    pub(in crate::node) fn detect_stall(&mut self, now: Instant) {
+        let Some(due) = self.poll_timeout() else { return };
+        let lateness = now.duration_since(due);
+        let tolerated = self.config.scaled.min_stall.max(self.config.scaled.min_ack_timeout);
+        if lateness <= tolerated || self.is_alone() || self.local.lifecycle != Lifecycle::Alive {
+            return;
+        }
+        self.detector.stall.record_stall(self.now, now);
+        self.now = now;
+        self.stats.stalls.inc();
+        self.log_decision(|_| Decision::Stalled { lateness: lateness.into() });
+        self.cancel_all_probes();
+        self.detector.skip_pause(lateness);
+        self.detector.health.worsen();
+        if lateness < self.config.pause_tolerance.div_by(LONG_STALL_DIVISOR) {
+            self.detector.flaps.record_bad_local_probe();
+        } else {
+            self.detector.flaps.record_long_stall();
+        }
+    }
+}
+
+/// Number of good probes after which an unstable node becomes stable again.
+pub const STABLE_AFTER_PROBES: u8 = 60;
+/// One late or unanswered probe cancels out this many probes that were acked in time.
+const BAD_PROBE_WEIGHT: u8 = 2;
+/// Limits the evidence of a local problem, so that four good probes clear the node of blame.
+const MAX_LOCAL_PROBLEM_SCORE: u8 = 3 * BAD_PROBE_WEIGHT;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct FlapDetector {
+    /// Number of probes that must still be acked in time before the local node's past refutations
+    /// are forgotten.
+    probes_needed: u8,
+    has_refuted: bool,
+    is_unstable: bool,
+    /// The weight of the recent bad probes, less the good ones.
+    local_problem_score: u8,
+}
+
+impl FlapDetector {
+    pub(crate) fn is_unstable(self) -> bool {
+        self.is_unstable
+    }
+
+    /// Records a probe that was acked in time. Returns whether the node has just become stable
+    /// again.
+    pub(crate) fn record_good_probe(&mut self) -> bool {
+        self.local_problem_score = self.local_problem_score.saturating_sub(1);
+        self.probes_needed = self.probes_needed.saturating_sub(1);
+        self.probes_needed == 0 && core::mem::take(self).is_unstable()
+    }
+
+    /// Records a probe that was acked late, or to which not even the relays responded.
+    pub(crate) fn record_bad_local_probe(&mut self) {
+        let needed = self.probes_needed.saturating_add(BAD_PROBE_WEIGHT);
+        self.probes_needed = needed.min(STABLE_AFTER_PROBES);
+        self.local_problem_score =
+            self.local_problem_score.saturating_add(BAD_PROBE_WEIGHT).min(MAX_LOCAL_PROBLEM_SCORE);
+    }
+
+    /// Records that the recent bad probes were not the local node's fault after all.
+    pub(crate) fn clear_local_problems(&mut self) {
+        self.local_problem_score = 0;
+    }
+
+    /// Records that the local process stalled for long enough to be suspected, which restarts the
+    /// count of good probes needed to become stable. The count restarts even if no member raised a
+    /// suspicion, because members wait longer for an unstable node and so may not notice its
+    /// stalls.
+    pub(crate) fn record_long_stall(&mut self) {
+        self.local_problem_score = MAX_LOCAL_PROBLEM_SCORE;
+        self.probes_needed = STABLE_AFTER_PROBES;
+    }
+
+    /// Records that the local node has refuted a suspicion or a report of its death.
+    pub(crate) fn record_refutation(&mut self) {
+        // One bad probe is not enough, because a healing partition can cause both.
+        if self.local_problem_score > BAD_PROBE_WEIGHT {
+            self.is_unstable = self.has_refuted;
+            self.probes_needed = STABLE_AFTER_PROBES;
+        }
+        // The first refutation needs no evidence, because it usually comes before this node's own
+        // probes have had time to fail. Without bad probes, the next good one forgets it.
+        self.has_refuted = true;
+    }
+}
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Returns the healthy members among those that match `filter`, possibly including this node.
+    ///
+    /// Suspect and sleeping members are excluded. [Unstable](Member::is_unstable) members are
+    /// excluded too, but only up to a third of the list; see [`HealthFilter`]. The result can
+    /// change with any event about a member or about this node's isolation.
+    ///
+    /// ```
+    /// # use swim_protocol::{Node, storage::Storage};
+    /// # fn route<S: Storage>(node: &Node<core::net::SocketAddr, S>) {
+    /// for cache in node.healthy_members(|member| member.tag("role") == Some("cache")) {
+    ///     println!("{} is healthy", cache.display_name());
+    /// }
+    /// # }
+    /// ```
+    pub fn healthy_members(
+        &self,
+        filter: impl Fn(&Member<'_, A>) -> bool,
+    ) -> impl Iterator<Item = Member<'_, A>> {
+        let selected = self.members().filter(&filter);
+        let healthy = HealthFilter::new(selected.map(|member| (member.id, self.health(&member))));
+        self.members().filter(move |member| {
+            filter(member) && healthy.includes(member.id, self.health(member))
+        })
+    }
+
+    /// Classifies the health of a member for use with a [`HealthFilter`].
+    pub fn health(&self, member: &Member<'_, A>) -> MemberHealth {
+        MemberHealth::new(member.status, member.asleep, member.is_unstable(), member.withheld)
+    }
+
+    /// Counts an acked probe as evidence that this node is stable, or as evidence of instability if
+    /// the probe was slow or needed a retry.
+    pub(in crate::node) fn record_acked_probe(&mut self, acked: MatchedProbeAck) {
+        let limit = self.config.probe_timeout;
+        let is_slow = matches!(acked.ack_source, AckSource::Target(Some(took)) if took > limit);
+        if !is_slow && !acked.was_first_stage_silent {
+            return self.record_good_probe();
+        }
+        // A late ack from an unstable member says nothing about this node's own health.
+        if self.table.find_record(acked.target.id).is_some_and(|target| !target.is_unstable()) {
+            self.detector.flaps.record_bad_local_probe();
+        }
+    }
+
+    /// Records a good probe, and announces that this node is stable again if enough probes have
+    /// succeeded.
+    pub(in crate::node) fn record_good_probe(&mut self) {
+        if self.detector.flaps.record_good_probe() && self.local.lifecycle == Lifecycle::Alive {
+            self.raise_incarnation(self.incarnation());
+        }
+    }
+
+    /// Records a refutation. Call this before writing the refutation, so that it carries the
+    /// updated unstable flag.
+    pub(in crate::node) fn record_refutation(&mut self, claimed: Status) {
+        if matches!(claimed, Status::Suspect | Status::Dead) {
+            self.detector.flaps.record_refutation();
+        }
+    }
+}
+
+#[cfg(test)]
+mod local_health_tests {
+    use super::*;
+
+    #[test]
+    fn the_score_saturates_at_both_ends_and_every_two_points_extend_a_timeout_once() {
+        let mut health = LocalHealth::default();
+        health.improve();
+        assert_eq!((health.score, health.scale_timeout(Duration::from_secs(1)).as_secs()), (0, 1));
+        (0..3).for_each(|_| health.worsen());
+        assert_eq!((health.score, health.scale_timeout(Duration::from_secs(1)).as_secs()), (3, 2));
+        (0..200).for_each(|_| health.worsen());
+        assert_eq!((health.score, health.scale_timeout(Duration::from_secs(1)).as_secs()), (8, 5));
+        health.improve();
+        assert_eq!(health.score, 7);
+    }
+}
+
+#[cfg(test)]
+mod stall_tracker_tests {
+    use super::*;
+
+    const AT: fn(u64) -> Instant = Instant::from_secs;
+
+    #[test]
+    fn packets_may_have_waited_for_as_long_as_the_stall() {
+        let mut stall = StallTracker::new(Instant::ZERO);
+        stall.record_stall(AT(5), AT(9));
+        let max_queueing_delay =
+            [9_000, 9_999, 10_000].map(|at| stall.max_queueing_delay(Instant::from_millis(at)));
+        assert_eq!(max_queueing_delay, [4, 4, 0].map(Duration::from_secs));
+    }
+
+    #[test]
+    fn a_short_stall_does_not_hide_the_long_one_before_it() {
+        let mut stall = StallTracker::new(Instant::ZERO);
+        stall.record_stall(AT(5), AT(9));
+        stall.record_stall(AT(9), AT(10));
+        assert_eq!(stall.max_queueing_delay(AT(10)), Duration::from_secs(5));
+    }
+}
+
+#[cfg(test)]
+mod flap_detection_tests {
+    use super::*;
+
+    fn unstable() -> FlapDetector {
+        let mut flaps = FlapDetector::default();
+        flaps.record_bad_local_probe();
+        flaps.record_bad_local_probe();
+        flaps.record_refutation();
+        assert!(!flaps.is_unstable(), "one refutation is not enough");
+        flaps.record_refutation();
+        assert!(flaps.is_unstable());
+        flaps
+    }
+
+    fn probes_until_stable(mut flaps: FlapDetector) -> Option<u8> {
+        (1..=u8::MAX).find(|_| flaps.record_good_probe())
+    }
+
+    #[test]
+    fn refutations_do_not_count_while_probes_go_well() {
+        let mut flaps = FlapDetector::default();
+        (0..300).for_each(|_| flaps.record_refutation());
+        assert!(!flaps.is_unstable());
+        assert_eq!(probes_until_stable(flaps), None);
+    }
+
+    #[test]
+    fn a_refutation_is_remembered_only_if_bad_probes_follow_it() {
+        for is_followed_by_good_probe in [false, true] {
+            let mut flaps = FlapDetector::default();
+            flaps.record_refutation();
+            if is_followed_by_good_probe {
+                flaps.record_good_probe();
+            }
+            flaps.record_bad_local_probe();
+            flaps.record_bad_local_probe();
+            flaps.record_refutation();
+            assert_eq!(flaps.is_unstable(), !is_followed_by_good_probe);
+        }
+    }
+
+    #[test]
+    fn bad_probes_and_stalls_delay_the_recovery() {
+        let mut flaps = unstable();
+        assert_eq!(probes_until_stable(flaps), Some(STABLE_AFTER_PROBES));
+        (0..50).for_each(|_| assert!(!flaps.record_good_probe()));
+        flaps.record_bad_local_probe();
+        assert_eq!(probes_until_stable(flaps), Some(12));
+        flaps.record_long_stall();
+        assert_eq!(probes_until_stable(flaps), Some(STABLE_AFTER_PROBES));
+    }
+}

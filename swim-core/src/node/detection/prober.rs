@@ -1,0 +1,881 @@
+//! The prober, which tracks the probes in flight and schedules the next probe.
+//!
+//! The state of a single probe: SWIM section 3.1 with Lifeguard's nacks (section IV-A), in three
+//! stages.
+//!
+//! ```text
+//! start      timeout           all nacked, or two timeouts
+//! | ping ----| ping, k relays -| ping, k others -| ping, k others -| result
+//! ```
+//!
+//! Probes are cheap, whereas gossip about a suspect is expensive. In a cluster with 30% packet
+//! loss, using three stages instead of one reduces the number of suspicions by a factor of 30.
+//!
+//! A probe applies to one specific [record](RecordVersion) of its target. The result does not carry
+//! over to a later record, because the process may have restarted at a different address.
+//!
+//! The cluster-wide protocol period number, which determines the member to probe in each period
+//! (probe rotation).
+//!
+//! Members are sorted by the hash of their ID. In each protocol period, all members use the same
+//! offset, and each probes the member that many positions ahead of it. A cyclic shift by any offset
+//! is a permutation, so every member is probed exactly once per period. With random targets, one in
+//! seven crashed members would go unprobed for more than two periods (SWIM section 3.1).
+//!
+//! The periods form passes, each of which uses every offset once. So each node also probes every
+//! member itself (SWIM section 4.3), and finds a crash even if it has missed all gossip about it.
+//!
+//! If member tables differ, or hold only part of the cluster, target selection is effectively
+//! random.
+
+use crate::member::{Accuser, NodeId, RecordVersion};
+use crate::merge::{Accusers, MAX_ACCUSERS};
+use crate::storage::{EmbeddedLimits, Limits, List, MAX_PROBES};
+use crate::time::{Duration, Instant};
+
+/// Tracks the probes in flight, the start time of the next probe, and the protocol period number.
+pub(crate) struct Prober<L: Limits> {
+    in_flight: L::List<Probe, { EmbeddedLimits::MAX_PROBES }, MAX_PROBES>,
+    next_at: Instant,
+    pub period_sync: PeriodSynchronizer,
+}
+
+impl<L: Limits> Prober<L> {
+    /// Creates a prober whose first probe starts at `first_at`.
+    pub(crate) fn new(first_at: Instant, limits: &L) -> Self {
+        Self {
+            in_flight: limits.new_short_list(),
+            next_at: first_at,
+            period_sync: PeriodSynchronizer::default(),
+        }
+    }
+
+    /// Returns the maximum number of probes in flight.
+    pub(crate) fn max_probes(&self) -> usize {
+        self.in_flight.max_len()
+    }
+
+    fn probes(&self) -> impl Iterator<Item = &Probe> + Clone {
+        self.in_flight.as_slice().iter()
+    }
+
+    fn active_probes(&self) -> impl Iterator<Item = &Probe> + Clone {
+        self.probes().filter(|probe| probe.is_active())
+    }
+
+    fn active_probes_mut(&mut self) -> impl Iterator<Item = &mut Probe> {
+        self.in_flight.as_mut_slice().iter_mut().filter(|probe| probe.is_active())
+    }
+
+    /// Returns when the next action is due.
+    pub(crate) fn deadline(&self) -> Instant {
+        self.probes().filter_map(|probe| probe.step_at).fold(self.next_at, Ord::min)
+    }
+
+    /// Returns whether the next protocol period is due to start.
+    pub(crate) fn is_period_over(&self, now: Instant) -> bool {
+        now >= self.next_at
+    }
+
+    /// Returns an action that is due at `now`, if any. Probes in flight are advanced before a new
+    /// probe is started.
+    pub(crate) fn poll_action(&mut self, now: Instant) -> Option<ProbeAction> {
+        let is_due = |probe: &&mut Probe| probe.step_at.is_some_and(|at| at <= now);
+        match self.in_flight.as_mut_slice().iter_mut().find(is_due) {
+            Some(probe) => Some(probe.poll_action(now)),
+            None => self.is_period_over(now).then_some(ProbeAction::Start),
+        }
+    }
+
+    /// Adds a probe outside the regular schedule. Regular probes may evict it. Returns `false` if
+    /// another unscheduled probe is active, or if the probe would take the last free slot.
+    pub(crate) fn add_unscheduled(&mut self, mut probe: Probe) -> bool {
+        probe.is_unscheduled = true;
+        let has_capacity = self.active_probes().count().saturating_add(1) < self.max_probes();
+        let is_only = self.active_probes().all(|probe| !probe.is_unscheduled);
+        has_capacity && is_only && self.add(probe)
+    }
+
+    /// Adds a probe. If the list is full, evicts a finished probe or, failing that, an unscheduled
+    /// probe. Returns `false` if nothing can be evicted.
+    pub(crate) fn add(&mut self, probe: Probe) -> bool {
+        if self.in_flight.is_full() {
+            // A finished probe is only kept in case a late ack provides an RTT sample.
+            let finished = self.probes().position(|probe| !probe.is_active());
+            let evicted = finished.or_else(|| self.probes().position(|probe| probe.is_unscheduled));
+            evicted.and_then(|index| self.in_flight.remove(index));
+        }
+        self.in_flight.push(probe).is_ok()
+    }
+
+    /// Schedules the next probe after `interval`.
+    pub(crate) fn schedule_next(&mut self, interval: Duration, now: Instant) {
+        self.next_at = now.saturating_add(interval);
+    }
+
+    /// Removes all probes, and returns how many were active.
+    pub(crate) fn clear(&mut self) -> usize {
+        let active = self.active_probes().count();
+        self.in_flight.reset();
+        active
+    }
+
+    /// Returns the probe that the sequence number `seq` belongs to, even if the probe has finished.
+    pub(crate) fn find_by_seq(&self, seq: u32) -> Option<&Probe> {
+        self.probes().find(|probe| probe.matches_seq(seq))
+    }
+
+    /// Like [`find_by_seq`](Self::find_by_seq), but returns a mutable reference.
+    pub(crate) fn find_by_seq_mut(&mut self, seq: u32) -> Option<&mut Probe> {
+        self.in_flight.as_mut_slice().iter_mut().find(|probe| probe.matches_seq(seq))
+    }
+
+    /// Handles an ack by removing the probe that it matches. Returns `None` and does nothing if no
+    /// probe matches.
+    pub(crate) fn handle_ack(
+        &mut self,
+        seq: u32,
+        sender: NodeId,
+        now: Instant,
+    ) -> Option<MatchedProbeAck> {
+        let index = self.probes().position(|probe| probe.matches_seq(seq))?;
+        let probe = self.in_flight.as_slice().get(index)?;
+        let acked = MatchedProbeAck {
+            target: probe.target,
+            ack_source: probe.ack_source(seq, sender, now)?,
+            late: !probe.is_active(),
+            was_first_stage_silent: probe.was_first_stage_silent(),
+        };
+        self.in_flight.remove(index)?;
+        Some(acked)
+    }
+
+    /// Handles a nack, and returns the probe's target. Each relay counts only once, so this returns
+    /// `None` and does nothing if no response from `sender` is outstanding.
+    pub(crate) fn handle_nack(
+        &mut self,
+        seq: u32,
+        sender: NodeId,
+        port_unreachable: bool,
+        now: Instant,
+    ) -> Option<RecordVersion> {
+        let probe = self.find_by_seq_mut(seq).filter(|probe| probe.is_active())?;
+        let response = match port_unreachable {
+            true => RelayResponse::Unreachable,
+            false => RelayResponse::Nack,
+        };
+        let was_pending = probe.record_relay_response(Accuser::from(sender), response, now);
+        was_pending.then_some(probe.target)
+    }
+
+    /// Handles an ICMP port unreachable error for `target` that was read from the socket at
+    /// `read_at`. Returns `false` if no active probe of `target` had started by then.
+    pub(crate) fn handle_port_unreachable(
+        &mut self,
+        target: RecordVersion,
+        read_at: Instant,
+        now: Instant,
+    ) -> bool {
+        // An error that was read before the probe started may refer to the target's previous
+        // process.
+        let is_match = |probe: &&mut Probe| probe.target == target && probe.started_at <= read_at;
+        let probe = self.active_probes_mut().find(is_match);
+        probe.map(|probe| probe.handle_port_unreachable(now)).is_some()
+    }
+
+    /// Makes a probe wait longer for an unstable target whose host has responded. Returns
+    /// whether the round of ping-reqs that had just started was postponed.
+    pub(crate) fn postpone_probe_stage(
+        &mut self,
+        seq: u32,
+        extra_wait: Duration,
+        now: Instant,
+    ) -> bool {
+        let Some(probe) = self.find_by_seq_mut(seq) else { return false };
+        let target = probe.target;
+        if !probe.postpone_stage(extra_wait, now) {
+            return false;
+        }
+        // Keep only one postponed probe per target, because more would crowd out probes of other
+        // members.
+        let is_waiting = |probe: &&Probe| probe.was_postponed && probe.target == target;
+        if self.active_probes().filter(is_waiting).count() > 1 {
+            self.in_flight.remove_first_matching(|probe| probe.matches_seq(seq));
+        }
+        true
+    }
+
+    /// Iterates over the relays of all active probes that have not responded yet.
+    pub(crate) fn pending_relays(&self) -> impl Iterator<Item = Accuser> {
+        self.active_probes().flat_map(Probe::pending_relays)
+    }
+
+    /// Handles an ICMP port unreachable error for a relay. Returns the target of a probe that was
+    /// waiting for that relay's response.
+    pub(crate) fn handle_relay_unreachable(
+        &mut self,
+        relay: Accuser,
+        now: Instant,
+    ) -> Option<RecordVersion> {
+        self.active_probes_mut().find_map(|probe| {
+            probe.record_relay_response(relay, RelayResponse::Gone, now).then_some(probe.target)
+        })
+    }
+
+    /// Returns the active probe of the member version `target` (ID and incarnation), if any.
+    pub(crate) fn find_active_mut(&mut self, target: RecordVersion) -> Option<&mut Probe> {
+        self.active_probes_mut().find(|probe| probe.target == target)
+    }
+
+    /// Returns the first target of an active probe that satisfies `predicate`.
+    pub(crate) fn find_active_probe_target(
+        &self,
+        predicate: impl Fn(RecordVersion) -> bool,
+    ) -> Option<RecordVersion> {
+        self.active_probes().map(|probe| probe.target).find(|&target| predicate(target))
+    }
+
+    /// Cancels all probes of `target` without a result, because its state has been learned from
+    /// another source.
+    pub(crate) fn cancel_probes(&mut self, target: NodeId) {
+        while self.in_flight.remove_first_matching(|probe| probe.target.id == target).is_some() {}
+    }
+}
+
+/// Number of stages in a probe. In each stage the target is pinged again directly, and new
+/// relays ping it twice.
+pub(crate) const STAGES: u8 = 3;
+/// Maximum number of relays that receive a ping-req during one probe, across all stages.
+pub const MAX_RELAYS_PER_PROBE: usize = 12;
+/// Number of direct pings per probe: the initial ping, plus one per stage.
+const MAX_PINGS: usize = STAGES as usize + 1;
+/// Mask for the low bits of a sequence number, which hold the index of the ping within its probe.
+const PING_INDEX_MASK: u32 = 0b11;
+/// Minimum time for which a late ack is still used as an RTT sample, measured from the start of the
+/// probe.
+const MIN_LATE_ACK_WINDOW: Duration = Duration::from_secs(10);
+/// The late ack window as a multiple of the probe's timeout. The longer of this and
+/// [`MIN_LATE_ACK_WINDOW`] applies.
+const LATE_ACK_TIMEOUT_MULTIPLIER: u32 = 14;
+/// Number of relays that, in addition to the local node, must find the target's port unreachable
+/// before the target is declared dead immediately.
+const MIN_UNREACHABLE_RELAYS: usize = 2;
+
+/// The prober's next action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProbeAction {
+    /// Choose a target and start a probe.
+    Start,
+    /// No ack has arrived: send ping-reqs to relays, and ping the target again.
+    NextStage { target: RecordVersion, seq: u32 },
+    /// Neither the local node nor any relay reached the target.
+    Failed { target: RecordVersion, failure: ProbeFailure },
+}
+
+/// The details of a probe that received no ack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ProbeFailure {
+    /// Number of relays that were sent a ping-req.
+    pub relays_requested: u8,
+    /// Number of relays that responded with a nack.
+    pub nacks: u8,
+    /// The first relays that sent a nack.
+    pub nackers: Accusers,
+    /// How long the target has been silent since the first stage started.
+    pub silence: Duration,
+    /// Whether the target's host responded to a ping to a closed port.
+    pub host_responded: bool,
+}
+
+/// The source of an ack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AckSource {
+    /// The ack came directly from the target. Holds the RTT, or `None` if the target's process was
+    /// paused.
+    Target(Option<Duration>),
+    /// The ack was forwarded by one of the probe's relays.
+    Relay,
+}
+
+/// An ack that matched a probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MatchedProbeAck {
+    /// The record that was probed.
+    pub target: RecordVersion,
+    pub ack_source: AckSource,
+    /// Whether the ack arrived after the probe had already failed.
+    pub late: bool,
+    /// Whether the first round of indirect probes (ping-reqs) ended without an ack or a nack.
+    pub was_first_stage_silent: bool,
+}
+
+/// A probe of one member. The probe is kept after it fails, because late acks are still useful as
+/// RTT samples.
+#[derive(Debug)]
+pub(crate) struct Probe {
+    /// The base sequence number of the probe's pings, with the ping index bits set to zero.
+    seq: u32,
+    pub target: RecordVersion,
+    timeout: Duration,
+    /// Number of rounds of indirect probes (ping-reqs) started so far. The number of direct pings
+    /// sent is `stage + 1`.
+    stage: u8,
+    pub started_at: Instant,
+    /// When each ping was sent, in microseconds since the start of the probe.
+    sent_after: [u32; MAX_PINGS],
+    /// When the current stage ends, or `None` once the probe has finished.
+    pub step_at: Option<Instant>,
+    requests: heapless::Vec<RelayRequest, MAX_RELAYS_PER_PROBE, u8>,
+    /// Number of ICMP port unreachable errors that the local node has received for the target.
+    unreachable_count: u8,
+    /// Whether the target's host has responded to a ping to a closed port.
+    pub host_responded: bool,
+    /// Whether a different node or program has responded at the target's address.
+    pub is_address_reused: bool,
+    /// Whether the probe was extended to wait for an unstable member.
+    pub was_postponed: bool,
+    /// Whether the probe was started outside the regular probe schedule.
+    pub is_unscheduled: bool,
+}
+
+/// A ping-req that was sent to a relay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct RelayRequest {
+    relay: Accuser,
+    response: RelayResponse,
+    /// Whether the relay announces that it can receive ICMP port unreachable errors.
+    reads_icmp: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RelayResponse {
+    /// The relay has not responded yet.
+    None,
+    /// The relay received no ack from the target.
+    Nack,
+    /// The relay received an ICMP port unreachable error from the target's host.
+    Unreachable,
+    /// The relay's own port is unreachable, so the relay cannot respond and is not counted.
+    Gone,
+}
+
+/// Returns the sequence number of the first ping of the probe that `seq` belongs to.
+pub(crate) const fn first_ping_seq(seq: u32) -> u32 {
+    seq & !PING_INDEX_MASK
+}
+
+/// Returns whether the ping with sequence number `seq` belongs to the first stage.
+pub(crate) const fn is_first_stage_seq(seq: u32) -> bool {
+    seq & PING_INDEX_MASK == 1
+}
+
+impl Probe {
+    pub(crate) fn new(
+        (target, seq): (RecordVersion, u32),
+        timeout: Duration,
+        now: Instant,
+    ) -> Self {
+        Self {
+            seq: first_ping_seq(seq),
+            target,
+            timeout,
+            stage: 0,
+            started_at: now,
+            sent_after: [0; MAX_PINGS],
+            step_at: Some(now.saturating_add(timeout)),
+            requests: heapless::Vec::new(),
+            unreachable_count: 0,
+            host_responded: false,
+            is_address_reused: false,
+            was_postponed: false,
+            is_unscheduled: false,
+        }
+    }
+
+    /// Returns whether the probe is still in progress.
+    pub(crate) const fn is_active(&self) -> bool {
+        self.step_at.is_some()
+    }
+
+    /// Returns whether the sequence number `seq` belongs to one of this probe's pings.
+    pub(crate) fn matches_seq(&self, seq: u32) -> bool {
+        self.seq == first_ping_seq(seq)
+    }
+
+    /// Starts the next stage, or fails the probe if the last stage has ended.
+    pub(crate) fn poll_action(&mut self, now: Instant) -> ProbeAction {
+        if self.stage >= STAGES {
+            self.step_at = None;
+            return ProbeAction::Failed { target: self.target, failure: self.failure_report(now) };
+        }
+        self.stage = self.stage.saturating_add(1);
+        if let Some(after) = self.sent_after.get_mut(usize::from(self.stage)) {
+            *after =
+                u32::try_from(now.duration_since(self.started_at).as_micros()).unwrap_or(u32::MAX);
+        }
+        self.step_at = Some(now.saturating_add(self.timeout));
+        // Each ping has its own sequence number, which the ack echoes, so the RTT is measured
+        // correctly even if later pings have been sent in the meantime.
+        ProbeAction::NextStage { target: self.target, seq: self.seq | u32::from(self.stage) }
+    }
+
+    fn failure_report(&self, now: Instant) -> ProbeFailure {
+        let present =
+            self.requests.iter().filter(|request| request.response != RelayResponse::Gone);
+        // A relay that reports port unreachable has responded, so the report counts as a nack.
+        let nacked = present.clone().filter(|request| request.response != RelayResponse::None);
+        let mut nackers = Accusers::NONE;
+        // Reserve one accuser slot for the local node.
+        let max_others = MAX_ACCUSERS.saturating_sub(1);
+        nacked.clone().take(max_others).for_each(|request| nackers.insert(request.relay));
+        let first_stage = Duration::from_micros(self.sent_after[1].into());
+        ProbeFailure {
+            relays_requested: present.count() as u8,
+            nacks: nacked.count() as u8,
+            nackers,
+            silence: now.duration_since(self.started_at.saturating_add(first_stage)),
+            host_responded: self.is_target_paused(),
+        }
+    }
+
+    /// Returns whether the first round of indirect probes (ping-reqs) has ended, and no relay has
+    /// responded.
+    pub(crate) fn was_first_stage_silent(&self) -> bool {
+        self.stage > 1 && self.requests.iter().all(|it| it.response == RelayResponse::None)
+    }
+
+    pub(crate) fn has_used_relay(&self, relay: Accuser) -> bool {
+        self.requests.iter().any(|request| request.relay == relay)
+    }
+
+    /// Records a ping-req sent to `relay`. Returns `false` if the probe has already used
+    /// [`MAX_RELAYS_PER_PROBE`] relays.
+    pub(crate) fn record_relay_request(&mut self, relay: Accuser, reads_icmp: bool) -> bool {
+        self.requests
+            .push(RelayRequest { relay, response: RelayResponse::None, reads_icmp })
+            .is_ok()
+    }
+
+    /// Classifies an ack as direct or relayed. Returns `None` if `sender` is neither the target nor
+    /// one of the probe's relays, or if the ack is too late to be an RTT sample.
+    pub(crate) fn ack_source(&self, seq: u32, sender: NodeId, now: Instant) -> Option<AckSource> {
+        let late_ack_window =
+            self.timeout.saturating_mul(LATE_ACK_TIMEOUT_MULTIPLIER).max(MIN_LATE_ACK_WINDOW);
+        if !self.is_active() && now.duration_since(self.started_at) > late_ack_window {
+            return None;
+        }
+        if self.target.id == sender {
+            let sent_after = *self.sent_after.get((seq & PING_INDEX_MASK) as usize)?;
+            let sent_at = self.started_at.saturating_add(Duration::from_micros(sent_after.into()));
+            // Acks from a paused process are not RTT samples. Acks from a process that is merely
+            // slow arrive before the probe ends, and do count as samples.
+            let has_paused = self.was_postponed || (self.host_responded && !self.is_active());
+            return Some(AckSource::Target((!has_paused).then(|| now.duration_since(sent_at))));
+        }
+        self.has_used_relay(Accuser::from(sender)).then_some(AckSource::Relay)
+    }
+
+    /// Records the first response from `relay`. Returns `false` if no response from that relay is
+    /// outstanding. The stage ends as soon as all relays have responded.
+    pub(crate) fn record_relay_response(
+        &mut self,
+        relay: Accuser,
+        response: RelayResponse,
+        now: Instant,
+    ) -> bool {
+        let is_pending = |request: &&mut RelayRequest| {
+            request.relay == relay && request.response == RelayResponse::None
+        };
+        let Some(request) = self.requests.iter_mut().find(is_pending) else { return false };
+        request.response = response;
+        // No relay in this stage can still deliver an ack, so end the stage without waiting for its
+        // timeout.
+        if self.pending_relays().next().is_none() {
+            self.step_at = Some(now);
+        }
+        true
+    }
+
+    /// Iterates over the relays that have not responded yet.
+    pub(crate) fn pending_relays(&self) -> impl Iterator<Item = Accuser> {
+        let is_pending = |request: &&RelayRequest| request.response == RelayResponse::None;
+        self.requests.iter().filter(is_pending).map(|request| request.relay)
+    }
+
+    /// Handles an ICMP port unreachable error from the target's host. If the first stage has not
+    /// started yet, it starts immediately.
+    pub(crate) fn handle_port_unreachable(&mut self, now: Instant) {
+        if self.stage == 0 {
+            // Errors for other packets, or duplicates, must not add up before any relay is asked.
+            self.unreachable_count = 1;
+            self.step_at = Some(now);
+        } else {
+            self.unreachable_count = self.unreachable_count.saturating_add(1);
+        }
+    }
+
+    /// Postpones the round of ping-reqs that has just started until `extra_wait` after the start of
+    /// the probe, if the target's process appears to be paused. Returns whether the stage was
+    /// postponed.
+    pub(crate) fn postpone_stage(&mut self, extra_wait: Duration, now: Instant) -> bool {
+        let end = self.started_at.saturating_add(extra_wait);
+        if now >= end || !self.is_target_paused() {
+            return false;
+        }
+        self.stage = self.stage.saturating_sub(1);
+        self.step_at = Some(end);
+        // The host may crash during the wait, so the next stage pings the host again.
+        self.host_responded = false;
+        self.was_postponed = true;
+        // Only one unscheduled probe may run at a time. Clear the flag so that this probe does not
+        // block a new one while it waits.
+        self.is_unscheduled = false;
+        true
+    }
+
+    /// Returns whether the target's host is up and its process appears to be merely paused.
+    /// If the target's port is unreachable or belongs to another process, the target has exited
+    /// instead.
+    const fn is_target_paused(&self) -> bool {
+        self.host_responded && !self.is_address_reused && self.unreachable_count == 0
+    }
+
+    /// Returns whether the local node has received an ICMP port unreachable error for the target.
+    pub(crate) const fn is_port_unreachable(&self) -> bool {
+        self.unreachable_count > 0
+    }
+
+    /// Returns whether to ping a closed port on the target's host, which is only useful if the host
+    /// has not responded during this probe. Linux sends only about one ICMP error per second, and
+    /// errors for the target's own port are more informative.
+    pub(crate) const fn needs_closed_port_ping(&self) -> bool {
+        !self.host_responded && !self.is_address_reused && self.unreachable_count == 0
+    }
+
+    /// Returns the nodes that found the target's port unreachable, if there are enough of them to
+    /// declare the target dead. This requires two errors at the local node (`local`), and
+    /// confirmation from enough relays.
+    pub(crate) fn port_unreachable_accusers(&self, local: Accuser) -> Option<Accusers> {
+        if self.unreachable_count < 2 {
+            return None;
+        }
+        let found = self.requests.iter().filter(|it| it.response == RelayResponse::Unreachable);
+        if found.clone().count() < self.min_unreachable_relays() {
+            return None;
+        }
+        let mut accusers = Accusers::single(local);
+        for request in found.take(MIN_UNREACHABLE_RELAYS) {
+            accusers.insert(request.relay);
+        }
+        Some(accusers)
+    }
+
+    /// Returns how many relays must find the port unreachable: two, or all relays that can receive
+    /// ICMP errors if there are fewer.
+    fn min_unreachable_relays(&self) -> usize {
+        let present =
+            self.requests.iter().filter(|request| request.response != RelayResponse::Gone);
+        let able = match present.clone().filter(|request| request.reads_icmp).count() {
+            // The local node must not decide alone while a relay might still reach the target.
+            0 => present.count(),
+            readers => readers,
+        };
+        able.min(MIN_UNREACHABLE_RELAYS)
+    }
+
+    /// Makes the probe wait until its first ping times out. Returns `false` and does nothing if
+    /// that ping has already timed out.
+    pub(crate) fn defer_until_first_ack_timeout(&mut self, now: Instant) -> bool {
+        let end = self.started_at.saturating_add(self.timeout);
+        let is_in_time = now < end;
+        if is_in_time {
+            self.step_at = Some(end);
+        }
+        is_in_time
+    }
+}
+
+/// The cluster-wide protocol period number. It counts from 1 to 65,535 and then wraps to 1. Zero
+/// means no period.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PeriodSynchronizer {
+    /// The local node's current period, which is sent in packet headers. Zero before the first
+    /// period.
+    pub current: u16,
+    /// The latest period that this node or another one has started, or zero if none is known.
+    latest: u16,
+}
+
+impl PeriodSynchronizer {
+    /// Records the period number in a received packet. Earlier periods are ignored, so replayed
+    /// packets have no effect.
+    pub(crate) fn observe(&mut self, period: u16) {
+        if self.latest == 0 || (period != 0 && is_later(period, self.latest)) {
+            self.latest = period;
+        }
+    }
+
+    /// Advances to the next period, or to the latest period that other members have started.
+    /// Members start their periods at different moments, so a node that is only slightly behind
+    /// must not skip a period to catch up.
+    pub(crate) const fn advance(&mut self) {
+        let next = match self.current.wrapping_add(1) {
+            0 => 1,
+            next => next,
+        };
+        self.current = if self.latest == self.current { next } else { self.latest };
+        self.latest = self.current;
+    }
+
+    /// Returns how many positions ahead in the sorted member list each member finds its probe
+    /// target. The offset is in the range `1..live`, where `live` is the number of live members.
+    /// Returns `None` if the local node is alone.
+    pub(crate) fn probe_target_offset(self, live: usize) -> Option<usize> {
+        let others = u64::try_from(live).ok()?.checked_sub(1)?;
+        let period = u64::from(self.current);
+        let pass = period.checked_div(others)?;
+        // With a fixed start, a periodic fault could hit the probe of one member in every pass.
+        let start = NodeId::new(pass).sort_key() >> 32;
+        let offset = start.wrapping_add(period).checked_rem(others)?.checked_add(1)?;
+        usize::try_from(offset).ok()
+    }
+}
+
+/// Returns whether `period` is later than `other` in serial number arithmetic.
+const fn is_later(period: u16, other: u16) -> bool {
+    let ahead = period.wrapping_sub(other);
+    ahead != 0 && ahead <= u16::MAX / 2
+}
+
+#[cfg(test)]
+mod prober_tests {
+    use super::*;
+    use crate::member::Incarnation;
+    use crate::node::detection::prober::{AckSource, ProbeFailure};
+    use crate::storage::{MAX_PROBES, ServerLimits};
+
+    const ID: NodeId = NodeId::new(1);
+    const TARGET: RecordVersion = RecordVersion { id: ID, incarnation: Incarnation::new(0, 7, 3) };
+    const RELAYS: [NodeId; 3] = [NodeId::new(2), NodeId::new(3), NodeId::new(4)];
+    const LOCAL: Accuser = Accuser(77);
+    const SECOND: Duration = Duration::from_secs(1);
+    const TIMEOUT: Duration = Duration::from_millis(200);
+
+    fn at(millis: u64) -> Instant {
+        Instant::from_millis(millis)
+    }
+
+    fn started() -> Prober<ServerLimits> {
+        let mut prober = Prober::new(at(0), &ServerLimits);
+        assert_eq!(prober.poll_action(at(0)), Some(ProbeAction::Start));
+        prober.schedule_next(SECOND, at(0));
+        assert!(prober.add(probe(8, 0)));
+        prober
+    }
+
+    fn probe(seq: u32, millis: u64) -> Probe {
+        Probe::new((TARGET, seq), TIMEOUT, at(millis))
+    }
+
+    fn accuser(id: NodeId) -> Accuser {
+        Accuser::from(id)
+    }
+
+    /// Starts the stage that is due, and records ping-reqs to `relays`.
+    fn stage(prober: &mut Prober<ServerLimits>, now: Instant, relays: &[NodeId]) -> u32 {
+        let Some(ProbeAction::NextStage { target: TARGET, seq, .. }) = prober.poll_action(now)
+        else {
+            panic!("no stage is due");
+        };
+        for &relay in relays {
+            let probe = prober.find_by_seq_mut(seq).unwrap();
+            assert!(!probe.has_used_relay(accuser(relay)));
+            assert!(probe.record_relay_request(accuser(relay), true));
+        }
+        let timeouts = if relays.is_empty() { 1 } else { 2 };
+        prober.find_by_seq_mut(seq).unwrap().step_at =
+            Some(now.saturating_add(TIMEOUT.saturating_mul(timeouts)));
+        seq
+    }
+
+    fn expect_failure(prober: &mut Prober<ServerLimits>, now: Instant) -> ProbeFailure {
+        match prober.poll_action(now) {
+            Some(ProbeAction::Failed { target: TARGET, failure }) => failure,
+            action => panic!("no result: {action:?}"),
+        }
+    }
+
+    #[test]
+    fn a_stage_ends_when_all_relays_have_nacked() {
+        let mut prober = started();
+        let first = stage(&mut prober, at(200), &RELAYS);
+        assert_eq!(prober.handle_nack(first, ID, false, at(401)), None, "not asked");
+        for relay in RELAYS {
+            assert_eq!(prober.poll_action(at(401)), None);
+            assert_eq!(prober.handle_nack(first, relay, false, at(401)), Some(TARGET));
+            assert_eq!(prober.handle_nack(first, relay, false, at(401)), None, "once each");
+        }
+        stage(&mut prober, at(401), &[NodeId::new(5)]);
+        assert_eq!(prober.deadline(), at(801), "two timeouts, because one relay is silent");
+        stage(&mut prober, at(801), &[]);
+        assert_eq!(prober.deadline(), at(1_000), "one timeout without relays");
+        let found = expect_failure(&mut prober, at(1_001));
+        assert_eq!((found.relays_requested, found.nacks, found.nackers.count()), (4, 3, 3));
+    }
+
+    #[test]
+    fn an_ack_from_the_target_or_a_relay_ends_it_once() {
+        let mut prober = started();
+        assert_eq!(prober.handle_ack(16, ID, at(1)), None, "another number");
+        assert_eq!(prober.handle_ack(8, RELAYS[0], at(1)), None, "not asked yet");
+        let acked = prober.handle_ack(8, ID, at(3)).unwrap();
+        assert_eq!(acked.ack_source, AckSource::Target(Some(Duration::from_millis(3))));
+        assert_eq!((acked.target.id, acked.late), (ID, false));
+        assert_eq!(prober.handle_ack(8, ID, at(3)), None, "a duplicate");
+        assert_eq!(prober.deadline(), at(1_000));
+
+        let mut prober = started();
+        let seq = stage(&mut prober, at(200), &RELAYS);
+        assert_eq!(
+            prober.handle_ack(seq, RELAYS[1], at(210)).unwrap().ack_source,
+            AckSource::Relay
+        );
+    }
+
+    #[test]
+    fn each_ping_has_its_own_rtt_even_after_the_result() {
+        let mut prober = started();
+        let second = stage(&mut prober, at(200), &[]);
+        stage(&mut prober, at(400), &[]);
+        stage(&mut prober, at(600), &[]);
+        expect_failure(&mut prober, at(800));
+        assert_eq!(prober.find_active_probe_target(|_| true), None);
+        let acked = prober.handle_ack(second, ID, at(1_000)).unwrap();
+        assert_eq!(acked.ack_source, AckSource::Target(Some(Duration::from_millis(800))));
+        assert!(acked.late);
+
+        let mut prober = started();
+        stage(&mut prober, at(200), &[]);
+        stage(&mut prober, at(400), &[]);
+        stage(&mut prober, at(600), &[]);
+        expect_failure(&mut prober, at(800));
+        assert_eq!(prober.handle_ack(8, ID, at(10_001)), None, "too late");
+    }
+
+    #[test]
+    fn three_nodes_that_find_the_port_unreachable_suffice() {
+        let mut prober = started();
+        let restarted = RecordVersion { incarnation: Incarnation::new(0, 8, 3), ..TARGET };
+        assert!(!prober.handle_port_unreachable(restarted, at(1), at(1)), "another process");
+        assert!(prober.handle_port_unreachable(TARGET, at(1), at(1)));
+        let seq = stage(&mut prober, at(1), &RELAYS);
+        prober.handle_nack(seq, RELAYS[0], true, at(3));
+        prober.handle_port_unreachable(TARGET, at(3), at(3));
+        assert_eq!(prober.find_active_mut(TARGET).unwrap().port_unreachable_accusers(LOCAL), None);
+        prober.handle_nack(seq, RELAYS[1], false, at(4));
+        assert_eq!(prober.find_active_mut(TARGET).unwrap().port_unreachable_accusers(LOCAL), None);
+        prober.handle_nack(seq, RELAYS[2], true, at(4));
+        assert_eq!(
+            prober
+                .find_active_mut(TARGET)
+                .unwrap()
+                .port_unreachable_accusers(LOCAL)
+                .map(|accusers| accusers.count()),
+            Some(3)
+        );
+    }
+
+    #[test]
+    fn an_unreachable_port_reported_before_the_probe_does_not_count() {
+        let mut prober = Prober::new(at(0), &ServerLimits);
+        assert!(prober.add(probe(8, 5)));
+        assert!(!prober.handle_port_unreachable(TARGET, at(4), at(6)));
+        assert!(prober.handle_port_unreachable(TARGET, at(5), at(6)));
+    }
+
+    #[test]
+    fn one_report_of_an_unreachable_port_may_be_a_restart() {
+        let mut prober = started();
+        prober.handle_port_unreachable(TARGET, at(1), at(1));
+        let seq = stage(&mut prober, at(1), &RELAYS);
+        for relay in RELAYS {
+            prober.handle_nack(seq, relay, true, at(3));
+        }
+        assert_eq!(prober.find_active_mut(TARGET).unwrap().port_unreachable_accusers(LOCAL), None);
+        prober.handle_port_unreachable(TARGET, at(3), at(3));
+        assert!(prober.find_active_mut(TARGET).unwrap().port_unreachable_accusers(LOCAL).is_some());
+    }
+
+    #[test]
+    fn the_ack_of_the_first_ping_is_awaited_until_its_timeout() {
+        let mut prober = started();
+        prober.handle_port_unreachable(TARGET, at(1), at(1));
+        stage(&mut prober, at(1), &RELAYS);
+        let restarted = RecordVersion { incarnation: Incarnation::new(0, 8, 3), ..TARGET };
+        assert!(prober.find_active_mut(restarted).is_none(), "another process");
+        assert_eq!(prober.deadline(), at(401));
+        assert!(prober.find_active_mut(TARGET).unwrap().defer_until_first_ack_timeout(at(199)));
+        assert_eq!(prober.deadline(), at(200), "instead of the end of the stage");
+        assert!(!prober.find_active_mut(TARGET).unwrap().defer_until_first_ack_timeout(at(200)));
+    }
+
+    #[test]
+    fn a_probe_is_skipped_when_full_and_finished_probes_are_evicted() {
+        let mut prober = Prober::new(at(0), &ServerLimits);
+        for seq in 1..=MAX_PROBES as u32 {
+            assert!(prober.add(probe(seq << 2, 0)));
+        }
+        assert!(!prober.add(probe(400, 0)));
+        for second in 10..14 {
+            while prober
+                .poll_action(at(second * 1_000))
+                .is_some_and(|action| action != ProbeAction::Start)
+            {}
+        }
+        assert!(prober.add(probe(400, 14_000)));
+        assert_eq!(prober.clear(), 1);
+    }
+}
+
+#[cfg(test)]
+mod period_sync_tests {
+    use super::*;
+
+    /// Returns the period that follows `current` if other members announce those in `received`.
+    fn next(current: u16, received: &[u16]) -> u16 {
+        let mut number = PeriodSynchronizer { current, latest: current };
+        received.iter().for_each(|&period| number.observe(period));
+        number.advance();
+        number.current
+    }
+
+    #[test]
+    fn a_new_node_adopts_any_period_and_others_the_later_one() {
+        assert_eq!([1, 40_000, u16::MAX].map(|period| next(0, &[period])), [1, 40_000, u16::MAX]);
+        assert_eq!(next(0, &[]), 1);
+        assert_eq!(next(7, &[]), 8);
+        assert_eq!(next(7, &[8]), 8, "others are first in this period");
+        assert_eq!(next(7, &[9, 3, 0, 8]), 9);
+        assert_eq!(next(40_000, &[60_000]), 60_000, "far, but all will agree");
+    }
+
+    #[test]
+    fn periods_wrap_without_passing_zero() {
+        assert_eq!(next(u16::MAX, &[]), 1);
+        assert_eq!(next(u16::MAX, &[1]), 1);
+        assert_eq!(next(u16::MAX - 1, &[1]), 1);
+    }
+
+    #[test]
+    fn offsets_stay_in_range_and_spread_over_it() {
+        let mut number = PeriodSynchronizer::default();
+        assert_eq!((number.probe_target_offset(0), number.probe_target_offset(1)), (None, None));
+        let mut seen = [0u32; 10];
+        for _ in 0..9_000 {
+            number.advance();
+            seen[number.probe_target_offset(10).unwrap()] += 1;
+        }
+        assert_eq!(seen[0], 0, "no node probes itself");
+        assert!(seen[1..].iter().all(|&count| (850..1_150).contains(&count)), "{seen:?}");
+    }
+}

@@ -1,0 +1,534 @@
+//! The state of indirect probes (ping-reqs) that the local node performs on behalf of other
+//! members.
+//!
+//! Indirect probes (ping-req): pinging a target on behalf of another member (SWIM section 3.1), and
+//! sending nacks (Lifeguard section IV-A).
+
+use crate::address::Address;
+use crate::member::{NodeId, Status};
+use crate::node::Node;
+use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::receive::PacketContext;
+use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_RELAYS, Storage};
+use crate::time::{Duration, Instant};
+use crate::wire::{Ack, KnownTargetState, Message, Nack, NackReason, Ping, PingRequest};
+
+/// Maximum number of probe intervals for which a requester may wait. Poor local health can stretch
+/// the requester's timeouts by up to this factor.
+const MAX_WAIT_FACTOR: u32 = 9;
+
+/// Keeps one requester from using all the capacity for relayed probes: it gets at most the capacity
+/// divided by this value. All unlisted requesters together count as one, because a request can be
+/// replayed from any number of addresses.
+const REQUESTER_SHARE_DIVISOR: usize = 3;
+
+/// An indirect probe that the local node is performing for a requester. `A` is the address type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RelayedProbe<A> {
+    /// The member to ping, and its address.
+    pub target: NodeId,
+    pub address: A,
+    /// The sequence number of the local node's ping to the target.
+    pub seq: u32,
+    /// The address of the requester.
+    pub requester: A,
+    /// The sequence number of the ping-req, which the ack or nack echoes.
+    pub request_seq: u32,
+    /// The target's state as known to the requester.
+    pub known_state: Option<KnownTargetState>,
+    /// The maximum length of each ping to the target, and of each response to the requester.
+    pub max_len: u16,
+    /// Whether the requester is a member that cannot receive ICMP port unreachable errors.
+    pub requester_lacks_icmp: bool,
+}
+
+impl<A> RelayedProbe<A> {
+    /// Returns whether the request came from its sender's address in the table.
+    pub(crate) const fn is_requester_listed(&self) -> bool {
+        self.max_len == u16::MAX
+    }
+}
+
+/// The timing of an indirect probe, measured from the arrival of the ping-req.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RelayTiming {
+    /// When to ping the target a second time.
+    pub retry_after: Duration,
+    /// When to send a nack to the requester, or zero for no nack.
+    pub nack_after: Duration,
+    /// Minimum time for which an ack from the target is still forwarded.
+    pub lifetime: Duration,
+}
+
+/// An action that an indirect probe requires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RelayAction<A> {
+    /// Ping the target once more.
+    PingAgain(RelayedProbe<A>),
+    /// Tell the requester that the target has not acked.
+    Nack(RelayedProbe<A>),
+}
+
+/// The indirect probes that the local node is performing for other members.
+pub(crate) struct RelayedProbes<A, L: Limits> {
+    in_flight: L::List<RelayEntry<A>, { EmbeddedLimits::MAX_RELAYS }, MAX_RELAYS>,
+}
+
+#[derive(Debug)]
+pub(crate) struct RelayEntry<A> {
+    relay: RelayedProbe<A>,
+    started_at: Instant,
+    /// When to ping again and when to send a nack. Each is [`Instant::MAX`] if the action is
+    /// disabled or already done.
+    retry_at: Instant,
+    nack_at: Instant,
+    /// The time after which an ack is no longer forwarded.
+    expires_at: Instant,
+}
+
+impl<A> RelayEntry<A> {
+    fn next_at(&self) -> Instant {
+        self.retry_at.min(self.nack_at).min(self.expires_at)
+    }
+}
+
+impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
+    pub(crate) fn new(limits: &L) -> Self {
+        Self { in_flight: limits.new_short_list() }
+    }
+
+    /// Returns the in-flight request of which `wanted` is a duplicate, if any.
+    pub(crate) fn find_duplicate(&self, wanted: &RelayedProbe<A>) -> Option<RelayedProbe<A>> {
+        let request = |relay: &RelayedProbe<A>| (relay.requester, relay.request_seq, relay.target);
+        let mut relays = self.in_flight.as_slice().iter().map(|probe| probe.relay);
+        relays.find(|relay| request(relay) == request(wanted))
+    }
+
+    /// Accepts a ping-req. Returns `false` if all slots are in use, or if the requester has used up
+    /// its share (see [`REQUESTER_SHARE_DIVISOR`]). The request expires after `lifetime`, or when
+    /// its nack is due if that is later. It is never kept for longer than [`MAX_WAIT_FACTOR`] times
+    /// `lifetime`.
+    pub(crate) fn add(
+        &mut self,
+        relay: RelayedProbe<A>,
+        timing: RelayTiming,
+        now: Instant,
+    ) -> bool {
+        let RelayTiming { retry_after, nack_after, lifetime } = timing;
+        let nack_after = nack_after.min(lifetime.saturating_mul(MAX_WAIT_FACTOR));
+        let same_requester = |other: &RelayedProbe<A>| {
+            other.requester == relay.requester
+                || !(other.is_requester_listed() || relay.is_requester_listed())
+        };
+        let max_per_peer = self.in_flight.max_len().div_ceil(REQUESTER_SHARE_DIVISOR);
+        if self.count_matching(same_requester) >= max_per_peer {
+            return false;
+        }
+        let probe = RelayEntry {
+            relay,
+            started_at: now,
+            retry_at: now.saturating_add(retry_after),
+            nack_at: if nack_after.is_zero() {
+                Instant::MAX
+            } else {
+                now.saturating_add(nack_after)
+            },
+            expires_at: now.saturating_add(lifetime.max(nack_after)),
+        };
+        self.in_flight.push(probe).is_ok()
+    }
+
+    fn count_matching(&self, predicate: impl Fn(&RelayedProbe<A>) -> bool) -> usize {
+        self.in_flight.as_slice().iter().filter(|probe| predicate(&probe.relay)).count()
+    }
+
+    /// Returns whether a ping with sequence number `seq` is waiting for an ack.
+    pub(crate) fn is_awaiting_ack(&self, seq: u32) -> bool {
+        self.in_flight.as_slice().iter().any(|probe| probe.relay.seq == seq)
+    }
+
+    /// Handles an ack from a target by removing and returning the matching request.
+    pub(crate) fn handle_ack(&mut self, seq: u32, sender: NodeId) -> Option<RelayedProbe<A>> {
+        let is_match = |relay: &RelayedProbe<A>| relay.seq == seq && relay.target == sender;
+        let found = self.in_flight.as_slice().iter().position(|probe| is_match(&probe.relay))?;
+        self.in_flight.swap_remove(found).map(|probe| probe.relay)
+    }
+
+    /// Removes and returns one request whose target is at `address`, after an ICMP port unreachable
+    /// error for that address. Requests that arrived after the error was read (`read_at`) are kept.
+    /// Call this repeatedly until it returns `None`.
+    pub(crate) fn pop_unreachable_request(
+        &mut self,
+        address: A,
+        read_at: Instant,
+    ) -> Option<RelayedProbe<A>> {
+        let is_unreachable =
+            |probe: &RelayEntry<A>| probe.relay.address == address && probe.started_at <= read_at;
+        let found = self.in_flight.as_slice().iter().position(is_unreachable)?;
+        self.in_flight.swap_remove(found).map(|probe| probe.relay)
+    }
+
+    /// Returns an action that is due at `now`. If no action is due, removes the expired requests.
+    pub(crate) fn poll_action(&mut self, now: Instant) -> Option<RelayAction<A>> {
+        let is_due = |at: Instant| at <= now && at < Instant::MAX;
+        for probe in self.in_flight.as_mut_slice() {
+            if is_due(probe.nack_at) {
+                probe.nack_at = Instant::MAX;
+                probe.retry_at = Instant::MAX;
+                return Some(RelayAction::Nack(probe.relay));
+            }
+            if is_due(probe.retry_at) {
+                probe.retry_at = Instant::MAX;
+                return Some(RelayAction::PingAgain(probe.relay));
+            }
+        }
+        self.in_flight.retain(|probe| probe.expires_at > now);
+        None
+    }
+
+    /// Removes all requests.
+    pub(crate) fn clear(&mut self) {
+        self.in_flight.reset();
+    }
+
+    /// Returns when the next action is due, or [`Instant::MAX`] if no request is in flight.
+    pub(crate) fn deadline(&self) -> Instant {
+        self.in_flight.as_slice().iter().map(RelayEntry::next_at).fold(Instant::MAX, Instant::min)
+    }
+}
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Handles a ping-req from a member that could not reach the target itself.
+    pub(in crate::node) fn handle_ping_request(
+        &mut self,
+        request: PingRequest<A>,
+        context: &PacketContext<'_, A>,
+    ) {
+        let PingRequest { seq, target, known_state, .. } = request;
+        if target == self.id() {
+            if let Some(ack) = self.build_correcting_ack(Ack::new(seq), known_state, context) {
+                self.enqueue_reply(ack, context);
+            }
+            return;
+        }
+        if self.local.sleep.is_asleep() {
+            return self.stats.relays_rejected.inc();
+        }
+        let row = self.table.find_row(target);
+        let is_asleep = row.is_some_and(|row| row.is_asleep());
+        // The requester has missed a leave, and a nack would make it report a death.
+        if let Some(row) = row
+            && row.status() == Status::Left
+            && known_state.is_some_and(|it| it.incarnation <= row.incarnation)
+        {
+            return self.reply_with_record(target, context);
+        }
+        // A sleeping target would not ack, and the resulting nack would count as an accusation.
+        if is_asleep {
+            return self.reply_with_record(target, context);
+        }
+        let corrected = self.correct_outdated_requester(&request, context);
+        let address = corrected.unwrap_or(request.address);
+        if !self.contacts.allowed.allows(&address) {
+            self.stats.ignored_forbidden.inc();
+            return self.stats.relays_rejected.inc();
+        }
+        self.start_relayed_probe(&request, address, context);
+    }
+
+    /// If the sender of a ping-req has an outdated record of the target, sends it the current
+    /// record and returns the target's current address. Otherwise the requester would keep probing
+    /// a member that has moved.
+    ///
+    /// The address can be outdated even at the same incarnation, because the requester may have
+    /// learned that incarnation from an accusation, which carries no address.
+    fn correct_outdated_requester(
+        &mut self,
+        request: &PingRequest<A>,
+        context: &PacketContext<'_, A>,
+    ) -> Option<A> {
+        let target = self.table.find_record(request.target).filter(|row| row.is_live())?;
+        let (incarnation, address) = (target.record_version()?.incarnation, target.address()?);
+        let known = request.known_state?;
+        let has_moved = incarnation == known.incarnation && address != request.address;
+        if !has_moved && incarnation <= known.incarnation {
+            return None;
+        }
+        self.reply_with_record(request.target, context);
+        Some(address)
+    }
+
+    /// Pings the target at `address` on behalf of the requester.
+    fn start_relayed_probe(
+        &mut self,
+        request: &PingRequest<A>,
+        address: A,
+        context: &PacketContext<'_, A>,
+    ) {
+        let relay = RelayedProbe {
+            target: request.target,
+            address,
+            seq: self.random_seq(),
+            requester: context.from,
+            request_seq: request.seq,
+            known_state: request.known_state,
+            max_len: self.max_reply_len(context),
+            requester_lacks_icmp: self.sender_row(context).is_some_and(|row| !row.supports_icmp()),
+        };
+        if let Some(running) = self.detector.relays.find_duplicate(&relay) {
+            self.stats.relays_duplicate.inc();
+            return self.send_relayed_ping(&running);
+        }
+        let timing = self.relay_timing(&relay, request.nack_after_ms);
+        if self.detector.relays.add(relay, timing, self.now) {
+            self.stats.relays.inc();
+            self.send_relayed_ping(&relay);
+        } else {
+            self.stats.relays_rejected.inc();
+        }
+    }
+
+    /// Returns the retransmission and nack timing for a relayed ping.
+    ///
+    /// The relay times the nack by its own ack timeout for the target, which the requester has no
+    /// way of knowing. A requester with poor local health may ask for a later nack. The second ping
+    /// is sent early enough for its ack to arrive before the nack is due.
+    fn relay_timing(&self, relay: &RelayedProbe<A>, nack_after_ms: u32) -> RelayTiming {
+        let requested = Duration::from_millis(nack_after_ms.into());
+        let time = self.detector.ack_timeout_for_id(relay.target, &self.table, &self.config);
+        RelayTiming {
+            retry_after: time.timeout.saturating_sub(time.path_rtt).div_by(2),
+            nack_after: match requested {
+                Duration::ZERO => requested,
+                _ => requested.max(time.timeout),
+            },
+            lifetime: self.response_timeout(),
+        }
+    }
+
+    fn send_relayed_ping(&mut self, relay: &RelayedProbe<A>) {
+        let RelayedProbe { target, address, seq, known_state, .. } = *relay;
+        let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
+        self.enqueue(OutgoingPacket {
+            max_len: relay.max_len,
+            ..OutgoingPacket::new(address, ping)
+        });
+    }
+
+    /// Retransmits relayed pings, and sends nacks for those that were not acked in time.
+    pub(in crate::node) fn run_relayed_probe_timers(&mut self) {
+        while self.outbox.can_fit(1)
+            && let Some(step) = self.detector.relays.poll_action(self.now)
+        {
+            match step {
+                RelayAction::PingAgain(relay) => self.send_relayed_ping(&relay),
+                RelayAction::Nack(relay) => self.send_nack(&relay, NackReason::Timeout),
+            }
+        }
+    }
+
+    /// Forwards the target's ack to the requester, or only the target's record if it is leaving.
+    pub(in crate::node) fn forward_ack(
+        &mut self,
+        relay: &RelayedProbe<A>,
+        context: &PacketContext<'_, A>,
+    ) {
+        // A successor that checks the target would take an ack to mean that its ID is still in use.
+        // The table may list that successor already, so only the packet shows the leave.
+        if context.find_update(relay.target).is_some_and(|it| it.state.status == Status::Left) {
+            let record = OutgoingPacket::updates(relay.requester).with_record(relay.target);
+            return self
+                .enqueue(OutgoingPacket { max_len: relay.max_len, ..record.without_gossip() });
+        }
+        self.reply_to_requester(relay, Message::Ack(Ack::new(relay.request_seq)));
+    }
+
+    /// Tells the requester that the target did not ack, or that its host reported "port
+    /// unreachable".
+    pub(in crate::node) fn send_nack(&mut self, relay: &RelayedProbe<A>, reason: NackReason) {
+        let nack = Nack { seq: relay.request_seq, reason };
+        self.reply_to_requester(relay, Message::Nack(nack));
+    }
+
+    /// Sends an ack or a nack to the requester. If the target's incarnation is newer than the one
+    /// in the request, its record is included, because the result may be about a restarted process.
+    fn reply_to_requester(&mut self, relay: &RelayedProbe<A>, message: Message<A>) {
+        let target = self.table.find_record(relay.target).filter(|row| row.is_live());
+        let current = target.and_then(|row| row.record_version()).map(|record| record.incarnation);
+        let is_outdated = current
+            .zip(relay.known_state)
+            .is_some_and(|(current, known)| current > known.incarnation);
+        self.enqueue(OutgoingPacket {
+            subject: is_outdated.then_some(relay.target),
+            max_len: relay.max_len,
+            // As in any reply, gossip goes only to a listed address.
+            has_gossip: relay.is_requester_listed(),
+            ..OutgoingPacket::new(relay.requester, message)
+        });
+    }
+
+    /// Handles a nack for one of this node's probes. Either a relay is alive but got no ack from
+    /// the target, or another node now has the target's address.
+    pub(in crate::node) fn handle_nack(&mut self, nack: Nack, context: &PacketContext<'_, A>) {
+        let sender = context.packet.header.sender;
+        let Nack { seq, reason } = nack;
+        if reason == NackReason::WrongTarget {
+            let is_expected = self.handle_reply_from_reused_address(seq, sender, context.from);
+            return self.stats.acks_unexpected.inc_if(!is_expected);
+        }
+        let port_unreachable = reason == NackReason::PortUnreachable;
+        let is_port_closed = port_unreachable && !self.config.distrust_icmp;
+        let Some(target) = self.detector.prober.handle_nack(seq, sender, is_port_closed, self.now)
+        else {
+            return self.stats.acks_unexpected.inc();
+        };
+        // A relay that trusts ICMP errors nacks immediately, so the probe may finish before the
+        // target's host responds to this node. Treat the relay's ICMP error as evidence that the
+        // host is up.
+        if port_unreachable
+            && self.config.distrust_icmp
+            && let Some(probe) = self.detector.prober.find_by_seq_mut(seq)
+        {
+            probe.host_responded = true;
+        }
+        self.stats.nacks_received.inc();
+        self.record_contact(context);
+        self.detector.witnesses.record_response(sender);
+        self.declare_dead_if_unreachable(target);
+    }
+
+    /// Replies with a member's record.
+    pub(in crate::node) fn reply_with_record(
+        &mut self,
+        id: NodeId,
+        context: &PacketContext<'_, A>,
+    ) {
+        self.enqueue_reply(OutgoingPacket::updates(context.from).with_record(id), context);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::{MAX_RELAYS, ServerLimits};
+
+    const TARGET: NodeId = NodeId::new(1);
+    const RELAY: RelayedProbe<u16> = RelayedProbe {
+        target: TARGET,
+        address: 1,
+        seq: 1,
+        requester: 9,
+        request_seq: 70,
+        known_state: None,
+        max_len: u16::MAX,
+        requester_lacks_icmp: false,
+    };
+    const TIMING: RelayTiming = RelayTiming {
+        retry_after: Duration::MAX,
+        nack_after: Duration::from_millis(400),
+        lifetime: Duration::from_millis(1_000),
+    };
+
+    fn at(millis: u64) -> Instant {
+        Instant::from_millis(millis)
+    }
+
+    fn relaying(timing: RelayTiming) -> RelayedProbes<u16, ServerLimits> {
+        let mut relays = RelayedProbes::new(&ServerLimits);
+        assert!(relays.add(RELAY, timing, at(0)));
+        relays
+    }
+
+    #[test]
+    fn a_nack_is_sent_once_and_a_late_ack_is_still_forwarded() {
+        let mut relays = relaying(TIMING);
+        assert_eq!(relays.deadline(), at(400));
+        assert_eq!(relays.poll_action(at(399)), None);
+        assert_eq!(relays.poll_action(at(400)), Some(RelayAction::Nack(RELAY)));
+        assert_eq!(relays.poll_action(at(400)), None);
+        assert_eq!(relays.handle_ack(1, NodeId::new(5)), None, "not the target");
+        assert_eq!(relays.handle_ack(1, TARGET), Some(RELAY));
+        assert_eq!(relays.handle_ack(1, TARGET), None);
+    }
+
+    #[test]
+    fn the_target_is_pinged_once_more_unless_it_has_acked() {
+        let timing = RelayTiming { retry_after: Duration::from_millis(200), ..TIMING };
+        let mut relays = relaying(timing);
+        assert_eq!(relays.poll_action(at(199)), None);
+        assert_eq!(relays.poll_action(at(200)), Some(RelayAction::PingAgain(RELAY)));
+        assert_eq!(relays.poll_action(at(300)), None);
+        let mut late = relaying(timing);
+        assert_eq!(late.poll_action(at(500)), Some(RelayAction::Nack(RELAY)));
+        assert_eq!(late.poll_action(at(500)), None, "too late to ping");
+        let mut acked = relaying(timing);
+        assert!(acked.handle_ack(1, TARGET).is_some());
+        assert_eq!(acked.deadline(), Instant::MAX);
+    }
+
+    #[test]
+    fn an_unreachable_port_ends_all_requests_for_that_address() {
+        let mut relays = relaying(TIMING);
+        relays.add(RelayedProbe { seq: 2, requester: 8, ..RELAY }, TIMING, at(0));
+        relays.add(RelayedProbe { seq: 3, address: 2, ..RELAY }, TIMING, at(0));
+        assert_eq!(relays.pop_unreachable_request(1, at(1)), Some(RELAY));
+        assert_eq!(relays.pop_unreachable_request(1, at(1)).map(|relay| relay.requester), Some(8));
+        assert_eq!(relays.pop_unreachable_request(1, at(1)), None);
+        assert_eq!(relays.handle_ack(3, TARGET).map(|relay| relay.seq), Some(3));
+    }
+
+    #[test]
+    fn an_unreachable_port_reported_before_a_request_does_not_end_it() {
+        let mut relays = relaying(TIMING);
+        assert!(relays.add(RelayedProbe { seq: 2, ..RELAY }, TIMING, at(5)));
+        assert_eq!(relays.pop_unreachable_request(1, at(4)), Some(RELAY));
+        assert_eq!(relays.pop_unreachable_request(1, at(4)), None);
+    }
+
+    #[test]
+    fn a_relay_waits_as_long_as_its_requester() {
+        let mut relays = relaying(RelayTiming { nack_after: Duration::from_secs(2), ..TIMING });
+        assert_eq!(relays.poll_action(at(1_500)), None);
+        assert!(relays.handle_ack(1, TARGET).is_some());
+    }
+
+    #[test]
+    fn no_requester_can_occupy_a_slot_for_longer_than_nine_lifetimes() {
+        let relays = relaying(RelayTiming { nack_after: Duration::MAX, ..TIMING });
+        assert_eq!(relays.deadline(), at(9_000));
+    }
+
+    #[test]
+    fn requests_expire_and_are_rejected_when_all_slots_are_in_use() {
+        let mut relays = RelayedProbes::new(&ServerLimits);
+        let of_peers = |peer| RelayedProbe { requester: peer as u16, ..RELAY };
+        assert!((0..MAX_RELAYS).all(|peer| relays.add(of_peers(peer), TIMING, at(0))));
+        assert!(!relays.add(of_peers(MAX_RELAYS), TIMING, at(0)));
+        while relays.poll_action(at(1_000)).is_some() {}
+        assert_eq!(relays.deadline(), Instant::MAX);
+    }
+
+    #[test]
+    fn one_requester_gets_a_third_of_the_slots() {
+        let mut relays = RelayedProbes::new(&ServerLimits);
+        let taken = (0..MAX_RELAYS).filter(|_| relays.add(RELAY, TIMING, at(0))).count();
+        assert_eq!(taken, MAX_RELAYS.div_ceil(3));
+        assert!(relays.add(RelayedProbe { requester: 8, ..RELAY }, TIMING, at(0)));
+    }
+
+    #[test]
+    fn a_repeated_request_is_recognized() {
+        let relays = relaying(TIMING);
+        assert_eq!(
+            relays.find_duplicate(&RelayedProbe { seq: 5, address: 4, ..RELAY }),
+            Some(RELAY)
+        );
+        for other in [
+            RelayedProbe { request_seq: 71, ..RELAY },
+            RelayedProbe { requester: 8, ..RELAY },
+            RelayedProbe { target: NodeId::new(2), ..RELAY },
+        ] {
+            assert_eq!(relays.find_duplicate(&other), None);
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! RTT estimation per member, per subnet and cluster-wide, and the ack timeouts derived from it
+//! (adaptive ack timeout).
+//!
+//! The path RTT is the typical round-trip time to a member. It is estimated from the member's own
+//! acks or, failing that, from the acks of other members in its subnet. Any delay beyond the path
+//! RTT is attributed to the local node being slow to read its packets, and extends the timeouts for
+//! all members.
+
+use crate::address::Address;
+use crate::config::AdaptiveTimeoutBounds;
+use crate::config::validated::PRESET_JITTER;
+use crate::storage::{EmbeddedLimits, Limits, List, MAX_SUBNETS};
+use crate::table::MemberRecord;
+use crate::time::{Duration, Rtt};
+
+/// Number of delay samples kept.
+const MAX_SAMPLES: usize = 16;
+/// The ack timeout as a multiple of the median RTT. SWIM section 3.1 requires the same factor for
+/// the protocol period.
+pub const TIMEOUT_RTT_MULTIPLIER: u32 = 3;
+/// An ack may take longer than the path RTT by this fraction of it, plus the jitter allowance.
+const JITTER_DIVISOR: u32 = 8;
+
+/// How long to wait for an ack from a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AckTimeout {
+    /// The typical RTT to the member, or zero if it is unknown.
+    pub path_rtt: Duration,
+    /// The timeout that would apply if the local node read its packets promptly.
+    pub min_timeout: Duration,
+    /// The effective timeout, which includes the local node's processing delay.
+    pub timeout: Duration,
+}
+
+impl AckTimeout {
+    /// Computes the ack timeouts for a member whose typical RTT is `path_rtt`. `local_delay` is how
+    /// long an ack typically waits before the local node reads it.
+    pub fn from_rtt(
+        path_rtt: Duration,
+        local_delay: Duration,
+        range: AdaptiveTimeoutBounds,
+    ) -> Self {
+        let typical = path_rtt.saturating_add(path_rtt.div_by(JITTER_DIVISOR));
+        let slowness = local_delay.saturating_mul(TIMEOUT_RTT_MULTIPLIER);
+        Self {
+            path_rtt,
+            min_timeout: range.clamp(typical.saturating_add(range.min_jitter)),
+            timeout: range.clamp(typical.saturating_add(slowness.max(range.min_jitter))),
+        }
+    }
+}
+
+/// Per-subnet RTT estimates and the local processing delay. Per-member RTTs are stored in the
+/// member table.
+pub(crate) struct RttEstimator<L: Limits> {
+    /// Ordered by the time of the last ack, with the most recent subnet at the end.
+    subnets: L::List<SubnetRtt, { EmbeddedLimits::MAX_SUBNETS }, MAX_SUBNETS>,
+    /// The median RTT across all known subnets. Cached because it may be needed for every packet.
+    median: Option<Rtt>,
+    /// How much longer the most recent acks took than the typical RTT to their senders.
+    local_delays: DelaySamples,
+}
+
+/// The typical RTT to the members of one subnet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SubnetRtt {
+    id: u64,
+    rtt: Rtt,
+}
+
+impl<L: Limits> RttEstimator<L> {
+    pub(crate) fn new(limits: &L) -> Self {
+        Self { subnets: limits.new_short_list(), median: None, local_delays: DelaySamples::EMPTY }
+    }
+
+    /// Returns the typical RTT to a member, or `None` if neither the member nor any member of its
+    /// subnet has acked.
+    pub(crate) fn path_rtt<A: Address>(&self, member: &MemberRecord<A>) -> Option<Duration> {
+        let from_subnet = || self.subnet_rtt(member.address()?.subnet());
+        member.rtt.or_else(from_subnet).map(Rtt::duration)
+    }
+
+    fn subnet_rtt(&self, subnet_id: u64) -> Option<Rtt> {
+        let subnets = self.subnets.as_slice().iter();
+        { subnets }.find(|subnet| subnet.id == subnet_id).map(|subnet| subnet.rtt)
+    }
+
+    /// Records an RTT sample for a member of the subnet `id`. `path_rtt` is the current
+    /// estimate for that member. If the subnet list is full, the subnet that acked least recently
+    /// is evicted.
+    pub(crate) fn record_sample(&mut self, id: u64, path_rtt: Option<Duration>, sample: Duration) {
+        if let Some(path_rtt) = path_rtt {
+            self.local_delays.add(sample.saturating_sub(path_rtt));
+        }
+        let rtt = Rtt::update_estimate(self.subnet_rtt(id), sample);
+        let is_known = |subnet: &SubnetRtt| subnet.id == id;
+        let replaced = match self.subnets.as_slice().iter().position(is_known) {
+            None if self.subnets.is_full() => Some(0),
+            found => found,
+        };
+        replaced.and_then(|index| self.subnets.remove(index));
+        // Cannot fail: a full list has just lost an entry.
+        let _ = self.subnets.push(SubnetRtt { id, rtt });
+        self.median = median(self.subnets.as_slice().iter().map(|subnet| subnet.rtt));
+    }
+
+    /// Returns the ack timeout for a member with the given path RTT, clamped to `range`.
+    ///
+    /// If the path RTT is unknown, the timeout is three times the sum of the median subnet RTT and
+    /// the median local delay. An upper quantile would be a worse choice than the median, because a
+    /// distant quarter of the members would be enough to raise it to their RTT. No timeout is below
+    /// the recent jitter.
+    pub(crate) fn ack_timeout(
+        &self,
+        path_rtt: Option<Duration>,
+        range: AdaptiveTimeoutBounds,
+    ) -> AckTimeout {
+        // Fast settings must not undercut the jitter that this node has recently seen.
+        let measured = self.local_delays.max().saturating_mul(2).min(PRESET_JITTER);
+        let range = AdaptiveTimeoutBounds { min_jitter: range.min_jitter.max(measured), ..range };
+        if let Some(path_rtt) = path_rtt {
+            return AckTimeout::from_rtt(path_rtt, self.local_delays.median(), range);
+        }
+        let typical =
+            self.median.map(|median| median.duration().saturating_add(self.local_delays.median()));
+        let timeout = typical.map_or(range.initial, |typical| {
+            range.clamp(typical.saturating_mul(TIMEOUT_RTT_MULTIPLIER).max(measured))
+        });
+        AckTimeout { path_rtt: Duration::ZERO, min_timeout: range.min, timeout }
+    }
+}
+
+/// Returns the median: the largest value such that at most half of all values are smaller.
+fn median<T: Copy + Ord>(times: impl Iterator<Item = T> + Clone) -> Option<T> {
+    let half = times.clone().count() / 2;
+    let below = |than: &T| times.clone().filter(|time| time < than).count();
+    times.clone().filter(|time| below(time) <= half).max()
+}
+
+/// A ring buffer of the most recent delay samples, in microseconds.
+struct DelaySamples {
+    list: [u32; MAX_SAMPLES],
+    next: u8,
+    /// The cached median of the samples.
+    median: u32,
+    /// The cached maximum of the samples.
+    max: u32,
+}
+
+impl DelaySamples {
+    const EMPTY: Self = Self { list: [0; MAX_SAMPLES], next: 0, median: 0, max: 0 };
+
+    fn add(&mut self, sample: Duration) {
+        if let Some(oldest) = self.list.get_mut(usize::from(self.next)) {
+            *oldest = u32::try_from(sample.as_micros()).unwrap_or(u32::MAX);
+        }
+        let next = self.next.saturating_add(1);
+        self.next = if usize::from(next) < MAX_SAMPLES { next } else { 0 };
+        self.median = median(self.list.iter().copied()).unwrap_or(0);
+        self.max = self.list.iter().copied().fold(0, u32::max);
+    }
+
+    fn max(&self) -> Duration {
+        Duration::from_micros(self.max.into())
+    }
+
+    /// Returns the median, which is zero until half of the buffer has been filled.
+    fn median(&self) -> Duration {
+        Duration::from_micros(self.median.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::{EmbeddedLimits, ServerLimits};
+
+    const RANGE: AdaptiveTimeoutBounds = AdaptiveTimeoutBounds {
+        min_jitter: PRESET_JITTER,
+        initial: Duration::from_millis(500),
+        min: Duration::from_millis(200),
+        max: Duration::from_secs(3),
+    };
+
+    const fn millis(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    /// Returns the timeout for an unknown path, given each subnet's RTT in milliseconds.
+    fn timeout_among(sample: &[u64]) -> u64 {
+        let mut paths = RttEstimator::new(&ServerLimits);
+        let subnets = (0..).zip(sample);
+        subnets
+            .for_each(|(subnet_id, &sample)| paths.record_sample(subnet_id, None, millis(sample)));
+        paths.ack_timeout(None, RANGE).timeout.as_millis()
+    }
+
+    #[test]
+    fn without_a_path_the_timeout_is_three_medians_of_the_subnets_within_its_range() {
+        assert_eq!(timeout_among(&[]), 500);
+        assert_eq!(timeout_among(&[1; 4]), 200);
+        assert_eq!(timeout_among(&[100]), 300);
+        assert_eq!(timeout_among(&[80, 5_000, 100, 90, 1]), 270);
+        assert_eq!(timeout_among(&[5_000; 9]), 3_000);
+    }
+
+    #[test]
+    fn a_far_member_has_a_longer_timeout_than_a_near_one() {
+        let paths = RttEstimator::new(&ServerLimits);
+        let timeout = |path_rtt| paths.ack_timeout(Some(millis(path_rtt)), RANGE).timeout;
+        assert_eq!(timeout(1), millis(200));
+        assert_eq!(timeout(320), millis(460));
+        assert_eq!(timeout(2_900), millis(3_000));
+    }
+
+    #[test]
+    fn a_node_that_reads_its_packets_late_waits_longer_for_all() {
+        let mut paths = RttEstimator::new(&ServerLimits);
+        (0..16).for_each(|_| paths.record_sample(0, Some(millis(80)), millis(280)));
+        let time = paths.ack_timeout(Some(millis(80)), RANGE);
+        assert_eq!(time.min_timeout, millis(200));
+        assert_eq!(time.timeout, millis(90 + 3 * 200));
+    }
+
+    #[test]
+    fn the_subnet_that_acked_least_recently_is_evicted() {
+        let mut paths = RttEstimator::new(&EmbeddedLimits);
+        let subnets = 0..=EmbeddedLimits::MAX_SUBNETS as u64;
+        subnets.clone().for_each(|subnet_id| {
+            paths.record_sample(0, None, millis(40));
+            paths.record_sample(subnet_id, None, millis(40));
+        });
+        let known: Vec<_> =
+            subnets.filter(|&subnet_id| paths.subnet_rtt(subnet_id).is_some()).collect();
+        assert_eq!(known, [0, 2, 3, 4]);
+    }
+}

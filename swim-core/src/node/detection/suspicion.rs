@@ -1,0 +1,241 @@
+//! The suspicion mechanism: timeouts, verification pings, and declaring a suspect dead (SWIM
+//! section 4.2; Lifeguard section IV-B).
+
+use crate::address::Address;
+use crate::config::validated::VERIFICATION_PINGS;
+use crate::member::{NodeId, Status};
+use crate::merge::MemberState;
+use crate::node::Node;
+use crate::node::decisions::Decision;
+use crate::node::packets::outbox::OutgoingPacket;
+use crate::storage::{Counter, Storage};
+use crate::table::{Input, Phase, Row, RowId};
+use crate::time::{Duration, Instant};
+use crate::wire::{Message, Ping, PingRequest, Update};
+
+/// Determines how long a member must have been suspect before a report of its death is believed:
+/// the minimum suspicion timeout divided by this value. The divisor allows for accusers that
+/// waited only half of the minimum (silence credit), and for the delay of gossip.
+const MIN_SUSPICION_DIVISOR: u32 = 3;
+
+/// How many members must report "port unreachable" before this node accepts the death of a member
+/// without waiting for a refutation.
+const MIN_UNREACHABLE_REPORTERS: usize = 2;
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Sends the confirmation ping to a member that only others suspect.
+    pub(in crate::node) fn send_confirmation_ping(&mut self, row: RowId) {
+        let Some(suspect) = self.table.record(row) else { return };
+        let timeout = self.detector.confirmation_timeout(suspect, &self.config);
+        self.stats.confirmation_pings.inc();
+        self.ping_suspect(row);
+        self.table.set_deadline(row, self.now.saturating_add(timeout));
+    }
+
+    /// Sets the timer to the first verification ping. If another member has already declared the
+    /// suspect dead, that is as soon as the suspect has had enough time to refute, unless this node
+    /// knows that its process is merely paused.
+    pub(in crate::node) fn schedule_verification(&mut self, row: RowId) {
+        let Some(suspect) = self.table.row(row) else { return };
+        let mut at = self.verification_start(suspect);
+        if suspect.evidence().is_death_reported && !suspect.accusers().has_host_response() {
+            at = at.min(suspect.since.saturating_add(self.min_suspicion_before_death(suspect)));
+        }
+        self.table.set_deadline(row, at);
+    }
+
+    pub(in crate::node) fn restart_suspicion_after_stall(&mut self, row: RowId) {
+        let stall_end = self.detector.stall.ended_at;
+        self.table.modify_local_only_state(row, &|suspect| {
+            suspect.record.since = stall_end;
+            suspect.active.evidence.was_restarted_after_stall = true;
+        });
+        self.schedule_verification(row);
+    }
+
+    pub(in crate::node) fn verification_start(&self, suspect: Row<'_, A>) -> Instant {
+        self.detector.suspect_verification_start(suspect, &self.table, &self.config)
+    }
+
+    /// Returns how long a member must have been suspect locally before a reported death is
+    /// accepted.
+    fn min_suspicion_before_death(&self, suspect: Row<'_, A>) -> Duration {
+        let minimum = self.detector.suspicion_timeouts(&suspect, &self.config);
+        if suspect.accusers().has_host_response() {
+            minimum.min_suspicion_time_if_paused(&self.config)
+        } else {
+            minimum.min_timeout.div_by(MIN_SUSPICION_DIVISOR)
+        }
+    }
+
+    /// Returns whether this node has lost contact, and no member is left for a sweep to ping.
+    pub(in crate::node) fn is_every_member_silent(&self) -> bool {
+        self.has_lost_contact()
+            && self.table.count_matching_live_peers(1, &|it| it.appears_responsive()) == 0
+            && self.are_enough_members_silent()
+    }
+
+    /// Sends one of the verification pings that a suspect gets before it is declared dead.
+    pub(in crate::node) fn send_verification_ping(&mut self, row: RowId, is_last: bool) {
+        let Some(suspect) = self.table.row(row) else { return };
+        let minimum = self.detector.suspicion_timeouts(&suspect, &self.config);
+
+        if let Some(request) = self.ping_suspect(row) {
+            self.stats.verification_pings.inc();
+            // This node may have missed the suspect's refutation or leave. A relay that knows of it
+            // replies with the suspect's record.
+            self.send_ping_req_to_random_relay(request);
+        }
+
+        // After the last ping, allow time for its ack to arrive.
+        let delay = if is_last {
+            minimum.ack_timeout
+        } else {
+            minimum.verification_ping_interval(&self.config)
+        };
+        self.table.set_deadline(row, self.now.saturating_add(delay));
+    }
+
+    /// Pings a suspect, which prompts it to refute. Returns the same ping as a request to a relay.
+    fn ping_suspect(&mut self, row: RowId) -> Option<PingRequest<A>> {
+        let suspect = self.table.row(row)?;
+        let request = self.build_derived_ping(&suspect, suspect.since)?;
+        self.ping_without_gossip(&request);
+        Some(request)
+    }
+
+    /// Builds a ping that is not part of a probe, so no relay nacks it. Its ack can be recognized
+    /// from `since` alone.
+    pub(in crate::node) fn build_derived_ping(
+        &self,
+        target: &Row<'_, A>,
+        since: Instant,
+    ) -> Option<PingRequest<A>> {
+        Some(PingRequest {
+            seq: self.derive_ping_seq(target.id, since),
+            target: target.id,
+            address: target.address()?,
+            known_state: Some(target.announced_state().into()),
+            nack_after_ms: 0,
+        })
+    }
+
+    /// Pings a member that is probably down, and would use up the transmissions of any gossip.
+    pub(in crate::node) fn ping_without_gossip(&mut self, request: &PingRequest<A>) {
+        let PingRequest { seq, target, address, known_state, .. } = *request;
+        let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
+        self.enqueue(OutgoingPacket::new(address, ping).without_gossip());
+    }
+
+    /// Sends a ping-req to a random alive member.
+    fn send_ping_req_to_random_relay(&mut self, request: PingRequest<A>) {
+        let picked = self.table.pick_random::<1>(1, false, &mut self.rng, |row| {
+            row.id != request.target && row.status() == Status::Alive
+        });
+        let Some(&relay) = picked.first() else { return };
+        let Some(relay) = self.table.record(relay) else { return };
+        self.send_ping_request(relay.id, request);
+    }
+
+    pub(in crate::node) fn send_ping_request(&mut self, relay: NodeId, request: PingRequest<A>) {
+        if let Some(address) = self.table.address_of(relay) {
+            self.enqueue(OutgoingPacket::ping_request(address, relay, request));
+        }
+    }
+
+    pub(in crate::node) fn declare_dead(&mut self, row: RowId) {
+        let Some(suspect) = self.table.row(row) else { return };
+        self.stats.deaths_declared.inc();
+        let member = suspect.id;
+        let death = MemberState::new(suspect.incarnation, Status::Dead);
+
+        let after = self.now.saturating_duration_since(suspect.since);
+        let accusers = *suspect.accusers();
+        self.log_decision(|node| {
+            let accusers = node.accuser_ids(&accusers);
+            Decision::SuspicionExpired { member, after, pings: VERIFICATION_PINGS, accusers }
+        });
+
+        self.merge_state(member, death, true);
+        self.step_member(row, Input::DiedOfSilence);
+    }
+
+    /// Returns whether an ack from `sender` responds to a ping that it got as a suspect.
+    pub(in crate::node) fn is_suspect_verification_ack(&self, seq: u32, sender: NodeId) -> bool {
+        self.table.find_record(sender).is_some_and(|suspect| {
+            matches!(suspect.phase(), Phase::Confirming | Phase::Verifying { .. })
+                && seq == self.derive_ping_seq(sender, suspect.since)
+        })
+    }
+
+    /// Restarts the suspicion timeout of a suspect that has acked a ping from this node. From
+    /// then on, only this node counts as an accuser.
+    pub(in crate::node) fn restart_suspicion(&mut self, id: NodeId) {
+        let Some(row) = self.find_suspect(id) else { return };
+        self.stats.suspicions_extended.inc();
+        let now = self.now;
+        self.table.modify_local_only_state(row, &|suspect| {
+            suspect.record.since = now;
+            let evidence = &mut suspect.active.evidence;
+            evidence.has_suspect_acked = true;
+            evidence.is_death_reported = false;
+            evidence.was_restarted_after_stall = false;
+        });
+        self.step_member(row, Input::Acked);
+    }
+
+    /// Returns a member's row index if the member is suspect.
+    pub(in crate::node) fn find_suspect(&self, id: NodeId) -> Option<RowId> {
+        let row = self.table.find_row_index(id)?;
+        let is_suspect = self.table.record(row)?.status() == Status::Suspect;
+        if is_suspect { Some(row) } else { None }
+    }
+
+    /// Returns whether a reported death should be downgraded to a suspicion, because from this
+    /// node's point of view the member had no time to refute it. Most members that really die
+    /// have been suspect on all nodes beforehand.
+    pub(in crate::node) fn should_downgrade_death(&self, received: &Update<'_, A>) -> bool {
+        if received.state.status != Status::Dead || received.id == self.id() {
+            return false;
+        }
+        let Some(member) = self.table.find_row(received.id) else { return false };
+        // The merge ignores a report that the member has refuted, or that is no news.
+        let is_news = received.state.cmp_precedence(&member.state()).is_gt();
+        if !is_news || !member.has_node_info() || !member.visible_status().is_live() {
+            return false;
+        }
+
+        // Several members found that no process listens on the member's port. This evidence is
+        // conclusive, so the member needs no time to refute.
+        if self.is_port_unreachable_confirmed(member, &received.state) {
+            return false;
+        }
+
+        // Without ICMP evidence, a death is accepted only if the member has been suspect locally
+        // for a while, at the same incarnation. A later incarnation means that the member has
+        // refuted the suspicion that this node knows about.
+        let is_later = received.state.incarnation > member.incarnation;
+        let age = self.now.duration_since(member.since);
+        member.visible_status() != Status::Suspect
+            || is_later
+            || age < self.min_suspicion_before_death(member)
+    }
+
+    /// Returns whether several live members report "port unreachable" for `accused`.
+    fn is_port_unreachable_confirmed(&self, accused: Row<'_, A>, state: &MemberState) -> bool {
+        let mut reporters = 0_usize;
+        for accuser in state.accusers.as_slice() {
+            let Some(accuser) = self.table.member_by_accuser(*accuser) else { continue };
+            if !accuser.is_live() || accuser.id == accused.id {
+                continue;
+            }
+            // Other nodes may list this node as an accuser just because it relayed a ping that got
+            // no ack. Only this node knows whether it also received "port unreachable".
+            if accuser.id == self.id() && !accused.evidence().saw_port_unreachable {
+                continue;
+            }
+            reporters = reporters.saturating_add(1);
+        }
+        reporters >= MIN_UNREACHABLE_REPORTERS
+    }
+}

@@ -1,0 +1,358 @@
+//! The state of a ping sweep, which finds out who is left after a mass failure.
+//!
+//! One probe per period is enough while most members run, because they share the work. A node
+//! whose probes mostly fail cannot count on that, and does not know whether the fault is its own.
+//! It therefore pings all members, and then repeats the ping to those that have not acked:
+//!
+//! ```text
+//! round 1              rounds 2 to 4                     outcome
+//! a member acks        the same member acks each time    the silent members have failed
+//! no member acks       no member acks                    the local node is isolated
+//! anything else                                          none: the network is unreliable
+//! ```
+//!
+//! The first member to ack is the *witness*. Its acks show that the local network delivered packets
+//! in every round, so a node with a lossy or flapping link does not blame its peers.
+//!
+//! Ping sweeps: starts them, sends their pings, and acts on their outcome. The rules are in
+//! [`detector::sweep`](crate::node::detection::sweep).
+
+use crate::address::Address;
+use crate::member::{Accuser, NodeId, Status};
+use crate::merge::Accusers;
+use crate::node::Node;
+use crate::storage::{Counter, List, Storage};
+use crate::table::{Input, Phase, Row, RowId};
+use crate::time::{Duration, Instant};
+
+/// Number of rounds, which gives a silent member as many direct pings as a probe does.
+const ROUNDS: u8 = 4;
+
+/// A sweep in progress.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sweep {
+    started_at: Instant,
+    rounds_finished: u8,
+    /// The sort key at which the next batch of pings starts, or `None` while the round only waits
+    /// for acks.
+    cursor: Option<u64>,
+    deadline: Instant,
+    witness: Option<NodeId>,
+    /// Whether the witness has acked in the current round.
+    has_witness_acked: bool,
+    /// Whether any member has responded to any request since the sweep started.
+    has_contact: bool,
+}
+
+/// What a sweep has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SweepOutcome {
+    /// The witness acked in every round, so the members that did not ack are unreachable.
+    Witnessed,
+    /// No member has responded since the sweep started.
+    Silent,
+    /// The local node had contact for only a part of the sweep.
+    Inconclusive,
+}
+
+impl Sweep {
+    pub(crate) const fn new(now: Instant) -> Self {
+        Self {
+            started_at: now,
+            rounds_finished: 0,
+            cursor: Some(0),
+            deadline: now,
+            witness: None,
+            has_witness_acked: false,
+            has_contact: false,
+        }
+    }
+
+    pub(crate) const fn started_at(&self) -> Instant {
+        self.started_at
+    }
+
+    pub(crate) const fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
+    pub(crate) const fn cursor(&self) -> Option<u64> {
+        self.cursor
+    }
+
+    /// Returns the witness, which is known from the second round on.
+    pub(crate) fn witness(&self) -> Option<NodeId> {
+        if self.rounds_finished > 0 { self.witness } else { None }
+    }
+
+    /// Returns whether a member has acked in the first round, even if that round is still running.
+    pub(crate) const fn has_witness(&self) -> bool {
+        self.witness.is_some()
+    }
+
+    /// Records that a batch of pings was sent, and where and when the sweep continues.
+    pub(crate) const fn record_batch(&mut self, cursor: Option<u64>, deadline: Instant) {
+        self.cursor = cursor;
+        self.deadline = deadline;
+    }
+
+    pub(crate) fn record_ack(&mut self, sender: NodeId) {
+        if self.rounds_finished == 0 {
+            self.witness.get_or_insert(sender);
+        }
+        self.has_witness_acked |= self.witness == Some(sender);
+    }
+
+    pub(crate) const fn record_contact(&mut self) {
+        self.has_contact = true;
+    }
+
+    /// Ends the current round. Returns `None` if another round follows, which is due immediately.
+    pub(crate) fn finish_round(&mut self) -> Option<SweepOutcome> {
+        let outcome = if core::mem::take(&mut self.has_witness_acked) {
+            SweepOutcome::Witnessed
+        } else if !self.has_contact {
+            SweepOutcome::Silent
+        } else {
+            return Some(SweepOutcome::Inconclusive);
+        };
+        self.rounds_finished = self.rounds_finished.saturating_add(1);
+        self.cursor = Some(0);
+        (self.rounds_finished >= ROUNDS).then_some(outcome)
+    }
+}
+
+/// By how many the failed probes must outnumber the acked ones for a sweep to start.
+const MIN_EXCESS_FAILURES: u8 = 3;
+
+/// Limits the rate of a sweep. A batch fills at most half of the outbox, so a server sends up to
+/// 768 packets per probe interval, and a microcontroller 128.
+const BATCHES_PER_PROBE_INTERVAL: u32 = 32;
+
+/// The witness is pinged more than once per round, so that one lost packet does not end the sweep.
+const WITNESS_PINGS: usize = 2;
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Counts a failed probe, and starts a sweep if most probes fail.
+    pub(in crate::node) fn count_failed_probe(&mut self) {
+        self.detector.excess_failures = self.detector.excess_failures.saturating_add(1);
+        if self.detector.excess_failures >= MIN_EXCESS_FAILURES {
+            self.start_sweep();
+        }
+    }
+
+    /// Counts an acked probe. A sweep of a large cluster is expensive, so it stops once the acked
+    /// probes have made up for the failed ones.
+    pub(in crate::node) fn count_acked_probe(&mut self) {
+        match self.detector.excess_failures {
+            1 => self.stop_sweep(),
+            failures => self.detector.excess_failures = failures.saturating_sub(1),
+        }
+    }
+
+    /// Starts a sweep, unless one is running or there is no member to ping.
+    pub(in crate::node) fn start_sweep(&mut self) {
+        if self.detector.sweep.is_some() {
+            return;
+        }
+        self.for_each_peer(&|row| row.phase() == Phase::Alive, &mut |node, row| {
+            node.step_member(row, Input::SweepStarted);
+        });
+        if self.table.next_matching_peer(0, &|row| self.is_sweep_target(row)).is_some() {
+            self.stats.sweeps.inc();
+            self.detector.sweep = Some(Sweep::new(self.now));
+        }
+    }
+
+    /// Ends the running sweep, if any, without a result.
+    pub(in crate::node) fn stop_sweep(&mut self) {
+        self.detector.excess_failures = 0;
+        if self.detector.sweep.take().is_some() {
+            self.for_each_peer(&is_awaiting_sweep_ack, &mut |node, row| {
+                node.step_member(row, Input::SweepOver);
+            });
+        }
+    }
+
+    pub(in crate::node) fn sweep_deadline(&self) -> Instant {
+        self.detector.sweep.as_ref().map_or(Instant::MAX, Sweep::deadline)
+    }
+
+    pub(in crate::node) fn run_sweep_timer(&mut self) {
+        let Some(mut sweep) = self.detector.sweep else { return };
+        if sweep.deadline() > self.now {
+            return;
+        }
+        if sweep.cursor().is_none()
+            && let Some(outcome) = sweep.finish_round()
+        {
+            return self.finish_sweep(outcome, sweep.started_at());
+        }
+        // A driver whose link is down may not drain the outbox. The pings are then dropped, because
+        // the node learns of its isolation only when the sweep ends.
+        if self.outbox.can_fit(self.max_sweep_batch_len()) || self.has_lost_contact() {
+            self.send_sweep_batch(&mut sweep);
+        }
+        self.detector.sweep = Some(sweep);
+    }
+
+    /// Handles an ack, and returns whether it responds to a ping of the running sweep.
+    pub(in crate::node) fn handle_sweep_ack(&mut self, seq: u32, sender: NodeId) -> bool {
+        let Some(mut sweep) = self.detector.sweep else { return false };
+        if seq != self.derive_ping_seq(sender, sweep.started_at()) {
+            return false;
+        }
+        let Some(index) = self.table.find_row_index(sender) else { return true };
+        self.revive_if_presumed_dead(index);
+        // A node that has left still acks, but cannot be a witness.
+        if self.table.record(index).is_some_and(|row| row.is_live()) {
+            self.step_member(index, Input::SweepOver);
+            sweep.record_ack(sender);
+            self.detector.sweep = Some(sweep);
+            self.detector.witnesses.record_response(sender);
+        }
+        true
+    }
+
+    /// Calls `action` with the row index of every other member that matches `filter`. The action
+    /// may change the member's status.
+    pub(in crate::node) fn for_each_peer(
+        &mut self,
+        filter: &dyn Fn(&Row<'_, A>) -> bool,
+        action: &mut dyn FnMut(&mut Self, RowId),
+    ) {
+        let mut cursor = Some(0);
+        while let Some((row, id)) = cursor.and_then(|at| self.table.next_matching_peer(at, filter))
+        {
+            action(self, row);
+            cursor = id.sort_key().checked_add(1);
+        }
+    }
+
+    fn is_sweep_target(&self, row: &Row<'_, A>) -> bool {
+        // During an isolation, the much slower reconnect pings look for the members presumed dead.
+        is_awaiting_sweep_ack(row) || (row.is_presumed_dead() && !self.is_isolated())
+    }
+
+    fn max_sweep_batch_len(&self) -> usize {
+        self.outbox.max_len() / 2
+    }
+
+    /// Pings the next members that have not acked. After the last one, pings the witness.
+    fn send_sweep_batch(&mut self, sweep: &mut Sweep) {
+        let mut cursor = sweep.cursor();
+        let mut packets = 0_usize;
+        while packets.saturating_add(WITNESS_PINGS) <= self.max_sweep_batch_len() {
+            let next = cursor
+                .and_then(|at| self.table.next_matching_peer(at, &|row| self.is_sweep_target(row)));
+            let Some((_, target)) = next else { return self.send_witness_pings(sweep) };
+            packets = packets.saturating_add(self.send_sweep_ping(target, sweep));
+            cursor = target.sort_key().checked_add(1);
+        }
+        if cursor.is_none() {
+            return self.send_witness_pings(sweep);
+        }
+        let delay = self.config.probe_interval.div_by(BATCHES_PER_PROBE_INTERVAL);
+        sweep.record_batch(cursor, self.now.saturating_add(delay));
+    }
+
+    /// Sends the last pings of a round, and starts waiting for its acks.
+    fn send_witness_pings(&mut self, sweep: &mut Sweep) {
+        if let Some(witness) = sweep.witness() {
+            for _ in 0..WITNESS_PINGS {
+                self.send_sweep_ping(witness, sweep);
+            }
+        }
+        let timeout = self.detector.any_member_ack_timeout(&self.config);
+        sweep.record_batch(None, self.now.saturating_add(timeout));
+    }
+
+    /// Pings one member, and returns the number of packets sent.
+    fn send_sweep_ping(&mut self, target: NodeId, sweep: &Sweep) -> usize {
+        let Some(row) = self.table.find_row(target) else { return 0 };
+        let Some(mut request) = self.build_derived_ping(&row, sweep.started_at()) else { return 0 };
+        // Reporting a presumed death would make every member of the cluster gossip a refutation.
+        if row.can_be_revived()
+            && let Some(state) = &mut request.known_state
+        {
+            state.status = Status::Alive;
+        }
+        let is_withheld = row.is_death_withheld();
+        self.ping_without_gossip(&request);
+
+        // The member may have left, moved or fallen asleep while this node was isolated. If so, the
+        // witness replies with its record.
+        if is_withheld && let Some(witness) = sweep.witness() {
+            self.send_ping_request(witness, request);
+            return 2;
+        }
+        1
+    }
+
+    fn finish_sweep(&mut self, outcome: SweepOutcome, started_at: Instant) {
+        let mut excess_failures = 0;
+        match outcome {
+            SweepOutcome::Witnessed => {
+                self.detector.record_local_network_healthy();
+                self.suspect_silent_members();
+                self.reveal_deaths_after_isolation(started_at);
+            }
+            SweepOutcome::Silent if self.has_lost_contact() => {
+                if self.are_enough_members_silent() {
+                    self.isolate();
+                } else {
+                    self.suspect_silent_members();
+                }
+            }
+            SweepOutcome::Silent | SweepOutcome::Inconclusive => {
+                // The failures are still unexplained, and by now poor local health makes probes
+                // slow, so one more failure is enough for another sweep.
+                excess_failures = MIN_EXCESS_FAILURES - 1;
+            }
+        }
+        self.stop_sweep();
+        self.detector.excess_failures = excess_failures;
+    }
+
+    fn suspect_silent_members(&mut self) {
+        let accusers = Accusers::single(Accuser::from(self.id()));
+        self.for_each_peer(&is_awaiting_sweep_ack, &mut |node, row| {
+            if let Some(target) = node.table.record(row).and_then(|row| row.record_version()) {
+                node.mark_suspect(target, accusers, Duration::ZERO);
+            }
+        });
+    }
+}
+
+fn is_awaiting_sweep_ack<A: Address>(row: &Row<'_, A>) -> bool {
+    row.phase() == Phase::Swept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the outcome of a sweep in whose rounds the given members ack.
+    fn outcome(rounds: [&[u64]; ROUNDS as usize]) -> SweepOutcome {
+        let mut sweep = Sweep::new(Instant::from_secs(1));
+        for senders in rounds {
+            for &sender in senders {
+                sweep.record_ack(NodeId::new(sender));
+                sweep.record_contact();
+            }
+            if let Some(outcome) = sweep.finish_round() {
+                return outcome;
+            }
+        }
+        panic!("the sweep does not end")
+    }
+
+    #[test]
+    fn a_sweep_has_a_result_only_if_all_its_rounds_agree() {
+        assert_eq!(outcome([&[1, 2], &[1], &[3, 1], &[1]]), SweepOutcome::Witnessed);
+        assert_eq!(outcome([&[], &[], &[], &[]]), SweepOutcome::Silent);
+        assert_eq!(outcome([&[1], &[1], &[1], &[]]), SweepOutcome::Inconclusive);
+        assert_eq!(outcome([&[], &[], &[], &[1]]), SweepOutcome::Inconclusive);
+        assert_eq!(outcome([&[1], &[2], &[3], &[4]]), SweepOutcome::Inconclusive);
+    }
+}

@@ -1,0 +1,217 @@
+//! Dissemination: updates that are piggybacked on other packets (SWIM section 4.1), and rounds of
+//! dedicated gossip packets.
+//!
+//! The timer for dedicated gossip packets, which memberlist added to SWIM.
+//!
+//! Ticks with nothing to send are saved, and pay for an *eager* round that forwards the next new
+//! update without waiting. The regular rounds are never postponed, and the timer never grants more
+//! rounds than there have been ticks. See `docs/decisions/055-eager-gossip.md`.
+
+use crate::address::Address;
+use crate::config::{MAX_GOSSIP_NODES, SAFE_DATAGRAM_LEN};
+use crate::member::Status;
+use crate::node::Node;
+use crate::node::packets::outbox::{Body, OutgoingPacket};
+use crate::storage::{Counter, Storage};
+use crate::time::{Duration, Instant};
+use crate::wire::PacketWriter;
+
+/// A packet is considered full once this many gossip updates have been too large for its remaining
+/// space.
+const MAX_FAILED_FITS: usize = 4;
+
+/// The length of an ack in bytes. Without gossip rounds, acks have the most space for updates.
+const ACK_FRAME_LEN: usize = 8;
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Sends one round of gossip. Recently dead members are included, because they may still
+    /// be alive and able to refute their death.
+    pub(in crate::node) fn send_gossip_round(&mut self, round: GossipRound) {
+        let wanted = usize::from(self.config.gossip_nodes);
+        let (now, window) = (self.now, self.config.gossip_to_dead_time);
+        // Random targets miss some members. The successors form a ring, which misses none.
+        let successor = if round == GossipRound::Eager { self.table.successor() } else { None };
+        let random = wanted.saturating_sub(successor.is_some().into());
+        let mut rows =
+            self.table.pick_gossip_targets::<MAX_GOSSIP_NODES>(random, &mut self.rng, |row| {
+                if successor.is_some_and(|(_, id)| id == row.id) {
+                    return false;
+                }
+                let is_recent =
+                    row.status() == Status::Dead && now.duration_since(row.since) <= window;
+                row.status().is_live() || is_recent
+            });
+        if let Some((row, _)) = successor {
+            // One random target has made space for it.
+            let _ = rows.push(row);
+        }
+        if rows.is_empty() && !self.has_gossip_recipients() {
+            // There is no member left to gossip to. A node that joins later fetches the whole
+            // table.
+            self.table.clear_gossip_queue();
+        }
+        for &row in &rows {
+            let member = self.table.record(row);
+            if let Some((to, id)) = member.and_then(|row| Some((row.address()?, row.id))) {
+                self.enqueue(OutgoingPacket::gossip(to, id));
+            }
+        }
+    }
+
+    /// Gossips that this node leaves, sleeps or returns, even if gossip rounds are disabled.
+    pub(in crate::node) fn announce_local_record(&mut self) {
+        self.sync.gossip_timer.record_eager_round();
+        self.send_gossip_round(GossipRound::Eager);
+    }
+
+    /// Returns whether any member might receive gossip. A node that is leaving or falling asleep
+    /// also waits for responses to its last requests. A seed or a lost peer may already list the
+    /// node as a member, and would otherwise report it as failed.
+    pub(in crate::node) fn has_gossip_recipients(&self) -> bool {
+        let is_awaiting_response = self.contacts.seeds.is_awaiting_response()
+            || self.contacts.reconnect.has_outstanding_pings();
+        !self.is_alone() || (is_awaiting_response && self.now < self.local.response_deadline)
+    }
+
+    /// Fills the rest of a packet with gossip.
+    ///
+    /// Some network paths drop large packets. If dedicated gossip packets are enabled, piggybacked
+    /// gossip is therefore limited so that a packet with a message or a subject record stays within
+    /// [`SAFE_DATAGRAM_LEN`].
+    pub(in crate::node) fn write_gossip(
+        &mut self,
+        outgoing: &OutgoingPacket<A>,
+        writer: &mut PacketWriter<'_>,
+    ) {
+        let is_only_gossip = matches!(outgoing.body, Body::Updates) && outgoing.subject.is_none();
+        if !is_only_gossip && !self.config.gossip_interval.is_zero() {
+            let overhead_len = self.crypto.packets.overhead_len();
+            let max_len = usize::from(SAFE_DATAGRAM_LEN).saturating_sub(overhead_len);
+            if writer.reserve(writer.capacity().saturating_sub(max_len)).is_none() {
+                return;
+            }
+        }
+        let max_transmits = self.config.max_transmits(self.table.live_count());
+        // A member with a larger datagram size may have a record that fits in none of this node's
+        // packets. It would stay in the queue forever.
+        let overhead_len = self.crypto.packets.overhead_len().saturating_add(ACK_FRAME_LEN);
+        let max_update_len = usize::from(self.config.max_datagram_len)
+            .saturating_sub(overhead_len)
+            .saturating_sub(writer.header_len());
+        let too_long = &mut self.stats.updates_too_long;
+        let sent = &mut self.stats.updates_sent;
+        self.table.fill_packet_with_gossip(max_transmits, MAX_FAILED_FITS, |row| {
+            if outgoing.subject == Some(row.id) || row.is_presumed_dead() {
+                return true;
+            }
+            let Some(update) = row.gossip_update() else { return true };
+            if writer.write_update(&update) {
+                sent.inc();
+                return true;
+            }
+            let is_too_long = update.max_encoded_len() > max_update_len;
+            too_long.inc_if(is_too_long);
+            if is_too_long {
+                self.local.missing.report_long_record(row.id, self.now);
+            }
+            is_too_long
+        });
+        writer.release_reserved();
+    }
+}
+
+/// The price of an eager round. At a price of one, a busy node would fill its last idle ticks with
+/// updates that could have shared a packet.
+const TICKS_PER_EAGER_ROUND: u8 = 4;
+/// Limits a burst of eager rounds.
+const MAX_EAGER_ROUNDS: u8 = 3;
+const MAX_SAVED_TICKS: u8 = MAX_EAGER_ROUNDS * TICKS_PER_EAGER_ROUND;
+
+/// Decides when a gossip round is sent.
+#[derive(Debug)]
+pub(crate) struct GossipTimer {
+    next_tick_at: Instant,
+    saved_ticks: u8,
+    is_eager_round_due: bool,
+}
+
+/// The kinds of gossip round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GossipRound {
+    /// Goes to random members.
+    Regular,
+    /// Carries a new update, and one of its targets is the node's successor.
+    Eager,
+}
+
+impl GossipTimer {
+    /// Creates a timer whose first tick is at `first_at`.
+    pub(crate) const fn new(first_at: Instant) -> Self {
+        Self { next_tick_at: first_at, saved_ticks: 0, is_eager_round_due: false }
+    }
+
+    /// Returns when the next round is due, provided that there is something to gossip.
+    pub(crate) const fn deadline(&self) -> Instant {
+        if self.is_eager_round_due { Instant::ZERO } else { self.next_tick_at }
+    }
+
+    /// Makes a round due immediately, if saved ticks can pay for it.
+    pub(crate) const fn request_eager_round(&mut self) {
+        self.is_eager_round_due = self.saved_ticks >= TICKS_PER_EAGER_ROUND;
+    }
+
+    /// Returns the round that is due, if any, and records it as sent.
+    pub(crate) fn poll_round(&mut self, interval: Duration, now: Instant) -> Option<GossipRound> {
+        if self.is_eager_round_due {
+            self.record_eager_round();
+            return Some(GossipRound::Eager);
+        }
+        (self.take_ticks(interval, now) > 0).then_some(GossipRound::Regular)
+    }
+
+    pub(crate) const fn record_eager_round(&mut self) {
+        self.is_eager_round_due = false;
+        self.saved_ticks = self.saved_ticks.saturating_sub(TICKS_PER_EAGER_ROUND);
+    }
+
+    /// Saves the ticks up to `now`, at which there was nothing to gossip.
+    pub(crate) fn save_idle_ticks(&mut self, interval: Duration, now: Instant) {
+        self.is_eager_round_due = false;
+        if now >= self.next_tick_at {
+            let ticks = self.take_ticks(interval, now).saturating_add(self.saved_ticks.into());
+            self.saved_ticks = ticks.min(MAX_SAVED_TICKS.into()) as u8;
+        }
+    }
+
+    /// Returns the number of ticks up to `now`, and schedules the next one in the same phase.
+    fn take_ticks(&mut self, interval: Duration, now: Instant) -> u64 {
+        if now < self.next_tick_at {
+            return 0;
+        }
+        let late = now.duration_since(self.next_tick_at).as_micros();
+        let phase = late.checked_rem(interval.as_micros()).unwrap_or(0);
+        self.next_tick_at =
+            now.saturating_add(interval.saturating_sub(Duration::from_micros(phase)));
+        late.checked_div(interval.as_micros()).unwrap_or(0).saturating_add(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn saved_ticks_pay_for_a_few_eager_rounds_and_keep_the_phase() {
+        let (interval, now) = (Duration::from_millis(200), Instant::from_secs(10));
+        let mut timer = GossipTimer::new(Instant::from_millis(30));
+        timer.save_idle_ticks(interval, now);
+        for _ in 0..MAX_EAGER_ROUNDS {
+            timer.request_eager_round();
+            assert_eq!(timer.poll_round(interval, now), Some(GossipRound::Eager));
+        }
+        timer.request_eager_round();
+        assert_eq!(timer.poll_round(interval, now), None);
+        assert_eq!(timer.deadline(), Instant::from_millis(10_030));
+        assert_eq!(timer.poll_round(interval, timer.deadline()), Some(GossipRound::Regular));
+    }
+}

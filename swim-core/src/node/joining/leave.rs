@@ -1,0 +1,196 @@
+//! The announcement of a leave or a sleep (decision 58).
+//!
+//! The node is about to fall silent, so nothing would repair lost gossip. It therefore also sends
+//! its record in pings, until a member acks that will pass the record on.
+
+use crate::address::Address;
+use crate::event::AnnouncementOutcome;
+use crate::member::Status;
+use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::receive::PacketContext;
+use crate::node::{Lifecycle, Node};
+use crate::storage::{List, Storage};
+use crate::table::{LOCAL, Row};
+use crate::time::{Duration, Instant};
+use crate::wire::{Ack, Introduction, Message, Ping};
+
+/// How often an announcement is retried in each `probe_timeout`. Late acks still count.
+const RETRIES_PER_TIMEOUT: u32 = 2;
+/// `probe_timeout` can be so short that the interval would round to zero.
+const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(1);
+/// How many members a retry pings, because many may have failed without this node knowing.
+const PINGS_PER_RETRY: usize = 3;
+
+/// The progress of the latest announcement.
+#[derive(Default)]
+pub(in crate::node) struct Announcement {
+    /// The sequence number of all its pings, or `None` before the first announcement.
+    seq: Option<u32>,
+    /// The sort key from which to look for the next member to ping.
+    next_key: u64,
+    is_acked: bool,
+    retry_at: Instant,
+    timeout_at: Instant,
+}
+
+/// Until when other members may need an ack from this node for their own announcements. They get no
+/// gossip, so they would ping this node until their timeout if it went before they have asked.
+#[derive(Default)]
+pub(in crate::node) struct Linger {
+    for_leavers: Instant,
+    for_sleepers: Instant,
+}
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Starts to announce the local record, which says that this node leaves or sleeps.
+    pub(in crate::node) fn start_announcement(&mut self) {
+        self.local.response_deadline = self.now.saturating_add(self.config.min_join_retry);
+        self.announce_local_record();
+        self.local.announcement = Announcement {
+            seq: Some(self.random_seq()),
+            next_key: self.id().sort_key(),
+            is_acked: false,
+            retry_at: self.next_announcement_retry(),
+            timeout_at: self.now.saturating_add(self.config.leave_timeout),
+        };
+        self.ping_next_recipient();
+    }
+
+    fn is_announcing(&self) -> bool {
+        self.local.lifecycle == Lifecycle::Leaving || self.local.sleep.is_announcing()
+    }
+
+    fn next_announcement_retry(&self) -> Instant {
+        let interval = self.config.probe_timeout.div_by(RETRIES_PER_TIMEOUT);
+        self.now.saturating_add(interval.max(MIN_RETRY_INTERVAL))
+    }
+
+    /// Returns when the timer expires. It keeps running after an ack, to end any lingering.
+    pub(in crate::node) fn announcement_deadline(&self) -> Instant {
+        let Announcement { retry_at, timeout_at, .. } = self.local.announcement;
+        if self.is_announcing() { retry_at.min(timeout_at) } else { Instant::MAX }
+    }
+
+    pub(in crate::node) fn run_announcement_timer(&mut self) {
+        self.finish_announcement_if_done();
+        if self.announcement_deadline() > self.now {
+            return;
+        }
+        self.local.announcement.retry_at = self.next_announcement_retry();
+        for _ in 0..self.table.count_matching_live_peers(PINGS_PER_RETRY, &is_recipient) {
+            self.ping_next_recipient();
+        }
+    }
+
+    /// Pings the next member in sort key order, if an ack is still needed. That order starts with
+    /// the members whose partial views list this node.
+    fn ping_next_recipient(&mut self) {
+        let Announcement { seq: Some(seq), next_key, is_acked: false, .. } =
+            self.local.announcement
+        else {
+            return;
+        };
+        if !self.is_announcing() || !self.outbox.can_fit(1) {
+            return;
+        }
+        let next = self.table.next_matching_peer(next_key, &is_recipient);
+        let next = next.or_else(|| self.table.next_matching_peer(0, &is_recipient));
+        let Some(row) = next.and_then(|(row, _)| self.table.row(row)) else { return };
+        let Some(to) = row.address() else { return };
+        self.local.announcement.next_key = row.id.sort_key().wrapping_add(1);
+        let known_state = Some(row.state().into());
+        let ping = Message::Ping(Ping { seq, target: row.id, known_state, digest: None });
+        self.enqueue(OutgoingPacket::new(to, ping).with_record(self.id()).without_gossip());
+    }
+
+    /// Returns whether the ack responds to an announcement, and acts on it if so.
+    pub(in crate::node) fn handle_announcement_ack(
+        &mut self,
+        ack: &Ack,
+        context: &PacketContext<'_, A>,
+    ) -> bool {
+        if self.local.announcement.seq != Some(ack.seq) {
+            return false;
+        }
+        if self.sender_row(context).is_some_and(|row| is_recipient(&row)) {
+            // A member with a full table acks without having stored the record.
+            self.local.announcement.is_acked |= ack.introduction == Introduction::NotNeeded;
+        } else {
+            // The sender is departing too. If all members are, each has to be asked before it goes.
+            self.ping_next_recipient();
+        }
+        true
+    }
+
+    /// Records a packet from a member that leaves or sleeps. That counts before an announcement
+    /// too, because the last member of a cluster would otherwise go at once.
+    pub(in crate::node) fn linger_for_departing_sender(&mut self, context: &PacketContext<'_, A>) {
+        let Some(sender) = self.sender_row(context) else { return };
+        let until = self.now.saturating_add(self.config.probe_timeout);
+        if sender.status() == Status::Left {
+            self.local.linger.for_leavers = until;
+        } else if sender.is_asleep() {
+            self.local.linger.for_sleepers = until;
+        }
+    }
+
+    /// Completes the leave, or falls asleep, if there is nothing left to wait for.
+    pub(in crate::node) fn finish_announcement_if_done(&mut self) {
+        if !self.is_announcing() || !self.is_announcement_done() {
+            return;
+        }
+        let outcome = self.announcement_outcome();
+        if self.local.lifecycle == Lifecycle::Leaving {
+            self.finish_leave(outcome);
+        } else {
+            self.fall_asleep(outcome);
+        }
+    }
+
+    fn is_announcement_done(&self) -> bool {
+        let Announcement { is_acked, timeout_at, .. } = self.local.announcement;
+        if self.now >= timeout_at {
+            return true;
+        }
+        if self.now < self.local.linger.for_leavers {
+            return false;
+        }
+        if self.has_recipient() {
+            return is_acked && !self.table.is_queued_for_gossip(LOCAL);
+        }
+        // This comes second, or devices that sleep often would keep each other awake.
+        if self.now < self.local.linger.for_sleepers {
+            return false;
+        }
+        // No other member is left to tell a replacement that its ID is free.
+        if self.local.lifecycle == Lifecycle::Leaving && self.expects_query_from_rival() {
+            return false;
+        }
+        if self.is_alone() {
+            return !self.has_gossip_recipients();
+        }
+        // All peers are listed as asleep, but one whose margin has begun is probably awake.
+        self.table.next_deadline() > self.now.saturating_add(self.config.sleep_margin)
+    }
+
+    /// Returns the outcome of the announcement if it ends now.
+    pub(in crate::node) fn announcement_outcome(&self) -> AnnouncementOutcome {
+        if self.local.announcement.is_acked {
+            AnnouncementOutcome::Acknowledged
+        } else if self.has_recipient() || self.is_isolated() {
+            // An isolated node only presumes that its peers are gone.
+            AnnouncementOutcome::Unacknowledged
+        } else {
+            AnnouncementOutcome::NoPeers
+        }
+    }
+
+    fn has_recipient(&self) -> bool {
+        self.table.count_matching_live_peers(1, &is_recipient) > 0
+    }
+}
+
+/// Returns whether a member can be expected to ack an announcement, and to gossip it.
+fn is_recipient<A: Address>(row: &Row<'_, A>) -> bool {
+    row.is_live() && row.is_awake_with_address()
+}

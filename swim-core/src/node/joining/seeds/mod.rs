@@ -1,0 +1,606 @@
+//! The seed policy: which seed is contacted when, and when its name is resolved. See
+//! `docs/decisions/054-seed-policy.md`.
+//!
+//! A seed is an address or a name. Its [`schedule`] decides when to make an *attempt*, which sends
+//! one join request each to some of its [addresses](address).
+//!
+//! The join requests to one address of a seed. Some come from a new source port, to escape a stale
+//! NAT flow. See `docs/decisions/040-stale-flows.md`.
+//!
+//! The timer of one seed.
+//!
+//! All members usually have the same seeds. When a timer expires, the member therefore makes its
+//! attempt only with a probability that keeps the rate of the whole cluster constant. Unlike a
+//! longer interval, this follows the cluster size immediately.
+
+#[cfg(feature = "alloc")]
+pub(crate) mod names;
+
+#[cfg(feature = "alloc")]
+use alloc::boxed::Box;
+#[cfg(feature = "alloc")]
+use alloc::vec::Vec;
+use core::slice;
+
+use crate::address::Address;
+use crate::config::{RECONNECT_INTERVAL_PER_MEMBER, ValidatedConfig};
+use crate::event::Event;
+use crate::member::NodeId;
+use crate::rng::Rng;
+use crate::storage::{EmbeddedLimits, Limits, List, MAX_SEEDS, Storage};
+use crate::table::MemberTable;
+use crate::time::{Duration, Instant};
+use crate::wire::RejectReason;
+
+/// A node's seeds.
+pub(crate) struct Seeds<A, L: Limits> {
+    addresses: L::List<Seed<A>, { EmbeddedLimits::MAX_SEEDS }, MAX_SEEDS>,
+    #[cfg(feature = "alloc")]
+    names: Vec<Seed<A>>,
+    /// Whether the application will add seeds later, or discovers them.
+    pub are_expected: bool,
+    /// Whether the application has listed the local node's address as a seed.
+    pub includes_self: bool,
+}
+
+/// One seed, and the progress of joining through it.
+pub(crate) struct Seed<A> {
+    target: Target<A>,
+    schedule: Schedule,
+    /// The address whose response has not been reported to the application yet.
+    unreported: Option<A>,
+    /// An address that has admitted the local node, and whose table has not been synced yet.
+    deferred_sync: Option<A>,
+    /// Whether the seed came from an offer, which any host on the link can send.
+    pub is_discovered: bool,
+}
+
+enum Target<A> {
+    Address(SeedAddress<A>),
+    #[cfg(feature = "alloc")]
+    Name(Box<names::SeedName<A>>),
+}
+
+/// The parts of a node that the seed policy depends on.
+pub(crate) struct SeedContext<'n, A: Address, S: Storage> {
+    pub config: &'n ValidatedConfig,
+    pub table: &'n MemberTable<A, S>,
+    pub has_partial_view: bool,
+    pub rng: &'n mut Rng,
+    pub now: Instant,
+}
+
+impl<A: Address, L: Limits> Seeds<A, L> {
+    pub(crate) fn new(limits: &L) -> Self {
+        Self {
+            addresses: limits.new_short_list(),
+            #[cfg(feature = "alloc")]
+            names: Vec::new(),
+            are_expected: false,
+            includes_self: false,
+        }
+    }
+
+    /// Returns whether the node has seeds, or the application will add some.
+    pub(crate) fn has_or_expects_seeds(&self) -> bool {
+        self.are_expected || self.iter().next().is_some()
+    }
+
+    /// Adds `address`, or starts over if it is a seed already. In a full list, it replaces a
+    /// discovered seed. Returns `false` if there is none.
+    pub(crate) fn add_address(&mut self, address: A, seq: u32, now: Instant) -> bool {
+        if !self.remove_address(address) && self.addresses.is_full() {
+            self.addresses.remove_first_matching(|seed| seed.is_discovered);
+        }
+        self.addresses.push(Seed::new(Target::Address(SeedAddress::new(address, seq)), now)).is_ok()
+    }
+
+    /// Returns `false` if `address` was not a seed.
+    pub(crate) fn remove_address(&mut self, address: A) -> bool {
+        self.addresses.remove_first_matching(|seed| seed.find_address(address).is_some()).is_some()
+    }
+
+    /// Returns the seed that was added as `address`.
+    pub(crate) fn find_by_address(&mut self, address: A) -> Option<&mut Seed<A>> {
+        self.addresses.as_mut_slice().iter_mut().find(|seed| seed.find_address(address).is_some())
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.addresses.is_full()
+    }
+
+    /// Returns whether the member `id` at `address` is a seed, or has responded on behalf of one.
+    pub(crate) fn leads_to(&self, id: NodeId, address: A) -> bool {
+        self.iter().any(|seed| {
+            seed.schedule.state().member() == Some(id)
+                || matches!(seed.addresses(), [only] if only.address == address)
+        })
+    }
+
+    /// Returns when the next timer of a seed expires, or [`Instant::MAX`] if none is running.
+    pub(crate) fn deadline(&self) -> Instant {
+        self.iter().map(|seed| seed.schedule.deadline()).fold(Instant::MAX, Instant::min)
+    }
+
+    /// Handles one expired timer. Returns `false` if there was none.
+    pub(crate) fn run_next_timer<S: Storage>(
+        &mut self,
+        context: &mut SeedContext<'_, A, S>,
+    ) -> bool {
+        let due = self.iter_mut().find(|seed| seed.schedule.deadline() <= context.now);
+        let Some(seed) = due else { return false };
+        seed.handle_timeout(context);
+        true
+    }
+
+    /// Returns the address and sequence number of the next join request to send.
+    pub(crate) fn pop_request(&mut self, now: Instant) -> Option<(A, u32)> {
+        self.iter_mut().find_map(|seed| {
+            let kind = seed.schedule.request_kind();
+            let due = seed.addresses_mut().iter_mut().find(|it| it.is_due)?;
+            due.record_request(kind, now);
+            Some((due.address, due.seq))
+        })
+    }
+
+    /// Returns whether the pending request with this sequence number comes from a new source port.
+    pub(crate) fn uses_new_port(&self, seq: u32) -> bool {
+        self.find_pending(&|it| it.seq == seq).is_some_and(SeedAddress::uses_new_port)
+    }
+
+    /// Returns the addresses of all seeds. For a name, these are the result of its last lookup.
+    pub(crate) fn all_addresses(&self) -> impl Iterator<Item = A> {
+        self.iter().flat_map(Seed::addresses).map(|it| it.address)
+    }
+
+    /// Returns the addresses that are silent although the local node needs their admission.
+    pub(crate) fn unresponsive(&self, now: Instant) -> impl Iterator<Item = A> {
+        let joining = self.iter().filter(|it| it.schedule.request_kind() == RequestKind::Join);
+        let silent = joining.flat_map(Seed::addresses).filter(move |it| it.is_unresponsive(now));
+        silent.map(|it| it.address)
+    }
+
+    /// Records that the request with sequence number `seq` has reached a member, so that a delay
+    /// is caused by the local node's address or ID.
+    pub(crate) fn record_progress(&mut self, seq: u32) {
+        let addresses = self.iter_mut().flat_map(Seed::addresses_mut);
+        addresses.filter(|it| it.seq == seq).for_each(|it| it.silent_since = Instant::MAX);
+    }
+
+    /// Returns whether a join request to `address` may still get a response.
+    pub(crate) fn has_pending_request_to(&self, address: A) -> bool {
+        self.find_pending(&|it| it.address == address).is_some()
+    }
+
+    /// Returns whether a seed that has not admitted the local node has yet to respond.
+    pub(crate) fn is_awaiting_response(&self) -> bool {
+        self.find_pending(&SeedAddress::is_awaiting_response).is_some()
+    }
+
+    /// Handles the response to a join request. `is_from_same_cluster` says whether its sender was
+    /// a member already. Returns whether the node has to act on the response.
+    pub(crate) fn handle_response(
+        &mut self,
+        seq: u32,
+        response: JoinResponse,
+        is_from_same_cluster: bool,
+        revisit_at: Instant,
+    ) -> bool {
+        self.iter_mut()
+            .any(|seed| seed.handle_response(seq, response, is_from_same_cluster, revisit_at))
+    }
+
+    /// Resumes joining through the seeds that led to a member that has died or left.
+    pub(crate) fn handle_departure(&mut self, id: NodeId, at: Instant) {
+        for seed in self.iter_mut() {
+            if seed.schedule.state().member() == Some(id) {
+                seed.restart(SeedState::Lost(id), at);
+            }
+        }
+    }
+
+    /// Resumes joining through all seeds, because the local node has lost its last peer.
+    pub(crate) fn retry_all(&mut self, at: Instant) {
+        for seed in self.iter_mut() {
+            seed.restart(
+                seed.schedule.state().member().map_or(SeedState::New, SeedState::Lost),
+                at,
+            );
+        }
+    }
+
+    /// Joins through all seeds as at startup, whatever the member table says about them.
+    pub(crate) fn start_over(&mut self, at: Instant) {
+        self.iter_mut().for_each(|seed| seed.restart(SeedState::New, at));
+    }
+
+    /// Defers the table sync with the address whose requests have sequence number `seq`. The sync
+    /// must not be dropped, because the seed may be the only known member of another cluster.
+    pub(crate) fn defer_sync(&mut self, seq: u32) {
+        for seed in self.iter_mut() {
+            if let Some(found) = seed.addresses().iter().find(|it| it.seq == seq) {
+                seed.deferred_sync = Some(found.address);
+            }
+        }
+    }
+
+    pub(crate) fn has_deferred_sync(&self) -> bool {
+        self.iter().any(|seed| seed.deferred_sync.is_some())
+    }
+
+    pub(crate) fn pop_deferred_sync(&mut self) -> Option<A> {
+        self.iter_mut().find_map(|seed| seed.deferred_sync.take())
+    }
+
+    pub(crate) fn has_event(&self) -> bool {
+        self.iter().any(|seed| seed.unreported.is_some())
+    }
+
+    pub(crate) fn pop_event(&mut self) -> Option<Event<A>> {
+        self.iter_mut().find_map(Seed::pop_event)
+    }
+
+    fn find_pending(&self, matches: &dyn Fn(&SeedAddress<A>) -> bool) -> Option<&SeedAddress<A>> {
+        self.iter().find_map(|seed| {
+            seed.addresses().iter().find(|it| it.request().is_some() && matches(it))
+        })
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &Seed<A>> {
+        let seeds = self.addresses.as_slice().iter();
+        #[cfg(feature = "alloc")]
+        let seeds = seeds.chain(&self.names);
+        seeds
+    }
+
+    fn iter_mut(&mut self) -> impl Iterator<Item = &mut Seed<A>> {
+        let seeds = self.addresses.as_mut_slice().iter_mut();
+        #[cfg(feature = "alloc")]
+        let seeds = seeds.chain(&mut self.names);
+        seeds
+    }
+}
+
+impl<A: Address> Seed<A> {
+    const fn new(target: Target<A>, now: Instant) -> Self {
+        let schedule = Schedule::new(SeedState::New, now);
+        Self { target, schedule, unreported: None, deferred_sync: None, is_discovered: false }
+    }
+
+    fn handle_timeout<S: Storage>(&mut self, context: &mut SeedContext<'_, A, S>) {
+        if !self.schedule.advance(context) {
+            return;
+        }
+        #[cfg(feature = "alloc")]
+        if let Target::Name(name) = &mut self.target
+            && name.defer_attempt_for_lookup(self.schedule.state(), context)
+        {
+            return;
+        }
+        self.start_attempt(context);
+    }
+
+    /// Selects the addresses that get a join request.
+    fn start_attempt<S: Storage>(&mut self, context: &SeedContext<'_, A, S>) {
+        let is_revisit = self.schedule.request_kind() == RequestKind::Revisit;
+        let addresses = self.addresses_mut();
+        addresses.iter_mut().for_each(|it| it.is_due = true);
+        if is_revisit {
+            for member in context.table.iter().filter(|row| row.is_live()) {
+                let found =
+                    addresses.binary_search_by_key(&member.address(), |it| Some(it.address));
+                if let Some(found) = found.ok().and_then(|index| addresses.get_mut(index)) {
+                    found.skip();
+                }
+            }
+        }
+        #[cfg(feature = "alloc")]
+        if let Target::Name(name) = &mut self.target {
+            name.limit_due_addresses(context.table.live_count());
+        }
+    }
+
+    fn handle_response(
+        &mut self,
+        seq: u32,
+        response: JoinResponse,
+        is_from_same_cluster: bool,
+        revisit_at: Instant,
+    ) -> bool {
+        let Some(sender) = self.addresses_mut().iter_mut().find(|it| it.seq == seq) else {
+            return false;
+        };
+        let Some(kind) = sender.request() else { return false };
+        // A seed that rejects the node also rejects every retry, so report only changes.
+        let is_changed = sender.record_response(response);
+        let address = sender.address;
+        let is_admission = matches!(response, JoinResponse::Admitted { .. });
+        let is_relevant = match kind {
+            // Another address of the name may have been faster.
+            RequestKind::Join => self.schedule.request_kind() == RequestKind::Join,
+            RequestKind::Revisit => !(is_admission && is_from_same_cluster),
+        };
+        if let JoinResponse::Admitted { by } = response
+            && (is_relevant || kind == RequestKind::Revisit)
+        {
+            self.schedule.record_admission(by, revisit_at);
+        }
+        if is_relevant && is_changed {
+            self.unreported = Some(address);
+        }
+        is_relevant
+    }
+
+    fn restart(&mut self, state: SeedState, at: Instant) {
+        self.schedule = Schedule::new(state, at.min(self.schedule.deadline()));
+        self.addresses_mut().iter_mut().for_each(SeedAddress::restart);
+        #[cfg(feature = "alloc")]
+        if let Target::Name(name) = &mut self.target {
+            name.restart();
+        }
+    }
+
+    fn pop_event(&mut self) -> Option<Event<A>> {
+        let seed = self.unreported.take()?;
+        match self.find_address(seed)?.response()? {
+            JoinResponse::Admitted { by } => Some(Event::Joined { seed, by }),
+            JoinResponse::Rejected(reason) => Some(Event::JoinRejected { seed, reason }),
+            JoinResponse::Hairpin => None,
+        }
+    }
+
+    fn find_address(&self, address: A) -> Option<&SeedAddress<A>> {
+        self.addresses().iter().find(|it| it.address == address)
+    }
+
+    /// Returns the addresses in ascending order.
+    fn addresses(&self) -> &[SeedAddress<A>] {
+        match &self.target {
+            Target::Address(address) => slice::from_ref(address),
+            #[cfg(feature = "alloc")]
+            Target::Name(name) => &name.addresses,
+        }
+    }
+
+    fn addresses_mut(&mut self) -> &mut [SeedAddress<A>] {
+        match &mut self.target {
+            Target::Address(address) => slice::from_mut(address),
+            #[cfg(feature = "alloc")]
+            Target::Name(name) => &mut name.addresses,
+        }
+    }
+}
+
+/// How long an address may be silent before it counts as unresponsive.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// One address of a seed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SeedAddress<A> {
+    address: A,
+    /// The sequence number of the join requests, which responses echo.
+    seq: u32,
+    /// Whether the current attempt has yet to send a request to this address.
+    is_due: bool,
+    /// The last request, until it is admitted. Without one, responses are ignored.
+    request: Option<RequestKind>,
+    uses_new_port: bool,
+    response: Option<JoinResponse>,
+    /// When the oldest unanswered request was sent, or [`Instant::MAX`] if there is none.
+    silent_since: Instant,
+}
+
+/// The purpose of a join request. Both kinds are the same on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RequestKind {
+    /// The local node needs to be admitted through the seed.
+    Join,
+    /// The seed has admitted the local node, but may also lead to a separate cluster.
+    Revisit,
+}
+
+/// The outcome of a join request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JoinResponse {
+    Admitted {
+        by: NodeId,
+    },
+    Rejected(RejectReason),
+    /// A load balancer has routed the request back to the local node.
+    Hairpin,
+}
+
+impl<A> SeedAddress<A> {
+    pub(crate) const fn new(address: A, seq: u32) -> Self {
+        Self {
+            address,
+            seq,
+            is_due: false,
+            request: None,
+            uses_new_port: false,
+            response: None,
+            silent_since: Instant::MAX,
+        }
+    }
+
+    /// Returns whether the last request should come from a new source port.
+    const fn uses_new_port(&self) -> bool {
+        self.uses_new_port
+    }
+
+    const fn request(&self) -> Option<RequestKind> {
+        self.request
+    }
+
+    const fn response(&self) -> Option<JoinResponse> {
+        self.response
+    }
+
+    fn is_awaiting_response(&self) -> bool {
+        self.request == Some(RequestKind::Join) && self.response.is_none()
+    }
+
+    fn is_unresponsive(&self, now: Instant) -> bool {
+        now.duration_since(self.silent_since) >= RESPONSE_TIMEOUT
+    }
+
+    fn record_request(&mut self, kind: RequestKind, now: Instant) {
+        // Once it is known where the usual flow leads, only a new flow can reach another node. The
+        // ports alternate, because a firewall may accept only the usual one.
+        let is_flow_known = self.response.is_some() || self.is_unresponsive(now);
+        self.uses_new_port = is_flow_known && !self.uses_new_port;
+        self.is_due = false;
+        self.request = Some(kind);
+        self.silent_since = self.silent_since.min(now);
+    }
+
+    /// Returns whether the response differs from the previous one.
+    fn record_response(&mut self, response: JoinResponse) -> bool {
+        if matches!(response, JoinResponse::Admitted { .. }) {
+            self.request = None;
+        }
+        self.silent_since = Instant::MAX;
+        self.response.replace(response) != Some(response)
+    }
+
+    /// Leaves this address out of the current attempt, because a live member has it.
+    const fn skip(&mut self) {
+        self.is_due = false;
+        self.silent_since = Instant::MAX;
+    }
+
+    /// Forgets any silence, and any admission so that the next one is reported.
+    fn restart(&mut self) {
+        self.silent_since = Instant::MAX;
+        self.response.take_if(|it| matches!(it, JoinResponse::Admitted { .. }));
+    }
+}
+
+/// Number of join retries at the minimum delay before the backoff starts. If a thousand nodes join
+/// at once and a third of all packets are lost, the unluckiest node needs about this many retries.
+/// No member table is complete until that node has joined.
+const FAST_RETRIES: u8 = 8;
+
+/// The mean time between two attempts of a whole cluster to reach a seed that it is missing.
+const CLUSTER_RETRY_INTERVAL: Duration = RECONNECT_INTERVAL_PER_MEMBER;
+
+/// The mean time between two revisits of a seed by a whole cluster.
+const CLUSTER_REVISIT_INTERVAL: Duration = Duration::from_millis(2_500);
+
+const NO_CLUSTER_LIMIT: Duration = Duration::ZERO;
+
+/// How far joining through a seed has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SeedState {
+    /// The seed has not admitted the local node yet.
+    New,
+    /// This member has admitted the local node.
+    Admitted(NodeId),
+    /// This member had admitted the local node, but has since died or left.
+    Lost(NodeId),
+}
+
+/// Decides when a seed is contacted.
+#[derive(Debug)]
+struct Schedule {
+    state: SeedState,
+    deadline: Instant,
+    /// How often the timer has expired in this state.
+    timeouts: u8,
+}
+
+impl SeedState {
+    /// Returns the member that last admitted the local node.
+    const fn member(self) -> Option<NodeId> {
+        match self {
+            Self::New => None,
+            Self::Admitted(id) | Self::Lost(id) => Some(id),
+        }
+    }
+}
+
+impl Schedule {
+    const fn new(state: SeedState, deadline: Instant) -> Self {
+        Self { state, deadline, timeouts: 0 }
+    }
+
+    const fn state(&self) -> SeedState {
+        self.state
+    }
+
+    const fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
+    const fn request_kind(&self) -> RequestKind {
+        match self.state {
+            SeedState::New | SeedState::Lost(_) => RequestKind::Join,
+            SeedState::Admitted(_) => RequestKind::Revisit,
+        }
+    }
+
+    const fn stop(&mut self) {
+        self.deadline = Instant::MAX;
+    }
+
+    /// Records an admission. After a join, the first revisit is due at `revisit_at`.
+    fn record_admission(&mut self, by: NodeId, revisit_at: Instant) {
+        match self.request_kind() {
+            RequestKind::Join => *self = Self::new(SeedState::Admitted(by), revisit_at),
+            RequestKind::Revisit => self.state = SeedState::Admitted(by),
+        }
+    }
+
+    /// Restarts the expired timer, and returns whether to make an attempt now.
+    fn advance<A: Address, S: Storage>(&mut self, context: &mut SeedContext<'_, A, S>) -> bool {
+        let live = self.state.member().filter(|&id| context.table.is_live(id));
+        if let Some(id) = live {
+            // A lost member may have returned by itself.
+            self.state = SeedState::Admitted(id);
+        }
+        let (interval, cluster_interval) = self.intervals(live.is_some(), context);
+        if interval.is_zero() {
+            // Reconnecting is disabled.
+            self.stop();
+            return false;
+        }
+        self.timeouts = self.timeouts.saturating_add(1);
+        self.deadline = context.now.saturating_add(context.rng.jittered(interval));
+        // The probability is `interval / (cluster_interval * members)`.
+        let rank = context.rng.below(context.table.live_count()) as u32;
+        cluster_interval.saturating_mul(rank) < interval
+    }
+
+    /// Returns the mean time between two attempts by this node, and by the whole cluster.
+    fn intervals<A: Address, S: Storage>(
+        &self,
+        is_member_live: bool,
+        context: &SeedContext<'_, A, S>,
+    ) -> (Duration, Duration) {
+        let config = context.config;
+        let retry =
+            backoff(self.timeouts.saturating_sub(FAST_RETRIES), config).min(config.max_join_retry);
+        let early_revisit = backoff(self.timeouts, config);
+        let interval = match self.state {
+            // The application is waiting for the result, and may be the only one with this seed.
+            SeedState::New if self.timeouts < FAST_RETRIES => return (retry, NO_CLUSTER_LIMIT),
+            SeedState::New => retry,
+            SeedState::Lost(_) if context.table.live_count() == 1 => {
+                retry.min(config.lost_seed_retry)
+            }
+            // With a partial view, the node cannot tell how many members share the work.
+            SeedState::Lost(_) if context.has_partial_view => config.reconnect_interval,
+            SeedState::Lost(_) => config.lost_seed_retry,
+            // The member is not in the table, so its death would go unnoticed.
+            SeedState::Admitted(_) if !is_member_live => config.reconnect_interval,
+            // Groups that start at the same time are the most likely to have missed each other.
+            SeedState::Admitted(_) if early_revisit < config.reconnect_interval => early_revisit,
+            SeedState::Admitted(_) => return (config.reconnect_interval, CLUSTER_REVISIT_INTERVAL),
+        };
+        (interval, CLUSTER_RETRY_INTERVAL)
+    }
+}
+
+fn backoff(doublings: u8, config: &ValidatedConfig) -> Duration {
+    config.min_join_retry.saturating_mul(1_u32.checked_shl(doublings.into()).unwrap_or(u32::MAX))
+}

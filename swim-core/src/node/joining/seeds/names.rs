@@ -1,0 +1,419 @@
+//! Seeds that are names, which the driver resolves on request.
+//!
+//! Joining through names, such as host names, which the driver resolves on request.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::mem;
+
+use crate::address::Address;
+use crate::error::JoinError;
+use crate::member::NodeId;
+use crate::node::joining::seeds::{
+    CLUSTER_RETRY_INTERVAL, JoinResponse, RESPONSE_TIMEOUT, Seed, SeedAddress, SeedContext,
+    SeedState, Seeds, Target,
+};
+use crate::node::{Lifecycle, Node};
+use crate::rng::Rng;
+use crate::storage::{Limits, Storage};
+use crate::table::MemberTable;
+use crate::time::Instant;
+use crate::wire::RejectReason;
+
+/// The maximum number of names that a node has as seeds. See
+/// [`Node::join_name`](crate::Node::join_name).
+pub const MAX_SEED_NAMES: usize = 64;
+
+/// If a name has more addresses, each lookup keeps a different random sample.
+const MAX_ADDRESSES_PER_NAME: usize = 256;
+
+/// How many addresses of a name a node without peers contacts at once. The members of a cluster
+/// share this number, down to one each.
+const MAX_REQUESTS_PER_ATTEMPT: usize = 8;
+
+/// For how many of the fastest retries the result of a lookup is used. This limits a whole cluster
+/// to seven lookups per second for a seed that stays down.
+const RETRIES_PER_LOOKUP: u32 = 3;
+
+/// How far joining through a name has come. See [`Node::join_status`](crate::Node::join_status).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JoinStatus {
+    /// This member has admitted the node, and has not died or left since.
+    Admitted(NodeId),
+    /// The name has no address other than this node's, or none has had time to respond.
+    Pending,
+    /// A request has been unanswered for 1.5 s, and no address has responded.
+    NoResponse,
+    /// A load balancer has routed a request back to this node.
+    Hairpin,
+    /// An address has rejected the node.
+    Rejected {
+        /// The reason that it gave.
+        reason: RejectReason,
+        /// Whether another address has yet to respond, and may still admit the node.
+        is_awaiting_others: bool,
+    },
+}
+
+/// How many of a node's seeds are members of its cluster. See
+/// [`Node::seed_count`](crate::Node::seed_count).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SeedCount {
+    /// Seeds that are live members of this node's cluster.
+    pub joined: usize,
+    /// Seeds that have not responded, or have rejected this node.
+    pub missing: usize,
+    /// Whether this node is in its own seed list, and so counts toward a majority of the seeds.
+    pub includes_self: bool,
+}
+
+/// A name, and the result of its last successful lookup.
+pub(super) struct SeedName<A> {
+    name: String,
+    /// In ascending order, and without the local address.
+    pub addresses: Vec<SeedAddress<A>>,
+    includes_self: bool,
+    /// Whether a lookup has succeeded, even if none of its addresses could be used.
+    is_resolved: bool,
+    /// When the oldest unanswered request went to an address that the name no longer has.
+    dropped_silent_since: Instant,
+    /// The index of the address that is next in the round-robin order.
+    cursor: usize,
+    last_lookup_at: Option<Instant>,
+    /// Whether the driver has yet to be asked for a lookup.
+    is_lookup_due: bool,
+    /// Whether an attempt is waiting for the result of a lookup.
+    is_attempt_deferred: bool,
+}
+
+impl<A: Address, L: Limits> Seeds<A, L> {
+    /// Like [`add_address`](Self::add_address), but for a name.
+    pub(crate) fn add_name(&mut self, name: &str, rng: &mut Rng, now: Instant) -> bool {
+        if !self.remove_name(name) && self.names.len() >= MAX_SEED_NAMES {
+            // The oldest names are usually those of the configuration.
+            let Some(index) =
+                self.names.iter().rposition(|seed| seed.schedule.state() != SeedState::New)
+            else {
+                return false;
+            };
+            self.names.remove(index);
+        }
+        let target = SeedName {
+            name: name.into(),
+            addresses: Vec::new(),
+            includes_self: false,
+            is_resolved: false,
+            dropped_silent_since: Instant::MAX,
+            cursor: rng.next_u32() as usize,
+            last_lookup_at: None,
+            is_lookup_due: false,
+            is_attempt_deferred: false,
+        };
+        self.names.push(Seed::new(Target::Name(Box::new(target)), now));
+        true
+    }
+
+    /// Returns `false` if `name` was not a seed.
+    pub(crate) fn remove_name(&mut self, name: &str) -> bool {
+        let before = self.names.len();
+        self.names.retain(|seed| !seed.has_name(name));
+        self.names.len() < before
+    }
+
+    pub(crate) fn find_by_name(&self, name: &str) -> Option<&Seed<A>> {
+        self.names.iter().find(|seed| seed.has_name(name))
+    }
+
+    /// Returns the next name for the driver to resolve.
+    pub(crate) fn pop_lookup(&mut self) -> Option<String> {
+        for seed in &mut self.names {
+            if let Target::Name(target) = &mut seed.target
+                && mem::take(&mut target.is_lookup_due)
+            {
+                return Some(target.name.clone());
+            }
+        }
+        None
+    }
+
+    /// Stores the addresses that a lookup has found, unless it failed. If `may_send` is set, starts
+    /// the attempt that was waiting for them.
+    pub(crate) fn handle_lookup<S: Storage>(
+        &mut self,
+        name: &str,
+        found: Option<Vec<SeedAddress<A>>>,
+        may_send: bool,
+        context: &mut SeedContext<'_, A, S>,
+    ) {
+        let Some(seed) = self.names.iter_mut().find(|seed| seed.has_name(name)) else { return };
+        let Target::Name(target) = &mut seed.target else { return };
+        if let Some(found) = found {
+            target.replace_addresses(found, context.table.local_address());
+        }
+        if mem::take(&mut target.is_attempt_deferred) && may_send {
+            seed.start_attempt(context);
+        }
+    }
+
+    /// See [`Node::seed_count`](crate::Node::seed_count).
+    pub(crate) fn count<S: Storage>(&self, table: &MemberTable<A, S>) -> SeedCount {
+        let members = self.live_members_by_address(table);
+        let mut count = SeedCount { includes_self: self.includes_self, ..SeedCount::default() };
+        let mut missing = BTreeSet::new();
+        for seed in self.configured() {
+            if let Target::Name(name) = &seed.target {
+                count.includes_self |= name.includes_self;
+                count.missing = count.missing.saturating_add((!name.is_resolved).into());
+            }
+            let addresses = seed.addresses().iter().map(|it| it.address);
+            // Count only one family, because a name can list each member with IPv4 and with IPv6.
+            let joined = addresses.clone().find(|it| members.contains_key(it));
+            let family = joined.or(addresses.clone().next()).map(|it| it.family());
+            missing.extend(
+                addresses.filter(|it| Some(it.family()) == family && !members.contains_key(it)),
+            );
+        }
+        count.joined = members.values().collect::<BTreeSet<_>>().len();
+        let awaits_seed = self.are_expected && count.joined == 0 && !count.includes_self;
+        count.missing =
+            count.missing.saturating_add(missing.len()).saturating_add(awaits_seed.into());
+        count
+    }
+
+    /// Returns the seed addresses that a live peer advertises, or at which one has responded.
+    fn live_members_by_address<S: Storage>(
+        &self,
+        table: &MemberTable<A, S>,
+    ) -> BTreeMap<A, NodeId> {
+        let mut addresses = BTreeSet::new();
+        let mut members = BTreeMap::new();
+        for it in self.configured().flat_map(Seed::addresses) {
+            addresses.insert(it.address);
+            if let Some(JoinResponse::Admitted { by }) = it.response()
+                && table.is_live(by)
+            {
+                members.insert(it.address, by);
+            }
+        }
+        let peers = table.iter().skip(1).filter(|row| row.is_live());
+        members.extend(peers.filter_map(|row| Some((*addresses.get(&row.address()?)?, row.id))));
+        members
+    }
+
+    fn configured(&self) -> impl Iterator<Item = &Seed<A>> {
+        self.iter().filter(|seed| !seed.is_discovered)
+    }
+}
+
+impl<A: Address> Seed<A> {
+    pub(crate) fn status(&self, now: Instant) -> JoinStatus {
+        if let SeedState::Admitted(by) = self.schedule.state() {
+            return JoinStatus::Admitted(by);
+        }
+        let mut status = match &self.target {
+            Target::Name(name)
+                if now.duration_since(name.dropped_silent_since) >= RESPONSE_TIMEOUT =>
+            {
+                JoinStatus::NoResponse
+            }
+            _ if self.addresses().iter().any(|it| it.is_unresponsive(now)) => {
+                JoinStatus::NoResponse
+            }
+            _ => JoinStatus::Pending,
+        };
+        for response in self.addresses().iter().filter_map(SeedAddress::response) {
+            match response {
+                JoinResponse::Rejected(reason) => {
+                    let is_awaiting_others =
+                        self.addresses().iter().any(SeedAddress::is_awaiting_response);
+                    return JoinStatus::Rejected { reason, is_awaiting_others };
+                }
+                JoinResponse::Hairpin => status = JoinStatus::Hairpin,
+                JoinResponse::Admitted { .. } => {}
+            }
+        }
+        status
+    }
+
+    fn has_name(&self, name: &str) -> bool {
+        matches!(&self.target, Target::Name(own) if own.name == name)
+    }
+}
+
+impl<A: Address> SeedName<A> {
+    /// Requests a lookup unless the last one is recent. Returns whether the attempt waits for it.
+    pub(super) fn defer_attempt_for_lookup<S: Storage>(
+        &mut self,
+        state: SeedState,
+        context: &SeedContext<'_, A, S>,
+    ) -> bool {
+        if self.is_lookup_recent(state, context) {
+            return false;
+        }
+        self.last_lookup_at = Some(context.now);
+        self.is_lookup_due = true;
+        // Only one attempt waits, so that a resolver that hangs does not stop the retries.
+        !mem::replace(&mut self.is_attempt_deferred, true)
+    }
+
+    /// Forgets earlier requests, and makes the next attempt resolve the name again.
+    pub(super) const fn restart(&mut self) {
+        self.last_lookup_at = None;
+        self.dropped_silent_since = Instant::MAX;
+    }
+
+    /// Reduces the addresses that are due to this member's share, in round-robin order.
+    pub(super) fn limit_due_addresses(&mut self, members: usize) {
+        let mut left = MAX_REQUESTS_PER_ATTEMPT.checked_div(members).unwrap_or(0).max(1);
+        let first = self.cursor.checked_rem(self.addresses.len()).unwrap_or(0);
+        for index in (first..self.addresses.len()).chain(0..first) {
+            let Some(address) = self.addresses.get_mut(index).filter(|it| it.is_due) else {
+                continue;
+            };
+            if left == 0 {
+                address.is_due = false;
+            } else {
+                left = left.saturating_sub(1);
+                self.cursor = index.saturating_add(1);
+            }
+        }
+    }
+
+    /// Replaces the addresses. Those that the name already had keep their state.
+    fn replace_addresses(&mut self, mut found: Vec<SeedAddress<A>>, local: A) {
+        self.is_resolved = true;
+        self.includes_self = found.iter().any(|it| it.address == local);
+        found.retain(|it| it.address != local);
+        // The sequence numbers are random, so this takes a random sample.
+        found.sort_by_key(|it| it.seq);
+        found.truncate(MAX_ADDRESSES_PER_NAME);
+        found.sort_by_key(|it| it.address);
+        found.dedup_by_key(|it| it.address);
+        for known in &self.addresses {
+            let index = found.binary_search_by_key(&known.address, |it| it.address);
+            match index.ok().and_then(|index| found.get_mut(index)) {
+                Some(kept) => *kept = *known,
+                None => {
+                    self.dropped_silent_since = self.dropped_silent_since.min(known.silent_since)
+                }
+            }
+        }
+        found.shrink_to_fit();
+        self.addresses = found;
+    }
+
+    fn is_lookup_recent<S: Storage>(
+        &self,
+        state: SeedState,
+        context: &SeedContext<'_, A, S>,
+    ) -> bool {
+        let members = u32::try_from(context.table.live_count()).unwrap_or(u32::MAX);
+        let min_retry = context.config.min_join_retry;
+        let retry = match state {
+            SeedState::New if self.addresses.is_empty() && members == 1 => return false,
+            SeedState::New | SeedState::Lost(_) => {
+                min_retry.max(CLUSTER_RETRY_INTERVAL.saturating_mul(members))
+            }
+            // Revisits are rare, and their purpose is to find new records.
+            SeedState::Admitted(_) => min_retry,
+        };
+        let max_age = retry.saturating_mul(RETRIES_PER_LOOKUP);
+        self.last_lookup_at.is_some_and(|at| context.now.duration_since(at) < max_age)
+    }
+}
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Like [`join`](Self::join), but for a name whose addresses may change, such as a host name.
+    /// The node does not interpret `name`. It decides when to resolve it and which addresses to
+    /// contact, and the driver does the lookups:
+    ///
+    /// ```
+    /// use std::net::{SocketAddr, ToSocketAddrs};
+    /// use swim_protocol::storage::Fixed;
+    /// use swim_protocol::{Config, Identity, Instant, Node, NodeId};
+    ///
+    /// let now = Instant::ZERO;
+    /// let identity = Identity::new(NodeId::new(1), SocketAddr::from(([10, 0, 0, 1], 7946)));
+    /// let mut node = Node::new(identity, Config::lan(), Fixed::<8, 0>::new(), 41, now)?;
+    /// node.join_name("localhost:7947", now)?;
+    ///
+    /// node.handle_timeout(now);
+    /// while let Some(name) = node.poll_lookup() {
+    ///     // This blocks, so a real event loop does it on another thread.
+    ///     let found: Option<Vec<_>> = name.to_socket_addrs().ok().map(Iterator::collect);
+    ///     node.handle_lookup(&name, found.as_deref(), now);
+    /// }
+    /// assert_eq!(node.poll_transmit(now, &mut [0; 1400]).map(|join| join.to.port()), Some(7947));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`JoinError`] if the node is not alive, or if it already has
+    /// [`MAX_SEED_NAMES`](crate::limits::MAX_SEED_NAMES) names and none of them has admitted it.
+    /// The node is unchanged.
+    pub fn join_name(&mut self, name: &str, now: Instant) -> Result<(), JoinError> {
+        let now = self.advance_clock(now);
+        if self.local.lifecycle != Lifecycle::Alive {
+            return Err(JoinError::NotAlive);
+        }
+        let is_added = self.contacts.seeds.add_name(name, &mut self.rng, now);
+        is_added.then_some(()).ok_or(JoinError::TooManySeeds)
+    }
+
+    /// Stops resolving and contacting a name. Returns `false` if it was not a seed.
+    #[must_use = "false when it was not a seed"]
+    pub fn cancel_join_name(&mut self, name: &str) -> bool {
+        self.contacts.seeds.remove_name(name)
+    }
+
+    /// Returns the next name to resolve. Call this after [`handle_timeout`](Self::handle_timeout)
+    /// until it returns `None`. Skip a name whose previous lookup is still running.
+    #[must_use]
+    pub fn poll_lookup(&mut self) -> Option<String> {
+        self.contacts.seeds.pop_lookup()
+    }
+
+    /// Handles the result of a lookup: all addresses of `name`, including this node's own, in any
+    /// order. Pass `None` if the lookup failed or found nothing, to keep the previous addresses.
+    ///
+    /// The node ignores addresses that are not [allowed](Self::set_address_filter), and keeps a
+    /// random sample of 256 if there are more. Poll for packets afterward.
+    pub fn handle_lookup(&mut self, name: &str, addresses: Option<&[A]>, now: Instant) {
+        self.advance_clock(now);
+        let found = addresses.map(|addresses| self.allowed_seed_addresses(addresses));
+        let may_send = matches!(self.local.lifecycle, Lifecycle::Alive | Lifecycle::IdLost)
+            && !self.local.sleep.is_asleep();
+        let (seeds, mut context) = self.seeds_with_context();
+        seeds.handle_lookup(name, found, may_send, &mut context);
+        self.send_join_requests();
+    }
+
+    /// Returns how far joining through `name` has come, or `None` if it is not a seed.
+    pub fn join_status(&self, name: &str) -> Option<JoinStatus> {
+        Some(self.contacts.seeds.find_by_name(name)?.status(self.now))
+    }
+
+    /// Counts the seeds, in time proportional to the number of members.
+    ///
+    /// Each address of a name is a seed, but several addresses of one member count once. A name
+    /// that has not resolved counts as one missing seed. So do [expected](Self::expect_seeds) ones,
+    /// unless another seed is a member. [Discovered](crate::driver::Discovery) addresses do not
+    /// count.
+    pub fn seed_count(&self) -> SeedCount {
+        self.contacts.seeds.count(&self.table)
+    }
+
+    fn allowed_seed_addresses(&mut self, addresses: &[A]) -> Vec<SeedAddress<A>> {
+        let mut allowed = Vec::new();
+        for &address in addresses {
+            if address == self.address() || self.contacts.allowed.allows(&address) {
+                allowed.push(SeedAddress::new(address, self.random_seq()));
+            }
+        }
+        allowed
+    }
+}

@@ -1,0 +1,132 @@
+//! The identity and lifecycle state of the local node.
+
+use crate::event::AnnouncementOutcome;
+use crate::member::{Incarnation, NodeId};
+use crate::node::detection::isolation::IsolationTracker;
+use crate::node::joining::InitialSync;
+use crate::node::joining::advertised_address::AddressSource;
+use crate::node::joining::leave::{Announcement, Linger};
+use crate::node::joining::missing_members::MissingMembers;
+use crate::node::joining::sleep::SleepState;
+use crate::node::partial_view::PartialViewState;
+use crate::node::records::refutation::OwnDeaths;
+use crate::time::Instant;
+
+/// The information that a node announces about itself to the other members.
+///
+/// Construct it as `Identity::new(id, address).with_metadata(metadata)`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Identity<'a, A> {
+    /// The node's ID, which must be unique among the live members.
+    pub id: NodeId,
+    /// The address at which the other members reach the node. With a wildcard such as `0.0.0.0`,
+    /// the node starts on loopback, and learns its IP address from its first peer on another host.
+    pub address: A,
+    /// Where `address` comes from. The default is `Explicit`, which the node never replaces.
+    /// A wildcard always counts as a guess.
+    pub address_source: AddressSource,
+    /// Application data, visible to all members. May be empty.
+    pub metadata: &'a [u8],
+    /// Orders this process after earlier ones with the same ID: the Unix time in seconds, or one
+    /// more than the last [epoch](crate::Incarnation::epoch) that the previous run has saved.
+    ///
+    /// Any value is safe. If it does not exceed the epoch of an earlier process, the first member
+    /// that lists that process tells this node, which then takes the next epoch. Until then, old
+    /// records can make this node appear suspect or left for a moment. Values above 2^32 − 2^24 are
+    /// lowered to that limit.
+    pub epoch: u32,
+    /// A bit set with one bit for each layer that the node runs, and one for a driver that reads
+    /// ICMP errors. See [`Member::capabilities`]. [`Layered::new`](crate::Layered::new) adds the
+    /// bits of its layers.
+    ///
+    /// [`Member::capabilities`]: crate::Member::capabilities
+    pub capabilities: u8,
+}
+
+impl<'a, A> Identity<'a, A> {
+    crate::setters::setters! {
+        with_metadata(metadata: &'a [u8]);
+        with_address_source(address_source: AddressSource);
+        with_epoch(epoch: u32);
+        with_capabilities(capabilities: u8);
+    }
+}
+
+impl<A> Identity<'_, A> {
+    /// Creates an identity with no metadata, in epoch 0.
+    pub const fn new(id: NodeId, address: A) -> Self {
+        let address_source = AddressSource::Explicit;
+        Self { id, address, address_source, metadata: &[], epoch: 0, capabilities: 0 }
+    }
+}
+
+/// The lifecycle state of the local node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+#[non_exhaustive]
+pub enum Lifecycle {
+    /// The node is an active member of the cluster.
+    Alive,
+    /// The node is announcing its departure.
+    Leaving,
+    /// The node has left. It still acks pings, and reports in each ack that it has left.
+    Left,
+    /// The node has lost its ID to [another process](crate::Node::id_holder), and owns nothing. It
+    /// has forgotten all members, lists itself as left, and is not synchronized. It rejoins by
+    /// itself once a member lists the other process as dead or left. If it reaches no member, it
+    /// stays out until [`rejoin`](crate::Node::rejoin) is called.
+    IdLost,
+}
+
+/// A leave that is waiting for the layers to flush. See [`Layered::leave`](crate::Layered::leave).
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DeferredLeave {
+    pub requested_at: Instant,
+    /// When to check again whether the layers have flushed.
+    pub check_at: Instant,
+}
+
+/// The lifecycle, sleep, partial-view and isolation state of the local node.
+pub(super) struct LocalNodeState {
+    pub lifecycle: Lifecycle,
+    pub pending_leave: Option<DeferredLeave>,
+    pub metadata_changed_at: Option<Instant>,
+    pub announcement: Announcement,
+    pub linger: Linger,
+    /// The deadline for responses to outstanding requests. A node that knows no other member waits
+    /// for those responses before it leaves or falls asleep.
+    pub response_deadline: Instant,
+    /// The [`Event::LeftCluster`](crate::Event::LeftCluster) that is waiting to be polled.
+    pub leave_event: Option<AnnouncementOutcome>,
+    /// The time of the latest input that this node handled as an awake member.
+    pub present_at: Instant,
+    pub sleep: SleepState,
+    pub partial_view: PartialViewState,
+    pub own_deaths: OwnDeaths,
+    pub isolation: IsolationTracker,
+    pub initial_sync: InitialSync,
+    pub missing: MissingMembers,
+}
+
+impl LocalNodeState {
+    /// Creates the state of a node that is alive and awake.
+    pub(super) fn new(incarnation: Incarnation, now: Instant) -> Self {
+        Self {
+            lifecycle: Lifecycle::Alive,
+            pending_leave: None,
+            metadata_changed_at: None,
+            announcement: Announcement::default(),
+            linger: Linger::default(),
+            response_deadline: now,
+            leave_event: None,
+            present_at: now,
+            sleep: SleepState::default(),
+            partial_view: PartialViewState::new(),
+            own_deaths: OwnDeaths::new(incarnation),
+            isolation: IsolationTracker::default(),
+            initial_sync: InitialSync::NotStarted,
+            missing: MissingMembers::new(),
+        }
+    }
+}

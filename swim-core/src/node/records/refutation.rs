@@ -1,0 +1,207 @@
+//! Refutation of records that report this node as suspect or dead, or that describe it incorrectly
+//! (SWIM section 4.2).
+//!
+//! Limits on how often a node refutes reports about itself.
+//!
+//! Tells the application that another member has declared this node dead.
+//!
+//! The node usually learns that from the record that it refutes. But it may first refute a mere
+//! suspicion, which has waited in its socket or comes from its own side of a partition. That would
+//! revive it unnoticed, so members that had listed it as dead send it a *death notice*.
+
+use crate::address::Address;
+use crate::event::{DeathCause, Event};
+use crate::member::{Incarnation, NodeId, Status};
+use crate::merge::{Accusers, MemberState, StateMergeAction};
+use crate::node::decisions::Decision;
+use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::receive::PacketContext;
+use crate::node::{Lifecycle, Node};
+use crate::rate_limit::RateLimiter;
+use crate::storage::{Counter, Storage};
+use crate::table::{Phase, Row};
+use crate::wire::{Holder, Update};
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Handles a record about this node that was received from another node, and returns whether
+    /// this node refuted it. Only a record that supersedes the node's own needs a response.
+    pub(in crate::node) fn handle_record_about_self(
+        &mut self,
+        update: &Update<'_, A>,
+        context: &PacketContext<'_, A>,
+    ) -> bool {
+        let sender = context.packet.header.sender;
+        let received = update.state.incarnation;
+        let is_own = received.generation() == self.incarnation().generation();
+        // A process that leaves must not take its successor along.
+        if !is_own && self.local.lifecycle != Lifecycle::Alive {
+            return false;
+        }
+        if is_own {
+            self.detect_own_death(&update.state, sender);
+        }
+        let merged = self.table.local_row().compute_merge(update);
+        if merged.state == StateMergeAction::Keep && !merged.info_replaced {
+            return false;
+        }
+        if !self.may_supersede(update, context) {
+            return false;
+        }
+        if !self.detector.refutation.rate_limiter.try_acquire(self.now) {
+            self.stats.refutations_deferred.inc();
+            return false;
+        }
+        self.stats.refutations.inc();
+        if is_own {
+            self.record_refutation(update.state.status);
+        }
+        self.raise_incarnation(received);
+        self.send_refutation_to_accusers(&update.state.accusers);
+        // While other members could not reach this node, it also missed their gossip.
+        self.sync.sessions.schedule_session(self.now);
+        self.log_decision(|node| Decision::Refuted {
+            claimed: update.state.status,
+            incarnation: node.incarnation(),
+            accusers: node.accuser_ids(&update.state.accusers),
+            by: sender,
+        });
+        true
+    }
+
+    /// Returns whether a record that supersedes this node's own may be refuted right away. A record
+    /// of another process that may be running starts a check instead.
+    fn may_supersede(&mut self, update: &Update<'_, A>, context: &PacketContext<'_, A>) -> bool {
+        let MemberState { incarnation, status, .. } = update.state;
+        // A sleeper could not respond. With this node's own incarnation, the other address may lead
+        // here, and the node would lose the ID to itself.
+        if let Some(info) = &update.info
+            && info.address != self.address()
+            && update.asleep.is_zero()
+            && incarnation > self.incarnation()
+        {
+            self.check_rival(Holder { incarnation, address: info.address }, context);
+            return false;
+        }
+        if incarnation.generation() != self.incarnation().generation() {
+            // A ping for a running successor has no address to check, and may have been redirected.
+            // A node with members gets the full record from them.
+            if status == Status::Alive && update.info.is_none() && !self.is_alone() {
+                return false;
+            }
+            if let Some(rival) = self.id_conflict.rival_incarnation() {
+                if status.is_live() || incarnation < rival {
+                    return false;
+                }
+                // The rival is gone. Replays of its records must not keep this node checking.
+                self.id_conflict.cancel();
+            }
+        }
+        // Only a member that lies can name the last epoch. A refutation would be corrected forever.
+        self.incarnation().superseding(incarnation).is_some()
+    }
+
+    /// Direct notification: sends the refutation to the accusers, whose suspicions time out first.
+    fn send_refutation_to_accusers(&mut self, accusers: &Accusers) {
+        for &accuser in accusers.as_slice() {
+            let accuser = self.table.member_by_accuser(accuser);
+            let accuser = accuser.and_then(|row| Some((row.address()?, row.id)));
+            let Some((to, id)) = accuser.filter(|&(to, _)| to != self.address()) else { continue };
+            if !self.detector.refutation.replies.try_acquire(self.now) {
+                self.stats.direct_refutations_skipped.inc();
+                continue;
+            }
+            let outgoing = OutgoingPacket::gossip(to, id).with_record(self.id()).without_gossip();
+            self.enqueue(outgoing);
+        }
+    }
+}
+
+/// Maximum number of refutations per second. Reports over the limit are refuted when they are
+/// received again.
+pub const MAX_REFUTATIONS_PER_SECOND: u16 = 20;
+
+/// Maximum number of accusers per second that are sent a refutation directly. Other accusers learn
+/// of the refutation through gossip.
+pub const MAX_ACCUSERS_PER_SECOND: u16 = 40;
+
+/// The rate limits on refutations.
+#[derive(Debug)]
+pub(crate) struct RefutationLimiter {
+    /// Rate limit for refutations.
+    pub rate_limiter: RateLimiter,
+    /// Rate limit for direct replies to accusers.
+    pub replies: RateLimiter,
+}
+
+impl RefutationLimiter {
+    pub(crate) const fn new() -> Self {
+        let rate_limiter = RateLimiter::new(MAX_REFUTATIONS_PER_SECOND, MAX_REFUTATIONS_PER_SECOND);
+        let replies = RateLimiter::new(MAX_ACCUSERS_PER_SECOND, MAX_ACCUSERS_PER_SECOND);
+        Self { rate_limiter, replies }
+    }
+}
+
+/// The deaths of the local node that other members have reported.
+pub(in crate::node) struct OwnDeaths {
+    /// Tombstones below this incarnation are no news: they were reported, or date from a leave.
+    first_unreported: Incarnation,
+    /// The member that has reported a death, until the application has polled the event.
+    reported_by: Option<NodeId>,
+}
+
+impl OwnDeaths {
+    /// Creates the state of a node that joins or rejoins at `incarnation`.
+    pub(in crate::node) const fn new(incarnation: Incarnation) -> Self {
+        Self { first_unreported: incarnation, reported_by: None }
+    }
+
+    pub(in crate::node) const fn has_event(&self) -> bool {
+        self.reported_by.is_some()
+    }
+
+    pub(in crate::node) fn pop_event<A>(&mut self) -> Option<Event<A>> {
+        self.reported_by.take().map(|by| Event::DeclaredDead { by })
+    }
+}
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Reports a tombstone of this process to the application, even if it is already refuted.
+    pub(in crate::node) fn detect_own_death(&mut self, state: &MemberState, by: NodeId) {
+        let deaths = &mut self.local.own_deaths;
+        let is_news = !state.status.is_live() && state.incarnation >= deaths.first_unreported;
+        if is_news && self.local.lifecycle == Lifecycle::Alive {
+            deaths.first_unreported = state.incarnation.next();
+            deaths.reported_by = Some(by);
+        }
+    }
+
+    /// Returns the incarnation at which a member died, if this node must send it a death notice
+    /// when `sender` revives it. `row` is the member's row.
+    ///
+    /// A notice from every member would flood a healing partition. So only the members that
+    /// declared the death send one, and those that hear from the revived member itself.
+    pub(in crate::node) fn death_to_notify(
+        &self,
+        id: NodeId,
+        row: Option<Row<'_, A>>,
+        sender: NodeId,
+    ) -> Option<Incarnation> {
+        match row.map(|row| row.phase()) {
+            Some(Phase::Dead(DeathCause::Silence)) => Some(row?.incarnation),
+            // A removal looks like a leave. A member that did leave ignores the notice.
+            Some(Phase::Dead(_) | Phase::Left) if sender == id => Some(row?.incarnation),
+            None if sender == id => self.contacts.lost_peers.incarnation_at_death(id),
+            _ => None,
+        }
+    }
+
+    /// Sends a death notice if the process that died at `died_at` is live again.
+    pub(in crate::node) fn send_death_notice(&mut self, id: NodeId, died_at: Incarnation) {
+        let Some(row) = self.table.find_row(id) else { return };
+        let Some(address) = row.address() else { return };
+        let is_revived = row.is_live() && row.incarnation.generation() == died_at.generation();
+        if is_revived && let Some(notice) = self.build_unmatched_ping(id, address, Some(died_at)) {
+            self.enqueue(notice);
+        }
+    }
+}

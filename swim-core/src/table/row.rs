@@ -1,0 +1,421 @@
+//! A member's stored record, and the read-only and mutable views of its table row.
+
+use core::ops::Deref;
+
+use crate::address::Address;
+use crate::member::{
+    ICMP_CAPABILITY, Incarnation, Member, NodeId, RecordVersion, Status, UNSTABLE_FLAG, mix,
+};
+use crate::merge::{Accusers, MemberState, MergeResult, NodeInfo, StateMergeAction, merge};
+use crate::table::active_state::{ActiveState, Evidence};
+use crate::table::event_queue::LastReportedState;
+use crate::table::{Input, Phase};
+use crate::time::{Duration, Instant, Rtt};
+use crate::wire::{PacketWriter, Update};
+
+/// The state stored for every member. It takes 48 bytes with an IPv4 address.
+#[derive(Debug)]
+pub(crate) struct MemberRecord<A> {
+    pub id: NodeId,
+    /// The local time at which the status last changed or the suspicion was restarted.
+    pub since: Instant,
+    /// The incarnation that the status applies to.
+    pub incarnation: Incarnation,
+    /// The incarnation that the stored [`NodeInfo`] applies to.
+    info_incarnation: Incarnation,
+    /// The member's address. It is meaningless until a [`NodeInfo`] is known.
+    pub(super) address: A,
+    pub capabilities: u8,
+    /// The smoothed round-trip time to the member, or `None` until the first measurement.
+    pub rtt: Option<Rtt>,
+    phase: Phase,
+    flags: u8,
+}
+
+/// Flag: the member's [`NodeInfo`] is known, so the row is more than a bare tombstone.
+const HAS_INFO: u8 = 1 << 0;
+/// Flag: the metadata was dropped because it exceeds this table's length limit. Such an incomplete
+/// [`NodeInfo`] cannot be gossiped.
+const METADATA_DROPPED: u8 = 1 << 1;
+/// Flag: the row dates from before a long absence of the local node, so the member may be gone.
+const IS_STALE: u8 = 1 << 2;
+
+impl<A: Copy + PartialEq> MemberRecord<A> {
+    /// Creates a record that has no [`NodeInfo`] yet. Addresses have no default, so the caller
+    /// passes a `placeholder`.
+    pub(crate) fn new(id: NodeId, placeholder: A, now: Instant) -> Self {
+        Self {
+            id,
+            since: now,
+            incarnation: Incarnation::default(),
+            info_incarnation: Incarnation::default(),
+            address: placeholder,
+            capabilities: 0,
+            rtt: None,
+            phase: Phase::Alive,
+            flags: 0,
+        }
+    }
+
+    /// Returns the generation of the process that the [`NodeInfo`] describes, or 0 if unknown.
+    pub(crate) fn generation(&self) -> u16 {
+        self.info_incarnation.generation()
+    }
+
+    pub(crate) fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    /// Sets the phase of the local node. For other members, use [`RowMut::set_phase`].
+    pub(super) fn set_local_phase(&mut self, phase: Phase) {
+        self.phase = phase;
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        self.phase.status()
+    }
+
+    /// Returns the status that the application sees.
+    pub(crate) fn visible_status(&self) -> Status {
+        self.phase().visible_status()
+    }
+
+    /// Returns `true` if the member has announced a sleep that is not over yet.
+    pub(crate) fn is_asleep(&self) -> bool {
+        matches!(self.phase, Phase::Asleep)
+    }
+
+    pub(crate) fn is_death_withheld(&self) -> bool {
+        matches!(self.phase, Phase::Withheld)
+    }
+
+    pub(crate) fn is_presumed_dead(&self) -> bool {
+        matches!(self.phase, Phase::Withheld | Phase::PresumedDead)
+    }
+
+    pub(crate) fn has_node_info(&self) -> bool {
+        self.flags & HAS_INFO != 0
+    }
+
+    fn is_metadata_dropped(&self) -> bool {
+        self.flags & METADATA_DROPPED != 0
+    }
+
+    pub(crate) fn is_stale(&self) -> bool {
+        self.flags & IS_STALE != 0
+    }
+
+    pub(super) fn set_stale(&mut self, is_stale: bool) {
+        let flag = if is_stale { IS_STALE } else { 0 };
+        self.flags = (self.flags & !IS_STALE) | flag;
+    }
+
+    /// Returns `true` if the member announces that it handles ICMP "port unreachable" errors.
+    pub(crate) fn supports_icmp(&self) -> bool {
+        self.capabilities & ICMP_CAPABILITY != 0
+    }
+
+    /// Returns `true` if the member announces that it is unstable, or flapping.
+    pub(crate) fn is_unstable(&self) -> bool {
+        self.capabilities & UNSTABLE_FLAG != 0
+    }
+
+    /// Returns `true` if the member runs at least one layer.
+    pub(crate) fn runs_any_layer(&self) -> bool {
+        self.capabilities & !(ICMP_CAPABILITY | UNSTABLE_FLAG) != 0
+    }
+
+    /// Returns `true` if the member is alive or suspect and its address is known.
+    pub(crate) fn is_live(&self) -> bool {
+        self.has_node_info() && self.status().is_live()
+    }
+
+    /// Returns the member's address, or `None` if only a tombstone has been received.
+    pub(crate) fn address(&self) -> Option<A> {
+        self.has_node_info().then_some(self.address)
+    }
+
+    /// Returns the ID and incarnation of the member's [`NodeInfo`], if it is known.
+    pub(crate) fn record_version(&self) -> Option<RecordVersion> {
+        let Self { id, info_incarnation: incarnation, .. } = *self;
+        self.has_node_info().then_some(RecordVersion { id, incarnation })
+    }
+
+    /// Returns what the application was last told about the member, assuming that no event about it
+    /// is pending.
+    pub(crate) fn last_reported(&self) -> LastReportedState {
+        match self.has_node_info() {
+            true => LastReportedState::new_fully_reported(self.visible_status(), self.generation()),
+            false => LastReportedState::default(),
+        }
+    }
+
+    /// Returns a 64-bit hash of the ID and incarnation of the member's [`NodeInfo`].
+    ///
+    /// If the hash is equal in two tables, both tables hold the same `NodeInfo`, because a member's
+    /// `NodeInfo` never changes without a new incarnation.
+    pub(crate) fn hash(&self) -> u64 {
+        let bits = self.info_incarnation.to_bits();
+        // Multiplying by an odd constant never maps two values to the same product.
+        mix(self.id.sort_key() ^ bits.wrapping_mul(0x9e37_79b9_7f4a_7c15))
+    }
+
+    /// Returns the row's [`hash`](Self::hash), or `None` if the member is not live.
+    pub(super) fn hash_if_live(&self) -> Option<u64> {
+        self.is_live().then(|| self.hash())
+    }
+
+    /// Replaces the stored [`NodeInfo`]. `metadata_fits` is `false` if the metadata had to be
+    /// dropped.
+    pub(crate) fn set_node_info(&mut self, info: &NodeInfo<'_, A>, metadata_fits: bool) {
+        if info.address != self.address {
+            self.rtt = None;
+        }
+        self.info_incarnation = info.incarnation;
+        self.address = info.address;
+        self.capabilities = info.capabilities;
+        self.flags = HAS_INFO | if metadata_fits { 0 } else { METADATA_DROPPED };
+    }
+
+    /// Sets a new incarnation and status for the local node.
+    pub(crate) fn set_local_incarnation(
+        &mut self,
+        incarnation: Incarnation,
+        status: Status,
+        now: Instant,
+    ) {
+        if self.status() != status {
+            self.since = now;
+            self.phase =
+                self.phase.after_merge(Input::Merged(MemberState::new(incarnation, status)));
+        }
+        self.incarnation = incarnation;
+        self.info_incarnation = incarnation;
+    }
+}
+
+/// A read-only view of a table row, which combines the member's [`MemberRecord`] with its active
+/// state and metadata.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Row<'a, A> {
+    pub(super) record: &'a MemberRecord<A>,
+    pub(super) active: Option<&'a ActiveState>,
+    pub(super) metadata: &'a [u8],
+    /// The remaining sleep to announce in updates, or zero if the member is awake.
+    pub remaining_sleep: Duration,
+}
+
+impl<A> Deref for Row<'_, A> {
+    type Target = MemberRecord<A>;
+
+    fn deref(&self) -> &MemberRecord<A> {
+        self.record
+    }
+}
+
+impl<'a, A: Copy + Ord> Row<'a, A> {
+    /// Returns the member's status, incarnation and accusers.
+    pub(crate) fn state(&self) -> MemberState {
+        let (incarnation, status) = (self.incarnation, self.status());
+        MemberState { incarnation, status, accusers: *self.accusers() }
+    }
+
+    /// Returns the state that this node tells other nodes. A presumed death is only a suspicion,
+    /// which the member refutes just the same, but does not report as its death.
+    pub(crate) fn announced_state(&self) -> MemberState {
+        let status = if self.is_presumed_dead() { Status::Suspect } else { self.status() };
+        MemberState { status, ..self.state() }
+    }
+
+    /// Returns the members that have reported this member as suspect.
+    pub(crate) fn accusers(&self) -> &'a Accusers {
+        self.active.map_or(&Accusers::NONE, |active| &active.accusers)
+    }
+
+    pub(crate) fn evidence(&self) -> Evidence {
+        self.active.map(|active| active.evidence).unwrap_or_default()
+    }
+
+    /// Returns `true` if the member's death is only presumed, and the table has the member's own
+    /// record at that incarnation. Any other death must be refuted by the member.
+    pub(crate) fn can_be_revived(&self) -> bool {
+        self.is_presumed_dead() && self.incarnation == self.info_incarnation
+    }
+
+    /// Returns `true` if the application is told that it can expect the member to respond.
+    pub(crate) fn appears_responsive(&self) -> bool {
+        self.phase().appears_responsive()
+    }
+
+    /// Returns `true` if the member is awake and its address is known, so that packets can be sent
+    /// to it.
+    pub(crate) fn is_awake_with_address(&self) -> bool {
+        self.address().is_some() && !self.is_asleep()
+    }
+
+    /// Returns `true` if an event about the member has yet to be reported to the application.
+    pub(crate) fn has_pending_event(&self) -> bool {
+        let mut reported =
+            self.active.map_or_else(|| self.record.last_reported(), |active| active.reported);
+        reported.next_event::<A>(self.id, self.phase(), self.generation()).is_some()
+    }
+
+    /// Returns the [`NodeInfo`] that the member announces, if it is known.
+    pub(crate) fn node_info(&self) -> Option<NodeInfo<'a, A>> {
+        self.has_node_info().then(|| self.node_info_unchecked())
+    }
+
+    /// Returns the stored [`NodeInfo`] without checking that it is known. Use this method for the
+    /// local node, whose `NodeInfo` is always known.
+    pub(crate) fn node_info_unchecked(&self) -> NodeInfo<'a, A> {
+        let MemberRecord { info_incarnation, capabilities, address, .. } = *self.record;
+        let (incarnation, metadata) = (info_incarnation, self.metadata);
+        NodeInfo { incarnation, capabilities, address, metadata }
+    }
+
+    /// Returns the update that gossips this row: the [`NodeInfo`] if the member is alive, and only
+    /// the state otherwise. Returns `None` if the `NodeInfo` is needed but incomplete.
+    pub(crate) fn gossip_update(&self) -> Option<Update<'a, A>> {
+        match self.status() {
+            Status::Alive => self.as_alive_update(),
+            _ => Some(Update::from_state(self.id, self.announced_state())),
+        }
+    }
+
+    /// Returns an Alive update with the member's [`NodeInfo`], or `None` if the `NodeInfo` is
+    /// incomplete or stale.
+    pub(crate) fn as_alive_update(&self) -> Option<Update<'a, A>> {
+        let alive = Update::alive(self.id, self.node_info_unchecked());
+        (self.has_node_info() && !self.is_metadata_dropped() && !self.is_stale())
+            .then(|| alive.with_remaining_sleep(self.remaining_sleep))
+    }
+
+    /// Writes the gossip updates that describe the member's complete state. Returns `false` if they
+    /// do not fit in the packet.
+    ///
+    /// For a live member this writes an Alive update, followed by a Suspect update if the member is
+    /// suspected. For a dead or left member it writes only the state, because an Alive update would
+    /// revive the member. An incomplete or stale [`NodeInfo`] is not passed on, so it is skipped
+    /// and counts as written.
+    pub(crate) fn write_updates(&self, writer: &mut PacketWriter<'_>) -> bool
+    where
+        A: Address,
+    {
+        let info = self.as_alive_update().filter(|_| self.is_live());
+        let state = Update::<A>::from_state(self.id, self.state());
+        info.is_none_or(|info| writer.write_update(&info))
+            && (self.status() == Status::Alive || writer.write_update(&state))
+    }
+
+    /// Returns `true` if `received` is an Alive update that exactly matches the row. Nearly all
+    /// updates match, so this fast path avoids a full [`compute_merge`](Self::compute_merge).
+    pub(crate) fn matches_alive_update(&self, received: &Update<'_, A>) -> bool {
+        let is_known = |info: &NodeInfo<'_, A>| {
+            self.incarnation == info.incarnation && self.node_info().as_ref() == Some(info)
+        };
+        received.state.status == Status::Alive && received.info.as_ref().is_some_and(is_known)
+    }
+
+    /// Computes what an update would change, without modifying the row. Metadata is not compared if
+    /// the stored metadata was dropped.
+    pub(crate) fn compute_merge(&self, received: &Update<'_, A>) -> MergeResult {
+        let known = self.node_info();
+        let received_info = match (received.info, known) {
+            (Some(info), Some(known)) if self.is_metadata_dropped() => {
+                let without_metadata = NodeInfo { metadata: known.metadata, ..info };
+                let newer = info.incarnation > known.incarnation;
+                Some(if newer { info } else { without_metadata })
+            }
+            (info, _) => info,
+        };
+        merge((&self.state(), known.as_ref()), (&received.state, received_info.as_ref()))
+    }
+
+    /// Returns the row as the [`Member`] that applications see.
+    pub(crate) fn as_member(&self) -> Member<'a, A> {
+        Member {
+            id: self.id,
+            address: self.address(),
+            status: self.visible_status(),
+            incarnation: self.incarnation,
+            generation: self.generation(),
+            capabilities: self.record.capabilities,
+            metadata: self.metadata,
+            since: self.since,
+            asleep: self.is_asleep(),
+            paused: self.visible_status() == Status::Suspect && self.accusers().has_host_response(),
+            withheld: self.is_death_withheld(),
+        }
+    }
+}
+
+/// A mutable view of a table row and its active state.
+#[derive(Debug)]
+pub(crate) struct RowMut<'a, A> {
+    pub record: &'a mut MemberRecord<A>,
+    pub active: &'a mut ActiveState,
+}
+
+impl<A: Copy + PartialEq> RowMut<'_, A> {
+    /// Stores the result of [`Phase::next`].
+    pub(crate) fn set_phase(&mut self, phase: Phase) {
+        if self.record.is_asleep() != (phase == Phase::Asleep) {
+            self.active.reported.mark_update_pending();
+        }
+        self.record.phase = phase;
+    }
+
+    /// Applies the result of a merge to the member's state.
+    pub(crate) fn apply_merge(
+        &mut self,
+        merged: StateMergeAction,
+        received: &MemberState,
+        now: Instant,
+    ) {
+        match merged {
+            StateMergeAction::Keep => {}
+            StateMergeAction::MergeAccusers(accusers) => self.active.accusers = accusers,
+            StateMergeAction::Replace => {
+                // A suspicion at a later incarnation counts as a new suspicion.
+                if received.status != self.record.status() || received.status == Status::Suspect {
+                    self.record.since = now;
+                }
+                self.active.evidence = Evidence::default();
+                self.set_state(received);
+            }
+        }
+    }
+
+    /// Replaces the member's status, incarnation and accusers.
+    pub(crate) fn set_state(&mut self, state: &MemberState) {
+        self.set_phase(self.record.phase().after_merge(Input::Merged(*state)));
+        self.record.incarnation = state.incarnation;
+        self.active.accusers = state.accusers;
+    }
+
+    /// Prepares the row for a new [`NodeInfo`]. If the member has restarted or changed its address,
+    /// earlier verification results no longer apply, and the suspicion timeout starts over.
+    pub(crate) fn prepare_for_new_node_info(&mut self, info: &NodeInfo<'_, A>, now: Instant) {
+        let is_same_process = info.incarnation.generation() == self.record.generation()
+            && info.address == self.record.address;
+        let input = if is_same_process { Input::Updated } else { Input::RestartedOrMoved };
+        self.set_phase(self.record.phase().after_merge(input));
+        if !is_same_process {
+            self.active.evidence = Evidence::default();
+            if self.record.status().is_live() {
+                self.record.since = now;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use core::net::SocketAddrV4;
+
+    #[test]
+    fn rows_are_small() {
+        assert!(size_of::<Option<MemberRecord<SocketAddrV4>>>() <= 56);
+    }
+}
