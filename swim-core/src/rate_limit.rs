@@ -1,6 +1,6 @@
 //! A token bucket rate limiter.
 
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 
 /// A token bucket that limits how often an action may be performed, while allowing bursts.
 #[derive(Clone, Copy, Debug)]
@@ -29,10 +29,10 @@ impl RateLimiter {
         allowed
     }
 
-    fn refill_time(&self, tokens: u16) -> Duration {
+    fn refill_time(&self, tokens: u16) -> CompactDuration {
         let per_second = u64::from(self.per_second).max(1);
-        let micros = u64::from(tokens).saturating_mul(Duration::from_secs(1).as_micros());
-        Duration::from_micros(micros.checked_div(per_second).unwrap_or(0))
+        let micros = u64::from(tokens).saturating_mul(CompactDuration::from_secs(1).as_micros());
+        CompactDuration::from_micros(micros.checked_div(per_second).unwrap_or(0))
     }
 }
 
@@ -46,15 +46,15 @@ mod tests {
         let mut limiter = RateLimiter::new(10, 3);
         let mut taken = |at: Instant| (0..100).filter(|_| limiter.try_acquire(at)).count();
         assert_eq!(taken(start), 3);
-        assert_eq!(taken(start.saturating_add(Duration::from_millis(99))), 0);
-        assert_eq!(taken(start.saturating_add(Duration::from_millis(100))), 1);
+        assert_eq!(taken(start.saturating_add(CompactDuration::from_millis(99))), 0);
+        assert_eq!(taken(start.saturating_add(CompactDuration::from_millis(100))), 1);
         assert_eq!(
-            taken(start.saturating_add(Duration::from_millis(1_050))),
+            taken(start.saturating_add(CompactDuration::from_millis(1_050))),
             3,
             "never more than a burst"
         );
         let second: usize = (11..=20)
-            .map(|tenth| taken(start.saturating_add(Duration::from_millis(tenth * 100))))
+            .map(|tenth| taken(start.saturating_add(CompactDuration::from_millis(tenth * 100))))
             .sum();
         assert_eq!(second, 9, "the half started before is not lost");
     }

@@ -3,7 +3,7 @@
 
 use crate::event::Event;
 use crate::member::NodeId;
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 use crate::wire::KeyId;
 
 /// Maximum number of key hints per second, shared by all senders whose addresses hash to the same
@@ -19,14 +19,14 @@ const MAX_HINTS_PER_BUCKET: u8 = 8;
 const BUCKETS: usize = 32;
 
 /// Minimum interval between two identical events.
-const EVENT_INTERVAL: Duration = Duration::from_secs(10);
+const EVENT_INTERVAL: CompactDuration = CompactDuration::from_secs(10);
 
 /// Maximum number of unknown keys reported per [`EVENT_INTERVAL`]. Any further keys are not
 /// reported.
 const MAX_KEYS_REPORTED: usize = 4;
 
 /// Minimum interval between two events about different keys.
-const KEY_EVENT_INTERVAL: Duration = Duration::from_secs(1);
+const KEY_EVENT_INTERVAL: CompactDuration = CompactDuration::from_secs(1);
 
 /// What is known about the sender of a rejected packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -245,7 +245,7 @@ mod tests {
         let start = Instant::from_secs(100);
         let (mut fake, mut known) = (0, 0);
         for tenth in 0..200 {
-            let now = start.saturating_add(Duration::from_millis(100).saturating_mul(tenth));
+            let now = start.saturating_add(CompactDuration::from_millis(100).saturating_mul(tenth));
             key_mismatch.record_unknown_key(KeyId(1_000 + tenth), 66u16, Unknown, now);
             key_mismatch.record_unknown_key(KeyId(5), 2, Known, now);
             for (_, from) in reported_keys(&mut key_mismatch) {
@@ -271,7 +271,7 @@ mod tests {
         assert!(key_mismatch.try_acquire_key_hint(
             Unknown,
             3,
-            now.saturating_add(Duration::from_secs(1))
+            now.saturating_add(CompactDuration::from_secs(1))
         ));
     }
 

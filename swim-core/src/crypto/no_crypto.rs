@@ -2,7 +2,7 @@
 //! unencrypted.
 
 use crate::crypto::{DecryptedPacket, DecryptionError};
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 use crate::wire::{KeyId, OuterHeader};
 
 /// A no-op implementation that passes packets through unchanged.
@@ -17,8 +17,8 @@ impl PacketCrypto {
 
     /// Returns zero. Without encryption, replayed packets cannot be detected anyway, so tombstones
     /// need no minimum lifetime.
-    pub const fn min_tombstone_timeout(&self) -> Duration {
-        Duration::ZERO
+    pub const fn min_tombstone_timeout(&self) -> CompactDuration {
+        CompactDuration::ZERO
     }
 
     /// Always returns `false`, because unencrypted packets are accepted.

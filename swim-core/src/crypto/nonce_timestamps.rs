@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::crypto::{KeyRing, MAX_KEYS};
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 use crate::wire::KeyId;
 
 /// Maximum age of an encrypted packet. Older packets are rejected as replays.
@@ -68,7 +68,7 @@ struct PerKeyClock {
     /// How far the shared time is ahead of the local clock. The offset has sub-second precision,
     /// because otherwise two nodes whose seconds tick at different moments would each see the other
     /// as ahead, and advance their clocks indefinitely.
-    offset: Duration,
+    offset: CompactDuration,
     /// Whether the time has been set from a wall clock or learned from another member.
     is_known: bool,
     /// The timestamp of the last packet that the local node encrypted with this key.
@@ -133,7 +133,7 @@ impl NonceTimestamps {
         let is_recent = !time.is_known || is_within_replay_window(received, known);
         time.is_known = true;
         if received > known {
-            time.offset = Duration::from_secs(received.into()).saturating_sub(clock);
+            time.offset = CompactDuration::from_secs(received.into()).saturating_sub(clock);
         }
         let clock = whole_seconds(clock);
         let was_near = is_within_replay_window(clock, known);
@@ -149,8 +149,8 @@ impl NonceTimestamps {
     }
 
     /// Returns the local wall-clock time or, if that is unknown, the time since startup.
-    fn local_time(&self, now: Instant) -> Duration {
-        Duration::from_secs(self.seconds.into()).saturating_add(now.duration_since(self.at))
+    fn local_time(&self, now: Instant) -> CompactDuration {
+        CompactDuration::from_secs(self.seconds.into()).saturating_add(now.duration_since(self.at))
     }
 
     /// Returns the shared time entry for `key`, creating it if necessary. Returns `None` if no slot
@@ -164,19 +164,19 @@ impl NonceTimestamps {
         let is_known = self.has_wall_clock();
         let slot = self.times.get_mut(slot)?;
         if known.is_none() {
-            *slot = Some(PerKeyClock { key, offset: Duration::ZERO, is_known, last: 0 });
+            *slot = Some(PerKeyClock { key, offset: CompactDuration::ZERO, is_known, last: 0 });
         }
         slot.as_mut()
     }
 }
 
 impl PerKeyClock {
-    fn seconds(&self, clock: Duration) -> u32 {
+    fn seconds(&self, clock: CompactDuration) -> u32 {
         whole_seconds(clock.saturating_add(self.offset))
     }
 }
 
-fn whole_seconds(time: Duration) -> u32 {
+fn whole_seconds(time: CompactDuration) -> u32 {
     u32::try_from(time.as_secs()).unwrap_or(u32::MAX).min(MAX_SECONDS)
 }
 
@@ -213,7 +213,7 @@ mod tests {
     }
 
     fn after(seconds: u64) -> Instant {
-        START.saturating_add(Duration::from_secs(seconds))
+        START.saturating_add(CompactDuration::from_secs(seconds))
     }
 
     /// Timestamps with a single key.
@@ -243,7 +243,7 @@ mod tests {
         let mut timestamps = Single::new(MAX_SECONDS - 2);
         let mut last = 0;
         for number in 0..300_000 {
-            let now = START.saturating_add(Duration::from_micros(number * 10));
+            let now = START.saturating_add(CompactDuration::from_micros(number * 10));
             let (salt, timestamp) = timestamps.next(now).unwrap();
             assert!(salt == 7 && timestamp > last, "{number}: {salt} {timestamp} after {last}");
             last = timestamp;
@@ -275,12 +275,12 @@ mod tests {
     #[test]
     fn members_whose_seconds_begin_at_different_moments_keep_the_time() {
         let mut members = [0, 300, 700].map(|ms| {
-            let start = START.saturating_add(Duration::from_millis(ms));
+            let start = START.saturating_add(CompactDuration::from_millis(ms));
             NonceTimestamps::new(NonceParams { salt: ms, seconds: CLOCK }, start)
         });
         let ring = ring(&[1]);
         for tenth in 10..6_000 {
-            let now = START.saturating_add(Duration::from_millis(tenth * 100));
+            let now = START.saturating_add(CompactDuration::from_millis(tenth * 100));
             for sender in 0..members.len() {
                 let (_, sent) =
                     members[sender].next_salt_and_timestamp(ring.primary_id(), &ring, now).unwrap();

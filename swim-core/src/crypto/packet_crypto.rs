@@ -6,13 +6,13 @@ use crate::crypto::key::NONCE_LEN;
 use crate::crypto::nonce_timestamps::NonceTimestamps;
 use crate::crypto::{DecryptedPacket, DecryptionError, KeyRing, NonceParams, REPLAY_WINDOW};
 use crate::member::NodeId;
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 use crate::wire::{
     ENCRYPTION_OVERHEAD, ENVELOPE_LEN, EncryptionHeader, Header, KeyId, OuterHeader, TAG_LEN,
 };
 
 /// How much longer than the replay window tombstones are kept.
-const TOMBSTONE_MARGIN: Duration = Duration::from_secs(30);
+const TOMBSTONE_MARGIN: CompactDuration = CompactDuration::from_secs(30);
 
 /// Controls whether outgoing packets are encrypted, and whether incoming packets must be.
 ///
@@ -76,12 +76,12 @@ impl PacketCrypto {
     /// Returns the minimum time for which tombstones must be kept. This is longer than the replay
     /// window, so that a replayed packet cannot revive a dead member. The extra margin allows for
     /// delayed packets.
-    pub fn min_tombstone_timeout(&self) -> Duration {
+    pub fn min_tombstone_timeout(&self) -> CompactDuration {
         let has_keys = self.keys.is_some();
         if has_keys {
             TOMBSTONE_MARGIN.saturating_add(REPLAY_WINDOW.into())
         } else {
-            Duration::ZERO
+            CompactDuration::ZERO
         }
     }
 

@@ -1,22 +1,113 @@
-//! Commands issued by the application: join, leave, rejoin, and change the metadata or address.
+//! The methods that most applications need. Those of optional mechanisms are in their own files.
 
 use crate::address::{Address, as_advertised};
-use crate::error::{InvalidAddress, JoinError, MetadataTooLong, RemoveError};
-use crate::event::AnnouncementOutcome;
-use crate::member::{NodeId, Status};
+use crate::config::Config;
+use crate::error::{
+    InitError, InvalidAddress, JoinError, MetadataTooLong, PacketError, RemoveError,
+};
+use crate::event::{AnnouncementOutcome, Event};
+use crate::health::{HealthFilter, MemberHealth};
+use crate::member::{Incarnation, Member, NodeId, Status};
 use crate::merge::MemberState;
 use crate::node::joining::admission::AddressCheck;
 use crate::node::joining::advertised_address::{AddressPolicy, AddressSource};
-use crate::node::records::refutation::OwnDeaths;
-use crate::node::{Lifecycle, Node};
-use crate::storage::Storage;
+use crate::node::packets::outbox::Transmit;
+use crate::node::{AcceptedPacket, Identity, Lifecycle, Node, Setup};
+use crate::stats::Stats;
+use crate::storage::{Limits, Storage};
 use crate::time::Instant;
 
+/// # Creating and driving a node
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Creates a node, which forms a cluster of one until it [joins](Self::join) another.
+    ///
+    /// `secret` must be 128 bits from a cryptographically secure random number generator, and must
+    /// be fresh each time the process starts. All of the node's randomness is derived from it. An
+    /// attacker who knows the secret can forge acks for dead members, and can make the node send
+    /// its table to any address.
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`InitError`] if a setting is out of range, the node's record does not fit in a
+    /// datagram, the address cannot be advertised to other members, or the storage is too small.
+    pub fn new(
+        identity: Identity<'_, A>,
+        config: Config,
+        storage: S,
+        secret: u128,
+        now: Instant,
+    ) -> Result<Self, InitError> {
+        let settings = config.validate().map_err(InitError::Config)?;
+        Ok(Setup::new(identity, settings, storage)?.start(secret, now))
+    }
+
+    /// Handles a datagram received from `from`. Replies are addressed to `from`.
+    ///
+    /// Poll the replies before passing in the next datagram. Otherwise, if several sync requests
+    /// arrive in a row, only the last one is answered. Pass in all queued datagrams before calling
+    /// [`handle_timeout`](Self::handle_timeout).
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`PacketError`] if the datagram is not a valid packet of this cluster. A rejected
+    /// datagram is counted and does not change the member table. However, if it comes from the
+    /// address of a member that is being probed, it can count as evidence that the member is gone
+    /// rather than paused.
+    pub fn handle_datagram<'b>(
+        &mut self,
+        from: A,
+        datagram: &'b mut [u8],
+        now: Instant,
+    ) -> Result<AcceptedPacket<'b>, PacketError> {
+        self.advance_clock(now);
+        self.process_datagram(from, datagram)
+            .inspect_err(|&error| self.detect_address_reuse(from, error))
+    }
+
+    /// Runs all timers that are due at `now`. Calling this early or twice is harmless.
+    ///
+    /// The driver must have read every packet that arrived before `now`. For that reason, `now` may
+    /// be earlier than the time passed to other calls. Timers due after `now` wait for the next
+    /// call, because the ack that they are waiting for may still be unread.
+    pub fn handle_timeout(&mut self, now: Instant) {
+        let latest = self.advance_clock(now);
+        // While the timers run, rewind the clock to the time up to which packets have been read.
+        self.now = now;
+        self.run_due_timers();
+        self.now = latest;
+    }
+
+    /// Writes the next outgoing packet into `buffer`. Call this after every input until it returns
+    /// `None`.
+    ///
+    /// The buffer should hold `max_datagram_len` bytes.
+    #[must_use]
+    pub fn poll_transmit(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Transmit<A>> {
+        self.write_next_packet(now, buffer)
+    }
+
+    /// Returns the next event for the application. Call this after every input until it returns
+    /// `None`. If a member changed several times since the last call, only its latest state is
+    /// reported.
+    #[must_use]
+    pub fn poll_event(&mut self) -> Option<Event<A>> {
+        self.pop_event()
+    }
+
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) next, or `None` if no timer is
+    /// running. The deadline is immediate while packets or events are waiting to be polled.
+    #[must_use]
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        self.next_deadline()
+    }
+}
+
+/// # Joining and leaving
 impl<A: Address, S: Storage> Node<A, S> {
     /// Joins the cluster that `seed` belongs to.
     ///
     /// The node retries indefinitely with exponential backoff until the seed responds, and then
-    /// emits [`Event::Joined`](crate::Event::Joined). It keeps the seed for as long as it runs, and
+    /// emits [`Event::Joined`]. It keeps the seed for as long as it runs, and
     /// contacts it again whenever no live member has that address, so that clusters with a common
     /// seed merge. For host names, see `join_name` (feature `alloc`).
     ///
@@ -32,67 +123,182 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// therefore give all members the same seed list and ignore [`JoinError::LocalAddress`].
     pub fn join(&mut self, seed: A, now: Instant) -> Result<(), JoinError> {
         let now = self.advance_clock(now);
-        if self.local.lifecycle != Lifecycle::Alive {
+        if !self.is_alive() {
             return Err(JoinError::NotAlive);
         }
         if seed == self.address() {
-            self.contacts.seeds.includes_self = true;
+            self.seeds.includes_self = true;
             return Err(JoinError::LocalAddress);
         }
-        if !self.contacts.allowed.allows(&seed) {
+        if !self.allowed.allows(&seed) {
             return Err(JoinError::Forbidden);
         }
         let seq = self.random_seq();
-        match self.contacts.seeds.add_address(seed, seq, now) {
+        match self.seeds.add_address(seed, seq, now) {
             true => Ok(()),
             false => Err(JoinError::TooManySeeds),
         }
     }
 
-    /// Returns the seed addresses that have not responded to a join request for 1.5 s. The node
-    /// keeps trying them. Log them, because a wrong address or a firewall causes no event.
-    pub fn unresponsive_seeds(&self) -> impl Iterator<Item = A> {
-        // A node that has left or lost its ID sends no join requests.
-        let is_alive = self.local.lifecycle == Lifecycle::Alive;
-        is_alive.then(|| self.contacts.seeds.unresponsive(self.now)).into_iter().flatten()
-    }
-
     /// Removes a seed and stops sending join requests to it. Returns `false` if it was not a seed.
     #[must_use = "false when it was not a seed"]
     pub fn cancel_join(&mut self, seed: A) -> bool {
-        self.contacts.seeds.remove_address(seed)
+        self.seeds.remove_address(seed)
     }
 
     /// Tells this node whether it will get seeds later, for example from discovery.
     ///
     /// Until then, the node does not count as [synchronized](Self::is_synchronized).
     pub fn expect_seeds(&mut self, are_expected: bool) {
-        self.contacts.seeds.are_expected = are_expected;
+        self.seeds.are_expected = are_expected;
+    }
+
+    /// Returns the seed addresses that have not responded to a join request for 1.5 s. The node
+    /// keeps trying them. Log them, because a wrong address or a firewall causes no event.
+    pub fn unresponsive_seeds(&self) -> impl Iterator<Item = A> {
+        // A node that has left or lost its ID sends no join requests.
+        let is_alive = self.is_alive();
+        is_alive.then(|| self.seeds.unresponsive(self.now)).into_iter().flatten()
     }
 
     /// Leaves the cluster gracefully, so that the other members do not report this node as dead.
-    /// Keep driving the node until it emits [`Event::LeftCluster`](crate::Event::LeftCluster),
+    /// Keep driving the node until it emits [`Event::LeftCluster`],
     /// which says whether a member has acknowledged the leave.
     ///
     /// A leaving node sends no layer packets. Use [`Layered::leave`](crate::Layered::leave) to
     /// flush the layers and recent metadata first.
     pub fn leave(&mut self, now: Instant) {
-        let now = self.advance_clock(now);
+        self.advance_clock(now);
         self.local.pending_leave = None;
-        match self.local.lifecycle {
-            Lifecycle::Alive => {}
+        match self.lifecycle() {
+            Lifecycle::Alive => self.enter(Lifecycle::Leaving),
             // The ID now belongs to another node, which is not leaving, so announce nothing.
-            Lifecycle::IdLost => return self.finish_leave(AnnouncementOutcome::NoPeers),
-            Lifecycle::Leaving | Lifecycle::Left => return,
+            Lifecycle::IdLost => self.finish_leave(AnnouncementOutcome::NoPeers),
+            Lifecycle::Leaving | Lifecycle::Left => {}
         }
-        self.local.lifecycle = Lifecycle::Leaving;
-        self.cancel_sleep();
-        // Stalls go unnoticed from here on, so a later ack would not be a valid RTT sample.
-        self.detector.prober.clear();
-        self.sync.sessions.cancel_all();
-        self.table.set_local_incarnation(self.incarnation(), Status::Left, now);
-        self.hand_over_id();
-        self.start_announcement();
+    }
+
+    /// Rejoins the cluster after leaving it. The node keeps its seeds and member table. Also
+    /// cancels a [pending](Self::is_leave_pending) leave.
+    ///
+    /// A node that has [lost its ID](Lifecycle::IdLost) rejoins by itself, unless it reaches no
+    /// member. If you call this method earlier, it loses the ID again to a holder that responds.
+    pub fn rejoin(&mut self, now: Instant) {
+        self.advance_clock(now);
+        self.local.pending_leave = None;
+        if !self.is_alive() {
+            self.enter(Lifecycle::Alive);
+        }
+    }
+
+    /// Returns this node's lifecycle state.
+    pub fn lifecycle(&self) -> Lifecycle {
+        self.local.lifecycle()
+    }
+}
+
+/// # Members
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Returns all known members: first this node, then the live members, and then those that
+    /// recently died or left. [Withheld](Member::withheld) members are in the last group.
+    pub fn members(&self) -> impl Iterator<Item = Member<'_, A>> + Clone {
+        self.table.iter().map(|row| row.as_member())
+    }
+
+    /// Returns the known members that sort after `after`, or all members if `after` is `None`. The
+    /// order is stable as members come and go, so you can page through a large table.
+    pub fn members_after(&self, after: Option<NodeId>) -> impl Iterator<Item = Member<'_, A>> {
+        let first = after.map_or(Some(0), |id| id.sort_key().checked_add(1));
+        first
+            .into_iter()
+            .flat_map(|key| self.table.iter_from_sort_key(key))
+            .map(|row| row.as_member())
+    }
+
+    /// Returns the member with this ID, whether or not it is live.
+    pub fn member(&self, id: NodeId) -> Option<Member<'_, A>> {
+        self.table.find_row(id).map(|row| row.as_member())
+    }
+
+    /// Returns the healthy members among those that match `filter`, possibly including this node.
+    ///
+    /// Suspect and sleeping members are excluded. [Unstable](Member::is_unstable) members are
+    /// excluded too, but only up to a third of the list; see [`HealthFilter`]. The result can
+    /// change with any event about a member or about this node's isolation.
+    ///
+    /// ```
+    /// # use swim_protocol::{Node, storage::Storage};
+    /// # fn route<S: Storage>(node: &Node<core::net::SocketAddr, S>) {
+    /// for cache in node.healthy_members(|member| member.tag("role") == Some("cache")) {
+    ///     println!("{} is healthy", cache.display_name());
+    /// }
+    /// # }
+    /// ```
+    pub fn healthy_members(
+        &self,
+        filter: impl Fn(&Member<'_, A>) -> bool,
+    ) -> impl Iterator<Item = Member<'_, A>> {
+        let selected = self.members().filter(&filter);
+        let healthy = HealthFilter::new(selected.map(|member| (member.id, self.health(&member))));
+        self.members().filter(move |member| {
+            filter(member) && healthy.includes(member.id, self.health(member))
+        })
+    }
+
+    /// Classifies the health of a member for use with a [`HealthFilter`].
+    pub fn health(&self, member: &Member<'_, A>) -> MemberHealth {
+        MemberHealth::new(member.status, member.asleep, member.is_unstable(), member.withheld)
+    }
+
+    /// Returns the number of members that are alive or suspect. This node always counts, even after
+    /// it has left.
+    pub fn live_count(&self) -> usize {
+        self.table.live_count().saturating_add(self.table.withheld_death_count())
+    }
+
+    /// Returns whether this node knows no other live member, not counting
+    /// [withheld](crate::Member::withheld) members.
+    pub fn is_alone(&self) -> bool {
+        self.table.live_count() == 1
+    }
+
+    /// Returns the typical round-trip time to a member, as measured by this node's probes. Until
+    /// the member itself has been measured, this is the estimate for its [subnet](Address::subnet).
+    /// Returns `None` if neither has been measured or the member is unknown.
+    ///
+    /// ```
+    /// use swim_protocol::storage::Storage;
+    /// use swim_protocol::{Address, Member, Node};
+    ///
+    /// /// The nearest cache.
+    /// fn nearest<A: Address, S: Storage>(node: &Node<A, S>) -> Option<Member<'_, A>> {
+    ///     let caches = node.members().filter(|member| member.tag("role") == Some("cache"));
+    ///     caches.filter(|cache| cache.status.is_live()).min_by_key(|cache| {
+    ///         node.rtt(cache.id).unwrap_or(core::time::Duration::MAX)
+    ///     })
+    /// }
+    /// ```
+    pub fn rtt(&self, id: NodeId) -> Option<core::time::Duration> {
+        self.detector.rtt_estimator.path_rtt(self.table.find_record(id)?).map(Into::into)
+    }
+
+    /// Returns the member that most recently acked a probe from this node, and whose
+    /// [RTT](Self::rtt) was therefore updated last.
+    pub fn last_acked_member(&self) -> Option<NodeId> {
+        self.detector.last_acked
+    }
+
+    /// Probes a member immediately. Call this when the application fails to reach the member, which
+    /// often happens before the cluster notices. The usual probe rules apply, so a member that acks
+    /// directly or through a relay stays alive.
+    ///
+    /// Returns `false` without probing if the member is not live or is asleep, if this node has
+    /// left or is asleep, or if another unscheduled probe is still running. Each call sends the
+    /// member a ping, so rate-limit your calls.
+    pub fn probe_now(&mut self, id: NodeId, now: Instant) -> bool {
+        self.advance_clock(now);
+        let may_probe = self.is_alive() && !self.sleep.is_asleep();
+        may_probe && id != self.id() && self.start_unscheduled_probe(id)
     }
 
     /// Marks a dead member as permanently gone, like Serf's `force-leave`. All members then list it
@@ -114,48 +320,28 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.end_isolation_if_all_removed();
         Ok(())
     }
+}
 
-    /// Probes a member immediately. Call this when the application fails to reach the member, which
-    /// often happens before the cluster notices. The usual probe rules apply, so a member that acks
-    /// directly or through a relay stays alive.
-    ///
-    /// Returns `false` without probing if the member is not live or is asleep, if this node has
-    /// left or is asleep, or if another unscheduled probe is still running. Each call sends the
-    /// member a ping, so rate-limit your calls.
-    pub fn probe_now(&mut self, id: NodeId, now: Instant) -> bool {
-        self.advance_clock(now);
-        let may_probe = self.local.lifecycle == Lifecycle::Alive && !self.local.sleep.is_asleep();
-        may_probe && id != self.id() && self.start_unscheduled_probe(id)
+/// # This node
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Returns this node as the other members see it.
+    pub fn local(&self) -> Member<'_, A> {
+        self.table.local_row().as_member()
     }
 
-    /// Rejoins the cluster after leaving it. The node keeps its seeds and member table. Also
-    /// cancels a [pending](Self::is_leave_pending) leave.
-    ///
-    /// A node that has [lost its ID](Lifecycle::IdLost) rejoins by itself, unless it reaches no
-    /// member. If you call this method earlier, it loses the ID again to a holder that responds.
-    pub fn rejoin(&mut self, now: Instant) {
-        let now = self.advance_clock(now);
-        self.local.pending_leave = None;
-        if self.local.lifecycle == Lifecycle::Alive {
-            return;
-        }
-        self.local.lifecycle = Lifecycle::Alive;
-        self.local.leave_event = None;
-        self.id_conflict.cancel();
-        self.raise_incarnation(self.incarnation());
-        self.local.own_deaths = OwnDeaths::new(self.incarnation());
-        self.contacts.seeds.start_over(self.next_join_at());
-        self.detector.prober.clear();
-        self.stop_sweep();
-        self.detector.last_contact_at = now;
-        self.detector.prober.schedule_next(self.config.probe_interval, now);
-        self.sync.sessions.cancel_all();
-        self.detector.relays.clear();
-        if self.is_alone() && !self.contacts.lost_peers.is_empty() {
-            self.expect_peer_table();
-            self.start_reconnect_burst();
-        }
-        self.announce_local_record();
+    /// Returns this node's ID.
+    pub fn id(&self) -> NodeId {
+        self.table.local_record().id
+    }
+
+    /// Returns the address at which the other members reach this node.
+    pub fn address(&self) -> A {
+        self.table.local_address()
+    }
+
+    /// Returns this node's incarnation.
+    pub fn incarnation(&self) -> Incarnation {
+        self.table.local_record().incarnation
     }
 
     /// Replaces this node's metadata, and gossips it at a new incarnation, even if it is unchanged.
@@ -172,37 +358,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.local.metadata_changed_at = Some(self.now);
         self.raise_incarnation(self.incarnation());
         Ok(())
-    }
-
-    /// Adds all members listed in a cleartext packet to the table, as if they were long-standing
-    /// members.
-    #[cfg(feature = "internals")]
-    #[doc(hidden)]
-    pub fn preload_members(&mut self, packet: &[u8], now: Instant) {
-        self.advance_clock(now);
-        self.detector.last_contact_at = now;
-        let Ok(packet) = crate::wire::Packet::parse(packet) else { return };
-        let id = self.id();
-        for update in packet.updates().filter(|update| update.id != id) {
-            self.merge_update(&update, false);
-        }
-    }
-
-    /// Removes a member from the local table only, to simulate an inconsistent table. Returns
-    /// `false` if the member is unknown or has an event that the application has not polled yet.
-    #[cfg(feature = "internals")]
-    #[doc(hidden)]
-    pub fn forget(&mut self, id: NodeId) -> bool {
-        self.table.find_row_index(id).is_some_and(|row| self.table.remove(row))
-    }
-
-    /// Returns the status of a member as this node would gossip it, which can differ from what the
-    /// application sees. Returns `None` if the member is unknown or only presumed dead.
-    #[cfg(feature = "internals")]
-    #[doc(hidden)]
-    pub fn gossiped_status(&self, id: NodeId) -> Option<Status> {
-        let row = self.table.find_row(id)?;
-        (!row.is_presumed_dead()).then(|| row.status())
     }
 
     /// Replaces the address at which the other members reach this node, and gossips it.
@@ -244,6 +399,63 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
+    /// Returns Lifeguard's local health multiplier (section IV-A). Zero means healthy.
+    pub fn health_score(&self) -> u8 {
+        self.detector.health.score()
+    }
+
+    /// Returns this node's counters.
+    pub fn stats(&self) -> &Stats<<S::Limits as Limits>::Counter> {
+        &self.stats
+    }
+
+    /// Returns this node's configuration. Durations are in whole microseconds.
+    pub fn config(&self) -> Config {
+        self.config.config()
+    }
+
+    /// Checks the member table against all its indexes and queues, in O(N log N) time.
+    ///
+    /// # Panics
+    ///
+    /// Panics if they disagree, which is a bug in this crate.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub fn assert_invariants(&self) {
+        self.table.assert_invariants();
+    }
+
+    /// Adds all members listed in a cleartext packet to the table, as if they were long-standing
+    /// members.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub fn preload_members(&mut self, packet: &[u8], now: Instant) {
+        self.advance_clock(now);
+        self.detector.last_contact_at = now;
+        let Ok(packet) = crate::wire::Packet::parse(packet) else { return };
+        let id = self.id();
+        for update in packet.updates().filter(|update| update.id != id) {
+            self.merge_update(&update, false);
+        }
+    }
+
+    /// Removes a member from the local table only, to simulate an inconsistent table. Returns
+    /// `false` if the member is unknown or has an event that the application has not polled yet.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub fn forget(&mut self, id: NodeId) -> bool {
+        self.table.find_row_index(id).is_some_and(|row| self.table.remove(row))
+    }
+
+    /// Returns the status of a member as this node would gossip it, which can differ from what the
+    /// application sees. Returns `None` if the member is unknown or only presumed dead.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub fn gossiped_status(&self, id: NodeId) -> Option<Status> {
+        let row = self.table.find_row(id)?;
+        (!row.is_presumed_dead()).then(|| row.status())
+    }
+
     /// Stores an automatic choice, and announces its address if that is a new one.
     pub(super) fn follow_address_policy(
         &mut self,
@@ -254,7 +466,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return Ok(());
         }
         // Members with the same filter would ignore this node.
-        if !self.contacts.allowed.allows(&policy.advertised()) {
+        if !self.allowed.allows(&policy.advertised()) {
             return Err(InvalidAddress);
         }
         self.announce_address(policy)
@@ -269,10 +481,5 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.address_check = AddressCheck::new();
         self.raise_incarnation(self.incarnation());
         Ok(())
-    }
-
-    pub(super) fn finish_leave(&mut self, outcome: AnnouncementOutcome) {
-        self.local.lifecycle = Lifecycle::Left;
-        self.local.leave_event = Some(outcome);
     }
 }

@@ -10,10 +10,10 @@
 use crate::address::Address;
 use crate::config::{MAX_GOSSIP_NODES, SAFE_DATAGRAM_LEN};
 use crate::member::Status;
-use crate::node::Node;
 use crate::node::packets::outbox::{Body, OutgoingPacket};
-use crate::storage::{Counter, Storage};
-use crate::time::{Duration, Instant};
+use crate::node::{Lifecycle, Node};
+use crate::storage::{Counter, List, Storage};
+use crate::time::{CompactDuration, Instant};
 use crate::wire::PacketWriter;
 
 /// A packet is considered full once this many gossip updates have been too large for its remaining
@@ -26,7 +26,7 @@ const ACK_FRAME_LEN: usize = 8;
 impl<A: Address, S: Storage> Node<A, S> {
     /// Sends one round of gossip. Recently dead members are included, because they may still
     /// be alive and able to refute their death.
-    pub(in crate::node) fn send_gossip_round(&mut self, round: GossipRound) {
+    fn send_gossip_round(&mut self, round: GossipRound) {
         let wanted = usize::from(self.config.gossip_nodes);
         let (now, window) = (self.now, self.config.gossip_to_dead_time);
         // Random targets miss some members. The successors form a ring, which misses none.
@@ -60,7 +60,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Gossips that this node leaves, sleeps or returns, even if gossip rounds are disabled.
     pub(in crate::node) fn announce_local_record(&mut self) {
-        self.sync.gossip_timer.record_eager_round();
+        self.gossip_timer.record_eager_round();
         self.send_gossip_round(GossipRound::Eager);
     }
 
@@ -68,8 +68,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// also waits for responses to its last requests. A seed or a lost peer may already list the
     /// node as a member, and would otherwise report it as failed.
     pub(in crate::node) fn has_gossip_recipients(&self) -> bool {
-        let is_awaiting_response = self.contacts.seeds.is_awaiting_response()
-            || self.contacts.reconnect.has_outstanding_pings();
+        let is_awaiting_response =
+            self.seeds.is_awaiting_response() || self.reconnect.has_outstanding_pings();
         !self.is_alone() || (is_awaiting_response && self.now < self.local.response_deadline)
     }
 
@@ -112,11 +112,37 @@ impl<A: Address, S: Storage> Node<A, S> {
             let is_too_long = update.max_encoded_len() > max_update_len;
             too_long.inc_if(is_too_long);
             if is_too_long {
-                self.local.missing.report_long_record(row.id, self.now);
+                self.missing.report_long_record(row.id, self.now);
             }
             is_too_long
         });
         writer.release_reserved();
+    }
+
+    pub(in crate::node) fn gossip_deadline(&self) -> Instant {
+        match self.table.gossip_queue_len() > 0 && self.gossip_interval().is_some() {
+            true => self.gossip_timer.deadline(),
+            false => Instant::MAX,
+        }
+    }
+
+    /// Returns the time between gossip ticks, or `None` if they are disabled and gossip is only
+    /// piggybacked on probes. A leaving node no longer probes, so it always has gossip ticks.
+    fn gossip_interval(&self) -> Option<CompactDuration> {
+        let leaving = self.lifecycle() == Lifecycle::Leaving;
+        match self.config.gossip_interval {
+            CompactDuration::ZERO => leaving.then_some(self.config.probe_interval),
+            interval => Some(interval),
+        }
+    }
+
+    pub(in crate::node) fn gossip_if_due(&mut self) {
+        let Some(interval) = self.gossip_interval() else { return };
+        let wanted = usize::from(self.config.gossip_nodes);
+        let possible = self.table.gossip_queue_len() > 0 && self.outbox.can_fit(wanted);
+        if possible && let Some(round) = self.gossip_timer.poll_round(interval, self.now) {
+            self.send_gossip_round(round);
+        }
     }
 }
 
@@ -161,7 +187,7 @@ impl GossipTimer {
     }
 
     /// Returns the round that is due, if any, and records it as sent.
-    pub(crate) fn poll_round(&mut self, interval: Duration, now: Instant) -> Option<GossipRound> {
+    fn poll_round(&mut self, interval: CompactDuration, now: Instant) -> Option<GossipRound> {
         if self.is_eager_round_due {
             self.record_eager_round();
             return Some(GossipRound::Eager);
@@ -169,13 +195,13 @@ impl GossipTimer {
         (self.take_ticks(interval, now) > 0).then_some(GossipRound::Regular)
     }
 
-    pub(crate) const fn record_eager_round(&mut self) {
+    const fn record_eager_round(&mut self) {
         self.is_eager_round_due = false;
         self.saved_ticks = self.saved_ticks.saturating_sub(TICKS_PER_EAGER_ROUND);
     }
 
     /// Saves the ticks up to `now`, at which there was nothing to gossip.
-    pub(crate) fn save_idle_ticks(&mut self, interval: Duration, now: Instant) {
+    pub(crate) fn save_idle_ticks(&mut self, interval: CompactDuration, now: Instant) {
         self.is_eager_round_due = false;
         if now >= self.next_tick_at {
             let ticks = self.take_ticks(interval, now).saturating_add(self.saved_ticks.into());
@@ -184,14 +210,14 @@ impl GossipTimer {
     }
 
     /// Returns the number of ticks up to `now`, and schedules the next one in the same phase.
-    fn take_ticks(&mut self, interval: Duration, now: Instant) -> u64 {
+    fn take_ticks(&mut self, interval: CompactDuration, now: Instant) -> u64 {
         if now < self.next_tick_at {
             return 0;
         }
         let late = now.duration_since(self.next_tick_at).as_micros();
         let phase = late.checked_rem(interval.as_micros()).unwrap_or(0);
         self.next_tick_at =
-            now.saturating_add(interval.saturating_sub(Duration::from_micros(phase)));
+            now.saturating_add(interval.saturating_sub(CompactDuration::from_micros(phase)));
         late.checked_div(interval.as_micros()).unwrap_or(0).saturating_add(1)
     }
 }
@@ -202,7 +228,7 @@ mod tests {
 
     #[test]
     fn saved_ticks_pay_for_a_few_eager_rounds_and_keep_the_phase() {
-        let (interval, now) = (Duration::from_millis(200), Instant::from_secs(10));
+        let (interval, now) = (CompactDuration::from_millis(200), Instant::from_secs(10));
         let mut timer = GossipTimer::new(Instant::from_millis(30));
         timer.save_idle_ticks(interval, now);
         for _ in 0..MAX_EAGER_ROUNDS {

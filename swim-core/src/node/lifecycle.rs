@@ -1,15 +1,14 @@
 //! The identity and lifecycle state of the local node.
 
+use crate::address::Address;
 use crate::event::AnnouncementOutcome;
-use crate::member::{Incarnation, NodeId};
-use crate::node::detection::isolation::IsolationTracker;
+use crate::member::{NodeId, Status};
+use crate::node::Node;
 use crate::node::joining::InitialSync;
 use crate::node::joining::advertised_address::AddressSource;
 use crate::node::joining::leave::{Announcement, Linger};
-use crate::node::joining::missing_members::MissingMembers;
-use crate::node::joining::sleep::SleepState;
-use crate::node::partial_view::PartialViewState;
 use crate::node::records::refutation::OwnDeaths;
+use crate::storage::{List, Storage};
 use crate::time::Instant;
 
 /// The information that a node announces about itself to the other members.
@@ -87,9 +86,10 @@ pub(crate) struct DeferredLeave {
     pub check_at: Instant,
 }
 
-/// The lifecycle, sleep, partial-view and isolation state of the local node.
+/// The lifecycle state of the local node.
 pub(super) struct LocalNodeState {
-    pub lifecycle: Lifecycle,
+    /// Only [`Node::enter`] changes this.
+    lifecycle: Lifecycle,
     pub pending_leave: Option<DeferredLeave>,
     pub metadata_changed_at: Option<Instant>,
     pub announcement: Announcement,
@@ -101,17 +101,15 @@ pub(super) struct LocalNodeState {
     pub leave_event: Option<AnnouncementOutcome>,
     /// The time of the latest input that this node handled as an awake member.
     pub present_at: Instant,
-    pub sleep: SleepState,
-    pub partial_view: PartialViewState,
-    pub own_deaths: OwnDeaths,
-    pub isolation: IsolationTracker,
-    pub initial_sync: InitialSync,
-    pub missing: MissingMembers,
 }
 
 impl LocalNodeState {
-    /// Creates the state of a node that is alive and awake.
-    pub(super) fn new(incarnation: Incarnation, now: Instant) -> Self {
+    pub(super) const fn lifecycle(&self) -> Lifecycle {
+        self.lifecycle
+    }
+
+    /// Creates the state of a node that is alive.
+    pub(super) fn new(now: Instant) -> Self {
         Self {
             lifecycle: Lifecycle::Alive,
             pending_leave: None,
@@ -121,12 +119,64 @@ impl LocalNodeState {
             response_deadline: now,
             leave_event: None,
             present_at: now,
-            sleep: SleepState::default(),
-            partial_view: PartialViewState::new(),
-            own_deaths: OwnDeaths::new(incarnation),
-            isolation: IsolationTracker::default(),
-            initial_sync: InitialSync::NotStarted,
-            missing: MissingMembers::new(),
         }
+    }
+}
+
+impl<A: Address, S: Storage> Node<A, S> {
+    pub(super) fn is_alive(&self) -> bool {
+        self.local.lifecycle == Lifecycle::Alive
+    }
+
+    /// Changes the lifecycle state, and stops or starts each mechanism that depends on it.
+    pub(super) fn enter(&mut self, next: Lifecycle) {
+        let now = self.now;
+        self.local.lifecycle = next;
+        if next != Lifecycle::Left {
+            // Only an alive node notices stalls, so a later ack would not be a valid RTT sample.
+            self.detector.prober.clear();
+            self.sync.sessions.cancel_all();
+        }
+        match next {
+            Lifecycle::Alive => {
+                self.local.leave_event = None;
+                self.id_conflict.cancel();
+                self.raise_incarnation(self.incarnation());
+                self.own_deaths = OwnDeaths::new(self.incarnation());
+                self.seeds.start_over(self.next_join_at());
+                self.stop_sweep();
+                self.detector.last_contact_at = now;
+                self.detector.prober.schedule_next(self.config.probe_interval, now);
+                self.detector.relays.clear();
+                if self.is_alone() && !self.lost_peers.is_empty() {
+                    self.expect_peer_table();
+                    self.start_reconnect_burst();
+                }
+                self.announce_local_record();
+            }
+            Lifecycle::Leaving => {
+                self.cancel_sleep();
+                self.table.set_local_incarnation(self.incarnation(), Status::Left, now);
+                self.hand_over_id();
+                self.start_announcement();
+            }
+            Lifecycle::IdLost => {
+                self.initial_sync = InitialSync::NotStarted;
+                self.cancel_sleep();
+                self.table.set_local_incarnation(self.incarnation(), Status::Left, now);
+                self.outbox.reset();
+                self.detector.relays.clear();
+                self.stop_sweep();
+                self.end_isolation();
+                self.sync.sessions.is_converged = false;
+                self.keep_members_as_lost_peers();
+            }
+            Lifecycle::Left => {}
+        }
+    }
+
+    pub(super) fn finish_leave(&mut self, outcome: AnnouncementOutcome) {
+        self.enter(Lifecycle::Left);
+        self.local.leave_event = Some(outcome);
     }
 }

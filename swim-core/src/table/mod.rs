@@ -42,7 +42,7 @@ use crate::member::{Incarnation, NodeId, Status, UNSTABLE_FLAG};
 use crate::merge::{Accusers, MemberState, NodeInfo, StateMergeAction};
 use crate::rng::Rng;
 use crate::storage::{Metadata, RowIndex, SortKeyIndex, Storage};
-use crate::time::{Duration, Instant, Rtt};
+use crate::time::{CompactDuration, Instant, Rtt};
 use crate::wire::Update;
 
 use active_state::ActiveStatePool;
@@ -78,7 +78,7 @@ const MAX_EVICTION_TRIES: usize = 8;
 
 /// The shortest time until wake-up that gossip about a sleeping member can announce. This value is
 /// sent for members that should already have woken up.
-const MIN_REMAINING_SLEEP: Duration = Duration::from_millis(100);
+const MIN_REMAINING_SLEEP: CompactDuration = CompactDuration::from_millis(100);
 
 /// The member table, which holds all members known to the local node.
 pub(crate) struct MemberTable<A, S: Storage> {
@@ -246,7 +246,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     }
 
     /// Updates the RTT estimate of a member.
-    pub(crate) fn record_rtt(&mut self, row: RowId, sample: Duration) {
+    pub(crate) fn record_rtt(&mut self, row: RowId, sample: CompactDuration) {
         if let Some(record) = self.rows.remote_record_mut(row) {
             record.rtt = Some(Rtt::update_estimate(record.rtt, sample));
         }
@@ -391,14 +391,15 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         let index = self.active_states.find_by_row(row);
         let active = index.and_then(|active| self.active_states.get(active));
         let sleeper = index.filter(|_| record.is_asleep());
-        let remaining_sleep = sleeper.map_or(Duration::ZERO, |active| self.remaining_sleep(active));
+        let remaining_sleep =
+            sleeper.map_or(CompactDuration::ZERO, |active| self.remaining_sleep(active));
         Row { record, active, metadata: self.rows.metadata(row), remaining_sleep }
     }
 
     /// Returns the remaining sleep to announce in updates. A member that should already have woken
     /// up still counts as asleep until the local node handles its deadline.
     #[cold]
-    fn remaining_sleep(&self, active: u32) -> Duration {
+    fn remaining_sleep(&self, active: u32) -> CompactDuration {
         let awake_at = self.timers.deadline(active).unwrap_or(self.sleep_reference_time);
         awake_at.duration_since(self.sleep_reference_time).max(MIN_REMAINING_SLEEP)
     }

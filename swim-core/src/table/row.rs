@@ -10,7 +10,7 @@ use crate::merge::{Accusers, MemberState, MergeResult, NodeInfo, StateMergeActio
 use crate::table::active_state::{ActiveState, Evidence};
 use crate::table::event_queue::LastReportedState;
 use crate::table::{Input, Phase};
-use crate::time::{Duration, Instant, Rtt};
+use crate::time::{CompactDuration, Instant, Rtt};
 use crate::wire::{PacketWriter, Update};
 
 /// The state stored for every member. It takes 48 bytes with an IPv4 address.
@@ -202,7 +202,7 @@ pub(crate) struct Row<'a, A> {
     pub(super) active: Option<&'a ActiveState>,
     pub(super) metadata: &'a [u8],
     /// The remaining sleep to announce in updates, or zero if the member is awake.
-    pub remaining_sleep: Duration,
+    pub remaining_sleep: CompactDuration,
 }
 
 impl<A> Deref for Row<'_, A> {

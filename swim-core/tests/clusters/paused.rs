@@ -323,7 +323,7 @@ impl Observer {
     }
 
     /// Returns the most recent ping to a closed port.
-    fn closed_port_ping(&self) -> (SimAddress, Vec<u8>) {
+    fn host_ping(&self) -> (SimAddress, Vec<u8>) {
         let is_closed = |(to, _): &&(SimAddress, Vec<u8>)| to.closed_port() == Some(*to);
         self.sent.iter().rfind(is_closed).unwrap().clone()
     }
@@ -334,7 +334,7 @@ fn a_host_response_counts_only_for_the_ping_that_it_quotes() {
     let mut observer = Observer::new(Config::lan(), 3);
     let now = Instant::ZERO.saturating_add(SECOND * 2);
     observer.run_until(now);
-    let (closed_port, ping) = observer.closed_port_ping();
+    let (closed_port, ping) = observer.host_ping();
     let mut forged = ping.clone();
     let number = forged.len() - 10;
     forged[number..].iter_mut().for_each(|byte| *byte ^= 0x55);

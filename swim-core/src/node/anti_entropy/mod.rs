@@ -1,9 +1,5 @@
-//! Anti-entropy: detects and repairs differences between member tables.
-//!
-//! Digest comparison, which detects that the local member table differs from a peer's.
-//!
-//! Anti-entropy, which syncs the member table with a peer by either downloading the peer's whole
-//! table (a pull) or exchanging only the differences (a reconciliation).
+//! Anti-entropy. Digests in probes show that two tables differ. A node then either downloads the
+//! peer's whole table (a pull), or exchanges only the differences (a reconciliation).
 
 pub(crate) mod reconcile;
 pub(crate) mod reconnect;
@@ -12,12 +8,11 @@ pub(crate) mod session;
 use crate::address::Address;
 use crate::config::{MIN_DATAGRAM_LEN, ValidatedConfig};
 use crate::member::{NodeId, Status};
+use crate::node::Node;
 use crate::node::decisions::Decision;
-use crate::node::gossip::GossipTimer;
 use crate::node::joining::InitialSync;
 use crate::node::packets::outbox::{Body, OutgoingPacket};
 use crate::node::packets::receive::PacketContext;
-use crate::node::{Lifecycle, Node};
 use crate::rate_limit::RateLimiter;
 use crate::storage::{Counter, List, MAX_SYNC_SESSIONS, Storage};
 use crate::table::MemberRecord;
@@ -29,8 +24,8 @@ use crate::wire::{
 
 use reconcile::{ReplyBuilder, TYPICAL_ROW_LEN};
 use session::{
-    CombinedSyncOutcome, DigestDifference, MAX_STEPS, PageOutcome, SyncAction, SyncKind, SyncPeer,
-    SyncScheduler, SyncSession,
+    CombinedSyncOutcome, DigestDifference, MAX_STEPS, PageOutcome, SyncAction, SyncBackoff,
+    SyncKind, SyncPeer, SyncScheduler, SyncSession,
 };
 
 /// Burst size of the rate limit on responses to pull requests and reconciliations.
@@ -40,29 +35,19 @@ const MAX_PAGES_BURST: u16 = 50;
 /// of the limit on packets in both directions.
 const MAX_RESPONDER_STEPS: u16 = MAX_STEPS as u16 / 2;
 
-/// The state for disseminating updates, by gossip and by anti-entropy for any updates that gossip
-/// misses.
-pub(crate) struct DisseminationState<A: Address, S: Storage> {
-    pub gossip_timer: GossipTimer,
+/// The state of anti-entropy.
+pub(crate) struct AntiEntropy<A: Address, S: Storage> {
     pub sessions: SyncScheduler<A, S::Limits>,
     pub reply: ReplyBuilder<S>,
     /// Rate-limits responses to pull requests and to the first step of each reconciliation.
-    pub page_limiter: RateLimiter,
+    page_limiter: RateLimiter,
     /// Rate-limits responses to the later steps of reconciliations.
-    pub step_limiter: RateLimiter,
+    step_limiter: RateLimiter,
 }
 
-impl<A: Address, S: Storage> DisseminationState<A, S> {
-    /// Creates the dissemination state with no sync sessions. The first gossip tick is at
-    /// `first_gossip_at`.
-    pub(crate) fn new(
-        config: &ValidatedConfig,
-        storage: &S,
-        first_gossip_at: Instant,
-        now: Instant,
-    ) -> Self {
+impl<A: Address, S: Storage> AntiEntropy<A, S> {
+    pub(crate) fn new(config: &ValidatedConfig, storage: &S, now: Instant) -> Self {
         Self {
-            gossip_timer: GossipTimer::new(first_gossip_at),
             sessions: SyncScheduler::new(now, config.min_sync_delay, &storage.limits()),
             reply: ReplyBuilder::new(storage),
             page_limiter: RateLimiter::new(config.max_pages_per_second, MAX_PAGES_BURST),
@@ -85,10 +70,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// `None` if this node stores only part of the cluster, because its table is then expected to
     /// differ from all others.
     pub(in crate::node) fn digest(&self, seq: u32) -> Option<Digest> {
-        if !self.config.anti_entropy
-            || self.local.lifecycle != Lifecycle::Alive
-            || self.has_partial_view()
-        {
+        if !self.config.anti_entropy || !self.is_alive() || self.has_partial_view() {
             return None;
         }
         let all = self.table.live_members_digest();
@@ -125,7 +107,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Handles the finding that a peer's table equals the local one.
     pub(in crate::node) fn handle_digest_match(&mut self) {
         // Before a seed has responded, the peer may be just as new, so check with others too.
-        if self.local.initial_sync == InitialSync::NotStarted
+        if self.initial_sync == InitialSync::NotStarted
             && !self.is_synchronized()
             && !self.sync.sessions.is_converged
         {
@@ -203,11 +185,31 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.maybe_start_sync(peer, theirs.members);
         }
     }
+
+    /// Schedules a sync, because this node has missed gossip.
+    pub(in crate::node) fn sync_soon(&mut self) {
+        let backoff = self.sync_backoff();
+        self.sync.sessions.record_rows_from_inbound_sync(
+            usize::MAX,
+            backoff,
+            &mut self.rng,
+            self.now,
+        );
+    }
+
+    fn sync_backoff(&self) -> SyncBackoff {
+        let range = self.config.sync_timeout_range();
+        SyncBackoff {
+            timeout: self.detector.rtt_estimator.ack_timeout(None, range).timeout,
+            min_delay: self.config.min_sync_delay,
+            max_delay: self.config.max_sync_delay,
+        }
+    }
 }
 
 /// Returns whether the local table has less than four fifths of the peer's members. Below that
 /// ratio, fetching the whole table is cheaper than finding the differences.
-pub(in crate::node) const fn is_table_much_smaller(ours: u32, theirs: u32) -> bool {
+const fn is_table_much_smaller(ours: u32, theirs: u32) -> bool {
     (ours as u64).saturating_mul(5) < (theirs as u64).saturating_mul(4)
 }
 
@@ -218,8 +220,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Starts a sync with a peer whose table has `members` members, unless a sync is running or has
     /// just finished.
     pub(in crate::node) fn maybe_start_sync(&mut self, peer: SyncPeer<A>, members: u32) {
-        let can_start = self.local.lifecycle == Lifecycle::Alive
-            && self.sync.sessions.may_start_session(self.now);
+        let can_start = self.is_alive() && self.sync.sessions.may_start_session(self.now);
         // A node with a partial view never syncs. Its table always
         // differs from a peer's, and has no space for the missing members.
         if !can_start || self.has_partial_view() {
@@ -347,7 +348,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         is_first_step: bool,
         context: &PacketContext<'_, A>,
     ) -> Option<A> {
-        if self.local.lifecycle != Lifecycle::Alive || self.has_partial_view() {
+        if !self.is_alive() || self.has_partial_view() {
             return None;
         }
         // An outsider can get the cookie of any address into an encrypted request, by forwarding it
@@ -627,7 +628,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.has_partial_view() {
             return;
         }
-        if let Some(seed) = self.contacts.seeds.pop_deferred_sync() {
+        if let Some(seed) = self.seeds.pop_deferred_sync() {
             // More seeds may be waiting.
             self.sync.sessions.schedule_session(self.now);
             let receiver = Receiver::Any;
@@ -641,7 +642,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Returns a random live member as a sync peer.
-    pub(in crate::node) fn random_sync_peer(&mut self) -> Option<SyncPeer<A>> {
+    fn random_sync_peer(&mut self) -> Option<SyncPeer<A>> {
         let live = self.table.pick_random::<1>(1, false, &mut self.rng, |_| true);
         to_sync_peer(self.table.record(*live.first()?)?)
     }

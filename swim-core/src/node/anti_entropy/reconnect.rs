@@ -31,7 +31,7 @@ use crate::node::{Lifecycle, Node};
 use crate::rng::Rng;
 use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_LOST_PEERS, Storage};
 use crate::table::RowChange;
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 use crate::wire::{KnownTargetState, Message, Ping};
 
 /// The maximum number of saved peers that one call to [`Node::add_saved_peers`] processes. Later
@@ -99,7 +99,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let local = SnapshotRecord::Local { id: self.id(), incarnation: self.incarnation() };
         let live = self.table.iter().skip(1).filter(|row| row.is_live());
         let live = live.filter_map(|row| Some((row.id, row.address()?)));
-        let lost = self.contacts.lost_peers.iter().map(|peer| (peer.id, peer.address));
+        let lost = self.lost_peers.iter().map(|peer| (peer.id, peer.address));
         let members = live.chain(lost).map(|(id, address)| SnapshotRecord::Member { id, address });
         core::iter::once(local).chain(members)
     }
@@ -119,12 +119,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         if is_known || id == self.id() || address == self.address() {
             return false;
         }
-        if !self.contacts.allowed.allows(&address) {
+        if !self.allowed.allows(&address) {
             self.stats.ignored_forbidden.inc();
             return false;
         }
-        let is_first = self.contacts.lost_peers.is_empty();
-        let added = self.contacts.lost_peers.add_saved_peer(id, address, now);
+        let is_first = self.lost_peers.is_empty();
+        let added = self.lost_peers.add_saved_peer(id, address, now);
         if added && is_first {
             self.expect_peer_table();
             self.start_reconnect_burst();
@@ -142,10 +142,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub fn add_saved_peers(&mut self, saved_peers: &mut SavedPeers<A>, now: Instant) {
         let now = self.advance_clock(now);
         if !self.is_alone() {
-            saved_peers.clear_if_expired(const { Duration::from_std(LOST_PEER_TIMEOUT) }, now);
+            saved_peers
+                .clear_if_expired(const { CompactDuration::from_std(LOST_PEER_TIMEOUT) }, now);
         }
         for _ in 0..saved_peers.len().min(MAX_SAVED_PEERS_PER_CALL) {
-            if !self.contacts.lost_peers.can_add_saved_peer() {
+            if !self.lost_peers.can_add_saved_peer() {
                 return;
             }
             let Some((id, address)) = saved_peers.pop() else { return };
@@ -161,11 +162,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(in crate::node) fn update_lost_peers(&mut self, change: &RowChange) {
         let Some(row) = self.table.record(change.row) else { return };
         if change.after != Status::Dead {
-            return self.contacts.lost_peers.remove(row.id, row.address());
+            return self.lost_peers.remove(row.id, row.address());
         }
         let Some(address) = row.address() else { return };
         let incarnation = row.incarnation;
-        if !self.contacts.lost_peers.add_dead(row.id, address, incarnation, self.now) {
+        if !self.lost_peers.add_dead(row.id, address, incarnation, self.now) {
             self.stats.lost_peers_full.inc();
         }
     }
@@ -176,10 +177,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         // Live members are more likely to respond than the dead ones in the list.
-        self.contacts.lost_peers.clear();
+        self.lost_peers.clear();
         for row in self.table.iter().skip(1).filter(|row| row.is_live()) {
             let Some(address) = row.address() else { continue };
-            if !self.contacts.lost_peers.add_saved_peer(row.id, address, self.now) {
+            if !self.lost_peers.add_saved_peer(row.id, address, self.now) {
                 return;
             }
         }
@@ -189,16 +190,16 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// this node has lost all other members.
     pub(in crate::node) fn start_reconnect_burst(&mut self) {
         let soon = self.rng.duration_below(self.config.min_join_retry);
-        let attempts = self.contacts.lost_peers.max_len();
-        self.contacts.reconnect.start_burst(attempts, self.now.saturating_add(soon));
+        let attempts = self.lost_peers.max_len();
+        self.reconnect.start_burst(attempts, self.now.saturating_add(soon));
     }
 
     /// Returns when the next reconnect attempt is due, or [`Instant::MAX`] if there is no node to
     /// reconnect to.
     pub(in crate::node) fn reconnect_deadline(&self) -> Instant {
         let possible = !self.config.reconnect_interval.is_zero()
-            && (self.table.has_tombstones() || !self.contacts.lost_peers.is_empty());
-        if possible { self.contacts.reconnect.next_at } else { Instant::MAX }
+            && (self.table.has_tombstones() || !self.lost_peers.is_empty());
+        if possible { self.reconnect.next_at } else { Instant::MAX }
     }
 
     /// Pings one lost node if a reconnect attempt is due.
@@ -207,9 +208,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         let expired = self
-            .contacts
             .lost_peers
-            .expire(const { Duration::from_std(LOST_PEER_TIMEOUT) }, self.now);
+            .expire(const { CompactDuration::from_std(LOST_PEER_TIMEOUT) }, self.now);
         self.stats.lost_peers_expired.inc_by(expired);
         self.schedule_reconnect();
         // Lost peers and tombstones get equal shares, unless one kind has no node to ping.
@@ -221,17 +221,17 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     fn schedule_reconnect(&mut self) {
         let has_contact = !self.is_alone() && !self.is_isolated();
-        if self.contacts.reconnect.take_burst_ping() || !has_contact {
+        if self.reconnect.take_burst_ping() || !has_contact {
             let delays = (self.config.min_join_retry, self.config.max_join_retry);
-            self.contacts.reconnect.back_off(delays, &mut self.rng, self.now);
+            self.reconnect.back_off(delays, &mut self.rng, self.now);
         } else {
             let interval = self.config.scaled_reconnect_interval(self.table.live_count());
-            self.contacts.reconnect.schedule_next(interval, &mut self.rng, self.now);
+            self.reconnect.schedule_next(interval, &mut self.rng, self.now);
         }
     }
 
     fn ping_lost_peer(&mut self) -> bool {
-        let Some(peer) = self.contacts.lost_peers.next_ping_target(self.now) else { return false };
+        let Some(peer) = self.lost_peers.next_ping_target(self.now) else { return false };
         let died = |incarnation| KnownTargetState { incarnation, status: Status::Dead };
         let known_state = match self.table.find_row(peer.id) {
             Some(row) if row.is_presumed_dead() => Some(row.announced_state().into()),
@@ -262,7 +262,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ) {
         self.stats.reconnects.inc();
         let seq = self.random_seq();
-        self.contacts.reconnect.record_ping(seq);
+        self.reconnect.record_ping(seq);
         let ping = Ping { seq, target, known_state, digest: self.digest(seq) };
         let outgoing = OutgoingPacket::new(address, Message::Ping(ping));
         self.enqueue(outgoing.with_record(self.id()));
@@ -272,12 +272,12 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// reconnect attempt and this node is alive or leaving. The caller then follows up with the
     /// sender.
     pub(in crate::node) fn handle_reconnect_ack(&mut self, seq: u32, sender: NodeId) -> bool {
-        let is_acked = self.contacts.reconnect.handle_ack(seq);
+        let is_acked = self.reconnect.handle_ack(seq);
         if is_acked {
             self.stats.reconnects_acked.inc();
-            self.contacts.lost_peers.remove(sender, None);
+            self.lost_peers.remove(sender, None);
         }
-        is_acked && matches!(self.local.lifecycle, Lifecycle::Alive | Lifecycle::Leaving)
+        is_acked && matches!(self.lifecycle(), Lifecycle::Alive | Lifecycle::Leaving)
     }
 }
 
@@ -310,21 +310,21 @@ impl ReconnectSchedule {
     }
 
     /// Starts a burst of `attempts` pings, the first of which is due no later than `first_at`.
-    pub(crate) fn start_burst(&mut self, attempts: usize, first_at: Instant) {
+    fn start_burst(&mut self, attempts: usize, first_at: Instant) {
         self.burst_remaining = attempts;
         self.delay_ns = 0;
         self.next_at = self.next_at.min(first_at);
     }
 
     /// Consumes one ping of the current burst. Returns `false` if the burst is over.
-    pub(crate) fn take_burst_ping(&mut self) -> bool {
+    fn take_burst_ping(&mut self) -> bool {
         let is_in_burst = self.burst_remaining > 0;
         self.burst_remaining = self.burst_remaining.saturating_sub(1);
         is_in_burst
     }
 
     /// Schedules the next ping after `interval`, ±50 %.
-    pub(crate) fn schedule_next(&mut self, interval: Duration, rng: &mut Rng, now: Instant) {
+    pub(crate) fn schedule_next(&mut self, interval: CompactDuration, rng: &mut Rng, now: Instant) {
         self.delay_ns = 0;
         self.next_at = now.saturating_add(rng.jittered(interval));
     }
@@ -332,21 +332,21 @@ impl ReconnectSchedule {
     /// Schedules the next ping of a node without live peers, using exponential backoff. The backoff
     /// delay grows from `min` to `max`, the bounds of the join retry delay. Several pings are sent
     /// within each backoff interval, because any of them may be lost.
-    pub(crate) fn back_off(
+    fn back_off(
         &mut self,
-        (min, max): (Duration, Duration),
+        (min, max): (CompactDuration, CompactDuration),
         rng: &mut Rng,
         now: Instant,
     ) {
         let [min, max] = [min, max].map(|delay| delay.saturating_mul(1_000).as_micros());
         let grown = self.delay_ns.saturating_add(self.delay_ns / ATTEMPTS_PER_DELAY);
         self.delay_ns = grown.max(min).min(max);
-        let delay = Duration::from_micros(self.delay_ns / ATTEMPTS_PER_DELAY / 1_000);
+        let delay = CompactDuration::from_micros(self.delay_ns / ATTEMPTS_PER_DELAY / 1_000);
         self.next_at = now.saturating_add(rng.jittered(delay));
     }
 
     /// Records the sequence number of a ping that was sent.
-    pub(crate) fn record_ping(&mut self, seq: u32) {
+    fn record_ping(&mut self, seq: u32) {
         if self.outstanding_seqs.is_full() {
             List::remove(&mut self.outstanding_seqs, 0);
         }
@@ -408,13 +408,7 @@ impl<A: Copy + PartialEq, L: Limits> LostPeers<A, L> {
 
     /// Adds a member that has died. Returns `false` if the list is full, in which case either this
     /// member or an existing entry is dropped.
-    pub(crate) fn add_dead(
-        &mut self,
-        id: NodeId,
-        address: A,
-        incarnation: Incarnation,
-        now: Instant,
-    ) -> bool {
+    fn add_dead(&mut self, id: NodeId, address: A, incarnation: Incarnation, now: Instant) -> bool {
         let peer = LostPeer { incarnation: Some(incarnation), ..LostPeer::new(id, address, now) };
         if let Some(known) = self.find(id) {
             // A repeated death must not bring the next ping forward.
@@ -435,13 +429,13 @@ impl<A: Copy + PartialEq, L: Limits> LostPeers<A, L> {
 
     /// Returns whether [`add_saved_peer`](Self::add_saved_peer) can accept another peer.
     #[cfg(any(feature = "alloc", test))]
-    pub(crate) fn can_add_saved_peer(&self) -> bool {
+    fn can_add_saved_peer(&self) -> bool {
         !self.peers.is_full() || self.peers.as_slice().iter().any(LostPeer::is_replaceable)
     }
 
     /// Adds a peer saved by the previous run. If the list is full, the new peer replaces a saved
     /// peer that has already been pinged. Returns `false` if no entry can be replaced.
-    pub(crate) fn add_saved_peer(&mut self, id: NodeId, address: A, now: Instant) -> bool {
+    fn add_saved_peer(&mut self, id: NodeId, address: A, now: Instant) -> bool {
         if self.find(id).is_some() {
             return true;
         }
@@ -473,18 +467,18 @@ impl<A: Copy + PartialEq, L: Limits> LostPeers<A, L> {
     }
 
     /// Removes peers that were lost at least `timeout` ago, and returns how many were removed.
-    pub(crate) fn expire(&mut self, timeout: Duration, now: Instant) -> usize {
+    pub(crate) fn expire(&mut self, timeout: CompactDuration, now: Instant) -> usize {
         let before = self.peers.len();
         self.peers.retain(|peer| now.duration_since(peer.since) < timeout);
         before.saturating_sub(self.peers.len())
     }
 
     /// Selects the peer that has waited longest, and marks it as pinged at `now`.
-    pub(crate) fn next_ping_target(&mut self, now: Instant) -> Option<LostPeer<A>> {
+    fn next_ping_target(&mut self, now: Instant) -> Option<LostPeer<A>> {
         let is_full = self.peers.is_full();
         let waiting_since = |peer: &LostPeer<A>| match peer.tried_at {
             // At the same instant, a peer that has been pinged goes behind one that has been added.
-            Some(at) => at.saturating_add(Duration::from_millis(1)),
+            Some(at) => at.saturating_add(CompactDuration::from_millis(1)),
             // Saved peers keep replacing each other in a full list. If they came first, they would
             // starve the members that died in this run.
             None if is_full && peer.incarnation.is_none() => peer.since,
@@ -602,7 +596,7 @@ impl<A: Copy> SavedPeers<A> {
     }
 
     /// Removes all members if the list is at least `timeout` old.
-    pub(crate) fn clear_if_expired(&mut self, timeout: Duration, now: Instant) {
+    fn clear_if_expired(&mut self, timeout: CompactDuration, now: Instant) {
         if now.duration_since(self.created_at) >= timeout {
             self.waiting.clear();
         }
@@ -614,13 +608,14 @@ mod reconnect_schedule_tests {
     use super::*;
     use crate::storage::MAX_LOST_PEERS;
 
-    const BACKOFF: (Duration, Duration) = (Duration::from_millis(400), Duration::from_secs(10));
+    const BACKOFF: (CompactDuration, CompactDuration) =
+        (CompactDuration::from_millis(400), CompactDuration::from_secs(10));
 
     #[test]
     fn attempts_are_spread_around_the_interval() {
         let mut reconnect = ReconnectSchedule::new(Instant::ZERO);
-        let (mut rng, interval) = (Rng::new(1), Duration::from_secs(10));
-        let mut drawn = [Duration::ZERO; 100].map(|_| {
+        let (mut rng, interval) = (Rng::new(1), CompactDuration::from_secs(10));
+        let mut drawn = [CompactDuration::ZERO; 100].map(|_| {
             reconnect.schedule_next(interval, &mut rng, Instant::ZERO);
             reconnect.next_at.duration_since(Instant::ZERO)
         });
@@ -643,7 +638,10 @@ mod reconnect_schedule_tests {
         while now < Instant::from_secs(120) {
             reconnect.back_off(BACKOFF, &mut rng, now);
             let delay = reconnect.next_at.duration_since(now);
-            assert!(delay >= Duration::from_millis(50) && delay < Duration::from_millis(3_750));
+            assert!(
+                delay >= CompactDuration::from_millis(50)
+                    && delay < CompactDuration::from_millis(3_750)
+            );
             now = reconnect.next_at;
             attempts += 1;
             if attempts == MAX_LOST_PEERS {
@@ -651,9 +649,12 @@ mod reconnect_schedule_tests {
             }
         }
         assert!((40..80).contains(&attempts), "{attempts}");
-        reconnect.schedule_next(Duration::from_secs(10), &mut rng, now);
+        reconnect.schedule_next(CompactDuration::from_secs(10), &mut rng, now);
         reconnect.back_off(BACKOFF, &mut rng, now);
-        assert!(reconnect.next_at.duration_since(now) < Duration::from_millis(150), "starts again");
+        assert!(
+            reconnect.next_at.duration_since(now) < CompactDuration::from_millis(150),
+            "starts again"
+        );
     }
 
     #[test]
@@ -678,7 +679,7 @@ mod lost_peers_tests {
     use super::*;
     use crate::storage::{MAX_LOST_PEERS, ServerLimits};
 
-    const HOUR: Duration = Duration::from_secs(3_600);
+    const HOUR: CompactDuration = CompactDuration::from_secs(3_600);
 
     fn list(local: u64) -> LostPeers<u16, ServerLimits> {
         LostPeers::new(NodeId::new(local), &ServerLimits)

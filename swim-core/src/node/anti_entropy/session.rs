@@ -21,7 +21,7 @@
 use crate::config::SAFE_DATAGRAM_LEN;
 use crate::rng::Rng;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SYNC_SESSIONS};
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 use crate::wire::{Digest, HashHalf, Receiver};
 
 /// Maximum number of packets that two peers exchange in one member table reconciliation, counting
@@ -76,7 +76,7 @@ pub(crate) struct SyncScheduler<A, L: Limits> {
     not_before: Instant,
     /// When the next scheduled session starts, regardless of digests.
     next_at: Option<Instant>,
-    backoff: Duration,
+    backoff: CompactDuration,
     consecutive_failures: u8,
     /// Whether the last sync tried to download a peer's whole member table but gained only a few
     /// records. Another pull would not help, so only a reconciliation can find out why the table
@@ -123,18 +123,18 @@ pub(crate) enum CombinedSyncOutcome {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SyncBackoff {
     /// How long to wait for each response.
-    pub timeout: Duration,
+    pub timeout: CompactDuration,
     /// The delay before the next session after one that transferred many rows.
-    pub min_delay: Duration,
+    pub min_delay: CompactDuration,
     /// The maximum delay between sessions, reached after many sessions that transferred few or no
     /// rows.
-    pub max_delay: Duration,
+    pub max_delay: CompactDuration,
 }
 
 impl<A: Copy + PartialEq, L: Limits> SyncScheduler<A, L> {
     /// Creates the state for a newly started node, which is considered diverged and has no
     /// sessions.
-    pub(crate) fn new(now: Instant, delay: Duration, limits: &L) -> Self {
+    pub(crate) fn new(now: Instant, delay: CompactDuration, limits: &L) -> Self {
         Self {
             sessions: limits.new_short_list(),
             is_converged: false,
@@ -168,7 +168,7 @@ impl<A: Copy + PartialEq, L: Limits> SyncScheduler<A, L> {
 
     /// Records that a peer's digest matches the local table. If no session is running or scheduled,
     /// as on the first node of a cluster, this marks the node as converged.
-    pub(crate) fn record_digest_match(&mut self, min_delay: Duration) {
+    pub(crate) fn record_digest_match(&mut self, min_delay: CompactDuration) {
         self.mismatch_streak = 0;
         self.is_converged = self.is_converged || self.deadline() == Instant::MAX;
         if self.is_converged {
@@ -181,7 +181,7 @@ impl<A: Copy + PartialEq, L: Limits> SyncScheduler<A, L> {
     pub(crate) fn record_digest_mismatch(
         &mut self,
         difference: DigestDifference,
-        persistence_time: Duration,
+        persistence_time: CompactDuration,
         now: Instant,
     ) -> bool {
         if self.mismatch_streak == 0 {
@@ -282,7 +282,7 @@ impl<A: Copy + PartialEq, L: Limits> SyncScheduler<A, L> {
         &mut self,
         (seq, peer): (u32, SyncPeer<A>),
         kind: SyncKind,
-        timeout: Duration,
+        timeout: CompactDuration,
         now: Instant,
     ) -> Option<SyncSession<A>> {
         let deadline = now.saturating_add(timeout);
@@ -329,7 +329,7 @@ impl<A: Copy + PartialEq, L: Limits> SyncScheduler<A, L> {
     pub(crate) fn record_response(
         &mut self,
         seq: u32,
-        timeout: Duration,
+        timeout: CompactDuration,
         now: Instant,
     ) -> Option<SyncSession<A>> {
         self.update_session(seq, |session| {
@@ -551,7 +551,7 @@ impl PersistentMismatchTracker {
     fn record_and_check_persistent(
         &mut self,
         difference: DigestDifference,
-        persistence_time: Duration,
+        persistence_time: CompactDuration,
         now: Instant,
     ) -> bool {
         let retention = persistence_time.saturating_mul(RETENTION_FACTOR);
@@ -572,7 +572,7 @@ impl PersistentMismatchTracker {
 mod persistent_mismatch_tests {
     use super::*;
 
-    const PERSISTENCE_TIME: Duration = Duration::from_secs(2);
+    const PERSISTENCE_TIME: CompactDuration = CompactDuration::from_secs(2);
 
     /// Records differences of the low half, each with its time in milliseconds. Returns which of
     /// them persist.

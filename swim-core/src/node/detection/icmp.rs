@@ -7,8 +7,8 @@ use crate::address::Address;
 use crate::error::PacketError;
 use crate::member::{Accuser, NodeId, RecordVersion, Status};
 use crate::merge::MemberState;
+use crate::node::Node;
 use crate::node::decisions::Decision;
-use crate::node::{Lifecycle, Node};
 use crate::storage::{Counter, List, Storage};
 use crate::time::Instant;
 use crate::wire::{NackReason, Packet, Update};
@@ -40,7 +40,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.config.distrust_icmp {
             return self.stats.port_unreachable_unverified.inc();
         }
-        if self.local.lifecycle != Lifecycle::Alive {
+        if !self.is_alive() {
             return;
         }
         let listens_there = |target| {
@@ -106,7 +106,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 || self.detector.relays.is_awaiting_ack(seq)
         });
         match seq.filter(|_| accepted) {
-            Some(seq) if self.is_host_check_port(address, seq) => {
+            Some(seq) if self.is_host_ping_port(address, seq) => {
                 if let Some(probe) = self.detector.prober.find_by_seq_mut(seq) {
                     probe.host_responded = true;
                 }
@@ -119,7 +119,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns whether `address` is the closed port that probe `seq` pings to check whether the
     /// target's host is up.
-    fn is_host_check_port(&self, address: A, seq: u32) -> bool {
+    fn is_host_ping_port(&self, address: A, seq: u32) -> bool {
         let target = self
             .detector
             .prober

@@ -14,13 +14,13 @@ use crate::node::Node;
 use crate::node::packets::receive::PacketContext;
 use crate::storage::Storage;
 use crate::table::{Input, Phase, RowChange, RowId};
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 use crate::wire::Update;
 
 /// How long deaths stay withheld after an isolation has ended, because the other members may be
 /// recovering from the same outage. The wait is this duration or [`RETURN_PROBE_INTERVALS`] probe
 /// intervals, whichever is longer.
-const MIN_RETURN_TIMEOUT: Duration = Duration::from_secs(15);
+const MIN_RETURN_TIMEOUT: CompactDuration = CompactDuration::from_secs(15);
 const RETURN_PROBE_INTERVALS: u32 = 15;
 
 /// How long a node must be without responses to be isolated, as a multiple of `pause_tolerance` or
@@ -78,7 +78,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// dead. It stays isolated until a member responds, or until you have [removed](Self::remove)
     /// all of them. [`Event::Isolated`] and [`Event::IsolationEnded`] report each change.
     pub fn is_isolated(&self) -> bool {
-        self.local.isolation.is_isolated
+        self.isolation.is_isolated
     }
 
     /// Returns the number of members whose death is [withheld](crate::Member::withheld).
@@ -92,13 +92,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         // Witness rule: only a live member can be the witness of a suspicion.
         let Some(sender) = self.live_sender(context) else { return };
         self.confirm_row(sender);
-        let was_sweeping_alone =
-            self.has_lost_contact() && self.detector.sweep.is_some_and(|it| !it.has_witness());
+        let was_sweeping_alone = self.has_lost_contact() && self.sweeper.lacks_witness();
         self.detector.last_contact_at = self.now;
-        self.local.isolation.has_death_since_contact = false;
-        if let Some(sweep) = &mut self.detector.sweep {
-            sweep.record_contact();
-        }
+        self.isolation.has_death_since_contact = false;
+        self.sweeper.record_contact();
         if self.is_isolated() || was_sweeping_alone {
             self.end_isolation();
             // A running sweep has no witness, or has skipped the members that are presumed dead.
@@ -113,7 +110,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Returns how long this node can be out of contact before its table is in doubt.
-    pub(in crate::node) fn silence_timeout(&self) -> Duration {
+    pub(in crate::node) fn silence_timeout(&self) -> CompactDuration {
         self.config.pause_tolerance.max(self.config.probe_interval).saturating_mul(SILENCE_FACTOR)
     }
 
@@ -122,7 +119,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.withheld_count() == 0 {
             return Instant::MAX;
         }
-        let IsolationTracker { is_isolated, since, withheld_since, .. } = self.local.isolation;
+        let IsolationTracker { is_isolated, since, withheld_since, .. } = self.isolation;
         let deadline = withheld_since.saturating_add(self.config.isolation_timeout);
         if is_isolated {
             return deadline;
@@ -133,10 +130,10 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     pub(in crate::node) fn run_isolation_timers(&mut self) {
         if self.isolation_deadline() <= self.now {
-            let IsolationTracker { since, withheld_since, .. } = self.local.isolation;
+            let IsolationTracker { since, withheld_since, .. } = self.isolation;
             // The members that were lost in a later isolation get the full timeout too.
             self.reveal_deaths_before(if withheld_since < since { since } else { Instant::MAX });
-            self.local.isolation.withheld_since = since;
+            self.isolation.withheld_since = since;
         }
         if !self.detector.prober.is_period_over(self.now) {
             return;
@@ -144,7 +141,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.is_alone() {
             // A node without peers expects no responses.
             self.detector.last_contact_at = self.now;
-            self.local.isolation.has_death_since_contact = false;
+            self.isolation.has_death_since_contact = false;
         } else if self.has_lost_contact() || self.is_return_overdue(self.now) {
             self.start_sweep();
         }
@@ -156,7 +153,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.is_isolated() || self.withheld_count() > 0 {
             return true;
         }
-        let has_lost_member = self.local.isolation.has_death_since_contact;
+        let has_lost_member = self.isolation.has_death_since_contact;
         let awake =
             self.table.count_matching_live_peers(MIN_SILENT_MEMBERS, &|row| !row.is_asleep());
         awake.saturating_add(has_lost_member.into()) >= MIN_SILENT_MEMBERS
@@ -165,7 +162,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Marks this node as isolated, and presumes all members dead that have not responded.
     pub(in crate::node) fn isolate(&mut self) {
         if !self.is_isolated() && self.withheld_count() == 0 {
-            self.local.isolation.withheld_since = self.now;
+            self.isolation.withheld_since = self.now;
         }
         self.start_isolation();
         self.for_each_peer(
@@ -181,7 +178,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn start_isolation(&mut self) {
         // With a short `pause_tolerance`, probing stops before enough probes have failed.
         self.detector.witnesses.report_all_probes_failing(self.now);
-        self.local.isolation.set_isolated(true, self.now);
+        self.isolation.set_isolated(true, self.now);
     }
 
     /// Updates the isolation state after a live member died or left. While this node is isolated,
@@ -198,7 +195,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.is_isolated() {
             self.step_member(change.row, Input::DiedDuringIsolation);
         } else {
-            self.local.isolation.has_death_since_contact = true;
+            self.isolation.has_death_since_contact = true;
         }
     }
 
@@ -210,13 +207,13 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     pub(in crate::node) fn end_isolation(&mut self) {
-        self.local.isolation.set_isolated(false, self.now);
+        self.isolation.set_isolated(false, self.now);
     }
 
     /// Lists a member as alive again if its death was only presumed. Returns whether it did so.
     pub(in crate::node) fn revive_if_presumed_dead(&mut self, row: RowId) -> bool {
         let Some(change) = self.table.revive(row, self.now) else { return false };
-        self.handle_row_change(change, Duration::ZERO, false)
+        self.handle_row_change(change, CompactDuration::ZERO, false)
     }
 
     /// Handles a member that is presumed dead, but alive in a table requested from a peer.
@@ -261,11 +258,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn has_return_timeout_expired(&self, at: Instant) -> bool {
-        !self.is_isolated()
-            && at.duration_since(self.local.isolation.since) >= self.return_timeout()
+        !self.is_isolated() && at.duration_since(self.isolation.since) >= self.return_timeout()
     }
 
-    fn return_timeout(&self) -> Duration {
+    fn return_timeout(&self) -> CompactDuration {
         self.config.probe_interval.saturating_mul(RETURN_PROBE_INTERVALS).max(MIN_RETURN_TIMEOUT)
     }
 

@@ -1,31 +1,21 @@
-//! The local health multiplier (Lifeguard section IV-A), which estimates whether failed probes are
-//! the local node's own fault.
-//!
-//! Tracking of stalls of the local process.
+//! Local faults: the local health multiplier (Lifeguard section IV-A), stalls and flapping.
 //!
 //! When a process is suspended, swapped out or starved of CPU, all of its timers fire late at once,
 //! and its packets are old. Neither says anything about other members.
-//!
-//! Detection of local process stalls, such as being suspended, swapped out or starved of CPU time.
-//!
-//! Flap detection, which decides whether the local node is unstable.
 //!
 //! A node is unstable if it has to refute suspicions repeatedly while its own probes are also late
 //! or lost. As with Lifeguard's self-awareness, each node judges its own health. The node announces
 //! the verdict in its record, so all members agree on it. Refutations alone are not evidence of
 //! instability, because a healthy node also refutes after a partition, or when a faulty member
 //! accuses it. A repeated refutation therefore counts only while the node has a local problem.
-//!
-//! Flap damping: collects evidence that this node is unstable, and lists healthy members.
 
 use crate::address::Address;
-use crate::health_filter::{HealthFilter, MemberHealth};
-use crate::member::{Member, Status};
+use crate::member::Status;
+use crate::node::Node;
 use crate::node::decisions::Decision;
 use crate::node::detection::prober::{AckSource, MatchedProbeAck};
-use crate::node::{Lifecycle, Node};
 use crate::storage::{Counter, Storage};
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 
 /// The highest (least healthy) score.
 const MAX_SCORE: u8 = 8;
@@ -34,37 +24,41 @@ const MAX_SCORE: u8 = 8;
 /// it is that the local node is the cause of failed probes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LocalHealth {
-    pub score: u8,
+    score: u8,
 }
 
 impl LocalHealth {
+    pub(crate) const fn score(self) -> u8 {
+        self.score
+    }
+
     /// Lowers the score after a probe was acked.
     pub(crate) const fn improve(&mut self) {
         self.score = self.score.saturating_sub(1);
     }
 
     /// Raises the score after no relay of a probe responded, or after the local process stalled.
-    pub(crate) fn worsen(&mut self) {
+    fn worsen(&mut self) {
         self.score = self.score.saturating_add(1).min(MAX_SCORE);
     }
 
     /// Extends `timeout` while the local node is unhealthy. Every two points of the health
     /// score add the original timeout once more.
-    pub(crate) fn scale_timeout(self, timeout: Duration) -> Duration {
+    pub(crate) fn scale_timeout(self, timeout: CompactDuration) -> CompactDuration {
         timeout.saturating_mul(u32::from(self.score / 2).saturating_add(1))
     }
 }
 
 /// Time after a stall within which the process is assumed to have read all the packets that queued
 /// up.
-const BACKLOG_DRAIN_TIME: Duration = Duration::from_secs(1);
+const BACKLOG_DRAIN_TIME: CompactDuration = CompactDuration::from_secs(1);
 
 /// The most recent stall.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StallTracker {
     began_at: Instant,
     /// When the last stall or sleep ended, or when the node started if there has been neither.
-    pub ended_at: Instant,
+    ended_at: Instant,
 }
 
 impl StallTracker {
@@ -72,10 +66,14 @@ impl StallTracker {
         Self { began_at: now, ended_at: now }
     }
 
+    pub(crate) const fn ended_at(self) -> Instant {
+        self.ended_at
+    }
+
     /// Returns how long a packet read at `now` may have been queued because of a stall.
-    pub(crate) fn max_queueing_delay(self, now: Instant) -> Duration {
+    pub(crate) fn max_queueing_delay(self, now: Instant) -> CompactDuration {
         let is_drained = now.duration_since(self.ended_at) >= BACKLOG_DRAIN_TIME;
-        if is_drained { Duration::ZERO } else { self.ended_at.duration_since(self.began_at) }
+        if is_drained { CompactDuration::ZERO } else { self.ended_at.duration_since(self.began_at) }
     }
 
     /// Records the end of a sleep, during which no packets were queued.
@@ -84,7 +82,7 @@ impl StallTracker {
     }
 
     /// Records a stall that lasted from `began_at` to `now`.
-    pub(crate) fn record_stall(&mut self, began_at: Instant, now: Instant) {
+    fn record_stall(&mut self, began_at: Instant, now: Instant) {
         // Packets that arrived during the previous stall may still be unread.
         if began_at.duration_since(self.ended_at) >= BACKLOG_DRAIN_TIME {
             self.began_at = began_at;
@@ -95,32 +93,6 @@ impl StallTracker {
 
 /// A stall is long enough to cause a suspicion if it lasts `pause_tolerance` divided by this value.
 const LONG_STALL_DIVISOR: u32 = 2;
-
-impl<A: Address, S: Storage> Node<A, S> {
-    /// Detects that this process stalled, based on an input that arrives long after a timer was
-    /// due. After a stall, all running probes are discarded.
-    #[cold]
-    pub(in crate::node) fn detect_stall(&mut self, now: Instant) {
-        let Some(due) = self.poll_timeout() else { return };
-        let lateness = now.duration_since(due);
-        let tolerated = self.config.scaled.min_stall.max(self.config.scaled.min_ack_timeout);
-        if lateness <= tolerated || self.is_alone() || self.local.lifecycle != Lifecycle::Alive {
-            return;
-        }
-        self.detector.stall.record_stall(self.now, now);
-        self.now = now;
-        self.stats.stalls.inc();
-        self.log_decision(|_| Decision::Stalled { lateness: lateness.into() });
-        self.cancel_all_probes();
-        self.detector.skip_pause(lateness);
-        self.detector.health.worsen();
-        if lateness < self.config.pause_tolerance.div_by(LONG_STALL_DIVISOR) {
-            self.detector.flaps.record_bad_local_probe();
-        } else {
-            self.detector.flaps.record_long_stall();
-        }
-    }
-}
 
 /// Number of good probes after which an unstable node becomes stable again.
 pub const STABLE_AFTER_PROBES: u8 = 60;
@@ -154,7 +126,7 @@ impl FlapDetector {
     }
 
     /// Records a probe that was acked late, or to which not even the relays responded.
-    pub(crate) fn record_bad_local_probe(&mut self) {
+    fn record_bad_local_probe(&mut self) {
         let needed = self.probes_needed.saturating_add(BAD_PROBE_WEIGHT);
         self.probes_needed = needed.min(STABLE_AFTER_PROBES);
         self.local_problem_score =
@@ -162,7 +134,7 @@ impl FlapDetector {
     }
 
     /// Records that the recent bad probes were not the local node's fault after all.
-    pub(crate) fn clear_local_problems(&mut self) {
+    fn clear_local_problems(&mut self) {
         self.local_problem_score = 0;
     }
 
@@ -170,7 +142,7 @@ impl FlapDetector {
     /// count of good probes needed to become stable. The count restarts even if no member raised a
     /// suspicion, because members wait longer for an unstable node and so may not notice its
     /// stalls.
-    pub(crate) fn record_long_stall(&mut self) {
+    fn record_long_stall(&mut self) {
         self.local_problem_score = MAX_LOCAL_PROBLEM_SCORE;
         self.probes_needed = STABLE_AFTER_PROBES;
     }
@@ -189,36 +161,6 @@ impl FlapDetector {
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
-    /// Returns the healthy members among those that match `filter`, possibly including this node.
-    ///
-    /// Suspect and sleeping members are excluded. [Unstable](Member::is_unstable) members are
-    /// excluded too, but only up to a third of the list; see [`HealthFilter`]. The result can
-    /// change with any event about a member or about this node's isolation.
-    ///
-    /// ```
-    /// # use swim_protocol::{Node, storage::Storage};
-    /// # fn route<S: Storage>(node: &Node<core::net::SocketAddr, S>) {
-    /// for cache in node.healthy_members(|member| member.tag("role") == Some("cache")) {
-    ///     println!("{} is healthy", cache.display_name());
-    /// }
-    /// # }
-    /// ```
-    pub fn healthy_members(
-        &self,
-        filter: impl Fn(&Member<'_, A>) -> bool,
-    ) -> impl Iterator<Item = Member<'_, A>> {
-        let selected = self.members().filter(&filter);
-        let healthy = HealthFilter::new(selected.map(|member| (member.id, self.health(&member))));
-        self.members().filter(move |member| {
-            filter(member) && healthy.includes(member.id, self.health(member))
-        })
-    }
-
-    /// Classifies the health of a member for use with a [`HealthFilter`].
-    pub fn health(&self, member: &Member<'_, A>) -> MemberHealth {
-        MemberHealth::new(member.status, member.asleep, member.is_unstable(), member.withheld)
-    }
-
     /// Counts an acked probe as evidence that this node is stable, or as evidence of instability if
     /// the probe was slow or needed a retry.
     pub(in crate::node) fn record_acked_probe(&mut self, acked: MatchedProbeAck) {
@@ -236,7 +178,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Records a good probe, and announces that this node is stable again if enough probes have
     /// succeeded.
     pub(in crate::node) fn record_good_probe(&mut self) {
-        if self.detector.flaps.record_good_probe() && self.local.lifecycle == Lifecycle::Alive {
+        if self.detector.flaps.record_good_probe() && self.is_alive() {
             self.raise_incarnation(self.incarnation());
         }
     }
@@ -246,6 +188,45 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(in crate::node) fn record_refutation(&mut self, claimed: Status) {
         if matches!(claimed, Status::Suspect | Status::Dead) {
             self.detector.flaps.record_refutation();
+        }
+    }
+
+    /// Detects that this process stalled, based on an input that arrives long after a timer was
+    /// due. After a stall, all running probes are discarded.
+    #[cold]
+    pub(in crate::node) fn detect_stall(&mut self, now: Instant) {
+        let Some(due) = self.poll_timeout() else { return };
+        let lateness = now.duration_since(due);
+        let tolerated = self.config.scaled.min_stall.max(self.config.scaled.min_ack_timeout);
+        if lateness <= tolerated || self.is_alone() || !self.is_alive() {
+            return;
+        }
+        self.detector.stall.record_stall(self.now, now);
+        self.now = now;
+        self.stats.stalls.inc();
+        self.log_decision(|_| Decision::Stalled { lateness: lateness.into() });
+        self.cancel_all_probes();
+        self.detector.skip_pause(lateness);
+        self.detector.health.worsen();
+        if lateness < self.config.pause_tolerance.div_by(LONG_STALL_DIVISOR) {
+            self.detector.flaps.record_bad_local_probe();
+        } else {
+            self.detector.flaps.record_long_stall();
+        }
+    }
+
+    /// Records that the recent probes failed because of their targets, not the local node.
+    pub(super) fn record_local_network_healthy(&mut self) {
+        self.detector.health = LocalHealth::default();
+        self.detector.flaps.clear_local_problems();
+    }
+
+    /// Records a probe to which no relay has responded for `silence`.
+    pub(super) fn record_silent_relays(&mut self, silence: CompactDuration) {
+        self.detector.health.worsen();
+        // Relays are also silent if they are overloaded or behind a partition.
+        if self.now.duration_since(self.detector.last_contact_at) >= silence {
+            self.detector.flaps.record_bad_local_probe();
         }
     }
 }
@@ -258,11 +239,20 @@ mod local_health_tests {
     fn the_score_saturates_at_both_ends_and_every_two_points_extend_a_timeout_once() {
         let mut health = LocalHealth::default();
         health.improve();
-        assert_eq!((health.score, health.scale_timeout(Duration::from_secs(1)).as_secs()), (0, 1));
+        assert_eq!(
+            (health.score, health.scale_timeout(CompactDuration::from_secs(1)).as_secs()),
+            (0, 1)
+        );
         (0..3).for_each(|_| health.worsen());
-        assert_eq!((health.score, health.scale_timeout(Duration::from_secs(1)).as_secs()), (3, 2));
+        assert_eq!(
+            (health.score, health.scale_timeout(CompactDuration::from_secs(1)).as_secs()),
+            (3, 2)
+        );
         (0..200).for_each(|_| health.worsen());
-        assert_eq!((health.score, health.scale_timeout(Duration::from_secs(1)).as_secs()), (8, 5));
+        assert_eq!(
+            (health.score, health.scale_timeout(CompactDuration::from_secs(1)).as_secs()),
+            (8, 5)
+        );
         health.improve();
         assert_eq!(health.score, 7);
     }
@@ -280,7 +270,7 @@ mod stall_tracker_tests {
         stall.record_stall(AT(5), AT(9));
         let max_queueing_delay =
             [9_000, 9_999, 10_000].map(|at| stall.max_queueing_delay(Instant::from_millis(at)));
-        assert_eq!(max_queueing_delay, [4, 4, 0].map(Duration::from_secs));
+        assert_eq!(max_queueing_delay, [4, 4, 0].map(CompactDuration::from_secs));
     }
 
     #[test]
@@ -288,7 +278,7 @@ mod stall_tracker_tests {
         let mut stall = StallTracker::new(Instant::ZERO);
         stall.record_stall(AT(5), AT(9));
         stall.record_stall(AT(9), AT(10));
-        assert_eq!(stall.max_queueing_delay(AT(10)), Duration::from_secs(5));
+        assert_eq!(stall.max_queueing_delay(AT(10)), CompactDuration::from_secs(5));
     }
 }
 

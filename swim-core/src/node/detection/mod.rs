@@ -20,17 +20,15 @@ use crate::config::ValidatedConfig;
 use crate::config::validated::SuspicionTimeouts;
 use crate::member::{Accuser, NodeId};
 use crate::merge::MAX_ACCUSERS;
-use crate::node::records::refutation::RefutationLimiter;
 use crate::storage::{Limits, Storage};
 use crate::table::{MemberRecord, MemberTable, Row};
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 
 use local_faults::{FlapDetector, LocalHealth, StallTracker};
 use probe::{ReachabilityWitnesses, SelectedRelays};
 use prober::{ProbeFailure, Prober, STAGES};
 use relay::RelayedProbes;
 use rtt::{AckTimeout, RttEstimator};
-use sweep::Sweep;
 
 /// The state of the failure detector. `A` is the address type.
 pub(crate) struct FailureDetector<A, L: Limits> {
@@ -47,11 +45,7 @@ pub(crate) struct FailureDetector<A, L: Limits> {
     /// When a live member last responded to a request, which is evidence that the local node is not
     /// isolated. Stalls and sleeps since then are added to this time.
     pub last_contact_at: Instant,
-    /// By how many the recent failed probes outnumber the acked ones.
-    pub excess_failures: u8,
-    pub sweep: Option<Sweep>,
     pub rtt_estimator: RttEstimator<L>,
-    pub refutation: RefutationLimiter,
 }
 
 impl<A: Copy + PartialEq, L: Limits> FailureDetector<A, L> {
@@ -66,22 +60,13 @@ impl<A: Copy + PartialEq, L: Limits> FailureDetector<A, L> {
             witnesses: ReachabilityWitnesses::default(),
             last_acked: None,
             last_contact_at: now,
-            excess_failures: 0,
-            sweep: None,
             rtt_estimator: RttEstimator::new(limits),
-            refutation: RefutationLimiter::new(),
         }
-    }
-
-    /// Records that the recent probes failed because of their targets, not the local node.
-    pub(crate) fn record_local_network_healthy(&mut self) {
-        self.health = LocalHealth::default();
-        self.flaps.clear_local_problems();
     }
 
     /// Excludes a stall or a sleep from the time without contact. The silence before it still
     /// counts, or a node that pauses often would never notice its isolation.
-    pub(crate) fn skip_pause(&mut self, pause: Duration) {
+    pub(crate) fn skip_pause(&mut self, pause: CompactDuration) {
         self.last_contact_at = self.last_contact_at.saturating_add(pause);
     }
 
@@ -106,7 +91,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
     pub(crate) fn record_rtt<S: Storage<Limits = L>>(
         &mut self,
         target: NodeId,
-        sample: Duration,
+        sample: CompactDuration,
         table: &mut MemberTable<A, S>,
     ) {
         let Some(row_index) = table.find_row_index(target) else { return };
@@ -139,9 +124,9 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
 
     /// Returns how long to wait for an ack over a path with the given RTT. Pass `None` if the path
     /// is unknown, or if the timeout is not for a particular member.
-    pub(crate) fn ack_timeout_for_rtt(
+    fn ack_timeout_for_rtt(
         &self,
-        path_rtt: Option<Duration>,
+        path_rtt: Option<CompactDuration>,
         config: &ValidatedConfig,
     ) -> AckTimeout {
         let time = self.rtt_estimator.ack_timeout(path_rtt, config.ack_timeout_range());
@@ -150,7 +135,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
 
     /// Returns how long to wait for an ack from a member that may be much farther away than those
     /// measured so far.
-    pub(crate) fn any_member_ack_timeout(&self, config: &ValidatedConfig) -> Duration {
+    pub(crate) fn any_member_ack_timeout(&self, config: &ValidatedConfig) -> CompactDuration {
         let typical = self.rtt_estimator.ack_timeout(None, config.ack_timeout_range());
         typical.timeout.max(config.probe_timeout)
     }
@@ -161,7 +146,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
         &self,
         suspect: &MemberRecord<A>,
         config: &ValidatedConfig,
-    ) -> Duration {
+    ) -> CompactDuration {
         let timeout = self.ack_timeout(suspect, config).timeout;
         if suspect.rtt.is_some() { timeout } else { timeout.max(config.probe_timeout) }
     }
@@ -175,7 +160,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
         relays: &SelectedRelays,
         table: &MemberTable<A, S>,
         config: &ValidatedConfig,
-    ) -> Duration {
+    ) -> CompactDuration {
         let timeout = |path_rtt| self.ack_timeout_for_rtt(path_rtt, config).timeout;
         let to_target = self.rtt_estimator.path_rtt(target);
         let waits = relays.iter().filter_map(|&relay| table.record(relay)).map(|relay| {
@@ -209,7 +194,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
         &self,
         failure: &ProbeFailure,
         config: &ValidatedConfig,
-    ) -> Duration {
+    ) -> CompactDuration {
         let per_stage = if failure.nacks < failure.relays_requested { 2 } else { 1 };
         let timeouts = u32::from(STAGES).saturating_mul(per_stage);
         let usual = config.scaled.min_ack_timeout.saturating_mul(timeouts);
@@ -237,7 +222,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
         suspect: Row<'_, A>,
         table: &MemberTable<A, S>,
         config: &ValidatedConfig,
-    ) -> Duration {
+    ) -> CompactDuration {
         let members = table.live_count();
         // Once the suspect has acked, only the local node counts as an accuser.
         let extended = suspect.evidence().has_suspect_acked;
@@ -280,7 +265,7 @@ fn is_accuser<A: Address>(id: NodeId, suspect: Row<'_, A>) -> bool {
 pub(crate) fn extra_wait_if_unstable<A: Address>(
     member: &MemberRecord<A>,
     config: &ValidatedConfig,
-) -> Duration {
+) -> CompactDuration {
     config.pause_tolerance.saturating_mul(if member.is_unstable() {
         UNSTABLE_WAIT_MULTIPLIER
     } else {

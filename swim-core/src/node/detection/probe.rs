@@ -13,19 +13,23 @@
 use crate::address::Address;
 use crate::config::MAX_INDIRECT_PROBES;
 use crate::member::{Accuser, NodeId, RecordVersion, Status};
-use crate::merge::{Accusers, MemberState};
+use crate::merge::Accusers;
 use crate::node::Node;
 use crate::node::decisions::Decision;
 use crate::node::detection::prober::{
-    Probe, ProbeAction, ProbeFailure, first_ping_seq, is_first_stage_seq,
+    AckSource, MatchedProbeAck, Probe, ProbeAction, ProbeFailure, first_ping_seq,
+    is_first_stage_seq,
 };
 use crate::node::detection::{FailureDetector, extra_wait_if_unstable};
 use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::receive::PacketContext;
 use crate::rng::Rng;
 use crate::storage::{Counter, Limits, List, Storage};
-use crate::table::{Input, MemberRecord, MemberTable, Row, RowId};
-use crate::time::{Duration, Instant};
-use crate::wire::{Digest, Message, Ping, PingRequest};
+use crate::table::{MemberRecord, MemberTable, Row, RowId};
+use crate::time::{CompactDuration, Instant};
+use crate::wire::{
+    Ack, Digest, Introduction, Message, Nack, NackReason, Ping, PingRequest, Receiver,
+};
 
 impl<A: Address, S: Storage> Node<A, S> {
     pub(in crate::node) fn step_probe(&mut self) {
@@ -106,7 +110,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         // A probe waits longer for an unstable member only if its host responds, so that a
         // host crash is detected as quickly as for any other member.
         if is_unstable {
-            self.ping_closed_port(address, target, seq);
+            self.send_host_ping(address, target, seq);
         }
     }
 
@@ -169,8 +173,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             probe.is_address_reused = true;
         } else if has_host {
             probe.host_responded = true;
-        } else if probe.needs_closed_port_ping() {
-            self.ping_closed_port(address, target, seq);
+        } else if probe.needs_host_ping() {
+            self.send_host_ping(address, target, seq);
         }
         if !relays.is_empty() && is_first_stage_seq(seq) {
             self.stats.probes_indirect.inc();
@@ -189,10 +193,10 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Sends the host ping, to a closed port on the target's host. A host that is up responds with
     /// an ICMP error.
-    fn ping_closed_port(&mut self, address: A, target: NodeId, seq: u32) {
+    fn send_host_ping(&mut self, address: A, target: NodeId, seq: u32) {
         let closed_port = address.closed_port().filter(|port| *port != address);
         if let Some(closed_port) = closed_port.filter(|_| self.config.host_pings)
-            && self.contacts.allowed.allows(&closed_port)
+            && self.allowed.allows(&closed_port)
         {
             let ping = Ping { seq, target, known_state: None, digest: None };
             let ping = OutgoingPacket::new(closed_port, Message::Ping(ping));
@@ -209,11 +213,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.stats.probes_failed.inc();
         let relays_silent = failure.relays_requested > 0 && failure.nacks == 0;
         if relays_silent {
-            self.detector.health.worsen();
-            // Relays are also silent if they are overloaded or behind a partition.
-            if self.now.duration_since(self.detector.last_contact_at) >= failure.silence {
-                self.detector.flaps.record_bad_local_probe();
-            }
+            self.record_silent_relays(failure.silence);
         }
         self.count_failed_probe();
         let may_suspect = !relays_silent && !self.is_isolated();
@@ -242,41 +242,90 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Marks a member that did not ack as suspect, and returns its address. The suspicion is
-    /// treated as if it had started `credit` earlier. Returns `None` and does nothing if the
-    /// member's record has changed since the first ping, or if this node knows its address only
-    /// from an earlier incarnation.
-    pub(in crate::node) fn mark_suspect(
-        &mut self,
-        target: RecordVersion,
-        accusers: Accusers,
-        credit: Duration,
-    ) -> Option<A> {
-        let row = self.unchanged_target_record(target)?;
-        if row.incarnation != target.incarnation {
-            return None;
-        }
-        let address = row.address();
-        let alive_since = (row.status() == Status::Alive).then_some(row.since);
-        self.stats.suspicions_raised.inc_if(alive_since.is_some());
-        let state =
-            MemberState { incarnation: target.incarnation, status: Status::Suspect, accusers };
-        self.merge_state(target.id, state, true);
-        let row = self.find_suspect(target.id)?;
-        let silent_since = self.now.saturating_sub(credit);
-        self.table.modify_local_only_state(row, &|suspect| {
-            suspect.active.evidence.is_accused_locally = true;
-            if let Some(alive_since) = alive_since {
-                suspect.record.since = silent_since.max(alive_since);
-            }
-        });
-        self.step_member(row, Input::ProbeFailed);
-        address
-    }
-
     /// Cancels all probes, because this node was not running to receive their acks.
     pub(in crate::node) fn cancel_all_probes(&mut self) {
         self.stats.probes_discarded.inc_by(self.detector.cancel_all_probes());
+    }
+
+    pub(in crate::node) fn handle_probe_ack(
+        &mut self,
+        acked: MatchedProbeAck,
+        ack: &Ack,
+        context: &PacketContext<'_, A>,
+    ) {
+        let target = acked.target.id;
+        if let AckSource::Target(rtt) = acked.ack_source {
+            if let Some(rtt) = rtt {
+                self.detector.record_rtt(target, rtt, &mut self.table);
+            }
+            // Witness rule: later probes pick a member that has acked recently as one of their
+            // relays.
+            self.detector.witnesses.record_response(target);
+            self.detector.last_acked = Some(target);
+            self.follow_up_probe_ack(ack, context);
+        }
+        self.record_acked_probe(acked);
+        if acked.late {
+            self.stats.acks_late.inc();
+        } else {
+            self.stats.probes_acked.inc();
+            // Lifeguard IV-A: a successful probe improves the local health.
+            self.detector.health.improve();
+        }
+        self.count_acked_probe();
+        // An ack forwarded by a relay may come from the previous process of a restarted member.
+        if acked.ack_source != AckSource::Relay
+            || self.unchanged_target_record(acked.target).is_some()
+        {
+            self.restart_suspicion(target);
+        }
+    }
+
+    /// Sends this node's record to the target of a probe that lacks it, or starts an exchange.
+    fn follow_up_probe_ack(&mut self, ack: &Ack, context: &PacketContext<'_, A>) {
+        let target = context.packet.header.sender;
+        let is_exchange = self.poll_exchange(ack, target, context.from);
+        let Some(to) = self.follow_up_address(context) else { return };
+        if !self.is_alive() {
+            return;
+        }
+        if is_exchange {
+            // The welcome that responds to a join request lists some of the target's members.
+            let join = self.build_join(to, ack.seq);
+            self.enqueue(OutgoingPacket { receiver: Receiver::Member(target), ..join });
+        } else if ack.introduction == Introduction::UnknownSender {
+            self.enqueue(OutgoingPacket::gossip(to, target).with_record(self.id()));
+        }
+    }
+
+    /// Handles a nack for one of this node's probes. Either a relay is alive but got no ack from
+    /// the target, or another node now has the target's address.
+    pub(in crate::node) fn handle_nack(&mut self, nack: Nack, context: &PacketContext<'_, A>) {
+        let sender = context.packet.header.sender;
+        let Nack { seq, reason } = nack;
+        if reason == NackReason::WrongTarget {
+            let is_expected = self.handle_reply_from_reused_address(seq, sender, context.from);
+            return self.stats.acks_unexpected.inc_if(!is_expected);
+        }
+        let port_unreachable = reason == NackReason::PortUnreachable;
+        let is_port_closed = port_unreachable && !self.config.distrust_icmp;
+        let Some(target) = self.detector.prober.handle_nack(seq, sender, is_port_closed, self.now)
+        else {
+            return self.stats.acks_unexpected.inc();
+        };
+        // A relay that trusts ICMP errors nacks immediately, so the probe may finish before the
+        // target's host responds to this node. Treat the relay's ICMP error as evidence that the
+        // host is up.
+        if port_unreachable
+            && self.config.distrust_icmp
+            && let Some(probe) = self.detector.prober.find_by_seq_mut(seq)
+        {
+            probe.host_responded = true;
+        }
+        self.stats.nacks_received.inc();
+        self.record_contact(context);
+        self.detector.witnesses.record_response(sender);
+        self.declare_dead_if_unreachable(target);
     }
 }
 
@@ -289,7 +338,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
     /// sorted member list. If the local node has a partial view, or if
     /// that member is asleep, the target is the next member in a shuffled list instead (SWIM,
     /// section 4.3).
-    pub(crate) fn next_target<S: Storage>(
+    fn next_target<S: Storage>(
         &self,
         has_partial_view: bool,
         table: &mut MemberTable<A, S>,
@@ -313,7 +362,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
     ///
     /// If the target's port is unreachable, members that can confirm this by receiving ICMP errors
     /// take priority over all others, for exit detection.
-    pub(crate) fn select_relays<S: Storage>(
+    fn select_relays<S: Storage>(
         &self,
         request: &PingRequest<A>,
         wanted: usize,
@@ -389,7 +438,7 @@ const MAX_WITNESSES: usize = 8;
 const MAX_SILENT_PROBES: u8 = 4;
 
 /// Minimum interval between two events reporting that all probes are failing.
-const EVENT_INTERVAL: Duration = Duration::from_secs(300);
+const EVENT_INTERVAL: CompactDuration = CompactDuration::from_secs(300);
 
 /// The members that most recently responded to a probe or request from the local node.
 #[derive(Clone, Copy, Debug, Default)]
@@ -421,7 +470,7 @@ impl ReachabilityWitnesses {
     }
 
     /// Records a probe that ended without a response from the target or any relay.
-    pub(crate) fn record_probe_without_response(&mut self, now: Instant) {
+    fn record_probe_without_response(&mut self, now: Instant) {
         self.silent_probes = self.silent_probes.saturating_add(1);
         if self.silent_probes >= MAX_SILENT_PROBES {
             self.report_all_probes_failing(now);

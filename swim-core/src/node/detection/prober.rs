@@ -31,7 +31,7 @@
 use crate::member::{Accuser, NodeId, RecordVersion};
 use crate::merge::{Accusers, MAX_ACCUSERS};
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_PROBES};
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 
 /// Tracks the probes in flight, the start time of the next probe, and the protocol period number.
 pub(crate) struct Prober<L: Limits> {
@@ -109,7 +109,7 @@ impl<L: Limits> Prober<L> {
     }
 
     /// Schedules the next probe after `interval`.
-    pub(crate) fn schedule_next(&mut self, interval: Duration, now: Instant) {
+    pub(crate) fn schedule_next(&mut self, interval: CompactDuration, now: Instant) {
         self.next_at = now.saturating_add(interval);
     }
 
@@ -188,7 +188,7 @@ impl<L: Limits> Prober<L> {
     pub(crate) fn postpone_probe_stage(
         &mut self,
         seq: u32,
-        extra_wait: Duration,
+        extra_wait: CompactDuration,
         now: Instant,
     ) -> bool {
         let Some(probe) = self.find_by_seq_mut(seq) else { return false };
@@ -253,7 +253,7 @@ const MAX_PINGS: usize = STAGES as usize + 1;
 const PING_INDEX_MASK: u32 = 0b11;
 /// Minimum time for which a late ack is still used as an RTT sample, measured from the start of the
 /// probe.
-const MIN_LATE_ACK_WINDOW: Duration = Duration::from_secs(10);
+const MIN_LATE_ACK_WINDOW: CompactDuration = CompactDuration::from_secs(10);
 /// The late ack window as a multiple of the probe's timeout. The longer of this and
 /// [`MIN_LATE_ACK_WINDOW`] applies.
 const LATE_ACK_TIMEOUT_MULTIPLIER: u32 = 14;
@@ -282,7 +282,7 @@ pub(crate) struct ProbeFailure {
     /// The first relays that sent a nack.
     pub nackers: Accusers,
     /// How long the target has been silent since the first stage started.
-    pub silence: Duration,
+    pub silence: CompactDuration,
     /// Whether the target's host responded to a ping to a closed port.
     pub host_responded: bool,
 }
@@ -292,7 +292,7 @@ pub(crate) struct ProbeFailure {
 pub(crate) enum AckSource {
     /// The ack came directly from the target. Holds the RTT, or `None` if the target's process was
     /// paused.
-    Target(Option<Duration>),
+    Target(Option<CompactDuration>),
     /// The ack was forwarded by one of the probe's relays.
     Relay,
 }
@@ -316,7 +316,7 @@ pub(crate) struct Probe {
     /// The base sequence number of the probe's pings, with the ping index bits set to zero.
     seq: u32,
     pub target: RecordVersion,
-    timeout: Duration,
+    timeout: CompactDuration,
     /// Number of rounds of indirect probes (ping-reqs) started so far. The number of direct pings
     /// sent is `stage + 1`.
     stage: u8,
@@ -372,7 +372,7 @@ pub(crate) const fn is_first_stage_seq(seq: u32) -> bool {
 impl Probe {
     pub(crate) fn new(
         (target, seq): (RecordVersion, u32),
-        timeout: Duration,
+        timeout: CompactDuration,
         now: Instant,
     ) -> Self {
         Self {
@@ -398,7 +398,7 @@ impl Probe {
     }
 
     /// Returns whether the sequence number `seq` belongs to one of this probe's pings.
-    pub(crate) fn matches_seq(&self, seq: u32) -> bool {
+    fn matches_seq(&self, seq: u32) -> bool {
         self.seq == first_ping_seq(seq)
     }
 
@@ -428,7 +428,7 @@ impl Probe {
         // Reserve one accuser slot for the local node.
         let max_others = MAX_ACCUSERS.saturating_sub(1);
         nacked.clone().take(max_others).for_each(|request| nackers.insert(request.relay));
-        let first_stage = Duration::from_micros(self.sent_after[1].into());
+        let first_stage = CompactDuration::from_micros(self.sent_after[1].into());
         ProbeFailure {
             relays_requested: present.count() as u8,
             nacks: nacked.count() as u8,
@@ -466,7 +466,8 @@ impl Probe {
         }
         if self.target.id == sender {
             let sent_after = *self.sent_after.get((seq & PING_INDEX_MASK) as usize)?;
-            let sent_at = self.started_at.saturating_add(Duration::from_micros(sent_after.into()));
+            let sent_at =
+                self.started_at.saturating_add(CompactDuration::from_micros(sent_after.into()));
             // Acks from a paused process are not RTT samples. Acks from a process that is merely
             // slow arrive before the probe ends, and do count as samples.
             let has_paused = self.was_postponed || (self.host_responded && !self.is_active());
@@ -477,7 +478,7 @@ impl Probe {
 
     /// Records the first response from `relay`. Returns `false` if no response from that relay is
     /// outstanding. The stage ends as soon as all relays have responded.
-    pub(crate) fn record_relay_response(
+    fn record_relay_response(
         &mut self,
         relay: Accuser,
         response: RelayResponse,
@@ -517,7 +518,7 @@ impl Probe {
     /// Postpones the round of ping-reqs that has just started until `extra_wait` after the start of
     /// the probe, if the target's process appears to be paused. Returns whether the stage was
     /// postponed.
-    pub(crate) fn postpone_stage(&mut self, extra_wait: Duration, now: Instant) -> bool {
+    fn postpone_stage(&mut self, extra_wait: CompactDuration, now: Instant) -> bool {
         let end = self.started_at.saturating_add(extra_wait);
         if now >= end || !self.is_target_paused() {
             return false;
@@ -548,7 +549,7 @@ impl Probe {
     /// Returns whether to ping a closed port on the target's host, which is only useful if the host
     /// has not responded during this probe. Linux sends only about one ICMP error per second, and
     /// errors for the target's own port are more informative.
-    pub(crate) const fn needs_closed_port_ping(&self) -> bool {
+    pub(crate) const fn needs_host_ping(&self) -> bool {
         !self.host_responded && !self.is_address_reused && self.unreachable_count == 0
     }
 
@@ -658,8 +659,8 @@ mod prober_tests {
     const TARGET: RecordVersion = RecordVersion { id: ID, incarnation: Incarnation::new(0, 7, 3) };
     const RELAYS: [NodeId; 3] = [NodeId::new(2), NodeId::new(3), NodeId::new(4)];
     const LOCAL: Accuser = Accuser(77);
-    const SECOND: Duration = Duration::from_secs(1);
-    const TIMEOUT: Duration = Duration::from_millis(200);
+    const SECOND: CompactDuration = CompactDuration::from_secs(1);
+    const TIMEOUT: CompactDuration = CompactDuration::from_millis(200);
 
     fn at(millis: u64) -> Instant {
         Instant::from_millis(millis)
@@ -729,7 +730,7 @@ mod prober_tests {
         assert_eq!(prober.handle_ack(16, ID, at(1)), None, "another number");
         assert_eq!(prober.handle_ack(8, RELAYS[0], at(1)), None, "not asked yet");
         let acked = prober.handle_ack(8, ID, at(3)).unwrap();
-        assert_eq!(acked.ack_source, AckSource::Target(Some(Duration::from_millis(3))));
+        assert_eq!(acked.ack_source, AckSource::Target(Some(CompactDuration::from_millis(3))));
         assert_eq!((acked.target.id, acked.late), (ID, false));
         assert_eq!(prober.handle_ack(8, ID, at(3)), None, "a duplicate");
         assert_eq!(prober.deadline(), at(1_000));
@@ -751,7 +752,7 @@ mod prober_tests {
         expect_failure(&mut prober, at(800));
         assert_eq!(prober.find_active_probe_target(|_| true), None);
         let acked = prober.handle_ack(second, ID, at(1_000)).unwrap();
-        assert_eq!(acked.ack_source, AckSource::Target(Some(Duration::from_millis(800))));
+        assert_eq!(acked.ack_source, AckSource::Target(Some(CompactDuration::from_millis(800))));
         assert!(acked.late);
 
         let mut prober = started();

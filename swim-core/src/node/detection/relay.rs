@@ -1,6 +1,3 @@
-//! The state of indirect probes (ping-reqs) that the local node performs on behalf of other
-//! members.
-//!
 //! Indirect probes (ping-req): pinging a target on behalf of another member (SWIM section 3.1), and
 //! sending nacks (Lifeguard section IV-A).
 
@@ -10,7 +7,7 @@ use crate::node::Node;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::receive::PacketContext;
 use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_RELAYS, Storage};
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 use crate::wire::{Ack, KnownTargetState, Message, Nack, NackReason, Ping, PingRequest};
 
 /// Maximum number of probe intervals for which a requester may wait. Poor local health can stretch
@@ -44,25 +41,25 @@ pub(crate) struct RelayedProbe<A> {
 
 impl<A> RelayedProbe<A> {
     /// Returns whether the request came from its sender's address in the table.
-    pub(crate) const fn is_requester_listed(&self) -> bool {
+    const fn is_requester_listed(&self) -> bool {
         self.max_len == u16::MAX
     }
 }
 
 /// The timing of an indirect probe, measured from the arrival of the ping-req.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RelayTiming {
+struct RelayTiming {
     /// When to ping the target a second time.
-    pub retry_after: Duration,
+    pub retry_after: CompactDuration,
     /// When to send a nack to the requester, or zero for no nack.
-    pub nack_after: Duration,
+    pub nack_after: CompactDuration,
     /// Minimum time for which an ack from the target is still forwarded.
-    pub lifetime: Duration,
+    pub lifetime: CompactDuration,
 }
 
 /// An action that an indirect probe requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RelayAction<A> {
+enum RelayAction<A> {
     /// Ping the target once more.
     PingAgain(RelayedProbe<A>),
     /// Tell the requester that the target has not acked.
@@ -98,7 +95,7 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
     }
 
     /// Returns the in-flight request of which `wanted` is a duplicate, if any.
-    pub(crate) fn find_duplicate(&self, wanted: &RelayedProbe<A>) -> Option<RelayedProbe<A>> {
+    fn find_duplicate(&self, wanted: &RelayedProbe<A>) -> Option<RelayedProbe<A>> {
         let request = |relay: &RelayedProbe<A>| (relay.requester, relay.request_seq, relay.target);
         let mut relays = self.in_flight.as_slice().iter().map(|probe| probe.relay);
         relays.find(|relay| request(relay) == request(wanted))
@@ -108,12 +105,7 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
     /// its share (see [`REQUESTER_SHARE_DIVISOR`]). The request expires after `lifetime`, or when
     /// its nack is due if that is later. It is never kept for longer than [`MAX_WAIT_FACTOR`] times
     /// `lifetime`.
-    pub(crate) fn add(
-        &mut self,
-        relay: RelayedProbe<A>,
-        timing: RelayTiming,
-        now: Instant,
-    ) -> bool {
+    fn add(&mut self, relay: RelayedProbe<A>, timing: RelayTiming, now: Instant) -> bool {
         let RelayTiming { retry_after, nack_after, lifetime } = timing;
         let nack_after = nack_after.min(lifetime.saturating_mul(MAX_WAIT_FACTOR));
         let same_requester = |other: &RelayedProbe<A>| {
@@ -169,7 +161,7 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
     }
 
     /// Returns an action that is due at `now`. If no action is due, removes the expired requests.
-    pub(crate) fn poll_action(&mut self, now: Instant) -> Option<RelayAction<A>> {
+    fn poll_action(&mut self, now: Instant) -> Option<RelayAction<A>> {
         let is_due = |at: Instant| at <= now && at < Instant::MAX;
         for probe in self.in_flight.as_mut_slice() {
             if is_due(probe.nack_at) {
@@ -211,7 +203,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             return;
         }
-        if self.local.sleep.is_asleep() {
+        if self.sleep.is_asleep() {
             return self.stats.relays_rejected.inc();
         }
         let row = self.table.find_row(target);
@@ -229,7 +221,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         let corrected = self.correct_outdated_requester(&request, context);
         let address = corrected.unwrap_or(request.address);
-        if !self.contacts.allowed.allows(&address) {
+        if !self.allowed.allows(&address) {
             self.stats.ignored_forbidden.inc();
             return self.stats.relays_rejected.inc();
         }
@@ -294,12 +286,12 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// way of knowing. A requester with poor local health may ask for a later nack. The second ping
     /// is sent early enough for its ack to arrive before the nack is due.
     fn relay_timing(&self, relay: &RelayedProbe<A>, nack_after_ms: u32) -> RelayTiming {
-        let requested = Duration::from_millis(nack_after_ms.into());
+        let requested = CompactDuration::from_millis(nack_after_ms.into());
         let time = self.detector.ack_timeout_for_id(relay.target, &self.table, &self.config);
         RelayTiming {
             retry_after: time.timeout.saturating_sub(time.path_rtt).div_by(2),
             nack_after: match requested {
-                Duration::ZERO => requested,
+                CompactDuration::ZERO => requested,
                 _ => requested.max(time.timeout),
             },
             lifetime: self.response_timeout(),
@@ -366,45 +358,6 @@ impl<A: Address, S: Storage> Node<A, S> {
             ..OutgoingPacket::new(relay.requester, message)
         });
     }
-
-    /// Handles a nack for one of this node's probes. Either a relay is alive but got no ack from
-    /// the target, or another node now has the target's address.
-    pub(in crate::node) fn handle_nack(&mut self, nack: Nack, context: &PacketContext<'_, A>) {
-        let sender = context.packet.header.sender;
-        let Nack { seq, reason } = nack;
-        if reason == NackReason::WrongTarget {
-            let is_expected = self.handle_reply_from_reused_address(seq, sender, context.from);
-            return self.stats.acks_unexpected.inc_if(!is_expected);
-        }
-        let port_unreachable = reason == NackReason::PortUnreachable;
-        let is_port_closed = port_unreachable && !self.config.distrust_icmp;
-        let Some(target) = self.detector.prober.handle_nack(seq, sender, is_port_closed, self.now)
-        else {
-            return self.stats.acks_unexpected.inc();
-        };
-        // A relay that trusts ICMP errors nacks immediately, so the probe may finish before the
-        // target's host responds to this node. Treat the relay's ICMP error as evidence that the
-        // host is up.
-        if port_unreachable
-            && self.config.distrust_icmp
-            && let Some(probe) = self.detector.prober.find_by_seq_mut(seq)
-        {
-            probe.host_responded = true;
-        }
-        self.stats.nacks_received.inc();
-        self.record_contact(context);
-        self.detector.witnesses.record_response(sender);
-        self.declare_dead_if_unreachable(target);
-    }
-
-    /// Replies with a member's record.
-    pub(in crate::node) fn reply_with_record(
-        &mut self,
-        id: NodeId,
-        context: &PacketContext<'_, A>,
-    ) {
-        self.enqueue_reply(OutgoingPacket::updates(context.from).with_record(id), context);
-    }
 }
 
 #[cfg(test)]
@@ -424,9 +377,9 @@ mod tests {
         requester_lacks_icmp: false,
     };
     const TIMING: RelayTiming = RelayTiming {
-        retry_after: Duration::MAX,
-        nack_after: Duration::from_millis(400),
-        lifetime: Duration::from_millis(1_000),
+        retry_after: CompactDuration::MAX,
+        nack_after: CompactDuration::from_millis(400),
+        lifetime: CompactDuration::from_millis(1_000),
     };
 
     fn at(millis: u64) -> Instant {
@@ -453,7 +406,7 @@ mod tests {
 
     #[test]
     fn the_target_is_pinged_once_more_unless_it_has_acked() {
-        let timing = RelayTiming { retry_after: Duration::from_millis(200), ..TIMING };
+        let timing = RelayTiming { retry_after: CompactDuration::from_millis(200), ..TIMING };
         let mut relays = relaying(timing);
         assert_eq!(relays.poll_action(at(199)), None);
         assert_eq!(relays.poll_action(at(200)), Some(RelayAction::PingAgain(RELAY)));
@@ -487,14 +440,15 @@ mod tests {
 
     #[test]
     fn a_relay_waits_as_long_as_its_requester() {
-        let mut relays = relaying(RelayTiming { nack_after: Duration::from_secs(2), ..TIMING });
+        let mut relays =
+            relaying(RelayTiming { nack_after: CompactDuration::from_secs(2), ..TIMING });
         assert_eq!(relays.poll_action(at(1_500)), None);
         assert!(relays.handle_ack(1, TARGET).is_some());
     }
 
     #[test]
     fn no_requester_can_occupy_a_slot_for_longer_than_nine_lifetimes() {
-        let relays = relaying(RelayTiming { nack_after: Duration::MAX, ..TIMING });
+        let relays = relaying(RelayTiming { nack_after: CompactDuration::MAX, ..TIMING });
         assert_eq!(relays.deadline(), at(9_000));
     }
 

@@ -11,7 +11,7 @@ use crate::config::AdaptiveTimeoutBounds;
 use crate::config::validated::PRESET_JITTER;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SUBNETS};
 use crate::table::MemberRecord;
-use crate::time::{Duration, Rtt};
+use crate::time::{CompactDuration, Rtt};
 
 /// Number of delay samples kept.
 const MAX_SAMPLES: usize = 16;
@@ -25,19 +25,19 @@ const JITTER_DIVISOR: u32 = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AckTimeout {
     /// The typical RTT to the member, or zero if it is unknown.
-    pub path_rtt: Duration,
+    pub path_rtt: CompactDuration,
     /// The timeout that would apply if the local node read its packets promptly.
-    pub min_timeout: Duration,
+    pub min_timeout: CompactDuration,
     /// The effective timeout, which includes the local node's processing delay.
-    pub timeout: Duration,
+    pub timeout: CompactDuration,
 }
 
 impl AckTimeout {
     /// Computes the ack timeouts for a member whose typical RTT is `path_rtt`. `local_delay` is how
     /// long an ack typically waits before the local node reads it.
     pub fn from_rtt(
-        path_rtt: Duration,
-        local_delay: Duration,
+        path_rtt: CompactDuration,
+        local_delay: CompactDuration,
         range: AdaptiveTimeoutBounds,
     ) -> Self {
         let typical = path_rtt.saturating_add(path_rtt.div_by(JITTER_DIVISOR));
@@ -75,7 +75,7 @@ impl<L: Limits> RttEstimator<L> {
 
     /// Returns the typical RTT to a member, or `None` if neither the member nor any member of its
     /// subnet has acked.
-    pub(crate) fn path_rtt<A: Address>(&self, member: &MemberRecord<A>) -> Option<Duration> {
+    pub(crate) fn path_rtt<A: Address>(&self, member: &MemberRecord<A>) -> Option<CompactDuration> {
         let from_subnet = || self.subnet_rtt(member.address()?.subnet());
         member.rtt.or_else(from_subnet).map(Rtt::duration)
     }
@@ -88,7 +88,12 @@ impl<L: Limits> RttEstimator<L> {
     /// Records an RTT sample for a member of the subnet `id`. `path_rtt` is the current
     /// estimate for that member. If the subnet list is full, the subnet that acked least recently
     /// is evicted.
-    pub(crate) fn record_sample(&mut self, id: u64, path_rtt: Option<Duration>, sample: Duration) {
+    pub(crate) fn record_sample(
+        &mut self,
+        id: u64,
+        path_rtt: Option<CompactDuration>,
+        sample: CompactDuration,
+    ) {
         if let Some(path_rtt) = path_rtt {
             self.local_delays.add(sample.saturating_sub(path_rtt));
         }
@@ -112,7 +117,7 @@ impl<L: Limits> RttEstimator<L> {
     /// the recent jitter.
     pub(crate) fn ack_timeout(
         &self,
-        path_rtt: Option<Duration>,
+        path_rtt: Option<CompactDuration>,
         range: AdaptiveTimeoutBounds,
     ) -> AckTimeout {
         // Fast settings must not undercut the jitter that this node has recently seen.
@@ -126,7 +131,7 @@ impl<L: Limits> RttEstimator<L> {
         let timeout = typical.map_or(range.initial, |typical| {
             range.clamp(typical.saturating_mul(TIMEOUT_RTT_MULTIPLIER).max(measured))
         });
-        AckTimeout { path_rtt: Duration::ZERO, min_timeout: range.min, timeout }
+        AckTimeout { path_rtt: CompactDuration::ZERO, min_timeout: range.min, timeout }
     }
 }
 
@@ -150,7 +155,7 @@ struct DelaySamples {
 impl DelaySamples {
     const EMPTY: Self = Self { list: [0; MAX_SAMPLES], next: 0, median: 0, max: 0 };
 
-    fn add(&mut self, sample: Duration) {
+    fn add(&mut self, sample: CompactDuration) {
         if let Some(oldest) = self.list.get_mut(usize::from(self.next)) {
             *oldest = u32::try_from(sample.as_micros()).unwrap_or(u32::MAX);
         }
@@ -160,13 +165,13 @@ impl DelaySamples {
         self.max = self.list.iter().copied().fold(0, u32::max);
     }
 
-    fn max(&self) -> Duration {
-        Duration::from_micros(self.max.into())
+    fn max(&self) -> CompactDuration {
+        CompactDuration::from_micros(self.max.into())
     }
 
     /// Returns the median, which is zero until half of the buffer has been filled.
-    fn median(&self) -> Duration {
-        Duration::from_micros(self.median.into())
+    fn median(&self) -> CompactDuration {
+        CompactDuration::from_micros(self.median.into())
     }
 }
 
@@ -177,13 +182,13 @@ mod tests {
 
     const RANGE: AdaptiveTimeoutBounds = AdaptiveTimeoutBounds {
         min_jitter: PRESET_JITTER,
-        initial: Duration::from_millis(500),
-        min: Duration::from_millis(200),
-        max: Duration::from_secs(3),
+        initial: CompactDuration::from_millis(500),
+        min: CompactDuration::from_millis(200),
+        max: CompactDuration::from_secs(3),
     };
 
-    const fn millis(millis: u64) -> Duration {
-        Duration::from_millis(millis)
+    const fn millis(millis: u64) -> CompactDuration {
+        CompactDuration::from_millis(millis)
     }
 
     /// Returns the timeout for an unknown path, given each subnet's RTT in milliseconds.

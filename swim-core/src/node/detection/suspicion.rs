@@ -3,14 +3,14 @@
 
 use crate::address::Address;
 use crate::config::validated::VERIFICATION_PINGS;
-use crate::member::{NodeId, Status};
-use crate::merge::MemberState;
+use crate::member::{NodeId, RecordVersion, Status};
+use crate::merge::{Accusers, MemberState};
 use crate::node::Node;
 use crate::node::decisions::Decision;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::storage::{Counter, Storage};
 use crate::table::{Input, Phase, Row, RowId};
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 use crate::wire::{Message, Ping, PingRequest, Update};
 
 /// Determines how long a member must have been suspect before a report of its death is believed:
@@ -45,7 +45,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     pub(in crate::node) fn restart_suspicion_after_stall(&mut self, row: RowId) {
-        let stall_end = self.detector.stall.ended_at;
+        let stall_end = self.detector.stall.ended_at();
         self.table.modify_local_only_state(row, &|suspect| {
             suspect.record.since = stall_end;
             suspect.active.evidence.was_restarted_after_stall = true;
@@ -59,7 +59,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns how long a member must have been suspect locally before a reported death is
     /// accepted.
-    fn min_suspicion_before_death(&self, suspect: Row<'_, A>) -> Duration {
+    fn min_suspicion_before_death(&self, suspect: Row<'_, A>) -> CompactDuration {
         let minimum = self.detector.suspicion_timeouts(&suspect, &self.config);
         if suspect.accusers().has_host_response() {
             minimum.min_suspicion_time_if_paused(&self.config)
@@ -237,5 +237,37 @@ impl<A: Address, S: Storage> Node<A, S> {
             reporters = reporters.saturating_add(1);
         }
         reporters >= MIN_UNREACHABLE_REPORTERS
+    }
+
+    /// Marks a member that did not ack as suspect, and returns its address. The suspicion is
+    /// treated as if it had started `credit` earlier. Returns `None` and does nothing if the
+    /// member's record has changed since the first ping, or if this node knows its address only
+    /// from an earlier incarnation.
+    pub(in crate::node) fn mark_suspect(
+        &mut self,
+        target: RecordVersion,
+        accusers: Accusers,
+        credit: CompactDuration,
+    ) -> Option<A> {
+        let row = self.unchanged_target_record(target)?;
+        if row.incarnation != target.incarnation {
+            return None;
+        }
+        let address = row.address();
+        let alive_since = (row.status() == Status::Alive).then_some(row.since);
+        self.stats.suspicions_raised.inc_if(alive_since.is_some());
+        let state =
+            MemberState { incarnation: target.incarnation, status: Status::Suspect, accusers };
+        self.merge_state(target.id, state, true);
+        let row = self.find_suspect(target.id)?;
+        let silent_since = self.now.saturating_sub(credit);
+        self.table.modify_local_only_state(row, &|suspect| {
+            suspect.active.evidence.is_accused_locally = true;
+            if let Some(alive_since) = alive_since {
+                suspect.record.since = silent_since.max(alive_since);
+            }
+        });
+        self.step_member(row, Input::ProbeFailed);
+        address
     }
 }

@@ -1,4 +1,4 @@
-//! The state of a ping sweep, which finds out who is left after a mass failure.
+//! Ping sweeps, which find out who is left after a mass failure.
 //!
 //! One probe per period is enough while most members run, because they share the work. A node
 //! whose probes mostly fail cannot count on that, and does not know whether the fault is its own.
@@ -13,24 +13,55 @@
 //!
 //! The first member to ack is the *witness*. Its acks show that the local network delivered packets
 //! in every round, so a node with a lossy or flapping link does not blame its peers.
-//!
-//! Ping sweeps: starts them, sends their pings, and acts on their outcome. The rules are in
-//! [`detector::sweep`](crate::node::detection::sweep).
 
 use crate::address::Address;
 use crate::member::{Accuser, NodeId, Status};
 use crate::merge::Accusers;
 use crate::node::Node;
 use crate::storage::{Counter, List, Storage};
-use crate::table::{Input, Phase, Row, RowId};
-use crate::time::{Duration, Instant};
+use crate::table::{Input, Phase, Row};
+use crate::time::{CompactDuration, Instant};
 
 /// Number of rounds, which gives a silent member as many direct pings as a probe does.
 const ROUNDS: u8 = 4;
 
+/// By how many the failed probes must outnumber the acked ones for a sweep to start.
+const MIN_EXCESS_FAILURES: u8 = 3;
+
+/// Limits the rate of a sweep. A batch fills at most half of the outbox, so a server sends up to
+/// 768 packets per probe interval, and a microcontroller 128.
+const BATCHES_PER_PROBE_INTERVAL: u32 = 32;
+
+/// The witness is pinged more than once per round, so that one lost packet does not end the sweep.
+const WITNESS_PINGS: usize = 2;
+
+#[derive(Default)]
+pub(in crate::node) struct Sweeper {
+    /// By how many the recent failed probes outnumber the acked ones.
+    excess_failures: u8,
+    running: Option<Sweep>,
+}
+
+impl Sweeper {
+    pub(in crate::node) fn deadline(&self) -> Instant {
+        self.running.map_or(Instant::MAX, |sweep| sweep.deadline)
+    }
+
+    /// Returns whether a sweep is running in whose first round no member has acked.
+    pub(super) fn lacks_witness(&self) -> bool {
+        self.running.is_some_and(|sweep| sweep.witness.is_none())
+    }
+
+    pub(super) fn record_contact(&mut self) {
+        if let Some(sweep) = &mut self.running {
+            sweep.has_contact = true;
+        }
+    }
+}
+
 /// A sweep in progress.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sweep {
+struct Sweep {
     started_at: Instant,
     rounds_finished: u8,
     /// The sort key at which the next batch of pings starts, or `None` while the round only waits
@@ -46,7 +77,7 @@ pub(crate) struct Sweep {
 
 /// What a sweep has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SweepOutcome {
+enum SweepOutcome {
     /// The witness acked in every round, so the members that did not ack are unreachable.
     Witnessed,
     /// No member has responded since the sweep started.
@@ -56,7 +87,7 @@ pub(crate) enum SweepOutcome {
 }
 
 impl Sweep {
-    pub(crate) const fn new(now: Instant) -> Self {
+    const fn new(now: Instant) -> Self {
         Self {
             started_at: now,
             rounds_finished: 0,
@@ -68,47 +99,26 @@ impl Sweep {
         }
     }
 
-    pub(crate) const fn started_at(&self) -> Instant {
-        self.started_at
-    }
-
-    pub(crate) const fn deadline(&self) -> Instant {
-        self.deadline
-    }
-
-    pub(crate) const fn cursor(&self) -> Option<u64> {
-        self.cursor
-    }
-
     /// Returns the witness, which is known from the second round on.
-    pub(crate) fn witness(&self) -> Option<NodeId> {
+    fn witness(&self) -> Option<NodeId> {
         if self.rounds_finished > 0 { self.witness } else { None }
     }
 
-    /// Returns whether a member has acked in the first round, even if that round is still running.
-    pub(crate) const fn has_witness(&self) -> bool {
-        self.witness.is_some()
-    }
-
     /// Records that a batch of pings was sent, and where and when the sweep continues.
-    pub(crate) const fn record_batch(&mut self, cursor: Option<u64>, deadline: Instant) {
+    const fn record_batch(&mut self, cursor: Option<u64>, deadline: Instant) {
         self.cursor = cursor;
         self.deadline = deadline;
     }
 
-    pub(crate) fn record_ack(&mut self, sender: NodeId) {
+    fn record_ack(&mut self, sender: NodeId) {
         if self.rounds_finished == 0 {
             self.witness.get_or_insert(sender);
         }
         self.has_witness_acked |= self.witness == Some(sender);
     }
 
-    pub(crate) const fn record_contact(&mut self) {
-        self.has_contact = true;
-    }
-
     /// Ends the current round. Returns `None` if another round follows, which is due immediately.
-    pub(crate) fn finish_round(&mut self) -> Option<SweepOutcome> {
+    fn finish_round(&mut self) -> Option<SweepOutcome> {
         let outcome = if core::mem::take(&mut self.has_witness_acked) {
             SweepOutcome::Witnessed
         } else if !self.has_contact {
@@ -122,21 +132,11 @@ impl Sweep {
     }
 }
 
-/// By how many the failed probes must outnumber the acked ones for a sweep to start.
-const MIN_EXCESS_FAILURES: u8 = 3;
-
-/// Limits the rate of a sweep. A batch fills at most half of the outbox, so a server sends up to
-/// 768 packets per probe interval, and a microcontroller 128.
-const BATCHES_PER_PROBE_INTERVAL: u32 = 32;
-
-/// The witness is pinged more than once per round, so that one lost packet does not end the sweep.
-const WITNESS_PINGS: usize = 2;
-
 impl<A: Address, S: Storage> Node<A, S> {
     /// Counts a failed probe, and starts a sweep if most probes fail.
     pub(in crate::node) fn count_failed_probe(&mut self) {
-        self.detector.excess_failures = self.detector.excess_failures.saturating_add(1);
-        if self.detector.excess_failures >= MIN_EXCESS_FAILURES {
+        self.sweeper.excess_failures = self.sweeper.excess_failures.saturating_add(1);
+        if self.sweeper.excess_failures >= MIN_EXCESS_FAILURES {
             self.start_sweep();
         }
     }
@@ -144,15 +144,15 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Counts an acked probe. A sweep of a large cluster is expensive, so it stops once the acked
     /// probes have made up for the failed ones.
     pub(in crate::node) fn count_acked_probe(&mut self) {
-        match self.detector.excess_failures {
+        match self.sweeper.excess_failures {
             1 => self.stop_sweep(),
-            failures => self.detector.excess_failures = failures.saturating_sub(1),
+            failures => self.sweeper.excess_failures = failures.saturating_sub(1),
         }
     }
 
     /// Starts a sweep, unless one is running or there is no member to ping.
     pub(in crate::node) fn start_sweep(&mut self) {
-        if self.detector.sweep.is_some() {
+        if self.sweeper.running.is_some() {
             return;
         }
         self.for_each_peer(&|row| row.phase() == Phase::Alive, &mut |node, row| {
@@ -160,46 +160,42 @@ impl<A: Address, S: Storage> Node<A, S> {
         });
         if self.table.next_matching_peer(0, &|row| self.is_sweep_target(row)).is_some() {
             self.stats.sweeps.inc();
-            self.detector.sweep = Some(Sweep::new(self.now));
+            self.sweeper.running = Some(Sweep::new(self.now));
         }
     }
 
     /// Ends the running sweep, if any, without a result.
     pub(in crate::node) fn stop_sweep(&mut self) {
-        self.detector.excess_failures = 0;
-        if self.detector.sweep.take().is_some() {
+        self.sweeper.excess_failures = 0;
+        if self.sweeper.running.take().is_some() {
             self.for_each_peer(&is_awaiting_sweep_ack, &mut |node, row| {
                 node.step_member(row, Input::SweepOver);
             });
         }
     }
 
-    pub(in crate::node) fn sweep_deadline(&self) -> Instant {
-        self.detector.sweep.as_ref().map_or(Instant::MAX, Sweep::deadline)
-    }
-
     pub(in crate::node) fn run_sweep_timer(&mut self) {
-        let Some(mut sweep) = self.detector.sweep else { return };
-        if sweep.deadline() > self.now {
+        let Some(mut sweep) = self.sweeper.running else { return };
+        if sweep.deadline > self.now {
             return;
         }
-        if sweep.cursor().is_none()
+        if sweep.cursor.is_none()
             && let Some(outcome) = sweep.finish_round()
         {
-            return self.finish_sweep(outcome, sweep.started_at());
+            return self.finish_sweep(outcome, sweep.started_at);
         }
         // A driver whose link is down may not drain the outbox. The pings are then dropped, because
         // the node learns of its isolation only when the sweep ends.
         if self.outbox.can_fit(self.max_sweep_batch_len()) || self.has_lost_contact() {
             self.send_sweep_batch(&mut sweep);
         }
-        self.detector.sweep = Some(sweep);
+        self.sweeper.running = Some(sweep);
     }
 
     /// Handles an ack, and returns whether it responds to a ping of the running sweep.
     pub(in crate::node) fn handle_sweep_ack(&mut self, seq: u32, sender: NodeId) -> bool {
-        let Some(mut sweep) = self.detector.sweep else { return false };
-        if seq != self.derive_ping_seq(sender, sweep.started_at()) {
+        let Some(mut sweep) = self.sweeper.running else { return false };
+        if seq != self.derive_ping_seq(sender, sweep.started_at) {
             return false;
         }
         let Some(index) = self.table.find_row_index(sender) else { return true };
@@ -208,25 +204,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.table.record(index).is_some_and(|row| row.is_live()) {
             self.step_member(index, Input::SweepOver);
             sweep.record_ack(sender);
-            self.detector.sweep = Some(sweep);
+            self.sweeper.running = Some(sweep);
             self.detector.witnesses.record_response(sender);
         }
         true
-    }
-
-    /// Calls `action` with the row index of every other member that matches `filter`. The action
-    /// may change the member's status.
-    pub(in crate::node) fn for_each_peer(
-        &mut self,
-        filter: &dyn Fn(&Row<'_, A>) -> bool,
-        action: &mut dyn FnMut(&mut Self, RowId),
-    ) {
-        let mut cursor = Some(0);
-        while let Some((row, id)) = cursor.and_then(|at| self.table.next_matching_peer(at, filter))
-        {
-            action(self, row);
-            cursor = id.sort_key().checked_add(1);
-        }
     }
 
     fn is_sweep_target(&self, row: &Row<'_, A>) -> bool {
@@ -240,7 +221,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Pings the next members that have not acked. After the last one, pings the witness.
     fn send_sweep_batch(&mut self, sweep: &mut Sweep) {
-        let mut cursor = sweep.cursor();
+        let mut cursor = sweep.cursor;
         let mut packets = 0_usize;
         while packets.saturating_add(WITNESS_PINGS) <= self.max_sweep_batch_len() {
             let next = cursor
@@ -270,7 +251,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Pings one member, and returns the number of packets sent.
     fn send_sweep_ping(&mut self, target: NodeId, sweep: &Sweep) -> usize {
         let Some(row) = self.table.find_row(target) else { return 0 };
-        let Some(mut request) = self.build_derived_ping(&row, sweep.started_at()) else { return 0 };
+        let Some(mut request) = self.build_derived_ping(&row, sweep.started_at) else { return 0 };
         // Reporting a presumed death would make every member of the cluster gossip a refutation.
         if row.can_be_revived()
             && let Some(state) = &mut request.known_state
@@ -293,7 +274,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let mut excess_failures = 0;
         match outcome {
             SweepOutcome::Witnessed => {
-                self.detector.record_local_network_healthy();
+                self.record_local_network_healthy();
                 self.suspect_silent_members();
                 self.reveal_deaths_after_isolation(started_at);
             }
@@ -311,14 +292,14 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
         }
         self.stop_sweep();
-        self.detector.excess_failures = excess_failures;
+        self.sweeper.excess_failures = excess_failures;
     }
 
     fn suspect_silent_members(&mut self) {
         let accusers = Accusers::single(Accuser::from(self.id()));
         self.for_each_peer(&is_awaiting_sweep_ack, &mut |node, row| {
             if let Some(target) = node.table.record(row).and_then(|row| row.record_version()) {
-                node.mark_suspect(target, accusers, Duration::ZERO);
+                node.mark_suspect(target, accusers, CompactDuration::ZERO);
             }
         });
     }
@@ -338,7 +319,7 @@ mod tests {
         for senders in rounds {
             for &sender in senders {
                 sweep.record_ack(NodeId::new(sender));
-                sweep.record_contact();
+                sweep.has_contact = true;
             }
             if let Some(outcome) = sweep.finish_round() {
                 return outcome;

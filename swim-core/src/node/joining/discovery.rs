@@ -3,7 +3,7 @@
 use crate::address::Address;
 use crate::config::Label;
 use crate::member::NodeId;
-use crate::node::{Lifecycle, Node};
+use crate::node::Node;
 use crate::storage::Storage;
 use crate::time::Instant;
 
@@ -196,13 +196,13 @@ impl<A: Address> Discovery<A> {
 
     /// Adds an offered address as a seed, unless that would interfere with the application's seeds.
     fn join_offered_seed<S: Storage>(&mut self, node: &mut Node<A, S>, address: A, now: Instant) {
-        let seeds = &mut node.contacts.seeds;
+        let seeds = &mut node.seeds;
         if seeds.is_full() || seeds.find_by_address(address).is_some() || address == node.address()
         {
             return;
         }
         if node.join(address, now).is_ok()
-            && let Some(seed) = node.contacts.seeds.find_by_address(address)
+            && let Some(seed) = node.seeds.find_by_address(address)
         {
             seed.is_discovered = true;
             self.seed = Some(address);
@@ -212,7 +212,7 @@ impl<A: Address> Discovery<A> {
     /// Removes the offered seed, unless the application has since joined the same address.
     fn cancel_join<S: Storage>(&mut self, node: &mut Node<A, S>) {
         if let Some(seed) = self.seed.take()
-            && node.contacts.seeds.find_by_address(seed).is_some_and(|it| it.is_discovered)
+            && node.seeds.find_by_address(seed).is_some_and(|it| it.is_discovered)
         {
             let _ = node.cancel_join(seed);
         }
@@ -225,7 +225,7 @@ impl<A: Address> Discovery<A> {
 }
 
 fn is_alive_and_awake<A: Address, S: Storage>(node: &Node<A, S>) -> bool {
-    node.local.lifecycle == Lifecycle::Alive && !node.local.sleep.is_asleep()
+    node.is_alive() && !node.sleep.is_asleep()
 }
 
 /// A discovery request or offer. See *Discovery* in `WIRE.md`.

@@ -11,13 +11,13 @@ use crate::node::packets::receive::PacketContext;
 use crate::node::{Lifecycle, Node};
 use crate::storage::{List, Storage};
 use crate::table::{LOCAL, Row};
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 use crate::wire::{Ack, Introduction, Message, Ping};
 
 /// How often an announcement is retried in each `probe_timeout`. Late acks still count.
 const RETRIES_PER_TIMEOUT: u32 = 2;
 /// `probe_timeout` can be so short that the interval would round to zero.
-const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(1);
+const MIN_RETRY_INTERVAL: CompactDuration = CompactDuration::from_millis(1);
 /// How many members a retry pings, because many may have failed without this node knowing.
 const PINGS_PER_RETRY: usize = 3;
 
@@ -57,7 +57,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn is_announcing(&self) -> bool {
-        self.local.lifecycle == Lifecycle::Leaving || self.local.sleep.is_announcing()
+        self.lifecycle() == Lifecycle::Leaving || self.sleep.is_announcing()
     }
 
     fn next_announcement_retry(&self) -> Instant {
@@ -140,7 +140,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         let outcome = self.announcement_outcome();
-        if self.local.lifecycle == Lifecycle::Leaving {
+        if self.lifecycle() == Lifecycle::Leaving {
             self.finish_leave(outcome);
         } else {
             self.fall_asleep(outcome);
@@ -163,7 +163,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return false;
         }
         // No other member is left to tell a replacement that its ID is free.
-        if self.local.lifecycle == Lifecycle::Leaving && self.expects_query_from_rival() {
+        if self.lifecycle() == Lifecycle::Leaving && self.expects_query_from_rival() {
             return false;
         }
         if self.is_alone() {

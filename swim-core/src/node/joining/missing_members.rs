@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::receive::PacketContext;
 use crate::storage::Storage;
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 use crate::wire::{DigestComparison, Message, Receiver, TableCoverage};
 
 /// After this many probe intervals, updates in transit no longer explain a shortfall.
@@ -25,7 +25,7 @@ const INTERVALS_BEFORE_REPORT: u32 = 30;
 const MAX_INTERVALS_FOR_UNLISTED_PEER: u32 = 64;
 
 /// The minimum time between two [`Event::RecordTooLong`].
-const LONG_RECORD_REPORT_INTERVAL: Duration = Duration::from_secs(60);
+const LONG_RECORD_REPORT_INTERVAL: CompactDuration = CompactDuration::from_secs(60);
 
 /// The evidence that records do not get through, and the pending events about it.
 pub(in crate::node) struct MissingMembers {
@@ -91,7 +91,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let Some(message) = &context.packet.message else { return };
         // A welcome can start the initial sync again.
         if self.is_synchronized() && !matches!(message, Message::Welcome(_)) {
-            self.local.missing.shortfall = None;
+            self.missing.shortfall = None;
             return;
         }
         let listed = self.reported_live_count();
@@ -110,7 +110,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         if members <= listed {
-            self.local.missing.shortfall = None;
+            self.missing.shortfall = None;
             return;
         }
         shortfall.members = members;
@@ -122,10 +122,10 @@ impl<A: Address, S: Storage> Node<A, S> {
                 && self.is_older_than(shortfall.since, INTERVALS_BEFORE_REPORT)
             {
                 shortfall.is_reported = true;
-                self.local.missing.unreported_count = Some(members.saturating_sub(listed));
+                self.missing.unreported_count = Some(members.saturating_sub(listed));
             }
         }
-        self.local.missing.shortfall = Some(shortfall);
+        self.missing.shortfall = Some(shortfall);
     }
 
     /// Asks for a welcome with the peer's current count, because members may have left since. In a
@@ -143,8 +143,8 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns the recorded shortfall, if it still holds.
     fn shortfall(&self) -> Option<Shortfall> {
-        let shortfall = self.local.missing.shortfall?;
-        if self.local.missing.is_filtering || self.is_synchronized() {
+        let shortfall = self.missing.shortfall?;
+        if self.missing.is_filtering || self.is_synchronized() {
             return None;
         }
         let can_peer_respond = match self.table.find_record(shortfall.peer) {

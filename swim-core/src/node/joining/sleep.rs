@@ -23,10 +23,10 @@ use crate::config::MAX_SLEEP;
 use crate::error::SleepError;
 use crate::event::AnnouncementOutcome;
 use crate::member::{NodeId, Status};
-use crate::node::{Lifecycle, Node};
+use crate::node::Node;
 use crate::storage::{Counter, Storage};
 use crate::table::{Input, RowChange};
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 
 /// Whether this node is asleep, and until when. The default is awake.
 #[derive(Clone, Copy, Debug, Default)]
@@ -106,11 +106,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         if duration > MAX_SLEEP {
             return Err(SleepError::TooLong { max_sleep: MAX_SLEEP });
         }
-        if self.local.sleep.is_asleep() {
+        if self.sleep.is_asleep() {
             self.resume_after_sleep();
         }
         let until = now.saturating_add(duration);
-        self.local.sleep.announce(until);
+        self.sleep.announce(until);
         self.sync.sessions.cancel_all();
         self.raise_incarnation(self.incarnation());
         self.table.mark_local_asleep_until(until.saturating_add(self.config.sleep_margin));
@@ -121,14 +121,14 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Wakes the node early, or withdraws a sleep that is still being announced.
     pub fn wake(&mut self, now: Instant) {
         self.advance_clock(now);
-        if self.local.sleep.end() {
+        if self.sleep.end() {
             self.announce_awake();
         }
     }
 
     /// Cancels any sleep because this node is leaving the cluster.
     pub(in crate::node) fn cancel_sleep(&mut self) {
-        self.local.sleep.end();
+        self.sleep.end();
         self.table.wake_local();
     }
 
@@ -137,7 +137,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(in crate::node) fn announce_awake(&mut self) {
         self.resume_after_sleep();
         self.table.wake_local();
-        if self.local.lifecycle == Lifecycle::Alive {
+        if self.is_alive() {
             self.raise_incarnation(self.incarnation());
             self.announce_local_record();
         }
@@ -149,30 +149,29 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.detector.stall.record_planned_pause(self.now);
         self.excuse_short_sleep();
         self.detector.prober.schedule_next(self.config.probe_interval, self.now);
-        self.sync.sessions.record_rows_from_inbound_sync(
-            usize::MAX,
-            self.sync_backoff(),
-            &mut self.rng,
-            self.now,
-        );
+        self.sync_soon();
     }
 
     pub(in crate::node) fn fall_asleep(&mut self, outcome: AnnouncementOutcome) {
-        self.local.sleep.fall_asleep(outcome);
+        self.sleep.fall_asleep(outcome);
         self.stats.sleeps.inc();
         self.cancel_all_probes();
     }
 
     /// Handles another member's announcement that it sleeps for `asleep`. The member is not probed
     /// during that time, which is capped at [`MAX_SLEEP`].
-    pub(in crate::node) fn handle_member_sleep(&mut self, change: &RowChange, asleep: Duration) {
+    pub(in crate::node) fn handle_member_sleep(
+        &mut self,
+        change: &RowChange,
+        asleep: CompactDuration,
+    ) {
         if change.after != Status::Alive || asleep.is_zero() {
             return;
         }
         self.stats.sleeps_received.inc();
         let Some(sleeper) = self.table.record(change.row).map(|row| row.id) else { return };
         self.detector.prober.cancel_probes(sleeper);
-        let max_sleep = const { crate::time::Duration::from_std(MAX_SLEEP) };
+        let max_sleep = const { crate::time::CompactDuration::from_std(MAX_SLEEP) };
         let granted = asleep.min(max_sleep).saturating_add(self.config.sleep_margin);
         self.step_member(change.row, Input::SleepAnnounced);
         self.table.set_deadline(change.row, self.now.saturating_add(granted));
@@ -182,7 +181,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 impl<A: Address, S: Storage> Node<A, S> {
     /// Marks all rows as stale if this node has just returned from a long absence.
     pub(in crate::node) fn detect_return(&mut self) {
-        if self.local.lifecycle != Lifecycle::Alive || self.local.sleep.is_asleep() {
+        if !self.is_alive() || self.sleep.is_asleep() {
             return;
         }
         let absence = self.now.duration_since(self.local.present_at);
@@ -196,14 +195,14 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Excuses an announced sleep, because a device that sleeps often cannot afford a sweep each
     /// time.
-    pub(in crate::node) fn excuse_short_sleep(&mut self) {
+    fn excuse_short_sleep(&mut self) {
         if self.now.duration_since(self.local.present_at) <= self.max_excused_sleep() {
             self.local.present_at = self.now;
         }
     }
 
     /// Returns the longest absence that leaves half of a tombstone's life to learn of it.
-    fn max_excused_sleep(&self) -> Duration {
+    fn max_excused_sleep(&self) -> CompactDuration {
         self.tombstone_timeout().div_by(2)
     }
 

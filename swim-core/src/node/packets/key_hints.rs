@@ -5,9 +5,9 @@ use crate::address::Address;
 use crate::crypto::DecryptionError;
 use crate::crypto::key_mismatch::SenderTrustLevel;
 use crate::error::PacketError;
+use crate::node::Node;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::receive::PacketContext;
-use crate::node::{Lifecycle, Node};
 use crate::storage::{Counter, Storage};
 use crate::wire::{Header, KEY_HINT_FRAME_LEN, KeyId, Message, Packet};
 
@@ -80,7 +80,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn classify_sender(&self, header: &Header, from: A) -> SenderTrustLevel {
         let row = self.table.find_record(header.sender);
         let is_at_address = row.is_some_and(|row| row.address() == Some(from));
-        match is_at_address || self.contacts.seeds.has_pending_request_to(from) {
+        match is_at_address || self.seeds.has_pending_request_to(from) {
             true => SenderTrustLevel::Known,
             false => SenderTrustLevel::Unknown,
         }
@@ -98,7 +98,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let overhead_len = self.crypto.packets.overhead_len();
         let is_allowed =
             sender != SenderTrustLevel::Unknown || self.config.key_hints_to_unknown_nodes;
-        let is_active = overhead_len > 0 && self.local.lifecycle == Lifecycle::Alive;
+        let is_active = overhead_len > 0 && self.is_alive();
         let Some(key) = key.filter(|_| is_allowed && is_active) else { return };
         let hint = OutgoingPacket::new_key_hint(packet.from, key);
         let header_len = self.header(&hint).encoded_len();

@@ -11,14 +11,14 @@ use crate::address::{Address, AddressPredicate};
 use crate::crypto::secret::HashDomain;
 use crate::member::{Accuser, Incarnation, NodeId, Status};
 use crate::merge::{Accusers, MemberState, NodeInfo, StateMergeAction};
+use crate::node::Node;
 use crate::node::anti_entropy::session::MIN_ROWS_TO_DIVERGE;
 use crate::node::decisions::Decision;
 use crate::node::packets::outbox::{OutgoingPacket, padded_ping_len};
 use crate::node::packets::receive::PacketContext;
-use crate::node::{Lifecycle, Node};
 use crate::storage::{Counter, List, Storage};
 use crate::table::{Action, ApplyResult, Facts, Input, Row, RowChange, RowId};
-use crate::time::Duration;
+use crate::time::CompactDuration;
 use crate::wire::{KnownTargetState, Message, Ping, Update};
 
 /// The delay before the forced removal of a member is gossiped a second time, as a multiple of the
@@ -27,7 +27,7 @@ use crate::wire::{KnownTargetState, Message, Ping, Update};
 const REMOVAL_REGOSSIP_FACTOR: u32 = 2;
 
 /// How much longer a tombstone is kept if the application has not yet polled its event.
-const TOMBSTONE_REAP_RETRY_DELAY: Duration = Duration::from_secs(1);
+const TOMBSTONE_REAP_RETRY_DELAY: CompactDuration = CompactDuration::from_secs(1);
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Merges all updates in a packet into the table (SWIM section 4.1), and returns how many
@@ -197,7 +197,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(in crate::node) fn handle_row_change(
         &mut self,
         change: RowChange,
-        asleep: Duration,
+        asleep: CompactDuration,
         should_gossip: bool,
     ) -> bool {
         self.stats.updates_applied.inc();
@@ -216,13 +216,13 @@ impl<A: Address, S: Storage> Node<A, S> {
             Status::Dead | Status::Left => self.handle_death_or_leave(&change),
         }
         if change.before.is_some_and(Status::is_live) != change.after.is_live() {
-            self.local.partial_view.record_table_change();
+            self.partial_view.record_table_change();
         }
         if should_gossip && self.should_gossip_change(&change) {
             self.table.queue_gossip(change.row);
             // A suspicion waits for the next tick, so that its refutation overtakes it.
             if change.after != Status::Suspect {
-                self.sync.gossip_timer.request_eager_round();
+                self.gossip_timer.request_eager_round();
             }
         }
         true
@@ -262,17 +262,17 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         if let Some(ended) = self.table.record(row).map(|row| row.id) {
             self.detector.prober.cancel_probes(ended);
-            self.contacts.seeds.handle_departure(ended, self.next_join_at());
+            self.seeds.handle_departure(ended, self.next_join_at());
         }
         if self.is_alone() {
             // No member is left to tell this node about others, so rejoin through the seeds.
-            self.contacts.seeds.retry_all(self.next_join_at());
+            self.seeds.retry_all(self.next_join_at());
             self.start_reconnect_burst();
         }
     }
 
     /// Removes a tombstone if it has expired, and otherwise gossips it again.
-    pub(in crate::node) fn expire_tombstone(&mut self, row: RowId) {
+    fn expire_tombstone(&mut self, row: RowId) {
         let Some(tombstone) = self.table.record(row) else { return };
         let end = tombstone.since.saturating_add(self.tombstone_timeout());
         if end > self.now {
@@ -302,6 +302,21 @@ impl<A: Address, S: Storage> Node<A, S> {
         change.after == Status::Suspect
             && (accusers.count() > before.count()
                 || accusers.has_host_response() != before.has_host_response())
+    }
+
+    /// Calls `action` with the row index of every other member that matches `filter`. The action
+    /// may change the member's status.
+    pub(in crate::node) fn for_each_peer(
+        &mut self,
+        filter: &dyn Fn(&Row<'_, A>) -> bool,
+        action: &mut dyn FnMut(&mut Self, RowId),
+    ) {
+        let mut cursor = Some(0);
+        while let Some((row, id)) = cursor.and_then(|at| self.table.next_matching_peer(at, filter))
+        {
+            action(self, row);
+            cursor = id.sort_key().checked_add(1);
+        }
     }
 }
 
@@ -336,9 +351,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         Facts {
             is_paused: member.accusers().has_host_response()
                 && self.verification_start(member) > self.now,
-            has_new_stall: member.since < self.detector.stall.ended_at
+            has_new_stall: member.since < self.detector.stall.ended_at()
                 && !member.evidence().was_restarted_after_stall,
-            is_local_inactive: self.local.lifecycle != Lifecycle::Alive,
+            is_local_inactive: !self.is_alive(),
             is_local_isolated: self.is_isolated(),
         }
     }
@@ -359,12 +374,12 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Without a key, allow only networks that you trust. A proxy or source NAT in front of the
     /// node defeats the filter, because it hides where a packet comes from.
     pub fn set_address_filter(&mut self, predicate: AddressPredicate<A>) {
-        self.contacts.allowed = predicate;
+        self.allowed = predicate;
     }
 
     /// Returns whether an update about another member is plausible enough to merge, and counts it
     /// in the statistics if not. `found` is the member's row index.
-    pub(in crate::node) fn check_plausibility(
+    fn check_plausibility(
         &mut self,
         update: &Update<'_, A>,
         found: Option<RowId>,
@@ -373,9 +388,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.skip_if_address_unreachable(update) {
             return false;
         }
-        if update.info.is_some_and(|info| !self.contacts.allowed.allows(&info.address)) {
+        if update.info.is_some_and(|info| !self.allowed.allows(&info.address)) {
             self.stats.ignored_forbidden.inc();
-            self.local.missing.is_filtering = true;
+            self.missing.is_filtering = true;
             return false;
         }
         if found.is_some() {
@@ -387,7 +402,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_second_hand = update.id != context.packet.header.sender;
         let Some(info) = update.info.filter(|_| is_second_hand) else { return true };
         // A node that missed the member's death may still report it as alive.
-        let died_at = match self.contacts.lost_peers.incarnation_at_death(update.id) {
+        let died_at = match self.lost_peers.incarnation_at_death(update.id) {
             Some(died_at) if info.incarnation <= died_at => Some(died_at),
             _ => None,
         };
@@ -421,7 +436,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         died_at: Option<Incarnation>,
     ) -> Option<OutgoingPacket<A>> {
         let has_capacity = self.outbox.can_fit(RESERVED_OUTBOX_SLOTS.saturating_add(1));
-        if self.local.lifecycle != Lifecycle::Alive || !has_capacity {
+        if !self.is_alive() || !has_capacity {
             return None;
         }
         let seq = self.unmatched_ping_seq(target);

@@ -13,10 +13,10 @@ use crate::address::Address;
 use crate::event::{DeathCause, Event};
 use crate::member::{Incarnation, NodeId, Status};
 use crate::merge::{Accusers, MemberState, StateMergeAction};
+use crate::node::Node;
 use crate::node::decisions::Decision;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::receive::PacketContext;
-use crate::node::{Lifecycle, Node};
 use crate::rate_limit::RateLimiter;
 use crate::storage::{Counter, Storage};
 use crate::table::{Phase, Row};
@@ -34,7 +34,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let received = update.state.incarnation;
         let is_own = received.generation() == self.incarnation().generation();
         // A process that leaves must not take its successor along.
-        if !is_own && self.local.lifecycle != Lifecycle::Alive {
+        if !is_own && !self.is_alive() {
             return false;
         }
         if is_own {
@@ -47,7 +47,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !self.may_supersede(update, context) {
             return false;
         }
-        if !self.detector.refutation.rate_limiter.try_acquire(self.now) {
+        if !self.refutation.rate_limiter.try_acquire(self.now) {
             self.stats.refutations_deferred.inc();
             return false;
         }
@@ -106,7 +106,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             let accuser = self.table.member_by_accuser(accuser);
             let accuser = accuser.and_then(|row| Some((row.address()?, row.id)));
             let Some((to, id)) = accuser.filter(|&(to, _)| to != self.address()) else { continue };
-            if !self.detector.refutation.replies.try_acquire(self.now) {
+            if !self.refutation.replies.try_acquire(self.now) {
                 self.stats.direct_refutations_skipped.inc();
                 continue;
             }
@@ -128,9 +128,9 @@ pub const MAX_ACCUSERS_PER_SECOND: u16 = 40;
 #[derive(Debug)]
 pub(crate) struct RefutationLimiter {
     /// Rate limit for refutations.
-    pub rate_limiter: RateLimiter,
+    rate_limiter: RateLimiter,
     /// Rate limit for direct replies to accusers.
-    pub replies: RateLimiter,
+    replies: RateLimiter,
 }
 
 impl RefutationLimiter {
@@ -166,12 +166,12 @@ impl OwnDeaths {
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Reports a tombstone of this process to the application, even if it is already refuted.
-    pub(in crate::node) fn detect_own_death(&mut self, state: &MemberState, by: NodeId) {
-        let deaths = &mut self.local.own_deaths;
-        let is_news = !state.status.is_live() && state.incarnation >= deaths.first_unreported;
-        if is_news && self.local.lifecycle == Lifecycle::Alive {
-            deaths.first_unreported = state.incarnation.next();
-            deaths.reported_by = Some(by);
+    fn detect_own_death(&mut self, state: &MemberState, by: NodeId) {
+        let is_news =
+            !state.status.is_live() && state.incarnation >= self.own_deaths.first_unreported;
+        if is_news && self.is_alive() {
+            self.own_deaths.first_unreported = state.incarnation.next();
+            self.own_deaths.reported_by = Some(by);
         }
     }
 
@@ -190,7 +190,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             Some(Phase::Dead(DeathCause::Silence)) => Some(row?.incarnation),
             // A removal looks like a leave. A member that did leave ignores the notice.
             Some(Phase::Dead(_) | Phase::Left) if sender == id => Some(row?.incarnation),
-            None if sender == id => self.contacts.lost_peers.incarnation_at_death(id),
+            None if sender == id => self.lost_peers.incarnation_at_death(id),
             _ => None,
         }
     }

@@ -5,15 +5,15 @@ use crate::wire::{Digest, HashHalf, Receiver};
 type Small = SyncScheduler<u16, ServerLimits>;
 
 const PEER: SyncPeer<u16> = SyncPeer { address: 7, receiver: Receiver::Any, cookie: 0 };
-const PERSISTENCE_TIME: Duration = Duration::from_secs(2);
+const PERSISTENCE_TIME: CompactDuration = CompactDuration::from_secs(2);
 const BACKOFF: SyncBackoff =
     SyncBackoff { timeout: milliseconds(100), min_delay: milliseconds(20), max_delay: MAX_DELAY };
-const MAX_DELAY: Duration = Duration::from_secs(16);
+const MAX_DELAY: CompactDuration = CompactDuration::from_secs(16);
 const PULL: SyncKind = SyncKind::Pull { from: 10, last: 99, pages: 0 };
 const RECONCILE: SyncKind = SyncKind::Reconcile { step: 0 };
 
-const fn milliseconds(count: u64) -> Duration {
-    Duration::from_millis(count)
+const fn milliseconds(count: u64) -> CompactDuration {
+    CompactDuration::from_millis(count)
 }
 
 const fn at(millisecond: u64) -> Instant {
@@ -69,9 +69,9 @@ fn lost_session(sync: &mut Small, rng: &mut Rng, mut now: Instant) -> Instant {
 }
 
 /// Whether the delay after a session that ended at `now` is `delay`, with its jitter.
-fn is_delay(sync: &Small, now: Instant, delay: Duration) -> bool {
-    let free_at = |at: Duration| sync.may_start_session(now.saturating_add(at));
-    !free_at(delay.div_by(2).saturating_sub(Duration::from_micros(1)))
+fn is_delay(sync: &Small, now: Instant, delay: CompactDuration) -> bool {
+    let free_at = |at: CompactDuration| sync.may_start_session(now.saturating_add(at));
+    !free_at(delay.div_by(2).saturating_sub(CompactDuration::from_micros(1)))
         && free_at(delay.saturating_mul(3).div_by(2))
 }
 

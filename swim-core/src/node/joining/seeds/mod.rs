@@ -29,7 +29,7 @@ use crate::member::NodeId;
 use crate::rng::Rng;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SEEDS, Storage};
 use crate::table::MemberTable;
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 use crate::wire::RejectReason;
 
 /// A node's seeds.
@@ -372,7 +372,7 @@ impl<A: Address> Seed<A> {
 }
 
 /// How long an address may be silent before it counts as unresponsive.
-const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
+const RESPONSE_TIMEOUT: CompactDuration = CompactDuration::from_millis(1_500);
 
 /// One address of a seed.
 #[derive(Clone, Copy, Debug)]
@@ -482,12 +482,12 @@ impl<A> SeedAddress<A> {
 const FAST_RETRIES: u8 = 8;
 
 /// The mean time between two attempts of a whole cluster to reach a seed that it is missing.
-const CLUSTER_RETRY_INTERVAL: Duration = RECONNECT_INTERVAL_PER_MEMBER;
+const CLUSTER_RETRY_INTERVAL: CompactDuration = RECONNECT_INTERVAL_PER_MEMBER;
 
 /// The mean time between two revisits of a seed by a whole cluster.
-const CLUSTER_REVISIT_INTERVAL: Duration = Duration::from_millis(2_500);
+const CLUSTER_REVISIT_INTERVAL: CompactDuration = CompactDuration::from_millis(2_500);
 
-const NO_CLUSTER_LIMIT: Duration = Duration::ZERO;
+const NO_CLUSTER_LIMIT: CompactDuration = CompactDuration::ZERO;
 
 /// How far joining through a seed has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -576,7 +576,7 @@ impl Schedule {
         &self,
         is_member_live: bool,
         context: &SeedContext<'_, A, S>,
-    ) -> (Duration, Duration) {
+    ) -> (CompactDuration, CompactDuration) {
         let config = context.config;
         let retry =
             backoff(self.timeouts.saturating_sub(FAST_RETRIES), config).min(config.max_join_retry);
@@ -601,6 +601,6 @@ impl Schedule {
     }
 }
 
-fn backoff(doublings: u8, config: &ValidatedConfig) -> Duration {
+fn backoff(doublings: u8, config: &ValidatedConfig) -> CompactDuration {
     config.min_join_retry.saturating_mul(1_u32.checked_shl(doublings.into()).unwrap_or(u32::MAX))
 }

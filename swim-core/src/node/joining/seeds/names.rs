@@ -91,7 +91,7 @@ pub(super) struct SeedName<A> {
 
 impl<A: Address, L: Limits> Seeds<A, L> {
     /// Like [`add_address`](Self::add_address), but for a name.
-    pub(crate) fn add_name(&mut self, name: &str, rng: &mut Rng, now: Instant) -> bool {
+    fn add_name(&mut self, name: &str, rng: &mut Rng, now: Instant) -> bool {
         if !self.remove_name(name) && self.names.len() >= MAX_SEED_NAMES {
             // The oldest names are usually those of the configuration.
             let Some(index) =
@@ -117,18 +117,18 @@ impl<A: Address, L: Limits> Seeds<A, L> {
     }
 
     /// Returns `false` if `name` was not a seed.
-    pub(crate) fn remove_name(&mut self, name: &str) -> bool {
+    fn remove_name(&mut self, name: &str) -> bool {
         let before = self.names.len();
         self.names.retain(|seed| !seed.has_name(name));
         self.names.len() < before
     }
 
-    pub(crate) fn find_by_name(&self, name: &str) -> Option<&Seed<A>> {
+    fn find_by_name(&self, name: &str) -> Option<&Seed<A>> {
         self.names.iter().find(|seed| seed.has_name(name))
     }
 
     /// Returns the next name for the driver to resolve.
-    pub(crate) fn pop_lookup(&mut self) -> Option<String> {
+    fn pop_lookup(&mut self) -> Option<String> {
         for seed in &mut self.names {
             if let Target::Name(target) = &mut seed.target
                 && mem::take(&mut target.is_lookup_due)
@@ -141,7 +141,7 @@ impl<A: Address, L: Limits> Seeds<A, L> {
 
     /// Stores the addresses that a lookup has found, unless it failed. If `may_send` is set, starts
     /// the attempt that was waiting for them.
-    pub(crate) fn handle_lookup<S: Storage>(
+    fn handle_lookup<S: Storage>(
         &mut self,
         name: &str,
         found: Option<Vec<SeedAddress<A>>>,
@@ -357,24 +357,24 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// The node is unchanged.
     pub fn join_name(&mut self, name: &str, now: Instant) -> Result<(), JoinError> {
         let now = self.advance_clock(now);
-        if self.local.lifecycle != Lifecycle::Alive {
+        if !self.is_alive() {
             return Err(JoinError::NotAlive);
         }
-        let is_added = self.contacts.seeds.add_name(name, &mut self.rng, now);
+        let is_added = self.seeds.add_name(name, &mut self.rng, now);
         is_added.then_some(()).ok_or(JoinError::TooManySeeds)
     }
 
     /// Stops resolving and contacting a name. Returns `false` if it was not a seed.
     #[must_use = "false when it was not a seed"]
     pub fn cancel_join_name(&mut self, name: &str) -> bool {
-        self.contacts.seeds.remove_name(name)
+        self.seeds.remove_name(name)
     }
 
     /// Returns the next name to resolve. Call this after [`handle_timeout`](Self::handle_timeout)
     /// until it returns `None`. Skip a name whose previous lookup is still running.
     #[must_use]
     pub fn poll_lookup(&mut self) -> Option<String> {
-        self.contacts.seeds.pop_lookup()
+        self.seeds.pop_lookup()
     }
 
     /// Handles the result of a lookup: all addresses of `name`, including this node's own, in any
@@ -385,8 +385,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub fn handle_lookup(&mut self, name: &str, addresses: Option<&[A]>, now: Instant) {
         self.advance_clock(now);
         let found = addresses.map(|addresses| self.allowed_seed_addresses(addresses));
-        let may_send = matches!(self.local.lifecycle, Lifecycle::Alive | Lifecycle::IdLost)
-            && !self.local.sleep.is_asleep();
+        let may_send = matches!(self.lifecycle(), Lifecycle::Alive | Lifecycle::IdLost)
+            && !self.sleep.is_asleep();
         let (seeds, mut context) = self.seeds_with_context();
         seeds.handle_lookup(name, found, may_send, &mut context);
         self.send_join_requests();
@@ -394,7 +394,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns how far joining through `name` has come, or `None` if it is not a seed.
     pub fn join_status(&self, name: &str) -> Option<JoinStatus> {
-        Some(self.contacts.seeds.find_by_name(name)?.status(self.now))
+        Some(self.seeds.find_by_name(name)?.status(self.now))
     }
 
     /// Counts the seeds, in time proportional to the number of members.
@@ -404,13 +404,13 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// unless another seed is a member. [Discovered](crate::driver::Discovery) addresses do not
     /// count.
     pub fn seed_count(&self) -> SeedCount {
-        self.contacts.seeds.count(&self.table)
+        self.seeds.count(&self.table)
     }
 
     fn allowed_seed_addresses(&mut self, addresses: &[A]) -> Vec<SeedAddress<A>> {
         let mut allowed = Vec::new();
         for &address in addresses {
-            if address == self.address() || self.contacts.allowed.allows(&address) {
+            if address == self.address() || self.allowed.allows(&address) {
                 allowed.push(SeedAddress::new(address, self.random_seq()));
             }
         }

@@ -1,9 +1,10 @@
-//! Selection of healthy members with flap damping, shared by all drivers.
-//!
-//! Debouncing of membership changes, so that correlated failures cause a single reconfiguration.
+//! Lists of healthy members, and φ-accrual monitors for single members.
+
+pub use crate::monitor::{Monitor, Phi};
+pub use crate::node::layers::{AckId, PingError};
 
 use crate::member::{NodeId, Status};
-use crate::time::{Duration, Instant};
+use crate::time::{CompactDuration, Instant};
 
 /// Caps how many flapping members are left out of a list of healthy members: this many members must
 /// remain for each one that is excluded.
@@ -163,8 +164,8 @@ impl HealthFilter {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeDebouncer {
-    quiet_period: Duration,
-    max_delay: Duration,
+    quiet_period: CompactDuration,
+    max_delay: CompactDuration,
     /// The times of the first and the latest change, or `None` while the batch is empty.
     changes: Option<(Instant, Instant)>,
 }

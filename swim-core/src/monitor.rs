@@ -6,12 +6,12 @@ use core::time::Duration;
 
 use crate::address::Address;
 use crate::error::InvalidInterval;
-use crate::layered::Layer;
+use crate::layer::Layer;
 use crate::member::NodeId;
 use crate::node::layers::{AckId, PingError};
 use crate::node::{AcceptedPacket, Node};
 use crate::storage::Storage;
-use crate::time::{self, Instant};
+use crate::time::{CompactDuration, Instant};
 
 /// The number of pings per interval while waiting for an ack. Each unanswered ping should raise φ
 /// by at most one (a tenfold increase in confidence), because 5% packet loss in each direction
@@ -32,7 +32,7 @@ const DECAY_DIVISOR: u32 = 8_192;
 const CALIBRATED_PHI: u32 = 3;
 /// The minimum time between probes that are triggered by ICMP errors, because the errors may be
 /// forged.
-const MIN_ICMP_PROBE_INTERVAL: time::Duration = time::Duration::from_secs(1);
+const MIN_ICMP_PROBE_INTERVAL: CompactDuration = CompactDuration::from_secs(1);
 
 /// A φ-accrual failure detector: pings one member frequently, and reports how unusual its current
 /// silence is as a suspicion level, [`Phi`].
@@ -237,7 +237,7 @@ impl Monitor {
                 });
             }
         }
-        self.next_ping_at = now.saturating_add(time::Duration::from_micros(delay.into()));
+        self.next_ping_at = now.saturating_add(CompactDuration::from_micros(delay.into()));
         true
     }
 
@@ -260,7 +260,7 @@ impl Monitor {
         }
         self.round = None;
         self.is_unavailable = false;
-        self.next_ping_at = now.saturating_add(time::Duration::from_micros(self.interval.into()));
+        self.next_ping_at = now.saturating_add(CompactDuration::from_micros(self.interval.into()));
         true
     }
 
@@ -379,6 +379,6 @@ impl fmt::Display for Phi {
     }
 }
 
-fn saturating_micros(duration: time::Duration) -> u32 {
+fn saturating_micros(duration: CompactDuration) -> u32 {
     u32::try_from(duration.as_micros()).unwrap_or(u32::MAX)
 }
