@@ -9,13 +9,13 @@ use swim_sim::Schedule;
 /// Longer schedules would make the fuzzer slow. The property test runs those.
 const MAX_WAITING_TIME: Duration = Duration::from_secs(60);
 /// The arguments of `cargo test` that replay and shrink a schedule without the fuzzer.
-const REPLAY_TEST: &str = "--test clusters for_any_schedule";
+const REPLAY_TEST: &str = "--test cluster for_any_schedule";
 
 /// Runs the schedule in `bytes`, with every check that applies to it.
 ///
 /// # Panics
 ///
-/// Panics with the story of the run if a guarantee is broken.
+/// Panics with the report of the run if a guarantee is broken.
 pub fn fuzz_cluster(bytes: &[u8]) {
     fuzz_cluster_with_stats(bytes);
 }

@@ -1,4 +1,4 @@
-//! A failed run, told as a short story: what broke, what had happened, and how to replay it.
+//! The report of a failed run: what broke, what had happened, and how to replay it.
 
 use core::any::Any;
 use core::fmt::{self, Write};
@@ -19,10 +19,10 @@ const LINES_VARIABLE: &str = "SWIM_LINES";
 /// The variables that select the cases of a property test.
 const PROPTEST_VARIABLES: [&str; 2] = ["PROPTEST_RNG_SEED", "PROPTEST_CASES"];
 
-/// A failed run. Both `Display` and `Debug` tell its story and end with the command that replays
+/// A failed run. Both `Display` and `Debug` print a report that ends with the command that replays
 /// it, so a test can simply return this error.
 ///
-/// The story has the last events and packets of the node that failed. To see more, of all nodes,
+/// The report has the last events and packets of the node that failed. To see more, of all nodes,
 /// set the environment variable `SWIM_LINES` to the number of lines.
 #[derive(Clone)]
 pub struct Failure {
@@ -32,7 +32,7 @@ pub struct Failure {
     /// The summary of the run up to the failure.
     #[doc(hidden)]
     pub report: Box<RunSummary>,
-    story: String,
+    text: String,
 }
 
 impl Failure {
@@ -45,13 +45,13 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.story)
+        f.write_str(&self.text)
     }
 }
 
 impl fmt::Debug for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.story)
+        f.write_str(&self.text)
     }
 }
 
@@ -73,7 +73,7 @@ pub(super) struct LoggedPacket {
     pub summary: PacketSummary,
 }
 
-/// What a story says about a packet.
+/// What a report says about a packet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PacketSummary {
     kind: &'static str,
@@ -143,9 +143,9 @@ impl Cluster {
         arrivals.map(|(at, _, packet)| (*at, packet.summary.kind)).collect()
     }
 
-    /// Adds a line to the story that a failure tells.
+    /// Adds a line to the timeline in a failure report.
     pub(super) fn narrate(&mut self, line: String) {
-        self.recorder.story.push((self.now, line));
+        self.recorder.timeline.push((self.now, line));
     }
 
     /// Returns the failure of `node`, or of the whole cluster.
@@ -161,14 +161,14 @@ impl Cluster {
     }
 
     fn tell(&self, violation: Violation, problem: &str, node: Option<usize>) -> Failure {
-        let mut story = format!("at {} s", seconds(self.now));
-        story.extend(node.map(|node| format!(", on {} (node {node})", Name(node))));
-        story.extend([": ", problem]);
-        story.extend(
+        let mut text = format!("at {} s", seconds(self.now));
+        text.extend(node.map(|node| format!(", on {} (node {node})", Name(node))));
+        text.extend([": ", problem]);
+        text.extend(
             violation.rule().map(|rule| format!("\nThis breaks \"{rule}\" in PROTOCOL.md.")),
         );
-        self.write_history(&mut story, node).expect("a string grows");
-        Failure { violation, report: Box::new(self.run_summary()), story }
+        self.write_history(&mut text, node).expect("a string grows");
+        Failure { violation, report: Box::new(self.run_summary()), text }
     }
 
     fn write_history(&self, out: &mut String, node: Option<usize>) -> fmt::Result {
@@ -176,10 +176,10 @@ impl Cluster {
         let lines = asked.unwrap_or(LINES_SHOWN);
         let node = node.filter(|_| asked.is_none());
         writeln!(out)?;
-        if !self.recorder.story.is_empty() {
+        if !self.recorder.timeline.is_empty() {
             writeln!(out, "\nWhat happened:")?;
         }
-        for (at, line) in &self.recorder.story {
+        for (at, line) in &self.recorder.timeline {
             writeln!(out, "  at {} s, {line}", seconds(*at))?;
         }
         writeln!(out, "\nThe last events:")?;

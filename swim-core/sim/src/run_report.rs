@@ -168,7 +168,7 @@ pub(super) struct RunRecorder {
     pub events: Vec<NodeEvent>,
     hash: TraceHasher,
     /// The operations and phases of the run.
-    pub story: Vec<(Instant, String)>,
+    pub timeline: Vec<(Instant, String)>,
     pub last_events: VecDeque<(Instant, usize, LoggedEvent)>,
     pub last_packets: VecDeque<(Instant, usize, LoggedPacket)>,
 }

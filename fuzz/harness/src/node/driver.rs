@@ -13,6 +13,7 @@ use swim_protocol::{
     Event, Identity, Incarnation, Instant, Lifecycle, MemberState, Node, NodeId, Status, Transmit,
 };
 
+use super::failure::{Log, Summary};
 use super::honest_peer::{BUFFER_LEN, HonestPeer};
 use super::invariants::InvariantChecker;
 use super::model::{Input, Model, NodeView, Step};
@@ -23,7 +24,6 @@ use super::phi::PhiMonitorChecker;
 use super::recent_packets::{RecentPackets, SentPacket};
 use super::replies::{InboundPacket, MAX_AMPLIFICATION, RequestTracker};
 use super::setup::{Addr, FIRST_PEER, LOCAL, Table, is_address_allowed};
-use super::story::{Log, Summary};
 use super::{Case, Outcome};
 use crate::key_fixtures::{enable_encryption, encrypt_to_vec, insider_crypto, test_key};
 

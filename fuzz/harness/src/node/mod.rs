@@ -7,6 +7,7 @@
 
 mod driver;
 mod events;
+mod failure;
 mod honest_peer;
 mod invariants;
 mod model;
@@ -18,7 +19,6 @@ mod random;
 mod recent_packets;
 mod replies;
 mod setup;
-mod story;
 
 use core::fmt;
 use std::collections::BTreeSet;
@@ -28,10 +28,10 @@ use serde::{Deserialize, Serialize};
 use swim_protocol::Stats;
 use swim_protocol::storage::{EmbeddedLimits, Fixed, Growable, WithLimits};
 
+pub use failure::Failure;
+use failure::Log;
 use operations::Operation;
 use setup::{Setup, Table};
-pub use story::Failure;
-use story::Log;
 
 /// Maximum number of operations in a case. The rest of the fuzzer's input is ignored.
 const MAX_OPERATIONS: usize = 256;
@@ -73,7 +73,7 @@ impl Case {
     /// If the node breaks a rule, returns a shorter case in which it does so too.
     #[inline]
     pub fn check(&self) -> Result<Outcome, Box<Failure>> {
-        story::catch_panic(|| self.run(None)).map_err(|_| Box::new(Failure::shrink(self.clone())))
+        failure::catch_panic(|| self.run(None)).map_err(|_| Box::new(Failure::shrink(self.clone())))
     }
 
     // This function and its callers are inlined, so that its three types of node are compiled only

@@ -9,7 +9,7 @@ use arbitrary::{Arbitrary, Unstructured};
 use serde::{Deserialize, Serialize};
 
 use super::connected_groups::ConnectedGroups;
-use super::like_new::Trial;
+use super::liveness::Trial;
 use crate::cluster::Cluster;
 use crate::convergence_check::{MAX_CONVERGENCE_TIME, POLL_INTERVAL};
 use crate::failure::Failure;
@@ -37,7 +37,7 @@ pub enum FinalCheck {
     /// All temporary state expires. Members that are down stay down, so only time can clean up.
     Quiescence,
     /// With all members running again, the cluster passes a trial like a new one.
-    LikeNew(Trial),
+    Liveness(Trial),
     /// A second run has the same packets and events.
     Determinism,
 }
@@ -56,7 +56,7 @@ impl Cluster {
         for &check in checks {
             match check {
                 FinalCheck::Settling { loss_permille } => self.check_settling(loss_permille)?,
-                FinalCheck::LikeNew(trial) => trials.push(trial),
+                FinalCheck::Liveness(trial) => trials.push(trial),
                 FinalCheck::Quiescence | FinalCheck::Determinism => {}
             }
         }
@@ -64,7 +64,7 @@ impl Cluster {
         if checks.contains(&FinalCheck::Quiescence) {
             self.check_quiescence()?;
         }
-        self.check_like_new(&trials)?;
+        self.check_liveness(&trials)?;
         self.checked_rule = None;
         Ok(())
     }

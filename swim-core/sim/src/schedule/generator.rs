@@ -110,7 +110,7 @@ impl Generator {
         }
         if is_small && self.one_in(10) {
             // The trials share the wait for the members' recovery.
-            checks.extend((0..6).map(|_| FinalCheck::LikeNew(self.any())));
+            checks.extend((0..6).map(|_| FinalCheck::Liveness(self.any())));
         }
         if self.one_in(20) {
             checks.insert(FinalCheck::Determinism);

@@ -4,7 +4,7 @@ mod connected_groups;
 mod event_sequence;
 mod final_checks;
 mod generator;
-mod like_new;
+mod liveness;
 mod observers;
 mod operation;
 mod setup;
@@ -23,7 +23,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 
 pub use final_checks::FinalCheck;
-pub use like_new::Trial;
+pub use liveness::Trial;
 pub(crate) use observers::Observers;
 pub use operation::Operation;
 pub use setup::{Machines, Preset, Setup, Start, one_key};

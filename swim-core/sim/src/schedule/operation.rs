@@ -141,7 +141,7 @@ fn rate(bytes: &mut Unstructured<'_>) -> arbitrary::Result<u16> {
 }
 
 impl Cluster {
-    /// Applies a fault or command, and adds it to the story that a failure tells.
+    /// Applies a fault or command, and adds it to the timeline in a failure report.
     ///
     /// # Errors
     ///
@@ -279,7 +279,7 @@ impl Operation {
     }
 }
 
-/// Describes the operation as a line of a story. The name of a new node is not part of the
+/// Describes the operation as a line of a report. The name of a new node is not part of the
 /// operation, so the description of one that adds a node has no subject.
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

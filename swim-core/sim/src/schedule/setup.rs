@@ -191,7 +191,7 @@ pub fn one_key(_node: usize) -> (KeyRing, EncryptionMode) {
     (KeyRing::new(Key::new([1; KEY_LEN])), EncryptionMode::Require)
 }
 
-/// Describes the setup as the first line of a story, with the features that differ from the
+/// Describes the setup as the first line of a report, with the features that differ from the
 /// default.
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

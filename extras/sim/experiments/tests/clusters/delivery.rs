@@ -33,7 +33,7 @@ fn a_broadcast_is_delivered_once_or_reported_as_missed_in_any_history() {
     for seed in seeds.clone() {
         let mut history = History::new(seed);
         if let Err(violation) = history.run() {
-            println!("seed {seed}: {violation}\n{}\n", history.story.join("\n"));
+            println!("seed {seed}: {violation}\n{}\n", history.timeline.join("\n"));
             failed.push(seed);
         }
         checked_requests += history.checked_requests;
@@ -68,7 +68,7 @@ struct History {
     /// From when on all listed members should be running.
     calm_at: Instant,
     checked_requests: usize,
-    story: Vec<String>,
+    timeline: Vec<String>,
 }
 
 impl History {
@@ -97,7 +97,7 @@ impl History {
             },
             _ => |_| (MessagesConfig::lan(), HeapMemory::default()),
         };
-        let story = vec![format!("{memory:?} memory, loss of {loss} permille, {max_latency:?}")];
+        let timeline = vec![format!("{memory:?} memory, loss of {loss} permille, {max_latency:?}")];
         Self {
             cluster: Layers::default().with_messaging(config).cluster(scenario),
             model,
@@ -108,7 +108,7 @@ impl History {
             faults_end_at: Instant::ZERO,
             calm_at: Instant::ZERO,
             checked_requests: 0,
-            story,
+            timeline,
         }
     }
 
@@ -424,6 +424,6 @@ impl History {
 
     fn narrate(&mut self, step: String) {
         let time = self.cluster.now().saturating_duration_since(Instant::ZERO);
-        self.story.push(format!("{:9.3} s  {step}", time.as_secs_f64()));
+        self.timeline.push(format!("{:9.3} s  {step}", time.as_secs_f64()));
     }
 }

@@ -1,6 +1,6 @@
 //! Messages, state and views in simulated clusters. Every run is determined by its seed.
 
-#[path = "../../../../../swim-core/tests/clusters/support/mod.rs"]
+#[path = "../../../../../swim-core/tests/cluster/support/mod.rs"]
 #[allow(dead_code, reason = "the membership tests use the rest")]
 mod support;
 

@@ -1,0 +1,476 @@
+//! Liveness and accuracy checks: after any fault schedule, a cluster must behave like a new one.
+//!
+//! The oracle checks safety (nothing bad happens), whereas these checks cover liveness (something
+//! good happens in time). Their time limits are derived from the configuration and from the timers
+//! in `PROTOCOL.md`.
+
+use core::time::Duration;
+use std::collections::BTreeSet;
+
+use arbitrary::Arbitrary;
+use serde::{Deserialize, Serialize};
+use swim_protocol::internals::{MAX_TRANSMITS, STABLE_AFTER_PROBES};
+use swim_protocol::{Config, Event, Lifecycle, Node, Stats, Status};
+
+use crate::cluster::Cluster;
+use crate::convergence_check::MAX_CONVERGENCE_TIME;
+use crate::failure::Failure;
+use crate::rule;
+use crate::run_report::NodeEvent;
+
+/// The checks need three members: a prober, a target, and a relay for indirect probes.
+const MIN_MEMBERS: usize = 3;
+/// The maximum Lifeguard local health score. It takes this many successful probes to bring the
+/// score from its maximum back to zero.
+const MAX_HEALTH_SCORE: u32 = 8;
+/// The RTT below which a node's adaptive timeouts all stay at their minimum values.
+const MAX_RTT: Duration = Duration::from_millis(50);
+/// How long each check observes the cluster, in probe intervals.
+const OBSERVED_PERIODS: u32 = 10;
+/// An idle member sends one ping and one ack per probe interval, plus one packet to seeds that no
+/// longer exist.
+const MAX_IDLE_PACKETS_PER_PERIOD: u64 = 3;
+
+/// A situation in which a cluster must behave like a new one. The last two leave members down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Arbitrary, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the function that checks a trial describes it")]
+pub enum Trial {
+    Idling,
+    MetadataChange,
+    BrokenLink,
+    ShortOutage,
+    Crash,
+    Kill,
+    ShortPause,
+    Partition,
+    Leave,
+    CrashOneByOne,
+}
+
+impl Cluster {
+    /// Restarts all members of a converged cluster that are down, waits until they have recovered,
+    /// and runs the `trials`.
+    pub(super) fn check_liveness(&mut self, trials: &[Trial]) -> Result<(), Failure> {
+        if trials.is_empty() || self.oracle.id_count() < MIN_MEMBERS {
+            return Ok(());
+        }
+        self.narrate("all members that are down return".to_owned());
+        // The time limits below are those of a LAN.
+        self.network.clear_link_overrides();
+        self.checked_rule = Some(rule::ID_CHECK);
+        let members = self.ensure_one_member_per_id()?;
+        let config = self.scenario.config;
+        let mut checks = GuaranteeChecker { cluster: self, members, config };
+        checks.check_local_health_recovery()?;
+        trials.iter().try_for_each(|&trial| checks.run(trial))
+    }
+
+    /// Ensures that exactly one process per ID is a member, and stops the other processes. Returns
+    /// the indices of the members.
+    fn ensure_one_member_per_id(&mut self) -> Result<Vec<usize>, Failure> {
+        let mut members: Vec<usize> = Vec::new();
+        let running_first: Vec<usize> = self.live_nodes().chain(0..self.len()).collect();
+        for node in running_first {
+            match members.iter().find(|&&member| self.id(member) == self.id(node)) {
+                None => members.push(node),
+                Some(&member) if member != node => self.crash_host(node),
+                Some(_) => {}
+            }
+        }
+        for &member in &members {
+            match self.node(member).map(Node::lifecycle) {
+                None => self.restart(member),
+                Some(Lifecycle::Leaving | Lifecycle::Left) => self.rejoin(member),
+                Some(_) => {}
+            }
+        }
+        // A node that lost an ID conflict reclaims its ID automatically once the winner is gone.
+        self.expect_within(
+            MAX_CONVERGENCE_TIME,
+            "a node reclaims its id after a conflict",
+            |cluster| members.iter().all(|&member| cluster.is_running_member(member)),
+        )?;
+        self.heal_and_converge()?;
+        Ok(members)
+    }
+}
+
+/// Runs the checks on a converged cluster. Each check leaves the cluster converged.
+struct GuaranteeChecker<'c> {
+    cluster: &'c mut Cluster,
+    members: Vec<usize>,
+    config: Config,
+}
+
+impl GuaranteeChecker<'_> {
+    fn run(&mut self, trial: Trial) -> Result<(), Failure> {
+        type Check<'c> = fn(&mut GuaranteeChecker<'c>) -> Result<(), Failure>;
+        let (rule, check): (_, Check<'_>) = match trial {
+            Trial::Idling => (rule::COST_IS_BOUNDED, Self::check_idle_packet_rate),
+            Trial::MetadataChange => (rule::PIGGYBACKING, Self::check_dissemination),
+            Trial::BrokenLink => {
+                (rule::SHORT_FAULTS_KILL_NO_MEMBER, Self::check_broken_link_tolerance)
+            }
+            Trial::ShortOutage => {
+                (rule::SHORT_FAULTS_KILL_NO_MEMBER, Self::check_short_outage_tolerance)
+            }
+            Trial::Crash => (rule::CRASHES_ARE_REPORTED, Self::check_crash_detection),
+            Trial::Kill => (rule::EXIT_DETECTION, Self::check_port_unreachable_detection),
+            Trial::ShortPause => {
+                (rule::SHORT_FAULTS_KILL_NO_MEMBER, Self::check_short_pause_tolerance)
+            }
+            Trial::Partition => (rule::RECONNECT_PINGS, Self::check_partition_healing),
+            Trial::Leave => (rule::A_LEAVE_IS_NOT_A_DEATH, Self::check_graceful_leave),
+            Trial::CrashOneByOne => {
+                (rule::CRASHES_ARE_REPORTED, Self::check_shrinking_to_one_member)
+            }
+        };
+        self.cluster.narrate(format!("the trial {trial:?} begins"));
+        self.cluster.checked_rule = Some(rule);
+        check(self)
+    }
+
+    /// Checks that local health and timeouts return to normal (Lifeguard, section IV-A).
+    fn check_local_health_recovery(&mut self) -> Result<(), Failure> {
+        self.cluster.checked_rule = Some(rule::LOCAL_HEALTH);
+        let members = &self.members;
+        let limit = self.duration_of_probe_intervals(2 * MAX_HEALTH_SCORE);
+        self.cluster.expect_within(limit, "local health returns to zero", |cluster| {
+            let mut nodes = members.iter().filter_map(|&member| cluster.node(member));
+            nodes.all(|node| node.health_score() == 0)
+        })?;
+        self.cluster.expect_within(
+            MAX_CONVERGENCE_TIME,
+            "round-trip estimates recover",
+            |cluster| {
+                members
+                    .iter()
+                    .filter_map(|&member| cluster.node(member))
+                    .all(|node| node.members().all(|other| node.rtt(other.id) < Some(MAX_RTT)))
+            },
+        )?;
+        self.cluster.checked_rule = Some(rule::FLAP_DAMPING);
+        // Probes that were in flight when the faults were cleared can still count toward flagging a
+        // member as unstable.
+        let limit =
+            self.duration_of_probe_intervals(u32::from(STABLE_AFTER_PROBES) + OBSERVED_PERIODS);
+        self.cluster.expect_within(limit, "unstable members recover", |cluster| {
+            let mut nodes = members.iter().filter_map(|&member| cluster.node(member));
+            nodes.all(|node| !node.local().is_unstable())
+        })?;
+        // After a repair, anti-entropy keeps verifying the tables for a while, with exponential
+        // backoff. Jitter can extend the last delay by half, and the last session takes time too.
+        self.cluster.run_for(2 * self.config.tuning_values().max_sync_delay)?;
+        self.settle_and_forbid_deaths()
+    }
+
+    /// Checks that an idle member sends one ping and one ack per probe interval (SWIM, section
+    /// 3.1).
+    fn check_idle_packet_rate(&mut self) -> Result<(), Failure> {
+        let before = self.stat_totals();
+        self.cluster.run_for(self.duration_of_probe_intervals(OBSERVED_PERIODS))?;
+        let after = self.stat_totals();
+        let members = self.members.len() as u64;
+        let periods = members * u64::from(OBSERVED_PERIODS);
+        let probes = after.probes_acked - before.probes_acked;
+        let packets = after.packets_sent - before.packets_sent;
+        let is_bounded = packets <= periods * MAX_IDLE_PACKETS_PER_PERIOD;
+        self.cluster.expect("bounded message load: an idle member only probes", is_bounded)?;
+        let is_regular = probes.abs_diff(periods) <= members;
+        self.cluster.expect("each member completes one probe in each period", is_regular)?;
+        // The first response of a seed that has returned is followed by a sync.
+        let joins =
+            self.cluster.events().iter().filter(|it| matches!(it.event, Event::Joined { .. }));
+        let is_idle = after.repairs == before.repairs
+            && after.syncs <= before.syncs + joins.count() as u64
+            && cluster_events(self.cluster).next().is_none();
+        self.cluster.expect("an idle cluster repairs nothing and has no events", is_idle)
+    }
+
+    /// Checks that an update reaches all members, and that each member gossips it O(log n) times
+    /// (SWIM, section 4.1).
+    fn check_dissemination(&mut self) -> Result<(), Failure> {
+        let [owner] = self.pick_random_members();
+        let before = self.stat_totals();
+        self.cluster.set_metadata(owner, b"new");
+        let limit = self.max_gossip_time();
+        self.cluster.expect_within(
+            limit,
+            "dissemination: an update reaches all",
+            are_tables_up_to_date,
+        )?;
+        self.cluster.run_for(limit)?;
+        let updated = Event::MemberUpdated(self.cluster.id(owner));
+        let is_reported = cluster_events(self.cluster).all(|it| it.event == updated)
+            && cluster_events(self.cluster).count() == self.members.len() - 1;
+        self.cluster.expect("each other member reports the update once", is_reported)?;
+        let members = self.members.len() as u64;
+        let transmits = (self.stat_totals().updates_sent - before.updates_sent) / members;
+        let is_logarithmic = (members.ilog2().into()..=MAX_TRANSMITS.into()).contains(&transmits);
+        self.cluster.expect("an update is retransmitted, but not forever", is_logarithmic)?;
+        self.settle_and_forbid_deaths()
+    }
+
+    /// Checks that indirect probes succeed when the direct path is broken (SWIM, section 3.1).
+    fn check_broken_link_tolerance(&mut self) -> Result<(), Failure> {
+        let [one, other] = self.pick_random_members();
+        let before = self.stat_totals();
+        self.cluster.network.block_link(one, other);
+        self.cluster.expect_within(MAX_CONVERGENCE_TIME, "the link is probed", |cluster| {
+            cluster.sum_stat(|stats| stats.probes_indirect) > before.probes_indirect
+        })?;
+        self.cluster.run_for(self.duration_of_probe_intervals(OBSERVED_PERIODS))?;
+        self.cluster.network.heal_partitions();
+        let after = self.stat_totals();
+        let is_hidden = after.probes_failed == before.probes_failed
+            && cluster_events(self.cluster).next().is_none();
+        self.cluster.expect("accuracy: a broken link fails no probe", is_hidden)?;
+        self.settle_and_forbid_deaths()
+    }
+
+    /// Checks that a suspect refutes in time (SWIM, section 4.2), and that a member with a local
+    /// problem does not accuse healthy members (Lifeguard, section IV).
+    fn check_short_outage_tolerance(&mut self) -> Result<(), Failure> {
+        let [member] = self.pick_random_members();
+        self.cluster.network.partition(&[&[member]]);
+        self.cluster.run_for(self.config.pause_tolerance)?;
+        self.cluster.network.heal_partitions();
+        self.expect_refutation(member)
+    }
+
+    fn check_short_pause_tolerance(&mut self) -> Result<(), Failure> {
+        let [member] = self.pick_random_members();
+        self.cluster.freeze(member, self.config.pause_tolerance);
+        self.cluster.run_for(self.config.pause_tolerance)?;
+        self.expect_refutation(member)
+    }
+
+    /// Checks that a member refutes any suspicion after being unresponsive for `pause_tolerance`,
+    /// and that no other member is suspected.
+    fn expect_refutation(&mut self, member: usize) -> Result<(), Failure> {
+        self.cluster.run_for(self.max_suspicion_time())?;
+        let id = self.cluster.id(member);
+        let is_accurate = self.cluster.events().iter().all(|it| match it.event {
+            Event::MemberDead { .. } => false,
+            Event::MemberSuspected(suspect) => suspect == id,
+            _ => true,
+        });
+        self.cluster.expect("accuracy: no death, and no other suspect", is_accurate)?;
+        self.cluster
+            .expect("a suspect refutes the suspicion", are_tables_up_to_date(self.cluster))?;
+        self.settle_and_forbid_deaths()
+    }
+
+    /// Checks strong completeness, with lower and upper bounds on the detection time (SWIM, section
+    /// 4.3).
+    fn check_crash_detection(&mut self) -> Result<(), Failure> {
+        let [member] = self.pick_random_members();
+        let crashed_at = self.cluster.now();
+        self.cluster.crash_host(member);
+        self.run_until_failure_reported("time-bounded detection: a crashed member is suspected")?;
+        let limit = self.config.pause_tolerance
+            + self.duration_of_probe_intervals(1)
+            + self.max_gossip_time();
+        self.expect_status(member, Status::Dead, limit, "time-bounded detection: declared dead")?;
+        let earliest = crashed_at.saturating_add(self.config.pause_tolerance);
+        let is_early = self.death_events().any(|death| death.at < earliest);
+        self.cluster.expect("accuracy: no death within the tolerated pause", !is_early)?;
+        self.check_rejoin(member)
+    }
+
+    /// Checks that a "port unreachable" error lets members skip the suspicion phase.
+    fn check_port_unreachable_detection(&mut self) -> Result<(), Failure> {
+        let [member] = self.pick_random_members();
+        self.cluster.kill_process(member);
+        self.run_until_failure_reported("a killed process is reported")?;
+        let limit = self.max_gossip_time();
+        self.expect_status(member, Status::Dead, limit, "a killed process is declared dead")?;
+        self.check_rejoin(member)
+    }
+
+    /// Runs until some member reports the failure of another member.
+    fn run_until_failure_reported(&mut self, expectation: &'static str) -> Result<(), Failure> {
+        // A member is usually probed in every period, and at least once every 2n - 1
+        // periods (SWIM, section 4.3). The limit also allows time for that probe to fail.
+        let limit = self.duration_of_probe_intervals(2 * self.members.len() as u32)
+            + 2 * self.config.pause_tolerance;
+        self.cluster
+            .expect_within(limit, expectation, |cluster| cluster_events(cluster).next().is_some())
+    }
+
+    /// Restarts a member at incarnation 0, and checks that it refutes its own death and rejoins.
+    fn check_rejoin(&mut self, member: usize) -> Result<(), Failure> {
+        let seed = self.members.iter().copied().find(|&seed| seed != member).unwrap_or(member);
+        self.cluster.restart(member);
+        self.cluster.join(member, seed);
+        let limit = self.duration_of_probe_intervals(1) + self.max_gossip_time();
+        self.cluster.expect_within(limit, "a restarted member is back", are_tables_up_to_date)?;
+        self.settle_and_forbid_deaths()
+    }
+
+    /// Checks that the two sides of a partition declare each other dead, and then merge again
+    /// without an explicit join.
+    fn check_partition_healing(&mut self) -> Result<(), Failure> {
+        let side: [usize; 2] = self.pick_random_members();
+        let other_side: Vec<usize> =
+            self.members.iter().copied().filter(|member| !side.contains(member)).collect();
+        self.cluster.network.partition(&[&side]);
+        let expectation = "strong completeness: the other side of a partition is dead";
+        self.cluster.expect_within(MAX_CONVERGENCE_TIME, expectation, |cluster| {
+            let is_dead =
+                |viewer, member| cluster.status_seen_by(viewer, member) == Some(Status::Dead);
+            side.iter().all(|&viewer| other_side.iter().all(|&member| is_dead(viewer, member)))
+        })?;
+        // Wait until nodes have stopped gossiping to recently dead members, so that this gossip
+        // cannot heal the partition.
+        self.cluster.run_for(2 * self.config.tuning_values().gossip_to_dead_time)?;
+        self.cluster.network.heal_partitions();
+        let limit = 3 * self.config.reconnect_interval + self.max_suspicion_time();
+        self.cluster.expect_within(limit, "a partition heals by itself", are_tables_up_to_date)?;
+        self.cluster.run_for(self.duration_of_probe_intervals(OBSERVED_PERIODS))?;
+        self.settle_and_forbid_deaths()
+    }
+
+    /// Checks that a member that leaves gracefully is never reported as dead, even after its
+    /// process exits.
+    fn check_graceful_leave(&mut self) -> Result<(), Failure> {
+        let [member] = self.pick_random_members();
+        self.cluster.leave(member);
+        self.cluster.expect_within(self.max_gossip_time(), "a leave completes", |cluster| {
+            cluster.node(member).is_some_and(|node| node.lifecycle() == Lifecycle::Left)
+        })?;
+        self.cluster.crash_host(member);
+        self.expect_status(
+            member,
+            Status::Left,
+            self.max_gossip_time(),
+            "all members see the leave",
+        )?;
+        self.cluster.run_for(self.max_suspicion_time())?;
+        self.expect_status(member, Status::Left, Duration::ZERO, "a leave is remembered")?;
+        let is_accurate = self.death_events().next().is_none();
+        self.cluster.expect("accuracy: a member that has left is not dead", is_accurate)
+    }
+
+    /// Crashes the remaining members one at a time. Rules for small clusters then apply, which must
+    /// not be affected by the earlier deaths.
+    fn check_shrinking_to_one_member(&mut self) -> Result<(), Failure> {
+        self.members.retain(|&member| self.cluster.is_running_member(member));
+        while self.members.len() > 1 {
+            let [member] = self.pick_random_members();
+            self.members.retain(|&it| it != member);
+            self.cluster.take_events();
+            self.cluster.crash_host(member);
+            self.run_until_failure_reported("each further crash is noticed")?;
+            let limit = self.max_suspicion_time()
+                + self.duration_of_probe_intervals(2 * self.members.len() as u32);
+            self.expect_status(member, Status::Dead, limit, "each further crash is reported")?;
+            self.cluster.run_for(self.duration_of_probe_intervals(OBSERVED_PERIODS))?;
+            let is_isolated = self.cluster.events().iter().any(|it| it.event == Event::Isolated);
+            self.cluster.expect("a single crash isolates no member", !is_isolated)?;
+        }
+        Ok(())
+    }
+
+    /// Runs until all other members list `member` with the given `status`.
+    fn expect_status(
+        &mut self,
+        member: usize,
+        status: Status,
+        limit: Duration,
+        expectation: &'static str,
+    ) -> Result<(), Failure> {
+        self.cluster.expect_within(limit, expectation, |cluster| {
+            cluster.statuses_seen_by_peers(member).all(|(_, listed)| listed == Some(status))
+        })
+    }
+
+    /// Prepares for the next check by waiting until all members are alive in every table. From then
+    /// on, any death is a violation.
+    fn settle_and_forbid_deaths(&mut self) -> Result<(), Failure> {
+        self.cluster.expect_within(
+            self.max_gossip_time(),
+            "all members are alive",
+            are_tables_up_to_date,
+        )?;
+        self.cluster.take_events();
+        for &member in &self.members {
+            let process = &self.cluster.processes[member];
+            let Some(node) = &process.node else { continue };
+            self.cluster.oracle.forbid_death(process.id_index, node.incarnation());
+        }
+        Ok(())
+    }
+
+    /// Picks `COUNT` distinct members at random.
+    fn pick_random_members<const COUNT: usize>(&mut self) -> [usize; COUNT] {
+        let mut members = self.members.clone();
+        core::array::from_fn(|_| members.swap_remove(self.cluster.rng.below(members.len())))
+    }
+
+    /// Returns the maximum suspicion timeout, which applies when there is a single accuser
+    /// (Lifeguard, section IV-B).
+    fn max_suspicion_time(&self) -> Duration {
+        4 * self.config.pause_tolerance
+    }
+
+    /// Returns the maximum time that gossip takes to reach all members of a small cluster.
+    fn max_gossip_time(&self) -> Duration {
+        10 * self.config.gossip_interval
+    }
+
+    fn duration_of_probe_intervals(&self, count: u32) -> Duration {
+        count * self.config.probe_interval
+    }
+
+    fn death_events(&self) -> impl Iterator<Item = &NodeEvent> {
+        self.cluster.events().iter().filter(|it| matches!(it.event, Event::MemberDead { .. }))
+    }
+
+    fn stat_totals(&self) -> StatTotals {
+        let total = |counter: fn(&Stats) -> u64| self.cluster.sum_stat(counter);
+        StatTotals {
+            packets_sent: total(|stats| stats.packets_sent),
+            updates_sent: total(|stats| stats.updates_sent),
+            probes_acked: total(|stats| stats.probes_acked),
+            probes_indirect: total(|stats| stats.probes_indirect),
+            probes_failed: total(|stats| stats.probes_failed),
+            repairs: total(|stats| {
+                stats.probes_indirect + stats.refutations + stats.digest_mismatches
+            }),
+            syncs: total(|stats| stats.syncs),
+        }
+    }
+}
+
+/// Protocol counters, summed over all members.
+struct StatTotals {
+    packets_sent: u64,
+    updates_sent: u64,
+    probes_acked: u64,
+    probes_indirect: u64,
+    probes_failed: u64,
+    /// The number of indirect probes, refutations and digest mismatches, which occur only after a
+    /// fault.
+    repairs: u64,
+    syncs: u64,
+}
+
+/// Returns the events since the last check, except for two that can follow an earlier fault at any
+/// time: a clock that jumped can drift past the warning threshold, and a seed that was down
+/// responds only to the next retry. The latter happens once for each seed of a node.
+fn cluster_events(cluster: &Cluster) -> impl Iterator<Item = &NodeEvent> {
+    let mut admissions = BTreeSet::new();
+    cluster.events().iter().filter(move |it| match it.event {
+        Event::ClockBehind { .. } => false,
+        Event::Joined { seed, .. } => !admissions.insert((it.node, seed)),
+        _ => true,
+    })
+}
+
+/// Returns whether every member lists every other member as alive, with the same data that the
+/// listed member has about itself.
+fn are_tables_up_to_date(cluster: &Cluster) -> bool {
+    let mut views = cluster.live_nodes().flat_map(|node| cluster.live_members_seen_by(node));
+    cluster.all_tables_agree() && views.all(|member| member.status == Status::Alive)
+}

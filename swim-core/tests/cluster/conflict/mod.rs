@@ -1,0 +1,5 @@
+//! Processes that compete for one ID or address.
+
+mod admission;
+mod histories;
+mod operations;

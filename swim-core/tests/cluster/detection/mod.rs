@@ -1,0 +1,8 @@
+//! Failure detection: its speed, its accuracy, and what it reports.
+
+mod accuracy;
+mod flapping;
+mod latency;
+mod monitors;
+mod paused;
+mod reports;

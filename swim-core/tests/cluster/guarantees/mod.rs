@@ -1,0 +1,8 @@
+//! The guarantees of PROTOCOL.md, under scripted, random and exhaustively injected faults.
+
+mod commands;
+mod endurance;
+mod exhaustive_faults;
+pub mod faults;
+mod invariants;
+mod schedules;

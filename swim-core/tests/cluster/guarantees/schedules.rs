@@ -1,0 +1,174 @@
+//! The search for a schedule of faults that breaks a guarantee. One seed is one whole case:
+//!
+//! ```sh
+//! SWIM_SEED=0..30000 cargo test --test cluster for_any_schedule -- --nocapture
+//! ```
+
+use std::cell::Cell;
+use std::fs;
+use std::mem::discriminant;
+use std::num::NonZero;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, Once};
+use std::{panic, thread};
+
+use swim_protocol::layer::Layer;
+use swim_protocol::{AcceptedPacket, Instant};
+use swim_sim::{
+    Cluster, Failure, Name, Operation, Schedule, SimAddress, SimNode, SimStorage, test_rng_seeds,
+};
+
+/// The arguments of `cargo test` that select the search.
+const SEARCH: &str = "--test cluster for_any_schedule";
+/// The search reports its progress after this many seeds, so that it can be resumed from there.
+const BATCH_LEN: u64 = 1_000;
+/// Shrinking takes a hundred runs, so further failures are only listed.
+const MAX_SHRUNK: usize = 10;
+
+/// All seeds run, so that a long search shows how many cases fail.
+#[test]
+fn the_guarantees_hold_for_any_schedule() {
+    if let Some(schedule) = Schedule::from_environment() {
+        if let Err(failure) = run(&schedule) {
+            panic!("{}", shrink(schedule, &failure).1);
+        }
+        return;
+    }
+    let seeds = test_rng_seeds(0..500);
+    let failed = Mutex::new(Vec::new());
+    for first in seeds.clone().step_by(BATCH_LEN as usize) {
+        let batch = first..seeds.end.min(first + BATCH_LEN);
+        in_parallel(batch.clone(), |seed| try_seed(seed, &failed));
+        println!("seeds {}..{}: {} failed", seeds.start, batch.end, failed.lock().unwrap().len());
+    }
+    let failed = failed.into_inner().unwrap();
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+}
+
+fn try_seed(seed: u64, failed: &Mutex<Vec<u64>>) {
+    let schedule = Schedule::from_seed(seed);
+    let Err(failure) = run(&schedule) else { return };
+    println!("seed {seed} fails {}", failure.to_string().lines().next().unwrap());
+    let mut failed = failed.lock().unwrap();
+    failed.push(seed);
+    if failed.len() <= MAX_SHRUNK {
+        drop(failed);
+        let (schedule, failure) = shrink(schedule, &failure);
+        let name = format!("seed_{seed}.ron");
+        println!("\nseed {seed}, shrunk and saved as {name}: {failure}");
+        fs::write(saved_cases().join(name), format!("{schedule:#?}\n")).unwrap();
+    }
+}
+
+fn run(schedule: &Schedule) -> Result<Cluster, Failure> {
+    schedule.run_in_test(SEARCH, &|_| {})
+}
+
+/// Returns a simple schedule that breaks the same rule, and its failure.
+fn shrink(schedule: Schedule, failure: &Failure) -> (Schedule, Failure) {
+    let mut last = failure.clone();
+    let schedule = schedule.shrink(|simpler| match without_panic_messages(|| run(simpler)) {
+        Err(other) if is_same_kind(&other, failure) => {
+            last = other;
+            true
+        }
+        _ => false,
+    });
+    (schedule, last)
+}
+
+fn is_same_kind(one: &Failure, other: &Failure) -> bool {
+    one.rule() == other.rule() && discriminant(&one.violation) == discriminant(&other.violation)
+}
+
+/// Keeps the many runs that shrink a panic from burying its report. Other threads are not affected.
+fn without_panic_messages<T>(run: impl FnOnce() -> T) -> T {
+    thread_local!(static IS_QUIET: Cell<bool> = const { Cell::new(false) });
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            if !IS_QUIET.get() {
+                print(info);
+            }
+        }));
+    });
+    IS_QUIET.set(true);
+    let outcome = run();
+    IS_QUIET.set(false);
+    outcome
+}
+
+/// Uses as many threads as the test harness does.
+fn in_parallel(seeds: Range<u64>, run: impl Fn(u64) + Sync) {
+    let asked = std::env::var("RUST_TEST_THREADS").ok().and_then(|count| count.parse().ok());
+    let threads = asked.or(thread::available_parallelism().ok()).map_or(1, NonZero::get);
+    let waiting = Mutex::new(seeds);
+    let next = || waiting.lock().unwrap().next();
+    thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(|| std::iter::from_fn(next).for_each(&run));
+        }
+    });
+}
+
+#[test]
+fn the_schedules_that_once_failed_pass() {
+    let files = fs::read_dir(saved_cases()).unwrap().map(|entry| entry.unwrap().path());
+    let mut failed = Vec::new();
+    for file in files {
+        let text = fs::read_to_string(&file).unwrap();
+        let schedule = text.parse().unwrap_or_else(|error| panic!("{file:?}: {error}"));
+        if let Err(failure) = run(&schedule) {
+            println!("{file:?}: {failure}");
+            failed.push(file);
+        }
+    }
+    assert!(failed.is_empty(), "these schedules fail: {failed:#?}");
+}
+
+fn saved_cases() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proptest-regressions/cluster")
+}
+
+/// Panics on a packet once its node lists four live members.
+struct PanicsWithFourMembers;
+
+impl Layer<SimAddress, SimStorage> for PanicsWithFourMembers {
+    fn handle_packet(&mut self, node: &mut SimNode, _: &AcceptedPacket<'_>, _: Instant) {
+        assert!(node.live_count() < 4, "too many members");
+    }
+}
+
+fn run_panicking(schedule: &Schedule) -> Option<String> {
+    let outcome = schedule.run_with(|it| it.set_layer_factory(|_, _| PanicsWithFourMembers));
+    outcome.err().map(|failure| failure.to_string())
+}
+
+#[test]
+fn a_panic_shrinks_to_a_story_with_names_packet_kinds_and_a_schedule_that_replays_it() {
+    let text = r#"(setup: (is_encrypted: true, distant: Some("b")), operations: [
+        Mute(member: "b"), Wait(millis: 700), Heal, AddMember(seed: Some("c")), Wait(millis: 900),
+    ])"#;
+    let schedule: Schedule = text.parse().unwrap();
+    let report = run_panicking(&schedule).unwrap();
+    for part in ["panic: too many members", "b can no longer send", "d starts, with c", "c <- d: "]
+    {
+        assert!(report.contains(part), "{report}");
+    }
+    assert!(report.contains("d -> c: join, d is Alive"), "{report}");
+    let replayed = report.split("SWIM_SCHEDULE='").nth(1).and_then(|it| it.split('\'').next());
+    assert_eq!(run_panicking(&replayed.unwrap().parse().unwrap()), Some(report));
+
+    let shrunk = schedule.shrink(|simpler| run_panicking(simpler).is_some());
+    let operations = vec![Operation::AddMember { seed: Some(Name(2)) }];
+    assert_eq!(shrunk, Schedule { operations, ..Schedule::default() });
+}
+
+#[test]
+fn a_schedule_survives_being_saved() {
+    for schedule in (0..200).map(Schedule::from_seed) {
+        assert_eq!(format!("{schedule:#?}").parse(), Ok(schedule));
+    }
+}

@@ -1,0 +1,20 @@
+//! Simulated clusters in virtual time, with network faults, host faults and faulty members. Every
+//! run is determined by its seed.
+
+mod support;
+
+mod attacks;
+mod conflict;
+mod detection;
+mod gossip;
+mod guarantees;
+mod guide;
+mod join;
+mod limits;
+mod partial_view;
+mod partition;
+mod restart;
+mod seeds;
+mod simulator;
+mod sleep;
+mod wan;

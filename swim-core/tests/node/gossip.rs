@@ -1,0 +1,133 @@
+//! Gossip dissemination: its limits, and which members it reaches.
+
+use std::time::Duration;
+
+use swim_protocol::{Event, Status};
+
+use crate::harness::probes::*;
+use crate::harness::*;
+
+/// Scenario 40 (GossipToDead)
+#[test]
+fn gossip_goes_to_members_that_died_recently() {
+    let config = passive()
+        .with_gossip_interval(Duration::from_millis(10))
+        .with_gossip_nodes(8)
+        .with_tuning(|tuning| tuning.gossip_to_dead_time = Duration::from_millis(100));
+    let mut world = alone_with(config, &[B, C, D, E]);
+    world.gossip(A, &[suspect(C, 0, E)]);
+    world.report_dead(A, &[B]);
+    world.run(190);
+    world.gossip(A, &[dead(C, 0), left(D, 0)]);
+    world.run(10);
+    world.sent();
+    world.gossip(A, &[alive(F, 1)]);
+    world.run(20);
+    let told: Vec<u16> = world.sent().iter().map(|sent| sent.to).collect();
+    assert!(told.contains(&C), "dead for 10 ms: {told:?}");
+    assert!(told.contains(&E) && told.contains(&F), "alive: {told:?}");
+    assert!(!told.contains(&B), "dead for 200 ms: {told:?}");
+    assert!(!told.contains(&D), "left: {told:?}");
+}
+
+/// Scenario 40: shows why gossip is sent to recently dead members.
+#[test]
+fn a_node_falsely_declared_dead_is_notified_and_returns() {
+    let mut world = cluster(quiet(), &[A, B, C]);
+    world.suspend(B);
+    world.until_dead(A, B);
+    world.resume(B);
+    let returned = world.now;
+    world.until(A, Event::MemberJoined(id(B)));
+    assert!(world.now.saturating_duration_since(returned) < Duration::from_secs(1));
+    world.run(1_000);
+    for node in [A, B, C] {
+        assert_eq!(world.status(node, B), Some(Status::Alive));
+    }
+}
+
+/// Scenario 41 (PushPull)
+#[test]
+fn anti_entropy_repairs_lost_gossip() {
+    let config = quiet()
+        .with_gossip_interval(Duration::ZERO)
+        .with_tuning(|tuning| tuning.anti_entropy = true);
+    let mut world = cluster(config, &[A, B]);
+    [C, D, E, F].iter().for_each(|&member| world.add_stub(member));
+    [A, B].iter().for_each(|&node| world.introduce(node, &[C, D, E]));
+    world.run(15_000);
+    world.introduce(B, &[F]);
+    while world.poll_gossip(B).about(F).is_some() {}
+    let start = world.now;
+    world.until(A, Event::MemberJoined(id(F)));
+    assert_eq!(world.node(A).live_count(), 6);
+    let waited = world.now.saturating_duration_since(start);
+    let lasting = Duration::from_secs(2)..Duration::from_secs(10);
+    assert!(lasting.contains(&waited), "{waited:?}");
+    assert!(world.stats(A).syncs + world.stats(B).syncs <= 2, "one may have gone to a puppet");
+}
+
+/// Scenario 46 (delegateMeta, Update)
+#[test]
+fn metadata_and_its_changes_are_visible_on_both_sides() {
+    let mut world = world(quiet());
+    world.start(A);
+    world.start(B);
+    world.act(A, |twin, now| twin.set_metadata(b"a1", now)).unwrap();
+    world.act(B, |twin, now| twin.set_metadata(b"b1", now)).unwrap();
+    world.join(B, A);
+    world.run(0);
+    assert_eq!(world.node(A).member(B).unwrap().metadata, b"b1");
+    assert_eq!(world.node(B).member(A).unwrap().metadata, b"a1");
+    world.events(A);
+    world.events(B);
+    world.act(A, |twin, now| twin.set_metadata(b"a2", now)).unwrap();
+    world.act(B, |twin, now| twin.set_metadata(b"b2", now)).unwrap();
+    world.run(200);
+    assert_eq!(world.node(A).member(B).unwrap().metadata, b"b2");
+    assert_eq!(world.node(B).member(A).unwrap().metadata, b"a2");
+    assert_eq!(world.events(A), [Event::MemberUpdated(id(B))]);
+    assert_eq!(world.events(B), [Event::MemberUpdated(id(A))]);
+}
+
+#[test]
+fn a_new_address_is_gossiped_and_used() {
+    let mut world = cluster(quiet(), &[A, B]);
+    world.add_alias(50, A);
+    world.act(A, |twin, now| twin.set_address(50, now));
+    world.run(200);
+    assert_eq!(world.node(B).member(A).unwrap().address, Some(50));
+    assert_eq!(world.events(B), [Event::MemberUpdated(id(A))]);
+    let ping = world.next(|sent| sent.from == B && sent.ping().is_some());
+    assert_eq!(ping.to, 50);
+}
+
+/// Some paths drop large packets, which must not make a probe fail.
+#[test]
+fn only_packets_without_a_message_are_filled_with_gossip() {
+    let mut world = World::<128, 32>::empty(quiet());
+    world.start(A);
+    world.introduce(A, &[B]);
+    let news: Vec<_> = (100..160).map(|member| alive_with(member, 0, &[9; 32])).collect();
+    world.gossip_from(B, A, &news);
+    assert!(world.poll_gossip(A).bytes.len() <= 548);
+    let gossip = world.next(|sent| sent.is_gossip());
+    assert!(gossip.bytes.len() > 1_000, "{}", gossip.bytes.len());
+}
+
+/// Digests do not cover tombstones, so anti-entropy cannot repair a missed removal.
+#[test]
+fn only_the_removal_of_a_dead_member_is_gossiped_a_second_time() {
+    for (change, is_repeated) in
+        [(left(B, 0), true), (dead(B, 1), false), (reported_dead(B, 0, &[C, D]), false)]
+    {
+        let mut world = six_members();
+        world.report_dead(A, &[B]);
+        world.gossip(A, &[change]);
+        world.run(4_000);
+        world.sent();
+        world.run(60_000);
+        let sent = world.sent();
+        assert_eq!(sent.iter().any(|sent| sent.about(B).is_some()), is_repeated, "{change:?}");
+    }
+}

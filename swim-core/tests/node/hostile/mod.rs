@@ -1,0 +1,5 @@
+//! Invalid, forged and excessive input.
+
+mod bounds;
+mod floods;
+mod invalid;

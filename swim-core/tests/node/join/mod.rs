@@ -1,0 +1,7 @@
+//! Joining and leaving: how a node finds a cluster, and how it is admitted.
+
+mod admission;
+mod advertised_address;
+mod discovery;
+mod lifecycle;
+mod seeds;

@@ -1,0 +1,170 @@
+//! Stall detection: what a node does after its own process was paused.
+
+use std::time::Duration;
+
+use swim_protocol::{DeathCause, Status};
+
+use crate::harness::probes::*;
+use crate::harness::*;
+
+/// Stalls `A` until `lateness` milliseconds after its next timer.
+fn stall(world: &mut World, lateness: u64) {
+    let due = world.node(A).poll_timeout().expect("a timer");
+    world.now = due.saturating_add(Duration::from_millis(lateness));
+    world.act(A, |twin, now| twin.handle_timeout(now));
+}
+
+#[test]
+fn a_timer_that_fires_on_time_is_not_a_stall() {
+    for (lateness, stalls) in [(0, 0), (250, 0), (251, 1)] {
+        let mut world = alone_with(exact(), &others(5));
+        next_probe(&mut world);
+        stall(&mut world, lateness);
+        let stats = world.stats(A);
+        assert_eq!((stats.stalls, stats.probes_discarded), (stalls, stalls), "{lateness} ms late");
+        assert_eq!(u64::from(world.node(A).health_score()), stalls);
+    }
+}
+
+/// A suspicion restarts only once, so a node with repeated stalls still declares deaths.
+#[test]
+fn a_node_with_repeated_stalls_still_declares_deaths() {
+    let mut world = alone_with(idle(), &others(5));
+    world.gossip(A, &[accused(B, 0, &[A, 77, 78, 79])]);
+    for _ in 0..20 {
+        let now = world.now;
+        world.run(1_400);
+        stall(&mut world, 600);
+        assert!(world.now > now);
+    }
+    assert!(world.events(A).contains(&death(B, DeathCause::Silence)));
+}
+
+/// Without other members, a slow start does not count as a stall.
+#[test]
+fn a_node_that_is_alone_counts_no_stall() {
+    let mut world = alone_with(exact(), &[]);
+    stall(&mut world, 10_000);
+    assert_eq!(world.stats(A).stalls, 0);
+}
+
+#[test]
+fn a_stalled_node_suspects_no_member_because_of_its_stall() {
+    let mut world = alone_with(exact(), &others(5));
+    next_probe(&mut world);
+    world.run(300);
+    world.sent();
+    stall(&mut world, 60_000);
+    let stats = world.stats(A);
+    assert_eq!((stats.stalls, stats.probes_discarded, stats.probes_failed), (1, 1, 0));
+    assert_eq!(world.events(A), []);
+    assert!(world.sent().iter().all(|sent| sent.request().is_none()), "a void probe has no stages");
+}
+
+/// Packets are read before timers, so a packet can reveal the stall. Its content is still applied.
+#[test]
+fn a_packet_can_end_a_stall() {
+    let mut world = six_with_accused_b();
+    world.run(1_000);
+    world.now = world.now.saturating_add(Duration::from_secs(30));
+    world.gossip(A, &[alive(B, 1)]);
+    assert_eq!(world.stats(A).stalls, 1);
+    world.run(20_000);
+    assert_eq!(world.known(A, B), Some((Status::Alive, 1)));
+    assert_eq!(world.stats(A).died, 0);
+}
+
+/// The order of the first calls does not matter, as long as packets are handled before timers.
+#[test]
+fn a_stall_is_detected_after_outputs_were_polled() {
+    let mut world = alone_with(exact(), &others(5));
+    next_probe(&mut world);
+    let due = world.node(A).poll_timeout().expect("a timer");
+    world.now = due.saturating_add(Duration::from_secs(5));
+    world.act(A, |twin, now| assert_eq!(twin.drain(now), (vec![], vec![])));
+    world.act(A, |twin, now| twin.handle_timeout(now));
+    assert_eq!((world.stats(A).stalls, world.stats(A).probes_discarded), (1, 1));
+}
+
+fn six_with_accused_b() -> World {
+    let mut world = alone_with(idle(), &others(5));
+    world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
+    world
+}
+
+/// Suspicions from before the stall get their full timeout again.
+#[test]
+fn suspicions_restart_after_a_stall() {
+    // Stall before the verification, during it, and just before it completes.
+    for before in [100, 1_500, 2_400] {
+        let mut world = six_with_accused_b();
+        world.run(before);
+        stall(&mut world, 10_000);
+        let ended = world.now;
+        assert_eq!(world.status(A, B), Some(Status::Suspect));
+        world.sent();
+        let died = world.until_dead(A, B);
+        assert_eq!(millis(ended, died), 2_500, "{before} ms before");
+        let sent = world.sent();
+        let pings = sent.iter().filter(|sent| sent.to == B && sent.ping().is_some());
+        assert_eq!(pings.count(), 10, "verified from the first ping on");
+    }
+}
+
+/// A stalled relay does not respond to requests that have expired.
+#[test]
+fn a_relay_drops_its_requests_after_a_stall() {
+    let mut world = alone_with(idle(), &[B, C]);
+    world.inject(A, B, request(77, C, 200), &[]).unwrap();
+    let number = world.sent().pop().unwrap().ping().unwrap().seq;
+    stall(&mut world, 5_000);
+    assert!(world.sent().iter().all(|sent| sent.nack().is_none()));
+    world.inject(A, C, ack(number), &[]).unwrap();
+    assert!(world.sent().iter().all(|sent| sent.ack().is_none()));
+    assert_eq!(world.stats(A).acks_unexpected, 1);
+}
+
+#[test]
+fn a_suspicion_that_restarts_after_a_stall_stays_short_if_the_death_was_reported() {
+    let [undisturbed, after_stall] = [false, true].map(|stalls| {
+        let mut world = alone_with(idle(), &others(5));
+        world.gossip(A, &[dead(B, 0)]);
+        if stalls {
+            world.run(500);
+            stall(&mut world, 10_000);
+        }
+        let start = world.now;
+        world.until_dead(A, B).saturating_duration_since(start)
+    });
+    assert_eq!(after_stall, undisturbed);
+}
+
+#[test]
+fn a_member_survives_pauses_that_are_shorter_than_the_pause_tolerance() {
+    for (tolerance, survives) in [(2_500, false), (8_000, true)] {
+        let config = exact().with_pause_tolerance(Duration::from_millis(tolerance));
+        let mut world = cluster(config, &first(6));
+        for _ in 0..3 {
+            world.run(20_000);
+            world.pause(F, 6_000);
+        }
+        world.run(20_000);
+        for member in first(5) {
+            assert_eq!(world.stats(member).died == 0, survives, "{tolerance} ms, at {member}");
+            assert_eq!(world.status(member, F), Some(Status::Alive));
+        }
+    }
+}
+
+/// Flap damping: refutations alone prove nothing, because a faulty accuser also causes them.
+#[test]
+fn a_node_is_unstable_from_its_second_refutation_after_a_long_stall() {
+    for (lateness, is_unstable) in [(0, false), (1_000, false), (1_500, true)] {
+        let mut world = alone_with(exact(), &others(5));
+        stall(&mut world, lateness);
+        world.gossip(A, &[suspect(A, 0, B)]);
+        assert!(!world.node(A).local().is_unstable());
+        world.gossip(A, &[suspect(A, 1, B)]);
+        assert_eq!(world.node(A).local().is_unstable(), is_unstable, "{lateness} ms late");
+    }
+}

@@ -1,0 +1,4 @@
+//! Anti-entropy, and recovery from partitions.
+
+mod reconnect;
+mod transfer;
