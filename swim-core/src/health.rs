@@ -1,4 +1,8 @@
 //! Lists of healthy members, and φ-accrual monitors for single members.
+//!
+//! A [`HealthFilter`] selects the members that should receive work, with flap damping. A
+//! [`ChangeDebouncer`] batches the changes to such a list, so that correlated failures cause a
+//! single reconfiguration. A [`Monitor`] watches one member more closely than the cluster does.
 
 pub use crate::monitor::{Monitor, Phi};
 pub use crate::node::layers::{AckId, PingError};
@@ -198,7 +202,9 @@ impl ChangeDebouncer {
 }
 
 #[cfg(test)]
-mod health_filter_tests {
+mod tests {
+    use core::time::Duration;
+
     use super::MemberHealth::*;
     use super::*;
 
@@ -249,13 +255,6 @@ mod health_filter_tests {
         healths[2] = Unstable;
         assert_eq!(listed(healths), [true, true, false, true, true, true, true, true]);
     }
-}
-
-#[cfg(test)]
-mod change_debouncer_tests {
-    use core::time::Duration;
-
-    use super::*;
 
     #[test]
     fn continuous_changes_do_not_delay_a_batch_beyond_its_bound() {

@@ -18,8 +18,6 @@
 //! ```
 //!
 //! `examples/decode.rs` prints the packets in a hex dump, and `WIRE.md` explains their fields.
-//!
-//! Formats a packet as text, with the names that `WIRE.md` uses for frames and fields.
 
 use core::fmt::{self, Display, Formatter};
 
@@ -123,6 +121,7 @@ impl<'a, A: Address> Packet<'a, A> {
     }
 }
 
+/// Uses the names that `WIRE.md` gives to frames and fields.
 impl<A: Address> Display for Packet<'_, A> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Header { label, sender, incarnation, period } = self.header;

@@ -1,6 +1,7 @@
 //! The serde form of a [`Config`], which is documented there.
 //!
-//! Durations as they are written in a settings file. The usual crates for this need `std`.
+//! A settings file names a preset and overrides some of its fields. Labels and durations are
+//! written as text. Durations are parsed here, because the usual crates for that need `std`.
 
 use core::fmt;
 use core::time::Duration;
@@ -9,6 +10,25 @@ use serde::de::{self, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
 use crate::config::{Config, Label};
+
+/// Tells the hash of a label from a name, which may consist of digits too.
+const HASH_PREFIX: &str = "hash:";
+
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
+
+/// The units of a duration and their lengths in nanoseconds, longest first.
+const UNITS: [(&str, u64); 7] = [
+    ("d", 86_400 * NANOS_PER_SECOND),
+    ("h", 3_600 * NANOS_PER_SECOND),
+    ("m", 60 * NANOS_PER_SECOND),
+    ("s", NANOS_PER_SECOND),
+    ("ms", 1_000_000),
+    ("us", 1_000),
+    ("ns", 1),
+];
+
+/// Stands for [`Duration::MAX`].
+const NEVER: &str = "never";
 
 impl Serialize for Config {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -136,9 +156,6 @@ impl Preset {
 /// A label, which is read from a name or from its hash. Only the hash can be written.
 struct LabelText(Label);
 
-/// Tells a hash from a name, which may consist of digits too.
-const HASH_PREFIX: &str = "hash:";
-
 impl From<Label> for LabelText {
     fn from(label: Label) -> Self {
         Self(label)
@@ -181,25 +198,9 @@ impl Visitor<'_> for LabelVisitor {
     }
 }
 
-const SECOND: u64 = 1_000_000_000;
-
-/// The units and their lengths in nanoseconds, longest first.
-const UNITS: [(&str, u64); 7] = [
-    ("d", 86_400 * SECOND),
-    ("h", 3_600 * SECOND),
-    ("m", 60 * SECOND),
-    ("s", SECOND),
-    ("ms", 1_000_000),
-    ("us", 1_000),
-    ("ns", 1),
-];
-
-/// Stands for [`Duration::MAX`].
-const NEVER: &str = "never";
-
 /// A duration that is written as one or more numbers with units: `500ms`, `2.5s` or `1m30s`.
 #[derive(Clone, Copy)]
-pub(super) struct DurationText(Duration);
+struct DurationText(Duration);
 
 impl From<Duration> for DurationText {
     fn from(duration: Duration) -> Self {
@@ -250,11 +251,13 @@ impl Visitor<'_> for DurationVisitor {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<DurationText, E> {
-        parse(text).map(DurationText).ok_or_else(|| E::invalid_value(Unexpected::Str(text), &self))
+        parse_duration(text)
+            .map(DurationText)
+            .ok_or_else(|| E::invalid_value(Unexpected::Str(text), &self))
     }
 }
 
-fn parse(mut text: &str) -> Option<Duration> {
+fn parse_duration(mut text: &str) -> Option<Duration> {
     if text == NEVER {
         return Some(Duration::MAX);
     }
@@ -266,8 +269,11 @@ fn parse(mut text: &str) -> Option<Duration> {
         let (_, len) = UNITS.into_iter().find(|&(name, _)| name == unit)?;
         nanos = nanos.checked_add(multiply(number.trim(), len)?)?;
         if rest.is_empty() {
-            let seconds = u64::try_from(nanos.checked_div(SECOND.into())?).ok()?;
-            return Some(Duration::new(seconds, nanos.checked_rem(SECOND.into())? as u32));
+            let seconds = u64::try_from(nanos.checked_div(NANOS_PER_SECOND.into())?).ok()?;
+            return Some(Duration::new(
+                seconds,
+                nanos.checked_rem(NANOS_PER_SECOND.into())? as u32,
+            ));
         }
         text = rest;
     }
@@ -295,7 +301,7 @@ mod tests {
     fn fractions_and_sums_of_units_are_parsed() {
         let cases = [("500ms", 500), ("2.5s", 2_500), ("1m30s", 90_000), ("1h 1 s", 3_601_000)];
         for (text, millis) in cases {
-            assert_eq!(parse(text), Some(Duration::from_millis(millis)), "{text}");
+            assert_eq!(parse_duration(text), Some(Duration::from_millis(millis)), "{text}");
         }
     }
 
@@ -303,7 +309,7 @@ mod tests {
     fn text_without_a_number_or_a_known_unit_is_rejected() {
         let too_long = "99999999999999999999s";
         for text in ["", "5", "s", "-1s", ".5s", "1.2.3s", "1m30", "5 sec", "1é", too_long] {
-            assert_eq!(parse(text), None, "{text}");
+            assert_eq!(parse_duration(text), None, "{text}");
         }
     }
 
@@ -312,7 +318,7 @@ mod tests {
         let millis = [0, 1, 2_500, 60_000, 86_400_000].map(Duration::from_millis);
         let extremes = [Duration::new(0, 1), Duration::new(u64::MAX, 1), Duration::MAX];
         for duration in millis.into_iter().chain(extremes) {
-            assert_eq!(parse(&DurationText(duration).to_string()), Some(duration));
+            assert_eq!(parse_duration(&DurationText(duration).to_string()), Some(duration));
         }
     }
 }

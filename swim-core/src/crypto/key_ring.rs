@@ -1,6 +1,7 @@
-//! The key ring, which holds a member's encryption keys.
+//! The encryption keys of a member, and the text file from which they are read.
 //!
-//! Parser for the key file format.
+//! A ring holds several keys so that a running cluster can rotate them: every member adds the new
+//! key, then uses it, and then removes the old one.
 
 use base64ct::{Base64, Encoding};
 use thiserror::Error;
@@ -11,6 +12,10 @@ use crate::wire::KeyId;
 
 /// Maximum number of keys in a [`KeyRing`].
 pub const MAX_KEYS: usize = 4;
+
+/// Maximum decoded length of a line in a key file, in bytes. A longer line is reported as malformed
+/// instead of as having the wrong length.
+const MAX_DECODED_LEN: usize = 96;
 
 /// A member's encryption keys. The primary key encrypts outgoing packets, and any key can decrypt
 /// incoming packets.
@@ -43,6 +48,40 @@ impl KeyRing {
     /// Creates a key ring that contains only the primary key.
     pub const fn new(primary: Key) -> Self {
         Self { primary, others: [const { None }; MAX_KEYS - 1] }
+    }
+
+    /// Parses the contents of a key file. The file has one Base64-encoded key per line, starting
+    /// with the primary key, and `#` starts a comment. `openssl rand -base64 32` prints a new key.
+    /// Zeroize `text` once you no longer need it.
+    ///
+    /// ```
+    /// use swim_protocol::encryption::{Key, KeyRing, KeyTextError};
+    ///
+    /// let keys = KeyRing::from_text("BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=  # prod\n")?;
+    /// assert_eq!(keys.primary_id(), Key::new([7; 32]).id());
+    /// # Ok::<(), KeyTextError>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`KeyTextError`] if a line is not a valid key, or if `text` contains no keys or more
+    /// than [`MAX_KEYS`](crate::encryption::MAX_KEYS).
+    pub fn from_text(text: &str) -> Result<Self, KeyTextError> {
+        let mut ring: Option<Self> = None;
+        for (line, content) in (1..=usize::MAX).zip(text.lines()) {
+            let encoded = content.split('#').next().unwrap_or_default().trim();
+            if encoded.is_empty() {
+                continue;
+            }
+            let key = decode_key(encoded, line)?;
+            match &mut ring {
+                None => ring = Some(Self::new(key)),
+                Some(ring) => {
+                    ring.add(key).map_err(|reason| KeyTextError::Rejected { line, reason })?;
+                }
+            }
+        }
+        ring.ok_or(KeyTextError::NoKey)
     }
 
     /// Adds a key for decrypting packets. Does nothing if the key is already in the ring.
@@ -104,17 +143,17 @@ impl KeyRing {
         self.keys().map(Key::id)
     }
 
+    /// Iterates over all keys, starting with the primary key.
+    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+        core::iter::once(&self.primary).chain(self.others.iter().flatten())
+    }
+
     pub(super) const fn primary_key(&self) -> &Key {
         &self.primary
     }
 
     pub(super) fn find(&self, id: KeyId) -> Option<&Key> {
         self.keys().find(|key| key.id() == id)
-    }
-
-    /// Iterates over all keys, starting with the primary key.
-    pub fn keys(&self) -> impl Iterator<Item = &Key> {
-        core::iter::once(&self.primary).chain(self.others.iter().flatten())
     }
 }
 
@@ -135,46 +174,6 @@ pub enum KeyError {
     /// A different key in the ring happens to have the same ID. Generate a new key.
     #[error("another key in the key ring has the ID {0}; generate a new key")]
     SameId(KeyId),
-}
-
-/// Maximum decoded length of a line, in bytes. A longer line is reported as malformed instead of as
-/// having the wrong length.
-const MAX_DECODED_LEN: usize = 96;
-
-impl KeyRing {
-    /// Parses the contents of a key file. The file has one Base64-encoded key per line, starting
-    /// with the primary key, and `#` starts a comment. `openssl rand -base64 32` prints a new key.
-    /// Zeroize `text` once you no longer need it.
-    ///
-    /// ```
-    /// use swim_protocol::encryption::{Key, KeyRing, KeyTextError};
-    ///
-    /// let keys = KeyRing::from_text("BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=  # prod\n")?;
-    /// assert_eq!(keys.primary_id(), Key::new([7; 32]).id());
-    /// # Ok::<(), KeyTextError>(())
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// Returns [`KeyTextError`] if a line is not a valid key, or if `text` contains no keys or more
-    /// than [`MAX_KEYS`](crate::encryption::MAX_KEYS).
-    pub fn from_text(text: &str) -> Result<Self, KeyTextError> {
-        let mut ring: Option<Self> = None;
-        for (line, content) in (1..=usize::MAX).zip(text.lines()) {
-            let encoded = content.split('#').next().unwrap_or_default().trim();
-            if encoded.is_empty() {
-                continue;
-            }
-            let key = decode_key(encoded, line)?;
-            match &mut ring {
-                None => ring = Some(Self::new(key)),
-                Some(ring) => {
-                    ring.add(key).map_err(|reason| KeyTextError::Rejected { line, reason })?;
-                }
-            }
-        }
-        ring.ok_or(KeyTextError::NoKey)
-    }
 }
 
 /// An error from parsing a key file. Errors never quote the offending line, because even a mistyped
@@ -222,7 +221,7 @@ fn decode_key(encoded: &str, line: usize) -> Result<Key, KeyTextError> {
 }
 
 #[cfg(test)]
-mod key_ring_tests {
+mod tests {
     use super::*;
 
     fn key(byte: u8) -> Key {
@@ -231,6 +230,10 @@ mod key_ring_tests {
 
     fn id(byte: u8) -> KeyId {
         key(byte).id()
+    }
+
+    fn line(byte: u8) -> String {
+        Base64::encode(&[byte; KEY_LEN], &mut [0; 44]).unwrap().to_owned()
     }
 
     #[test]
@@ -257,15 +260,6 @@ mod key_ring_tests {
         }
         assert_eq!(ring.add(key(99)), Err(KeyError::Full));
         assert_eq!(ring.ids().count(), MAX_KEYS);
-    }
-}
-
-#[cfg(test)]
-mod key_file_tests {
-    use super::*;
-
-    fn line(byte: u8) -> String {
-        Base64::encode(&[byte; KEY_LEN], &mut [0; 44]).unwrap().to_owned()
     }
 
     #[test]

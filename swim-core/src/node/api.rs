@@ -414,48 +414,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.config.config()
     }
 
-    /// Checks the member table against all its indexes and queues, in O(N log N) time.
-    ///
-    /// # Panics
-    ///
-    /// Panics if they disagree, which is a bug in this crate.
-    #[cfg(feature = "internals")]
-    #[doc(hidden)]
-    pub fn assert_invariants(&self) {
-        self.table.assert_invariants();
-    }
-
-    /// Adds all members listed in a cleartext packet to the table, as if they were long-standing
-    /// members.
-    #[cfg(feature = "internals")]
-    #[doc(hidden)]
-    pub fn preload_members(&mut self, packet: &[u8], now: Instant) {
-        self.advance_clock(now);
-        self.detector.last_contact_at = now;
-        let Ok(packet) = crate::wire::Packet::parse(packet) else { return };
-        let id = self.id();
-        for update in packet.updates().filter(|update| update.id != id) {
-            self.merge_update(&update, false);
-        }
-    }
-
-    /// Removes a member from the local table only, to simulate an inconsistent table. Returns
-    /// `false` if the member is unknown or has an event that the application has not polled yet.
-    #[cfg(feature = "internals")]
-    #[doc(hidden)]
-    pub fn forget(&mut self, id: NodeId) -> bool {
-        self.table.find_row_index(id).is_some_and(|row| self.table.remove(row))
-    }
-
-    /// Returns the status of a member as this node would gossip it, which can differ from what the
-    /// application sees. Returns `None` if the member is unknown or only presumed dead.
-    #[cfg(feature = "internals")]
-    #[doc(hidden)]
-    pub fn gossiped_status(&self, id: NodeId) -> Option<Status> {
-        let row = self.table.find_row(id)?;
-        (!row.is_presumed_dead()).then(|| row.status())
-    }
-
     /// Stores an automatic choice, and announces its address if that is a new one.
     pub(super) fn follow_address_policy(
         &mut self,
@@ -481,5 +439,44 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.address_check = AddressCheck::new();
         self.raise_incarnation(self.incarnation());
         Ok(())
+    }
+}
+
+/// Methods for this project's tests and simulator.
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Checks the member table against all its indexes and queues, in O(N log N) time.
+    ///
+    /// # Panics
+    ///
+    /// Panics if they disagree, which is a bug in this crate.
+    pub fn assert_invariants(&self) {
+        self.table.assert_invariants();
+    }
+
+    /// Adds all members listed in a cleartext packet to the table, as if they were long-standing
+    /// members.
+    pub fn preload_members(&mut self, packet: &[u8], now: Instant) {
+        self.advance_clock(now);
+        self.detector.last_contact_at = now;
+        let Ok(packet) = crate::wire::Packet::parse(packet) else { return };
+        let id = self.id();
+        for update in packet.updates().filter(|update| update.id != id) {
+            self.merge_update(&update, false);
+        }
+    }
+
+    /// Removes a member from the local table only, to simulate an inconsistent table. Returns
+    /// `false` if the member is unknown or has an event that the application has not polled yet.
+    pub fn forget(&mut self, id: NodeId) -> bool {
+        self.table.find_row_index(id).is_some_and(|row| self.table.remove(row))
+    }
+
+    /// Returns the status of a member as this node would gossip it, which can differ from what the
+    /// application sees. Returns `None` if the member is unknown or only presumed dead.
+    pub fn gossiped_status(&self, id: NodeId) -> Option<Status> {
+        let row = self.table.find_row(id)?;
+        (!row.is_presumed_dead()).then(|| row.status())
     }
 }

@@ -1,6 +1,7 @@
-//! Protocol decisions and their reasons, for logging.
+//! Protocol decisions and their reasons, for the application's log.
 //!
-//! Records protocol decisions and their reasons so that the application can log them.
+//! A mechanism reports a [`Decision`] as a closure, which runs only if the application has asked
+//! for decisions. They then wait in a bounded queue until they are polled.
 
 #[cfg(feature = "alloc")]
 pub(crate) use queue::DecisionQueue;
@@ -121,63 +122,6 @@ pub enum Decision<A> {
 }
 
 #[cfg(feature = "alloc")]
-mod queue {
-    use alloc::collections::VecDeque;
-
-    use super::Decision;
-
-    /// The capacity of the queue. Further decisions are dropped and counted.
-    const MAX_QUEUED_DECISIONS: usize = 256;
-
-    /// A bounded queue of decisions that have not been polled yet.
-    #[derive(Debug)]
-    pub(crate) struct DecisionQueue<A> {
-        queue: VecDeque<Decision<A>>,
-        dropped: u32,
-    }
-
-    impl<A> Default for DecisionQueue<A> {
-        fn default() -> Self {
-            Self { queue: VecDeque::new(), dropped: 0 }
-        }
-    }
-
-    impl<A> DecisionQueue<A> {
-        pub(crate) fn push(&mut self, decision: Decision<A>) {
-            match self.queue.len() < MAX_QUEUED_DECISIONS && self.dropped == 0 {
-                true => self.queue.push_back(decision),
-                false => self.dropped = self.dropped.saturating_add(1),
-            }
-        }
-
-        pub(crate) fn pop(&mut self) -> Option<Decision<A>> {
-            self.queue.pop_front().or_else(|| {
-                let dropped = core::mem::take(&mut self.dropped);
-                (dropped > 0).then_some(Decision::Dropped(dropped))
-            })
-        }
-    }
-
-    #[cfg(test)]
-    mod tests {
-        use super::*;
-
-        #[test]
-        fn decisions_that_are_not_polled_are_counted() {
-            let mut decisions = DecisionQueue::default();
-            for with in 0..MAX_QUEUED_DECISIONS + 3 {
-                decisions.push(Decision::SyncStarted { with });
-            }
-            for with in 0..MAX_QUEUED_DECISIONS {
-                assert_eq!(decisions.pop(), Some(Decision::SyncStarted { with }));
-            }
-            assert_eq!(decisions.pop(), Some(Decision::Dropped(3)));
-            assert_eq!(decisions.pop(), None);
-        }
-    }
-}
-
-#[cfg(feature = "alloc")]
 impl<A: Address, S: Storage> Node<A, S> {
     /// Starts recording decisions for [`poll_decision`](Self::poll_decision).
     pub fn record_decisions(&mut self) {
@@ -254,6 +198,63 @@ impl<A: Address, S: Storage> Node<A, S> {
                     by,
                 }
             });
+        }
+    }
+}
+
+#[cfg(feature = "alloc")]
+mod queue {
+    use alloc::collections::VecDeque;
+
+    use super::Decision;
+
+    /// The capacity of the queue. Further decisions are dropped and counted.
+    const MAX_QUEUED_DECISIONS: usize = 256;
+
+    /// A bounded queue of decisions that have not been polled yet.
+    #[derive(Debug)]
+    pub(crate) struct DecisionQueue<A> {
+        queue: VecDeque<Decision<A>>,
+        dropped: u32,
+    }
+
+    impl<A> Default for DecisionQueue<A> {
+        fn default() -> Self {
+            Self { queue: VecDeque::new(), dropped: 0 }
+        }
+    }
+
+    impl<A> DecisionQueue<A> {
+        pub(crate) fn push(&mut self, decision: Decision<A>) {
+            match self.queue.len() < MAX_QUEUED_DECISIONS && self.dropped == 0 {
+                true => self.queue.push_back(decision),
+                false => self.dropped = self.dropped.saturating_add(1),
+            }
+        }
+
+        pub(crate) fn pop(&mut self) -> Option<Decision<A>> {
+            self.queue.pop_front().or_else(|| {
+                let dropped = core::mem::take(&mut self.dropped);
+                (dropped > 0).then_some(Decision::Dropped(dropped))
+            })
+        }
+    }
+
+    #[cfg(test)]
+    mod tests {
+        use super::*;
+
+        #[test]
+        fn decisions_that_are_not_polled_are_counted() {
+            let mut decisions = DecisionQueue::default();
+            for with in 0..MAX_QUEUED_DECISIONS + 3 {
+                decisions.push(Decision::SyncStarted { with });
+            }
+            for with in 0..MAX_QUEUED_DECISIONS {
+                assert_eq!(decisions.pop(), Some(Decision::SyncStarted { with }));
+            }
+            assert_eq!(decisions.pop(), Some(Decision::Dropped(3)));
+            assert_eq!(decisions.pop(), None);
         }
     }
 }

@@ -1,4 +1,7 @@
-//! The identity and lifecycle state of the local node.
+//! The identity and lifecycle of the local node.
+//!
+//! A node starts `Alive`. A leave takes it through `Leaving` to `Left`, and a lost ID conflict to
+//! `IdLost`. It can rejoin from any of them. Every transition goes through [`Node::enter`].
 
 use crate::address::Address;
 use crate::event::AnnouncementOutcome;
@@ -44,19 +47,17 @@ pub struct Identity<'a, A> {
 }
 
 impl<'a, A> Identity<'a, A> {
+    /// Creates an identity with no metadata, in epoch 0.
+    pub const fn new(id: NodeId, address: A) -> Self {
+        let address_source = AddressSource::Explicit;
+        Self { id, address, address_source, metadata: &[], epoch: 0, capabilities: 0 }
+    }
+
     crate::setters::setters! {
         with_metadata(metadata: &'a [u8]);
         with_address_source(address_source: AddressSource);
         with_epoch(epoch: u32);
         with_capabilities(capabilities: u8);
-    }
-}
-
-impl<A> Identity<'_, A> {
-    /// Creates an identity with no metadata, in epoch 0.
-    pub const fn new(id: NodeId, address: A) -> Self {
-        let address_source = AddressSource::Explicit;
-        Self { id, address, address_source, metadata: &[], epoch: 0, capabilities: 0 }
     }
 }
 
@@ -104,10 +105,6 @@ pub(super) struct LocalNodeState {
 }
 
 impl LocalNodeState {
-    pub(super) const fn lifecycle(&self) -> Lifecycle {
-        self.lifecycle
-    }
-
     /// Creates the state of a node that is alive.
     pub(super) fn new(now: Instant) -> Self {
         Self {
@@ -120,6 +117,10 @@ impl LocalNodeState {
             leave_event: None,
             present_at: now,
         }
+    }
+
+    pub(super) const fn lifecycle(&self) -> Lifecycle {
+        self.lifecycle
     }
 }
 
@@ -175,6 +176,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
+    /// Ends a leave, and reports its `outcome` to the application.
     pub(super) fn finish_leave(&mut self, outcome: AnnouncementOutcome) {
         self.enter(Lifecycle::Left);
         self.local.leave_event = Some(outcome);

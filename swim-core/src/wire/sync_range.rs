@@ -1,7 +1,7 @@
-//! Anti-entropy frames, each of which summarizes one range of the sender's member table so that a
-//! peer can find differences.
+//! The frames with which two members find the differences between their tables.
 //!
-//! Sort key ranges, the units that anti-entropy compares between member tables.
+//! Both order their members by sort key. A [`SyncRangeEntry`] summarizes the members in one
+//! [`SortKeyRange`], and a range that differs is split until single rows can be compared.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,39 +25,6 @@ pub enum SyncRangeEntry<'a> {
     /// Subranges in which the two member tables differ, but whose fingerprints or hashes did not
     /// fit in the packet.
     Differing(SubrangeSet),
-}
-
-/// A list of 32-bit row hashes or range fingerprints, encoded in little-endian byte order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HashList<'a>(&'a [[u8; 4]]);
-
-impl<'a> HashList<'a> {
-    /// Creates a list from values that are already encoded.
-    pub const fn new(bytes: &'a [[u8; 4]]) -> Self {
-        Self(bytes)
-    }
-
-    /// Returns the number of values.
-    pub const fn len(self) -> usize {
-        self.0.len()
-    }
-
-    /// Returns `true` if the list is empty.
-    pub const fn is_empty(self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Returns an iterator over the decoded values.
-    pub fn iter(self) -> impl Iterator<Item = u32> + use<'a> {
-        self.0.iter().map(|bytes| u32::from_le_bytes(*bytes))
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-struct SyncEntryBody<'a> {
-    range: u64,
-    #[serde(borrow, serialize_with = "serialize_as_bytes")]
-    values: &'a [u8],
 }
 
 impl<'a> SyncRangeEntry<'a> {
@@ -108,6 +75,39 @@ impl<'a> SyncRangeEntry<'a> {
         };
         let body = SyncEntryBody { range: range.number(), values: values.as_flattened() };
         write_frame(buffer, kind, &body)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct SyncEntryBody<'a> {
+    range: u64,
+    #[serde(borrow, serialize_with = "serialize_as_bytes")]
+    values: &'a [u8],
+}
+
+/// A list of 32-bit row hashes or range fingerprints, encoded in little-endian byte order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HashList<'a>(&'a [[u8; 4]]);
+
+impl<'a> HashList<'a> {
+    /// Creates a list from values that are already encoded.
+    pub const fn new(bytes: &'a [[u8; 4]]) -> Self {
+        Self(bytes)
+    }
+
+    /// Returns the number of values.
+    pub const fn len(self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns `true` if the list is empty.
+    pub const fn is_empty(self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns an iterator over the decoded values.
+    pub fn iter(self) -> impl Iterator<Item = u32> + use<'a> {
+        self.0.iter().map(|bytes| u32::from_le_bytes(*bytes))
     }
 }
 
@@ -250,7 +250,7 @@ impl SubrangeSet {
 }
 
 #[cfg(test)]
-mod sync_range_frame_tests {
+mod tests {
     use super::*;
 
     #[test]
@@ -272,11 +272,6 @@ mod sync_range_frame_tests {
             );
         }
     }
-}
-
-#[cfg(test)]
-mod sort_key_range_tests {
-    use super::*;
 
     #[test]
     fn parts_cover_their_range_without_gaps_or_overlaps() {
