@@ -5,8 +5,7 @@
 //! (RFC 5905, section 4). It widens with each hop, but always contains the true time.
 
 use serde::{Deserialize, Serialize};
-use swim_protocol::CompactDuration as Duration;
-use swim_protocol::Instant;
+use swim_protocol::{CompactDuration, Instant};
 
 /// Resolution of a timestamp, in microseconds.
 const TICK_MICROS: u64 = 10_000;
@@ -36,8 +35,8 @@ pub(crate) struct ClockReading {
 /// The bounds of a record's age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Age {
-    pub min: Duration,
-    pub max: Duration,
+    pub min: CompactDuration,
+    pub max: CompactDuration,
 }
 
 /// An estimate of the clock of a log's owner: the bounds of how far it is ahead of the local clock,
@@ -56,7 +55,11 @@ impl OwnerClock {
     }
 
     /// Estimates the clock from a frame that arrives at `now`, at most `delay` after it was sent.
-    pub(crate) fn from_reading(reading: ClockReading, delay: Duration, now: Instant) -> Self {
+    pub(crate) fn from_reading(
+        reading: ClockReading,
+        delay: CompactDuration,
+        now: Instant,
+    ) -> Self {
         let min_offset = reading.now.as_micros().saturating_sub(signed(now.as_micros()));
         let error = u64::from(reading.error).saturating_mul(TICK_MICROS);
         let error = signed(error.saturating_add(delay.as_micros()));
@@ -79,8 +82,8 @@ impl OwnerClock {
         let min = since(self.min_offset).saturating_sub(TICK_MICROS);
         let max = since(self.max_offset);
         Age {
-            min: Duration::from_micros(min.saturating_sub(min / DRIFT_DIVISOR)),
-            max: Duration::from_micros(max.saturating_add(max / DRIFT_DIVISOR)),
+            min: CompactDuration::from_micros(min.saturating_sub(min / DRIFT_DIVISOR)),
+            max: CompactDuration::from_micros(max.saturating_add(max / DRIFT_DIVISOR)),
         }
     }
 
@@ -90,7 +93,7 @@ impl OwnerClock {
     ///
     /// Returns `None` if the sample is too far behind, which makes the error grow beyond
     /// `max_error`. Either the frame was delayed, or the owner's clock has stood still.
-    pub(crate) fn followed_by(self, sample: Self, max_error: Duration) -> Option<Self> {
+    pub(crate) fn followed_by(self, sample: Self, max_error: CompactDuration) -> Option<Self> {
         // Taking the greater upper bound would let members raise each other's without end.
         let is_overtaken = sample.min_offset > self.max_offset;
         let max_offset = if is_overtaken { sample.max_offset } else { self.max_offset };
@@ -105,8 +108,8 @@ impl OwnerClock {
         self.min_offset <= sample.max_offset && sample.min_offset <= self.max_offset
     }
 
-    fn error(self) -> Duration {
-        Duration::from_micros(unsigned(self.max_offset.saturating_sub(self.min_offset)))
+    fn error(self) -> CompactDuration {
+        CompactDuration::from_micros(unsigned(self.max_offset.saturating_sub(self.min_offset)))
     }
 }
 
@@ -126,7 +129,7 @@ fn unsigned(micros: i64) -> u64 {
 mod tests {
     use super::*;
 
-    const MAX_ERROR: Duration = Duration::from_millis(500);
+    const MAX_ERROR: CompactDuration = CompactDuration::from_millis(500);
 
     fn at(millis: u64) -> Instant {
         Instant::from_micros(millis * 1_000)
@@ -136,7 +139,7 @@ mod tests {
     /// `read`.
     fn sample(sent: u64, read: u64, delay: u64) -> OwnerClock {
         let reading = OwnerClock::local(at(7)).reading(at(sent));
-        OwnerClock::from_reading(reading, Duration::from_millis(delay), at(read))
+        OwnerClock::from_reading(reading, CompactDuration::from_millis(delay), at(read))
     }
 
     #[test]
@@ -145,9 +148,10 @@ mod tests {
         let written = clock.reading(at(1_003)).now;
         for hop in 1..=50 {
             let (sent, read) = (1_000 + hop * 17, 1_003 + hop * 17);
-            let delay = Duration::from_millis(6);
+            let delay = CompactDuration::from_millis(6);
             clock = OwnerClock::from_reading(clock.reading(at(sent)), delay, at(read));
-            let (age, true_age) = (clock.age(written, at(read)), Duration::from_millis(hop * 17));
+            let (age, true_age) =
+                (clock.age(written, at(read)), CompactDuration::from_millis(hop * 17));
             assert!(age.min <= true_age && true_age <= age.max, "{hop} hops: {age:?}");
             assert!(true_age.saturating_sub(age.min).as_millis() <= 11 + hop * 13);
         }
@@ -158,7 +162,7 @@ mod tests {
         let clock = OwnerClock::local(Instant::ZERO);
         for secs in [328, 656, 3_600, 1 << 32] {
             let age = clock.age(Timestamp(0), Instant::from_secs(secs));
-            assert!(age.min > Duration::from_secs(secs / 2), "{secs} s: {age:?}");
+            assert!(age.min > CompactDuration::from_secs(secs / 2), "{secs} s: {age:?}");
         }
     }
 
@@ -178,9 +182,9 @@ mod tests {
             let (now, first, second) = (step * 1_003, step as usize % 2, (step as usize + 1) % 2);
             clocks[first] = clocks[first].followed_by(sample(now, now, 0), MAX_ERROR).unwrap();
             let reading = clocks[first].reading(at(now + 4));
-            let relayed = OwnerClock::from_reading(reading, Duration::ZERO, at(now + 5));
+            let relayed = OwnerClock::from_reading(reading, CompactDuration::ZERO, at(now + 5));
             clocks[second] = clocks[second].followed_by(relayed, MAX_ERROR).unwrap();
-            assert!(clocks[second].error() < Duration::from_millis(40));
+            assert!(clocks[second].error() < CompactDuration::from_millis(40));
         }
     }
 

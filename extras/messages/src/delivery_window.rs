@@ -1,7 +1,6 @@
 //! Decides by its age whether a record of a newly read log is meant for this process.
 
-use swim_protocol::CompactDuration as Duration;
-use swim_protocol::Instant;
+use swim_protocol::{CompactDuration, Instant};
 
 use crate::clock::Age;
 use crate::log_id::LogKind;
@@ -57,7 +56,7 @@ impl DeliveryWindow {
     }
 
     /// Returns the age above which no broadcast is [`Recency::New`].
-    pub(crate) fn max_broadcast_age(&self, now: Instant) -> Duration {
+    pub(crate) fn max_broadcast_age(&self, now: Instant) -> CompactDuration {
         now.duration_since(self.started_at.max(self.broadcast_horizon.unwrap_or(Instant::ZERO)))
     }
 

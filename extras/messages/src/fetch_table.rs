@@ -1,7 +1,6 @@
 //! Tracks log downloads in progress: the missing byte ranges and the peers that can supply them.
 
-use swim_protocol::CompactDuration as Duration;
-use swim_protocol::{Instant, NodeId};
+use swim_protocol::{CompactDuration, Instant, NodeId};
 
 use crate::clock::Timestamp;
 use crate::fetch_window::FetchWindow;
@@ -15,7 +14,7 @@ use crate::storage_backends::{Memory, PendingList};
 const STALLED_AFTER_ATTEMPTS: u8 = 4;
 
 /// Upper bound of the backoff between two requests, unless the peer's retry timeout is longer.
-const MAX_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: CompactDuration = CompactDuration::from_secs(2);
 
 /// Maximum number of out-of-order ranges tracked per log, on embedded targets and on servers.
 const MAX_RANGES_EMBEDDED: usize = 2;
@@ -49,7 +48,7 @@ pub(crate) struct PendingPull {
     /// data.
     pub is_source_limited: bool,
     /// In the initial request for a log, the age of the oldest records that this node wants.
-    pub max_age: Duration,
+    pub max_age: CompactDuration,
 }
 
 /// The state of an ongoing download of the missing bytes of one log.
@@ -235,14 +234,14 @@ impl<P: List<ByteRange> + Default> LogFetch<P> {
     }
 
     /// Counts a request attempt and starts its retransmission timer.
-    pub(crate) fn start_retry_timer(&mut self, retry: Duration, now: Instant) {
+    pub(crate) fn start_retry_timer(&mut self, retry: CompactDuration, now: Instant) {
         self.deadline = now.saturating_add(self.backoff(retry));
         self.attempts = self.attempts.saturating_add(1);
     }
 
     /// Returns how long to wait for a response before retransmitting. The delay is 1, 1, 2, 2, 4, 4
     /// and from then on 8 times `retry`, capped at [`MAX_BACKOFF`].
-    fn backoff(&self, retry: Duration) -> Duration {
+    fn backoff(&self, retry: CompactDuration) -> CompactDuration {
         let backoff = retry.saturating_mul(1 << (self.attempts / 2).min(3));
         backoff.min(retry.max(MAX_BACKOFF))
     }

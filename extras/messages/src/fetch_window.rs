@@ -4,8 +4,7 @@
 //! long queue would delay the failure detector's pings. If large packets are being lost, the reader
 //! falls back to requesting small packets.
 
-use swim_protocol::CompactDuration as Duration;
-use swim_protocol::Instant;
+use swim_protocol::{CompactDuration, Instant};
 
 use crate::frame::MAX_GAPS;
 
@@ -14,7 +13,7 @@ pub(crate) const INITIAL_WINDOW: u32 = 4 << 10;
 /// Smallest window in bytes (about one packet), used when responses are being lost.
 const MIN_WINDOW: u32 = 1 << 10;
 /// Target for the time between the first and the last packet of a response.
-pub(crate) const TARGET_TRANSFER_TIME: Duration = Duration::from_millis(50);
+pub(crate) const TARGET_TRANSFER_TIME: CompactDuration = CompactDuration::from_millis(50);
 /// Number of requests that may time out before the flow control window shrinks. Applies once the
 /// network path has delivered a response.
 const MAX_LOSSES: u8 = 3;
@@ -105,7 +104,7 @@ mod tests {
         flow.on_packet_received(false, Instant::ZERO);
         flow.on_response_complete(
             false,
-            Instant::ZERO.saturating_add(Duration::from_millis(millis)),
+            Instant::ZERO.saturating_add(CompactDuration::from_millis(millis)),
         );
         requested
     }

@@ -1,10 +1,8 @@
 //! Wire format of the frames that replicate logs, as specified in `WIRE.md`.
 
-use swim_protocol::CompactDuration as Duration;
-
 use serde::{Deserialize, Serialize};
-use swim_protocol::Instant;
 use swim_protocol::layer::MIN_LAYER_KIND;
+use swim_protocol::{CompactDuration, Instant};
 
 use crate::clock::{ClockReading, Timestamp};
 use crate::log_id::WireLogId;
@@ -100,9 +98,9 @@ impl PullRequestId {
 
     /// Returns the time since the request was sent, rounded up, or `None` if this is no request's
     /// ID.
-    pub(crate) fn elapsed(self, now: Instant, secret: u32) -> Option<Duration> {
+    pub(crate) fn elapsed(self, now: Instant, secret: u32) -> Option<CompactDuration> {
         let units = u64::from(Self::new(now, secret).0.wrapping_sub(self.0)).saturating_add(1);
-        let elapsed = Duration::from_micros(units.saturating_mul(REQUEST_ID_TICK_MICROS));
+        let elapsed = CompactDuration::from_micros(units.saturating_mul(REQUEST_ID_TICK_MICROS));
         (self != Self::default()).then_some(elapsed)
     }
 }

@@ -5,8 +5,7 @@ mod eviction;
 
 pub(crate) use eviction::LOG_LIFETIME;
 
-use swim_protocol::CompactDuration as Duration;
-use swim_protocol::{Instant, NodeId};
+use swim_protocol::{CompactDuration, Instant, NodeId};
 
 use crate::clock::{OwnerClock, Timestamp};
 use crate::delivery_window::DeliveryWindow;
@@ -40,7 +39,7 @@ pub(crate) struct LogStore<M: Memory> {
     /// Copies of other members' logs, sorted by log ID.
     remote: M::Logs<Log<M::Buffer>>,
     pub window: DeliveryWindow,
-    retention: Duration,
+    retention: CompactDuration,
     /// The index at which the next search for a log to evict starts.
     eviction_cursor: usize,
     /// Total number of bytes stored in `remote`.
@@ -51,7 +50,7 @@ pub(crate) struct LogStore<M: Memory> {
 
 impl<M: Memory> LogStore<M> {
     #[cfg_attr(target_pointer_width = "32", inline(always))]
-    pub(crate) fn new(memory: M, now: Instant, retention: Duration) -> Self {
+    pub(crate) fn new(memory: M, now: Instant, retention: CompactDuration) -> Self {
         Self {
             local: Default::default(),
             remote: memory.new_log_list(),

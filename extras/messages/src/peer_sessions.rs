@@ -2,10 +2,9 @@
 //!
 //! Each encrypted packet is accepted only once, as in WireGuard and DTLS (RFC 9147, section 4.5.1).
 
-use swim_protocol::CompactDuration as Duration;
 use swim_protocol::encryption::KeyId;
 use swim_protocol::layer::PacketNumber;
-use swim_protocol::{Instant, NodeId};
+use swim_protocol::{CompactDuration, Instant, NodeId};
 
 use crate::frame::Cookie;
 use crate::list::List;
@@ -13,9 +12,9 @@ use crate::storage_backends::Memory;
 
 /// How long a peer's packet numbers are remembered. The node itself rejects older packets: see
 /// the node's replay window.
-pub(crate) const MAX_PACKET_AGE: Duration = Duration::from_secs(130);
+pub(crate) const MAX_PACKET_AGE: CompactDuration = CompactDuration::from_secs(130);
 /// Upper bound of a response-time sample, so that one late response does not delay requests.
-const MAX_RESPONSE_TIME: Duration = Duration::from_secs(1);
+const MAX_RESPONSE_TIME: CompactDuration = CompactDuration::from_secs(1);
 /// The placeholder key of sessions for unencrypted packets.
 const CLEARTEXT_KEY: KeyId = KeyId(0);
 
@@ -109,7 +108,7 @@ impl<M: Memory> PeerSessions<M> {
         &mut self,
         id: NodeId,
         cookie: Cookie,
-        response_time: Option<Duration>,
+        response_time: Option<CompactDuration>,
     ) {
         let position = self.first_index_of(id);
         let sender = self.senders.as_mut_slice().get_mut(position);
@@ -122,9 +121,9 @@ impl<M: Memory> PeerSessions<M> {
     }
 
     /// Returns the peer's typical response time, or zero if it is unknown.
-    pub(crate) fn response_time(&self, id: NodeId) -> Duration {
+    pub(crate) fn response_time(&self, id: NodeId) -> CompactDuration {
         let response_time = self.first_session_of(id).map_or(0, |sender| sender.response_time);
-        Duration::from_micros(response_time.into())
+        CompactDuration::from_micros(response_time.into())
     }
 
     /// Forgets the packet numbers of long-idle and long-evicted peers, because the node already
@@ -333,7 +332,11 @@ mod tests {
         let id = NodeId::new(1);
         assert!(senders.accept_unless_replayed(id, None, Instant::ZERO));
         let mut respond = |millis| {
-            senders.update_cookie_and_rtt(id, Cookie(7), Some(Duration::from_millis(millis)));
+            senders.update_cookie_and_rtt(
+                id,
+                Cookie(7),
+                Some(CompactDuration::from_millis(millis)),
+            );
             senders.response_time(id).as_millis()
         };
         assert_eq!([8, 80, 10, 10].map(&mut respond), [8, 80, 70, 61]);

@@ -1,7 +1,6 @@
 //! Retransmission state for the announcement that a log has new data.
 
-use swim_protocol::CompactDuration as Duration;
-use swim_protocol::{Instant, NodeId};
+use swim_protocol::{CompactDuration, Instant, NodeId};
 
 use crate::log_id::LogId;
 
@@ -102,7 +101,7 @@ impl PendingAnnouncement {
     }
 
     /// Returns the delay before the next retransmission, with exponential backoff.
-    pub(crate) fn backoff(&self, retry: Duration) -> Duration {
+    pub(crate) fn backoff(&self, retry: CompactDuration) -> CompactDuration {
         retry.saturating_mul(1 << (self.attempts / 4).min(3))
     }
 }

@@ -1,6 +1,6 @@
 //! A token bucket rate limiter.
 
-use swim_protocol::{CompactDuration as Duration, Instant};
+use swim_protocol::{CompactDuration, Instant};
 
 /// A token bucket that limits how often an action may be performed, while allowing bursts.
 #[derive(Clone, Copy, Debug)]
@@ -29,9 +29,9 @@ impl RateLimiter {
         allowed
     }
 
-    fn refill_time(&self, tokens: u16) -> Duration {
+    fn refill_time(&self, tokens: u16) -> CompactDuration {
         let per_second = u64::from(self.per_second).max(1);
-        let micros = u64::from(tokens).saturating_mul(Duration::from_secs(1).as_micros());
-        Duration::from_micros(micros.checked_div(per_second).unwrap_or(0))
+        let micros = u64::from(tokens).saturating_mul(CompactDuration::from_secs(1).as_micros());
+        CompactDuration::from_micros(micros.checked_div(per_second).unwrap_or(0))
     }
 }

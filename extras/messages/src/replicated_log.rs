@@ -1,8 +1,7 @@
 //! The local copy of one append-only message log.
 
 use core::ops::Range;
-use swim_protocol::CompactDuration as Duration;
-use swim_protocol::Instant;
+use swim_protocol::{CompactDuration, Instant};
 
 use crate::clock::{Age, OwnerClock, Timestamp};
 use crate::frame::LogExtent;
@@ -178,7 +177,7 @@ impl<B: Buffer + ?Sized> Log<B> {
         &mut self,
         (kind, message): (PayloadKind, &[u8]),
         now: Instant,
-        min_retention: Option<Duration>,
+        min_retention: Option<CompactDuration>,
     ) -> bool {
         let mut buffer = [0; MAX_HEADER_LEN];
         let timestamp = self.clock.reading(now).now;
@@ -283,13 +282,13 @@ impl<B: Buffer + ?Sized> Log<B> {
 
     /// Returns the position of the first stored record that may be at most `max_age` old. If all
     /// are older, this is the end of the last record, even if that record is incomplete.
-    pub(crate) fn first_position_within_age(&self, max_age: Duration, now: Instant) -> u64 {
+    pub(crate) fn first_position_within_age(&self, max_age: CompactDuration, now: Instant) -> u64 {
         let is_older = |record: &RecordInfo| self.clock.age(record.timestamp, now).min > max_age;
         self.records().take_while(is_older).last().map_or(self.first_position, |it| it.end)
     }
 
     /// Discards delivered messages that are at least `age` old.
-    pub(crate) fn drop_older_than(&mut self, age: Duration, now: Instant) {
+    pub(crate) fn drop_older_than(&mut self, age: CompactDuration, now: Instant) {
         let is_older = |log: &Self| log.oldest_record_age(now).is_some_and(|it| it.min >= age);
         while !self.id.kind.is_state() && is_older(self) && self.drop_oldest_record() {}
     }
@@ -381,7 +380,7 @@ mod tests {
     use super::*;
     use crate::log_id::LogKind;
 
-    const MIN_RETENTION: Option<Duration> = Some(Duration::from_secs(5));
+    const MIN_RETENTION: Option<CompactDuration> = Some(CompactDuration::from_secs(5));
 
     type TestLog = Log<heapless::Vec<u8, 40, u16>>;
 
@@ -447,10 +446,10 @@ mod tests {
     fn the_position_of_an_age_is_the_first_younger_message() {
         let (mut log, now) = (log_at(0), Instant::from_secs(11));
         assert!([2, 4, 6].into_iter().all(|secs| append(&mut log, b"abcd", secs)));
-        let position = |secs| log.first_position_within_age(Duration::from_secs(secs), now);
+        let position = |secs| log.first_position_within_age(CompactDuration::from_secs(secs), now);
         assert_eq!([9, 8, 6, 4].map(position), [0, 8, 16, 24]);
         assert_eq!(log.advertised_extent(8, now).preceding_write, Timestamp(200));
-        log.drop_older_than(Duration::from_secs(6), now);
+        log.drop_older_than(CompactDuration::from_secs(6), now);
         let extent = log.advertised_extent(0, now);
         assert_eq!((extent.first, extent.preceding_write), (16, Timestamp(400)));
     }

@@ -1,7 +1,6 @@
 //! Insertion, expiry and eviction of stored logs and messages.
 
-use swim_protocol::CompactDuration as Duration;
-use swim_protocol::Instant;
+use swim_protocol::{CompactDuration, Instant};
 
 use super::LogStore;
 use crate::clock::{OwnerClock, Timestamp};
@@ -12,13 +11,13 @@ use crate::storage_backends::Memory;
 
 /// How long the end of a broadcast log is advertised after its last message, if its owner is gone.
 /// A member that returns within this time learns from it what it has missed.
-pub(crate) const LOG_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
+pub(crate) const LOG_LIFETIME: CompactDuration = CompactDuration::from_secs(24 * 3_600);
 /// How much longer such a log is remembered, so that it is not learned again from a member whose
 /// clock is slower.
-const LOG_LIFETIME_MARGIN: Duration = Duration::from_secs(3_600);
+const LOG_LIFETIME_MARGIN: CompactDuration = CompactDuration::from_secs(3_600);
 /// After this idle time, a log that was never started is forgotten, and a direct log is evicted
 /// first. It is well above the age of any packet, so the horizon then holds up no new message.
-const SHORT_LOG_LIFETIME: Duration = Duration::from_secs(240);
+const SHORT_LOG_LIFETIME: CompactDuration = CompactDuration::from_secs(240);
 /// Maximum number of logs that are examined to choose one for eviction.
 const EVICTION_CANDIDATES: usize = 1_024;
 
@@ -118,7 +117,7 @@ impl<M: Memory> LogStore<M> {
                 return;
             }
             age /= 2;
-            let max_age = Duration::from_millis(age);
+            let max_age = CompactDuration::from_millis(age);
             self.remote.as_mut_slice().iter_mut().for_each(|log| log.drop_older_than(max_age, now));
         }
     }

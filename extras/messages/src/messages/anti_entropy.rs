@@ -2,9 +2,8 @@
 //! that announcements missed during a partition, under heavy packet loss, or because a burst
 //! overflowed the queues of an embedded target.
 
-use swim_protocol::CompactDuration as Duration;
 use swim_protocol::layer::Members;
-use swim_protocol::{AcceptedPacket, NodeId};
+use swim_protocol::{AcceptedPacket, CompactDuration, NodeId};
 
 use crate::frame::{
     self, BucketSummary, Digest, DigestBucket, DigestScope, Have, PullRequestId, ResponseHeader,
@@ -23,12 +22,12 @@ use super::Messages;
 /// divided by this value.
 const IDLE_TIME_DIVISOR: u64 = 8;
 /// Minimum interval between two anti-entropy rounds.
-pub(super) const MIN_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const MIN_INTERVAL: CompactDuration = CompactDuration::from_secs(1);
 /// Maximum interval between two anti-entropy rounds, which bounds how long a member takes to notice
 /// what it missed during a partition.
-const MAX_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_INTERVAL: CompactDuration = CompactDuration::from_secs(60);
 /// Minimum interval between two anti-entropy rounds during the initial state sync.
-const MIN_INITIAL_SYNC_INTERVAL: Duration = Duration::from_millis(20);
+const MIN_INITIAL_SYNC_INTERVAL: CompactDuration = CompactDuration::from_millis(20);
 /// Maximum number of anti-entropy digests answered per second, for each group of members that
 /// shares a rate limiter.
 const DIGEST_RESPONSES_PER_SECOND: u16 = 16;
@@ -125,20 +124,20 @@ impl<M: Memory> Messages<M> {
     }
 
     /// Returns the time until the next anti-entropy round.
-    fn anti_entropy_interval(&self) -> Duration {
+    fn anti_entropy_interval(&self) -> CompactDuration {
         if self.is_synchronized() && self.successor.digests_left > 1 {
             return MIN_INTERVAL;
         }
         if self.is_synchronized() {
             let idle_secs = self.now.duration_since(self.timers.last_growth_at).as_secs();
-            return Duration::from_secs(idle_secs / IDLE_TIME_DIVISOR)
+            return CompactDuration::from_secs(idle_secs / IDLE_TIME_DIVISOR)
                 .clamp(MIN_INTERVAL, MAX_INTERVAL);
         }
         if self.has_waited_alone() {
             return MIN_INTERVAL;
         }
         let time = self.initial_sync.time_since_first_peer(self.now).as_millis();
-        Duration::from_millis(time / 8).clamp(MIN_INITIAL_SYNC_INTERVAL, MIN_INTERVAL)
+        CompactDuration::from_millis(time / 8).clamp(MIN_INITIAL_SYNC_INTERVAL, MIN_INTERVAL)
     }
 
     /// Handles a peer's anti-entropy digest. For each bucket whose checksum differs, responds with
@@ -155,7 +154,7 @@ impl<M: Memory> Messages<M> {
         if let Some(secs) = horizon_secs {
             // This may be the first input after a suspension.
             self.track_successor(members);
-            self.compare_horizon(from, Duration::from_secs(secs.into()));
+            self.compare_horizon(from, CompactDuration::from_secs(secs.into()));
         }
         let is_verified = members.check_cookie(from, proof.0, self.now);
         let group = self.digest_limiters.get_mut(from.sort_key() as u32 as usize % LIMITER_GROUPS);

@@ -1,8 +1,7 @@
 //! Decodes received frames and dispatches them to their handlers.
 
-use swim_protocol::CompactDuration as Duration;
 use swim_protocol::layer::{Frame, Members};
-use swim_protocol::{AcceptedPacket, Instant, NodeId};
+use swim_protocol::{AcceptedPacket, CompactDuration, Instant, NodeId};
 
 use crate::clock::{OwnerClock, Timestamp};
 use crate::config::MessagesConfig;
@@ -105,7 +104,7 @@ impl<M: Memory> Messages<M> {
         // If the frame has waited for this process, it was sent when the stall began at the
         // earliest.
         let sent_at = self.now.saturating_sub(members.stall_queueing_delay(self.now));
-        let clock = OwnerClock::from_reading(extent.clock, Duration::ZERO, sent_at);
+        let clock = OwnerClock::from_reading(extent.clock, CompactDuration::ZERO, sent_at);
         if self.recency(id, clock.age(extent.last_write, self.now)) == Recency::New {
             self.await_broadcasts(id, extent.next);
         }

@@ -1,8 +1,7 @@
 //! Decides which logs this node copies, and which frames it trusts with the owner's clock.
 
-use swim_protocol::CompactDuration as Duration;
-use swim_protocol::NodeId;
 use swim_protocol::layer::Members;
+use swim_protocol::{CompactDuration, NodeId};
 
 use crate::clock::{ClockReading, OwnerClock, Timestamp};
 use crate::delivery_window::Recency;
@@ -17,14 +16,14 @@ use super::{EXPIRY_INTERVAL, Messages};
 
 /// How long a broadcast waits for its sender to appear in the member table, so that the application
 /// learns the sender's name with it. A sender that has come and gone may never appear.
-const UNLISTED_OWNER_DELAY: Duration = Duration::from_secs(1);
+const UNLISTED_OWNER_DELAY: CompactDuration = CompactDuration::from_secs(1);
 /// The response time up to which a response sets the clock of a log, unless the peer is distant
 /// or the configuration is for a slow link.
-const MIN_RESPONSE_LIMIT: Duration = Duration::from_millis(250);
+const MIN_RESPONSE_LIMIT: CompactDuration = CompactDuration::from_millis(250);
 /// That limit doubles with every second attempt up to this time, so that slow paths work too.
-const MAX_RESPONSE_LIMIT: Duration = Duration::from_secs(8);
+const MAX_RESPONSE_LIMIT: CompactDuration = CompactDuration::from_secs(8);
 /// The error up to which other frames may widen the estimate of a clock.
-const MAX_CLOCK_ERROR: Duration = Duration::from_millis(500);
+const MAX_CLOCK_ERROR: CompactDuration = CompactDuration::from_millis(500);
 
 impl<M: Memory> Messages<M> {
     /// Returns `true` if this node copies the log that a frame is about, and creates the copy if
@@ -39,7 +38,7 @@ impl<M: Memory> Messages<M> {
         if self.is_local(id) {
             return false;
         }
-        let clock = OwnerClock::from_reading(reading, Duration::ZERO, self.now);
+        let clock = OwnerClock::from_reading(reading, CompactDuration::ZERO, self.now);
         let is_stored = self.logs.get(id).is_some();
         let is_admitted = match id.kind {
             LogKind::Broadcast => {
@@ -94,7 +93,7 @@ impl<M: Memory> Messages<M> {
         request_id: PullRequestId,
     ) -> bool {
         let response_time = request_id.elapsed(self.now, self.request_id_secret);
-        let stall = Duration::from_std(members.stall_queueing_delay(self.now));
+        let stall = CompactDuration::from_std(members.stall_queueing_delay(self.now));
         let clock = if !id.kind.is_broadcast() {
             // Ages then only matter for the horizon, for which the longest possible delay is safe.
             let delay = response_time.unwrap_or(MAX_PACKET_AGE.saturating_add(stall));
@@ -115,10 +114,10 @@ impl<M: Memory> Messages<M> {
         &self,
         id: LogId,
         reading: ClockReading,
-        known_delay: Duration,
+        known_delay: CompactDuration,
     ) -> Option<OwnerClock> {
         let known = self.logs.get_readable(id)?.clock;
-        let sample = OwnerClock::from_reading(reading, Duration::ZERO, self.now);
+        let sample = OwnerClock::from_reading(reading, CompactDuration::ZERO, self.now);
         let delayed = OwnerClock::from_reading(reading, known_delay, self.now);
         let unchanged = known.is_consistent_with(delayed).then_some(known);
         known.followed_by(sample, MAX_CLOCK_ERROR).or(unchanged)
@@ -130,8 +129,8 @@ impl<M: Memory> Messages<M> {
         members: &dyn Members,
         peer: NodeId,
         id: LogId,
-    ) -> Duration {
-        let rtt = members.rtt(peer).map_or(Duration::ZERO, Duration::from_std);
+    ) -> CompactDuration {
+        let rtt = members.rtt(peer).map_or(CompactDuration::ZERO, CompactDuration::from_std);
         let attempts = self.fetches.get(id).map_or(0, |fetch| fetch.attempts);
         let configured = self.config.retry_timeout.saturating_mul(4);
         let limit = MIN_RESPONSE_LIMIT.max(rtt.saturating_mul(2)).max(configured);

@@ -1,7 +1,6 @@
 //! Skips the parts of a log that can no longer be had, and reports the broadcasts among them.
 
-use swim_protocol::CompactDuration as Duration;
-use swim_protocol::{Instant, NodeId};
+use swim_protocol::{CompactDuration, Instant, NodeId};
 
 use crate::clock::{Age, Timestamp};
 use crate::delivery_window::Recency;
@@ -15,9 +14,9 @@ use crate::storage_backends::Memory;
 use super::Messages;
 
 /// A node counts as having been absent if it did not run, or had no live peer, for this long.
-const MIN_ABSENCE: Duration = Duration::from_secs(30);
+const MIN_ABSENCE: CompactDuration = CompactDuration::from_secs(30);
 /// How long after an absence a node compares it with its peers' horizons.
-const ABSENCE_MEMORY: Duration = Duration::from_secs(600);
+const ABSENCE_MEMORY: CompactDuration = CompactDuration::from_secs(600);
 
 /// The state for reporting losses whose senders and sizes are unknown.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +41,7 @@ impl LossReports {
     }
 
     /// Records that this node runs and has a live peer.
-    pub(super) fn on_contact(&mut self, retention: Duration, now: Instant) {
+    pub(super) fn on_contact(&mut self, retention: CompactDuration, now: Instant) {
         self.absence.take_if(|(_, end)| now.duration_since(*end) > ABSENCE_MEMORY);
         if now.duration_since(self.contact_at) > MIN_ABSENCE {
             // Peers stay live for a while after they have become unreachable.
@@ -129,7 +128,7 @@ impl<M: Memory> Messages<M> {
 
     /// Handles the horizon in a peer's digest. If the peer has discarded a log that was written
     /// while this node was absent, this node may never hear of that log.
-    pub(super) fn compare_horizon(&mut self, peer: NodeId, horizon_age: Duration) {
+    pub(super) fn compare_horizon(&mut self, peer: NodeId, horizon_age: CompactDuration) {
         let Some((start, _)) = self.losses.absence else { return };
         // A horizon after the end of the absence hides any that was within it.
         if horizon_age <= self.now.duration_since(start.max(self.logs.window.started_at())) {

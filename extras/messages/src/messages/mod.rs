@@ -14,9 +14,8 @@ mod pull_responder;
 mod transmit;
 
 use core::fmt;
-use swim_protocol::CompactDuration as Duration;
 use swim_protocol::layer::Members;
-use swim_protocol::{Instant, NodeId};
+use swim_protocol::{CompactDuration, Instant, NodeId};
 
 use crate::config::{ClampedConfig, MessagesConfig};
 use crate::event::Event;
@@ -39,9 +38,9 @@ use loss_reports::LossReports;
 use node_state_logs::InitialSyncProgress;
 
 /// Upper bound of a retry timeout that is derived from measured response times.
-const MAX_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_RETRY_TIMEOUT: CompactDuration = CompactDuration::from_secs(1);
 /// Interval between two sweeps that discard expired messages.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(15);
+const EXPIRY_INTERVAL: CompactDuration = CompactDuration::from_secs(15);
 
 /// The messaging state machine of one node. See the [crate documentation](crate) for an event loop
 /// that drives it.
@@ -289,8 +288,8 @@ impl<M: Memory> Messages<M> {
     }
 
     /// Returns how long to wait for a response from the member `to` before retransmitting.
-    fn retry_timeout(&self, members: &dyn Members, to: NodeId) -> Duration {
-        let rtt = members.rtt(to).map_or(Duration::ZERO, Duration::from_std);
+    fn retry_timeout(&self, members: &dyn Members, to: NodeId) -> CompactDuration {
+        let rtt = members.rtt(to).map_or(CompactDuration::ZERO, CompactDuration::from_std);
         let usual = self.senders.response_time(to).max(rtt);
         self.config.retry_timeout.max(usual.saturating_mul(3).min(MAX_RETRY_TIMEOUT))
     }

@@ -1,9 +1,8 @@
 //! The parts that are specific to per-node state: publishing the local state, the initial sync of
 //! all other members' states, and the memory limits for those states.
 
-use swim_protocol::CompactDuration as Duration;
 use swim_protocol::layer::Members;
-use swim_protocol::{Instant, NodeId};
+use swim_protocol::{CompactDuration, Instant, NodeId};
 
 use crate::event::SendError;
 use crate::frame::{Complete, DigestBucket, DigestScope, ResponseHeader};
@@ -26,19 +25,19 @@ pub(super) const MAX_CONCURRENT_STATE_FETCHES: usize = 8;
 /// Timeout for the initial sync. A node may never fully catch up if it is short of memory or the
 /// state keeps changing. After this timeout, it counts as synchronized anyway. Synchronized peers
 /// must first have answered [`MIN_IDLE_COMPARISONS`] digests while it had nothing to download.
-const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
+const INITIAL_SYNC_TIMEOUT: CompactDuration = CompactDuration::from_secs(30);
 const MIN_IDLE_COMPARISONS: u8 = 20;
 /// If the initial sync takes longer than this, the node also asks its peers whether they are
 /// synchronized.
-const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
+const SLOW_SYNC_THRESHOLD: CompactDuration = CompactDuration::from_secs(1);
 /// How long after hearing from a synchronized peer a node must wait before it may declare itself
 /// synchronized (bootstrap).
-const BOOTSTRAP_HOLDOFF: Duration = Duration::from_secs(20);
+const BOOTSTRAP_HOLDOFF: CompactDuration = CompactDuration::from_secs(20);
 /// Number of peers that receive a digest in each round of the initial sync.
 const INITIAL_SYNC_FANOUT: usize = 4;
 /// How long a node samples its peers' sync status when more than [`MAX_POLLED_PEERS`] members start
 /// together. At least [`MIN_SAMPLE_SIZE`] peers must respond.
-const SAMPLE_TIME: Duration = Duration::from_secs(2);
+const SAMPLE_TIME: CompactDuration = CompactDuration::from_secs(2);
 const MIN_SAMPLE_SIZE: usize = 4;
 /// Maximum number of peers that a node polls one by one when members start together. Each peer is
 /// asked to confirm that the node has that peer's full state.
@@ -47,13 +46,13 @@ const MAX_POLLED_PEERS_EMBEDDED: usize = 4;
 /// How long the first member of a cluster waits before telling other members that their initial
 /// state sync is complete. During this time, the first member may not have discovered all members
 /// that started with it.
-const FIRST_MEMBER_DELAY: Duration = Duration::from_secs(1);
+const FIRST_MEMBER_DELAY: CompactDuration = CompactDuration::from_secs(1);
 /// How long a node without peers runs its timer as often as during a sync. Drivers check whether to
 /// bootstrap whenever they wake up, and a new cluster bootstraps within this time.
-const BUSY_WAIT_TIME: Duration = Duration::from_secs(5);
+const BUSY_WAIT_TIME: CompactDuration = CompactDuration::from_secs(5);
 /// How long the set of peers must be unchanged before a node may bootstrap, because members that
 /// start together discover each other one by one.
-const MIN_STABLE_PEERS_TIME: Duration = Duration::from_millis(100);
+const MIN_STABLE_PEERS_TIME: CompactDuration = CompactDuration::from_millis(100);
 /// The log store size, in bytes, below which a node that has dropped a member's state stops
 /// confirming its peers' initial sync. Those peers may have capacity for the dropped state. Nodes
 /// with larger stores keep confirming, so that a state too large for any member cannot block every
@@ -194,7 +193,7 @@ impl<M: Memory> InitialSyncProgress<M> {
     }
 
     /// Returns how long this node has known other members.
-    pub(super) fn time_since_first_peer(&self, now: Instant) -> Duration {
+    pub(super) fn time_since_first_peer(&self, now: Instant) -> CompactDuration {
         now.duration_since(self.started_at)
     }
 }

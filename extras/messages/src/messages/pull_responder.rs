@@ -1,8 +1,7 @@
 //! Responds to pull requests for the bytes of a log.
 
-use swim_protocol::CompactDuration as Duration;
-use swim_protocol::NodeId;
 use swim_protocol::layer::Members;
+use swim_protocol::{CompactDuration, NodeId};
 
 use crate::fetch_window;
 use crate::frame::{FrameFlags, MissingRanges, Pull, PullRequestId, WantedBytes};
@@ -36,7 +35,7 @@ impl<M: Memory> Messages<M> {
         }
         match pull.wanted {
             WantedBytes::Initial { max_age_millis } => {
-                let max_age = Duration::from_millis(max_age_millis);
+                let max_age = CompactDuration::from_millis(max_age_millis);
                 self.handle_initial_pull(request, pull.request_id, max_age)
             }
             WantedBytes::Gaps { from, ref gaps } => {
@@ -83,7 +82,7 @@ impl<M: Memory> Messages<M> {
         &mut self,
         (from, id): (NodeId, LogId),
         request_id: PullRequestId,
-        max_age: Duration,
+        max_age: CompactDuration,
     ) {
         let Some(log) = self.logs.get_readable(id) else { return };
         let first = match id.kind.is_broadcast() {
