@@ -7,12 +7,48 @@
 pub use crate::monitor::{Monitor, Phi};
 pub use crate::node::layers::{AckId, PingError};
 
-use crate::member::{NodeId, Status};
+use crate::address::Address;
+use crate::member::{Member, NodeId, Status};
+use crate::node::Node;
+use crate::storage::Storage;
 use crate::time::{CompactDuration, Instant};
 
 /// Caps how many flapping members are left out of a list of healthy members: this many members must
 /// remain for each one that is excluded.
 const REMAINING_PER_EXCLUDED: usize = 2;
+
+/// # Healthy members
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Returns the healthy members among those that match `filter`, possibly including this node.
+    ///
+    /// Suspect and sleeping members are excluded. [Unstable](Member::is_unstable) members are
+    /// excluded too, but only up to a third of the list; see [`HealthFilter`]. The result can
+    /// change with any event about a member or about this node's isolation.
+    ///
+    /// ```
+    /// # use swim_protocol::{Node, storage::Storage};
+    /// # fn route<S: Storage>(node: &Node<core::net::SocketAddr, S>) {
+    /// for cache in node.healthy_members(|member| member.tag("role") == Some("cache")) {
+    ///     println!("{} is healthy", cache.display_name());
+    /// }
+    /// # }
+    /// ```
+    pub fn healthy_members(
+        &self,
+        filter: impl Fn(&Member<'_, A>) -> bool,
+    ) -> impl Iterator<Item = Member<'_, A>> {
+        let selected = self.members().filter(&filter);
+        let healthy = HealthFilter::new(selected.map(|member| (member.id, self.health(&member))));
+        self.members().filter(move |member| {
+            filter(member) && healthy.includes(member.id, self.health(member))
+        })
+    }
+
+    /// Classifies the health of a member for use with a [`HealthFilter`].
+    pub fn health(&self, member: &Member<'_, A>) -> MemberHealth {
+        MemberHealth::new(member.status, member.asleep, member.is_unstable(), member.withheld)
+    }
+}
 
 /// The health of a member, as input to a [`HealthFilter`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +56,7 @@ const REMAINING_PER_EXCLUDED: usize = 2;
 pub enum MemberHealth {
     /// The member is alive, awake and stable. It is always listed.
     Healthy,
-    /// The member is alive and awake, but [unstable](crate::Member::is_unstable). The member is
+    /// The member is alive and awake, but [unstable](Member::is_unstable). The member is
     /// listed only if excluding it would leave too few members in the list.
     Unstable,
     /// The member is unstable and currently suspected, and is never listed. A member that was
@@ -33,9 +69,9 @@ pub enum MemberHealth {
 
 impl MemberHealth {
     /// Classifies a member. For a member in a node's table, use
-    /// [`Node::health`](crate::Node::health).
+    /// [`Node::health`].
     ///
-    /// A suspect whose death is [`withheld`](crate::Member::withheld) counts as responsive, because
+    /// A suspect whose death is [`withheld`](Member::withheld) counts as responsive, because
     /// the failure is probably in the local network.
     pub const fn new(status: Status, asleep: bool, unstable: bool, withheld: bool) -> Self {
         let is_responsive = match status {
@@ -71,7 +107,7 @@ impl MemberHealth {
 /// most a third of a list for instability, and never the last member. The lowest IDs are excluded
 /// first, so all nodes with the same member table compute the same list.
 ///
-/// [`Node::healthy_members`](crate::Node::healthy_members) applies this filter to the member table.
+/// [`Node::healthy_members`] applies this filter to the member table.
 /// Use the filter directly for your own lists, and create a new filter whenever a member of the
 /// list changes.
 ///

@@ -36,9 +36,9 @@ pub type WritePacket<'w, A> =
 /// A protocol that runs on top of a node, and exchanges frames with the same layer on other
 /// members.
 ///
-/// [`Layered`](crate::Layered) calls these methods, all of which do nothing by default. For periodic work, return
-/// the due time from [`poll_timeout`](Self::poll_timeout), and queue packets in
-/// [`handle_timeout`](Self::handle_timeout).
+/// [`Layered`](crate::Layered) calls these methods, all of which do nothing by default. For
+/// periodic work, return the due time from [`poll_timeout`](Self::poll_timeout), and queue packets
+/// in [`handle_timeout`](Self::handle_timeout).
 ///
 /// `A` and `S` are the address and storage types of the [`Node`]. A layer that is generic over both
 /// runs unchanged under every driver: a hand-written loop, `swim-tokio`, `swim-embassy` and the
@@ -129,7 +129,9 @@ pub trait Layer<A: Address, S: Storage> {
     fn handle_timeout(&mut self, node: &mut Node<A, S>, now: Instant) {}
 
     /// Handles an ICMP "port unreachable" error for `address`, after the node has handled it. Only
-    /// a driver that calls [`Layered::handle_port_unreachable`](crate::Layered::handle_port_unreachable) reports these errors to layers.
+    /// a driver that calls
+    /// [`Layered::handle_port_unreachable`](crate::Layered::handle_port_unreachable)
+    /// reports these errors to layers.
     fn handle_port_unreachable(&mut self, node: &mut Node<A, S>, address: A, now: Instant) {}
 
     /// Writes the layer's next packet by calling `write`, and returns the result of that call.

@@ -6,7 +6,6 @@ use crate::error::{
     InitError, InvalidAddress, JoinError, MetadataTooLong, PacketError, RemoveError,
 };
 use crate::event::{AnnouncementOutcome, Event};
-use crate::health::{HealthFilter, MemberHealth};
 use crate::member::{Incarnation, Member, NodeId, Status};
 use crate::merge::MemberState;
 use crate::node::joining::admission::AddressCheck;
@@ -218,36 +217,6 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns the member with this ID, whether or not it is live.
     pub fn member(&self, id: NodeId) -> Option<Member<'_, A>> {
         self.table.find_row(id).map(|row| row.as_member())
-    }
-
-    /// Returns the healthy members among those that match `filter`, possibly including this node.
-    ///
-    /// Suspect and sleeping members are excluded. [Unstable](Member::is_unstable) members are
-    /// excluded too, but only up to a third of the list; see [`HealthFilter`]. The result can
-    /// change with any event about a member or about this node's isolation.
-    ///
-    /// ```
-    /// # use swim_protocol::{Node, storage::Storage};
-    /// # fn route<S: Storage>(node: &Node<core::net::SocketAddr, S>) {
-    /// for cache in node.healthy_members(|member| member.tag("role") == Some("cache")) {
-    ///     println!("{} is healthy", cache.display_name());
-    /// }
-    /// # }
-    /// ```
-    pub fn healthy_members(
-        &self,
-        filter: impl Fn(&Member<'_, A>) -> bool,
-    ) -> impl Iterator<Item = Member<'_, A>> {
-        let selected = self.members().filter(&filter);
-        let healthy = HealthFilter::new(selected.map(|member| (member.id, self.health(&member))));
-        self.members().filter(move |member| {
-            filter(member) && healthy.includes(member.id, self.health(member))
-        })
-    }
-
-    /// Classifies the health of a member for use with a [`HealthFilter`].
-    pub fn health(&self, member: &Member<'_, A>) -> MemberHealth {
-        MemberHealth::new(member.status, member.asleep, member.is_unstable(), member.withheld)
     }
 
     /// Returns the number of members that are alive or suspect. This node always counts, even after
