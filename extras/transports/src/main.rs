@@ -2,7 +2,7 @@
 //! `swim-quic NAME ADDRESS [SEED...]`.
 //!
 //! The program reads a certificate for `localhost` from `cert.der` and its key from `key.der`, and
-//! uses `members/` as its data directory. It prints each event, preceded by the number of live
+//! uses `members` as its data directory. It prints each event, preceded by the number of live
 //! members, and leaves the cluster when it reads a line from standard input. `tests/cluster.py`
 //! creates the certificate and runs six members.
 
