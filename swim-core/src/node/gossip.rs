@@ -1,11 +1,11 @@
-//! Dissemination: updates that are piggybacked on other packets (SWIM section 4.1), and rounds of
-//! dedicated gossip packets.
+//! Gossip: when queued updates are sent, and to whom. `table/gossip_queue.rs` decides their order.
 //!
-//! The timer for dedicated gossip packets, which memberlist added to SWIM.
-//!
-//! Ticks with nothing to send are saved, and pay for an *eager* round that forwards the next new
-//! update without waiting. The regular rounds are never postponed, and the timer never grants more
-//! rounds than there have been ticks. See `docs/decisions/055-eager-gossip.md`.
+//! - **Piggybacking** (SWIM section 4.1): updates fill the free space of outgoing packets.
+//! - **Gossip rounds** (memberlist): while updates are queued, each tick of a timer sends them to a
+//!   few random members.
+//! - **Eager gossip**: ticks with nothing to send are saved, and pay for a round that forwards the
+//!   next update at once. Regular rounds are never postponed, and the timer never grants more
+//!   rounds than there have been ticks. See `docs/decisions/055-eager-gossip.md`.
 
 use crate::address::Address;
 use crate::config::{MAX_GOSSIP_NODES, SAFE_DATAGRAM_LEN};
@@ -23,12 +23,72 @@ const MAX_FAILED_FITS: usize = 4;
 /// The length of an ack in bytes. Without gossip rounds, acks have the most space for updates.
 const ACK_FRAME_LEN: usize = 8;
 
+/// The price of an eager round. At a price of one, a busy node would fill its last idle ticks with
+/// updates that could have shared a packet.
+const TICKS_PER_EAGER_ROUND: u8 = 4;
+
+/// Limits a burst of eager rounds.
+const MAX_EAGER_ROUNDS: u8 = 3;
+
+const MAX_SAVED_TICKS: u8 = MAX_EAGER_ROUNDS * TICKS_PER_EAGER_ROUND;
+
+/// Decides when a gossip round is sent.
+#[derive(Debug)]
+pub(crate) struct GossipTimer {
+    next_tick_at: Instant,
+    saved_ticks: u8,
+    is_eager_round_due: bool,
+}
+
+/// The kinds of gossip round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GossipRound {
+    /// Goes to random members.
+    Regular,
+    /// Carries a new update, and one of its targets is the node's successor.
+    Eager,
+}
+
 impl<A: Address, S: Storage> Node<A, S> {
+    pub(super) fn gossip_deadline(&self) -> Instant {
+        if self.table.gossip_queue_len() > 0 && self.gossip_interval().is_some() {
+            self.gossip_timer.deadline()
+        } else {
+            Instant::MAX
+        }
+    }
+
+    pub(super) fn gossip_if_due(&mut self) {
+        let Some(interval) = self.gossip_interval() else { return };
+        let wanted = usize::from(self.config.gossip_nodes);
+        let possible = self.table.gossip_queue_len() > 0 && self.outbox.can_fit(wanted);
+        if possible && let Some(round) = self.gossip_timer.poll_round(interval, self.now) {
+            self.send_gossip_round(round);
+        }
+    }
+
+    /// Gossips that this node leaves, sleeps or returns, even if gossip rounds are disabled.
+    pub(super) fn announce_local_record(&mut self) {
+        self.gossip_timer.record_eager_round();
+        self.send_gossip_round(GossipRound::Eager);
+    }
+
+    /// Returns the time between gossip ticks, or `None` if they are disabled and gossip is only
+    /// piggybacked on probes. A leaving node no longer probes, so it always has gossip ticks.
+    fn gossip_interval(&self) -> Option<CompactDuration> {
+        let leaving = self.lifecycle() == Lifecycle::Leaving;
+        match self.config.gossip_interval {
+            CompactDuration::ZERO => leaving.then_some(self.config.probe_interval),
+            interval => Some(interval),
+        }
+    }
+
     /// Sends one round of gossip. Recently dead members are included, because they may still
     /// be alive and able to refute their death.
     fn send_gossip_round(&mut self, round: GossipRound) {
         let wanted = usize::from(self.config.gossip_nodes);
-        let (now, window) = (self.now, self.config.gossip_to_dead_time);
+        let now = self.now;
+        let window = self.config.gossip_to_dead_time;
         // Random targets miss some members. The successors form a ring, which misses none.
         let successor = if round == GossipRound::Eager { self.table.successor() } else { None };
         let random = wanted.saturating_sub(successor.is_some().into());
@@ -58,16 +118,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Gossips that this node leaves, sleeps or returns, even if gossip rounds are disabled.
-    pub(in crate::node) fn announce_local_record(&mut self) {
-        self.gossip_timer.record_eager_round();
-        self.send_gossip_round(GossipRound::Eager);
-    }
-
     /// Returns whether any member might receive gossip. A node that is leaving or falling asleep
     /// also waits for responses to its last requests. A seed or a lost peer may already list the
     /// node as a member, and would otherwise report it as failed.
-    pub(in crate::node) fn has_gossip_recipients(&self) -> bool {
+    pub(super) fn has_gossip_recipients(&self) -> bool {
         let is_awaiting_response =
             self.seeds.is_awaiting_response() || self.reconnect.has_outstanding_pings();
         !self.is_alone() || (is_awaiting_response && self.now < self.local.response_deadline)
@@ -78,7 +132,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Some network paths drop large packets. If dedicated gossip packets are enabled, piggybacked
     /// gossip is therefore limited so that a packet with a message or a subject record stays within
     /// [`SAFE_DATAGRAM_LEN`].
-    pub(in crate::node) fn write_gossip(
+    pub(super) fn write_gossip(
         &mut self,
         outgoing: &OutgoingPacket<A>,
         writer: &mut PacketWriter<'_>,
@@ -118,71 +172,21 @@ impl<A: Address, S: Storage> Node<A, S> {
         });
         writer.release_reserved();
     }
-
-    pub(in crate::node) fn gossip_deadline(&self) -> Instant {
-        match self.table.gossip_queue_len() > 0 && self.gossip_interval().is_some() {
-            true => self.gossip_timer.deadline(),
-            false => Instant::MAX,
-        }
-    }
-
-    /// Returns the time between gossip ticks, or `None` if they are disabled and gossip is only
-    /// piggybacked on probes. A leaving node no longer probes, so it always has gossip ticks.
-    fn gossip_interval(&self) -> Option<CompactDuration> {
-        let leaving = self.lifecycle() == Lifecycle::Leaving;
-        match self.config.gossip_interval {
-            CompactDuration::ZERO => leaving.then_some(self.config.probe_interval),
-            interval => Some(interval),
-        }
-    }
-
-    pub(in crate::node) fn gossip_if_due(&mut self) {
-        let Some(interval) = self.gossip_interval() else { return };
-        let wanted = usize::from(self.config.gossip_nodes);
-        let possible = self.table.gossip_queue_len() > 0 && self.outbox.can_fit(wanted);
-        if possible && let Some(round) = self.gossip_timer.poll_round(interval, self.now) {
-            self.send_gossip_round(round);
-        }
-    }
-}
-
-/// The price of an eager round. At a price of one, a busy node would fill its last idle ticks with
-/// updates that could have shared a packet.
-const TICKS_PER_EAGER_ROUND: u8 = 4;
-/// Limits a burst of eager rounds.
-const MAX_EAGER_ROUNDS: u8 = 3;
-const MAX_SAVED_TICKS: u8 = MAX_EAGER_ROUNDS * TICKS_PER_EAGER_ROUND;
-
-/// Decides when a gossip round is sent.
-#[derive(Debug)]
-pub(crate) struct GossipTimer {
-    next_tick_at: Instant,
-    saved_ticks: u8,
-    is_eager_round_due: bool,
-}
-
-/// The kinds of gossip round.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum GossipRound {
-    /// Goes to random members.
-    Regular,
-    /// Carries a new update, and one of its targets is the node's successor.
-    Eager,
 }
 
 impl GossipTimer {
     /// Creates a timer whose first tick is at `first_at`.
-    pub(crate) const fn new(first_at: Instant) -> Self {
+    pub(super) const fn new(first_at: Instant) -> Self {
         Self { next_tick_at: first_at, saved_ticks: 0, is_eager_round_due: false }
     }
 
     /// Returns when the next round is due, provided that there is something to gossip.
-    pub(crate) const fn deadline(&self) -> Instant {
+    pub(super) const fn deadline(&self) -> Instant {
         if self.is_eager_round_due { Instant::ZERO } else { self.next_tick_at }
     }
 
     /// Makes a round due immediately, if saved ticks can pay for it.
-    pub(crate) const fn request_eager_round(&mut self) {
+    pub(super) const fn request_eager_round(&mut self) {
         self.is_eager_round_due = self.saved_ticks >= TICKS_PER_EAGER_ROUND;
     }
 
@@ -201,7 +205,7 @@ impl GossipTimer {
     }
 
     /// Saves the ticks up to `now`, at which there was nothing to gossip.
-    pub(crate) fn save_idle_ticks(&mut self, interval: CompactDuration, now: Instant) {
+    pub(super) fn save_idle_ticks(&mut self, interval: CompactDuration, now: Instant) {
         self.is_eager_round_due = false;
         if now >= self.next_tick_at {
             let ticks = self.take_ticks(interval, now).saturating_add(self.saved_ticks.into());
@@ -228,7 +232,8 @@ mod tests {
 
     #[test]
     fn saved_ticks_pay_for_a_few_eager_rounds_and_keep_the_phase() {
-        let (interval, now) = (CompactDuration::from_millis(200), Instant::from_secs(10));
+        let interval = CompactDuration::from_millis(200);
+        let now = Instant::from_secs(10);
         let mut timer = GossipTimer::new(Instant::from_millis(30));
         timer.save_idle_ticks(interval, now);
         for _ in 0..MAX_EAGER_ROUNDS {

@@ -73,7 +73,8 @@ const MAX_FREE_STATES: usize = 256;
 
 impl<S: Storage> ActiveStatePool<S> {
     pub(super) fn new(storage: &S) -> Self {
-        let (state_of_row, row_of_state) = (storage.new_aux_list(), storage.new_aux_list());
+        let state_of_row = storage.new_aux_list();
+        let row_of_state = storage.new_aux_list();
         Self { states: storage.new_list(), state_of_row, row_of_state, free_head: NONE, in_use: 0 }
     }
 

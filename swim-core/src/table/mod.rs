@@ -10,10 +10,8 @@
 //! [`ActiveState`](active_state::ActiveState). The gossip, event and deadline queues contain only
 //! active states.
 //!
-//! Merges membership updates into the member table.
-//!
-//! Presumed deaths: members that were declared dead while the local node was isolated. See
-//! `node/detection/isolation.rs`.
+//! Records of other members enter through [`MemberTable::apply_update`], which merges them and then
+//! brings the queues and indexes up to date.
 
 mod active_state;
 mod deadline_heap;
@@ -22,6 +20,7 @@ mod gossip_queue;
 #[cfg(feature = "internals")]
 mod invariants;
 mod list_positions;
+mod nearest;
 mod phase;
 mod probe_list;
 mod queues;
@@ -30,10 +29,10 @@ mod row;
 mod row_store;
 mod selection;
 
+pub(crate) use nearest::Newcomer;
+pub use nearest::RingPosition;
 pub(crate) use phase::{Action, Facts, Input, Phase};
 pub(crate) use row::{MemberRecord, Row, RowMut};
-pub(crate) use selection::Newcomer;
-pub use selection::RingPosition;
 
 use core::cmp::Ordering;
 
@@ -53,22 +52,6 @@ use probe_list::ProbeList;
 use range_digest_index::{RangeDigest, RangeDigestIndex};
 use row_store::RowStore;
 
-/// The index of a row in the member table. It is valid until the row is removed, and may then be
-/// reused for another member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct RowId(pub u32);
-
-impl RowId {
-    /// Reads the compact form that the storage's lists hold.
-    fn load(stored: &impl RowIndex) -> Self {
-        Self(stored.get())
-    }
-
-    fn store<N: RowIndex>(self) -> N {
-        N::new(self.0)
-    }
-}
-
 /// The row index of the local node.
 pub(crate) const LOCAL: RowId = RowId(0);
 
@@ -79,6 +62,11 @@ const MAX_EVICTION_TRIES: usize = 8;
 /// The shortest time until wake-up that gossip about a sleeping member can announce. This value is
 /// sent for members that should already have woken up.
 const MIN_REMAINING_SLEEP: CompactDuration = CompactDuration::from_millis(100);
+
+/// The index of a row in the member table. It is valid until the row is removed, and may then be
+/// reused for another member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RowId(pub u32);
 
 /// The member table, which holds all members known to the local node.
 pub(crate) struct MemberTable<A, S: Storage> {
@@ -103,6 +91,38 @@ pub(crate) struct MemberTable<A, S: Storage> {
     /// enabled change tracking.
     #[cfg(feature = "alloc")]
     pub changed: Option<alloc::vec::Vec<NodeId>>,
+}
+
+/// The result of applying an update to the member table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ApplyResult {
+    /// The update was redundant: the table already has the same state or a newer one.
+    Redundant,
+    /// The update was ignored because it suspects a member whose address is unknown.
+    UnknownMember,
+    /// The update was dropped because it is about a new member and the table is full.
+    TableFull,
+    /// The update changed a row.
+    Changed(RowChange),
+}
+
+/// Describes how an update changed a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RowChange {
+    /// The index of the changed row.
+    pub row: RowId,
+    /// The status before the update, or `None` for a new row.
+    pub before: Option<Status>,
+    /// The status after the update.
+    pub after: Status,
+    /// How the update was merged into the member's state.
+    pub state: StateMergeAction,
+    /// The accusers before the update.
+    pub accusers_before: Accusers,
+    /// Whether the metadata was dropped because it exceeds this table's length limit.
+    pub metadata_dropped: bool,
+    /// Whether a tombstone was evicted to free a row.
+    pub evicted: bool,
 }
 
 impl<A: Address, S: Storage> MemberTable<A, S> {
@@ -142,6 +162,79 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
             changed: None,
             storage,
         }
+    }
+
+    /// Merges an update about another member into the table, and keeps all queues and indexes
+    /// consistent.
+    ///
+    /// `found` is the member's row, if it has one.
+    pub(crate) fn apply_update(
+        &mut self,
+        found: Option<RowId>,
+        update: &Update<'_, A>,
+        now: Instant,
+    ) -> ApplyResult {
+        debug_assert!(update.id != self.local_record().id);
+        debug_assert_eq!(found, self.find_row_index(update.id));
+        // For some members the table has only a tombstone, with no address.
+        let has_info =
+            found.and_then(|row| self.record(row)).is_some_and(|row| row.has_node_info());
+        if update.state.status == Status::Suspect && !has_info {
+            return ApplyResult::UnknownMember;
+        }
+        match found {
+            Some(row) => self.apply_to_row(row, update, now),
+            None => self.apply_to_new_row(update, now),
+        }
+    }
+
+    /// Undoes a presumed death. Returns `None` and does nothing unless the member
+    /// [can be revived](Row::can_be_revived).
+    pub(crate) fn revive(&mut self, row: RowId, now: Instant) -> Option<RowChange> {
+        let dead = self.row(row)?;
+        if !dead.can_be_revived() {
+            return None;
+        }
+        let alive = MemberState::new(dead.incarnation, Status::Alive);
+        let state = StateMergeAction::Replace;
+        self.modify_local_only_state(row, &|member| member.apply_merge(state, &alive, now));
+        Some(RowChange {
+            row,
+            before: Some(Status::Dead),
+            after: Status::Alive,
+            state,
+            accusers_before: Accusers::NONE,
+            metadata_dropped: false,
+            evicted: false,
+        })
+    }
+
+    /// Removes a row. Returns `false` and keeps the row if the member's death or departure has not
+    /// been reported to the application yet.
+    pub(crate) fn remove(&mut self, row: RowId) -> bool {
+        let Some(record) = self.record(row) else { return true };
+        let id = record.id;
+        let key = record.id.sort_key();
+        let hash = record.hash_if_live();
+        let active = self.active_states.find_by_row(row);
+        if row == LOCAL || active.is_some_and(|active| self.events.contains(active)) {
+            return false;
+        }
+        self.withheld_death_count =
+            self.withheld_death_count.saturating_sub(record.is_death_withheld().into());
+        // Remove the index entry while the row still exists, because the index reads its keys from
+        // the rows.
+        self.index.remove(key, |row| self.rows.sort_key(RowId(row)));
+        self.remove_from_ring(row);
+        self.range_index.update_row_hash(key, hash, None);
+        self.probe_list.remove(row);
+        self.rows.set_metadata(row, b"", 0);
+        if let Some(active) = active {
+            self.drop_active_state(active);
+        }
+        self.rows.release(row);
+        self.track_changed_member(id);
+        true
     }
 
     /// Returns the row of the local node.
@@ -263,10 +356,6 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         self.row_indices_from_sort_key(key).filter_map(|row| self.row(row))
     }
 
-    fn row_indices_from_sort_key(&self, key: u64) -> impl Iterator<Item = RowId> {
-        self.index.iter_from(key, |row| self.rows.sort_key(RowId(row))).map(RowId)
-    }
-
     /// Returns the number of live (alive or suspect) members. The local node is always counted.
     pub(crate) fn live_count(&self) -> usize {
         self.probe_list.live_len().saturating_add(1)
@@ -294,172 +383,9 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         self.probe_list.next_probe_target(rng)
     }
 
-    /// Removes a row. Returns `false` and keeps the row if the member's death or departure has not
-    /// been reported to the application yet.
-    pub(crate) fn remove(&mut self, row: RowId) -> bool {
-        let Some(record) = self.record(row) else { return true };
-        let (id, key) = (record.id, record.id.sort_key());
-        let (hash, active) = (record.hash_if_live(), self.active_states.find_by_row(row));
-        if row == LOCAL || active.is_some_and(|active| self.events.contains(active)) {
-            return false;
-        }
-        self.withheld_death_count =
-            self.withheld_death_count.saturating_sub(record.is_death_withheld().into());
-        // Remove the index entry while the row still exists, because the index reads its keys from
-        // the rows.
-        self.index.remove(key, |row| self.rows.sort_key(RowId(row)));
-        self.remove_from_ring(row);
-        self.range_index.update_row_hash(key, hash, None);
-        self.probe_list.remove(row);
-        self.rows.set_metadata(row, b"", 0);
-        if let Some(active) = active {
-            self.drop_active_state(active);
-        }
-        self.rows.release(row);
-        self.track_changed_member(id);
-        true
-    }
-
-    /// Stores a new record and adds it to the indexes. Returns the row index, and whether a
-    /// tombstone was evicted. A tombstone is evicted only if the new record is of a live member.
-    fn insert(&mut self, fresh: MemberRecord<A>, live: bool) -> Option<(RowId, bool)> {
-        let (row, evicted) = match self.allocate_row() {
-            Some(row) => (row, false),
-            None if live && self.evict_tombstone() => (self.allocate_row()?, true),
-            None => return None,
-        };
-        let key = fresh.id.sort_key();
-        if !self.probe_list.insert_as_tombstone(row) {
-            self.rows.release(row);
-            return None;
-        }
-        self.rows.set(row, fresh);
-        self.index.insert(key, row.0, |row| self.rows.sort_key(RowId(row)));
-        self.grow_range_index();
-        Some((row, evicted))
-    }
-
-    fn allocate_row(&mut self) -> Option<RowId> {
-        self.rows.take_free_row().or_else(|| {
-            let row = self.rows.append_empty_row(self.storage.max_members())?;
-            (self.probe_list.add_row_capacity() && self.active_states.add_row_capacity())
-                .then_some(row)
-        })
-    }
-
-    /// Removes an old tombstone to free a row. Returns `false` if no tombstone can be removed.
-    fn evict_tombstone(&mut self) -> bool {
-        // Skip the withheld deaths: they are usually the newest tombstones, which come first in the
-        // list.
-        let tombstones = self.probe_list.tombstones().iter().skip(self.withheld_death_count);
-        let tombstones = tombstones.map(RowId::load);
-        let is_reported = |row: RowId| {
-            let active = self.active_states.find_by_row(row);
-            active.is_none_or(|active| !self.events.contains(active))
-                && self.rows.get(row).is_some_and(|record| !record.is_death_withheld())
-        };
-        let since = |row| self.rows.get(row).map_or(Instant::ZERO, |record| record.since);
-        let reported = tombstones.take(MAX_EVICTION_TRIES).filter(|&row| is_reported(row));
-        let oldest = reported.min_by_key(|&row| since(row));
-        oldest.is_some_and(|row| self.remove(row))
-    }
-
-    /// Updates the queues and indexes after a row has changed. `hash_before` is the row's previous
-    /// hash, or `None` if the row was not live.
-    fn update_indexes(&mut self, index: RowId, hash_before: Option<u64>) {
-        let Some(row) = self.row(index) else { return };
-        let (id, hash, unreported) = (row.id, row.hash_if_live(), row.has_pending_event());
-        self.probe_list.set_live(index, hash.is_some());
-        self.range_index.update_row_hash(id.sort_key(), hash_before, hash);
-        self.update_ring_membership(index);
-        self.track_changed_member(id);
-        if unreported && let Some(active) = self.ensure_active_state(index) {
-            self.events.push(active);
-        }
-        self.release_row_state_if_idle(index);
-    }
-
-    #[cfg(feature = "alloc")]
-    fn track_changed_member(&mut self, id: NodeId) {
-        self.changed.iter_mut().for_each(|changed| changed.push(id));
-    }
-
-    #[cfg(not(feature = "alloc"))]
-    fn track_changed_member(&self, _: NodeId) {}
-
-    fn row_view<'a>(&'a self, row: RowId, record: &'a MemberRecord<A>) -> Row<'a, A> {
-        let index = self.active_states.find_by_row(row);
-        let active = index.and_then(|active| self.active_states.get(active));
-        let sleeper = index.filter(|_| record.is_asleep());
-        let remaining_sleep =
-            sleeper.map_or(CompactDuration::ZERO, |active| self.remaining_sleep(active));
-        Row { record, active, metadata: self.rows.metadata(row), remaining_sleep }
-    }
-
-    /// Returns the remaining sleep to announce in updates. A member that should already have woken
-    /// up still counts as asleep until the local node handles its deadline.
-    #[cold]
-    fn remaining_sleep(&self, active: u32) -> CompactDuration {
-        let awake_at = self.timers.deadline(active).unwrap_or(self.sleep_reference_time);
-        awake_at.duration_since(self.sleep_reference_time).max(MIN_REMAINING_SLEEP)
-    }
-}
-
-/// The result of applying an update to the member table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ApplyResult {
-    /// The update was redundant: the table already has the same state or a newer one.
-    Redundant,
-    /// The update was ignored because it suspects a member whose address is unknown.
-    UnknownMember,
-    /// The update was dropped because it is about a new member and the table is full.
-    TableFull,
-    /// The update changed a row.
-    Changed(RowChange),
-}
-
-/// Describes how an update changed a row.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RowChange {
-    /// The index of the changed row.
-    pub row: RowId,
-    /// The status before the update, or `None` for a new row.
-    pub before: Option<Status>,
-    /// The status after the update.
-    pub after: Status,
-    /// How the update was merged into the member's state.
-    pub state: StateMergeAction,
-    /// The accusers before the update.
-    pub accusers_before: Accusers,
-    /// Whether the metadata was dropped because it exceeds this table's length limit.
-    pub metadata_dropped: bool,
-    /// Whether a tombstone was evicted to free a row.
-    pub evicted: bool,
-}
-
-impl<A: Address, S: Storage> MemberTable<A, S> {
-    /// Merges an update about another member into the table, and keeps all queues and indexes
-    /// consistent.
-    ///
-    /// `found` is the member's row, if it has one.
-    pub(crate) fn apply_update(
-        &mut self,
-        found: Option<RowId>,
-        update: &Update<'_, A>,
-        now: Instant,
-    ) -> ApplyResult {
-        debug_assert!(update.id != self.local_record().id);
-        debug_assert_eq!(found, self.find_row_index(update.id));
-        // For some members the table has only a tombstone, with no address.
-        let has_info =
-            found.and_then(|row| self.record(row)).is_some_and(|row| row.has_node_info());
-        if update.state.status == Status::Suspect && !has_info {
-            return ApplyResult::UnknownMember;
-        }
-        match found {
-            Some(row) => self.apply_to_row(row, update, now),
-            None => self.apply_to_new_row(update, now),
-        }
+    /// Returns the number of withheld deaths.
+    pub(crate) fn withheld_death_count(&self) -> usize {
+        self.withheld_death_count
     }
 
     fn apply_to_row(
@@ -476,8 +402,10 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         if merged.state == StateMergeAction::Keep && !merged.info_replaced {
             return ApplyResult::Redundant;
         }
-        let (before, accusers_before) = (row.status(), *row.accusers());
-        let (hash_before, was_withheld) = (row.hash_if_live(), row.is_death_withheld());
+        let before = row.status();
+        let accusers_before = *row.accusers();
+        let hash_before = row.hash_if_live();
+        let was_withheld = row.is_death_withheld();
         let info = update.info.as_ref().filter(|_| merged.info_replaced);
         if let Some(mut row) = self.row_mut(row_index) {
             row.apply_merge(merged.state, &update.state, now);
@@ -514,11 +442,15 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         let metadata_dropped = update.info.is_some_and(|info| !self.set_node_info(row, &info));
         // The row is not in the range index yet, so the previous hash does not matter.
         self.update_indexes(row, None);
-        let (after, state) = (update.state.status, StateMergeAction::Replace);
-        let (before, accusers_before) = (None, Accusers::NONE);
-        let change =
-            RowChange { row, before, after, state, accusers_before, metadata_dropped, evicted };
-        ApplyResult::Changed(change)
+        ApplyResult::Changed(RowChange {
+            row,
+            before: None,
+            after: update.state.status,
+            state: StateMergeAction::Replace,
+            accusers_before: Accusers::NONE,
+            metadata_dropped,
+            evicted,
+        })
     }
 
     /// Replaces the member's announced [`NodeInfo`]. Returns `false` if the metadata did not fit.
@@ -538,12 +470,64 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         }
         metadata_fits
     }
-}
 
-impl<A: Address, S: Storage> MemberTable<A, S> {
-    /// Returns the number of withheld deaths.
-    pub(crate) fn withheld_death_count(&self) -> usize {
-        self.withheld_death_count
+    /// Stores a new record and adds it to the indexes. Returns the row index, and whether a
+    /// tombstone was evicted. A tombstone is evicted only if the new record is of a live member.
+    fn insert(&mut self, fresh: MemberRecord<A>, live: bool) -> Option<(RowId, bool)> {
+        let (row, evicted) = match self.allocate_row() {
+            Some(row) => (row, false),
+            None if live && self.evict_tombstone() => (self.allocate_row()?, true),
+            None => return None,
+        };
+        let key = fresh.id.sort_key();
+        if !self.probe_list.insert_as_tombstone(row) {
+            self.rows.release(row);
+            return None;
+        }
+        self.rows.set(row, fresh);
+        self.index.insert(key, row.0, |row| self.rows.sort_key(RowId(row)));
+        self.grow_range_index();
+        Some((row, evicted))
+    }
+
+    fn allocate_row(&mut self) -> Option<RowId> {
+        self.rows.take_free_row().or_else(|| {
+            let row = self.rows.append_empty_row(self.storage.max_members())?;
+            (self.probe_list.add_row_capacity() && self.active_states.add_row_capacity())
+                .then_some(row)
+        })
+    }
+
+    /// Removes an old tombstone to free a row. Returns `false` if no tombstone can be removed.
+    fn evict_tombstone(&mut self) -> bool {
+        // Skip the withheld deaths: they are usually the newest tombstones, which come first in the
+        // list.
+        let tombstones = self.probe_list.tombstones().iter().skip(self.withheld_death_count);
+        let tombstones = tombstones.map(RowId::load);
+        let reported =
+            tombstones.take(MAX_EVICTION_TRIES).filter(|&row| self.is_death_reported(row));
+        let oldest = reported
+            .min_by_key(|&row| self.rows.get(row).map_or(Instant::ZERO, |record| record.since));
+        oldest.is_some_and(|row| self.remove(row))
+    }
+
+    fn is_death_reported(&self, row: RowId) -> bool {
+        let active = self.active_states.find_by_row(row);
+        active.is_none_or(|active| !self.events.contains(active))
+            && self.rows.get(row).is_some_and(|record| !record.is_death_withheld())
+    }
+
+    /// Rebuilds the range index with more buckets if the table has outgrown it.
+    fn grow_range_index(&mut self) {
+        if !self.range_index.double_buckets_if_needed(self.probe_list.all().len().saturating_add(1))
+        {
+            return;
+        }
+        let others = self.probe_list.live_rows().iter().map(RowId::load);
+        for row in core::iter::once(LOCAL).chain(others) {
+            let Some(found) = self.rows.get(row) else { continue };
+            self.range_index.update_row_hash(found.id.sort_key(), None, found.hash_if_live());
+        }
     }
 
     /// Updates the number of withheld deaths after a change to a row.
@@ -553,25 +537,63 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         self.withheld_death_count = count.saturating_sub(was_withheld.into());
     }
 
-    /// Undoes a presumed death. Returns `None` and does nothing unless the member
-    /// [can be revived](Row::can_be_revived).
-    pub(crate) fn revive(&mut self, row: RowId, now: Instant) -> Option<RowChange> {
-        let dead = self.row(row)?;
-        if !dead.can_be_revived() {
-            return None;
+    /// Updates the queues and indexes after a row has changed. `hash_before` is the row's previous
+    /// hash, or `None` if the row was not live.
+    fn update_indexes(&mut self, index: RowId, hash_before: Option<u64>) {
+        let Some(row) = self.row(index) else { return };
+        let id = row.id;
+        let hash = row.hash_if_live();
+        let unreported = row.has_pending_event();
+        self.probe_list.set_live(index, hash.is_some());
+        self.range_index.update_row_hash(id.sort_key(), hash_before, hash);
+        self.update_ring_membership(index);
+        self.track_changed_member(id);
+        if unreported && let Some(active) = self.ensure_active_state(index) {
+            self.events.push(active);
         }
-        let alive = MemberState::new(dead.incarnation, Status::Alive);
-        let state = StateMergeAction::Replace;
-        self.modify_local_only_state(row, &|member| member.apply_merge(state, &alive, now));
-        Some(RowChange {
-            row,
-            before: Some(Status::Dead),
-            after: Status::Alive,
-            state,
-            accusers_before: Accusers::NONE,
-            metadata_dropped: false,
-            evicted: false,
-        })
+        self.release_row_state_if_idle(index);
+    }
+
+    #[cfg(feature = "alloc")]
+    fn track_changed_member(&mut self, id: NodeId) {
+        if let Some(changed) = &mut self.changed {
+            changed.push(id);
+        }
+    }
+
+    #[cfg(not(feature = "alloc"))]
+    fn track_changed_member(&self, _: NodeId) {}
+
+    fn row_indices_from_sort_key(&self, key: u64) -> impl Iterator<Item = RowId> {
+        self.index.iter_from(key, |row| self.rows.sort_key(RowId(row))).map(RowId)
+    }
+
+    fn row_view<'a>(&'a self, row: RowId, record: &'a MemberRecord<A>) -> Row<'a, A> {
+        let index = self.active_states.find_by_row(row);
+        let active = index.and_then(|active| self.active_states.get(active));
+        let sleeper = index.filter(|_| record.is_asleep());
+        let remaining_sleep =
+            sleeper.map_or(CompactDuration::ZERO, |active| self.remaining_sleep(active));
+        Row { record, active, metadata: self.rows.metadata(row), remaining_sleep }
+    }
+
+    /// Returns the remaining sleep to announce in updates. A member that should already have woken
+    /// up still counts as asleep until the local node handles its deadline.
+    #[cold]
+    fn remaining_sleep(&self, active: u32) -> CompactDuration {
+        let awake_at = self.timers.deadline(active).unwrap_or(self.sleep_reference_time);
+        awake_at.duration_since(self.sleep_reference_time).max(MIN_REMAINING_SLEEP)
+    }
+}
+
+impl RowId {
+    /// Reads the compact form that the storage's lists hold.
+    fn load(stored: &impl RowIndex) -> Self {
+        Self(stored.get())
+    }
+
+    fn store<N: RowIndex>(self) -> N {
+        N::new(self.0)
     }
 }
 

@@ -19,7 +19,8 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     ) {
         debug_assert!(row != LOCAL && self.contains(row));
         let Some(record) = self.rows.remote_record_mut(row) else { return };
-        let (hash_before, was_withheld) = (record.hash_if_live(), record.is_death_withheld());
+        let hash_before = record.hash_if_live();
+        let was_withheld = record.is_death_withheld();
         if let Some(mut row) = self.row_mut(row) {
             change(&mut row);
         }

@@ -51,7 +51,8 @@ impl RangeDigest {
 impl<S: Storage> RangeDigestIndex<S> {
     /// Creates an index with one bucket, or with none if the storage has no capacity for buckets.
     pub(super) fn new(storage: &S) -> Self {
-        let (mut counts, mut hashes) = (storage.new_aux_list(), storage.new_aux_list());
+        let mut counts = storage.new_aux_list();
+        let mut hashes = storage.new_aux_list();
         let _ = (counts.push(0), hashes.push(0));
         Self { total: RangeDigest::default(), counts, hashes }
     }
@@ -86,7 +87,8 @@ impl<S: Storage> RangeDigestIndex<S> {
         self.total.count = self.total.count.wrapping_add_signed(count as isize);
         self.total.hash_sum = self.total.hash_sum.wrapping_add(hashes);
         let mut position = self.bucket_for_key(key).saturating_add(1);
-        let (counts, sums) = (self.counts.as_mut_slice(), self.hashes.as_mut_slice());
+        let counts = self.counts.as_mut_slice();
+        let sums = self.hashes.as_mut_slice();
         while let (Some(total), Some(sum)) =
             (counts.get_mut(position.saturating_sub(1)), sums.get_mut(position.saturating_sub(1)))
         {
@@ -113,7 +115,9 @@ impl<S: Storage> RangeDigestIndex<S> {
     /// Finds the bucket that contains the live row with the given `rank`. Returns the bucket's
     /// first key and the number of live rows that precede the row within the bucket.
     pub(super) fn find_bucket_by_rank(&self, rank: usize) -> (u64, usize) {
-        let (mut bucket, mut remaining, mut step) = (0usize, rank, self.counts.len());
+        let mut bucket = 0usize;
+        let mut remaining = rank;
+        let mut step = self.counts.len();
         while step > 0 {
             let next = bucket.saturating_add(step);
             if next < self.counts.len() && self.count_at(next) <= remaining {

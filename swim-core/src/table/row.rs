@@ -144,9 +144,10 @@ impl<A: Copy + PartialEq> MemberRecord<A> {
     /// Returns what the application was last told about the member, assuming that no event about it
     /// is pending.
     pub(crate) fn last_reported(&self) -> LastReportedState {
-        match self.has_node_info() {
-            true => LastReportedState::new_fully_reported(self.visible_status(), self.generation()),
-            false => LastReportedState::default(),
+        if self.has_node_info() {
+            LastReportedState::new_fully_reported(self.visible_status(), self.generation())
+        } else {
+            LastReportedState::default()
         }
     }
 
@@ -216,7 +217,8 @@ impl<A> Deref for Row<'_, A> {
 impl<'a, A: Copy + Ord> Row<'a, A> {
     /// Returns the member's status, incarnation and accusers.
     pub(crate) fn state(&self) -> MemberState {
-        let (incarnation, status) = (self.incarnation, self.status());
+        let incarnation = self.incarnation;
+        let status = self.status();
         MemberState { incarnation, status, accusers: *self.accusers() }
     }
 
@@ -269,7 +271,8 @@ impl<'a, A: Copy + Ord> Row<'a, A> {
     /// local node, whose `NodeInfo` is always known.
     pub(crate) fn node_info_unchecked(&self) -> NodeInfo<'a, A> {
         let MemberRecord { info_incarnation, capabilities, address, .. } = *self.record;
-        let (incarnation, metadata) = (info_incarnation, self.metadata);
+        let incarnation = info_incarnation;
+        let metadata = self.metadata;
         NodeInfo { incarnation, capabilities, address, metadata }
     }
 

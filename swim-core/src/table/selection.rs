@@ -1,18 +1,13 @@
-//! Selects members from the table, either at random or by rank in sort key order.
+//! Selects members from the table: at random for gossip and relays, by rank in sort key order for
+//! probes, and by range of sort keys for anti-entropy.
 //!
-//! Decides which members a full table keeps.
-//!
-//! A ring of live members that defines the order in which they forward data for the protocols
-//! layered on top of SWIM.
-//!
-//! Members on the same host are adjacent in the ring, so data enters and leaves each host once.
-//!
-//! Range queries on the member table, used by anti-entropy to compute digests and list rows.
+//! These queries run for every packet or period, so most limit the rows that they visit, and may
+//! miss a match in a large table.
 
 use crate::address::Address;
-use crate::member::{Accuser, NodeId, Status, mix};
+use crate::member::{Accuser, NodeId, Status};
 use crate::rng::Rng;
-use crate::storage::{SortKeyIndex, Storage};
+use crate::storage::Storage;
 use crate::table::range_digest_index::RangeDigest;
 use crate::table::{LOCAL, MemberRecord, MemberTable, Row, RowId};
 use crate::wire::SortKeyRange;
@@ -30,6 +25,9 @@ const MAX_TOMBSTONES_PER_SCAN: usize = 256;
 /// Maximum number of members to visit when scanning one bucket of the index over sort key ranges.
 /// This bounds the cost if an attacker chooses IDs that all fall into one bucket.
 const MAX_BUCKET_SCAN: usize = 256;
+
+/// Maximum number of rows scanned in one range. A range with more rows must be split first.
+const MAX_RANGE_SCAN: usize = 256;
 
 impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Picks up to `N` distinct random members that are awake, have a known address, and satisfy
@@ -72,52 +70,15 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
             }
             self.gossip_cursor =
                 self.gossip_cursor.wrapping_add(stride).checked_rem(len).unwrap_or(0);
-            let row = self.probe_list.all().get(self.gossip_cursor).map(RowId::load);
-            let found = row.and_then(|row| self.row(row)).filter(|row| row.is_awake_with_address());
-            if let Some(row) = row.filter(|_| found.is_some_and(|found| filter(&found))) {
+            if let Some(row) = self.probe_list.all().get(self.gossip_cursor).map(RowId::load)
+                && self
+                    .row(row)
+                    .is_some_and(|found| found.is_awake_with_address() && filter(&found))
+            {
                 let _ = picked.push(row);
             }
         }
         picked
-    }
-
-    /// Implements [`pick_random`](Self::pick_random). This function is not generic over `N` or the
-    /// filter, so it is compiled only once.
-    fn pick_random_into(
-        &self,
-        picked: &mut heapless::VecView<RowId>,
-        wanted: usize,
-        tombstones: bool,
-        rng: &mut Rng,
-        filter: &dyn Fn(&Row<'_, A>) -> bool,
-    ) {
-        let live = self.probe_list.live_rows();
-        let rows = if tombstones { self.probe_list.all() } else { live };
-        let mut consider = |row: Option<&S::RowIndex>| -> bool {
-            let Some(row) = row.map(RowId::load) else { return false };
-            let matches =
-                self.row(row).is_some_and(|found| found.is_awake_with_address() && filter(&found));
-            // Cannot fail: at most `wanted` rows are picked, and `wanted` is at most the capacity.
-            matches && picked.len() < wanted && !picked.contains(&row) && picked.push(row).is_ok()
-        };
-        let mut still_wanted = wanted;
-        if rows.len() > MAX_EXHAUSTIVE_ROWS {
-            for _ in 0..wanted.saturating_mul(MAX_DRAWS_PER_PICK) {
-                let drawn = consider(rows.get(rng.below(rows.len())))
-                    || (still_wanted > 0 && consider(live.get(rng.below(live.len()))));
-                still_wanted = still_wanted.saturating_sub(usize::from(drawn));
-            }
-        }
-        if still_wanted > 0 {
-            // Scan from a random position with a random stride, which visits every row of a small
-            // table.
-            let start = rng.below(rows.len());
-            let stride = coprime_stride(rows.len(), rng.next_u32() as usize);
-            for step in 0..rows.len().min(MAX_EXHAUSTIVE_ROWS) {
-                let position = start.wrapping_add(step.wrapping_mul(stride));
-                consider(rows.get(position.checked_rem(rows.len()).unwrap_or(0)));
-            }
-        }
     }
 
     /// Returns a random tombstone that satisfies `filter`. Gives up after [`MAX_DRAWS_PER_PICK`]
@@ -196,205 +157,6 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         (Accuser::from(first.id) == accuser).then_some(first)
     }
 
-    /// Returns the live rows with a sort key of at least `key`, in ascending order. Visits at most
-    /// [`MAX_BUCKET_SCAN`] rows, unless the range index is not divided into buckets.
-    fn live_rows_from_sort_key(&self, key: u64) -> impl Iterator<Item = RowId> {
-        let live = |&row: &RowId| row == LOCAL || self.probe_list.is_live(row);
-        let max_walk =
-            if self.range_index.bucket_key_bits() == 0 { usize::MAX } else { MAX_BUCKET_SCAN };
-        self.row_indices_from_sort_key(key).take(max_walk).filter(live)
-    }
-
-    /// Rebuilds the range index with more buckets if the table has outgrown it.
-    pub(super) fn grow_range_index(&mut self) {
-        if !self.range_index.double_buckets_if_needed(self.probe_list.all().len().saturating_add(1))
-        {
-            return;
-        }
-        let others = self.probe_list.live_rows().iter().map(RowId::load);
-        for row in core::iter::once(LOCAL).chain(others) {
-            let Some(found) = self.rows.get(row) else { continue };
-            self.range_index.update_row_hash(found.id.sort_key(), None, found.hash_if_live());
-        }
-    }
-}
-
-/// Returns a stride that is coprime to `len`, so that stepping by it visits all `len` positions
-/// before repeating any.
-fn coprime_stride(len: usize, random: usize) -> usize {
-    const STRIDES: [usize; 5] = [1, 37, 41, 43, 47];
-    // Each stride is 1 or a prime above `MAX_EXHAUSTIVE_ROWS`, so it is coprime to every length up
-    // to that limit.
-    let index = random.checked_rem(STRIDES.len());
-    index.and_then(|index| STRIDES.get(index)).copied().filter(|_| len > 1).unwrap_or(1)
-}
-
-/// Maximum number of members that a new member is compared with. A larger table is sampled.
-const MAX_CANDIDATES: usize = 48;
-
-/// A member that competes for a row of a full table.
-///
-/// The farthest member goes. Distance is symmetric and constant, so tables list each other and stop
-/// changing.
-#[derive(Clone, Copy)]
-pub(crate) struct Newcomer<A> {
-    pub id: NodeId,
-    pub address: A,
-}
-
-impl<A: Address, S: Storage> MemberTable<A, S> {
-    /// Returns the row index and ID of the member to evict for `newcomer`, if there is one.
-    /// Suspects are kept, so that their deaths are reported.
-    pub(crate) fn find_farther_member(
-        &self,
-        newcomer: Newcomer<A>,
-        is_pinned: impl Fn(NodeId, A) -> bool,
-        rng: &mut Rng,
-    ) -> Option<(RowId, NodeId)> {
-        let live = self.probe_list.live_rows();
-        let first = rng.below(live.len().saturating_sub(MAX_CANDIDATES).saturating_add(1));
-        let candidates = live.get(first..live.len().min(first.saturating_add(MAX_CANDIDATES)))?;
-
-        let mut max_distance = if is_pinned(newcomer.id, newcomer.address) {
-            0
-        } else {
-            self.distance_to(newcomer.id, newcomer.address)
-        };
-        let mut farthest = None;
-        for row in candidates.iter().map(RowId::load) {
-            let record = self.record(row)?;
-            if record.status() != Status::Alive || is_pinned(record.id, record.address) {
-                continue;
-            }
-            let distance = self.distance_to(record.id, record.address);
-            if distance > max_distance {
-                max_distance = distance;
-                farthest = Some((row, record.id));
-            }
-        }
-        farthest
-    }
-
-    /// Counts a member that has replaced another as probed in this rotation. Otherwise a series of
-    /// replacements would postpone the next probe of the other members without bound.
-    pub(crate) fn mark_probed(&mut self, row: RowId) {
-        self.probe_list.mark_probed(row);
-    }
-
-    /// Returns the shorter of the distances on two rings, each with a circumference of 2^32.
-    ///
-    /// The first is the forwarding ring, so that a node lists its true successor. The second orders
-    /// members by ID. It provides shortcuts across the first, and bridges the gaps that a mass
-    /// failure leaves in it.
-    fn distance_to(&self, id: NodeId, address: A) -> u32 {
-        let local = self.local_record();
-        let forwarding = RingPosition::new(id, address).scaled_offset_from(local.ring_position());
-        // Ring positions use the high bits of the sort key, so the two rings are independent.
-        let by_id = id.sort_key().wrapping_sub(local.id.sort_key()) as i32;
-        forwarding.unsigned_abs().min(by_id.unsigned_abs())
-    }
-}
-
-/// A position in the ring that orders members for forwarding; see
-/// [`Members`](crate::layer::Members).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RingPosition(u64);
-
-/// Number of low bits of a ring position that distinguish members on the same host.
-const MEMBER_BITS: u32 = 40;
-const MEMBER_MASK: u64 = (1 << MEMBER_BITS) - 1;
-
-impl RingPosition {
-    /// Returns the ring position of member `id` at `address`.
-    pub fn new<A: Address>(id: NodeId, address: A) -> Self {
-        let host = mix(address.host()) & !MEMBER_MASK;
-        Self(host | id.sort_key() >> (u64::BITS - MEMBER_BITS))
-    }
-
-    /// Returns the forward distance around the ring from `start` to this position.
-    pub const fn distance_from(self, start: Self) -> u64 {
-        self.0.wrapping_sub(start.0)
-    }
-
-    /// Returns the signed distance from `start`, for a circumference of 2^32. The members of one
-    /// host count as a ring of their own, or they would all be nearer than any other member.
-    pub(super) const fn scaled_offset_from(self, start: Self) -> i32 {
-        let offset = self.distance_from(start);
-        let is_same_host = (self.0 ^ start.0) & !MEMBER_MASK == 0;
-        match is_same_host {
-            true => (offset >> (MEMBER_BITS - u32::BITS)) as i32,
-            false => (offset >> u32::BITS) as i32,
-        }
-    }
-}
-
-impl<A: Address> MemberRecord<A> {
-    pub(super) fn ring_position(&self) -> RingPosition {
-        RingPosition::new(self.id, self.address)
-    }
-
-    pub(super) fn ring_key(&self) -> u64 {
-        self.ring_position().0
-    }
-}
-
-impl<A: Address, S: Storage> MemberTable<A, S> {
-    /// Returns the ring position of a row, whether or not the member is live.
-    pub(crate) fn ring_position(&self, row: RowId) -> Option<RingPosition> {
-        self.rows.get(row).filter(|record| record.has_node_info()).map(MemberRecord::ring_position)
-    }
-
-    /// Iterates once around the ring, starting after `position`, over the live members that run a
-    /// layer.
-    pub(crate) fn iter_ring_after(
-        &self,
-        position: RingPosition,
-    ) -> impl Iterator<Item = Row<'_, A>> {
-        let key_of = |row| self.ring_key(RowId(row));
-        let later = position.0.checked_add(1).into_iter();
-        let later = later.flat_map(move |key| self.ring.iter_from(key, key_of));
-        let is_earlier = move |row: &_| key_of(*row) <= position.0;
-        let earlier = self.ring.iter_from(0, key_of).take_while(is_earlier);
-        later.chain(earlier).filter_map(|row| self.row(RowId(row)))
-    }
-
-    /// Adds a row to the ring if the member is live and runs a layer, and removes the row
-    /// otherwise.
-    pub(super) fn update_ring_membership(&mut self, row: RowId) {
-        if row == LOCAL {
-            return;
-        }
-        let Some(record) = self.rows.get(row) else { return };
-        if !record.is_live() || !record.runs_any_layer() {
-            return self.remove_from_ring(row);
-        }
-        let (key, rows) = (record.ring_key(), &self.rows);
-        let key_of = |row| rows.get(RowId(row)).map_or(0, MemberRecord::ring_key);
-        // Only members on the same host can collide at one position. The member inserted first
-        // keeps the position.
-        if self.ring.find(key, key_of).is_none() {
-            self.ring.insert(key, row.0, key_of);
-        }
-    }
-
-    /// Removes a row from the ring. Call this before changing the member's address.
-    pub(super) fn remove_from_ring(&mut self, row: RowId) {
-        let (key, rows) = (self.ring_key(row), &self.rows);
-        let key_of = |row| rows.get(RowId(row)).map_or(0, MemberRecord::ring_key);
-        if self.ring.find(key, key_of) == Some(row.0) {
-            self.ring.remove(key, key_of);
-        }
-    }
-
-    pub(super) fn ring_key(&self, row: RowId) -> u64 {
-        self.rows.get(row).map_or(0, MemberRecord::ring_key)
-    }
-}
-
-/// Maximum number of rows scanned in one range. A range with more rows must be split first.
-const MAX_RANGE_SCAN: usize = 256;
-
-impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Returns the digest of the live rows in `range`, or `None` if that would scan more rows than
     /// `budget` or [`MAX_RANGE_SCAN`] allows. In that case, retry with a narrower range. This takes
     /// O(log N) time unless IDs were deliberately chosen to have nearby sort keys.
@@ -433,90 +195,80 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         budget: &mut usize,
         mut visitor: impl FnMut(RowId, Row<'_, A>) -> bool,
     ) -> bool {
-        let (last, mut left) = (range.last_key(), MAX_RANGE_SCAN);
+        let last = range.last_key();
+        let mut left = MAX_RANGE_SCAN;
         for row_index in self.row_indices_from_sort_key(range.first_key()) {
             let Some(row) = self.row(row_index).filter(|row| row.id.sort_key() <= last) else {
                 break;
             };
-            let (Some(rest), Some(fewer)) = (budget.checked_sub(1), left.checked_sub(1)) else {
+            if *budget == 0 || left == 0 {
                 return false;
-            };
-            (*budget, left) = (rest, fewer);
+            }
+            *budget = budget.saturating_sub(1);
+            left = left.saturating_sub(1);
             if !visitor(row_index, row) {
                 return false;
             }
         }
         true
     }
+
+    /// Implements [`pick_random`](Self::pick_random). This function is not generic over `N` or the
+    /// filter, so it is compiled only once.
+    fn pick_random_into(
+        &self,
+        picked: &mut heapless::VecView<RowId>,
+        wanted: usize,
+        tombstones: bool,
+        rng: &mut Rng,
+        filter: &dyn Fn(&Row<'_, A>) -> bool,
+    ) {
+        let live = self.probe_list.live_rows();
+        let rows = if tombstones { self.probe_list.all() } else { live };
+        let mut consider = |row: Option<&S::RowIndex>| -> bool {
+            let Some(row) = row.map(RowId::load) else { return false };
+            let matches =
+                self.row(row).is_some_and(|found| found.is_awake_with_address() && filter(&found));
+            // Cannot fail: at most `wanted` rows are picked, and `wanted` is at most the capacity.
+            matches && picked.len() < wanted && !picked.contains(&row) && picked.push(row).is_ok()
+        };
+        let mut still_wanted = wanted;
+        if rows.len() > MAX_EXHAUSTIVE_ROWS {
+            for _ in 0..wanted.saturating_mul(MAX_DRAWS_PER_PICK) {
+                let drawn = consider(rows.get(rng.below(rows.len())))
+                    || (still_wanted > 0 && consider(live.get(rng.below(live.len()))));
+                still_wanted = still_wanted.saturating_sub(usize::from(drawn));
+            }
+        }
+        if still_wanted > 0 {
+            // Scan from a random position with a random stride, which visits every row of a small
+            // table.
+            let start = rng.below(rows.len());
+            let stride = coprime_stride(rows.len(), rng.next_u32() as usize);
+            for step in 0..rows.len().min(MAX_EXHAUSTIVE_ROWS) {
+                let position = start.wrapping_add(step.wrapping_mul(stride));
+                consider(rows.get(position.checked_rem(rows.len()).unwrap_or(0)));
+            }
+        }
+    }
+
+    /// Returns the live rows with a sort key of at least `key`, in ascending order. Visits at most
+    /// [`MAX_BUCKET_SCAN`] rows, unless the range index is not divided into buckets.
+    fn live_rows_from_sort_key(&self, key: u64) -> impl Iterator<Item = RowId> {
+        let max_walk =
+            if self.range_index.bucket_key_bits() == 0 { usize::MAX } else { MAX_BUCKET_SCAN };
+        self.row_indices_from_sort_key(key)
+            .take(max_walk)
+            .filter(|&row| row == LOCAL || self.probe_list.is_live(row))
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use core::net::{Ipv4Addr, SocketAddrV4};
-
-    use super::*;
-    use crate::member::{Incarnation, Status};
-    use crate::merge::{MemberState, NodeInfo};
-    use crate::rng::Rng;
-    use crate::storage::Growable;
-    use crate::time::Instant;
-    use crate::wire::Update;
-
-    type Members = MemberTable<SocketAddrV4, Growable>;
-
-    fn info(host: u8, incarnation: u32) -> NodeInfo<'static, SocketAddrV4> {
-        let address = SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, host), 7);
-        let info = NodeInfo::new(Incarnation::new(incarnation, 1, 0), address);
-        NodeInfo { capabilities: 1, ..info }
-    }
-
-    fn apply(table: &mut Members, update: &Update<'_, SocketAddrV4>) {
-        table.apply_update(table.find_row_index(update.id), update, Instant::ZERO);
-    }
-
-    fn table() -> Members {
-        MemberTable::new(Growable::new(4_096, 0), NodeId::new(0), &info(0, 0), Instant::ZERO)
-    }
-
-    fn around(table: &Members, from: RingPosition) -> Vec<u64> {
-        table.iter_ring_after(from).map(|row| row.id.number()).collect()
-    }
-
-    #[test]
-    fn members_on_one_host_are_adjacent_in_the_ring() {
-        let mut table = table();
-        for id in 1..=1_000 {
-            let host = if id <= 10 { id as u8 } else { 99 };
-            apply(&mut table, &Update::alive(NodeId::new(id), info(host, 1)));
-        }
-        let members = around(&table, RingPosition::default());
-        assert_eq!(members.len(), 1_000);
-        let is_crowd = |pair: &&[u64]| (pair[0] > 10) != (pair[1] > 10);
-        assert!(members.windows(2).filter(is_crowd).count() <= 2);
-    }
-
-    /// Compares the ring with the rows after random changes.
-    #[test]
-    fn the_ring_has_the_live_members_in_order_after_any_history() {
-        let (mut table, mut rng) = (table(), Rng::new(5));
-        for step in 0..5_000u32 {
-            let (id, host) = (NodeId::new(1 + rng.below(60) as u64), rng.below(5) as u8);
-            let dead = MemberState::new(Incarnation::new(step, 1, 0), Status::Dead);
-            match (rng.below(3), table.find_row_index(id)) {
-                (0, _) => apply(&mut table, &Update::from_state(id, dead)),
-                (1, Some(row)) => {
-                    while table.poll_member_event().is_some() {}
-                    assert!(table.remove(row));
-                }
-                _ => apply(&mut table, &Update::alive(id, info(host, step))),
-            }
-            let start = RingPosition(rng.next_u64());
-            let position = |row: Row<'_, _>| RingPosition::new(row.id, row.address().unwrap());
-            let rows = table.iter().skip(1).filter(|row| row.is_live());
-            let mut rows: Vec<_> = rows.map(|row| (position(row), row.id.number())).collect();
-            rows.sort_by_key(|(position, _)| position.distance_from(start).wrapping_sub(1));
-            let rows: Vec<_> = rows.into_iter().map(|(_, id)| id).collect();
-            assert_eq!(around(&table, start), rows);
-        }
-    }
+/// Returns a stride that is coprime to `len`, so that stepping by it visits all `len` positions
+/// before repeating any.
+fn coprime_stride(len: usize, random: usize) -> usize {
+    const STRIDES: [usize; 5] = [1, 37, 41, 43, 47];
+    // Each stride is 1 or a prime above `MAX_EXHAUSTIVE_ROWS`, so it is coprime to every length up
+    // to that limit.
+    let index = random.checked_rem(STRIDES.len());
+    index.and_then(|index| STRIDES.get(index)).copied().filter(|_| len > 1).unwrap_or(1)
 }

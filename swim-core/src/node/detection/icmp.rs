@@ -1,7 +1,9 @@
-//! Handling of ICMP "port unreachable" errors, for exit detection and the host ping. An error for
-//! the member's own port means that its process has exited. An error for another port shows that
-//! the host is up, so the process is merely paused, unless another program responds at the member's
-//! address.
+//! Evidence from ICMP "port unreachable" errors, which tell an exited process from a paused one.
+//!
+//! - **Exit detection**: an error for the member's own port means that its process has exited. Once
+//!   relays confirm the error, the member is dead without a suspicion.
+//! - **Host ping**: a probe also pings a closed port. An error for that port shows that the host is
+//!   up, so the process is merely paused, unless another program responds at the member's address.
 
 use crate::address::Address;
 use crate::error::PacketError;
@@ -9,9 +11,10 @@ use crate::member::{Accuser, NodeId, RecordVersion, Status};
 use crate::merge::MemberState;
 use crate::node::Node;
 use crate::node::decisions::Decision;
+use crate::node::packets::outbox::OutgoingPacket;
 use crate::storage::{Counter, List, Storage};
 use crate::time::Instant;
-use crate::wire::{NackReason, Packet, Update};
+use crate::wire::{Message, NackReason, Packet, Ping, Update};
 
 /// How many bytes of the original packet, quoted in an ICMP error, are enough for this node to
 /// recognize its own ping.
@@ -43,10 +46,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !self.is_alive() {
             return;
         }
-        let listens_there = |target| {
+        let target = self.detector.prober.find_active_probe_target(|target| {
             self.unchanged_target_record(target).is_some_and(|row| row.address() == Some(address))
-        };
-        let target = self.detector.prober.find_active_probe_target(listens_there);
+        });
         // Forward the error only after the search above, because forwarding may start a new probe
         // that the error does not apply to.
         let relayed = self.forward_port_unreachable(address, read_at);
@@ -57,9 +59,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         let relay = self.find_pending_relay_at(address);
         let lacks_relay = relay
             .and_then(|relay| self.detector.prober.handle_relay_unreachable(relay.into(), now));
-        match is_probed || relayed || lacks_relay.is_some() {
-            true => self.stats.port_unreachable_received.inc(),
-            false => self.stats.port_unreachable_unexpected.inc(),
+        if is_probed || relayed || lacks_relay.is_some() {
+            self.stats.port_unreachable_received.inc()
+        } else {
+            self.stats.port_unreachable_unexpected.inc()
         }
         for target in [target, lacks_relay].into_iter().flatten() {
             self.declare_dead_if_unreachable(target);
@@ -68,14 +71,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         if let Some(relay) = relay {
             self.start_unscheduled_probe(relay);
         }
-    }
-
-    /// Returns the member at `address` if this node sent it a ping-req and is still waiting for the
-    /// response.
-    fn find_pending_relay_at(&self, address: A) -> Option<NodeId> {
-        let relays = self.detector.prober.pending_relays();
-        let mut relays = relays.filter_map(|relay| self.table.member_by_accuser(relay));
-        relays.find(|relay| relay.address() == Some(address)).map(|relay| relay.id)
     }
 
     /// Like [`handle_port_unreachable`](Self::handle_port_unreachable), but for an ICMP error that
@@ -96,9 +91,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         now: Instant,
     ) -> bool {
         let mut beginning = [0; MAX_QUOTE_LEN];
-        let quoted = beginning.iter_mut().zip(quoted).map(|(byte, quoted)| *byte = *quoted).count();
+        for (byte, quoted) in beginning.iter_mut().zip(quoted) {
+            *byte = *quoted;
+        }
         let seq = beginning
-            .get_mut(..quoted)
+            .get_mut(..quoted.len().min(MAX_QUOTE_LEN))
             .and_then(|beginning| self.crypto.packets.decrypt_truncated_packet(beginning))
             .and_then(Packet::<A>::quoted_ping_seq);
         let accepted = seq.is_some_and(|seq| {
@@ -115,18 +112,6 @@ impl<A: Address, S: Storage> Node<A, S> {
             None => self.stats.port_unreachable_unverified.inc(),
         }
         accepted
-    }
-
-    /// Returns whether `address` is the closed port that probe `seq` pings to check whether the
-    /// target's host is up.
-    fn is_host_ping_port(&self, address: A, seq: u32) -> bool {
-        let target = self
-            .detector
-            .prober
-            .find_by_seq(seq)
-            .and_then(|probe| self.unchanged_target_record(probe.target));
-        let listens_at = target.and_then(|row| row.address());
-        listens_at != Some(address) && listens_at.and_then(|it| it.closed_port()) == Some(address)
     }
 
     /// Forwards a "port unreachable" error to the nodes that asked this node to ping `address`.
@@ -161,13 +146,21 @@ impl<A: Address, S: Storage> Node<A, S> {
         relayed
     }
 
+    /// Returns the member at `address` if this node sent it a ping-req and is still waiting for the
+    /// response.
+    fn find_pending_relay_at(&self, address: A) -> Option<NodeId> {
+        let relays = self.detector.prober.pending_relays();
+        let mut relays = relays.filter_map(|relay| self.table.member_by_accuser(relay));
+        relays.find(|relay| relay.address() == Some(address)).map(|relay| relay.id)
+    }
+
     /// Declares the target of a probe dead if this node and enough relays got "port unreachable"
     /// (exit detection). Returns whether the target was declared dead.
     ///
     /// An attacker who sees a ping can forge the errors before the ack arrives. If packets are
     /// encrypted, this node therefore waits for the ack timeout first. Without encryption, waiting
     /// gains nothing, because acks could be forged as well.
-    pub(in crate::node) fn declare_dead_if_unreachable(&mut self, target: RecordVersion) -> bool {
+    pub(super) fn declare_dead_if_unreachable(&mut self, target: RecordVersion) -> bool {
         let local = Accuser::from(self.id());
         let Some(probe) = self.detector.prober.find_active_mut(target) else { return false };
         let Some(accusers) = probe.port_unreachable_accusers(local) else { return false };
@@ -195,6 +188,32 @@ impl<A: Address, S: Storage> Node<A, S> {
             update.state.status = Status::Suspect;
             update.state.accusers.record_host_response();
         }
+    }
+
+    /// Sends the host ping, to a closed port on the target's host. A host that is up responds with
+    /// an ICMP error.
+    pub(super) fn send_host_ping(&mut self, address: A, target: NodeId, seq: u32) {
+        if self.config.host_pings
+            && let Some(closed_port) = address.closed_port()
+            && closed_port != address
+            && self.allowed.allows(&closed_port)
+        {
+            let ping = Ping { seq, target, known_state: None, digest: None };
+            let ping = OutgoingPacket::new(closed_port, Message::Ping(ping));
+            self.enqueue(ping.without_gossip());
+        }
+    }
+
+    /// Returns whether `address` is the closed port that probe `seq` pings to check whether the
+    /// target's host is up.
+    fn is_host_ping_port(&self, address: A, seq: u32) -> bool {
+        let target = self
+            .detector
+            .prober
+            .find_by_seq(seq)
+            .and_then(|probe| self.unchanged_target_record(probe.target));
+        let listens_at = target.and_then(|row| row.address());
+        listens_at != Some(address) && listens_at.and_then(|it| it.closed_port()) == Some(address)
     }
 
     /// Checks whether a rejected datagram shows that another program now has the address `from`.

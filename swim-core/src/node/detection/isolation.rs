@@ -1,4 +1,4 @@
-//! Isolation. A node to which no member responds cannot tell whether those members or its own
+//! **Isolation**: a node to which no member responds cannot tell whether those members or its own
 //! network failed, so it *presumes* them dead:
 //!
 //! - The node stops probing them, and looks for its cluster through seeds and reconnect pings.
@@ -21,6 +21,7 @@ use crate::wire::Update;
 /// recovering from the same outage. The wait is this duration or [`RETURN_PROBE_INTERVALS`] probe
 /// intervals, whichever is longer.
 const MIN_RETURN_TIMEOUT: CompactDuration = CompactDuration::from_secs(15);
+
 const RETURN_PROBE_INTERVALS: u32 = 15;
 
 /// How long a node must be without responses to be isolated, as a multiple of `pause_tolerance` or
@@ -44,28 +45,6 @@ pub(in crate::node) struct IsolationTracker {
     /// The value of `is_isolated` that was last reported to the application.
     reported: bool,
     has_death_since_contact: bool,
-}
-
-impl IsolationTracker {
-    pub(in crate::node) const fn has_event(&self) -> bool {
-        self.is_isolated != self.reported
-    }
-
-    /// Returns the next event and records it as reported.
-    pub(in crate::node) fn pop_event<A>(&mut self) -> Option<Event<A>> {
-        if !self.has_event() {
-            return None;
-        }
-        self.reported = self.is_isolated;
-        Some(if self.is_isolated { Event::Isolated } else { Event::IsolationEnded })
-    }
-
-    const fn set_isolated(&mut self, is_isolated: bool, now: Instant) {
-        if self.is_isolated != is_isolated {
-            self.is_isolated = is_isolated;
-            self.since = now;
-        }
-    }
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
@@ -105,7 +84,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Returns whether no member has responded for so long that this node may be isolated.
-    pub(in crate::node) fn has_lost_contact(&self) -> bool {
+    pub(super) fn has_lost_contact(&self) -> bool {
         self.now.duration_since(self.detector.last_contact_at) > self.silence_timeout()
     }
 
@@ -149,7 +128,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns whether enough members are silent to blame the local network. Sleeping members do
     /// not count, because they are expected to be silent.
-    pub(in crate::node) fn are_enough_members_silent(&self) -> bool {
+    pub(super) fn are_enough_members_silent(&self) -> bool {
         if self.is_isolated() || self.withheld_count() > 0 {
             return true;
         }
@@ -211,9 +190,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Lists a member as alive again if its death was only presumed. Returns whether it did so.
-    pub(in crate::node) fn revive_if_presumed_dead(&mut self, row: RowId) -> bool {
+    pub(super) fn revive_if_presumed_dead(&mut self, row: RowId) -> bool {
         let Some(change) = self.table.revive(row, self.now) else { return false };
-        self.handle_row_change(change, CompactDuration::ZERO, false)
+        self.handle_row_change(change, CompactDuration::ZERO, false);
+        true
     }
 
     /// Handles a member that is presumed dead, but alive in a table requested from a peer.
@@ -246,7 +226,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Reports the withheld deaths after a sweep in which those members did not ack, provided that
     /// they had time to return before the sweep started.
-    pub(in crate::node) fn reveal_deaths_after_isolation(&mut self, sweep_started_at: Instant) {
+    pub(super) fn reveal_deaths_after_isolation(&mut self, sweep_started_at: Instant) {
         if self.is_return_overdue(sweep_started_at) {
             self.reveal_deaths_before(Instant::MAX);
         }
@@ -271,5 +251,27 @@ impl<A: Address, S: Storage> Node<A, S> {
             node.table.modify_local_only_state(row, &|dead| dead.record.since = now);
             node.step_member(row, Input::ReturnOverdue);
         });
+    }
+}
+
+impl IsolationTracker {
+    pub(in crate::node) const fn has_event(&self) -> bool {
+        self.is_isolated != self.reported
+    }
+
+    /// Returns the next event and records it as reported.
+    pub(in crate::node) fn pop_event<A>(&mut self) -> Option<Event<A>> {
+        if !self.has_event() {
+            return None;
+        }
+        self.reported = self.is_isolated;
+        Some(if self.is_isolated { Event::Isolated } else { Event::IsolationEnded })
+    }
+
+    const fn set_isolated(&mut self, is_isolated: bool, now: Instant) {
+        if self.is_isolated != is_isolated {
+            self.is_isolated = is_isolated;
+            self.since = now;
+        }
     }
 }

@@ -1,13 +1,12 @@
-//! Local faults: the local health multiplier (Lifeguard section IV-A), stalls and flapping.
+//! Local faults: how a node notices that it is slow itself, so that it does not blame its peers.
 //!
-//! When a process is suspended, swapped out or starved of CPU, all of its timers fire late at once,
-//! and its packets are old. Neither says anything about other members.
-//!
-//! A node is unstable if it has to refute suspicions repeatedly while its own probes are also late
-//! or lost. As with Lifeguard's self-awareness, each node judges its own health. The node announces
-//! the verdict in its record, so all members agree on it. Refutations alone are not evidence of
-//! instability, because a healthy node also refutes after a partition, or when a faulty member
-//! accuses it. A repeated refutation therefore counts only while the node has a local problem.
+//! - **Stall detection**: when a process is suspended or starved of CPU, its timers fire late and
+//!   its packets are old. Neither says anything about other members, so it discards its probes.
+//! - **Local health** (Lifeguard section IV-A): stalls and probes without any response raise a
+//!   score that extends the node's timeouts.
+//! - **Flap damping**: a node that refutes repeatedly while its own probes are late or lost
+//!   announces in its record that it is *unstable*. Refutations alone are not evidence, because a
+//!   healthy node also refutes after a partition, or when a faulty member accuses it.
 
 use crate::address::Address;
 use crate::member::Status;
@@ -17,8 +16,24 @@ use crate::node::detection::prober::{AckSource, MatchedProbeAck};
 use crate::storage::{Counter, Storage};
 use crate::time::{CompactDuration, Instant};
 
-/// The highest (least healthy) score.
-const MAX_SCORE: u8 = 8;
+/// The highest (worst) local health score.
+const MAX_HEALTH_SCORE: u8 = 8;
+
+/// Time after a stall within which the process is assumed to have read all the packets that queued
+/// up.
+const BACKLOG_DRAIN_TIME: CompactDuration = CompactDuration::from_secs(1);
+
+/// A stall is long enough to cause a suspicion if it lasts `pause_tolerance` divided by this value.
+const LONG_STALL_DIVISOR: u32 = 2;
+
+/// Number of good probes after which an unstable node becomes stable again.
+pub const STABLE_AFTER_PROBES: u8 = 60;
+
+/// One late or unanswered probe cancels out this many probes that were acked in time.
+const BAD_PROBE_WEIGHT: u8 = 2;
+
+/// Limits the evidence of a local problem, so that four good probes clear the node of blame.
+const MAX_LOCAL_PROBLEM_SCORE: u8 = 3 * BAD_PROBE_WEIGHT;
 
 /// A saturating local health score. Zero means healthy, and the higher the score, the more likely
 /// it is that the local node is the cause of failed probes.
@@ -26,32 +41,6 @@ const MAX_SCORE: u8 = 8;
 pub(crate) struct LocalHealth {
     score: u8,
 }
-
-impl LocalHealth {
-    pub(crate) const fn score(self) -> u8 {
-        self.score
-    }
-
-    /// Lowers the score after a probe was acked.
-    pub(crate) const fn improve(&mut self) {
-        self.score = self.score.saturating_sub(1);
-    }
-
-    /// Raises the score after no relay of a probe responded, or after the local process stalled.
-    fn worsen(&mut self) {
-        self.score = self.score.saturating_add(1).min(MAX_SCORE);
-    }
-
-    /// Extends `timeout` while the local node is unhealthy. Every two points of the health
-    /// score add the original timeout once more.
-    pub(crate) fn scale_timeout(self, timeout: CompactDuration) -> CompactDuration {
-        timeout.saturating_mul(u32::from(self.score / 2).saturating_add(1))
-    }
-}
-
-/// Time after a stall within which the process is assumed to have read all the packets that queued
-/// up.
-const BACKLOG_DRAIN_TIME: CompactDuration = CompactDuration::from_secs(1);
 
 /// The most recent stall.
 #[derive(Clone, Copy, Debug)]
@@ -61,23 +50,128 @@ pub(crate) struct StallTracker {
     ended_at: Instant,
 }
 
+/// Decides whether the local node is unstable.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct FlapDetector {
+    /// Number of probes that must still be acked in time before the local node's past refutations
+    /// are forgotten.
+    probes_needed: u8,
+    has_refuted: bool,
+    is_unstable: bool,
+    /// The weight of the recent bad probes, less the good ones.
+    local_problem_score: u8,
+}
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Detects that this process stalled, based on an input that arrives long after a timer was
+    /// due. After a stall, all running probes are discarded.
+    #[cold]
+    pub(in crate::node) fn detect_stall(&mut self, now: Instant) {
+        let Some(due) = self.poll_timeout() else { return };
+        let lateness = now.duration_since(due);
+        let tolerated = self.config.scaled.min_stall.max(self.config.scaled.min_ack_timeout);
+        if lateness <= tolerated || self.is_alone() || !self.is_alive() {
+            return;
+        }
+        self.detector.stall.record_stall(self.now, now);
+        self.now = now;
+        self.stats.stalls.inc();
+        self.log_decision(|_| Decision::Stalled { lateness: lateness.into() });
+        self.cancel_all_probes();
+        self.detector.skip_pause(lateness);
+        self.detector.health.worsen();
+        if lateness < self.config.pause_tolerance.div_by(LONG_STALL_DIVISOR) {
+            self.detector.flaps.record_bad_local_probe();
+        } else {
+            self.detector.flaps.record_long_stall();
+        }
+    }
+
+    /// Records a probe to which no relay has responded for `silence`.
+    pub(super) fn record_silent_relays(&mut self, silence: CompactDuration) {
+        self.detector.health.worsen();
+        // Relays are also silent if they are overloaded or behind a partition.
+        if self.now.duration_since(self.detector.last_contact_at) >= silence {
+            self.detector.flaps.record_bad_local_probe();
+        }
+    }
+
+    /// Counts an acked probe as evidence that this node is stable, or as evidence of instability if
+    /// the probe was slow or needed a retry.
+    pub(super) fn record_acked_probe(&mut self, acked: MatchedProbeAck) {
+        let limit = self.config.probe_timeout;
+        let is_slow = matches!(acked.ack_source, AckSource::Target(Some(took)) if took > limit);
+        if !is_slow && !acked.was_first_stage_silent {
+            return self.record_good_probe();
+        }
+        // A late ack from an unstable member says nothing about this node's own health.
+        if self.table.find_record(acked.target.id).is_some_and(|target| !target.is_unstable()) {
+            self.detector.flaps.record_bad_local_probe();
+        }
+    }
+
+    /// Records a good probe, and announces that this node is stable again if enough probes have
+    /// succeeded.
+    pub(super) fn record_good_probe(&mut self) {
+        if self.detector.flaps.record_good_probe() && self.is_alive() {
+            self.raise_incarnation(self.incarnation());
+        }
+    }
+
+    /// Records a refutation. Call this before writing the refutation, so that it carries the
+    /// updated unstable flag.
+    pub(in crate::node) fn record_refutation(&mut self, claimed: Status) {
+        if matches!(claimed, Status::Suspect | Status::Dead) {
+            self.detector.flaps.record_refutation();
+        }
+    }
+
+    /// Records that the recent probes failed because of their targets, not the local node.
+    pub(super) fn record_local_network_healthy(&mut self) {
+        self.detector.health = LocalHealth::default();
+        self.detector.flaps.clear_local_problems();
+    }
+}
+
+impl LocalHealth {
+    pub(in crate::node) const fn score(self) -> u8 {
+        self.score
+    }
+
+    /// Lowers the score after a probe was acked.
+    pub(super) const fn improve(&mut self) {
+        self.score = self.score.saturating_sub(1);
+    }
+
+    /// Raises the score after no relay of a probe responded, or after the local process stalled.
+    fn worsen(&mut self) {
+        self.score = self.score.saturating_add(1).min(MAX_HEALTH_SCORE);
+    }
+
+    /// Extends `timeout` while the local node is unhealthy. Every two points of the health
+    /// score add the original timeout once more.
+    pub(super) fn scale_timeout(self, timeout: CompactDuration) -> CompactDuration {
+        timeout.saturating_mul(u32::from(self.score / 2).saturating_add(1))
+    }
+}
+
 impl StallTracker {
-    pub(crate) const fn new(now: Instant) -> Self {
+    pub(super) const fn new(now: Instant) -> Self {
         Self { began_at: now, ended_at: now }
     }
 
-    pub(crate) const fn ended_at(self) -> Instant {
+    pub(in crate::node) const fn ended_at(self) -> Instant {
         self.ended_at
     }
 
     /// Returns how long a packet read at `now` may have been queued because of a stall.
-    pub(crate) fn max_queueing_delay(self, now: Instant) -> CompactDuration {
+    pub(in crate::node) fn max_queueing_delay(self, now: Instant) -> CompactDuration {
         let is_drained = now.duration_since(self.ended_at) >= BACKLOG_DRAIN_TIME;
         if is_drained { CompactDuration::ZERO } else { self.ended_at.duration_since(self.began_at) }
     }
 
     /// Records the end of a sleep, during which no packets were queued.
-    pub(crate) fn record_planned_pause(&mut self, now: Instant) {
+    pub(in crate::node) fn record_planned_pause(&mut self, now: Instant) {
         *self = Self::new(now);
     }
 
@@ -91,35 +185,14 @@ impl StallTracker {
     }
 }
 
-/// A stall is long enough to cause a suspicion if it lasts `pause_tolerance` divided by this value.
-const LONG_STALL_DIVISOR: u32 = 2;
-
-/// Number of good probes after which an unstable node becomes stable again.
-pub const STABLE_AFTER_PROBES: u8 = 60;
-/// One late or unanswered probe cancels out this many probes that were acked in time.
-const BAD_PROBE_WEIGHT: u8 = 2;
-/// Limits the evidence of a local problem, so that four good probes clear the node of blame.
-const MAX_LOCAL_PROBLEM_SCORE: u8 = 3 * BAD_PROBE_WEIGHT;
-
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct FlapDetector {
-    /// Number of probes that must still be acked in time before the local node's past refutations
-    /// are forgotten.
-    probes_needed: u8,
-    has_refuted: bool,
-    is_unstable: bool,
-    /// The weight of the recent bad probes, less the good ones.
-    local_problem_score: u8,
-}
-
 impl FlapDetector {
-    pub(crate) fn is_unstable(self) -> bool {
+    pub(in crate::node) fn is_unstable(self) -> bool {
         self.is_unstable
     }
 
     /// Records a probe that was acked in time. Returns whether the node has just become stable
     /// again.
-    pub(crate) fn record_good_probe(&mut self) -> bool {
+    pub(super) fn record_good_probe(&mut self) -> bool {
         self.local_problem_score = self.local_problem_score.saturating_sub(1);
         self.probes_needed = self.probes_needed.saturating_sub(1);
         self.probes_needed == 0 && core::mem::take(self).is_unstable()
@@ -148,7 +221,7 @@ impl FlapDetector {
     }
 
     /// Records that the local node has refuted a suspicion or a report of its death.
-    pub(crate) fn record_refutation(&mut self) {
+    fn record_refutation(&mut self) {
         // One bad probe is not enough, because a healing partition can cause both.
         if self.local_problem_score > BAD_PROBE_WEIGHT {
             self.is_unstable = self.has_refuted;
@@ -160,80 +233,26 @@ impl FlapDetector {
     }
 }
 
-impl<A: Address, S: Storage> Node<A, S> {
-    /// Counts an acked probe as evidence that this node is stable, or as evidence of instability if
-    /// the probe was slow or needed a retry.
-    pub(in crate::node) fn record_acked_probe(&mut self, acked: MatchedProbeAck) {
-        let limit = self.config.probe_timeout;
-        let is_slow = matches!(acked.ack_source, AckSource::Target(Some(took)) if took > limit);
-        if !is_slow && !acked.was_first_stage_silent {
-            return self.record_good_probe();
-        }
-        // A late ack from an unstable member says nothing about this node's own health.
-        if self.table.find_record(acked.target.id).is_some_and(|target| !target.is_unstable()) {
-            self.detector.flaps.record_bad_local_probe();
-        }
-    }
-
-    /// Records a good probe, and announces that this node is stable again if enough probes have
-    /// succeeded.
-    pub(in crate::node) fn record_good_probe(&mut self) {
-        if self.detector.flaps.record_good_probe() && self.is_alive() {
-            self.raise_incarnation(self.incarnation());
-        }
-    }
-
-    /// Records a refutation. Call this before writing the refutation, so that it carries the
-    /// updated unstable flag.
-    pub(in crate::node) fn record_refutation(&mut self, claimed: Status) {
-        if matches!(claimed, Status::Suspect | Status::Dead) {
-            self.detector.flaps.record_refutation();
-        }
-    }
-
-    /// Detects that this process stalled, based on an input that arrives long after a timer was
-    /// due. After a stall, all running probes are discarded.
-    #[cold]
-    pub(in crate::node) fn detect_stall(&mut self, now: Instant) {
-        let Some(due) = self.poll_timeout() else { return };
-        let lateness = now.duration_since(due);
-        let tolerated = self.config.scaled.min_stall.max(self.config.scaled.min_ack_timeout);
-        if lateness <= tolerated || self.is_alone() || !self.is_alive() {
-            return;
-        }
-        self.detector.stall.record_stall(self.now, now);
-        self.now = now;
-        self.stats.stalls.inc();
-        self.log_decision(|_| Decision::Stalled { lateness: lateness.into() });
-        self.cancel_all_probes();
-        self.detector.skip_pause(lateness);
-        self.detector.health.worsen();
-        if lateness < self.config.pause_tolerance.div_by(LONG_STALL_DIVISOR) {
-            self.detector.flaps.record_bad_local_probe();
-        } else {
-            self.detector.flaps.record_long_stall();
-        }
-    }
-
-    /// Records that the recent probes failed because of their targets, not the local node.
-    pub(super) fn record_local_network_healthy(&mut self) {
-        self.detector.health = LocalHealth::default();
-        self.detector.flaps.clear_local_problems();
-    }
-
-    /// Records a probe to which no relay has responded for `silence`.
-    pub(super) fn record_silent_relays(&mut self, silence: CompactDuration) {
-        self.detector.health.worsen();
-        // Relays are also silent if they are overloaded or behind a partition.
-        if self.now.duration_since(self.detector.last_contact_at) >= silence {
-            self.detector.flaps.record_bad_local_probe();
-        }
-    }
-}
-
 #[cfg(test)]
-mod local_health_tests {
+mod tests {
     use super::*;
+
+    const AT: fn(u64) -> Instant = Instant::from_secs;
+
+    fn unstable() -> FlapDetector {
+        let mut flaps = FlapDetector::default();
+        flaps.record_bad_local_probe();
+        flaps.record_bad_local_probe();
+        flaps.record_refutation();
+        assert!(!flaps.is_unstable(), "one refutation is not enough");
+        flaps.record_refutation();
+        assert!(flaps.is_unstable());
+        flaps
+    }
+
+    fn probes_until_stable(mut flaps: FlapDetector) -> Option<u8> {
+        (1..=u8::MAX).find(|_| flaps.record_good_probe())
+    }
 
     #[test]
     fn the_score_saturates_at_both_ends_and_every_two_points_extend_a_timeout_once() {
@@ -256,13 +275,6 @@ mod local_health_tests {
         health.improve();
         assert_eq!(health.score, 7);
     }
-}
-
-#[cfg(test)]
-mod stall_tracker_tests {
-    use super::*;
-
-    const AT: fn(u64) -> Instant = Instant::from_secs;
 
     #[test]
     fn packets_may_have_waited_for_as_long_as_the_stall() {
@@ -279,26 +291,6 @@ mod stall_tracker_tests {
         stall.record_stall(AT(5), AT(9));
         stall.record_stall(AT(9), AT(10));
         assert_eq!(stall.max_queueing_delay(AT(10)), CompactDuration::from_secs(5));
-    }
-}
-
-#[cfg(test)]
-mod flap_detection_tests {
-    use super::*;
-
-    fn unstable() -> FlapDetector {
-        let mut flaps = FlapDetector::default();
-        flaps.record_bad_local_probe();
-        flaps.record_bad_local_probe();
-        flaps.record_refutation();
-        assert!(!flaps.is_unstable(), "one refutation is not enough");
-        flaps.record_refutation();
-        assert!(flaps.is_unstable());
-        flaps
-    }
-
-    fn probes_until_stable(mut flaps: FlapDetector) -> Option<u8> {
-        (1..=u8::MAX).find(|_| flaps.record_good_probe())
     }
 
     #[test]

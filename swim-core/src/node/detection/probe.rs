@@ -1,18 +1,14 @@
-//! The probe cycle: direct pings, indirect probes (ping-req), and suspecting a target that does not
-//! ack (SWIM section 3.1).
+//! The probe cycle (SWIM section 3.1): sends the pings and ping-reqs that the
+//! [prober](super::prober) asks for, and acts on their acks, nacks and failures.
 //!
-//! Selection of the next probe target (probe rotation), and of the relays for an indirect probe.
-//!
-//! Witnesses: members that have acked recently, and are therefore good relays for indirect probes.
-//!
-//! The member table may be full of members that have crashed, so randomly chosen relays might all
-//! stay silent. A target is suspected only if some relay responds (witness rule), so a dozen silent
-//! members could disable the failure detector. To prevent this, some relays are drawn from the
-//! witnesses.
+//! A failed probe may be the fault of either side. Under the **witness rule**, the target becomes a
+//! suspect only if a relay has nacked, which proves that this node can send and receive, or if
+//! there was no relay to ask. The suspicion names those **relays as accusers**, so it usually
+//! starts fully confirmed.
 
 use crate::address::Address;
-use crate::config::MAX_INDIRECT_PROBES;
-use crate::member::{Accuser, NodeId, RecordVersion, Status};
+use crate::config::ValidatedConfig;
+use crate::member::{Accuser, NodeId, RecordVersion};
 use crate::merge::Accusers;
 use crate::node::Node;
 use crate::node::decisions::Decision;
@@ -20,16 +16,17 @@ use crate::node::detection::prober::{
     AckSource, MatchedProbeAck, Probe, ProbeAction, ProbeFailure, first_ping_seq,
     is_first_stage_seq,
 };
-use crate::node::detection::{FailureDetector, extra_wait_if_unstable};
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::receive::PacketContext;
-use crate::rng::Rng;
-use crate::storage::{Counter, Limits, List, Storage};
-use crate::table::{MemberRecord, MemberTable, Row, RowId};
-use crate::time::{CompactDuration, Instant};
+use crate::storage::{Counter, List, Storage};
+use crate::table::MemberRecord;
+use crate::time::CompactDuration;
 use crate::wire::{
     Ack, Digest, Introduction, Message, Nack, NackReason, Ping, PingRequest, Receiver,
 };
+
+/// A probe of an unstable member waits for this multiple of `pause_tolerance`.
+const UNSTABLE_WAIT_MULTIPLIER: u32 = 2;
 
 impl<A: Address, S: Storage> Node<A, S> {
     pub(in crate::node) fn step_probe(&mut self) {
@@ -84,8 +81,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Probes a member immediately, in addition to the regular probe of this period. Returns
     /// whether the probe was started, which requires a member that is live and awake.
     pub(in crate::node) fn start_unscheduled_probe(&mut self, target: NodeId) -> bool {
-        let record = self.table.find_record(target).filter(|it| it.is_live() && !it.is_asleep());
-        let Some(version) = record.and_then(MemberRecord::record_version) else { return false };
+        let Some(record) = self.table.find_record(target) else { return false };
+        if !record.is_live() || record.is_asleep() {
+            return false;
+        }
+        let Some(version) = record.record_version() else { return false };
         let seq = self.derive_ping_seq(version.id, self.now);
         if !self.detector.prober.add_unscheduled(self.new_probe(version, seq)) {
             return false;
@@ -97,7 +97,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     fn new_probe(&self, target: RecordVersion, seq: u32) -> Probe {
         let ack = self.detector.ack_timeout_for_id(target.id, &self.table, &self.config);
-        Probe::new((target, seq), ack.timeout, self.now)
+        Probe::new(target, seq, ack.timeout, self.now)
     }
 
     fn send_first_ping(&mut self, target: NodeId, seq: u32, digest: Option<Digest>) {
@@ -114,31 +114,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    fn send_probe_ping(&mut self, address: A, ping: Ping) {
-        self.enqueue(OutgoingPacket::new(address, Message::Ping(ping)));
-    }
-
-    /// Returns the record of a probe's target, or `None` if the member has since restarted, moved
-    /// or raised its incarnation.
-    pub(in crate::node) fn unchanged_target_record(
-        &self,
-        target: RecordVersion,
-    ) -> Option<&MemberRecord<A>> {
-        self.table.find_record(target.id).filter(|row| row.record_version() == Some(target))
-    }
-
-    /// Restarts a probe whose target's record has changed, because the result would apply to the
-    /// old record. Returns whether the probe was outdated.
-    fn restart_probe_if_outdated(&mut self, target: RecordVersion) -> bool {
-        if self.unchanged_target_record(target).is_some() {
-            return false;
-        }
-        self.stats.probes_discarded.inc();
-        self.detector.prober.cancel_probes(target.id);
-        self.start_unscheduled_probe(target.id);
-        true
-    }
-
     /// Starts the next stage of a probe after an ack timeout. Asks relays to ping the target (SWIM
     /// section 3.1), pings the target again, and pings a closed port on its host.
     fn start_indirect_probe_stage(&mut self, target: RecordVersion, seq: u32) {
@@ -150,11 +125,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         let Some(address) = row.address() else { return };
         let known_state = Some(row.state().into());
         let ping = Ping { seq, target, known_state, digest: None };
-        if self.detector.prober.postpone_probe_stage(
-            seq,
-            extra_wait_if_unstable(&row, &self.config),
-            self.now,
-        ) {
+        let extra_wait = extra_wait_if_unstable(&row, &self.config);
+        if self.detector.prober.postpone_probe_stage(seq, extra_wait, self.now) {
             // Ping again, because otherwise one lost packet would leave the target nothing to ack
             // during the extended wait.
             return self.send_probe_ping(address, ping);
@@ -164,8 +136,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         let wanted = self.config.indirect_probes.into();
         let relays = self.detector.select_relays(&request, wanted, &self.table, &mut self.rng);
         let wait = self.detector.stage_timeout(&row, &relays, &self.table, &self.config);
-        let (has_host, is_local_address) =
-            (row.accusers().has_host_response(), address == self.address());
+        let has_host = row.accusers().has_host_response();
+        let is_local_address = address == self.address();
         self.send_probe_ping(address, ping);
         let Some(probe) = self.detector.prober.find_by_seq_mut(seq) else { return };
         probe.step_at = Some(self.now.saturating_add(wait));
@@ -189,62 +161,6 @@ impl<A: Address, S: Storage> Node<A, S> {
                 self.enqueue(OutgoingPacket::ping_request(to, relay.id, request));
             }
         }
-    }
-
-    /// Sends the host ping, to a closed port on the target's host. A host that is up responds with
-    /// an ICMP error.
-    fn send_host_ping(&mut self, address: A, target: NodeId, seq: u32) {
-        let closed_port = address.closed_port().filter(|port| *port != address);
-        if let Some(closed_port) = closed_port.filter(|_| self.config.host_pings)
-            && self.allowed.allows(&closed_port)
-        {
-            let ping = Ping { seq, target, known_state: None, digest: None };
-            let ping = OutgoingPacket::new(closed_port, Message::Ping(ping));
-            self.enqueue(ping.without_gossip());
-        }
-    }
-
-    /// Handles a probe that got no ack by suspecting its target. If no relay responded either, this
-    /// node's own network may be at fault, so the target is not suspected (witness rule).
-    fn handle_probe_failure(&mut self, target: RecordVersion, failure: ProbeFailure) {
-        if self.restart_probe_if_outdated(target) {
-            return;
-        }
-        self.stats.probes_failed.inc();
-        let relays_silent = failure.relays_requested > 0 && failure.nacks == 0;
-        if relays_silent {
-            self.record_silent_relays(failure.silence);
-        }
-        self.count_failed_probe();
-        let may_suspect = !relays_silent && !self.is_isolated();
-        self.log_decision(|node| Decision::ProbeFailed {
-            member: target.id,
-            relays: failure.relays_requested,
-            nacks: failure.nacks,
-            nacked_by: node.accuser_ids(&failure.nackers),
-            host_responded: failure.host_responded,
-            suspects: may_suspect,
-        });
-        if !may_suspect {
-            self.detector.witnesses.record_probe_without_response(self.now);
-            return self.stats.suspicions_withheld.inc();
-        }
-        // Relays as accusers: their nacks count as confirmations.
-        let mut accusers = Accusers::single(Accuser::from(self.id())).union(&failure.nackers);
-        if failure.host_responded {
-            accusers.record_host_response();
-        }
-        let credit = self.detector.suspicion_timeout_reduction(&failure, &self.config);
-        if let Some(address) = self.mark_suspect(target, accusers, credit) {
-            // Direct notification: the suspect need not wait for gossip.
-            let outgoing = OutgoingPacket::gossip(address, target.id).with_record(target.id);
-            self.enqueue(outgoing);
-        }
-    }
-
-    /// Cancels all probes, because this node was not running to receive their acks.
-    pub(in crate::node) fn cancel_all_probes(&mut self) {
-        self.stats.probes_discarded.inc_by(self.detector.cancel_all_probes());
     }
 
     pub(in crate::node) fn handle_probe_ack(
@@ -327,198 +243,84 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.detector.witnesses.record_response(sender);
         self.declare_dead_if_unreachable(target);
     }
-}
 
-/// The member table rows of the relays selected for one stage of a probe.
-pub(super) type SelectedRelays = heapless::Vec<RowId, MAX_INDIRECT_PROBES>;
-
-impl<A: Address, L: Limits> FailureDetector<A, L> {
-    /// Returns the member table row of the member to probe in this protocol period. The
-    /// cluster-wide period number determines how far ahead of the local node that member is in the
-    /// sorted member list. If the local node has a partial view, or if
-    /// that member is asleep, the target is the next member in a shuffled list instead (SWIM,
-    /// section 4.3).
-    fn next_target<S: Storage>(
-        &self,
-        has_partial_view: bool,
-        table: &mut MemberTable<A, S>,
-        rng: &mut Rng,
-    ) -> Option<RowId> {
-        let offset = self.prober.period_sync.probe_target_offset(table.live_count());
-        let rotated = offset
-            .filter(|_| !has_partial_view)
-            .and_then(|offset| table.nth_live_row_after_local(offset));
-        rotated
-            .filter(|&row| is_awake(table, row))
-            .or_else(|| table.next_probe_target(rng).filter(|&row| is_awake(table, row)))
-    }
-
-    /// Selects up to `wanted` relays that the probe has not used yet.
-    ///
-    /// Relays outside the subnets of both the local node and the target are preferred, so that a
-    /// single broken switch cannot make all of them fail and accuse the target. After the first
-    /// stage, one relay is a member that has acked recently (witness rule), because the other
-    /// relays could all be dead.
-    ///
-    /// If the target's port is unreachable, members that can confirm this by receiving ICMP errors
-    /// take priority over all others, for exit detection.
-    fn select_relays<S: Storage>(
-        &self,
-        request: &PingRequest<A>,
-        wanted: usize,
-        table: &MemberTable<A, S>,
-        rng: &mut Rng,
-    ) -> SelectedRelays {
-        let endpoint_subnets = [table.local_address().subnet(), request.address.subnet()];
-        let mut relays = SelectedRelays::new();
-        if wanted > 0
-            && !is_first_stage_seq(request.seq)
-            && let Some(witness) = self.select_recently_acked_relay(request, table)
-        {
-            let _ = relays.push(witness);
-        }
-        let prefers_icmp =
-            self.prober.find_by_seq(request.seq).is_some_and(Probe::is_port_unreachable);
-        for (require_icmp, require_other_subnet) in
-            [(true, true), (true, false), (false, true), (false, false)]
-        {
-            if require_icmp && !prefers_icmp {
-                continue;
-            }
-            let is_candidate = |row: &Row<'_, A>| {
-                let is_in_other_subnet = row
-                    .address()
-                    .is_some_and(|address| !endpoint_subnets.contains(&address.subnet()));
-                row.status() == Status::Alive
-                    && (row.supports_icmp() || !require_icmp)
-                    && (is_in_other_subnet || !require_other_subnet)
-                    && self.is_eligible_relay(request, row.id)
-                    && relays.iter().all(|&selected| {
-                        table.record(selected).is_none_or(|selected| selected.id != row.id)
-                    })
-            };
-            let missing = wanted.saturating_sub(relays.len());
-            for &row in &table.pick_random::<MAX_INDIRECT_PROBES>(missing, false, rng, is_candidate)
-            {
-                // The push cannot fail, because at most `missing` rows are picked.
-                let _ = relays.push(row);
-            }
-        }
-        relays
-    }
-
-    /// Returns the row of a live member that has acked recently and that the probe has not used as
-    /// a relay yet.
-    fn select_recently_acked_relay<S: Storage>(
-        &self,
-        request: &PingRequest<A>,
-        table: &MemberTable<A, S>,
-    ) -> Option<RowId> {
-        let is_alive = |row: &RowId| {
-            table.record(*row).is_some_and(|row| row.status() == Status::Alive && !row.is_asleep())
-        };
-        let witnesses = self.witnesses.iter().filter(|&id| self.is_eligible_relay(request, id));
-        { witnesses }.find_map(|id| table.find_row_index(id).filter(is_alive))
-    }
-
-    fn is_eligible_relay(&self, request: &PingRequest<A>, id: NodeId) -> bool {
-        let probe = self.prober.find_by_seq(request.seq);
-        id != request.target && !probe.is_some_and(|probe| probe.has_used_relay(id.into()))
-    }
-}
-
-fn is_awake<A: Address, S: Storage>(table: &MemberTable<A, S>, row: RowId) -> bool {
-    table.row(row).is_some_and(|row| !row.is_asleep())
-}
-
-/// Maximum number of witnesses kept.
-const MAX_WITNESSES: usize = 8;
-
-/// Number of consecutive probes without any response after which the application is notified.
-const MAX_SILENT_PROBES: u8 = 4;
-
-/// Minimum interval between two events reporting that all probes are failing.
-const EVENT_INTERVAL: CompactDuration = CompactDuration::from_secs(300);
-
-/// The members that most recently responded to a probe or request from the local node.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ReachabilityWitnesses {
-    ids: [Option<NodeId>; MAX_WITNESSES],
-    next: u8,
-    /// Number of consecutive probes to which neither the target nor any relay responded.
-    silent_probes: u8,
-    /// Whether an `AllProbesFailing` event is waiting to be polled.
-    pub has_pending_event: bool,
-    quiet_until: Instant,
-}
-
-impl ReachabilityWitnesses {
-    /// Records that the member `id` has responded with a valid sequence number. A new witness
-    /// replaces the oldest entry.
-    pub(crate) fn record_response(&mut self, id: NodeId) {
-        self.silent_probes = 0;
-        if self.ids.contains(&Some(id)) {
+    /// Handles a probe that got no ack by suspecting its target. If no relay responded either, this
+    /// node's own network may be at fault, so the target is not suspected (witness rule).
+    fn handle_probe_failure(&mut self, target: RecordVersion, failure: ProbeFailure) {
+        if self.restart_probe_if_outdated(target) {
             return;
         }
-        if self.ids.get(usize::from(self.next)).is_none() {
-            self.next = 0;
+        self.stats.probes_failed.inc();
+        let relays_silent = failure.relays_requested > 0 && failure.nacks == 0;
+        if relays_silent {
+            self.record_silent_relays(failure.silence);
         }
-        if let Some(slot) = self.ids.get_mut(usize::from(self.next)) {
-            *slot = Some(id);
+        self.count_failed_probe();
+        let may_suspect = !relays_silent && !self.is_isolated();
+        self.log_decision(|node| Decision::ProbeFailed {
+            member: target.id,
+            relays: failure.relays_requested,
+            nacks: failure.nacks,
+            nacked_by: node.accuser_ids(&failure.nackers),
+            host_responded: failure.host_responded,
+            suspects: may_suspect,
+        });
+        if !may_suspect {
+            self.detector.witnesses.record_probe_without_response(self.now);
+            return self.stats.suspicions_withheld.inc();
         }
-        self.next = self.next.saturating_add(1);
+        // Relays as accusers: their nacks count as confirmations.
+        let mut accusers = Accusers::single(Accuser::from(self.id())).union(&failure.nackers);
+        if failure.host_responded {
+            accusers.record_host_response();
+        }
+        let credit = self.detector.silence_credit(&failure, &self.config);
+        if let Some(address) = self.mark_suspect(target, accusers, credit) {
+            // Direct notification: the suspect need not wait for gossip.
+            let outgoing = OutgoingPacket::gossip(address, target.id).with_record(target.id);
+            self.enqueue(outgoing);
+        }
     }
 
-    /// Records a probe that ended without a response from the target or any relay.
-    fn record_probe_without_response(&mut self, now: Instant) {
-        self.silent_probes = self.silent_probes.saturating_add(1);
-        if self.silent_probes >= MAX_SILENT_PROBES {
-            self.report_all_probes_failing(now);
-        }
+    /// Cancels all probes, because this node was not running to receive their acks.
+    pub(in crate::node) fn cancel_all_probes(&mut self) {
+        self.stats.probes_discarded.inc_by(self.detector.cancel_all_probes());
     }
 
-    /// Queues an `AllProbesFailing` event, unless there was one recently.
-    pub(crate) fn report_all_probes_failing(&mut self, now: Instant) {
-        if now >= self.quiet_until {
-            (self.has_pending_event, self.quiet_until) = (true, now.saturating_add(EVENT_INTERVAL));
+    /// Restarts a probe whose target's record has changed, because the result would apply to the
+    /// old record. Returns whether the probe was outdated.
+    fn restart_probe_if_outdated(&mut self, target: RecordVersion) -> bool {
+        if self.unchanged_target_record(target).is_some() {
+            return false;
         }
+        self.stats.probes_discarded.inc();
+        self.detector.prober.cancel_probes(target.id);
+        self.start_unscheduled_probe(target.id);
+        true
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = NodeId> {
-        self.ids.iter().copied().flatten()
+    fn send_probe_ping(&mut self, address: A, ping: Ping) {
+        self.enqueue(OutgoingPacket::new(address, Message::Ping(ping)));
+    }
+
+    /// Returns the record of a probe's target, or `None` if the member has since restarted, moved
+    /// or raised its incarnation.
+    pub(super) fn unchanged_target_record(
+        &self,
+        target: RecordVersion,
+    ) -> Option<&MemberRecord<A>> {
+        self.table.find_record(target.id).filter(|row| row.record_version() == Some(target))
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_last_members_are_kept_once_each() {
-        let mut witnesses = ReachabilityWitnesses::default();
-        for number in [1, 2, 2, 1, 3] {
-            witnesses.record_response(NodeId::new(number));
-        }
-        assert!(witnesses.iter().eq([1, 2, 3].map(NodeId::new)));
-        for number in 4..=10 {
-            witnesses.record_response(NodeId::new(number));
-        }
-        assert!(witnesses.iter().eq([9, 10, 3, 4, 5, 6, 7, 8].map(NodeId::new)));
+/// Returns how long a probe waits for an unstable member whose host has responded before it sends
+/// ping-reqs. Returns zero for a stable member.
+fn extra_wait_if_unstable<A: Address>(
+    member: &MemberRecord<A>,
+    config: &ValidatedConfig,
+) -> CompactDuration {
+    if !member.is_unstable() {
+        return CompactDuration::ZERO;
     }
-
-    #[test]
-    fn silence_of_all_members_is_reported_once_in_five_minutes() {
-        let mut witnesses = ReachabilityWitnesses::default();
-        let mut silences = |count: usize, secs: u64| {
-            (0..count)
-                .for_each(|_| witnesses.record_probe_without_response(Instant::from_secs(secs)));
-            let reported = core::mem::take(&mut witnesses.has_pending_event);
-            witnesses.record_response(NodeId::new(1));
-            (reported, witnesses.has_pending_event)
-        };
-        assert_eq!(silences(3, 10), (false, false), "packets get lost");
-        assert_eq!(silences(4, 20), (true, false));
-        assert_eq!(silences(9, 319), (false, false));
-        assert_eq!(silences(4, 320), (true, false));
-    }
+    config.pause_tolerance.saturating_mul(UNSTABLE_WAIT_MULTIPLIER)
 }

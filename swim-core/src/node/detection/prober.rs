@@ -1,7 +1,8 @@
-//! The prober, which tracks the probes in flight and schedules the next probe.
+//! The state machine of the probes in flight. It sends nothing: [`Prober::poll_action`] says what
+//! is due, and `probe.rs` carries it out.
 //!
-//! The state of a single probe: SWIM section 3.1 with Lifeguard's nacks (section IV-A), in three
-//! stages.
+//! **Probe stages** (SWIM section 3.1, with the nacks of Lifeguard section IV-A): three stages
+//! follow an unacked ping, and any ack ends the probe.
 //!
 //! ```text
 //! start      timeout           all nacked, or two timeouts
@@ -14,24 +15,39 @@
 //! A probe applies to one specific [record](RecordVersion) of its target. The result does not carry
 //! over to a later record, because the process may have restarted at a different address.
 //!
-//! The cluster-wide protocol period number, which determines the member to probe in each period
-//! (probe rotation).
-//!
-//! Members are sorted by the hash of their ID. In each protocol period, all members use the same
-//! offset, and each probes the member that many positions ahead of it. A cyclic shift by any offset
-//! is a permutation, so every member is probed exactly once per period. With random targets, one in
-//! seven crashed members would go unprobed for more than two periods (SWIM section 3.1).
-//!
-//! The periods form passes, each of which uses every offset once. So each node also probes every
-//! member itself (SWIM section 4.3), and finds a crash even if it has missed all gossip about it.
-//!
-//! If member tables differ, or hold only part of the cluster, target selection is effectively
-//! random.
+//! A probe also collects the evidence from ICMP errors, on which `icmp.rs` acts. A **postponed
+//! probe** delays its stages, because its target is unstable and the target's host responds.
 
 use crate::member::{Accuser, NodeId, RecordVersion};
 use crate::merge::{Accusers, MAX_ACCUSERS};
+use crate::node::detection::rotation::PeriodSynchronizer;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_PROBES};
 use crate::time::{CompactDuration, Instant};
+
+/// Number of stages in a probe. In each stage the target is pinged again directly, and new
+/// relays ping it twice.
+pub(crate) const STAGES: u8 = 3;
+
+/// Maximum number of relays that receive a ping-req during one probe, across all stages.
+pub const MAX_RELAYS_PER_PROBE: usize = 12;
+
+/// Number of direct pings per probe: the initial ping, plus one per stage.
+const MAX_PINGS: usize = STAGES as usize + 1;
+
+/// Mask for the low bits of a sequence number, which hold the index of the ping within its probe.
+const PING_INDEX_MASK: u32 = 0b11;
+
+/// Minimum time for which a late ack is still used as an RTT sample, measured from the start of the
+/// probe.
+const MIN_LATE_ACK_WINDOW: CompactDuration = CompactDuration::from_secs(10);
+
+/// The late ack window as a multiple of the probe's timeout. The longer of this and
+/// [`MIN_LATE_ACK_WINDOW`] applies.
+const LATE_ACK_TIMEOUT_MULTIPLIER: u32 = 14;
+
+/// Number of relays that, in addition to the local node, must find the target's port unreachable
+/// before the target is declared dead immediately.
+const MIN_UNREACHABLE_RELAYS: usize = 2;
 
 /// Tracks the probes in flight, the start time of the next probe, and the protocol period number.
 pub(crate) struct Prober<L: Limits> {
@@ -40,230 +56,60 @@ pub(crate) struct Prober<L: Limits> {
     pub period_sync: PeriodSynchronizer,
 }
 
-impl<L: Limits> Prober<L> {
-    /// Creates a prober whose first probe starts at `first_at`.
-    pub(crate) fn new(first_at: Instant, limits: &L) -> Self {
-        Self {
-            in_flight: limits.new_short_list(),
-            next_at: first_at,
-            period_sync: PeriodSynchronizer::default(),
-        }
-    }
-
-    /// Returns the maximum number of probes in flight.
-    pub(crate) fn max_probes(&self) -> usize {
-        self.in_flight.max_len()
-    }
-
-    fn probes(&self) -> impl Iterator<Item = &Probe> + Clone {
-        self.in_flight.as_slice().iter()
-    }
-
-    fn active_probes(&self) -> impl Iterator<Item = &Probe> + Clone {
-        self.probes().filter(|probe| probe.is_active())
-    }
-
-    fn active_probes_mut(&mut self) -> impl Iterator<Item = &mut Probe> {
-        self.in_flight.as_mut_slice().iter_mut().filter(|probe| probe.is_active())
-    }
-
-    /// Returns when the next action is due.
-    pub(crate) fn deadline(&self) -> Instant {
-        self.probes().filter_map(|probe| probe.step_at).fold(self.next_at, Ord::min)
-    }
-
-    /// Returns whether the next protocol period is due to start.
-    pub(crate) fn is_period_over(&self, now: Instant) -> bool {
-        now >= self.next_at
-    }
-
-    /// Returns an action that is due at `now`, if any. Probes in flight are advanced before a new
-    /// probe is started.
-    pub(crate) fn poll_action(&mut self, now: Instant) -> Option<ProbeAction> {
-        let is_due = |probe: &&mut Probe| probe.step_at.is_some_and(|at| at <= now);
-        match self.in_flight.as_mut_slice().iter_mut().find(is_due) {
-            Some(probe) => Some(probe.poll_action(now)),
-            None => self.is_period_over(now).then_some(ProbeAction::Start),
-        }
-    }
-
-    /// Adds a probe outside the regular schedule. Regular probes may evict it. Returns `false` if
-    /// another unscheduled probe is active, or if the probe would take the last free slot.
-    pub(crate) fn add_unscheduled(&mut self, mut probe: Probe) -> bool {
-        probe.is_unscheduled = true;
-        let has_capacity = self.active_probes().count().saturating_add(1) < self.max_probes();
-        let is_only = self.active_probes().all(|probe| !probe.is_unscheduled);
-        has_capacity && is_only && self.add(probe)
-    }
-
-    /// Adds a probe. If the list is full, evicts a finished probe or, failing that, an unscheduled
-    /// probe. Returns `false` if nothing can be evicted.
-    pub(crate) fn add(&mut self, probe: Probe) -> bool {
-        if self.in_flight.is_full() {
-            // A finished probe is only kept in case a late ack provides an RTT sample.
-            let finished = self.probes().position(|probe| !probe.is_active());
-            let evicted = finished.or_else(|| self.probes().position(|probe| probe.is_unscheduled));
-            evicted.and_then(|index| self.in_flight.remove(index));
-        }
-        self.in_flight.push(probe).is_ok()
-    }
-
-    /// Schedules the next probe after `interval`.
-    pub(crate) fn schedule_next(&mut self, interval: CompactDuration, now: Instant) {
-        self.next_at = now.saturating_add(interval);
-    }
-
-    /// Removes all probes, and returns how many were active.
-    pub(crate) fn clear(&mut self) -> usize {
-        let active = self.active_probes().count();
-        self.in_flight.reset();
-        active
-    }
-
-    /// Returns the probe that the sequence number `seq` belongs to, even if the probe has finished.
-    pub(crate) fn find_by_seq(&self, seq: u32) -> Option<&Probe> {
-        self.probes().find(|probe| probe.matches_seq(seq))
-    }
-
-    /// Like [`find_by_seq`](Self::find_by_seq), but returns a mutable reference.
-    pub(crate) fn find_by_seq_mut(&mut self, seq: u32) -> Option<&mut Probe> {
-        self.in_flight.as_mut_slice().iter_mut().find(|probe| probe.matches_seq(seq))
-    }
-
-    /// Handles an ack by removing the probe that it matches. Returns `None` and does nothing if no
-    /// probe matches.
-    pub(crate) fn handle_ack(
-        &mut self,
-        seq: u32,
-        sender: NodeId,
-        now: Instant,
-    ) -> Option<MatchedProbeAck> {
-        let index = self.probes().position(|probe| probe.matches_seq(seq))?;
-        let probe = self.in_flight.as_slice().get(index)?;
-        let acked = MatchedProbeAck {
-            target: probe.target,
-            ack_source: probe.ack_source(seq, sender, now)?,
-            late: !probe.is_active(),
-            was_first_stage_silent: probe.was_first_stage_silent(),
-        };
-        self.in_flight.remove(index)?;
-        Some(acked)
-    }
-
-    /// Handles a nack, and returns the probe's target. Each relay counts only once, so this returns
-    /// `None` and does nothing if no response from `sender` is outstanding.
-    pub(crate) fn handle_nack(
-        &mut self,
-        seq: u32,
-        sender: NodeId,
-        port_unreachable: bool,
-        now: Instant,
-    ) -> Option<RecordVersion> {
-        let probe = self.find_by_seq_mut(seq).filter(|probe| probe.is_active())?;
-        let response = match port_unreachable {
-            true => RelayResponse::Unreachable,
-            false => RelayResponse::Nack,
-        };
-        let was_pending = probe.record_relay_response(Accuser::from(sender), response, now);
-        was_pending.then_some(probe.target)
-    }
-
-    /// Handles an ICMP port unreachable error for `target` that was read from the socket at
-    /// `read_at`. Returns `false` if no active probe of `target` had started by then.
-    pub(crate) fn handle_port_unreachable(
-        &mut self,
-        target: RecordVersion,
-        read_at: Instant,
-        now: Instant,
-    ) -> bool {
-        // An error that was read before the probe started may refer to the target's previous
-        // process.
-        let is_match = |probe: &&mut Probe| probe.target == target && probe.started_at <= read_at;
-        let probe = self.active_probes_mut().find(is_match);
-        probe.map(|probe| probe.handle_port_unreachable(now)).is_some()
-    }
-
-    /// Makes a probe wait longer for an unstable target whose host has responded. Returns
-    /// whether the round of ping-reqs that had just started was postponed.
-    pub(crate) fn postpone_probe_stage(
-        &mut self,
-        seq: u32,
-        extra_wait: CompactDuration,
-        now: Instant,
-    ) -> bool {
-        let Some(probe) = self.find_by_seq_mut(seq) else { return false };
-        let target = probe.target;
-        if !probe.postpone_stage(extra_wait, now) {
-            return false;
-        }
-        // Keep only one postponed probe per target, because more would crowd out probes of other
-        // members.
-        let is_waiting = |probe: &&Probe| probe.was_postponed && probe.target == target;
-        if self.active_probes().filter(is_waiting).count() > 1 {
-            self.in_flight.remove_first_matching(|probe| probe.matches_seq(seq));
-        }
-        true
-    }
-
-    /// Iterates over the relays of all active probes that have not responded yet.
-    pub(crate) fn pending_relays(&self) -> impl Iterator<Item = Accuser> {
-        self.active_probes().flat_map(Probe::pending_relays)
-    }
-
-    /// Handles an ICMP port unreachable error for a relay. Returns the target of a probe that was
-    /// waiting for that relay's response.
-    pub(crate) fn handle_relay_unreachable(
-        &mut self,
-        relay: Accuser,
-        now: Instant,
-    ) -> Option<RecordVersion> {
-        self.active_probes_mut().find_map(|probe| {
-            probe.record_relay_response(relay, RelayResponse::Gone, now).then_some(probe.target)
-        })
-    }
-
-    /// Returns the active probe of the member version `target` (ID and incarnation), if any.
-    pub(crate) fn find_active_mut(&mut self, target: RecordVersion) -> Option<&mut Probe> {
-        self.active_probes_mut().find(|probe| probe.target == target)
-    }
-
-    /// Returns the first target of an active probe that satisfies `predicate`.
-    pub(crate) fn find_active_probe_target(
-        &self,
-        predicate: impl Fn(RecordVersion) -> bool,
-    ) -> Option<RecordVersion> {
-        self.active_probes().map(|probe| probe.target).find(|&target| predicate(target))
-    }
-
-    /// Cancels all probes of `target` without a result, because its state has been learned from
-    /// another source.
-    pub(crate) fn cancel_probes(&mut self, target: NodeId) {
-        while self.in_flight.remove_first_matching(|probe| probe.target.id == target).is_some() {}
-    }
+/// A probe of one member. The probe is kept after it fails, because late acks are still useful as
+/// RTT samples.
+#[derive(Debug)]
+pub(super) struct Probe {
+    /// The base sequence number of the probe's pings, with the ping index bits set to zero.
+    seq: u32,
+    pub target: RecordVersion,
+    timeout: CompactDuration,
+    /// Number of rounds of indirect probes (ping-reqs) started so far. The number of direct pings
+    /// sent is `stage + 1`.
+    stage: u8,
+    started_at: Instant,
+    /// When each ping was sent, in microseconds since the start of the probe.
+    sent_after: [u32; MAX_PINGS],
+    /// When the current stage ends, or `None` once the probe has finished.
+    pub step_at: Option<Instant>,
+    requests: heapless::Vec<RelayRequest, MAX_RELAYS_PER_PROBE, u8>,
+    /// Number of ICMP port unreachable errors that the local node has received for the target.
+    unreachable_count: u8,
+    /// Whether the target's host has responded to the host ping.
+    pub host_responded: bool,
+    /// Whether a different node or program has responded at the target's address.
+    pub is_address_reused: bool,
+    /// Whether the probe was extended to wait for an unstable member.
+    was_postponed: bool,
+    /// Whether the probe was started outside the regular probe schedule.
+    is_unscheduled: bool,
 }
 
-/// Number of stages in a probe. In each stage the target is pinged again directly, and new
-/// relays ping it twice.
-pub(crate) const STAGES: u8 = 3;
-/// Maximum number of relays that receive a ping-req during one probe, across all stages.
-pub const MAX_RELAYS_PER_PROBE: usize = 12;
-/// Number of direct pings per probe: the initial ping, plus one per stage.
-const MAX_PINGS: usize = STAGES as usize + 1;
-/// Mask for the low bits of a sequence number, which hold the index of the ping within its probe.
-const PING_INDEX_MASK: u32 = 0b11;
-/// Minimum time for which a late ack is still used as an RTT sample, measured from the start of the
-/// probe.
-const MIN_LATE_ACK_WINDOW: CompactDuration = CompactDuration::from_secs(10);
-/// The late ack window as a multiple of the probe's timeout. The longer of this and
-/// [`MIN_LATE_ACK_WINDOW`] applies.
-const LATE_ACK_TIMEOUT_MULTIPLIER: u32 = 14;
-/// Number of relays that, in addition to the local node, must find the target's port unreachable
-/// before the target is declared dead immediately.
-const MIN_UNREACHABLE_RELAYS: usize = 2;
+/// A ping-req that was sent to a relay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct RelayRequest {
+    relay: Accuser,
+    response: RelayResponse,
+    /// Whether the relay announces that it can receive ICMP port unreachable errors.
+    reads_icmp: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What has become of a ping-req.
+enum RelayResponse {
+    /// The relay has not responded yet.
+    None,
+    /// The relay received no ack from the target.
+    Nack,
+    /// The relay received an ICMP port unreachable error from the target's host.
+    Unreachable,
+    /// The relay's own port is unreachable, so the relay cannot respond and is not counted.
+    Gone,
+}
 
 /// The prober's next action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ProbeAction {
+pub(super) enum ProbeAction {
     /// Choose a target and start a probe.
     Start,
     /// No ack has arrived: send ping-reqs to relays, and ping the target again.
@@ -274,7 +120,7 @@ pub(crate) enum ProbeAction {
 
 /// The details of a probe that received no ack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ProbeFailure {
+pub(super) struct ProbeFailure {
     /// Number of relays that were sent a ping-req.
     pub relays_requested: u8,
     /// Number of relays that responded with a nack.
@@ -283,7 +129,7 @@ pub(crate) struct ProbeFailure {
     pub nackers: Accusers,
     /// How long the target has been silent since the first stage started.
     pub silence: CompactDuration,
-    /// Whether the target's host responded to a ping to a closed port.
+    /// Whether the target's host responded to the host ping.
     pub host_responded: bool,
 }
 
@@ -309,69 +155,213 @@ pub(crate) struct MatchedProbeAck {
     pub was_first_stage_silent: bool,
 }
 
-/// A probe of one member. The probe is kept after it fails, because late acks are still useful as
-/// RTT samples.
-#[derive(Debug)]
-pub(crate) struct Probe {
-    /// The base sequence number of the probe's pings, with the ping index bits set to zero.
-    seq: u32,
-    pub target: RecordVersion,
-    timeout: CompactDuration,
-    /// Number of rounds of indirect probes (ping-reqs) started so far. The number of direct pings
-    /// sent is `stage + 1`.
-    stage: u8,
-    pub started_at: Instant,
-    /// When each ping was sent, in microseconds since the start of the probe.
-    sent_after: [u32; MAX_PINGS],
-    /// When the current stage ends, or `None` once the probe has finished.
-    pub step_at: Option<Instant>,
-    requests: heapless::Vec<RelayRequest, MAX_RELAYS_PER_PROBE, u8>,
-    /// Number of ICMP port unreachable errors that the local node has received for the target.
-    unreachable_count: u8,
-    /// Whether the target's host has responded to a ping to a closed port.
-    pub host_responded: bool,
-    /// Whether a different node or program has responded at the target's address.
-    pub is_address_reused: bool,
-    /// Whether the probe was extended to wait for an unstable member.
-    pub was_postponed: bool,
-    /// Whether the probe was started outside the regular probe schedule.
-    pub is_unscheduled: bool,
-}
+impl<L: Limits> Prober<L> {
+    /// Creates a prober whose first probe starts at `first_at`.
+    pub(super) fn new(first_at: Instant, limits: &L) -> Self {
+        Self {
+            in_flight: limits.new_short_list(),
+            next_at: first_at,
+            period_sync: PeriodSynchronizer::default(),
+        }
+    }
 
-/// A ping-req that was sent to a relay.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct RelayRequest {
-    relay: Accuser,
-    response: RelayResponse,
-    /// Whether the relay announces that it can receive ICMP port unreachable errors.
-    reads_icmp: bool,
-}
+    /// Returns when the next action is due.
+    pub(in crate::node) fn deadline(&self) -> Instant {
+        self.probes().filter_map(|probe| probe.step_at).fold(self.next_at, Ord::min)
+    }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RelayResponse {
-    /// The relay has not responded yet.
-    None,
-    /// The relay received no ack from the target.
-    Nack,
-    /// The relay received an ICMP port unreachable error from the target's host.
-    Unreachable,
-    /// The relay's own port is unreachable, so the relay cannot respond and is not counted.
-    Gone,
-}
+    /// Returns whether the next protocol period is due to start.
+    pub(super) fn is_period_over(&self, now: Instant) -> bool {
+        now >= self.next_at
+    }
 
-/// Returns the sequence number of the first ping of the probe that `seq` belongs to.
-pub(crate) const fn first_ping_seq(seq: u32) -> u32 {
-    seq & !PING_INDEX_MASK
-}
+    /// Returns an action that is due at `now`, if any. Probes in flight are advanced before a new
+    /// probe is started.
+    pub(super) fn poll_action(&mut self, now: Instant) -> Option<ProbeAction> {
+        let mut probes = self.in_flight.as_mut_slice().iter_mut();
+        match probes.find(|probe| probe.step_at.is_some_and(|at| at <= now)) {
+            Some(probe) => Some(probe.poll_action(now)),
+            None => self.is_period_over(now).then_some(ProbeAction::Start),
+        }
+    }
 
-/// Returns whether the ping with sequence number `seq` belongs to the first stage.
-pub(crate) const fn is_first_stage_seq(seq: u32) -> bool {
-    seq & PING_INDEX_MASK == 1
+    /// Schedules the next probe after `interval`.
+    pub(in crate::node) fn schedule_next(&mut self, interval: CompactDuration, now: Instant) {
+        self.next_at = now.saturating_add(interval);
+    }
+
+    /// Adds a probe. If the list is full, evicts a finished probe or, failing that, an unscheduled
+    /// probe. Returns `false` if nothing can be evicted.
+    pub(super) fn add(&mut self, probe: Probe) -> bool {
+        if self.in_flight.is_full() {
+            // A finished probe is only kept in case a late ack provides an RTT sample.
+            let finished = self.probes().position(|probe| !probe.is_active());
+            let evicted = finished.or_else(|| self.probes().position(|probe| probe.is_unscheduled));
+            if let Some(index) = evicted {
+                self.in_flight.remove(index);
+            }
+        }
+        self.in_flight.push(probe).is_ok()
+    }
+
+    /// Adds a probe outside the regular schedule. Regular probes may evict it. Returns `false` if
+    /// another unscheduled probe is active, or if the probe would take the last free slot.
+    pub(super) fn add_unscheduled(&mut self, mut probe: Probe) -> bool {
+        probe.is_unscheduled = true;
+        let has_capacity = self.active_probes().count().saturating_add(1) < self.max_probes();
+        let is_only = self.active_probes().all(|probe| !probe.is_unscheduled);
+        has_capacity && is_only && self.add(probe)
+    }
+
+    /// Makes a probe wait longer for an unstable target whose host has responded. Returns
+    /// whether the round of ping-reqs that had just started was postponed.
+    pub(super) fn postpone_probe_stage(
+        &mut self,
+        seq: u32,
+        extra_wait: CompactDuration,
+        now: Instant,
+    ) -> bool {
+        let Some(probe) = self.find_by_seq_mut(seq) else { return false };
+        let target = probe.target;
+        if !probe.postpone_stage(extra_wait, now) {
+            return false;
+        }
+        // Keep only one postponed probe per target, because more would crowd out probes of other
+        // members.
+        let postponed = self.active_probes().filter(|probe| probe.was_postponed);
+        if postponed.filter(|probe| probe.target == target).count() > 1 {
+            self.in_flight.remove_first_matching(|probe| probe.matches_seq(seq));
+        }
+        true
+    }
+
+    /// Handles an ack by removing the probe that it matches. Returns `None` and does nothing if no
+    /// probe matches.
+    pub(in crate::node) fn handle_ack(
+        &mut self,
+        seq: u32,
+        sender: NodeId,
+        now: Instant,
+    ) -> Option<MatchedProbeAck> {
+        let index = self.probes().position(|probe| probe.matches_seq(seq))?;
+        let probe = self.in_flight.as_slice().get(index)?;
+        let acked = MatchedProbeAck {
+            target: probe.target,
+            ack_source: probe.ack_source(seq, sender, now)?,
+            late: !probe.is_active(),
+            was_first_stage_silent: probe.was_first_stage_silent(),
+        };
+        self.in_flight.remove(index)?;
+        Some(acked)
+    }
+
+    /// Handles a nack, and returns the probe's target. Each relay counts only once, so this returns
+    /// `None` and does nothing if no response from `sender` is outstanding.
+    pub(super) fn handle_nack(
+        &mut self,
+        seq: u32,
+        sender: NodeId,
+        port_unreachable: bool,
+        now: Instant,
+    ) -> Option<RecordVersion> {
+        let probe = self.find_by_seq_mut(seq).filter(|probe| probe.is_active())?;
+        let response =
+            if port_unreachable { RelayResponse::Unreachable } else { RelayResponse::Nack };
+        let was_pending = probe.record_relay_response(Accuser::from(sender), response, now);
+        was_pending.then_some(probe.target)
+    }
+
+    /// Handles an ICMP port unreachable error for `target` that was read from the socket at
+    /// `read_at`. Returns `false` if no active probe of `target` had started by then.
+    pub(super) fn handle_port_unreachable(
+        &mut self,
+        target: RecordVersion,
+        read_at: Instant,
+        now: Instant,
+    ) -> bool {
+        // An error that was read before the probe started may refer to the target's previous
+        // process.
+        let mut probes = self.active_probes_mut().filter(|probe| probe.target == target);
+        let Some(probe) = probes.find(|probe| probe.started_at <= read_at) else { return false };
+        probe.handle_port_unreachable(now);
+        true
+    }
+
+    /// Handles an ICMP port unreachable error for a relay. Returns the target of a probe that was
+    /// waiting for that relay's response.
+    pub(super) fn handle_relay_unreachable(
+        &mut self,
+        relay: Accuser,
+        now: Instant,
+    ) -> Option<RecordVersion> {
+        self.active_probes_mut().find_map(|probe| {
+            probe.record_relay_response(relay, RelayResponse::Gone, now).then_some(probe.target)
+        })
+    }
+
+    /// Cancels all probes of `target` without a result, because its state has been learned from
+    /// another source.
+    pub(in crate::node) fn cancel_probes(&mut self, target: NodeId) {
+        while self.in_flight.remove_first_matching(|probe| probe.target.id == target).is_some() {}
+    }
+
+    /// Removes all probes, and returns how many were active.
+    pub(in crate::node) fn clear(&mut self) -> usize {
+        let active = self.active_probes().count();
+        self.in_flight.reset();
+        active
+    }
+
+    /// Returns the probe that the sequence number `seq` belongs to, even if the probe has finished.
+    pub(super) fn find_by_seq(&self, seq: u32) -> Option<&Probe> {
+        self.probes().find(|probe| probe.matches_seq(seq))
+    }
+
+    /// Like [`find_by_seq`](Self::find_by_seq), but returns a mutable reference.
+    pub(super) fn find_by_seq_mut(&mut self, seq: u32) -> Option<&mut Probe> {
+        self.in_flight.as_mut_slice().iter_mut().find(|probe| probe.matches_seq(seq))
+    }
+
+    /// Iterates over the relays of all active probes that have not responded yet.
+    pub(super) fn pending_relays(&self) -> impl Iterator<Item = Accuser> {
+        self.active_probes().flat_map(Probe::pending_relays)
+    }
+
+    /// Returns the active probe of the member version `target` (ID and incarnation), if any.
+    pub(super) fn find_active_mut(&mut self, target: RecordVersion) -> Option<&mut Probe> {
+        self.active_probes_mut().find(|probe| probe.target == target)
+    }
+
+    /// Returns the first target of an active probe that satisfies `predicate`.
+    pub(super) fn find_active_probe_target(
+        &self,
+        predicate: impl Fn(RecordVersion) -> bool,
+    ) -> Option<RecordVersion> {
+        self.active_probes().map(|probe| probe.target).find(|&target| predicate(target))
+    }
+
+    /// Returns the maximum number of probes in flight.
+    pub(super) fn max_probes(&self) -> usize {
+        self.in_flight.max_len()
+    }
+
+    fn probes(&self) -> impl Iterator<Item = &Probe> + Clone {
+        self.in_flight.as_slice().iter()
+    }
+
+    fn active_probes(&self) -> impl Iterator<Item = &Probe> + Clone {
+        self.probes().filter(|probe| probe.is_active())
+    }
+
+    fn active_probes_mut(&mut self) -> impl Iterator<Item = &mut Probe> {
+        self.in_flight.as_mut_slice().iter_mut().filter(|probe| probe.is_active())
+    }
 }
 
 impl Probe {
-    pub(crate) fn new(
-        (target, seq): (RecordVersion, u32),
+    pub(super) fn new(
+        target: RecordVersion,
+        seq: u32,
         timeout: CompactDuration,
         now: Instant,
     ) -> Self {
@@ -393,7 +383,7 @@ impl Probe {
     }
 
     /// Returns whether the probe is still in progress.
-    pub(crate) const fn is_active(&self) -> bool {
+    const fn is_active(&self) -> bool {
         self.step_at.is_some()
     }
 
@@ -403,7 +393,7 @@ impl Probe {
     }
 
     /// Starts the next stage, or fails the probe if the last stage has ended.
-    pub(crate) fn poll_action(&mut self, now: Instant) -> ProbeAction {
+    fn poll_action(&mut self, now: Instant) -> ProbeAction {
         if self.stage >= STAGES {
             self.step_at = None;
             return ProbeAction::Failed { target: self.target, failure: self.failure_report(now) };
@@ -427,7 +417,9 @@ impl Probe {
         let mut nackers = Accusers::NONE;
         // Reserve one accuser slot for the local node.
         let max_others = MAX_ACCUSERS.saturating_sub(1);
-        nacked.clone().take(max_others).for_each(|request| nackers.insert(request.relay));
+        for request in nacked.clone().take(max_others) {
+            nackers.insert(request.relay);
+        }
         let first_stage = CompactDuration::from_micros(self.sent_after[1].into());
         ProbeFailure {
             relays_requested: present.count() as u8,
@@ -440,17 +432,17 @@ impl Probe {
 
     /// Returns whether the first round of indirect probes (ping-reqs) has ended, and no relay has
     /// responded.
-    pub(crate) fn was_first_stage_silent(&self) -> bool {
+    fn was_first_stage_silent(&self) -> bool {
         self.stage > 1 && self.requests.iter().all(|it| it.response == RelayResponse::None)
     }
 
-    pub(crate) fn has_used_relay(&self, relay: Accuser) -> bool {
+    pub(super) fn has_used_relay(&self, relay: Accuser) -> bool {
         self.requests.iter().any(|request| request.relay == relay)
     }
 
     /// Records a ping-req sent to `relay`. Returns `false` if the probe has already used
     /// [`MAX_RELAYS_PER_PROBE`] relays.
-    pub(crate) fn record_relay_request(&mut self, relay: Accuser, reads_icmp: bool) -> bool {
+    pub(super) fn record_relay_request(&mut self, relay: Accuser, reads_icmp: bool) -> bool {
         self.requests
             .push(RelayRequest { relay, response: RelayResponse::None, reads_icmp })
             .is_ok()
@@ -458,7 +450,7 @@ impl Probe {
 
     /// Classifies an ack as direct or relayed. Returns `None` if `sender` is neither the target nor
     /// one of the probe's relays, or if the ack is too late to be an RTT sample.
-    pub(crate) fn ack_source(&self, seq: u32, sender: NodeId, now: Instant) -> Option<AckSource> {
+    fn ack_source(&self, seq: u32, sender: NodeId, now: Instant) -> Option<AckSource> {
         let late_ack_window =
             self.timeout.saturating_mul(LATE_ACK_TIMEOUT_MULTIPLIER).max(MIN_LATE_ACK_WINDOW);
         if !self.is_active() && now.duration_since(self.started_at) > late_ack_window {
@@ -484,10 +476,10 @@ impl Probe {
         response: RelayResponse,
         now: Instant,
     ) -> bool {
-        let is_pending = |request: &&mut RelayRequest| {
-            request.relay == relay && request.response == RelayResponse::None
+        let mut pending = self.requests.iter_mut().filter(|it| it.response == RelayResponse::None);
+        let Some(request) = pending.find(|it| it.relay == relay) else {
+            return false;
         };
-        let Some(request) = self.requests.iter_mut().find(is_pending) else { return false };
         request.response = response;
         // No relay in this stage can still deliver an ack, so end the stage without waiting for its
         // timeout.
@@ -498,14 +490,16 @@ impl Probe {
     }
 
     /// Iterates over the relays that have not responded yet.
-    pub(crate) fn pending_relays(&self) -> impl Iterator<Item = Accuser> {
-        let is_pending = |request: &&RelayRequest| request.response == RelayResponse::None;
-        self.requests.iter().filter(is_pending).map(|request| request.relay)
+    fn pending_relays(&self) -> impl Iterator<Item = Accuser> {
+        self.requests
+            .iter()
+            .filter(|request| request.response == RelayResponse::None)
+            .map(|request| request.relay)
     }
 
     /// Handles an ICMP port unreachable error from the target's host. If the first stage has not
     /// started yet, it starts immediately.
-    pub(crate) fn handle_port_unreachable(&mut self, now: Instant) {
+    fn handle_port_unreachable(&mut self, now: Instant) {
         if self.stage == 0 {
             // Errors for other packets, or duplicates, must not add up before any relay is asked.
             self.unreachable_count = 1;
@@ -542,21 +536,21 @@ impl Probe {
     }
 
     /// Returns whether the local node has received an ICMP port unreachable error for the target.
-    pub(crate) const fn is_port_unreachable(&self) -> bool {
+    pub(super) const fn is_port_unreachable(&self) -> bool {
         self.unreachable_count > 0
     }
 
-    /// Returns whether to ping a closed port on the target's host, which is only useful if the host
+    /// Returns whether to send the host ping in the current stage, which is only useful if the host
     /// has not responded during this probe. Linux sends only about one ICMP error per second, and
     /// errors for the target's own port are more informative.
-    pub(crate) const fn needs_host_ping(&self) -> bool {
+    pub(super) const fn needs_host_ping(&self) -> bool {
         !self.host_responded && !self.is_address_reused && self.unreachable_count == 0
     }
 
     /// Returns the nodes that found the target's port unreachable, if there are enough of them to
     /// declare the target dead. This requires two errors at the local node (`local`), and
     /// confirmation from enough relays.
-    pub(crate) fn port_unreachable_accusers(&self, local: Accuser) -> Option<Accusers> {
+    pub(super) fn port_unreachable_accusers(&self, local: Accuser) -> Option<Accusers> {
         if self.unreachable_count < 2 {
             return None;
         }
@@ -586,7 +580,7 @@ impl Probe {
 
     /// Makes the probe wait until its first ping times out. Returns `false` and does nothing if
     /// that ping has already timed out.
-    pub(crate) fn defer_until_first_ack_timeout(&mut self, now: Instant) -> bool {
+    pub(super) fn defer_until_first_ack_timeout(&mut self, now: Instant) -> bool {
         let end = self.started_at.saturating_add(self.timeout);
         let is_in_time = now < end;
         if is_in_time {
@@ -596,63 +590,20 @@ impl Probe {
     }
 }
 
-/// The cluster-wide protocol period number. It counts from 1 to 65,535 and then wraps to 1. Zero
-/// means no period.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct PeriodSynchronizer {
-    /// The local node's current period, which is sent in packet headers. Zero before the first
-    /// period.
-    pub current: u16,
-    /// The latest period that this node or another one has started, or zero if none is known.
-    latest: u16,
+/// Returns the sequence number of the first ping of the probe that `seq` belongs to.
+pub(super) const fn first_ping_seq(seq: u32) -> u32 {
+    seq & !PING_INDEX_MASK
 }
 
-impl PeriodSynchronizer {
-    /// Records the period number in a received packet. Earlier periods are ignored, so replayed
-    /// packets have no effect.
-    pub(crate) fn observe(&mut self, period: u16) {
-        if self.latest == 0 || (period != 0 && is_later(period, self.latest)) {
-            self.latest = period;
-        }
-    }
-
-    /// Advances to the next period, or to the latest period that other members have started.
-    /// Members start their periods at different moments, so a node that is only slightly behind
-    /// must not skip a period to catch up.
-    pub(crate) const fn advance(&mut self) {
-        let next = match self.current.wrapping_add(1) {
-            0 => 1,
-            next => next,
-        };
-        self.current = if self.latest == self.current { next } else { self.latest };
-        self.latest = self.current;
-    }
-
-    /// Returns how many positions ahead in the sorted member list each member finds its probe
-    /// target. The offset is in the range `1..live`, where `live` is the number of live members.
-    /// Returns `None` if the local node is alone.
-    pub(crate) fn probe_target_offset(self, live: usize) -> Option<usize> {
-        let others = u64::try_from(live).ok()?.checked_sub(1)?;
-        let period = u64::from(self.current);
-        let pass = period.checked_div(others)?;
-        // With a fixed start, a periodic fault could hit the probe of one member in every pass.
-        let start = NodeId::new(pass).sort_key() >> 32;
-        let offset = start.wrapping_add(period).checked_rem(others)?.checked_add(1)?;
-        usize::try_from(offset).ok()
-    }
-}
-
-/// Returns whether `period` is later than `other` in serial number arithmetic.
-const fn is_later(period: u16, other: u16) -> bool {
-    let ahead = period.wrapping_sub(other);
-    ahead != 0 && ahead <= u16::MAX / 2
+/// Returns whether the ping with sequence number `seq` belongs to the first stage.
+pub(super) const fn is_first_stage_seq(seq: u32) -> bool {
+    seq & PING_INDEX_MASK == 1
 }
 
 #[cfg(test)]
-mod prober_tests {
+mod tests {
     use super::*;
     use crate::member::Incarnation;
-    use crate::node::detection::prober::{AckSource, ProbeFailure};
     use crate::storage::{MAX_PROBES, ServerLimits};
 
     const ID: NodeId = NodeId::new(1);
@@ -675,7 +626,7 @@ mod prober_tests {
     }
 
     fn probe(seq: u32, millis: u64) -> Probe {
-        Probe::new((TARGET, seq), TIMEOUT, at(millis))
+        Probe::new(TARGET, seq, TIMEOUT, at(millis))
     }
 
     fn accuser(id: NodeId) -> Accuser {
@@ -835,48 +786,5 @@ mod prober_tests {
         }
         assert!(prober.add(probe(400, 14_000)));
         assert_eq!(prober.clear(), 1);
-    }
-}
-
-#[cfg(test)]
-mod period_sync_tests {
-    use super::*;
-
-    /// Returns the period that follows `current` if other members announce those in `received`.
-    fn next(current: u16, received: &[u16]) -> u16 {
-        let mut number = PeriodSynchronizer { current, latest: current };
-        received.iter().for_each(|&period| number.observe(period));
-        number.advance();
-        number.current
-    }
-
-    #[test]
-    fn a_new_node_adopts_any_period_and_others_the_later_one() {
-        assert_eq!([1, 40_000, u16::MAX].map(|period| next(0, &[period])), [1, 40_000, u16::MAX]);
-        assert_eq!(next(0, &[]), 1);
-        assert_eq!(next(7, &[]), 8);
-        assert_eq!(next(7, &[8]), 8, "others are first in this period");
-        assert_eq!(next(7, &[9, 3, 0, 8]), 9);
-        assert_eq!(next(40_000, &[60_000]), 60_000, "far, but all will agree");
-    }
-
-    #[test]
-    fn periods_wrap_without_passing_zero() {
-        assert_eq!(next(u16::MAX, &[]), 1);
-        assert_eq!(next(u16::MAX, &[1]), 1);
-        assert_eq!(next(u16::MAX - 1, &[1]), 1);
-    }
-
-    #[test]
-    fn offsets_stay_in_range_and_spread_over_it() {
-        let mut number = PeriodSynchronizer::default();
-        assert_eq!((number.probe_target_offset(0), number.probe_target_offset(1)), (None, None));
-        let mut seen = [0u32; 10];
-        for _ in 0..9_000 {
-            number.advance();
-            seen[number.probe_target_offset(10).unwrap()] += 1;
-        }
-        assert_eq!(seen[0], 0, "no node probes itself");
-        assert!(seen[1..].iter().all(|&count| (850..1_150).contains(&count)), "{seen:?}");
     }
 }

@@ -1,5 +1,11 @@
-//! Indirect probes (ping-req): pinging a target on behalf of another member (SWIM section 3.1), and
-//! sending nacks (Lifeguard section IV-A).
+//! The relay's side of an indirect probe (ping-req, SWIM section 3.1).
+//!
+//! A relay pings the target twice on behalf of the requester, and forwards the ack. If none arrives
+//! in time, it says so: **nacks** (Lifeguard section IV-A) show the requester that its own network
+//! works. A requester with an outdated record of the target also gets the current one.
+//!
+//! [`RelayedProbes`] holds the requests in flight. Requests beyond its capacity, or beyond one
+//! requester's share, are dropped and counted in `relays_rejected`.
 
 use crate::address::Address;
 use crate::member::{NodeId, Status};
@@ -24,37 +30,30 @@ const REQUESTER_SHARE_DIVISOR: usize = 3;
 pub(crate) struct RelayedProbe<A> {
     /// The member to ping, and its address.
     pub target: NodeId,
-    pub address: A,
+    address: A,
     /// The sequence number of the local node's ping to the target.
-    pub seq: u32,
+    seq: u32,
     /// The address of the requester.
-    pub requester: A,
+    requester: A,
     /// The sequence number of the ping-req, which the ack or nack echoes.
-    pub request_seq: u32,
+    request_seq: u32,
     /// The target's state as known to the requester.
-    pub known_state: Option<KnownTargetState>,
+    known_state: Option<KnownTargetState>,
     /// The maximum length of each ping to the target, and of each response to the requester.
-    pub max_len: u16,
+    max_len: u16,
     /// Whether the requester is a member that cannot receive ICMP port unreachable errors.
     pub requester_lacks_icmp: bool,
-}
-
-impl<A> RelayedProbe<A> {
-    /// Returns whether the request came from its sender's address in the table.
-    const fn is_requester_listed(&self) -> bool {
-        self.max_len == u16::MAX
-    }
 }
 
 /// The timing of an indirect probe, measured from the arrival of the ping-req.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RelayTiming {
     /// When to ping the target a second time.
-    pub retry_after: CompactDuration,
+    retry_after: CompactDuration,
     /// When to send a nack to the requester, or zero for no nack.
-    pub nack_after: CompactDuration,
+    nack_after: CompactDuration,
     /// Minimum time for which an ack from the target is still forwarded.
-    pub lifetime: CompactDuration,
+    lifetime: CompactDuration,
 }
 
 /// An action that an indirect probe requires.
@@ -72,7 +71,7 @@ pub(crate) struct RelayedProbes<A, L: Limits> {
 }
 
 #[derive(Debug)]
-pub(crate) struct RelayEntry<A> {
+struct RelayEntry<A> {
     relay: RelayedProbe<A>,
     started_at: Instant,
     /// When to ping again and when to send a nack. Each is [`Instant::MAX`] if the action is
@@ -81,112 +80,6 @@ pub(crate) struct RelayEntry<A> {
     nack_at: Instant,
     /// The time after which an ack is no longer forwarded.
     expires_at: Instant,
-}
-
-impl<A> RelayEntry<A> {
-    fn next_at(&self) -> Instant {
-        self.retry_at.min(self.nack_at).min(self.expires_at)
-    }
-}
-
-impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
-    pub(crate) fn new(limits: &L) -> Self {
-        Self { in_flight: limits.new_short_list() }
-    }
-
-    /// Returns the in-flight request of which `wanted` is a duplicate, if any.
-    fn find_duplicate(&self, wanted: &RelayedProbe<A>) -> Option<RelayedProbe<A>> {
-        let request = |relay: &RelayedProbe<A>| (relay.requester, relay.request_seq, relay.target);
-        let mut relays = self.in_flight.as_slice().iter().map(|probe| probe.relay);
-        relays.find(|relay| request(relay) == request(wanted))
-    }
-
-    /// Accepts a ping-req. Returns `false` if all slots are in use, or if the requester has used up
-    /// its share (see [`REQUESTER_SHARE_DIVISOR`]). The request expires after `lifetime`, or when
-    /// its nack is due if that is later. It is never kept for longer than [`MAX_WAIT_FACTOR`] times
-    /// `lifetime`.
-    fn add(&mut self, relay: RelayedProbe<A>, timing: RelayTiming, now: Instant) -> bool {
-        let RelayTiming { retry_after, nack_after, lifetime } = timing;
-        let nack_after = nack_after.min(lifetime.saturating_mul(MAX_WAIT_FACTOR));
-        let same_requester = |other: &RelayedProbe<A>| {
-            other.requester == relay.requester
-                || !(other.is_requester_listed() || relay.is_requester_listed())
-        };
-        let max_per_peer = self.in_flight.max_len().div_ceil(REQUESTER_SHARE_DIVISOR);
-        if self.count_matching(same_requester) >= max_per_peer {
-            return false;
-        }
-        let probe = RelayEntry {
-            relay,
-            started_at: now,
-            retry_at: now.saturating_add(retry_after),
-            nack_at: if nack_after.is_zero() {
-                Instant::MAX
-            } else {
-                now.saturating_add(nack_after)
-            },
-            expires_at: now.saturating_add(lifetime.max(nack_after)),
-        };
-        self.in_flight.push(probe).is_ok()
-    }
-
-    fn count_matching(&self, predicate: impl Fn(&RelayedProbe<A>) -> bool) -> usize {
-        self.in_flight.as_slice().iter().filter(|probe| predicate(&probe.relay)).count()
-    }
-
-    /// Returns whether a ping with sequence number `seq` is waiting for an ack.
-    pub(crate) fn is_awaiting_ack(&self, seq: u32) -> bool {
-        self.in_flight.as_slice().iter().any(|probe| probe.relay.seq == seq)
-    }
-
-    /// Handles an ack from a target by removing and returning the matching request.
-    pub(crate) fn handle_ack(&mut self, seq: u32, sender: NodeId) -> Option<RelayedProbe<A>> {
-        let is_match = |relay: &RelayedProbe<A>| relay.seq == seq && relay.target == sender;
-        let found = self.in_flight.as_slice().iter().position(|probe| is_match(&probe.relay))?;
-        self.in_flight.swap_remove(found).map(|probe| probe.relay)
-    }
-
-    /// Removes and returns one request whose target is at `address`, after an ICMP port unreachable
-    /// error for that address. Requests that arrived after the error was read (`read_at`) are kept.
-    /// Call this repeatedly until it returns `None`.
-    pub(crate) fn pop_unreachable_request(
-        &mut self,
-        address: A,
-        read_at: Instant,
-    ) -> Option<RelayedProbe<A>> {
-        let is_unreachable =
-            |probe: &RelayEntry<A>| probe.relay.address == address && probe.started_at <= read_at;
-        let found = self.in_flight.as_slice().iter().position(is_unreachable)?;
-        self.in_flight.swap_remove(found).map(|probe| probe.relay)
-    }
-
-    /// Returns an action that is due at `now`. If no action is due, removes the expired requests.
-    fn poll_action(&mut self, now: Instant) -> Option<RelayAction<A>> {
-        let is_due = |at: Instant| at <= now && at < Instant::MAX;
-        for probe in self.in_flight.as_mut_slice() {
-            if is_due(probe.nack_at) {
-                probe.nack_at = Instant::MAX;
-                probe.retry_at = Instant::MAX;
-                return Some(RelayAction::Nack(probe.relay));
-            }
-            if is_due(probe.retry_at) {
-                probe.retry_at = Instant::MAX;
-                return Some(RelayAction::PingAgain(probe.relay));
-            }
-        }
-        self.in_flight.retain(|probe| probe.expires_at > now);
-        None
-    }
-
-    /// Removes all requests.
-    pub(crate) fn clear(&mut self) {
-        self.in_flight.reset();
-    }
-
-    /// Returns when the next action is due, or [`Instant::MAX`] if no request is in flight.
-    pub(crate) fn deadline(&self) -> Instant {
-        self.in_flight.as_slice().iter().map(RelayEntry::next_at).fold(Instant::MAX, Instant::min)
-    }
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
@@ -240,7 +133,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         context: &PacketContext<'_, A>,
     ) -> Option<A> {
         let target = self.table.find_record(request.target).filter(|row| row.is_live())?;
-        let (incarnation, address) = (target.record_version()?.incarnation, target.address()?);
+        let incarnation = target.record_version()?.incarnation;
+        let address = target.address()?;
         let known = request.known_state?;
         let has_moved = incarnation == known.incarnation && address != request.address;
         if !has_moved && incarnation <= known.incarnation {
@@ -337,7 +231,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Tells the requester that the target did not ack, or that its host reported "port
     /// unreachable".
-    pub(in crate::node) fn send_nack(&mut self, relay: &RelayedProbe<A>, reason: NackReason) {
+    pub(super) fn send_nack(&mut self, relay: &RelayedProbe<A>, reason: NackReason) {
         let nack = Nack { seq: relay.request_seq, reason };
         self.reply_to_requester(relay, Message::Nack(nack));
     }
@@ -358,6 +252,131 @@ impl<A: Address, S: Storage> Node<A, S> {
             ..OutgoingPacket::new(relay.requester, message)
         });
     }
+}
+
+impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
+    pub(super) fn new(limits: &L) -> Self {
+        Self { in_flight: limits.new_short_list() }
+    }
+
+    /// Returns the in-flight request of which `wanted` is a duplicate, if any.
+    fn find_duplicate(&self, wanted: &RelayedProbe<A>) -> Option<RelayedProbe<A>> {
+        let mut relays = self.in_flight.as_slice().iter().map(|probe| probe.relay);
+        relays.find(|relay| {
+            relay.requester == wanted.requester
+                && relay.request_seq == wanted.request_seq
+                && relay.target == wanted.target
+        })
+    }
+
+    /// Accepts a ping-req. Returns `false` if all slots are in use, or if the requester has used up
+    /// its share (see [`REQUESTER_SHARE_DIVISOR`]). The request expires after `lifetime`, or when
+    /// its nack is due if that is later. It is never kept for longer than [`MAX_WAIT_FACTOR`] times
+    /// `lifetime`.
+    fn add(&mut self, relay: RelayedProbe<A>, timing: RelayTiming, now: Instant) -> bool {
+        let RelayTiming { retry_after, nack_after, lifetime } = timing;
+        let nack_after = nack_after.min(lifetime.saturating_mul(MAX_WAIT_FACTOR));
+        let entries = self.in_flight.as_slice().iter();
+        let used = entries.filter(|entry| entry.relay.has_same_requester(&relay)).count();
+        let max_per_peer = self.in_flight.max_len().div_ceil(REQUESTER_SHARE_DIVISOR);
+        if used >= max_per_peer {
+            return false;
+        }
+        let probe = RelayEntry {
+            relay,
+            started_at: now,
+            retry_at: now.saturating_add(retry_after),
+            nack_at: if nack_after.is_zero() {
+                Instant::MAX
+            } else {
+                now.saturating_add(nack_after)
+            },
+            expires_at: now.saturating_add(lifetime.max(nack_after)),
+        };
+        self.in_flight.push(probe).is_ok()
+    }
+
+    /// Returns whether a ping with sequence number `seq` is waiting for an ack.
+    pub(super) fn is_awaiting_ack(&self, seq: u32) -> bool {
+        self.in_flight.as_slice().iter().any(|probe| probe.relay.seq == seq)
+    }
+
+    /// Handles an ack from a target by removing and returning the matching request.
+    pub(in crate::node) fn handle_ack(
+        &mut self,
+        seq: u32,
+        sender: NodeId,
+    ) -> Option<RelayedProbe<A>> {
+        let mut relays = self.in_flight.as_slice().iter().map(|entry| &entry.relay);
+        let found = relays.position(|relay| relay.seq == seq && relay.target == sender)?;
+        self.in_flight.swap_remove(found).map(|probe| probe.relay)
+    }
+
+    /// Removes and returns one request whose target is at `address`, after an ICMP port unreachable
+    /// error for that address. Requests that arrived after the error was read (`read_at`) are kept.
+    /// Call this repeatedly until it returns `None`.
+    pub(super) fn pop_unreachable_request(
+        &mut self,
+        address: A,
+        read_at: Instant,
+    ) -> Option<RelayedProbe<A>> {
+        let found = self
+            .in_flight
+            .as_slice()
+            .iter()
+            .position(|probe| probe.relay.address == address && probe.started_at <= read_at)?;
+        self.in_flight.swap_remove(found).map(|probe| probe.relay)
+    }
+
+    /// Returns an action that is due at `now`. If no action is due, removes the expired requests.
+    fn poll_action(&mut self, now: Instant) -> Option<RelayAction<A>> {
+        for probe in self.in_flight.as_mut_slice() {
+            if is_due(probe.nack_at, now) {
+                probe.nack_at = Instant::MAX;
+                probe.retry_at = Instant::MAX;
+                return Some(RelayAction::Nack(probe.relay));
+            }
+            if is_due(probe.retry_at, now) {
+                probe.retry_at = Instant::MAX;
+                return Some(RelayAction::PingAgain(probe.relay));
+            }
+        }
+        self.in_flight.retain(|probe| probe.expires_at > now);
+        None
+    }
+
+    /// Removes all requests.
+    pub(in crate::node) fn clear(&mut self) {
+        self.in_flight.reset();
+    }
+
+    /// Returns when the next action is due, or [`Instant::MAX`] if no request is in flight.
+    pub(in crate::node) fn deadline(&self) -> Instant {
+        self.in_flight.as_slice().iter().map(RelayEntry::next_at).fold(Instant::MAX, Instant::min)
+    }
+}
+
+impl<A: PartialEq> RelayedProbe<A> {
+    /// Returns whether the request came from its sender's address in the table.
+    const fn is_requester_listed(&self) -> bool {
+        self.max_len == u16::MAX
+    }
+
+    /// Returns whether both requests count toward the same requester's share.
+    fn has_same_requester(&self, other: &Self) -> bool {
+        let are_both_unlisted = !self.is_requester_listed() && !other.is_requester_listed();
+        self.requester == other.requester || are_both_unlisted
+    }
+}
+
+impl<A> RelayEntry<A> {
+    fn next_at(&self) -> Instant {
+        self.retry_at.min(self.nack_at).min(self.expires_at)
+    }
+}
+
+fn is_due(at: Instant, now: Instant) -> bool {
+    at <= now && at < Instant::MAX
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! RTT estimation per member, per subnet and cluster-wide, and the ack timeouts derived from it
-//! (adaptive ack timeout).
+//! **Adaptive ack timeout**: estimates RTTs per member, per subnet and cluster-wide, and derives
+//! from them how long to wait for an ack or a nack.
 //!
 //! The path RTT is the typical round-trip time to a member. It is estimated from the member's own
 //! acks or, failing that, from the acks of other members in its subnet. Any delay beyond the path
@@ -7,17 +7,22 @@
 //! all members.
 
 use crate::address::Address;
-use crate::config::AdaptiveTimeoutBounds;
 use crate::config::validated::PRESET_JITTER;
-use crate::storage::{EmbeddedLimits, Limits, List, MAX_SUBNETS};
-use crate::table::MemberRecord;
+use crate::config::{AdaptiveTimeoutBounds, ValidatedConfig};
+use crate::member::NodeId;
+use crate::node::detection::FailureDetector;
+use crate::node::detection::relay_selection::SelectedRelays;
+use crate::storage::{EmbeddedLimits, Limits, List, MAX_SUBNETS, Storage};
+use crate::table::{MemberRecord, MemberTable};
 use crate::time::{CompactDuration, Rtt};
 
 /// Number of delay samples kept.
 const MAX_SAMPLES: usize = 16;
+
 /// The ack timeout as a multiple of the median RTT. SWIM section 3.1 requires the same factor for
 /// the protocol period.
 pub const TIMEOUT_RTT_MULTIPLIER: u32 = 3;
+
 /// An ack may take longer than the path RTT by this fraction of it, plus the jitter allowance.
 const JITTER_DIVISOR: u32 = 8;
 
@@ -30,6 +35,127 @@ pub struct AckTimeout {
     pub min_timeout: CompactDuration,
     /// The effective timeout, which includes the local node's processing delay.
     pub timeout: CompactDuration,
+}
+
+/// Per-subnet RTT estimates and the local processing delay. Per-member RTTs are stored in the
+/// member table.
+pub(crate) struct RttEstimator<L: Limits> {
+    /// Ordered by the time of the last ack, with the most recent subnet at the end.
+    subnets: L::List<SubnetRtt, { EmbeddedLimits::MAX_SUBNETS }, MAX_SUBNETS>,
+    /// The median RTT across all known subnets. Cached because it may be needed for every packet.
+    median: Option<Rtt>,
+    /// How much longer the most recent acks took than the typical RTT to their senders.
+    local_delays: DelaySamples,
+}
+
+/// The typical RTT to the members of one subnet.
+#[derive(Clone, Copy, Debug)]
+struct SubnetRtt {
+    id: u64,
+    rtt: Rtt,
+}
+
+/// A ring buffer of the most recent delay samples, in microseconds.
+struct DelaySamples {
+    list: [u32; MAX_SAMPLES],
+    next: u8,
+    /// The cached median of the samples.
+    median: u32,
+    /// The cached maximum of the samples.
+    max: u32,
+}
+
+impl<A: Address, L: Limits> FailureDetector<A, L> {
+    /// Records the time that a probe's target took to ack.
+    pub(in crate::node) fn record_rtt<S: Storage<Limits = L>>(
+        &mut self,
+        target: NodeId,
+        sample: CompactDuration,
+        table: &mut MemberTable<A, S>,
+    ) {
+        let Some(row_index) = table.find_row_index(target) else { return };
+        let Some(row) = table.record(row_index) else { return };
+        let Some(address) = row.address() else { return };
+        let path_rtt = self.rtt_estimator.path_rtt(row);
+        self.rtt_estimator.record_sample(address.subnet(), path_rtt, sample);
+        table.record_rtt(row_index, sample);
+    }
+
+    /// Returns how long to wait for an ack from `member`, based on measured RTTs.
+    pub(in crate::node) fn ack_timeout(
+        &self,
+        member: &MemberRecord<A>,
+        config: &ValidatedConfig,
+    ) -> AckTimeout {
+        self.ack_timeout_for_rtt(self.rtt_estimator.path_rtt(member), config)
+    }
+
+    /// Like [`ack_timeout`](Self::ack_timeout), for a member that may not be in the table.
+    pub(super) fn ack_timeout_for_id<S: Storage<Limits = L>>(
+        &self,
+        id: NodeId,
+        table: &MemberTable<A, S>,
+        config: &ValidatedConfig,
+    ) -> AckTimeout {
+        let path_rtt = table.find_record(id).and_then(|it| self.rtt_estimator.path_rtt(it));
+        self.ack_timeout_for_rtt(path_rtt, config)
+    }
+
+    /// Returns how long to wait for an ack from a member that may be much farther away than those
+    /// measured so far.
+    pub(super) fn any_member_ack_timeout(&self, config: &ValidatedConfig) -> CompactDuration {
+        let typical = self.rtt_estimator.ack_timeout(None, config.ack_timeout_range());
+        typical.timeout.max(config.probe_timeout)
+    }
+
+    /// Returns how long to wait for the ack that would contradict another member's suspicion.
+    /// There is only one ping, so an estimate from the suspect's subnet is not good enough.
+    pub(super) fn confirmation_timeout(
+        &self,
+        suspect: &MemberRecord<A>,
+        config: &ValidatedConfig,
+    ) -> CompactDuration {
+        let timeout = self.ack_timeout(suspect, config).timeout;
+        if suspect.rtt.is_some() { timeout } else { timeout.max(config.probe_timeout) }
+    }
+
+    /// Returns how long one round of indirect probes (ping-reqs) waits for its relays to respond.
+    /// Each relay applies its own timeout to the target, and the relay's RTT to the target is
+    /// assumed to be at most the RTT via the local node.
+    pub(super) fn stage_timeout<S: Storage<Limits = L>>(
+        &self,
+        target: &MemberRecord<A>,
+        relays: &SelectedRelays,
+        table: &MemberTable<A, S>,
+        config: &ValidatedConfig,
+    ) -> CompactDuration {
+        let timeout = |path_rtt| self.ack_timeout_for_rtt(path_rtt, config).timeout;
+        let to_target = self.rtt_estimator.path_rtt(target);
+        let waits = relays.iter().filter_map(|&relay| table.record(relay)).map(|relay| {
+            let to_relay = self.rtt_estimator.path_rtt(relay);
+            let between = to_relay.zip(to_target).map(|(one, other)| one.saturating_add(other));
+            timeout(to_relay).saturating_add(timeout(between))
+        });
+        waits.max().unwrap_or_else(|| timeout(to_target))
+    }
+
+    /// Returns the minimum delay in milliseconds before a relay sends a nack (Lifeguard, section
+    /// IV-A). Poor local health extends the delay.
+    pub(super) fn nack_after_ms(&self, config: &ValidatedConfig) -> u32 {
+        let timeout = self.health.scale_timeout(config.scaled.min_ack_timeout);
+        u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)
+    }
+
+    /// Returns how long to wait for an ack over a path with the given RTT. Pass `None` if the path
+    /// is unknown, or if the timeout is not for a particular member.
+    fn ack_timeout_for_rtt(
+        &self,
+        path_rtt: Option<CompactDuration>,
+        config: &ValidatedConfig,
+    ) -> AckTimeout {
+        let time = self.rtt_estimator.ack_timeout(path_rtt, config.ack_timeout_range());
+        AckTimeout { timeout: self.health.scale_timeout(time.timeout), ..time }
+    }
 }
 
 impl AckTimeout {
@@ -50,45 +176,32 @@ impl AckTimeout {
     }
 }
 
-/// Per-subnet RTT estimates and the local processing delay. Per-member RTTs are stored in the
-/// member table.
-pub(crate) struct RttEstimator<L: Limits> {
-    /// Ordered by the time of the last ack, with the most recent subnet at the end.
-    subnets: L::List<SubnetRtt, { EmbeddedLimits::MAX_SUBNETS }, MAX_SUBNETS>,
-    /// The median RTT across all known subnets. Cached because it may be needed for every packet.
-    median: Option<Rtt>,
-    /// How much longer the most recent acks took than the typical RTT to their senders.
-    local_delays: DelaySamples,
-}
-
-/// The typical RTT to the members of one subnet.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SubnetRtt {
-    id: u64,
-    rtt: Rtt,
-}
-
 impl<L: Limits> RttEstimator<L> {
-    pub(crate) fn new(limits: &L) -> Self {
+    pub(super) fn new(limits: &L) -> Self {
         Self { subnets: limits.new_short_list(), median: None, local_delays: DelaySamples::EMPTY }
     }
 
     /// Returns the typical RTT to a member, or `None` if neither the member nor any member of its
     /// subnet has acked.
-    pub(crate) fn path_rtt<A: Address>(&self, member: &MemberRecord<A>) -> Option<CompactDuration> {
-        let from_subnet = || self.subnet_rtt(member.address()?.subnet());
-        member.rtt.or_else(from_subnet).map(Rtt::duration)
+    pub(in crate::node) fn path_rtt<A: Address>(
+        &self,
+        member: &MemberRecord<A>,
+    ) -> Option<CompactDuration> {
+        member.rtt.or_else(|| self.subnet_rtt(member.address()?.subnet())).map(Rtt::duration)
     }
 
     fn subnet_rtt(&self, subnet_id: u64) -> Option<Rtt> {
-        let subnets = self.subnets.as_slice().iter();
-        { subnets }.find(|subnet| subnet.id == subnet_id).map(|subnet| subnet.rtt)
+        self.subnets
+            .as_slice()
+            .iter()
+            .find(|subnet| subnet.id == subnet_id)
+            .map(|subnet| subnet.rtt)
     }
 
     /// Records an RTT sample for a member of the subnet `id`. `path_rtt` is the current
     /// estimate for that member. If the subnet list is full, the subnet that acked least recently
     /// is evicted.
-    pub(crate) fn record_sample(
+    fn record_sample(
         &mut self,
         id: u64,
         path_rtt: Option<CompactDuration>,
@@ -98,12 +211,13 @@ impl<L: Limits> RttEstimator<L> {
             self.local_delays.add(sample.saturating_sub(path_rtt));
         }
         let rtt = Rtt::update_estimate(self.subnet_rtt(id), sample);
-        let is_known = |subnet: &SubnetRtt| subnet.id == id;
-        let replaced = match self.subnets.as_slice().iter().position(is_known) {
+        let replaced = match self.subnets.as_slice().iter().position(|subnet| subnet.id == id) {
             None if self.subnets.is_full() => Some(0),
             found => found,
         };
-        replaced.and_then(|index| self.subnets.remove(index));
+        if let Some(index) = replaced {
+            self.subnets.remove(index);
+        }
         // Cannot fail: a full list has just lost an entry.
         let _ = self.subnets.push(SubnetRtt { id, rtt });
         self.median = median(self.subnets.as_slice().iter().map(|subnet| subnet.rtt));
@@ -115,7 +229,7 @@ impl<L: Limits> RttEstimator<L> {
     /// the median local delay. An upper quantile would be a worse choice than the median, because a
     /// distant quarter of the members would be enough to raise it to their RTT. No timeout is below
     /// the recent jitter.
-    pub(crate) fn ack_timeout(
+    pub(in crate::node) fn ack_timeout(
         &self,
         path_rtt: Option<CompactDuration>,
         range: AdaptiveTimeoutBounds,
@@ -133,23 +247,6 @@ impl<L: Limits> RttEstimator<L> {
         });
         AckTimeout { path_rtt: CompactDuration::ZERO, min_timeout: range.min, timeout }
     }
-}
-
-/// Returns the median: the largest value such that at most half of all values are smaller.
-fn median<T: Copy + Ord>(times: impl Iterator<Item = T> + Clone) -> Option<T> {
-    let half = times.clone().count() / 2;
-    let below = |than: &T| times.clone().filter(|time| time < than).count();
-    times.clone().filter(|time| below(time) <= half).max()
-}
-
-/// A ring buffer of the most recent delay samples, in microseconds.
-struct DelaySamples {
-    list: [u32; MAX_SAMPLES],
-    next: u8,
-    /// The cached median of the samples.
-    median: u32,
-    /// The cached maximum of the samples.
-    max: u32,
 }
 
 impl DelaySamples {
@@ -173,6 +270,13 @@ impl DelaySamples {
     fn median(&self) -> CompactDuration {
         CompactDuration::from_micros(self.median.into())
     }
+}
+
+/// Returns the median: the largest value such that at most half of all values are smaller.
+fn median<T: Copy + Ord>(times: impl Iterator<Item = T> + Clone) -> Option<T> {
+    let half = times.clone().count() / 2;
+    let below = |than: &T| times.clone().filter(|time| time < than).count();
+    times.clone().filter(|time| below(time) <= half).max()
 }
 
 #[cfg(test)]

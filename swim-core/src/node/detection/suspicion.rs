@@ -1,15 +1,25 @@
-//! The suspicion mechanism: timeouts, verification pings, and declaring a suspect dead (SWIM
-//! section 4.2; Lifeguard section IV-B).
+//! Suspicions, from a failed probe to a death (SWIM section 4.2; Lifeguard section IV-B).
+//!
+//! A node that only hears of a suspicion sends a **confirmation ping** before it tells its
+//! application. The suspect can refute during the **suspicion timeout**, which shrinks with each
+//! accuser, and by the **silence credit** for a probe that took long. The timeout ends with
+//! **verification pings**, and the node declares the death if none is acked.
+//!
+//! **Death reports** from other members count only as suspicions, unless the member has had time to
+//! refute or has evidently exited. [`Phase::next`] decides which of these steps is due.
 
 use crate::address::Address;
-use crate::config::validated::VERIFICATION_PINGS;
-use crate::member::{NodeId, RecordVersion, Status};
-use crate::merge::{Accusers, MemberState};
+use crate::config::ValidatedConfig;
+use crate::config::validated::{SuspicionTimeouts, VERIFICATION_PINGS};
+use crate::member::{Accuser, NodeId, RecordVersion, Status};
+use crate::merge::{Accusers, MAX_ACCUSERS, MemberState};
 use crate::node::Node;
 use crate::node::decisions::Decision;
+use crate::node::detection::FailureDetector;
+use crate::node::detection::prober::{ProbeFailure, STAGES};
 use crate::node::packets::outbox::OutgoingPacket;
-use crate::storage::{Counter, Storage};
-use crate::table::{Input, Phase, Row, RowId};
+use crate::storage::{Counter, Limits, Storage};
+use crate::table::{Input, MemberRecord, MemberTable, Phase, Row, RowId};
 use crate::time::{CompactDuration, Instant};
 use crate::wire::{Message, Ping, PingRequest, Update};
 
@@ -22,7 +32,46 @@ const MIN_SUSPICION_DIVISOR: u32 = 3;
 /// without waiting for a refutation.
 const MIN_UNREACHABLE_REPORTERS: usize = 2;
 
+/// Number of accusers after the first that reduce a suspicion timeout to its minimum (Lifeguard's
+/// K).
+const CONFIRMATIONS: usize = MAX_ACCUSERS - 1;
+
+/// The silence credit is at most `pause_tolerance` divided by this value.
+const SILENCE_CREDIT_DIVISOR: u32 = 2;
+
 impl<A: Address, S: Storage> Node<A, S> {
+    /// Marks a member that did not ack as suspect, and returns its address. The suspicion is
+    /// treated as if it had started `credit` earlier. Returns `None` and does nothing if the
+    /// member's record has changed since the first ping, or if this node knows its address only
+    /// from an earlier incarnation.
+    pub(super) fn mark_suspect(
+        &mut self,
+        target: RecordVersion,
+        accusers: Accusers,
+        credit: CompactDuration,
+    ) -> Option<A> {
+        let row = self.unchanged_target_record(target)?;
+        if row.incarnation != target.incarnation {
+            return None;
+        }
+        let address = row.address();
+        let alive_since = (row.status() == Status::Alive).then_some(row.since);
+        self.stats.suspicions_raised.inc_if(alive_since.is_some());
+        let state =
+            MemberState { incarnation: target.incarnation, status: Status::Suspect, accusers };
+        self.merge_state(target.id, state, true);
+        let row = self.find_suspect(target.id)?;
+        let silent_since = self.now.saturating_sub(credit);
+        self.table.modify_local_only_state(row, &|suspect| {
+            suspect.active.evidence.is_accused_locally = true;
+            if let Some(alive_since) = alive_since {
+                suspect.record.since = silent_since.max(alive_since);
+            }
+        });
+        self.step_member(row, Input::ProbeFailed);
+        address
+    }
+
     /// Sends the confirmation ping to a member that only others suspect.
     pub(in crate::node) fn send_confirmation_ping(&mut self, row: RowId) {
         let Some(suspect) = self.table.record(row) else { return };
@@ -44,35 +93,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.table.set_deadline(row, at);
     }
 
-    pub(in crate::node) fn restart_suspicion_after_stall(&mut self, row: RowId) {
-        let stall_end = self.detector.stall.ended_at();
-        self.table.modify_local_only_state(row, &|suspect| {
-            suspect.record.since = stall_end;
-            suspect.active.evidence.was_restarted_after_stall = true;
-        });
-        self.schedule_verification(row);
-    }
-
     pub(in crate::node) fn verification_start(&self, suspect: Row<'_, A>) -> Instant {
-        self.detector.suspect_verification_start(suspect, &self.table, &self.config)
-    }
-
-    /// Returns how long a member must have been suspect locally before a reported death is
-    /// accepted.
-    fn min_suspicion_before_death(&self, suspect: Row<'_, A>) -> CompactDuration {
-        let minimum = self.detector.suspicion_timeouts(&suspect, &self.config);
-        if suspect.accusers().has_host_response() {
-            minimum.min_suspicion_time_if_paused(&self.config)
-        } else {
-            minimum.min_timeout.div_by(MIN_SUSPICION_DIVISOR)
-        }
-    }
-
-    /// Returns whether this node has lost contact, and no member is left for a sweep to ping.
-    pub(in crate::node) fn is_every_member_silent(&self) -> bool {
-        self.has_lost_contact()
-            && self.table.count_matching_live_peers(1, &|it| it.appears_responsive()) == 0
-            && self.are_enough_members_silent()
+        let timeout = self.detector.suspicion_timeout(suspect, &self.table, &self.config);
+        let bounds = self.detector.suspicion_timeouts(&suspect, &self.config);
+        let end = suspect.since.saturating_add(timeout);
+        end.saturating_sub(bounds.verification_duration(&self.config))
     }
 
     /// Sends one of the verification pings that a suspect gets before it is declared dead.
@@ -94,70 +119,6 @@ impl<A: Address, S: Storage> Node<A, S> {
             minimum.verification_ping_interval(&self.config)
         };
         self.table.set_deadline(row, self.now.saturating_add(delay));
-    }
-
-    /// Pings a suspect, which prompts it to refute. Returns the same ping as a request to a relay.
-    fn ping_suspect(&mut self, row: RowId) -> Option<PingRequest<A>> {
-        let suspect = self.table.row(row)?;
-        let request = self.build_derived_ping(&suspect, suspect.since)?;
-        self.ping_without_gossip(&request);
-        Some(request)
-    }
-
-    /// Builds a ping that is not part of a probe, so no relay nacks it. Its ack can be recognized
-    /// from `since` alone.
-    pub(in crate::node) fn build_derived_ping(
-        &self,
-        target: &Row<'_, A>,
-        since: Instant,
-    ) -> Option<PingRequest<A>> {
-        Some(PingRequest {
-            seq: self.derive_ping_seq(target.id, since),
-            target: target.id,
-            address: target.address()?,
-            known_state: Some(target.announced_state().into()),
-            nack_after_ms: 0,
-        })
-    }
-
-    /// Pings a member that is probably down, and would use up the transmissions of any gossip.
-    pub(in crate::node) fn ping_without_gossip(&mut self, request: &PingRequest<A>) {
-        let PingRequest { seq, target, address, known_state, .. } = *request;
-        let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
-        self.enqueue(OutgoingPacket::new(address, ping).without_gossip());
-    }
-
-    /// Sends a ping-req to a random alive member.
-    fn send_ping_req_to_random_relay(&mut self, request: PingRequest<A>) {
-        let picked = self.table.pick_random::<1>(1, false, &mut self.rng, |row| {
-            row.id != request.target && row.status() == Status::Alive
-        });
-        let Some(&relay) = picked.first() else { return };
-        let Some(relay) = self.table.record(relay) else { return };
-        self.send_ping_request(relay.id, request);
-    }
-
-    pub(in crate::node) fn send_ping_request(&mut self, relay: NodeId, request: PingRequest<A>) {
-        if let Some(address) = self.table.address_of(relay) {
-            self.enqueue(OutgoingPacket::ping_request(address, relay, request));
-        }
-    }
-
-    pub(in crate::node) fn declare_dead(&mut self, row: RowId) {
-        let Some(suspect) = self.table.row(row) else { return };
-        self.stats.deaths_declared.inc();
-        let member = suspect.id;
-        let death = MemberState::new(suspect.incarnation, Status::Dead);
-
-        let after = self.now.saturating_duration_since(suspect.since);
-        let accusers = *suspect.accusers();
-        self.log_decision(|node| {
-            let accusers = node.accuser_ids(&accusers);
-            Decision::SuspicionExpired { member, after, pings: VERIFICATION_PINGS, accusers }
-        });
-
-        self.merge_state(member, death, true);
-        self.step_member(row, Input::DiedOfSilence);
     }
 
     /// Returns whether an ack from `sender` responds to a ping that it got as a suspect.
@@ -184,11 +145,37 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.step_member(row, Input::Acked);
     }
 
-    /// Returns a member's row index if the member is suspect.
-    pub(in crate::node) fn find_suspect(&self, id: NodeId) -> Option<RowId> {
-        let row = self.table.find_row_index(id)?;
-        let is_suspect = self.table.record(row)?.status() == Status::Suspect;
-        if is_suspect { Some(row) } else { None }
+    pub(in crate::node) fn restart_suspicion_after_stall(&mut self, row: RowId) {
+        let stall_end = self.detector.stall.ended_at();
+        self.table.modify_local_only_state(row, &|suspect| {
+            suspect.record.since = stall_end;
+            suspect.active.evidence.was_restarted_after_stall = true;
+        });
+        self.schedule_verification(row);
+    }
+
+    /// Returns whether this node has lost contact, and no member is left for a sweep to ping.
+    pub(in crate::node) fn is_every_member_silent(&self) -> bool {
+        self.has_lost_contact()
+            && self.table.count_matching_live_peers(1, &|it| it.appears_responsive()) == 0
+            && self.are_enough_members_silent()
+    }
+
+    pub(in crate::node) fn declare_dead(&mut self, row: RowId) {
+        let Some(suspect) = self.table.row(row) else { return };
+        self.stats.deaths_declared.inc();
+        let member = suspect.id;
+        let death = MemberState::new(suspect.incarnation, Status::Dead);
+
+        let after = self.now.saturating_duration_since(suspect.since);
+        let accusers = *suspect.accusers();
+        self.log_decision(|node| {
+            let accusers = node.accuser_ids(&accusers);
+            Decision::SuspicionExpired { member, after, pings: VERIFICATION_PINGS, accusers }
+        });
+
+        self.merge_state(member, death, true);
+        self.step_member(row, Input::DiedOfSilence);
     }
 
     /// Returns whether a reported death should be downgraded to a suspicion, because from this
@@ -239,35 +226,139 @@ impl<A: Address, S: Storage> Node<A, S> {
         reporters >= MIN_UNREACHABLE_REPORTERS
     }
 
-    /// Marks a member that did not ack as suspect, and returns its address. The suspicion is
-    /// treated as if it had started `credit` earlier. Returns `None` and does nothing if the
-    /// member's record has changed since the first ping, or if this node knows its address only
-    /// from an earlier incarnation.
-    pub(in crate::node) fn mark_suspect(
-        &mut self,
-        target: RecordVersion,
-        accusers: Accusers,
-        credit: CompactDuration,
-    ) -> Option<A> {
-        let row = self.unchanged_target_record(target)?;
-        if row.incarnation != target.incarnation {
-            return None;
+    /// Returns how long a member must have been suspect locally before a reported death is
+    /// accepted.
+    fn min_suspicion_before_death(&self, suspect: Row<'_, A>) -> CompactDuration {
+        let minimum = self.detector.suspicion_timeouts(&suspect, &self.config);
+        if suspect.accusers().has_host_response() {
+            minimum.min_suspicion_time_if_paused(&self.config)
+        } else {
+            minimum.min_timeout.div_by(MIN_SUSPICION_DIVISOR)
         }
-        let address = row.address();
-        let alive_since = (row.status() == Status::Alive).then_some(row.since);
-        self.stats.suspicions_raised.inc_if(alive_since.is_some());
-        let state =
-            MemberState { incarnation: target.incarnation, status: Status::Suspect, accusers };
-        self.merge_state(target.id, state, true);
-        let row = self.find_suspect(target.id)?;
-        let silent_since = self.now.saturating_sub(credit);
-        self.table.modify_local_only_state(row, &|suspect| {
-            suspect.active.evidence.is_accused_locally = true;
-            if let Some(alive_since) = alive_since {
-                suspect.record.since = silent_since.max(alive_since);
-            }
-        });
-        self.step_member(row, Input::ProbeFailed);
-        address
     }
+
+    /// Returns a member's row index if the member is suspect.
+    pub(in crate::node) fn find_suspect(&self, id: NodeId) -> Option<RowId> {
+        let row = self.table.find_row_index(id)?;
+        let is_suspect = self.table.record(row)?.status() == Status::Suspect;
+        if is_suspect { Some(row) } else { None }
+    }
+
+    /// Pings a suspect, which prompts it to refute. Returns the same ping as a request to a relay.
+    fn ping_suspect(&mut self, row: RowId) -> Option<PingRequest<A>> {
+        let suspect = self.table.row(row)?;
+        let request = self.build_derived_ping(&suspect, suspect.since)?;
+        self.ping_without_gossip(&request);
+        Some(request)
+    }
+
+    /// Builds a ping that is not part of a probe, so no relay nacks it. Its ack can be recognized
+    /// from `since` alone.
+    pub(super) fn build_derived_ping(
+        &self,
+        target: &Row<'_, A>,
+        since: Instant,
+    ) -> Option<PingRequest<A>> {
+        Some(PingRequest {
+            seq: self.derive_ping_seq(target.id, since),
+            target: target.id,
+            address: target.address()?,
+            known_state: Some(target.announced_state().into()),
+            nack_after_ms: 0,
+        })
+    }
+
+    /// Pings a member that is probably down, and would use up the transmissions of any gossip.
+    pub(super) fn ping_without_gossip(&mut self, request: &PingRequest<A>) {
+        let PingRequest { seq, target, address, known_state, .. } = *request;
+        let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
+        self.enqueue(OutgoingPacket::new(address, ping).without_gossip());
+    }
+
+    /// Sends a ping-req to a random alive member.
+    fn send_ping_req_to_random_relay(&mut self, request: PingRequest<A>) {
+        let picked = self.table.pick_random::<1>(1, false, &mut self.rng, |row| {
+            row.id != request.target && row.status() == Status::Alive
+        });
+        let Some(&relay) = picked.first() else { return };
+        let Some(relay) = self.table.record(relay) else { return };
+        self.send_ping_request(relay.id, request);
+    }
+
+    pub(in crate::node) fn send_ping_request(&mut self, relay: NodeId, request: PingRequest<A>) {
+        if let Some(address) = self.table.address_of(relay) {
+            self.enqueue(OutgoingPacket::ping_request(address, relay, request));
+        }
+    }
+}
+
+impl<A: Address, L: Limits> FailureDetector<A, L> {
+    /// Returns the silence credit, which shortens a suspicion because its target was already silent
+    /// during the probe. Only the time beyond what a failed probe of a nearby member normally takes
+    /// is deducted. That duration is one ack timeout per stage, or two if nacks were lost.
+    pub(super) fn silence_credit(
+        &self,
+        failure: &ProbeFailure,
+        config: &ValidatedConfig,
+    ) -> CompactDuration {
+        let per_stage = if failure.nacks < failure.relays_requested { 2 } else { 1 };
+        let timeouts = u32::from(STAGES).saturating_mul(per_stage);
+        let usual = config.scaled.min_ack_timeout.saturating_mul(timeouts);
+        failure
+            .silence
+            .saturating_sub(usual)
+            .min(config.pause_tolerance.div_by(SILENCE_CREDIT_DIVISOR))
+    }
+
+    /// Returns the suspicion timeout, which shrinks as more accusers confirm the suspicion
+    /// (Lifeguard, section IV-B), unless the suspect is merely paused.
+    fn suspicion_timeout<S: Storage<Limits = L>>(
+        &self,
+        suspect: Row<'_, A>,
+        table: &MemberTable<A, S>,
+        config: &ValidatedConfig,
+    ) -> CompactDuration {
+        let members = table.live_count();
+        // Once the suspect has acked, only the local node counts as an accuser.
+        let extended = suspect.evidence().has_suspect_acked;
+        let has_paused = suspect.accusers().has_host_response();
+        // Only accusers after the first count as confirmations.
+        let others = suspect.accusers().count().saturating_sub(1);
+        // If the cluster is too small to provide all confirmations, count the missing ones as
+        // received.
+        let impossible = CONFIRMATIONS.saturating_sub(members.saturating_sub(2));
+        let confirmations = if extended { 0 } else { others.saturating_add(impossible) };
+        let minimum = self.suspicion_timeouts(&suspect, config);
+        let timeout = if has_paused {
+            minimum.timeout(confirmations).max(minimum.paused_process_timeout(config))
+        } else {
+            minimum.timeout(confirmations)
+        };
+        // Non-accusers wait longer, so that an accuser declares the death if any accuser is still
+        // alive.
+        if is_accuser(table.local_record().id, suspect) {
+            timeout
+        } else {
+            timeout.saturating_add(config.non_accuser_timeout_extension(members))
+        }
+    }
+
+    /// Returns the bounds of a member's suspicion timeout.
+    fn suspicion_timeouts(
+        &self,
+        suspect: &MemberRecord<A>,
+        config: &ValidatedConfig,
+    ) -> SuspicionTimeouts {
+        let ack = self.ack_timeout(suspect, config);
+        let tolerance = config.pause_tolerance.saturating_add(ack.path_rtt);
+        SuspicionTimeouts::new(tolerance, ack.timeout, ack.min_timeout)
+    }
+}
+
+/// Returns whether the node `id` suspects the member first-hand, either because its own probe
+/// failed or because it sent a nack as a relay. A local flag is checked as well, because a
+/// suspicion stores only four accusers.
+fn is_accuser<A: Address>(id: NodeId, suspect: Row<'_, A>) -> bool {
+    let accusers = suspect.accusers();
+    suspect.evidence().is_accused_locally || accusers.as_slice().contains(&Accuser::from(id))
 }

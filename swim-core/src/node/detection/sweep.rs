@@ -1,4 +1,4 @@
-//! Ping sweeps, which find out who is left after a mass failure.
+//! **Sweep**: finds out who is left after a mass failure.
 //!
 //! One probe per period is enough while most members run, because they share the work. A node
 //! whose probes mostly fail cannot count on that, and does not know whether the fault is its own.
@@ -35,28 +35,12 @@ const BATCHES_PER_PROBE_INTERVAL: u32 = 32;
 /// The witness is pinged more than once per round, so that one lost packet does not end the sweep.
 const WITNESS_PINGS: usize = 2;
 
+/// The running sweep, and the evidence that starts the next one.
 #[derive(Default)]
 pub(in crate::node) struct Sweeper {
     /// By how many the recent failed probes outnumber the acked ones.
     excess_failures: u8,
     running: Option<Sweep>,
-}
-
-impl Sweeper {
-    pub(in crate::node) fn deadline(&self) -> Instant {
-        self.running.map_or(Instant::MAX, |sweep| sweep.deadline)
-    }
-
-    /// Returns whether a sweep is running in whose first round no member has acked.
-    pub(super) fn lacks_witness(&self) -> bool {
-        self.running.is_some_and(|sweep| sweep.witness.is_none())
-    }
-
-    pub(super) fn record_contact(&mut self) {
-        if let Some(sweep) = &mut self.running {
-            sweep.has_contact = true;
-        }
-    }
 }
 
 /// A sweep in progress.
@@ -86,55 +70,9 @@ enum SweepOutcome {
     Inconclusive,
 }
 
-impl Sweep {
-    const fn new(now: Instant) -> Self {
-        Self {
-            started_at: now,
-            rounds_finished: 0,
-            cursor: Some(0),
-            deadline: now,
-            witness: None,
-            has_witness_acked: false,
-            has_contact: false,
-        }
-    }
-
-    /// Returns the witness, which is known from the second round on.
-    fn witness(&self) -> Option<NodeId> {
-        if self.rounds_finished > 0 { self.witness } else { None }
-    }
-
-    /// Records that a batch of pings was sent, and where and when the sweep continues.
-    const fn record_batch(&mut self, cursor: Option<u64>, deadline: Instant) {
-        self.cursor = cursor;
-        self.deadline = deadline;
-    }
-
-    fn record_ack(&mut self, sender: NodeId) {
-        if self.rounds_finished == 0 {
-            self.witness.get_or_insert(sender);
-        }
-        self.has_witness_acked |= self.witness == Some(sender);
-    }
-
-    /// Ends the current round. Returns `None` if another round follows, which is due immediately.
-    fn finish_round(&mut self) -> Option<SweepOutcome> {
-        let outcome = if core::mem::take(&mut self.has_witness_acked) {
-            SweepOutcome::Witnessed
-        } else if !self.has_contact {
-            SweepOutcome::Silent
-        } else {
-            return Some(SweepOutcome::Inconclusive);
-        };
-        self.rounds_finished = self.rounds_finished.saturating_add(1);
-        self.cursor = Some(0);
-        (self.rounds_finished >= ROUNDS).then_some(outcome)
-    }
-}
-
 impl<A: Address, S: Storage> Node<A, S> {
     /// Counts a failed probe, and starts a sweep if most probes fail.
-    pub(in crate::node) fn count_failed_probe(&mut self) {
+    pub(super) fn count_failed_probe(&mut self) {
         self.sweeper.excess_failures = self.sweeper.excess_failures.saturating_add(1);
         if self.sweeper.excess_failures >= MIN_EXCESS_FAILURES {
             self.start_sweep();
@@ -143,7 +81,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Counts an acked probe. A sweep of a large cluster is expensive, so it stops once the acked
     /// probes have made up for the failed ones.
-    pub(in crate::node) fn count_acked_probe(&mut self) {
+    pub(super) fn count_acked_probe(&mut self) {
         match self.sweeper.excess_failures {
             1 => self.stop_sweep(),
             failures => self.sweeper.excess_failures = failures.saturating_sub(1),
@@ -302,6 +240,69 @@ impl<A: Address, S: Storage> Node<A, S> {
                 node.mark_suspect(target, accusers, CompactDuration::ZERO);
             }
         });
+    }
+}
+
+impl Sweeper {
+    pub(in crate::node) fn deadline(&self) -> Instant {
+        self.running.map_or(Instant::MAX, |sweep| sweep.deadline)
+    }
+
+    /// Returns whether a sweep is running in whose first round no member has acked.
+    pub(super) fn lacks_witness(&self) -> bool {
+        self.running.is_some_and(|sweep| sweep.witness.is_none())
+    }
+
+    pub(super) fn record_contact(&mut self) {
+        if let Some(sweep) = &mut self.running {
+            sweep.has_contact = true;
+        }
+    }
+}
+
+impl Sweep {
+    const fn new(now: Instant) -> Self {
+        Self {
+            started_at: now,
+            rounds_finished: 0,
+            cursor: Some(0),
+            deadline: now,
+            witness: None,
+            has_witness_acked: false,
+            has_contact: false,
+        }
+    }
+
+    /// Returns the witness, which is known from the second round on.
+    fn witness(&self) -> Option<NodeId> {
+        if self.rounds_finished > 0 { self.witness } else { None }
+    }
+
+    /// Records that a batch of pings was sent, and where and when the sweep continues.
+    const fn record_batch(&mut self, cursor: Option<u64>, deadline: Instant) {
+        self.cursor = cursor;
+        self.deadline = deadline;
+    }
+
+    fn record_ack(&mut self, sender: NodeId) {
+        if self.rounds_finished == 0 {
+            self.witness.get_or_insert(sender);
+        }
+        self.has_witness_acked |= self.witness == Some(sender);
+    }
+
+    /// Ends the current round. Returns `None` if another round follows, which is due immediately.
+    fn finish_round(&mut self) -> Option<SweepOutcome> {
+        let outcome = if core::mem::take(&mut self.has_witness_acked) {
+            SweepOutcome::Witnessed
+        } else if !self.has_contact {
+            SweepOutcome::Silent
+        } else {
+            return Some(SweepOutcome::Inconclusive);
+        };
+        self.rounds_finished = self.rounds_finished.saturating_add(1);
+        self.cursor = Some(0);
+        (self.rounds_finished >= ROUNDS).then_some(outcome)
     }
 }
 

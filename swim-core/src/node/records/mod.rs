@@ -1,25 +1,26 @@
-//! Filters incoming membership updates, merges them into the table, and reacts to the resulting
-//! changes.
+//! The path of a record from a packet into the member table.
 //!
-//! Passes inputs to a member's state machine (`table/phase.rs`), and carries out its actions.
+//! A record about this node goes to [`refutation`]. Any other passes the checks of [`second_hand`],
+//! and is merged by the rules of `merge.rs`. A change is then gossiped, and advances the member's
+//! state machine (`table/phase.rs`), whose actions [`Node::step_member`] carries out.
 //!
-//! Plausibility checks that decide which updates to ignore.
+//! The rows of dead and left members stay as **tombstones** for `tombstone_timeout`, so that a
+//! delayed Alive cannot revive them.
 
 pub(crate) mod refutation;
+mod second_hand;
 
 use crate::address::{Address, AddressPredicate};
-use crate::crypto::secret::HashDomain;
-use crate::member::{Accuser, Incarnation, NodeId, Status};
-use crate::merge::{Accusers, MemberState, NodeInfo, StateMergeAction};
+use crate::member::{Accuser, NodeId, Status};
+use crate::merge::{MemberState, StateMergeAction};
 use crate::node::Node;
 use crate::node::anti_entropy::session::MIN_ROWS_TO_DIVERGE;
 use crate::node::decisions::Decision;
-use crate::node::packets::outbox::{OutgoingPacket, padded_ping_len};
 use crate::node::packets::receive::PacketContext;
-use crate::storage::{Counter, List, Storage};
+use crate::storage::{Counter, Storage};
 use crate::table::{Action, ApplyResult, Facts, Input, Row, RowChange, RowId};
 use crate::time::CompactDuration;
-use crate::wire::{KnownTargetState, Message, Ping, Update};
+use crate::wire::Update;
 
 /// The delay before the forced removal of a member is gossiped a second time, as a multiple of the
 /// pause tolerance. A later repeat is unnecessary, because a member that was partitioned for longer
@@ -30,9 +31,22 @@ const REMOVAL_REGOSSIP_FACTOR: u32 = 2;
 const TOMBSTONE_REAP_RETRY_DELAY: CompactDuration = CompactDuration::from_secs(1);
 
 impl<A: Address, S: Storage> Node<A, S> {
+    /// Restricts member addresses to those that `predicate` accepts. By default, all addresses are
+    /// allowed.
+    ///
+    /// Packets from disallowed addresses are rejected, and nothing is sent to them. Records,
+    /// requests, seeds and ID conflicts that refer to such an address are ignored. Call this before
+    /// the first input, because members that are already known stay in the table until they die.
+    ///
+    /// Without a key, allow only networks that you trust. A proxy or source NAT in front of the
+    /// node defeats the filter, because it hides where a packet comes from.
+    pub fn set_address_filter(&mut self, predicate: AddressPredicate<A>) {
+        self.allowed = predicate;
+    }
+
     /// Merges all updates in a packet into the table (SWIM section 4.1), and returns how many
     /// were new.
-    pub(in crate::node) fn apply_updates(&mut self, context: &PacketContext<'_, A>) -> usize {
+    pub(super) fn apply_updates(&mut self, context: &PacketContext<'_, A>) -> usize {
         let packet = context.packet;
         if packet.update_count == 0 {
             return 0;
@@ -53,38 +67,6 @@ impl<A: Address, S: Storage> Node<A, S> {
             learned = learned.saturating_add(is_new.into());
         }
         learned
-    }
-
-    /// Merges a member record that was copied from the sender's member table rather than gossiped.
-    ///
-    /// A member that the sender lists as dead becomes suspect locally so that it can refute (like
-    /// `mergeState` in memberlist). The death may date from a partition, so that suspicion is not
-    /// gossiped. Tombstones of unknown members are ignored. Alive members are gossiped only if
-    /// `is_gossiped` is set, because large batches spread through further anti-entropy.
-    fn apply_synced_record(
-        &mut self,
-        update: &mut Update<'_, A>,
-        context: &PacketContext<'_, A>,
-        is_gossiped: bool,
-    ) -> bool {
-        let known = self.table.find_record(update.id);
-        match update.state.status {
-            Status::Dead if update.id == self.id() => self.apply_update(update, context, true),
-            Status::Alive => {
-                if known.is_some_and(|row| row.is_stale()) {
-                    self.confirm_row(update.id);
-                }
-                let is_revived = self.revive_if_listed_by_peer(update, context);
-                self.apply_update(update, context, is_gossiped) || is_revived
-            }
-            Status::Dead | Status::Left if known.is_none() => false,
-            Status::Dead if known.is_some_and(|row| row.visible_status().is_live()) => {
-                let accusers = Accusers::single(Accuser::from(context.packet.header.sender));
-                update.state = MemberState { status: Status::Suspect, accusers, ..update.state };
-                self.apply_update(update, context, false)
-            }
-            _ => self.apply_update(update, context, true),
-        }
     }
 
     /// Applies one received update and returns whether it was new. A new update is gossiped if
@@ -137,7 +119,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Like [`merge_update`](Self::merge_update), for a state that this node has determined itself.
-    pub(in crate::node) fn merge_state(
+    pub(super) fn merge_state(
         &mut self,
         id: NodeId,
         state: MemberState,
@@ -148,11 +130,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Merges an update about another member into the table and returns whether it was new.
     /// A new update is gossiped if `should_gossip` is set.
-    pub(in crate::node) fn merge_update(
-        &mut self,
-        update: &Update<'_, A>,
-        should_gossip: bool,
-    ) -> bool {
+    pub(super) fn merge_update(&mut self, update: &Update<'_, A>, should_gossip: bool) -> bool {
         self.merge_update_at_row(self.table.find_row_index(update.id), update, should_gossip)
     }
 
@@ -172,7 +150,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             ApplyResult::TableFull => self.evict_and_insert_member(update, should_gossip),
             ApplyResult::Changed(change) => {
-                self.handle_row_change(change, update.asleep, should_gossip)
+                self.handle_row_change(change, update.asleep, should_gossip);
+                true
             }
         }
     }
@@ -186,20 +165,21 @@ impl<A: Address, S: Storage> Node<A, S> {
         match self.table.apply_update(None, update, self.now) {
             ApplyResult::Changed(change) => {
                 self.table.mark_probed(change.row);
-                self.handle_row_change(change, update.asleep, should_gossip)
+                self.handle_row_change(change, update.asleep, should_gossip);
+                true
             }
             ApplyResult::Redundant | ApplyResult::UnknownMember | ApplyResult::TableFull => false,
         }
     }
 
-    /// Updates counters, timers and the gossip queue after a change to the table. Always returns
-    /// `true`.
-    pub(in crate::node) fn handle_row_change(
+    /// Updates counters, timers and the gossip queue after a change to the table. `asleep` is the
+    /// remaining sleep that the member has announced, or zero.
+    pub(super) fn handle_row_change(
         &mut self,
         change: RowChange,
         asleep: CompactDuration,
         should_gossip: bool,
-    ) -> bool {
+    ) {
         self.stats.updates_applied.inc();
         self.update_change_stats(&change);
         self.update_lost_peers(&change);
@@ -225,7 +205,6 @@ impl<A: Address, S: Storage> Node<A, S> {
                 self.gossip_timer.request_eager_round();
             }
         }
-        true
     }
 
     fn update_change_stats(&mut self, change: &RowChange) {
@@ -243,6 +222,25 @@ impl<A: Address, S: Storage> Node<A, S> {
             (_, Status::Dead) => self.stats.died.inc(),
             (_, Status::Left) => self.stats.left.inc(),
         }
+    }
+
+    /// Returns whether a change should be gossiped. Additional accusers of a suspect are gossiped
+    /// as long as they shorten the suspicion (Lifeguard IV-B), and so is a response from the
+    /// suspect's host.
+    fn should_gossip_change(&self, change: &RowChange) -> bool {
+        // A member that is new to a partial view is rarely new to the cluster.
+        if change.before.is_none() && self.has_partial_view() {
+            return false;
+        }
+        // The other members may have forgotten this one long ago.
+        if self.table.record(change.row).is_some_and(|row| row.is_stale()) {
+            return false;
+        }
+        let StateMergeAction::MergeAccusers(accusers) = change.state else { return true };
+        let before = change.accusers_before;
+        change.after == Status::Suspect
+            && (accusers.count() > before.count()
+                || accusers.has_host_response() != before.has_host_response())
     }
 
     /// Handles a member that has died or left. Its row is kept as a tombstone for a while.
@@ -285,44 +283,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Returns whether a change should be gossiped. Additional accusers of a suspect are gossiped
-    /// as long as they shorten the suspicion (Lifeguard IV-B), and so is a response from the
-    /// suspect's host.
-    fn should_gossip_change(&self, change: &RowChange) -> bool {
-        // A member that is new to a partial view is rarely new to the cluster.
-        if change.before.is_none() && self.has_partial_view() {
-            return false;
-        }
-        // The other members may have forgotten this one long ago.
-        if self.table.record(change.row).is_some_and(|row| row.is_stale()) {
-            return false;
-        }
-        let StateMergeAction::MergeAccusers(accusers) = change.state else { return true };
-        let before = change.accusers_before;
-        change.after == Status::Suspect
-            && (accusers.count() > before.count()
-                || accusers.has_host_response() != before.has_host_response())
-    }
-
-    /// Calls `action` with the row index of every other member that matches `filter`. The action
-    /// may change the member's status.
-    pub(in crate::node) fn for_each_peer(
-        &mut self,
-        filter: &dyn Fn(&Row<'_, A>) -> bool,
-        action: &mut dyn FnMut(&mut Self, RowId),
-    ) {
-        let mut cursor = Some(0);
-        while let Some((row, id)) = cursor.and_then(|at| self.table.next_matching_peer(at, filter))
-        {
-            action(self, row);
-            cursor = id.sort_key().checked_add(1);
-        }
-    }
-}
-
-impl<A: Address, S: Storage> Node<A, S> {
     /// Advances the phase of another member.
-    pub(in crate::node) fn step_member(&mut self, row: RowId, input: Input) {
+    pub(super) fn step_member(&mut self, row: RowId, input: Input) {
         let Some(member) = self.table.row(row) else { return };
         let (phase, action) = member.phase().next(input, self.facts_about(member));
         if phase != member.phase() {
@@ -357,98 +319,19 @@ impl<A: Address, S: Storage> Node<A, S> {
             is_local_isolated: self.is_isolated(),
         }
     }
-}
 
-/// The number of outbox slots that pings caused by updates must leave free, so that the received
-/// packet can still be answered.
-const RESERVED_OUTBOX_SLOTS: usize = 3;
-
-impl<A: Address, S: Storage> Node<A, S> {
-    /// Restricts member addresses to those that `predicate` accepts. By default, all addresses are
-    /// allowed.
-    ///
-    /// Packets from disallowed addresses are rejected, and nothing is sent to them. Records,
-    /// requests, seeds and ID conflicts that refer to such an address are ignored. Call this before
-    /// the first input, because members that are already known stay in the table until they die.
-    ///
-    /// Without a key, allow only networks that you trust. A proxy or source NAT in front of the
-    /// node defeats the filter, because it hides where a packet comes from.
-    pub fn set_address_filter(&mut self, predicate: AddressPredicate<A>) {
-        self.allowed = predicate;
-    }
-
-    /// Returns whether an update about another member is plausible enough to merge, and counts it
-    /// in the statistics if not. `found` is the member's row index.
-    fn check_plausibility(
+    /// Calls `action` with the row index of every other member that matches `filter`. The action
+    /// may change the member's status.
+    pub(super) fn for_each_peer(
         &mut self,
-        update: &Update<'_, A>,
-        found: Option<RowId>,
-        context: &PacketContext<'_, A>,
-    ) -> bool {
-        if self.skip_if_address_unreachable(update) {
-            return false;
-        }
-        if update.info.is_some_and(|info| !self.allowed.allows(&info.address)) {
-            self.stats.ignored_forbidden.inc();
-            self.missing.is_filtering = true;
-            return false;
-        }
-        if found.is_some() {
-            return true;
-        }
-        if !self.has_row_for(update) {
-            return false;
-        }
-        let is_second_hand = update.id != context.packet.header.sender;
-        let Some(info) = update.info.filter(|_| is_second_hand) else { return true };
-        // A node that missed the member's death may still report it as alive.
-        let died_at = match self.lost_peers.incarnation_at_death(update.id) {
-            Some(died_at) if info.incarnation <= died_at => Some(died_at),
-            _ => None,
-        };
-        // A partial view hears of few deaths, so partial views would pass dead members on to each
-        // other forever. A sleeper cannot respond, but its record stops circulating when it wakes.
-        let is_doubtful = died_at.is_some() || (self.has_partial_view() && update.asleep.is_zero());
-        if is_doubtful {
-            self.ping_for_record(update.id, &info, died_at);
-        }
-        !is_doubtful
-    }
-
-    /// Pings a member that another node has named, so that the ack brings the member's own record.
-    fn ping_for_record(
-        &mut self,
-        target: NodeId,
-        info: &NodeInfo<'_, A>,
-        died_at: Option<Incarnation>,
+        filter: &dyn Fn(&Row<'_, A>) -> bool,
+        action: &mut dyn FnMut(&mut Self, RowId),
     ) {
-        let Some(ping) = self.build_unmatched_ping(target, info.address, died_at) else { return };
-        let padded_len = padded_ping_len(&info.address, info.metadata);
-        self.enqueue(OutgoingPacket { padded_len, ..ping.with_record(self.id()) });
-    }
-
-    /// Returns a ping whose ack nothing waits for. It states that the target died at `died_at`, if
-    /// given. Returns `None` if this node must not send one while it applies a packet's updates.
-    pub(in crate::node) fn build_unmatched_ping(
-        &self,
-        target: NodeId,
-        address: A,
-        died_at: Option<Incarnation>,
-    ) -> Option<OutgoingPacket<A>> {
-        let has_capacity = self.outbox.can_fit(RESERVED_OUTBOX_SLOTS.saturating_add(1));
-        if !self.is_alive() || !has_capacity {
-            return None;
+        let mut cursor = Some(0);
+        while let Some((row, id)) = cursor.and_then(|at| self.table.next_matching_peer(at, filter))
+        {
+            action(self, row);
+            cursor = id.sort_key().checked_add(1);
         }
-        let seq = self.unmatched_ping_seq(target);
-        let known_state =
-            died_at.map(|incarnation| KnownTargetState { incarnation, status: Status::Dead });
-        let ping = Ping { seq, target, known_state, digest: None };
-        Some(OutgoingPacket::new(address, Message::Ping(ping)).without_gossip())
-    }
-
-    /// Returns the sequence number of unmatched pings to `target`. It is constant, because nothing
-    /// depends on their acks.
-    pub(in crate::node) fn unmatched_ping_seq(&self, target: NodeId) -> u32 {
-        self.crypto.secret.keyed_hash(HashDomain::UnmatchedPing, target.number(), &[]) as u32
     }
 }

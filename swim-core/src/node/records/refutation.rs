@@ -1,13 +1,12 @@
-//! Refutation of records that report this node as suspect or dead, or that describe it incorrectly
-//! (SWIM section 4.2).
+//! What a node does when others report it as suspect or dead, or describe it incorrectly.
 //!
-//! Limits on how often a node refutes reports about itself.
+//! **Refutation** (SWIM section 4.2): the node supersedes the record with a greater incarnation, at
+//! a limited rate. Its accusers get a **direct notification**, because their timeouts expire first.
 //!
-//! Tells the application that another member has declared this node dead.
-//!
-//! The node usually learns that from the record that it refutes. But it may first refute a mere
-//! suspicion, which has waited in its socket or comes from its own side of a partition. That would
-//! revive it unnoticed, so members that had listed it as dead send it a *death notice*.
+//! The application is told if the node was declared dead. The node usually learns that from the
+//! record that it refutes. But it may first refute a mere suspicion, which has waited in its socket
+//! or comes from its own side of a partition. That would revive it unnoticed, so members that had
+//! listed it as dead send it a **death notice**.
 
 use crate::address::Address;
 use crate::event::{DeathCause, Event};
@@ -21,6 +20,31 @@ use crate::rate_limit::RateLimiter;
 use crate::storage::{Counter, Storage};
 use crate::table::{Phase, Row};
 use crate::wire::{Holder, Update};
+
+/// Maximum number of refutations per second. Reports over the limit are refuted when they are
+/// received again.
+pub const MAX_REFUTATIONS_PER_SECOND: u16 = 20;
+
+/// Maximum number of accusers per second that are sent a refutation directly. Other accusers learn
+/// of the refutation through gossip.
+pub const MAX_ACCUSERS_PER_SECOND: u16 = 40;
+
+/// The rate limits on refutations.
+#[derive(Debug)]
+pub(crate) struct RefutationLimiter {
+    /// Rate limit for refutations.
+    rate_limiter: RateLimiter,
+    /// Rate limit for direct replies to accusers.
+    replies: RateLimiter,
+}
+
+/// The deaths of the local node that other members have reported.
+pub(in crate::node) struct OwnDeaths {
+    /// Tombstones below this incarnation are no news: they were reported, or date from a leave.
+    first_unreported: Incarnation,
+    /// The member that has reported a death, until the application has polled the event.
+    reported_by: Option<NodeId>,
+}
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Handles a record about this node that was received from another node, and returns whether
@@ -103,9 +127,12 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Direct notification: sends the refutation to the accusers, whose suspicions time out first.
     fn send_refutation_to_accusers(&mut self, accusers: &Accusers) {
         for &accuser in accusers.as_slice() {
-            let accuser = self.table.member_by_accuser(accuser);
-            let accuser = accuser.and_then(|row| Some((row.address()?, row.id)));
-            let Some((to, id)) = accuser.filter(|&(to, _)| to != self.address()) else { continue };
+            let Some(accuser) = self.table.member_by_accuser(accuser) else { continue };
+            let Some(to) = accuser.address() else { continue };
+            if to == self.address() {
+                continue;
+            }
+            let id = accuser.id;
             if !self.refutation.replies.try_acquire(self.now) {
                 self.stats.direct_refutations_skipped.inc();
                 continue;
@@ -114,57 +141,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.enqueue(outgoing);
         }
     }
-}
 
-/// Maximum number of refutations per second. Reports over the limit are refuted when they are
-/// received again.
-pub const MAX_REFUTATIONS_PER_SECOND: u16 = 20;
-
-/// Maximum number of accusers per second that are sent a refutation directly. Other accusers learn
-/// of the refutation through gossip.
-pub const MAX_ACCUSERS_PER_SECOND: u16 = 40;
-
-/// The rate limits on refutations.
-#[derive(Debug)]
-pub(crate) struct RefutationLimiter {
-    /// Rate limit for refutations.
-    rate_limiter: RateLimiter,
-    /// Rate limit for direct replies to accusers.
-    replies: RateLimiter,
-}
-
-impl RefutationLimiter {
-    pub(crate) const fn new() -> Self {
-        let rate_limiter = RateLimiter::new(MAX_REFUTATIONS_PER_SECOND, MAX_REFUTATIONS_PER_SECOND);
-        let replies = RateLimiter::new(MAX_ACCUSERS_PER_SECOND, MAX_ACCUSERS_PER_SECOND);
-        Self { rate_limiter, replies }
-    }
-}
-
-/// The deaths of the local node that other members have reported.
-pub(in crate::node) struct OwnDeaths {
-    /// Tombstones below this incarnation are no news: they were reported, or date from a leave.
-    first_unreported: Incarnation,
-    /// The member that has reported a death, until the application has polled the event.
-    reported_by: Option<NodeId>,
-}
-
-impl OwnDeaths {
-    /// Creates the state of a node that joins or rejoins at `incarnation`.
-    pub(in crate::node) const fn new(incarnation: Incarnation) -> Self {
-        Self { first_unreported: incarnation, reported_by: None }
-    }
-
-    pub(in crate::node) const fn has_event(&self) -> bool {
-        self.reported_by.is_some()
-    }
-
-    pub(in crate::node) fn pop_event<A>(&mut self) -> Option<Event<A>> {
-        self.reported_by.take().map(|by| Event::DeclaredDead { by })
-    }
-}
-
-impl<A: Address, S: Storage> Node<A, S> {
     /// Reports a tombstone of this process to the application, even if it is already refuted.
     fn detect_own_death(&mut self, state: &MemberState, by: NodeId) {
         let is_news =
@@ -180,7 +157,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// A notice from every member would flood a healing partition. So only the members that
     /// declared the death send one, and those that hear from the revived member itself.
-    pub(in crate::node) fn death_to_notify(
+    pub(super) fn death_to_notify(
         &self,
         id: NodeId,
         row: Option<Row<'_, A>>,
@@ -196,12 +173,35 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Sends a death notice if the process that died at `died_at` is live again.
-    pub(in crate::node) fn send_death_notice(&mut self, id: NodeId, died_at: Incarnation) {
+    pub(super) fn send_death_notice(&mut self, id: NodeId, died_at: Incarnation) {
         let Some(row) = self.table.find_row(id) else { return };
         let Some(address) = row.address() else { return };
         let is_revived = row.is_live() && row.incarnation.generation() == died_at.generation();
         if is_revived && let Some(notice) = self.build_unmatched_ping(id, address, Some(died_at)) {
             self.enqueue(notice);
         }
+    }
+}
+
+impl RefutationLimiter {
+    pub(in crate::node) const fn new() -> Self {
+        let rate_limiter = RateLimiter::new(MAX_REFUTATIONS_PER_SECOND, MAX_REFUTATIONS_PER_SECOND);
+        let replies = RateLimiter::new(MAX_ACCUSERS_PER_SECOND, MAX_ACCUSERS_PER_SECOND);
+        Self { rate_limiter, replies }
+    }
+}
+
+impl OwnDeaths {
+    /// Creates the state of a node that joins or rejoins at `incarnation`.
+    pub(in crate::node) const fn new(incarnation: Incarnation) -> Self {
+        Self { first_unreported: incarnation, reported_by: None }
+    }
+
+    pub(in crate::node) const fn has_event(&self) -> bool {
+        self.reported_by.is_some()
+    }
+
+    pub(in crate::node) fn pop_event<A>(&mut self) -> Option<Event<A>> {
+        self.reported_by.take().map(|by| Event::DeclaredDead { by })
     }
 }

@@ -1,0 +1,133 @@
+//! Checks on what a peer says about other members, because the peer's knowledge may be outdated.
+//!
+//! - **Table copies**: a death in a peer's table may date from a partition, so it is merged as a
+//!   suspicion that the member can refute.
+//! - **Second-hand records**: a peer that lists a lost member as alive may have missed its death.
+//!   The node pings that member instead of merging the record, and the ack brings a current one.
+
+use crate::address::Address;
+use crate::crypto::secret::HashDomain;
+use crate::member::{Accuser, Incarnation, NodeId, Status};
+use crate::merge::{Accusers, MemberState, NodeInfo};
+use crate::node::Node;
+use crate::node::packets::outbox::{OutgoingPacket, padded_ping_len};
+use crate::node::packets::receive::PacketContext;
+use crate::storage::{Counter, List, Storage};
+use crate::table::RowId;
+use crate::wire::{KnownTargetState, Message, Ping, Update};
+
+/// The number of outbox slots that pings caused by updates must leave free, so that the received
+/// packet can still be answered.
+const RESERVED_OUTBOX_SLOTS: usize = 3;
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Merges a member record that was copied from the sender's member table rather than gossiped.
+    ///
+    /// A member that the sender lists as dead becomes suspect locally so that it can refute (like
+    /// `mergeState` in memberlist). The death may date from a partition, so that suspicion is not
+    /// gossiped. Tombstones of unknown members are ignored. Alive members are gossiped only if
+    /// `is_gossiped` is set, because large batches spread through further anti-entropy.
+    pub(super) fn apply_synced_record(
+        &mut self,
+        update: &mut Update<'_, A>,
+        context: &PacketContext<'_, A>,
+        is_gossiped: bool,
+    ) -> bool {
+        let known = self.table.find_record(update.id);
+        match update.state.status {
+            Status::Dead if update.id == self.id() => self.apply_update(update, context, true),
+            Status::Alive => {
+                if known.is_some_and(|row| row.is_stale()) {
+                    self.confirm_row(update.id);
+                }
+                let is_revived = self.revive_if_listed_by_peer(update, context);
+                self.apply_update(update, context, is_gossiped) || is_revived
+            }
+            Status::Dead | Status::Left if known.is_none() => false,
+            Status::Dead if known.is_some_and(|row| row.visible_status().is_live()) => {
+                let accusers = Accusers::single(Accuser::from(context.packet.header.sender));
+                update.state = MemberState { status: Status::Suspect, accusers, ..update.state };
+                self.apply_update(update, context, false)
+            }
+            _ => self.apply_update(update, context, true),
+        }
+    }
+
+    /// Returns whether an update about another member is plausible enough to merge, and counts it
+    /// in the statistics if not. `found` is the member's row index.
+    pub(super) fn check_plausibility(
+        &mut self,
+        update: &Update<'_, A>,
+        found: Option<RowId>,
+        context: &PacketContext<'_, A>,
+    ) -> bool {
+        if self.skip_if_address_unreachable(update) {
+            return false;
+        }
+        if update.info.is_some_and(|info| !self.allowed.allows(&info.address)) {
+            self.stats.ignored_forbidden.inc();
+            self.missing.is_filtering = true;
+            return false;
+        }
+        if found.is_some() {
+            return true;
+        }
+        if !self.has_row_for(update) {
+            return false;
+        }
+        let is_second_hand = update.id != context.packet.header.sender;
+        if !is_second_hand {
+            return true;
+        }
+        let Some(info) = update.info else { return true };
+        // A node that missed the member's death may still report it as alive.
+        let died_at = match self.lost_peers.incarnation_at_death(update.id) {
+            Some(died_at) if info.incarnation <= died_at => Some(died_at),
+            _ => None,
+        };
+        // A partial view hears of few deaths, so partial views would pass dead members on to each
+        // other forever. A sleeper cannot respond, but its record stops circulating when it wakes.
+        let is_doubtful = died_at.is_some() || (self.has_partial_view() && update.asleep.is_zero());
+        if is_doubtful {
+            self.ping_for_record(update.id, &info, died_at);
+        }
+        !is_doubtful
+    }
+
+    /// Pings a member that another node has named, so that the ack brings the member's own record.
+    fn ping_for_record(
+        &mut self,
+        target: NodeId,
+        info: &NodeInfo<'_, A>,
+        died_at: Option<Incarnation>,
+    ) {
+        let Some(ping) = self.build_unmatched_ping(target, info.address, died_at) else { return };
+        let padded_len = padded_ping_len(&info.address, info.metadata);
+        self.enqueue(OutgoingPacket { padded_len, ..ping.with_record(self.id()) });
+    }
+
+    /// Returns a ping whose ack nothing waits for. It states that the target died at `died_at`, if
+    /// given. Returns `None` if this node must not send one while it applies a packet's updates.
+    pub(super) fn build_unmatched_ping(
+        &self,
+        target: NodeId,
+        address: A,
+        died_at: Option<Incarnation>,
+    ) -> Option<OutgoingPacket<A>> {
+        let has_capacity = self.outbox.can_fit(RESERVED_OUTBOX_SLOTS.saturating_add(1));
+        if !self.is_alive() || !has_capacity {
+            return None;
+        }
+        let seq = self.unmatched_ping_seq(target);
+        let known_state =
+            died_at.map(|incarnation| KnownTargetState { incarnation, status: Status::Dead });
+        let ping = Ping { seq, target, known_state, digest: None };
+        Some(OutgoingPacket::new(address, Message::Ping(ping)).without_gossip())
+    }
+
+    /// Returns the sequence number of unmatched pings to `target`. It is constant, because nothing
+    /// depends on their acks.
+    pub(in crate::node) fn unmatched_ping_seq(&self, target: NodeId) -> u32 {
+        self.crypto.secret.keyed_hash(HashDomain::UnmatchedPing, target.number(), &[]) as u32
+    }
+}
