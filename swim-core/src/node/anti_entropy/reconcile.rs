@@ -1,18 +1,17 @@
-//! Reconciles two member tables by comparing ranges of sort keys (range-based set reconciliation,
-//! Meyer 2023).
+//! Range-based set reconciliation (Meyer 2023), which finds the rows in which two tables differ.
 //!
-//! The initiator splits a range into subranges and sends a digest of each. The peers then take each
-//! subrange that differs and narrow it down: first with digests of smaller subranges, then with the
-//! hashes of all its rows, and finally with the rows themselves. Newer rows replace older ones.
-//! Neither peer keeps state between packets, because each packet lists the ranges that remain to be
-//! compared.
+//! The initiator splits the sort keys into ranges, and sends a digest of each. The peers take turns
+//! to narrow down each range that differs: first with digests of its subranges, then with the
+//! hashes of its rows, and finally with the rows themselves. Each packet lists the ranges that
+//! remain to be compared, so the responder keeps no state between packets.
 //!
-//! Writes a reconciliation reply into a packet: first row requests, then rows for the peer, then
-//! range digests.
+//! A reply takes two steps. [`ReplyBuilder::handle_packet`] compares a packet with the table, and
+//! plans a list of items. [`ReplyBuilder::write`] later encodes as many of them as fit.
+//!
+//! Rule in `PROTOCOL.md`: **Reconciliation**.
 
 use crate::address::Address;
 use crate::member::Status;
-use crate::merge::NodeInfo;
 use crate::storage::{Limits, List, Storage};
 use crate::table::{MemberTable, RowId};
 use crate::wire::{
@@ -21,7 +20,7 @@ use crate::wire::{
 };
 
 /// Typical length of an encoded row with an IPv4 address and no metadata, in bytes.
-pub(crate) const TYPICAL_ROW_LEN: usize = 24;
+pub(super) const TYPICAL_ROW_LEN: usize = 24;
 
 /// Maximum number of items in one reply, unless the storage sets a lower limit. Excess items are
 /// dropped, and the next reconciliation finds those differences again.
@@ -39,6 +38,27 @@ const MAX_ROWS_VISITED: usize = 16_384;
 /// is prime so that every item eventually comes first.
 const ROTATION_STEP: usize = 37;
 
+/// Minimum number of digests or hashes per range when many ranges compete for space. Sending so few
+/// per range takes more round trips, but minimizes the total number of bytes.
+const MIN_VALUES_PER_RANGE: usize = 4;
+
+/// A packet is considered full after this many rows have failed to fit.
+const MAX_SKIPPED_ROWS: usize = 4;
+
+/// Maximum combined length of the packet header and the message, in bytes.
+const MAX_PREFIX_LEN: usize = 43;
+
+/// Maximum length of a reconciliation entry in bytes, excluding the hashes or digests that it
+/// lists.
+const MAX_ENTRY_OVERHEAD: usize = 13;
+
+/// Typical length of a `Differing` entry, in bytes.
+const DIFFERING_ENTRY_LEN: usize = 10;
+
+/// The placeholder digest for a range with too many rows to scan. It does not match the peer's
+/// digest, so the range is split further.
+const UNKNOWN_DIGEST: u32 = u32::MAX;
+
 /// Builds the reply to a reconciliation packet.
 pub(crate) struct ReplyBuilder<S: Storage> {
     /// The sequence number of the reconciliation.
@@ -46,14 +66,14 @@ pub(crate) struct ReplyBuilder<S: Storage> {
     items: <S::Limits as Limits>::Differences<ReplyItem, S::List<ReplyItem>>,
     /// Number of rows that may still be scanned for the current packet.
     scan_budget: usize,
-    /// Number of packets received.
+    /// Varies the order of the items from one reply to the next.
     packets_received: usize,
 }
 
 /// One planned item of a reconciliation reply. Hashes and row indices are stored as byte arrays to
 /// avoid alignment padding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReplyItem {
+enum ReplyItem {
     /// Starts a group: the items that follow, up to the next `Range` or `IncompleteRange`, belong
     /// to this range.
     Range(SortKeyRange),
@@ -71,7 +91,7 @@ pub(crate) enum ReplyItem {
 
 impl<S: Storage> ReplyBuilder<S> {
     /// Creates an empty reply builder.
-    pub(crate) fn new(storage: &S) -> Self {
+    pub(super) fn new(storage: &S) -> Self {
         let items = storage.limits().new_differences_list(|| storage.new_list());
         Self { seq: 0, items, scan_budget: 0, packets_received: 0 }
     }
@@ -82,24 +102,24 @@ impl<S: Storage> ReplyBuilder<S> {
         self.items.max_len() > 0
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 
     /// Returns `true` if a reply is pending for the reconciliation with sequence number `seq`.
-    pub(crate) fn has_reply_for(&self, seq: u32) -> bool {
+    pub(super) fn has_reply_for(&self, seq: u32) -> bool {
         self.seq == seq && !self.is_empty()
     }
 
     /// Prepares the first packet of a reconciliation, which covers the whole table.
-    pub(crate) fn start_reconciliation(&mut self, seq: u32) {
+    pub(super) fn start_reconciliation(&mut self, seq: u32) {
         self.reset(seq);
         self.push(ReplyItem::Expand(SortKeyRange::ALL));
     }
 
     /// Prepares the reply to `packet`, whose updates must already have been applied to `table`.
     /// Returns `false` if some items had to be dropped.
-    pub(crate) fn handle_packet<A: Address>(
+    pub(super) fn handle_packet<A: Address>(
         &mut self,
         seq: u32,
         table: &MemberTable<A, S>,
@@ -123,6 +143,52 @@ impl<S: Storage> ReplyBuilder<S> {
             })
     }
 
+    /// Writes as much of the reply as fits: the hashes of rows that the local table lacks, the rows
+    /// that the peer lacks, and then digests of the ranges that differ. Call this method again to
+    /// retransmit a lost packet.
+    ///
+    /// Ranges whose items do not fit are listed as differing, so that the peer compares them again.
+    /// A packet never consists only of such postponed ranges, so the reconciliation always makes
+    /// progress. Returns the number of rows written, or `None` without writing anything if the
+    /// reply belongs to another reconciliation.
+    pub(crate) fn write<A: Address>(
+        &mut self,
+        seq: u32,
+        table: &MemberTable<A, S>,
+        writer: &mut PacketWriter<'_>,
+    ) -> Option<usize> {
+        if seq != self.seq {
+            return None;
+        }
+        self.scan_budget = MAX_ROWS_VISITED;
+        let half = HashHalf::for_seq(seq);
+        // Write one row first, while the packet is still empty, so that long rows get through. If
+        // there are also rows to request, do this only in every second packet, so that a row that
+        // is lost every time cannot block the requests.
+        let has_requests =
+            self.items.as_slice().iter().any(|item| matches!(item, ReplyItem::RequestRow(_)));
+        let first = if has_requests && self.packets_received % 2 == 1 {
+            None
+        } else {
+            self.write_first_fitting_row(table, writer)
+        };
+        let remaining = writer.remaining();
+        let rows = self.items.as_slice().iter().filter(|it| matches!(it, ReplyItem::SendRow(_)));
+        let rows_to_send = rows.count().saturating_sub(first.is_some().into());
+        let all_fit = rows_to_send.saturating_mul(TYPICAL_ROW_LEN) <= remaining;
+        let deferred_len = self.deferred_ranges_len(0, all_fit).min(remaining / 2);
+        // If there are rows to send, limit row requests to half of the remaining space. Otherwise
+        // the requests could crowd out the rows, and the peer would have to ask for them again.
+        reserve_bytes(writer, if rows_to_send > 0 { remaining / 2 } else { deferred_len });
+        let wanted = self.write_row_requests(writer);
+        reserve_bytes(writer, deferred_len);
+        let rows_sent =
+            self.write_rows_for_peer(first, table, writer).saturating_add(first.is_some().into());
+        writer.release_reserved();
+        self.write_differing_ranges(table, writer, half, !wanted && rows_sent == 0);
+        Some(rows_sent)
+    }
+
     fn reset(&mut self, seq: u32) {
         self.seq = seq;
         self.scan_budget = MAX_ROWS_VISITED;
@@ -138,13 +204,13 @@ impl<S: Storage> ReplyBuilder<S> {
     ) -> bool {
         let Some(row_index) = table.find_row_index(update.id) else { return true };
         let Some(row) = table.row(row_index) else { return true };
-        let newer = |info: NodeInfo<'_, A>| match update.info {
-            Some(received) => info.cmp_precedence(&received).is_gt(),
-            None => info.incarnation > update.state.incarnation,
-        };
-        let is_newer = match row.is_live() {
-            true => row.node_info().is_some_and(newer),
-            false => row.state().cmp_precedence(&update.state).is_gt(),
+        let is_newer = if row.is_live() {
+            row.node_info().is_some_and(|info| match update.info {
+                Some(received) => info.cmp_precedence(&received).is_gt(),
+                None => info.incarnation > update.state.incarnation,
+            })
+        } else {
+            row.state().cmp_precedence(&update.state).is_gt()
         };
         !is_newer || self.push(ReplyItem::SendRow(row_index))
     }
@@ -167,28 +233,6 @@ impl<S: Storage> ReplyBuilder<S> {
                 _ => self.push(ReplyItem::Expand(part)),
             }
         })
-    }
-
-    fn queue_subrange_expansions(&mut self, parts: SubrangeSet) -> bool {
-        let parts: heapless::Vec<_, MAX_ENTRY_VALUES> = parts.iter().collect();
-        self.iter_from_rotating_start(&parts).all(|&part| self.push(ReplyItem::Expand(part)))
-    }
-
-    /// Iterates over `parts` from a different starting point for each packet. The rotation keeps
-    /// unresolvable differences from always coming first and starving the others.
-    fn iter_from_rotating_start<'p, T>(
-        &self,
-        parts: &'p [T],
-    ) -> impl Iterator<Item = &'p T> + use<'p, T, S> {
-        let (last, first) =
-            parts.split_at_checked(self.rotation_offset(parts.len())).unwrap_or((&[], parts));
-        first.iter().chain(last)
-    }
-
-    fn rotation_offset(&self, len: usize) -> usize {
-        let offset =
-            self.packets_received.wrapping_mul(ROTATION_STEP).wrapping_add(self.seq as usize / 2);
-        offset.checked_rem(len).unwrap_or(0)
     }
 
     fn queue_all_rows<A: Address>(
@@ -217,16 +261,17 @@ impl<S: Storage> ReplyBuilder<S> {
         let Some(local) = self.live_row_hashes(table, range) else {
             return self.push(ReplyItem::Expand(range));
         };
-        let is_local =
-            |theirs: &u32| local.iter().any(|(_, hash)| half.select_bits(*hash) == *theirs);
-        let is_theirs = |hash: u64| theirs.iter().any(|theirs| theirs == half.select_bits(hash));
-        let missing = theirs.iter().filter(|theirs| !is_local(theirs));
-        let to_send =
-            local.iter().filter(|(_, hash)| !is_theirs(*hash)).map(|(row_index, _)| *row_index);
+        let missing = theirs
+            .iter()
+            .filter(|&value| local.iter().all(|&(_, hash)| half.select_bits(hash) != value));
+        let only_local = local
+            .iter()
+            .filter(|&&(_, hash)| !contains_hash(theirs, hash, half))
+            .map(|&(row_index, _)| row_index);
         let (missing, tombstones) =
             self.split_off_tombstones(table, range, missing.collect(), half);
         let to_send: heapless::Vec<_, { 3 * MAX_ENTRY_VALUES }> =
-            tombstones.into_iter().chain(to_send).collect();
+            tombstones.into_iter().chain(only_local).collect();
         self.push(ReplyItem::Range(range))
             && self
                 .iter_from_rotating_start(&missing)
@@ -276,12 +321,16 @@ impl<S: Storage> ReplyBuilder<S> {
         let Some(local) = self.live_row_hashes(table, range) else {
             return self.push(ReplyItem::Expand(range));
         };
-        let is_wanted = |hash: u64| wanted.iter().any(|wanted| wanted == half.select_bits(hash));
-        let to_send = local.iter().filter(|(_, hash)| is_wanted(*hash));
+        let to_send = local.iter().filter(|&&(_, hash)| contains_hash(wanted, hash, half));
         self.push(ReplyItem::Range(range))
             && to_send
                 .map(|&(row_index, _)| ReplyItem::SendRow(row_index))
                 .all(|item| self.push(item))
+    }
+
+    fn queue_subrange_expansions(&mut self, parts: SubrangeSet) -> bool {
+        let parts: heapless::Vec<_, MAX_ENTRY_VALUES> = parts.iter().collect();
+        self.iter_from_rotating_start(&parts).all(|&part| self.push(ReplyItem::Expand(part)))
     }
 
     /// Returns the index and hash of every live row in `range`. Returns `None` if there are more
@@ -298,77 +347,25 @@ impl<S: Storage> ReplyBuilder<S> {
         all.then_some(rows)
     }
 
+    /// Iterates over `parts` from a different starting point for each packet. The rotation keeps
+    /// unresolvable differences from always coming first and starving the others.
+    fn iter_from_rotating_start<'p, T>(
+        &self,
+        parts: &'p [T],
+    ) -> impl Iterator<Item = &'p T> + use<'p, T, S> {
+        let (last, first) =
+            parts.split_at_checked(self.rotation_offset(parts.len())).unwrap_or((&[], parts));
+        first.iter().chain(last)
+    }
+
+    fn rotation_offset(&self, len: usize) -> usize {
+        let offset =
+            self.packets_received.wrapping_mul(ROTATION_STEP).wrapping_add(self.seq as usize / 2);
+        offset.checked_rem(len).unwrap_or(0)
+    }
+
     fn push(&mut self, item: ReplyItem) -> bool {
         self.items.len() < MAX_REPLY_ITEMS && self.items.push(item).is_ok()
-    }
-}
-
-/// Minimum number of digests or hashes per range when many ranges compete for space. Sending so few
-/// per range takes more round trips, but minimizes the total number of bytes.
-const MIN_VALUES_PER_RANGE: usize = 4;
-
-/// A packet is considered full after this many rows have failed to fit.
-const MAX_SKIPPED_ROWS: usize = 4;
-
-/// Maximum combined length of the packet header and the message, in bytes.
-const MAX_PREFIX_LEN: usize = 43;
-
-/// Maximum length of a reconciliation entry in bytes, excluding the hashes or digests that it
-/// lists.
-const MAX_ENTRY_OVERHEAD: usize = 13;
-
-/// Typical length of a `Differing` entry, in bytes.
-const DIFFERING_ENTRY_LEN: usize = 10;
-
-/// The placeholder digest for a range with too many rows to scan. It does not match the peer's
-/// digest, so the range is split further.
-const UNKNOWN_DIGEST: u32 = u32::MAX;
-
-impl<S: Storage> ReplyBuilder<S> {
-    /// Writes as much of the reply as fits: the hashes of rows that the local table lacks, the rows
-    /// that the peer lacks, and then digests of the ranges that differ. Call this method again to
-    /// retransmit a lost packet.
-    ///
-    /// Ranges whose items do not fit are listed as differing, so that the peer compares them again.
-    /// A packet never consists only of such postponed ranges, so the reconciliation always makes
-    /// progress. Returns the number of rows written, or `None` without writing anything if the
-    /// reply belongs to another reconciliation.
-    pub(crate) fn write<A: Address>(
-        &mut self,
-        seq: u32,
-        table: &MemberTable<A, S>,
-        writer: &mut PacketWriter<'_>,
-    ) -> Option<usize> {
-        if seq != self.seq {
-            return None;
-        }
-        self.scan_budget = MAX_ROWS_VISITED;
-        let half = HashHalf::for_seq(seq);
-        // Write one row first, while the packet is still empty, so that long rows get through. If
-        // there are also rows to request, do this only in every second packet, so that a row that
-        // is lost every time cannot block the requests.
-        let has_requests =
-            self.items.as_slice().iter().any(|item| matches!(item, ReplyItem::RequestRow(_)));
-        let first = match has_requests && self.packets_received % 2 == 1 {
-            true => None,
-            false => self.write_first_fitting_row(table, writer),
-        };
-        let remaining = writer.remaining();
-        let is_row = |item: &&ReplyItem| matches!(item, ReplyItem::SendRow(_));
-        let rows_to_send = self.items.as_slice().iter().filter(is_row).count();
-        let rows_to_send = rows_to_send.saturating_sub(first.is_some().into());
-        let all_fit = rows_to_send.saturating_mul(TYPICAL_ROW_LEN) <= remaining;
-        let deferred_len = self.deferred_ranges_len(0, all_fit).min(remaining / 2);
-        // If there are rows to send, limit row requests to half of the remaining space. Otherwise
-        // the requests could crowd out the rows, and the peer would have to ask for them again.
-        reserve_bytes(writer, if rows_to_send > 0 { remaining / 2 } else { deferred_len });
-        let wanted = self.write_row_requests(writer);
-        reserve_bytes(writer, deferred_len);
-        let rows_sent =
-            self.write_rows_for_peer(first, table, writer).saturating_add(first.is_some().into());
-        writer.release_reserved();
-        self.write_differing_ranges(table, writer, half, !wanted && rows_sent == 0);
-        Some(rows_sent)
     }
 
     /// Writes the first member record that the peer lacks and that fits in the empty packet.
@@ -438,7 +435,8 @@ impl<S: Storage> ReplyBuilder<S> {
         table: &MemberTable<A, S>,
         writer: &mut PacketWriter<'_>,
     ) -> usize {
-        let (mut written, mut skipped) = (0usize, 0usize);
+        let mut written = 0usize;
+        let mut skipped = 0usize;
         let mut group = None;
         for position in 0..self.items.len() {
             match self.items.as_slice().get(position) {
@@ -452,7 +450,9 @@ impl<S: Storage> ReplyBuilder<S> {
                     written = written.saturating_add((fits == Some(true)).into());
                     if fits == Some(false) {
                         skipped = skipped.saturating_add(1);
-                        group.into_iter().for_each(|group| self.mark_range_incomplete(group));
+                        if let Some(group) = group {
+                            self.mark_range_incomplete(group);
+                        }
                     }
                 }
                 _ => {}
@@ -470,8 +470,8 @@ impl<S: Storage> ReplyBuilder<S> {
         half: HashHalf,
         mut first: bool,
     ) {
-        let expand = |item: &&ReplyItem| matches!(item, ReplyItem::Expand(_));
-        let mut left = self.items.as_slice().iter().filter(expand).count();
+        let mut left =
+            self.items.as_slice().iter().filter(|it| matches!(it, ReplyItem::Expand(_))).count();
         let mut position = 0usize;
         let max_kept = writer.remaining() / 2;
         while let Some(item) = self.items.as_slice().get(position) {
@@ -515,9 +515,10 @@ impl<S: Storage> ReplyBuilder<S> {
         if count <= limit
             && let Some(rows) = self.live_row_hashes(table, range)
         {
-            // Cannot fail: `limit` is at most the capacity.
-            let hashes = rows.iter().map(|(_, hash)| half.select_bits(*hash).to_le_bytes());
-            hashes.take(limit).for_each(|hash| _ = values.push(hash));
+            for &(_, hash) in rows.iter().take(limit) {
+                // Cannot fail: `limit` is at most the capacity.
+                let _ = values.push(half.select_bits(hash).to_le_bytes());
+            }
             return writer.write_sync_entry(SyncRangeEntry::Hashes(range, HashList::new(&values)));
         }
         let parts = count.checked_div(limit / 2).unwrap_or(count).clamp(2, limit);
@@ -558,11 +559,14 @@ impl<S: Storage> ReplyBuilder<S> {
         })
     }
 
-    /// Estimates the encoded length of the [`deferred_ranges`](Self::deferred_ranges) ranges, in
-    /// bytes.
+    /// Estimates the encoded length of the [deferred ranges](Self::deferred_ranges), in bytes.
     fn deferred_ranges_len(&self, position: usize, rows_written: bool) -> usize {
         self.deferred_ranges(position, rows_written).count().saturating_mul(DIFFERING_ENTRY_LEN)
     }
+}
+
+fn contains_hash(values: HashList<'_>, hash: u64, half: HashHalf) -> bool {
+    values.iter().any(|value| value == half.select_bits(hash))
 }
 
 fn reserve_bytes(writer: &mut PacketWriter<'_>, len: usize) {

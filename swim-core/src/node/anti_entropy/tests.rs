@@ -8,7 +8,7 @@ use core::time::Duration;
 use crate::config::{Config, Label};
 use crate::member::{Incarnation, NodeId};
 use crate::merge::NodeInfo;
-use crate::node::anti_entropy::session::SyncPeer;
+use crate::node::anti_entropy::sync_schedule::SyncPeer;
 use crate::node::tests::Small;
 use crate::node::{Identity, Node};
 use crate::rng::Rng;
@@ -72,7 +72,8 @@ fn exchange_packets(
     there: &mut Node<SocketAddrV4, impl Storage>,
     from: Instant,
 ) -> usize {
-    let (mut bytes, mut now) = (0, from);
+    let mut bytes = 0;
+    let mut now = from;
     loop {
         match deliver(here, there, now) + deliver(there, here, now) {
             0 => return bytes,
@@ -89,7 +90,8 @@ fn deliver(
     reader: &mut Node<SocketAddrV4, impl Storage>,
     now: Instant,
 ) -> usize {
-    let (mut buffer, mut bytes) = ([0; 1_400], 0);
+    let mut buffer = [0; 1_400];
+    let mut bytes = 0;
     while let Some(transmit) = writer.poll_transmit(now, &mut buffer) {
         let packet = &mut buffer[..transmit.len];
         if transmit.to == reader.address() {
@@ -105,7 +107,8 @@ fn deliver(
 /// Returns the bytes needed to transfer a whole table, relative to the size of its encoded rows.
 fn table_transfer_cost(max_len: u16) -> f64 {
     let mut rng = Rng::new(u64::from(max_len));
-    let (mut empty, mut full) = (server(1, &mut rng, max_len), server(2, &mut rng, max_len));
+    let mut empty = server(1, &mut rng, max_len);
+    let mut full = server(2, &mut rng, max_len);
     let rows_len = fill(&mut full, 0..10_000, &mut rng);
     let met = Update::alive(full.id(), NodeInfo::new(full.incarnation(), full.address()));
     empty.merge_update(&met, false);

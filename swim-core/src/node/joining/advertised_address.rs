@@ -2,6 +2,8 @@
 //!
 //! The driver supplies a *local* address, of which the one with the strongest source counts. While
 //! peers cannot reach it, the node tries the addresses that they observe.
+//!
+//! Rule in `PROTOCOL.md`: **Advertised address**. The observations come from `admission`.
 
 use crate::address::{Address, Reach};
 
@@ -38,7 +40,7 @@ impl<A: Address> AddressPolicy<A> {
     }
 
     /// Returns whether the node advertises loopback only because it knows no better address.
-    pub(crate) fn is_provisional(&self) -> bool {
+    pub(super) fn is_provisional(&self) -> bool {
         self.local.reach() == Reach::Host && self.source == AddressSource::Guess
     }
 
@@ -68,7 +70,7 @@ impl<A: Address> AddressPolicy<A> {
     ///
     /// `is_confirmed` says that two peers agree. Otherwise the port may belong to one NAT flow,
     /// through which no other member would reach this node.
-    pub(crate) fn after_observation(self, observed: A, is_confirmed: bool) -> Option<Self> {
+    pub(super) fn after_observation(self, observed: A, is_confirmed: bool) -> Option<Self> {
         if self.source == AddressSource::Explicit || observed.reach() != Reach::Network {
             return None;
         }
@@ -85,7 +87,7 @@ impl<A: Address> AddressPolicy<A> {
     }
 
     /// Returns the state that advertises the local address.
-    pub(crate) const fn without_translation(self) -> Self {
+    pub(super) const fn without_translation(self) -> Self {
         Self::new(self.local, self.source)
     }
 }

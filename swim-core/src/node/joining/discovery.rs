@@ -1,4 +1,7 @@
 //! Cluster discovery by broadcast, for nodes that have no seeds.
+//!
+//! A node broadcasts a request, and a member offers its address, which becomes a temporary seed.
+//! The rest is an ordinary join. `WIRE.md` defines both packets under "Discovery".
 
 use crate::address::Address;
 use crate::config::Label;
@@ -9,16 +12,20 @@ use crate::time::Instant;
 
 /// The first byte of a discovery request. Regular packets start with their wire version instead.
 const KIND_REQUEST: u8 = 0xd1;
+
 /// The first byte of an offer.
 const KIND_OFFER: u8 = 0xd2;
+
 /// The length of a request or an offer in bytes, excluding the address.
 const HEADER_LEN: usize = 17;
 
 /// The mean time between requests from one cluster, in probe intervals.
 const PROBE_INTERVALS_PER_REQUEST: u32 = 4;
+
 /// A node with a partial view assumes that the cluster is this many times
 /// as large as its table.
 const PARTIAL_VIEW_SIZE_FACTOR: usize = 8;
+
 /// An offer is randomly delayed by up to the probe interval divided by this value.
 const OFFER_DELAY_DIVISOR: u32 = 2;
 
@@ -87,6 +94,17 @@ pub struct Discovery<A> {
     offer_at: Instant,
     /// The nonce of the request that the pending offer responds to.
     offer_nonce: u32,
+}
+
+/// A discovery request or offer. See *Discovery* in `WIRE.md`.
+struct DiscoveryPacket<A> {
+    kind: u8,
+    label: Label,
+    /// A random value that is chosen for a request and echoed by the offer.
+    nonce: u32,
+    sender: NodeId,
+    /// The address that the sender advertises.
+    address: A,
 }
 
 impl<A: Address> Discovery<A> {
@@ -162,8 +180,14 @@ impl<A: Address> Discovery<A> {
         } else {
             return None;
         };
-        let (label, sender, address) = (node.config.label, node.id(), node.address());
-        DiscoveryPacket { kind, label, nonce, sender, address }.write(buffer)
+        let packet = DiscoveryPacket {
+            kind,
+            label: node.config.label,
+            nonce,
+            sender: node.id(),
+            address: node.address(),
+        };
+        packet.write(buffer)
     }
 
     /// Returns when to call [`poll_transmit`](Self::poll_transmit) next, or [`Instant::MAX`] if the
@@ -224,21 +248,6 @@ impl<A: Address> Discovery<A> {
     }
 }
 
-fn is_alive_and_awake<A: Address, S: Storage>(node: &Node<A, S>) -> bool {
-    node.is_alive() && !node.sleep.is_asleep()
-}
-
-/// A discovery request or offer. See *Discovery* in `WIRE.md`.
-struct DiscoveryPacket<A> {
-    kind: u8,
-    label: Label,
-    /// A random value that is chosen for a request and echoed by the offer.
-    nonce: u32,
-    sender: NodeId,
-    /// The address that the sender advertises.
-    address: A,
-}
-
 impl<A: Address> DiscoveryPacket<A> {
     fn read(bytes: &[u8]) -> Option<Self> {
         let (&kind, rest) = bytes.split_first()?;
@@ -265,4 +274,8 @@ impl<A: Address> DiscoveryPacket<A> {
         *sender = self.sender.number().to_le_bytes();
         postcard::to_slice(&self.address, rest).ok()?.len().checked_add(HEADER_LEN)
     }
+}
+
+fn is_alive_and_awake<A: Address, S: Storage>(node: &Node<A, S>) -> bool {
+    node.is_alive() && !node.sleep.is_asleep()
 }

@@ -2,6 +2,8 @@
 //!
 //! The node is about to fall silent, so nothing would repair lost gossip. It therefore also sends
 //! its record in pings, until a member acks that will pass the record on.
+//!
+//! Rules in `PROTOCOL.md`: **Leave**, **Acknowledged announcement**, **Lingering**.
 
 use crate::address::Address;
 use crate::event::AnnouncementOutcome;
@@ -174,7 +176,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Returns the outcome of the announcement if it ends now.
-    pub(in crate::node) fn announcement_outcome(&self) -> AnnouncementOutcome {
+    pub(super) fn announcement_outcome(&self) -> AnnouncementOutcome {
         if self.local.announcement.is_acked {
             AnnouncementOutcome::Acknowledged
         } else if self.has_recipient() || self.is_isolated() {

@@ -1,28 +1,20 @@
-//! The state machine for the local node's announced sleep.
+//! Announced sleep, which lets a battery-powered node fall silent without being suspected.
 //!
 //! ```text
 //! awake --sleep--> announcing --announcement ends--> asleep --until--> awake
 //! ```
 //!
-//! The sleep is announced in the node's own record, at a new incarnation. Waking up raises the
-//! incarnation again.
+//! The node puts the duration in its record at a new incarnation, and announces it like a leave
+//! (see `leave`). The other members do not probe it until that time and a margin have passed. On
+//! waking, it raises its incarnation again, and syncs to catch up on the gossip that it has missed.
 //!
-//! Announced sleep, both of the local node and of other members.
-//!
-//! Long absences: a suspension, a sleep, or the time between a leave and a rejoin.
-//!
-//! Members can die or leave during an absence. Their rows would then revive them at every node that
-//! lacks the tombstone, because it has expired or the node has joined since. So a node that returns
-//! marks all its rows as *stale*, and does not pass a row on until the member responds or a peer's
-//! table lists it.
-//!
-//! An absence goes unnoticed if the driver's clock stops during it, as in a system suspend.
+//! Rule in `PROTOCOL.md`: **Sleep**.
 
 use crate::address::Address;
 use crate::config::MAX_SLEEP;
 use crate::error::SleepError;
 use crate::event::AnnouncementOutcome;
-use crate::member::{NodeId, Status};
+use crate::member::Status;
 use crate::node::Node;
 use crate::storage::{Counter, Storage};
 use crate::table::{Input, RowChange};
@@ -32,48 +24,10 @@ use crate::time::{CompactDuration, Instant};
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SleepState {
     /// When the sleep ends, or `None` if the node is awake.
-    pub until: Option<Instant>,
+    until: Option<Instant>,
     is_announcing: bool,
     /// The [`Event::Asleep`](crate::Event::Asleep) that is waiting to be polled.
     pub event: Option<AnnouncementOutcome>,
-}
-
-impl SleepState {
-    /// Starts announcing a sleep that lasts until `until`.
-    pub(crate) fn announce(&mut self, until: Instant) {
-        *self = Self { until: Some(until), is_announcing: true, event: None };
-    }
-
-    pub(crate) fn fall_asleep(&mut self, outcome: AnnouncementOutcome) {
-        self.is_announcing = false;
-        self.event = Some(outcome);
-    }
-
-    /// Ends a sleep whose duration has elapsed. If the node was still announcing the sleep, the
-    /// `Asleep` event is queued anyway.
-    pub(crate) fn expire(&mut self, outcome: AnnouncementOutcome) {
-        *self = Self { event: self.is_announcing.then_some(outcome), ..Self::default() };
-    }
-
-    /// Ends or cancels the sleep. Returns whether the node was asleep or announcing a sleep.
-    pub(crate) fn end(&mut self) -> bool {
-        core::mem::take(self).until.is_some()
-    }
-
-    /// Returns whether the sleep is still being announced.
-    pub(crate) const fn is_announcing(&self) -> bool {
-        self.is_announcing
-    }
-
-    /// Returns whether the node is asleep.
-    pub(crate) const fn is_asleep(&self) -> bool {
-        self.until.is_some() && !self.is_announcing
-    }
-
-    /// Returns when the sleep ends, or [`Instant::MAX`] if the node is awake.
-    pub(crate) fn deadline(&self) -> Instant {
-        self.until.unwrap_or(Instant::MAX)
-    }
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
@@ -110,7 +64,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.resume_after_sleep();
         }
         let until = now.saturating_add(duration);
-        self.sleep.announce(until);
+        self.sleep = SleepState { until: Some(until), is_announcing: true, event: None };
         self.sync.sessions.cancel_all();
         self.raise_incarnation(self.incarnation());
         self.table.mark_local_asleep_until(until.saturating_add(self.config.sleep_margin));
@@ -126,15 +80,53 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
+    pub(super) fn fall_asleep(&mut self, outcome: AnnouncementOutcome) {
+        self.sleep.is_announcing = false;
+        self.sleep.event = Some(outcome);
+        self.stats.sleeps.inc();
+        self.cancel_all_probes();
+    }
+
+    /// Ends a sleep whose duration has elapsed at `now`.
+    pub(in crate::node) fn wake_if_due(&mut self, now: Instant) {
+        if self.sleep.until.is_none_or(|until| now < until) {
+            return;
+        }
+        // The application waits for `Asleep`, even if the announcement has outlasted the sleep.
+        let event = self.sleep.is_announcing.then_some(self.announcement_outcome());
+        self.sleep = SleepState { event, ..SleepState::default() };
+        self.now = self.now.max(now);
+        self.announce_awake();
+    }
+
     /// Cancels any sleep because this node is leaving the cluster.
     pub(in crate::node) fn cancel_sleep(&mut self) {
         self.sleep.end();
         self.table.wake_local();
     }
 
+    /// Handles another member's announcement that it sleeps for `asleep`. The member is not probed
+    /// during that time, which is capped at [`MAX_SLEEP`].
+    pub(in crate::node) fn handle_member_sleep(
+        &mut self,
+        change: &RowChange,
+        asleep: CompactDuration,
+    ) {
+        if change.after != Status::Alive || asleep.is_zero() {
+            return;
+        }
+        self.stats.sleeps_received.inc();
+        let Some(sleeper) = self.table.record(change.row).map(|row| row.id) else { return };
+        self.detector.prober.cancel_probes(sleeper);
+        let max_sleep = const { CompactDuration::from_std(MAX_SLEEP) };
+        let granted = asleep.min(max_sleep).saturating_add(self.config.sleep_margin);
+        self.step_member(change.row, Input::SleepAnnounced);
+        self.table.set_deadline(change.row, self.now.saturating_add(granted));
+    }
+
     /// Announces that this node is awake again.
     #[cold]
-    pub(in crate::node) fn announce_awake(&mut self) {
+    fn announce_awake(&mut self) {
         self.resume_after_sleep();
         self.table.wake_local();
         if self.is_alive() {
@@ -151,73 +143,26 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.detector.prober.schedule_next(self.config.probe_interval, self.now);
         self.sync_soon();
     }
-
-    pub(in crate::node) fn fall_asleep(&mut self, outcome: AnnouncementOutcome) {
-        self.sleep.fall_asleep(outcome);
-        self.stats.sleeps.inc();
-        self.cancel_all_probes();
-    }
-
-    /// Handles another member's announcement that it sleeps for `asleep`. The member is not probed
-    /// during that time, which is capped at [`MAX_SLEEP`].
-    pub(in crate::node) fn handle_member_sleep(
-        &mut self,
-        change: &RowChange,
-        asleep: CompactDuration,
-    ) {
-        if change.after != Status::Alive || asleep.is_zero() {
-            return;
-        }
-        self.stats.sleeps_received.inc();
-        let Some(sleeper) = self.table.record(change.row).map(|row| row.id) else { return };
-        self.detector.prober.cancel_probes(sleeper);
-        let max_sleep = const { crate::time::CompactDuration::from_std(MAX_SLEEP) };
-        let granted = asleep.min(max_sleep).saturating_add(self.config.sleep_margin);
-        self.step_member(change.row, Input::SleepAnnounced);
-        self.table.set_deadline(change.row, self.now.saturating_add(granted));
-    }
 }
 
-impl<A: Address, S: Storage> Node<A, S> {
-    /// Marks all rows as stale if this node has just returned from a long absence.
-    pub(in crate::node) fn detect_return(&mut self) {
-        if !self.is_alive() || self.sleep.is_asleep() {
-            return;
-        }
-        let absence = self.now.duration_since(self.local.present_at);
-        self.local.present_at = self.now;
-        let limit = self.silence_timeout().min(self.max_excused_sleep());
-        // An idle node has an input in every probe interval.
-        if absence.saturating_sub(self.config.probe_interval) > limit {
-            self.mark_rows_stale();
-        }
+impl SleepState {
+    /// Returns whether the sleep is still being announced.
+    pub(super) const fn is_announcing(&self) -> bool {
+        self.is_announcing
     }
 
-    /// Excuses an announced sleep, because a device that sleeps often cannot afford a sweep each
-    /// time.
-    fn excuse_short_sleep(&mut self) {
-        if self.now.duration_since(self.local.present_at) <= self.max_excused_sleep() {
-            self.local.present_at = self.now;
-        }
+    /// Returns whether the node is asleep.
+    pub(crate) const fn is_asleep(&self) -> bool {
+        self.until.is_some() && !self.is_announcing
     }
 
-    /// Returns the longest absence that leaves half of a tombstone's life to learn of it.
-    fn max_excused_sleep(&self) -> CompactDuration {
-        self.tombstone_timeout().div_by(2)
+    /// Returns when the sleep ends, or [`Instant::MAX`] if the node is awake.
+    pub(crate) fn deadline(&self) -> Instant {
+        self.until.unwrap_or(Instant::MAX)
     }
 
-    fn mark_rows_stale(&mut self) {
-        self.for_each_peer(&|row| row.has_node_info(), &mut |node, row| {
-            node.table.set_stale(row, true);
-        });
-        // Anti-entropy may not confirm the rows, because it leaves equal tables alone.
-        self.start_sweep();
-    }
-
-    /// Records that a member still exists.
-    pub(in crate::node) fn confirm_row(&mut self, id: NodeId) {
-        if let Some(row) = self.table.find_row_index(id) {
-            self.table.set_stale(row, false);
-        }
+    /// Ends or cancels the sleep. Returns whether the node was asleep or announcing a sleep.
+    fn end(&mut self) -> bool {
+        core::mem::take(self).until.is_some()
     }
 }

@@ -14,7 +14,7 @@ use crate::address::{Address, AddressPredicate};
 use crate::member::{Accuser, NodeId, Status};
 use crate::merge::{MemberState, StateMergeAction};
 use crate::node::Node;
-use crate::node::anti_entropy::session::MIN_ROWS_TO_DIVERGE;
+use crate::node::anti_entropy::sync_schedule::MIN_ROWS_TO_DIVERGE;
 use crate::node::decisions::Decision;
 use crate::node::packets::receive::PacketContext;
 use crate::storage::{Counter, Storage};

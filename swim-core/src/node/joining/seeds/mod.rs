@@ -1,17 +1,15 @@
-//! The seed policy: which seed is contacted when, and when its name is resolved. See
-//! `docs/decisions/054-seed-policy.md`.
+//! The seed policy: which seed is contacted when (decision 54).
 //!
-//! A seed is an address or a name. Its [`schedule`] decides when to make an *attempt*, which sends
-//! one join request each to some of its [addresses](address).
+//! A [`Seed`] is an address or a name. Its [`Schedule`] decides when to make an *attempt*, which
+//! sends one join request each to some of its addresses. Some requests come from a new source port,
+//! to escape a stale NAT flow (decision 40). A seed that has admitted the node is still
+//! *revisited*, because it may also lead to a separate cluster.
 //!
-//! The join requests to one address of a seed. Some come from a new source port, to escape a stale
-//! NAT flow. See `docs/decisions/040-stale-flows.md`.
-//!
-//! The timer of one seed.
-//!
-//! All members usually have the same seeds. When a timer expires, the member therefore makes its
+//! All members usually have the same seeds. When a timer expires, a member therefore makes its
 //! attempt only with a probability that keeps the rate of the whole cluster constant. Unlike a
 //! longer interval, this follows the cluster size immediately.
+//!
+//! Rule in `PROTOCOL.md`: **Seed policy**.
 
 #[cfg(feature = "alloc")]
 pub(crate) mod names;
@@ -32,6 +30,23 @@ use crate::table::MemberTable;
 use crate::time::{CompactDuration, Instant};
 use crate::wire::RejectReason;
 
+/// How long an address may be silent before it counts as unresponsive.
+const RESPONSE_TIMEOUT: CompactDuration = CompactDuration::from_millis(1_500);
+
+/// Number of join retries at the minimum delay before the backoff starts. If a thousand nodes join
+/// at once and a third of all packets are lost, the unluckiest node needs about this many retries.
+/// No member table is complete until that node has joined.
+const FAST_RETRIES: u8 = 8;
+
+/// The mean time between two attempts of a whole cluster to reach a seed that it is missing.
+const CLUSTER_RETRY_INTERVAL: CompactDuration = RECONNECT_INTERVAL_PER_MEMBER;
+
+/// The mean time between two revisits of a seed by a whole cluster.
+const CLUSTER_REVISIT_INTERVAL: CompactDuration = CompactDuration::from_millis(2_500);
+
+/// The cluster interval at which a node skips no attempt.
+const NO_CLUSTER_LIMIT: CompactDuration = CompactDuration::ZERO;
+
 /// A node's seeds.
 pub(crate) struct Seeds<A, L: Limits> {
     addresses: L::List<Seed<A>, { EmbeddedLimits::MAX_SEEDS }, MAX_SEEDS>,
@@ -43,8 +58,28 @@ pub(crate) struct Seeds<A, L: Limits> {
     pub includes_self: bool,
 }
 
+/// The parts of a node that the seed policy depends on.
+pub(crate) struct SeedContext<'n, A: Address, S: Storage> {
+    pub config: &'n ValidatedConfig,
+    pub table: &'n MemberTable<A, S>,
+    pub has_partial_view: bool,
+    pub rng: &'n mut Rng,
+    pub now: Instant,
+}
+
+/// The outcome of a join request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JoinResponse {
+    Admitted {
+        by: NodeId,
+    },
+    Rejected(RejectReason),
+    /// A load balancer has routed the request back to the local node.
+    Hairpin,
+}
+
 /// One seed, and the progress of joining through it.
-pub(crate) struct Seed<A> {
+pub(super) struct Seed<A> {
     target: Target<A>,
     schedule: Schedule,
     /// The address whose response has not been reported to the application yet.
@@ -61,13 +96,50 @@ enum Target<A> {
     Name(Box<names::SeedName<A>>),
 }
 
-/// The parts of a node that the seed policy depends on.
-pub(crate) struct SeedContext<'n, A: Address, S: Storage> {
-    pub config: &'n ValidatedConfig,
-    pub table: &'n MemberTable<A, S>,
-    pub has_partial_view: bool,
-    pub rng: &'n mut Rng,
-    pub now: Instant,
+/// Decides when a seed is contacted.
+#[derive(Debug)]
+struct Schedule {
+    state: SeedState,
+    deadline: Instant,
+    /// How often the timer has expired in this state.
+    timeouts: u8,
+}
+
+/// How far joining through a seed has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SeedState {
+    /// The seed has not admitted the local node yet.
+    New,
+    /// This member has admitted the local node.
+    Admitted(NodeId),
+    /// This member had admitted the local node, but has since died or left.
+    Lost(NodeId),
+}
+
+/// One address of a seed.
+#[derive(Clone, Copy, Debug)]
+struct SeedAddress<A> {
+    address: A,
+    /// The sequence number of the join requests, which responses echo.
+    seq: u32,
+    /// Whether the current attempt has yet to send a request to this address.
+    is_due: bool,
+    /// The last request, until it is admitted. Without one, responses are ignored.
+    request: Option<RequestKind>,
+    /// Whether the last request comes from a new source port.
+    uses_new_port: bool,
+    response: Option<JoinResponse>,
+    /// When the oldest unanswered request was sent, or [`Instant::MAX`] if there is none.
+    silent_since: Instant,
+}
+
+/// The purpose of a join request. Both kinds are the same on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RequestKind {
+    /// The local node needs to be admitted through the seed.
+    Join,
+    /// The seed has admitted the local node, but may also lead to a separate cluster.
+    Revisit,
 }
 
 impl<A: Address, L: Limits> Seeds<A, L> {
@@ -79,11 +151,6 @@ impl<A: Address, L: Limits> Seeds<A, L> {
             are_expected: false,
             includes_self: false,
         }
-    }
-
-    /// Returns whether the node has seeds, or the application will add some.
-    pub(crate) fn has_or_expects_seeds(&self) -> bool {
-        self.are_expected || self.iter().next().is_some()
     }
 
     /// Adds `address`, or starts over if it is a seed already. In a full list, it replaces a
@@ -100,41 +167,24 @@ impl<A: Address, L: Limits> Seeds<A, L> {
         self.addresses.remove_first_matching(|seed| seed.find_address(address).is_some()).is_some()
     }
 
-    /// Returns the seed that was added as `address`.
-    pub(crate) fn find_by_address(&mut self, address: A) -> Option<&mut Seed<A>> {
-        self.addresses.as_mut_slice().iter_mut().find(|seed| seed.find_address(address).is_some())
-    }
-
-    pub(crate) fn is_full(&self) -> bool {
-        self.addresses.is_full()
-    }
-
-    /// Returns whether the member `id` at `address` is a seed, or has responded on behalf of one.
-    pub(crate) fn leads_to(&self, id: NodeId, address: A) -> bool {
-        self.iter().any(|seed| {
-            seed.schedule.state().member() == Some(id)
-                || matches!(seed.addresses(), [only] if only.address == address)
-        })
-    }
-
     /// Returns when the next timer of a seed expires, or [`Instant::MAX`] if none is running.
     pub(crate) fn deadline(&self) -> Instant {
-        self.iter().map(|seed| seed.schedule.deadline()).fold(Instant::MAX, Instant::min)
+        self.iter().map(|seed| seed.schedule.deadline).fold(Instant::MAX, Instant::min)
     }
 
     /// Handles one expired timer. Returns `false` if there was none.
-    pub(crate) fn run_next_timer<S: Storage>(
+    pub(super) fn run_next_timer<S: Storage>(
         &mut self,
         context: &mut SeedContext<'_, A, S>,
     ) -> bool {
-        let due = self.iter_mut().find(|seed| seed.schedule.deadline() <= context.now);
+        let due = self.iter_mut().find(|seed| seed.schedule.deadline <= context.now);
         let Some(seed) = due else { return false };
         seed.handle_timeout(context);
         true
     }
 
     /// Returns the address and sequence number of the next join request to send.
-    pub(crate) fn pop_request(&mut self, now: Instant) -> Option<(A, u32)> {
+    pub(super) fn pop_request(&mut self, now: Instant) -> Option<(A, u32)> {
         self.iter_mut().find_map(|seed| {
             let kind = seed.schedule.request_kind();
             let due = seed.addresses_mut().iter_mut().find(|it| it.is_due)?;
@@ -143,43 +193,18 @@ impl<A: Address, L: Limits> Seeds<A, L> {
         })
     }
 
-    /// Returns whether the pending request with this sequence number comes from a new source port.
-    pub(crate) fn uses_new_port(&self, seq: u32) -> bool {
-        self.find_pending(&|it| it.seq == seq).is_some_and(SeedAddress::uses_new_port)
-    }
-
-    /// Returns the addresses of all seeds. For a name, these are the result of its last lookup.
-    pub(crate) fn all_addresses(&self) -> impl Iterator<Item = A> {
-        self.iter().flat_map(Seed::addresses).map(|it| it.address)
-    }
-
-    /// Returns the addresses that are silent although the local node needs their admission.
-    pub(crate) fn unresponsive(&self, now: Instant) -> impl Iterator<Item = A> {
-        let joining = self.iter().filter(|it| it.schedule.request_kind() == RequestKind::Join);
-        let silent = joining.flat_map(Seed::addresses).filter(move |it| it.is_unresponsive(now));
-        silent.map(|it| it.address)
-    }
-
     /// Records that the request with sequence number `seq` has reached a member, so that a delay
     /// is caused by the local node's address or ID.
-    pub(crate) fn record_progress(&mut self, seq: u32) {
+    pub(super) fn record_progress(&mut self, seq: u32) {
         let addresses = self.iter_mut().flat_map(Seed::addresses_mut);
-        addresses.filter(|it| it.seq == seq).for_each(|it| it.silent_since = Instant::MAX);
-    }
-
-    /// Returns whether a join request to `address` may still get a response.
-    pub(crate) fn has_pending_request_to(&self, address: A) -> bool {
-        self.find_pending(&|it| it.address == address).is_some()
-    }
-
-    /// Returns whether a seed that has not admitted the local node has yet to respond.
-    pub(crate) fn is_awaiting_response(&self) -> bool {
-        self.find_pending(&SeedAddress::is_awaiting_response).is_some()
+        for address in addresses.filter(|it| it.seq == seq) {
+            address.silent_since = Instant::MAX;
+        }
     }
 
     /// Handles the response to a join request. `is_from_same_cluster` says whether its sender was
     /// a member already. Returns whether the node has to act on the response.
-    pub(crate) fn handle_response(
+    pub(super) fn handle_response(
         &mut self,
         seq: u32,
         response: JoinResponse,
@@ -193,7 +218,7 @@ impl<A: Address, L: Limits> Seeds<A, L> {
     /// Resumes joining through the seeds that led to a member that has died or left.
     pub(crate) fn handle_departure(&mut self, id: NodeId, at: Instant) {
         for seed in self.iter_mut() {
-            if seed.schedule.state().member() == Some(id) {
+            if seed.schedule.state.member() == Some(id) {
                 seed.restart(SeedState::Lost(id), at);
             }
         }
@@ -202,10 +227,8 @@ impl<A: Address, L: Limits> Seeds<A, L> {
     /// Resumes joining through all seeds, because the local node has lost its last peer.
     pub(crate) fn retry_all(&mut self, at: Instant) {
         for seed in self.iter_mut() {
-            seed.restart(
-                seed.schedule.state().member().map_or(SeedState::New, SeedState::Lost),
-                at,
-            );
+            let state = seed.schedule.state.member().map_or(SeedState::New, SeedState::Lost);
+            seed.restart(state, at);
         }
     }
 
@@ -216,7 +239,7 @@ impl<A: Address, L: Limits> Seeds<A, L> {
 
     /// Defers the table sync with the address whose requests have sequence number `seq`. The sync
     /// must not be dropped, because the seed may be the only known member of another cluster.
-    pub(crate) fn defer_sync(&mut self, seq: u32) {
+    pub(super) fn defer_sync(&mut self, seq: u32) {
         for seed in self.iter_mut() {
             if let Some(found) = seed.addresses().iter().find(|it| it.seq == seq) {
                 seed.deferred_sync = Some(found.address);
@@ -224,7 +247,7 @@ impl<A: Address, L: Limits> Seeds<A, L> {
         }
     }
 
-    pub(crate) fn has_deferred_sync(&self) -> bool {
+    pub(super) fn has_deferred_sync(&self) -> bool {
         self.iter().any(|seed| seed.deferred_sync.is_some())
     }
 
@@ -240,10 +263,58 @@ impl<A: Address, L: Limits> Seeds<A, L> {
         self.iter_mut().find_map(Seed::pop_event)
     }
 
-    fn find_pending(&self, matches: &dyn Fn(&SeedAddress<A>) -> bool) -> Option<&SeedAddress<A>> {
-        self.iter().find_map(|seed| {
-            seed.addresses().iter().find(|it| it.request().is_some() && matches(it))
+    /// Returns whether the node has seeds, or the application will add some.
+    pub(super) fn has_or_expects_seeds(&self) -> bool {
+        self.are_expected || self.iter().next().is_some()
+    }
+
+    /// Returns the seed that was added as `address`.
+    pub(super) fn find_by_address(&mut self, address: A) -> Option<&mut Seed<A>> {
+        self.addresses.as_mut_slice().iter_mut().find(|seed| seed.find_address(address).is_some())
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.addresses.is_full()
+    }
+
+    /// Returns whether the member `id` at `address` is a seed, or has responded on behalf of one.
+    pub(crate) fn leads_to(&self, id: NodeId, address: A) -> bool {
+        self.iter().any(|seed| {
+            seed.schedule.state.member() == Some(id)
+                || matches!(seed.addresses(), [only] if only.address == address)
         })
+    }
+
+    /// Returns whether the pending request with this sequence number comes from a new source port.
+    pub(super) fn uses_new_port(&self, seq: u32) -> bool {
+        self.find_pending(&|it| it.seq == seq).is_some_and(|it| it.uses_new_port)
+    }
+
+    /// Returns the addresses of all seeds. For a name, these are the result of its last lookup.
+    pub(super) fn all_addresses(&self) -> impl Iterator<Item = A> {
+        self.iter().flat_map(Seed::addresses).map(|it| it.address)
+    }
+
+    /// Returns the addresses that are silent although the local node needs their admission.
+    pub(crate) fn unresponsive(&self, now: Instant) -> impl Iterator<Item = A> {
+        let joining = self.iter().filter(|it| it.schedule.request_kind() == RequestKind::Join);
+        let silent = joining.flat_map(Seed::addresses).filter(move |it| it.is_unresponsive(now));
+        silent.map(|it| it.address)
+    }
+
+    /// Returns whether a join request to `address` may still get a response.
+    pub(crate) fn has_pending_request_to(&self, address: A) -> bool {
+        self.find_pending(&|it| it.address == address).is_some()
+    }
+
+    /// Returns whether a seed that has not admitted the local node has yet to respond.
+    pub(crate) fn is_awaiting_response(&self) -> bool {
+        self.find_pending(&SeedAddress::is_awaiting_response).is_some()
+    }
+
+    fn find_pending(&self, matches: &dyn Fn(&SeedAddress<A>) -> bool) -> Option<&SeedAddress<A>> {
+        self.iter()
+            .find_map(|seed| seed.addresses().iter().find(|it| it.request.is_some() && matches(it)))
     }
 
     fn iter(&self) -> impl Iterator<Item = &Seed<A>> {
@@ -273,7 +344,7 @@ impl<A: Address> Seed<A> {
         }
         #[cfg(feature = "alloc")]
         if let Target::Name(name) = &mut self.target
-            && name.defer_attempt_for_lookup(self.schedule.state(), context)
+            && name.defer_attempt_for_lookup(self.schedule.state, context)
         {
             return;
         }
@@ -310,7 +381,7 @@ impl<A: Address> Seed<A> {
         let Some(sender) = self.addresses_mut().iter_mut().find(|it| it.seq == seq) else {
             return false;
         };
-        let Some(kind) = sender.request() else { return false };
+        let Some(kind) = sender.request else { return false };
         // A seed that rejects the node also rejects every retry, so report only changes.
         let is_changed = sender.record_response(response);
         let address = sender.address;
@@ -332,7 +403,7 @@ impl<A: Address> Seed<A> {
     }
 
     fn restart(&mut self, state: SeedState, at: Instant) {
-        self.schedule = Schedule::new(state, at.min(self.schedule.deadline()));
+        self.schedule = Schedule::new(state, at.min(self.schedule.deadline));
         self.addresses_mut().iter_mut().for_each(SeedAddress::restart);
         #[cfg(feature = "alloc")]
         if let Target::Name(name) = &mut self.target {
@@ -342,7 +413,7 @@ impl<A: Address> Seed<A> {
 
     fn pop_event(&mut self) -> Option<Event<A>> {
         let seed = self.unreported.take()?;
-        match self.find_address(seed)?.response()? {
+        match self.find_address(seed)?.response? {
             JoinResponse::Admitted { by } => Some(Event::Joined { seed, by }),
             JoinResponse::Rejected(reason) => Some(Event::JoinRejected { seed, reason }),
             JoinResponse::Hairpin => None,
@@ -371,184 +442,9 @@ impl<A: Address> Seed<A> {
     }
 }
 
-/// How long an address may be silent before it counts as unresponsive.
-const RESPONSE_TIMEOUT: CompactDuration = CompactDuration::from_millis(1_500);
-
-/// One address of a seed.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SeedAddress<A> {
-    address: A,
-    /// The sequence number of the join requests, which responses echo.
-    seq: u32,
-    /// Whether the current attempt has yet to send a request to this address.
-    is_due: bool,
-    /// The last request, until it is admitted. Without one, responses are ignored.
-    request: Option<RequestKind>,
-    uses_new_port: bool,
-    response: Option<JoinResponse>,
-    /// When the oldest unanswered request was sent, or [`Instant::MAX`] if there is none.
-    silent_since: Instant,
-}
-
-/// The purpose of a join request. Both kinds are the same on the wire.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RequestKind {
-    /// The local node needs to be admitted through the seed.
-    Join,
-    /// The seed has admitted the local node, but may also lead to a separate cluster.
-    Revisit,
-}
-
-/// The outcome of a join request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum JoinResponse {
-    Admitted {
-        by: NodeId,
-    },
-    Rejected(RejectReason),
-    /// A load balancer has routed the request back to the local node.
-    Hairpin,
-}
-
-impl<A> SeedAddress<A> {
-    pub(crate) const fn new(address: A, seq: u32) -> Self {
-        Self {
-            address,
-            seq,
-            is_due: false,
-            request: None,
-            uses_new_port: false,
-            response: None,
-            silent_since: Instant::MAX,
-        }
-    }
-
-    /// Returns whether the last request should come from a new source port.
-    const fn uses_new_port(&self) -> bool {
-        self.uses_new_port
-    }
-
-    const fn request(&self) -> Option<RequestKind> {
-        self.request
-    }
-
-    const fn response(&self) -> Option<JoinResponse> {
-        self.response
-    }
-
-    fn is_awaiting_response(&self) -> bool {
-        self.request == Some(RequestKind::Join) && self.response.is_none()
-    }
-
-    fn is_unresponsive(&self, now: Instant) -> bool {
-        now.duration_since(self.silent_since) >= RESPONSE_TIMEOUT
-    }
-
-    fn record_request(&mut self, kind: RequestKind, now: Instant) {
-        // Once it is known where the usual flow leads, only a new flow can reach another node. The
-        // ports alternate, because a firewall may accept only the usual one.
-        let is_flow_known = self.response.is_some() || self.is_unresponsive(now);
-        self.uses_new_port = is_flow_known && !self.uses_new_port;
-        self.is_due = false;
-        self.request = Some(kind);
-        self.silent_since = self.silent_since.min(now);
-    }
-
-    /// Returns whether the response differs from the previous one.
-    fn record_response(&mut self, response: JoinResponse) -> bool {
-        if matches!(response, JoinResponse::Admitted { .. }) {
-            self.request = None;
-        }
-        self.silent_since = Instant::MAX;
-        self.response.replace(response) != Some(response)
-    }
-
-    /// Leaves this address out of the current attempt, because a live member has it.
-    const fn skip(&mut self) {
-        self.is_due = false;
-        self.silent_since = Instant::MAX;
-    }
-
-    /// Forgets any silence, and any admission so that the next one is reported.
-    fn restart(&mut self) {
-        self.silent_since = Instant::MAX;
-        self.response.take_if(|it| matches!(it, JoinResponse::Admitted { .. }));
-    }
-}
-
-/// Number of join retries at the minimum delay before the backoff starts. If a thousand nodes join
-/// at once and a third of all packets are lost, the unluckiest node needs about this many retries.
-/// No member table is complete until that node has joined.
-const FAST_RETRIES: u8 = 8;
-
-/// The mean time between two attempts of a whole cluster to reach a seed that it is missing.
-const CLUSTER_RETRY_INTERVAL: CompactDuration = RECONNECT_INTERVAL_PER_MEMBER;
-
-/// The mean time between two revisits of a seed by a whole cluster.
-const CLUSTER_REVISIT_INTERVAL: CompactDuration = CompactDuration::from_millis(2_500);
-
-const NO_CLUSTER_LIMIT: CompactDuration = CompactDuration::ZERO;
-
-/// How far joining through a seed has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SeedState {
-    /// The seed has not admitted the local node yet.
-    New,
-    /// This member has admitted the local node.
-    Admitted(NodeId),
-    /// This member had admitted the local node, but has since died or left.
-    Lost(NodeId),
-}
-
-/// Decides when a seed is contacted.
-#[derive(Debug)]
-struct Schedule {
-    state: SeedState,
-    deadline: Instant,
-    /// How often the timer has expired in this state.
-    timeouts: u8,
-}
-
-impl SeedState {
-    /// Returns the member that last admitted the local node.
-    const fn member(self) -> Option<NodeId> {
-        match self {
-            Self::New => None,
-            Self::Admitted(id) | Self::Lost(id) => Some(id),
-        }
-    }
-}
-
 impl Schedule {
     const fn new(state: SeedState, deadline: Instant) -> Self {
         Self { state, deadline, timeouts: 0 }
-    }
-
-    const fn state(&self) -> SeedState {
-        self.state
-    }
-
-    const fn deadline(&self) -> Instant {
-        self.deadline
-    }
-
-    const fn request_kind(&self) -> RequestKind {
-        match self.state {
-            SeedState::New | SeedState::Lost(_) => RequestKind::Join,
-            SeedState::Admitted(_) => RequestKind::Revisit,
-        }
-    }
-
-    const fn stop(&mut self) {
-        self.deadline = Instant::MAX;
-    }
-
-    /// Records an admission. After a join, the first revisit is due at `revisit_at`.
-    fn record_admission(&mut self, by: NodeId, revisit_at: Instant) {
-        match self.request_kind() {
-            RequestKind::Join => *self = Self::new(SeedState::Admitted(by), revisit_at),
-            RequestKind::Revisit => self.state = SeedState::Admitted(by),
-        }
     }
 
     /// Restarts the expired timer, and returns whether to make an attempt now.
@@ -561,7 +457,7 @@ impl Schedule {
         let (interval, cluster_interval) = self.intervals(live.is_some(), context);
         if interval.is_zero() {
             // Reconnecting is disabled.
-            self.stop();
+            self.deadline = Instant::MAX;
             return false;
         }
         self.timeouts = self.timeouts.saturating_add(1);
@@ -598,6 +494,84 @@ impl Schedule {
             SeedState::Admitted(_) => return (config.reconnect_interval, CLUSTER_REVISIT_INTERVAL),
         };
         (interval, CLUSTER_RETRY_INTERVAL)
+    }
+
+    /// Records an admission. After a join, the first revisit is due at `revisit_at`.
+    fn record_admission(&mut self, by: NodeId, revisit_at: Instant) {
+        match self.request_kind() {
+            RequestKind::Join => *self = Self::new(SeedState::Admitted(by), revisit_at),
+            RequestKind::Revisit => self.state = SeedState::Admitted(by),
+        }
+    }
+
+    const fn request_kind(&self) -> RequestKind {
+        match self.state {
+            SeedState::New | SeedState::Lost(_) => RequestKind::Join,
+            SeedState::Admitted(_) => RequestKind::Revisit,
+        }
+    }
+}
+
+impl SeedState {
+    /// Returns the member that last admitted the local node.
+    const fn member(self) -> Option<NodeId> {
+        match self {
+            Self::New => None,
+            Self::Admitted(id) | Self::Lost(id) => Some(id),
+        }
+    }
+}
+
+impl<A> SeedAddress<A> {
+    const fn new(address: A, seq: u32) -> Self {
+        Self {
+            address,
+            seq,
+            is_due: false,
+            request: None,
+            uses_new_port: false,
+            response: None,
+            silent_since: Instant::MAX,
+        }
+    }
+
+    fn record_request(&mut self, kind: RequestKind, now: Instant) {
+        // Once it is known where the usual flow leads, only a new flow can reach another node. The
+        // ports alternate, because a firewall may accept only the usual one.
+        let is_flow_known = self.response.is_some() || self.is_unresponsive(now);
+        self.uses_new_port = is_flow_known && !self.uses_new_port;
+        self.is_due = false;
+        self.request = Some(kind);
+        self.silent_since = self.silent_since.min(now);
+    }
+
+    /// Returns whether the response differs from the previous one.
+    fn record_response(&mut self, response: JoinResponse) -> bool {
+        if matches!(response, JoinResponse::Admitted { .. }) {
+            self.request = None;
+        }
+        self.silent_since = Instant::MAX;
+        self.response.replace(response) != Some(response)
+    }
+
+    /// Leaves this address out of the current attempt, because a live member has it.
+    const fn skip(&mut self) {
+        self.is_due = false;
+        self.silent_since = Instant::MAX;
+    }
+
+    /// Forgets any silence, and any admission so that the next one is reported.
+    fn restart(&mut self) {
+        self.silent_since = Instant::MAX;
+        self.response.take_if(|it| matches!(it, JoinResponse::Admitted { .. }));
+    }
+
+    fn is_awaiting_response(&self) -> bool {
+        self.request == Some(RequestKind::Join) && self.response.is_none()
+    }
+
+    fn is_unresponsive(&self, now: Instant) -> bool {
+        now.duration_since(self.silent_since) >= RESPONSE_TIMEOUT
     }
 }
 

@@ -1,6 +1,10 @@
-//! Seeds that are names, which the driver resolves on request.
+//! Seeds that are names, such as host names, whose addresses may change.
 //!
-//! Joining through names, such as host names, which the driver resolves on request.
+//! When an attempt is due and the last lookup is too old, the node asks the driver to resolve the
+//! name, and the attempt waits for the result. Addresses that the name already had keep their
+//! state, and a failed lookup keeps them all. Each attempt contacts a few addresses, round-robin.
+//!
+//! Rule in `PROTOCOL.md`: **Seed policy**.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -87,242 +91,6 @@ pub(super) struct SeedName<A> {
     is_lookup_due: bool,
     /// Whether an attempt is waiting for the result of a lookup.
     is_attempt_deferred: bool,
-}
-
-impl<A: Address, L: Limits> Seeds<A, L> {
-    /// Like [`add_address`](Self::add_address), but for a name.
-    fn add_name(&mut self, name: &str, rng: &mut Rng, now: Instant) -> bool {
-        if !self.remove_name(name) && self.names.len() >= MAX_SEED_NAMES {
-            // The oldest names are usually those of the configuration.
-            let Some(index) =
-                self.names.iter().rposition(|seed| seed.schedule.state() != SeedState::New)
-            else {
-                return false;
-            };
-            self.names.remove(index);
-        }
-        let target = SeedName {
-            name: name.into(),
-            addresses: Vec::new(),
-            includes_self: false,
-            is_resolved: false,
-            dropped_silent_since: Instant::MAX,
-            cursor: rng.next_u32() as usize,
-            last_lookup_at: None,
-            is_lookup_due: false,
-            is_attempt_deferred: false,
-        };
-        self.names.push(Seed::new(Target::Name(Box::new(target)), now));
-        true
-    }
-
-    /// Returns `false` if `name` was not a seed.
-    fn remove_name(&mut self, name: &str) -> bool {
-        let before = self.names.len();
-        self.names.retain(|seed| !seed.has_name(name));
-        self.names.len() < before
-    }
-
-    fn find_by_name(&self, name: &str) -> Option<&Seed<A>> {
-        self.names.iter().find(|seed| seed.has_name(name))
-    }
-
-    /// Returns the next name for the driver to resolve.
-    fn pop_lookup(&mut self) -> Option<String> {
-        for seed in &mut self.names {
-            if let Target::Name(target) = &mut seed.target
-                && mem::take(&mut target.is_lookup_due)
-            {
-                return Some(target.name.clone());
-            }
-        }
-        None
-    }
-
-    /// Stores the addresses that a lookup has found, unless it failed. If `may_send` is set, starts
-    /// the attempt that was waiting for them.
-    fn handle_lookup<S: Storage>(
-        &mut self,
-        name: &str,
-        found: Option<Vec<SeedAddress<A>>>,
-        may_send: bool,
-        context: &mut SeedContext<'_, A, S>,
-    ) {
-        let Some(seed) = self.names.iter_mut().find(|seed| seed.has_name(name)) else { return };
-        let Target::Name(target) = &mut seed.target else { return };
-        if let Some(found) = found {
-            target.replace_addresses(found, context.table.local_address());
-        }
-        if mem::take(&mut target.is_attempt_deferred) && may_send {
-            seed.start_attempt(context);
-        }
-    }
-
-    /// See [`Node::seed_count`](crate::Node::seed_count).
-    pub(crate) fn count<S: Storage>(&self, table: &MemberTable<A, S>) -> SeedCount {
-        let members = self.live_members_by_address(table);
-        let mut count = SeedCount { includes_self: self.includes_self, ..SeedCount::default() };
-        let mut missing = BTreeSet::new();
-        for seed in self.configured() {
-            if let Target::Name(name) = &seed.target {
-                count.includes_self |= name.includes_self;
-                count.missing = count.missing.saturating_add((!name.is_resolved).into());
-            }
-            let addresses = seed.addresses().iter().map(|it| it.address);
-            // Count only one family, because a name can list each member with IPv4 and with IPv6.
-            let joined = addresses.clone().find(|it| members.contains_key(it));
-            let family = joined.or(addresses.clone().next()).map(|it| it.family());
-            missing.extend(
-                addresses.filter(|it| Some(it.family()) == family && !members.contains_key(it)),
-            );
-        }
-        count.joined = members.values().collect::<BTreeSet<_>>().len();
-        let awaits_seed = self.are_expected && count.joined == 0 && !count.includes_self;
-        count.missing =
-            count.missing.saturating_add(missing.len()).saturating_add(awaits_seed.into());
-        count
-    }
-
-    /// Returns the seed addresses that a live peer advertises, or at which one has responded.
-    fn live_members_by_address<S: Storage>(
-        &self,
-        table: &MemberTable<A, S>,
-    ) -> BTreeMap<A, NodeId> {
-        let mut addresses = BTreeSet::new();
-        let mut members = BTreeMap::new();
-        for it in self.configured().flat_map(Seed::addresses) {
-            addresses.insert(it.address);
-            if let Some(JoinResponse::Admitted { by }) = it.response()
-                && table.is_live(by)
-            {
-                members.insert(it.address, by);
-            }
-        }
-        let peers = table.iter().skip(1).filter(|row| row.is_live());
-        members.extend(peers.filter_map(|row| Some((*addresses.get(&row.address()?)?, row.id))));
-        members
-    }
-
-    fn configured(&self) -> impl Iterator<Item = &Seed<A>> {
-        self.iter().filter(|seed| !seed.is_discovered)
-    }
-}
-
-impl<A: Address> Seed<A> {
-    pub(crate) fn status(&self, now: Instant) -> JoinStatus {
-        if let SeedState::Admitted(by) = self.schedule.state() {
-            return JoinStatus::Admitted(by);
-        }
-        let mut status = match &self.target {
-            Target::Name(name)
-                if now.duration_since(name.dropped_silent_since) >= RESPONSE_TIMEOUT =>
-            {
-                JoinStatus::NoResponse
-            }
-            _ if self.addresses().iter().any(|it| it.is_unresponsive(now)) => {
-                JoinStatus::NoResponse
-            }
-            _ => JoinStatus::Pending,
-        };
-        for response in self.addresses().iter().filter_map(SeedAddress::response) {
-            match response {
-                JoinResponse::Rejected(reason) => {
-                    let is_awaiting_others =
-                        self.addresses().iter().any(SeedAddress::is_awaiting_response);
-                    return JoinStatus::Rejected { reason, is_awaiting_others };
-                }
-                JoinResponse::Hairpin => status = JoinStatus::Hairpin,
-                JoinResponse::Admitted { .. } => {}
-            }
-        }
-        status
-    }
-
-    fn has_name(&self, name: &str) -> bool {
-        matches!(&self.target, Target::Name(own) if own.name == name)
-    }
-}
-
-impl<A: Address> SeedName<A> {
-    /// Requests a lookup unless the last one is recent. Returns whether the attempt waits for it.
-    pub(super) fn defer_attempt_for_lookup<S: Storage>(
-        &mut self,
-        state: SeedState,
-        context: &SeedContext<'_, A, S>,
-    ) -> bool {
-        if self.is_lookup_recent(state, context) {
-            return false;
-        }
-        self.last_lookup_at = Some(context.now);
-        self.is_lookup_due = true;
-        // Only one attempt waits, so that a resolver that hangs does not stop the retries.
-        !mem::replace(&mut self.is_attempt_deferred, true)
-    }
-
-    /// Forgets earlier requests, and makes the next attempt resolve the name again.
-    pub(super) const fn restart(&mut self) {
-        self.last_lookup_at = None;
-        self.dropped_silent_since = Instant::MAX;
-    }
-
-    /// Reduces the addresses that are due to this member's share, in round-robin order.
-    pub(super) fn limit_due_addresses(&mut self, members: usize) {
-        let mut left = MAX_REQUESTS_PER_ATTEMPT.checked_div(members).unwrap_or(0).max(1);
-        let first = self.cursor.checked_rem(self.addresses.len()).unwrap_or(0);
-        for index in (first..self.addresses.len()).chain(0..first) {
-            let Some(address) = self.addresses.get_mut(index).filter(|it| it.is_due) else {
-                continue;
-            };
-            if left == 0 {
-                address.is_due = false;
-            } else {
-                left = left.saturating_sub(1);
-                self.cursor = index.saturating_add(1);
-            }
-        }
-    }
-
-    /// Replaces the addresses. Those that the name already had keep their state.
-    fn replace_addresses(&mut self, mut found: Vec<SeedAddress<A>>, local: A) {
-        self.is_resolved = true;
-        self.includes_self = found.iter().any(|it| it.address == local);
-        found.retain(|it| it.address != local);
-        // The sequence numbers are random, so this takes a random sample.
-        found.sort_by_key(|it| it.seq);
-        found.truncate(MAX_ADDRESSES_PER_NAME);
-        found.sort_by_key(|it| it.address);
-        found.dedup_by_key(|it| it.address);
-        for known in &self.addresses {
-            let index = found.binary_search_by_key(&known.address, |it| it.address);
-            match index.ok().and_then(|index| found.get_mut(index)) {
-                Some(kept) => *kept = *known,
-                None => {
-                    self.dropped_silent_since = self.dropped_silent_since.min(known.silent_since)
-                }
-            }
-        }
-        found.shrink_to_fit();
-        self.addresses = found;
-    }
-
-    fn is_lookup_recent<S: Storage>(
-        &self,
-        state: SeedState,
-        context: &SeedContext<'_, A, S>,
-    ) -> bool {
-        let members = u32::try_from(context.table.live_count()).unwrap_or(u32::MAX);
-        let min_retry = context.config.min_join_retry;
-        let retry = match state {
-            SeedState::New if self.addresses.is_empty() && members == 1 => return false,
-            SeedState::New | SeedState::Lost(_) => {
-                min_retry.max(CLUSTER_RETRY_INTERVAL.saturating_mul(members))
-            }
-            // Revisits are rare, and their purpose is to find new records.
-            SeedState::Admitted(_) => min_retry,
-        };
-        let max_age = retry.saturating_mul(RETRIES_PER_LOOKUP);
-        self.last_lookup_at.is_some_and(|at| context.now.duration_since(at) < max_age)
-    }
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
@@ -415,5 +183,235 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
         }
         allowed
+    }
+}
+
+impl<A: Address, L: Limits> Seeds<A, L> {
+    /// Like [`add_address`](Self::add_address), but for a name.
+    fn add_name(&mut self, name: &str, rng: &mut Rng, now: Instant) -> bool {
+        if !self.remove_name(name) && self.names.len() >= MAX_SEED_NAMES {
+            // The oldest names are usually those of the configuration.
+            let Some(index) =
+                self.names.iter().rposition(|seed| seed.schedule.state != SeedState::New)
+            else {
+                return false;
+            };
+            self.names.remove(index);
+        }
+        let target = SeedName {
+            name: name.into(),
+            addresses: Vec::new(),
+            includes_self: false,
+            is_resolved: false,
+            dropped_silent_since: Instant::MAX,
+            cursor: rng.next_u32() as usize,
+            last_lookup_at: None,
+            is_lookup_due: false,
+            is_attempt_deferred: false,
+        };
+        self.names.push(Seed::new(Target::Name(Box::new(target)), now));
+        true
+    }
+
+    /// Returns `false` if `name` was not a seed.
+    fn remove_name(&mut self, name: &str) -> bool {
+        let before = self.names.len();
+        self.names.retain(|seed| !seed.has_name(name));
+        self.names.len() < before
+    }
+
+    fn find_by_name(&self, name: &str) -> Option<&Seed<A>> {
+        self.names.iter().find(|seed| seed.has_name(name))
+    }
+
+    /// Returns the next name for the driver to resolve.
+    fn pop_lookup(&mut self) -> Option<String> {
+        for seed in &mut self.names {
+            if let Target::Name(target) = &mut seed.target
+                && mem::take(&mut target.is_lookup_due)
+            {
+                return Some(target.name.clone());
+            }
+        }
+        None
+    }
+
+    /// Stores the addresses that a lookup has found, unless it failed. If `may_send` is set, starts
+    /// the attempt that was waiting for them.
+    fn handle_lookup<S: Storage>(
+        &mut self,
+        name: &str,
+        found: Option<Vec<SeedAddress<A>>>,
+        may_send: bool,
+        context: &mut SeedContext<'_, A, S>,
+    ) {
+        let Some(seed) = self.names.iter_mut().find(|seed| seed.has_name(name)) else { return };
+        let Target::Name(target) = &mut seed.target else { return };
+        if let Some(found) = found {
+            target.replace_addresses(found, context.table.local_address());
+        }
+        if mem::take(&mut target.is_attempt_deferred) && may_send {
+            seed.start_attempt(context);
+        }
+    }
+
+    /// See [`Node::seed_count`](crate::Node::seed_count).
+    fn count<S: Storage>(&self, table: &MemberTable<A, S>) -> SeedCount {
+        let members = self.live_members_by_address(table);
+        let mut count = SeedCount { includes_self: self.includes_self, ..SeedCount::default() };
+        let mut missing = BTreeSet::new();
+        for seed in self.configured() {
+            if let Target::Name(name) = &seed.target {
+                count.includes_self |= name.includes_self;
+                count.missing = count.missing.saturating_add((!name.is_resolved).into());
+            }
+            let addresses = seed.addresses().iter().map(|it| it.address);
+            // Count only one family, because a name can list each member with IPv4 and with IPv6.
+            let joined = addresses.clone().find(|it| members.contains_key(it));
+            let family = joined.or(addresses.clone().next()).map(|it| it.family());
+            missing.extend(
+                addresses.filter(|it| Some(it.family()) == family && !members.contains_key(it)),
+            );
+        }
+        count.joined = members.values().collect::<BTreeSet<_>>().len();
+        let awaits_seed = self.are_expected && count.joined == 0 && !count.includes_self;
+        count.missing =
+            count.missing.saturating_add(missing.len()).saturating_add(awaits_seed.into());
+        count
+    }
+
+    /// Returns the seed addresses that a live peer advertises, or at which one has responded.
+    fn live_members_by_address<S: Storage>(
+        &self,
+        table: &MemberTable<A, S>,
+    ) -> BTreeMap<A, NodeId> {
+        let mut addresses = BTreeSet::new();
+        let mut members = BTreeMap::new();
+        for it in self.configured().flat_map(Seed::addresses) {
+            addresses.insert(it.address);
+            if let Some(JoinResponse::Admitted { by }) = it.response
+                && table.is_live(by)
+            {
+                members.insert(it.address, by);
+            }
+        }
+        let peers = table.iter().skip(1).filter(|row| row.is_live());
+        members.extend(peers.filter_map(|row| Some((*addresses.get(&row.address()?)?, row.id))));
+        members
+    }
+
+    fn configured(&self) -> impl Iterator<Item = &Seed<A>> {
+        self.iter().filter(|seed| !seed.is_discovered)
+    }
+}
+
+impl<A: Address> Seed<A> {
+    fn status(&self, now: Instant) -> JoinStatus {
+        if let SeedState::Admitted(by) = self.schedule.state {
+            return JoinStatus::Admitted(by);
+        }
+        let mut is_silent = self.addresses().iter().any(|it| it.is_unresponsive(now));
+        if let Target::Name(name) = &self.target {
+            is_silent |= now.duration_since(name.dropped_silent_since) >= RESPONSE_TIMEOUT;
+        }
+        let mut status = if is_silent { JoinStatus::NoResponse } else { JoinStatus::Pending };
+        for response in self.addresses().iter().filter_map(|it| it.response) {
+            match response {
+                JoinResponse::Rejected(reason) => {
+                    let is_awaiting_others =
+                        self.addresses().iter().any(SeedAddress::is_awaiting_response);
+                    return JoinStatus::Rejected { reason, is_awaiting_others };
+                }
+                JoinResponse::Hairpin => status = JoinStatus::Hairpin,
+                JoinResponse::Admitted { .. } => {}
+            }
+        }
+        status
+    }
+
+    fn has_name(&self, name: &str) -> bool {
+        matches!(&self.target, Target::Name(own) if own.name == name)
+    }
+}
+
+impl<A: Address> SeedName<A> {
+    /// Requests a lookup unless the last one is recent. Returns whether the attempt waits for it.
+    pub(super) fn defer_attempt_for_lookup<S: Storage>(
+        &mut self,
+        state: SeedState,
+        context: &SeedContext<'_, A, S>,
+    ) -> bool {
+        if self.is_lookup_recent(state, context) {
+            return false;
+        }
+        self.last_lookup_at = Some(context.now);
+        self.is_lookup_due = true;
+        // Only one attempt waits, so that a resolver that hangs does not stop the retries.
+        !mem::replace(&mut self.is_attempt_deferred, true)
+    }
+
+    /// Forgets earlier requests, and makes the next attempt resolve the name again.
+    pub(super) const fn restart(&mut self) {
+        self.last_lookup_at = None;
+        self.dropped_silent_since = Instant::MAX;
+    }
+
+    /// Reduces the addresses that are due to this member's share, in round-robin order.
+    pub(super) fn limit_due_addresses(&mut self, members: usize) {
+        let mut left = MAX_REQUESTS_PER_ATTEMPT.checked_div(members).unwrap_or(0).max(1);
+        let first = self.cursor.checked_rem(self.addresses.len()).unwrap_or(0);
+        for index in (first..self.addresses.len()).chain(0..first) {
+            let Some(address) = self.addresses.get_mut(index).filter(|it| it.is_due) else {
+                continue;
+            };
+            if left == 0 {
+                address.is_due = false;
+            } else {
+                left = left.saturating_sub(1);
+                self.cursor = index.saturating_add(1);
+            }
+        }
+    }
+
+    fn is_lookup_recent<S: Storage>(
+        &self,
+        state: SeedState,
+        context: &SeedContext<'_, A, S>,
+    ) -> bool {
+        let members = u32::try_from(context.table.live_count()).unwrap_or(u32::MAX);
+        let min_retry = context.config.min_join_retry;
+        let retry = match state {
+            SeedState::New if self.addresses.is_empty() && members == 1 => return false,
+            SeedState::New | SeedState::Lost(_) => {
+                min_retry.max(CLUSTER_RETRY_INTERVAL.saturating_mul(members))
+            }
+            // Revisits are rare, and their purpose is to find new records.
+            SeedState::Admitted(_) => min_retry,
+        };
+        let max_age = retry.saturating_mul(RETRIES_PER_LOOKUP);
+        self.last_lookup_at.is_some_and(|at| context.now.duration_since(at) < max_age)
+    }
+
+    /// Replaces the addresses. Those that the name already had keep their state.
+    fn replace_addresses(&mut self, mut found: Vec<SeedAddress<A>>, local: A) {
+        self.is_resolved = true;
+        self.includes_self = found.iter().any(|it| it.address == local);
+        found.retain(|it| it.address != local);
+        // The sequence numbers are random, so this takes a random sample.
+        found.sort_by_key(|it| it.seq);
+        found.truncate(MAX_ADDRESSES_PER_NAME);
+        found.sort_by_key(|it| it.address);
+        found.dedup_by_key(|it| it.address);
+        for known in &self.addresses {
+            let index = found.binary_search_by_key(&known.address, |it| it.address);
+            match index.ok().and_then(|index| found.get_mut(index)) {
+                Some(kept) => *kept = *known,
+                None => {
+                    self.dropped_silent_since = self.dropped_silent_since.min(known.silent_since)
+                }
+            }
+        }
+        found.shrink_to_fit();
+        self.addresses = found;
     }
 }

@@ -33,7 +33,9 @@ fn two_tables(seed: u64, differences: usize, max_len: usize) -> Two {
 
 /// Returns the mean number of bytes needed to repair `differences` differing rows.
 fn mean_bytes(differences: usize, max_len: usize, runs: u64) -> usize {
-    let (mut bytes, mut packets, mut max_sessions) = (0, 0, 0);
+    let mut bytes = 0;
+    let mut packets = 0;
+    let mut max_sessions = 0;
     for seed in 0..runs {
         let mut pair = two_tables(seed, differences, max_len);
         assert_eq!(pair.unresolved().len(), differences);

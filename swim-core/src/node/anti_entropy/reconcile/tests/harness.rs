@@ -9,7 +9,7 @@ use crate::config::Label;
 use crate::member::{Accuser, Incarnation, NodeId, Status, mix};
 use crate::merge::{Accusers, MemberState, NodeInfo, StateMergeAction};
 use crate::node::anti_entropy::reconcile::{MAX_ROWS_VISITED, ReplyBuilder};
-use crate::node::anti_entropy::session::{MAX_ATTEMPTS, MAX_STEPS};
+use crate::node::anti_entropy::sync_schedule::{MAX_ATTEMPTS, MAX_STEPS};
 use crate::rng::Rng;
 use crate::storage::Storage;
 use crate::table::{MemberTable, Row};
@@ -38,7 +38,8 @@ pub struct Record {
 impl Record {
     pub fn new(id: NodeId) -> Self {
         let generation = mix(id.number()) as u16;
-        let (status, metadata) = (Status::Alive, Vec::new());
+        let status = Status::Alive;
+        let metadata = Vec::new();
         Self { id, incarnation: 0, generation, status, metadata, introduced: true }
     }
 
@@ -146,7 +147,8 @@ impl<S: Storage> Side<S> {
 
     pub fn header(&self) -> Header {
         let local = self.table.local_row();
-        let (sender, incarnation) = (local.id, local.incarnation);
+        let sender = local.id;
+        let incarnation = local.incarnation;
         Header { label: Label::default(), sender, incarnation, period: 0 }
     }
 
@@ -241,7 +243,8 @@ impl<S: Storage, T: Storage> Pair<S, T> {
     pub fn session(&mut self, seq: u32, mut lost: impl FnMut() -> bool) -> SessionEnd {
         self.traffic.sessions += 1;
         self.near.reply.start_reconciliation(seq);
-        let (mut step, mut tries) = (0, 0);
+        let mut step = 0;
+        let mut tries = 0;
         while tries < MAX_ATTEMPTS {
             tries += 1;
             if !self.step(seq, step, &mut lost) {
@@ -253,7 +256,8 @@ impl<S: Storage, T: Storage> Pair<S, T> {
             if step + 1 >= MAX_STEPS {
                 return SessionEnd::Stopped;
             }
-            (step, tries) = (step + 2, 0);
+            step += 2;
+            tries = 0;
         }
         SessionEnd::Lost
     }
@@ -314,7 +318,8 @@ impl<S: Storage, T: Storage> Pair<S, T> {
     }
 
     fn is_unresolved(&self, id: NodeId) -> bool {
-        let (near, far) = (self.near.table.find_row(id), self.far.table.find_row(id));
+        let near = self.near.table.find_row(id);
+        let far = self.far.table.find_row(id);
         let near_live = near.filter(|row| row.is_live());
         let far_live = far.filter(|row| row.is_live());
         let near_sends = || self.near.can_send(id, self.sync(0, 0), self.near.max_len);
@@ -338,7 +343,8 @@ impl<S: Storage, T: Storage> Pair<S, T> {
         let unresolved = self.unresolved();
         let len = |update: Option<Update<'_, Ip>>| update.map_or(0, |update| encoded_len(&update));
         let lens = unresolved.into_iter().map(|id| {
-            let (near, far) = (self.near.table.find_row(id), self.far.table.find_row(id));
+            let near = self.near.table.find_row(id);
+            let far = self.far.table.find_row(id);
             len(near.and_then(|row| row.gossip_update()))
                 .max(len(far.and_then(|row| row.gossip_update())))
         });

@@ -73,7 +73,8 @@ fn forged_entries_cost_bounded_work_and_get_a_bounded_reply() {
     let mut rng = Rng::new(5);
     let side = side_with_adjacent_ids(&mut rng);
     let mut reply = ReplyBuilder::new(&Growable::new(10_000, 16));
-    let (mut max_visited, mut max_items) = (0, 0);
+    let mut max_visited = 0;
+    let mut max_items = 0;
     for run in 0..300 {
         let len = [127, 1_400, 20_000][run % 3];
         let bytes = packet(len, &mut rng);

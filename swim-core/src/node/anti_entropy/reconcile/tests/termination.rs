@@ -42,7 +42,10 @@ fn case(max_members: usize) -> impl Strategy<Value = Case> {
     let len = || prop_oneof![Just(127usize), 127usize..300, 127usize..=1_400];
     (any::<u64>(), members, permille(), len(), len()).prop_map(
         |(seed, members, different, near_len, far_len)| {
-            let (adjacent, long, lost, suspects_die) = (0, 0, 0, true);
+            let adjacent = 0;
+            let long = 0;
+            let lost = 0;
+            let suspects_die = true;
             Case { seed, members, different, adjacent, long, near_len, far_len, lost, suspects_die }
         },
     )
@@ -145,7 +148,8 @@ fn reconcile<S: Storage, T: Storage>(
         without_progress =
             if after < before || end == SessionEnd::Lost { 0 } else { without_progress + 1 };
         cost.without_progress = cost.without_progress.max(without_progress);
-        (cost.sessions, cost.bytes) = (pair.traffic.sessions, pair.traffic.bytes);
+        cost.sessions = pair.traffic.sessions;
+        cost.bytes = pair.traffic.bytes;
         prop_assert!(cost.sessions <= max_sessions, "{after} differences left after {cost:?}");
         if case.suspects_die {
             pair.near.declare_suspects_dead();
@@ -176,7 +180,10 @@ fn reconcile_stored(case: &Case, max_sessions: usize) -> Result<Cost, TestCaseEr
 #[test]
 fn earlier_livelocks_do_not_recur() {
     let case = |seed, members, different, near_len, far_len| {
-        let (adjacent, long, lost, suspects_die) = (0, 0, 0, false);
+        let adjacent = 0;
+        let long = 0;
+        let lost = 0;
+        let suspects_die = false;
         Case { seed, members, different, adjacent, long, near_len, far_len, lost, suspects_die }
     };
     let cases = [

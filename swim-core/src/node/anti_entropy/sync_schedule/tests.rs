@@ -22,7 +22,8 @@ const fn at(millisecond: u64) -> Instant {
 
 fn converged() -> Small {
     let mut sync = SyncScheduler::new(at(0), BACKOFF.min_delay, &ServerLimits);
-    (sync.is_converged, sync.diverged_at) = (true, None);
+    sync.is_converged = true;
+    sync.diverged_at = None;
     sync
 }
 
@@ -43,7 +44,7 @@ fn recur(sync: &mut Small, fingerprint: u32, now: Instant) -> bool {
 }
 
 fn start(sync: &mut Small, seq: u32, kind: SyncKind, now: Instant) -> Option<SyncSession<u16>> {
-    sync.start_session((seq, PEER), kind, BACKOFF.timeout, now)
+    sync.start_session(seq, PEER, kind, BACKOFF.timeout, now)
 }
 
 /// Runs a session that transfers `rows`.
@@ -77,7 +78,8 @@ fn is_delay(sync: &Small, now: Instant, delay: CompactDuration) -> bool {
 
 #[test]
 fn a_session_uses_short_packets_after_two_requests_without_a_response() {
-    let (mut sync, mut rng) = (converged(), Rng::new(1));
+    let mut sync = converged();
+    let mut rng = Rng::new(1);
     assert!(start(&mut sync, 1, PULL, at(0)).is_some());
     let mut repeated = |sync: &mut Small, now| match sync.poll_action(BACKOFF, &mut rng, now) {
         Some(SyncAction::Retransmit(session)) => session.max_len,
@@ -153,7 +155,9 @@ fn a_node_is_diverged_after_its_start_and_after_many_new_rows() {
 #[test]
 fn a_diverged_node_reconciles_with_backoff_until_it_has_converged() {
     let mut sync = Small::new(at(0), BACKOFF.min_delay, &ServerLimits);
-    let (mut now, mut rng, mut sessions) = (at(0), Rng::new(1), 1);
+    let mut now = at(0);
+    let mut rng = Rng::new(1);
+    let mut sessions = 1;
     session(&mut sync, 0, now);
     while sync.deadline() < Instant::MAX {
         assert!(!sync.is_converged);
@@ -213,7 +217,8 @@ fn a_planned_session_starts_once_when_it_is_due_and_no_other_runs() {
 #[test]
 fn delays_double_after_empty_sessions_and_are_reset_by_many_rows() {
     let mut sync = converged();
-    let (mut now, mut delay) = (at(0), BACKOFF.min_delay);
+    let mut now = at(0);
+    let mut delay = BACKOFF.min_delay;
     for _ in 0..20 {
         assert_eq!(session(&mut sync, 0, now), CombinedSyncOutcome::Empty);
         delay = delay.saturating_mul(2).min(MAX_DELAY);
@@ -445,4 +450,50 @@ fn clear_discards_the_results_of_sessions() {
         CombinedSyncOutcome::Empty,
         "not what was brought before"
     );
+}
+
+/// Records differences of the low half, each with its time in milliseconds. Returns which of
+/// them persist.
+fn persist<const N: usize>(seen: [(u64, u32); N]) -> [bool; N] {
+    let mut tracker = PersistentMismatchTracker::default();
+    seen.map(|(millis, sum)| {
+        let difference = DigestDifference { half: HashHalf::Low, sum };
+        tracker.record_and_check_persistent(
+            difference,
+            PERSISTENCE_TIME,
+            Instant::from_millis(millis),
+        )
+    })
+}
+
+#[test]
+fn a_difference_persists_while_others_come_and_go() {
+    let seen = [(0, 77), (1_000, 99), (1_999, 77), (2_000, 77), (5_999, 99), (5_999, 77)];
+    assert_eq!(persist(seen), [false, false, false, true, false, true]);
+}
+
+#[test]
+fn a_difference_that_is_not_repeated_is_replaced() {
+    assert_eq!(persist([(0, 77), (6_000, 99), (8_000, 99)]), [false, false, true]);
+}
+
+#[test]
+fn a_difference_may_deviate_by_a_carry() {
+    let persists = |sum| persist([(0, 77), (2_000, sum)])[1];
+    assert_eq!([75, 76, 77, 78, 79].map(persists), [false, true, true, true, false]);
+}
+
+#[test]
+fn differences_in_the_two_hash_halves_are_distinct() {
+    let mut tracker = PersistentMismatchTracker::default();
+    let mut note = |half, millis| {
+        tracker.record_and_check_persistent(
+            DigestDifference { half, sum: 77 },
+            PERSISTENCE_TIME,
+            Instant::from_millis(millis),
+        )
+    };
+    assert!(!note(HashHalf::Low, 0));
+    assert!(!note(HashHalf::High, 2_000));
+    assert!(note(HashHalf::Low, 2_000));
 }

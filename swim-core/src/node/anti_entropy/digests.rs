@@ -1,0 +1,146 @@
+//! Digests, which show that the local member table differs from a peer's.
+//!
+//! The first ping of a probe carries the number of live members and a hash of their records, and
+//! the ack reports any difference. Equal tables therefore cost no packet of their own. A mismatch
+//! starts a sync once `sync_schedule` finds it persistent, or at once if this node is evidently
+//! behind.
+//!
+//! Rule in `PROTOCOL.md`: **Digests**.
+
+use crate::address::Address;
+use crate::member::{NodeId, Status};
+use crate::node::Node;
+use crate::node::anti_entropy::is_table_much_smaller;
+use crate::node::anti_entropy::sync_schedule::{DigestDifference, SyncPeer};
+use crate::node::joining::initial_sync::InitialSync;
+use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::receive::PacketContext;
+use crate::storage::{Counter, Storage};
+use crate::wire::{Ack, Digest, DigestComparison, HashHalf};
+
+/// How long a recent departure is gossiped again to peers whose digest differs, in probe intervals.
+/// This applies to a member that has left, or whose port several members found unreachable.
+/// Anti-entropy alone is not enough to spread the departure, because it starts later and embedded
+/// nodes compare only live members.
+const TOMBSTONE_REGOSSIP_INTERVALS: u32 = 10;
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Returns the digest of the local table for the message with sequence number `seq`. Returns
+    /// `None` if this node stores only part of the cluster, because its table is then expected to
+    /// differ from all others.
+    pub(in crate::node) fn digest(&self, seq: u32) -> Option<Digest> {
+        if !self.config.anti_entropy || !self.is_alive() || self.has_partial_view() {
+            return None;
+        }
+        let all = self.table.live_members_digest();
+        let fingerprint = HashHalf::for_seq(seq).select_bits(all.hash_sum);
+        Some(Digest { members: all.count as u32, fingerprint })
+    }
+
+    /// Returns the number of live members, as reported to other nodes.
+    pub(in crate::node) fn reported_live_count(&self) -> u32 {
+        self.table.live_members_digest().count as u32
+    }
+
+    /// Handles the result of the digest comparison that a peer returned in its ack.
+    pub(in crate::node) fn handle_digest_result(
+        &mut self,
+        ack: &Ack,
+        context: &PacketContext<'_, A>,
+    ) {
+        match ack.digest_result {
+            DigestComparison::NotCompared => {}
+            DigestComparison::Equal => self.handle_digest_match(),
+            DigestComparison::Differs { digest, cookie } => {
+                let Some(address) = self.follow_up_address(context) else { return };
+                self.compare_digest(
+                    digest,
+                    ack.seq,
+                    Some(SyncPeer { address, ..context.sync_peer(cookie) }),
+                );
+                self.regossip_tombstones(address, context.packet.header.sender);
+            }
+        }
+    }
+
+    /// Compares a peer's digest with the local one, after the updates in the same packet have been
+    /// applied. Starts a sync unless gossip that is still in flight explains the difference.
+    ///
+    /// The node syncs with `peer`, or with a random member if `peer` is `None` because the sender
+    /// is not a live member.
+    pub(in crate::node) fn compare_digest(
+        &mut self,
+        theirs: Digest,
+        seq: u32,
+        peer: Option<SyncPeer<A>>,
+    ) {
+        let Some(ours) = self.digest(seq) else { return };
+        if ours == theirs {
+            return self.handle_digest_match();
+        }
+        self.stats.digest_mismatches.inc();
+        if theirs.members > ours.members && !self.is_alone() {
+            self.expect_peer_table();
+        }
+        let difference = DigestDifference::between(ours, theirs, HashHalf::for_seq(seq));
+        let is_persistent = self.sync.sessions.record_digest_mismatch(
+            difference,
+            self.config.mismatch_duration_before_sync(),
+            self.now,
+        );
+        // If one table is much smaller, the node with the smaller table starts the sync immediately
+        // and the other node waits.
+        let is_urgent = if self.sync.sessions.is_converged {
+            is_table_much_smaller(ours.members, theirs.members)
+                && self.sync.sessions.may_pull_full_table()
+        } else {
+            !is_table_much_smaller(theirs.members, ours.members)
+        };
+        if !is_persistent && !is_urgent {
+            return;
+        }
+        // Whether the peer can reconcile shows only in its reply: see `fall_back_to_pull`.
+        if is_persistent
+            && peer.is_some()
+            && !self.sync.reply.supports_reconciliation()
+            && self.sync.sessions.may_start_session(self.now)
+        {
+            self.sweep_for_missed_departures(theirs.members);
+        }
+        if let Some(peer) = peer.or_else(|| self.random_sync_peer()) {
+            self.maybe_start_sync(peer, theirs.members);
+        }
+    }
+
+    /// Handles the finding that a peer's table equals the local one.
+    pub(in crate::node) fn handle_digest_match(&mut self) {
+        // Before a seed has responded, the peer may be just as new, so check with others too.
+        if self.initial_sync == InitialSync::NotStarted
+            && !self.is_synchronized()
+            && !self.sync.sessions.is_converged
+        {
+            self.sync.sessions.schedule_session(self.now);
+        }
+        self.sync.sessions.record_digest_match(self.config.min_sync_delay);
+        self.record_table_synced();
+    }
+
+    /// Gossips recent tombstones again to a peer whose digest differs. The peer may have missed a
+    /// death or departure that is no longer being gossiped.
+    fn regossip_tombstones(&mut self, to: A, peer: NodeId) {
+        let now = self.now;
+        let window = self.config.probe_interval.saturating_mul(TOMBSTONE_REGOSSIP_INTERVALS);
+        // Embedded nodes learn of deaths and departures only from gossip and their own probes.
+        let can_reconcile = self.sync.reply.supports_reconciliation();
+        let is_requeued = self.table.regossip_recent_tombstones(|row| {
+            let is_confirmed = row.status() == Status::Left || row.state().is_exit();
+            (is_confirmed || !can_reconcile)
+                && !row.is_presumed_dead()
+                && !row.is_stale()
+                && now.duration_since(row.since) < window
+        });
+        if is_requeued {
+            self.enqueue(OutgoingPacket::gossip(to, peer));
+        }
+    }
+}

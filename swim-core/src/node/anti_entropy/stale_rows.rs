@@ -1,0 +1,58 @@
+//! Stale rows after a long absence: a stall, a sleep, or the time between a leave and a rejoin.
+//!
+//! Members can die or leave during an absence. Their rows would then revive them at every node that
+//! lacks the tombstone, because it has expired or the node has joined since. So a node that returns
+//! marks all its rows as *stale*, and does not pass a row on until the member responds or a peer's
+//! table lists it. An absence goes unnoticed if the driver's clock stops, as in a system suspend.
+//!
+//! Rule in `PROTOCOL.md`: **Stale rows**.
+
+use crate::address::Address;
+use crate::member::NodeId;
+use crate::node::Node;
+use crate::storage::Storage;
+use crate::time::CompactDuration;
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Marks all rows as stale if this node has just returned from a long absence.
+    pub(in crate::node) fn detect_return(&mut self) {
+        if !self.is_alive() || self.sleep.is_asleep() {
+            return;
+        }
+        let absence = self.now.duration_since(self.local.present_at);
+        self.local.present_at = self.now;
+        let limit = self.silence_timeout().min(self.max_excused_sleep());
+        // An idle node has an input in every probe interval.
+        if absence.saturating_sub(self.config.probe_interval) > limit {
+            self.mark_rows_stale();
+        }
+    }
+
+    /// Excuses an announced sleep, because a device that sleeps often cannot afford a sweep each
+    /// time.
+    pub(in crate::node) fn excuse_short_sleep(&mut self) {
+        if self.now.duration_since(self.local.present_at) <= self.max_excused_sleep() {
+            self.local.present_at = self.now;
+        }
+    }
+
+    /// Records that a member still exists.
+    pub(in crate::node) fn confirm_row(&mut self, id: NodeId) {
+        if let Some(row) = self.table.find_row_index(id) {
+            self.table.set_stale(row, false);
+        }
+    }
+
+    /// Returns the longest absence that leaves half of a tombstone's life to learn of it.
+    fn max_excused_sleep(&self) -> CompactDuration {
+        self.tombstone_timeout().div_by(2)
+    }
+
+    fn mark_rows_stale(&mut self) {
+        self.for_each_peer(&|row| row.has_node_info(), &mut |node, row| {
+            node.table.set_stale(row, true);
+        });
+        // Anti-entropy may not confirm the rows, because it leaves equal tables alone.
+        self.start_sweep();
+    }
+}
