@@ -98,6 +98,12 @@ step_format() {
     done
 }
 
+# Checks line widths, imports and dependencies, and that the documents agree with the code.
+step_structure() {
+    install_debian python3
+    "$ROOT/.ci/lint.py"
+}
+
 # Checks the licenses and sources of the dependencies of WORKSPACES. Advisories require internet
 # access, so only the GitHub workflow checks them.
 check_dependencies() {

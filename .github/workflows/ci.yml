@@ -17,7 +17,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        steps: [tests slow, results, format standalone lint, docs, systems msrv supply_chain, fuzz]
+        steps:
+          [tests slow, results, format structure standalone lint, docs, systems msrv supply_chain, fuzz]
     runs-on: ubuntu-latest
     timeout-minutes: 45
     steps:

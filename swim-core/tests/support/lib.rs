@@ -4,7 +4,6 @@ mod free_address;
 #[cfg(feature = "proptest")]
 mod random_cases;
 mod skip;
-pub mod structure;
 
 pub use free_address::{free_address, member_address};
 #[cfg(feature = "proptest")]

@@ -168,16 +168,3 @@ impl Route {
         parameters.split_terminator('&').map(|parameter| parameter.trim_end_matches('='))
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_guide_documents_all_paths() {
-        let guide = include_str!("../../../docs/commands.md");
-        for Route { request, .. } in ROUTES {
-            assert!(guide.contains(&format!("\n| `{request}` |")), "{request}");
-        }
-    }
-}

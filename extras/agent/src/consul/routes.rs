@@ -198,17 +198,3 @@ fn find_route<'p>(
     let reason = reason.map_or("does not support this part of Consul's API", |(_, reason)| reason);
     Err(ConsulError::unsupported(format!("{full_path}: this agent is swim, which {reason}")))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_guide_lists_all_paths() {
-        let guide = include_str!("../../../docs/from-consul.md");
-        for (path, ..) in ROUTES {
-            let mut ends = ["`", "NAME`", "ID`", "STATUS`"].iter();
-            assert!(ends.any(|end| guide.contains(&format!("`{path}{end}"))), "{path}");
-        }
-    }
-}

@@ -16,13 +16,6 @@ async fn member(name: &str, role: &str, seed: Option<&Cluster>) -> Cluster {
     Cluster::builder(builder.join_all(seed)).start().await.expect("it starts")
 }
 
-#[test]
-fn the_part_for_raft_in_the_guide_is_that_of_the_example() {
-    let guide = include_str!("../../../docs/consensus.md");
-    assert!(guide.contains(include_str!("../../../raft-kv/src/voter_management.rs")));
-    assert!(guide.contains(include_str!("../../../raft-kv/src/leader_monitor.rs")));
-}
-
 #[tokio::test]
 async fn the_next_cache_responds_for_one_that_has_failed() {
     let first = member("cache-1", "cache", None).await;

@@ -45,16 +45,6 @@ fn the_fuzz_corpus_passes_for_all_other_targets() {
     }
 }
 
-#[test]
-#[cfg(feature = "simulator")]
-fn every_fuzz_target_has_a_driver() {
-    let manifest =
-        std::fs::read_to_string(fuzz_directory().join("Cargo.toml")).expect("fuzz/Cargo.toml");
-    let listed = manifest.lines().filter_map(|line| line.strip_prefix("path = \"fuzz_targets/"));
-    let listed: BTreeSet<_> = listed.filter_map(|rest| rest.strip_suffix(".rs\"")).collect();
-    assert_eq!(listed, TARGETS.iter().map(|target| target.name).collect());
-}
-
 const FAILURES: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../proptest-regressions/programs.txt");
 

@@ -1,6 +1,5 @@
 //! Runs the layers' fuzz drivers without a fuzzer, on random programs and on the corpus.
 
-use std::fs;
 use std::path::Path;
 
 use proptest::prelude::*;
@@ -14,14 +13,6 @@ const FAILURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../proptest-regress
 fn the_fuzz_corpus_passes_for_all_layers() {
     for target in TARGETS {
         replay_corpus(Path::new(FUZZ_DIRECTORY), target.name, target.run);
-    }
-}
-
-#[test]
-fn every_driver_has_a_fuzz_target() {
-    let manifest = fs::read_to_string(Path::new(FUZZ_DIRECTORY).join("Cargo.toml")).unwrap();
-    for target in TARGETS {
-        assert!(manifest.contains(&format!("fuzz_targets/{}.rs", target.name)), "{}", target.name);
     }
 }
 

@@ -1,0 +1,185 @@
+#!/usr/bin/env python3
+"""Checks the structure of both workspaces, and that their documents agree with the code.
+
+Each check yields one line per problem. Only files that git tracks are read.
+"""
+import graphlib
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+MAX_COLUMNS = 100
+MAX_CORE_DEPENDENCIES = 10
+# The modules in each of these directories form layers: their imports have no cycle.
+LAYERED = ["swim-core/src", "swim-tokio/src", "extras/agent/src", "extras/agent/src/commands"]
+# State machines below `node` that can be read and tested without a `Node`.
+STATE_MACHINES = ["detection/prober", "anti_entropy/reconcile", "anti_entropy/session"]
+# (source, pattern, document, format): the document has each match of the pattern, in that format.
+QUOTED = [
+    ("swim-core/sim/src/rule.rs", r'"(.+)"', "PROTOCOL.md", "**{}"),
+    ("swim-core/tests/cluster/guide.rs", r"(?s)\n(use .*)", "docs/testing.md", "{}"),
+    ("extras/raft-kv/src/voter_management.rs", r"(?s).+", "extras/docs/consensus.md", "{}"),
+    ("extras/raft-kv/src/leader_monitor.rs", r"(?s).+", "extras/docs/consensus.md", "{}"),
+    ("extras/agent/src/commands/api_routes.rs", r'request: "(.+?)"',
+     "extras/docs/commands.md", "| `{}` |"),
+    ("extras/agent/src/consul/routes.rs", r'"(\S+)",\s+Route::',
+     "extras/docs/from-consul.md", "`{}"),
+    ("extras/sim/src/fuzz_targets/mod.rs", r'name: "(\w+)"',
+     "extras/fuzz/Cargo.toml", "fuzz_targets/{}.rs"),
+]
+
+
+def main():
+    os.chdir(Path(__file__).resolve().parent.parent)
+    checks = [style, layering, state_machines, core_dependencies, independence_from_extras,
+              fuzz_targets, named_files, named_tests, quotations]
+    problems = [problem for check in checks for problem in check()]
+    sys.exit("\n".join(problems) or None)
+
+
+def style():
+    """rustfmt does not wrap comments, strings or macros."""
+    for path, text in files("*.rs"):
+        if "/src/" in path and not is_test(path) and not text.startswith("//! "):
+            yield f"{path}: has no module comment"
+        for number, line in enumerate(text.splitlines(), 1):
+            if len(line) > MAX_COLUMNS:
+                yield f"{path}:{number}: is wider than {MAX_COLUMNS} columns"
+
+
+def layering():
+    for directory in filter(is_present, LAYERED):
+        graph = import_graph(directory)
+        if directory.endswith("src"):
+            # A re-export would hide the module that an item comes from.
+            for module, imports in graph.items():
+                for name in imports - graph.keys():
+                    yield f"{directory}/{module}: imports {name} through the crate root"
+        try:
+            graphlib.TopologicalSorter(graph).prepare()
+        except graphlib.CycleError as error:
+            yield f"{directory}: import cycle: {' <- '.join(error.args[1])}"
+    for module, imports in import_graph("extras/agent/src/daemon").items():
+        if "sources" in imports:
+            yield f"extras/agent/src/daemon/{module}: imports the event sources"
+
+
+def state_machines():
+    for module in STATE_MACHINES:
+        for path, text in files(f"swim-core/src/node/{module}*"):
+            if not is_test(path) and re.search(r"\bNode\b", code(text)):
+                yield f"{path}: depends on Node"
+
+
+def core_dependencies():
+    linked = dependencies("swim-core/Cargo.toml", "--edges=normal,no-proc-macro")
+    if len(linked) > MAX_CORE_DEPENDENCIES:
+        yield f"the core links more than {MAX_CORE_DEPENDENCIES} crates: {sorted(linked)}"
+    for manifest, _ in files("swim-core/*Cargo.toml"):
+        for name, _ in dependencies(manifest, "--edges=normal,build,dev", "--all-features"):
+            if "tokio" in name or "embassy" in name:
+                yield f"{manifest}: depends on {name}"
+
+
+def independence_from_extras():
+    """Documentation may refer to `extras`, but code, manifests and scripts must not."""
+    pattern = r"(?m)^(?! *///).*(extras/|swim[-_](?:agent|cluster|messages|services|state|views))"
+    for path, text in files("*.rs", "*.toml", "*.sh", "*.py"):
+        if path.startswith(("swim-", "fuzz/")):
+            for name in re.findall(pattern, text):
+                yield f"{path}: refers to {name}"
+
+
+def fuzz_targets():
+    """The tests replay a target's corpus only if the harness lists the target."""
+    for path, text in files("fuzz/harness/src/lib.rs"):
+        declared = re.findall(r"fuzz_targets/(\w+)\.rs", Path("fuzz/Cargo.toml").read_text())
+        for name in set(declared) ^ set(re.findall(r'name: "(\w+)"', text)):
+            yield f"{path}: disagrees with fuzz/Cargo.toml about the target {name}"
+
+
+def named_files():
+    sources = ["/" + path for path, _ in files("*.rs")]
+    for document, text in files("*ARCHITECTURE.md", "*CONTRIBUTING.md"):
+        for name in re.findall(r"`(?:\.\./)*([\w/-]+\.rs)`", text):
+            if not any(source.endswith("/" + name) for source in sources):
+                yield f"{document}: there is no {name}"
+
+
+def named_tests():
+    """Documents name a test as `PATH: FUNCTION`, where the path is a file or a directory."""
+    sources = files("*.rs", "*.c", "*.py", "*.sh")
+    for document, text in files("*.md"):
+        for prefix, name in re.findall(r"`((?:swim-\w+|fuzz|extras)/\S+): (\w+)`", text):
+            texts = [source for path, source in sources if path.startswith(prefix)]
+            if is_present(prefix) and not any(f" {name}(" in source for source in texts):
+                yield f"{document}: {prefix} has no test {name}"
+
+
+def quotations():
+    for source, pattern, document, form in QUOTED:
+        for _, text in files(source):
+            quotes = re.findall(pattern, re.sub(r"(?m)^.*// test only\n", "", text))
+            if not quotes:
+                yield f"{source}: nothing matches {pattern}"
+            for quote in quotes:
+                if form.format(quote) not in Path(document).read_text():
+                    yield f"{document}: differs from {source}: {quote.splitlines()[0]}"
+
+
+def import_graph(directory):
+    """Maps each module in `directory` to the names that it imports from its parent."""
+    absolute = "crate" + directory.partition("/src")[2].replace("/", "::") + "::"
+    graph = {}
+    for path, text in files(f"{directory}/*.rs"):
+        parts = Path(path).relative_to(directory).with_suffix("").parts
+        if is_test(path) or parts[0] in ("lib", "main", "mod"):
+            continue
+        relative = "super::" * (len(parts) - parts.count("mod"))
+        imports = graph.setdefault(parts[0], set())
+        for tree in re.findall(rf"(?:{absolute}|{relative})(\w+|{{[^;]*)", code(text)):
+            # Reduces `{a::{B, C}, d::E}` to `{a, d}`.
+            roots = re.sub(r"::(\w+|{[^{}]*})", "", tree)
+            imports.update(set(re.findall(r"\w+", roots)) - {parts[0]})
+    return graph
+
+
+def dependencies(manifest, *options):
+    """Returns the name and version of each direct or indirect dependency."""
+    tree = run("cargo", "tree", "--locked", "--prefix=none", "--manifest-path", manifest, *options)
+    return {tuple(line.split()[:2]) for line in tree[1:]}
+
+
+def files(*pathspecs):
+    """Returns paths with their texts. Fails if there are none, so that a move disables no check."""
+    if not is_present(pathspecs[0]):
+        return []
+    paths = run("git", "ls-files", *pathspecs)
+    if not paths:
+        sys.exit(f"no file matches {pathspecs}: update .ci/lint.py")
+    return [(path, Path(path).read_text()) for path in paths]
+
+
+def is_present(path):
+    """The repository is complete without `extras`."""
+    return not path.startswith("extras/") or Path("extras").exists()
+
+
+def is_test(path):
+    return "/tests/" in path or path.endswith("/tests.rs")
+
+
+def code(text):
+    """Removes the comments, and the test module at the end."""
+    text = re.split(r"\n#\[cfg\((?:all\()?test\b.*\nmod \w+ {", text)[0]
+    return re.sub(r"//.*", "", text)
+
+
+def run(*command):
+    return subprocess.check_output(command, text=True).splitlines()
+
+
+if __name__ == "__main__":
+    main()
