@@ -25,7 +25,8 @@ step=start
 background=
 trap finish EXIT
 
-# Runs the step `tests`, and then STEPS and BACKGROUND_STEPS side by side.
+# Usage: run_all [STEP...]. Runs the step `tests`, and then STEPS and the given steps, side by side
+# with BACKGROUND_STEPS.
 run_all() {
     run_steps tests
     # Install the targets first, because concurrent rustup installations conflict.
@@ -35,7 +36,7 @@ run_all() {
     IS_NESTED=true nice -n 19 bash .ci/run "${BACKGROUND_STEPS[@]}" >"$scratch/background" 2>&1 &
     background=$!
     set +m
-    run_steps "${STEPS[@]}"
+    run_steps "${STEPS[@]}" "$@"
     step="one of ${BACKGROUND_STEPS[*]}"
     local status=0
     wait "$background" || status=$?
