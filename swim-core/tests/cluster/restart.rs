@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use fastrand::Rng;
 use swim_protocol::{Config, Event, NodeId, Status};
 use swim_sim::{
     CheckLevel, Cluster, EpochSource, Failure, Link, Scenario, SimStorage, storage, test_rng_seeds,
@@ -37,7 +38,7 @@ enum Port {
 struct Restarts {
     cluster: Cluster,
     port: Port,
-    rng_state: u64,
+    rng: Rng,
     /// The generation that was last seen alive, keyed by viewer and member.
     seen: HashMap<(usize, NodeId), u16>,
     /// The number of false deaths.
@@ -54,7 +55,7 @@ impl Restarts {
         cluster.add_nodes(nodes);
         cluster.fill_tables();
         cluster.run_for(SECOND * 5)?;
-        Ok(Self { cluster, port, rng_state: seed, seen: HashMap::new(), false_deaths: 0 })
+        Ok(Self { cluster, port, rng: Rng::with_seed(seed), seen: HashMap::new(), false_deaths: 0 })
     }
 
     /// Kills `count` consecutive nodes at once and restarts each within a second.
@@ -63,19 +64,19 @@ impl Restarts {
         let killed = (first..first + count).map(|node| node % nodes);
         killed.clone().for_each(|node| self.cluster.kill_process(node));
         for node in killed {
-            let down = self.random_below(1_000 / count);
+            let down = self.rng.usize(..1_000 / count);
             self.run(Duration::from_millis(down as u64))?;
             match self.port {
                 Port::Same => self.cluster.restart(node),
                 Port::Another => self.cluster.restart_on_another_port(node),
             }
             for _ in 0..SEEDS {
-                let seed = (node + 1 + self.random_below(nodes - 1)) % nodes;
+                let seed = (node + 1 + self.rng.usize(..nodes - 1)) % nodes;
                 self.cluster.join(node, seed);
             }
         }
         // The next nodes are often killed before the cluster has learned of this restart.
-        let delay = self.random_below(2_000);
+        let delay = self.rng.usize(..2_000);
         self.run(Duration::from_millis(delay as u64))
     }
 
@@ -106,20 +107,13 @@ impl Restarts {
             self.seen.extend(live.map(|member| ((viewer, member.id), member.generation)));
         }
     }
-
-    /// Returns a random number less than `below`.
-    fn random_below(&mut self, below: usize) -> usize {
-        self.rng_state =
-            self.rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_041);
-        (self.rng_state >> 33) as usize % below
-    }
 }
 
 fn restart_many(seed: u64, nodes: usize, loss_permille: u16, port: Port) -> Outcome<usize> {
     let mut restarts = Restarts::settled(seed, nodes, loss_permille, port)?;
     let mut done = 0;
     while done < RESTARTS {
-        let count = 1 + restarts.random_below(MAX_DOWN.min(nodes / 2));
+        let count = 1 + restarts.rng.usize(..MAX_DOWN.min(nodes / 2));
         restarts.restart(done, count)?;
         done += count;
     }

@@ -51,8 +51,8 @@ pub struct World {
     pub relayed_by: Option<u16>,
     /// The percentage of packets that are lost.
     pub loss_percent: u64,
-    /// The state of the random number generator that selects the lost packets.
-    loss_random: u64,
+    /// Selects the lost packets.
+    rng: fastrand::Rng,
     /// For each member, the sender of the last packet that the attacker copied to it.
     relayed_for: BTreeMap<u16, u16>,
     in_flight: VecDeque<Sent>,
@@ -89,7 +89,7 @@ impl World {
             far: None,
             relayed_by: None,
             loss_percent: 0,
-            loss_random: 1,
+            rng: fastrand::Rng::with_seed(1),
             relayed_for: BTreeMap::new(),
             in_flight: VecDeque::new(),
             config,
@@ -238,17 +238,12 @@ impl World {
         let is_there =
             |world: &Self| world.in_flight.iter().position(|sent| world.arrival(sent) <= world.now);
         while let Some(sent) = is_there(self).and_then(|index| self.in_flight.remove(index)) {
-            if !self.draw_loss() && self.nodes.contains_key(&sent.to) {
+            let is_lost = self.rng.u64(..100) < self.loss_percent;
+            if !is_lost && self.nodes.contains_key(&sent.to) {
                 // The node counts rejected packets, and the tests check the counters.
                 let _ = self.inject(sent.to, sent.from, &sent.bytes);
             }
         }
-    }
-
-    /// Returns `true` if the next packet is lost, using Knuth's linear congruential generator.
-    fn draw_loss(&mut self) -> bool {
-        self.loss_random = self.loss_random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (self.loss_random >> 33) % 100 < self.loss_percent
     }
 
     fn drain(&mut self, from: u16) {

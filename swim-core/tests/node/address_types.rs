@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 use swim_protocol::AnnouncementOutcome::Acknowledged;
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
@@ -34,8 +35,7 @@ struct RadioNetwork {
     /// The addresses on one side of a partition.
     partitioned: Range<u16>,
     now: Instant,
-    /// The state of the random number generator.
-    rng_state: u64,
+    rng: Rng,
     sent: u64,
     longest: usize,
     events: Vec<(u16, Event<u16>)>,
@@ -61,7 +61,7 @@ impl RadioNetwork {
             loss_permille,
             partitioned: 0..0,
             now: Instant::from_secs(1),
-            rng_state: seed,
+            rng: Rng::with_seed(seed),
             sent: 0,
             longest: 0,
             events: Vec::new(),
@@ -71,7 +71,7 @@ impl RadioNetwork {
     /// Starts a device whose ID equals its short address, as a manually assigned ID might.
     fn start(&mut self, address: u16) {
         let identity = Identity::new(id(address), address);
-        let secret = self.random_below(u64::MAX).into();
+        let secret = self.rng.u64(..).into();
         let device = Node::new(identity, Config::radio(), Fixed::new(), secret, self.now);
         self.devices.insert(address, device.expect("valid settings"));
     }
@@ -84,7 +84,7 @@ impl RadioNetwork {
             .with_metadata(tags.as_bytes())
             .with_epoch(boots);
         let config = Config::radio().with_max_datagram_len(link.len);
-        let secret = self.random_below(u64::MAX);
+        let secret = self.rng.u64(..);
         let device = Node::new(identity, config, Fixed::new(), secret.into(), self.now);
         let mut device = device.expect("the name fits");
         if link.has_key {
@@ -171,20 +171,11 @@ impl RadioNetwork {
         for flight in flights {
             self.sent += 1;
             self.longest = self.longest.max(flight.bytes.len());
-            if self.random_below(1_000) >= self.loss_permille {
-                let latency = Duration::from_millis(10 + self.random_below(LATENCY_MS));
+            if self.rng.u64(..1_000) >= self.loss_permille {
+                let latency = Duration::from_millis(10 + self.rng.u64(..LATENCY_MS));
                 self.in_flight.insert((now.saturating_add(latency), self.sent), flight);
             }
         }
-    }
-
-    /// Returns a random number less than `bound`, using SplitMix64.
-    fn random_below(&mut self, bound: u64) -> u64 {
-        self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let sort_key =
-            (self.rng_state ^ (self.rng_state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let sort_key = (sort_key ^ (sort_key >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (sort_key ^ (sort_key >> 31)) % bound
     }
 
     /// Returns `true` if every device lists exactly the running devices as live, with their current

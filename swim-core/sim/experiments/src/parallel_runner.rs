@@ -2,11 +2,12 @@
 //! of each in parallel.
 
 use std::io::{IsTerminal, Write};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fs, thread};
 
 use clap::error::ErrorKind;
+use rayon::ThreadPoolBuilder;
+use rayon::prelude::*;
 
 use crate::common_options::CommonOptions;
 use crate::metric_aggregation::{Measurement, Metric, aggregate_metrics};
@@ -159,37 +160,22 @@ fn run_trial(
 }
 
 /// Executes `runs` runs on up to `threads` threads. The results are in run order, regardless of
-/// thread scheduling.
+/// thread scheduling. An error is that of any failed run, and cancels the runs not yet started.
 fn run_in_parallel<T: Send>(
     runs: u64,
     threads: u64,
     title: &str,
     run: impl Fn(u64) -> Result<T, Error> + Sync,
 ) -> Result<Vec<T>, Error> {
-    let next = AtomicU64::new(0);
-    let results = Mutex::new(Vec::new());
-    thread::scope(|scope| {
-        for _ in 0..threads.min(runs) {
-            scope.spawn(|| {
-                loop {
-                    let number = next.fetch_add(1, Ordering::Relaxed);
-                    if number >= runs {
-                        return;
-                    }
-                    let result = run(number);
-                    if result.is_err() {
-                        next.store(runs, Ordering::Relaxed);
-                    }
-                    let mut results = results.lock().expect("no thread has panicked");
-                    results.push((number, result));
-                    show_progress(title, results.len() as u64, runs);
-                }
-            });
-        }
+    let pool = ThreadPoolBuilder::new()
+        .num_threads(threads.min(runs) as usize)
+        .build()
+        .map_err(|error| Error::Failed(format!("cannot start threads: {error}")))?;
+    let done = AtomicU64::new(0);
+    let results = (0..runs).into_par_iter().map(&run).inspect(|_| {
+        show_progress(title, done.fetch_add(1, Ordering::Relaxed) + 1, runs);
     });
-    let mut results = results.into_inner().expect("no thread has panicked");
-    results.sort_by_key(|(number, _)| *number);
-    results.into_iter().map(|(_, result)| result).collect()
+    pool.install(|| results.collect())
 }
 
 /// Returns how many runs can execute concurrently, given the available CPUs and memory.

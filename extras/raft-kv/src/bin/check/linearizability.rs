@@ -109,13 +109,13 @@ impl SharedClientState {
     /// Runs one client, which sends requests to one node until a request fails, and then moves to
     /// the next node.
     async fn run_client(self: Arc<Self>, number: usize, nodes: Vec<String>) {
-        let (mut node, mut step) = (number % nodes.len(), number as u64);
+        let mut node = number % nodes.len();
+        let mut rng = fastrand::Rng::with_seed(number as u64);
         let mut client = KvClient::new(nodes[node].clone());
         while !self.should_stop.load(Ordering::Relaxed) {
-            step = step.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             let value = self.next_value.fetch_add(1, Ordering::Relaxed) + 1;
-            let key = value / OPERATIONS_PER_KEY_SET * KEYS + (step >> 33) % KEYS;
-            let is_read = (step >> 40) % 2 == 0;
+            let key = value / OPERATIONS_PER_KEY_SET * KEYS + rng.u64(..KEYS);
+            let is_read = rng.bool();
             let line = if is_read { format!("get {key}") } else { format!("set {key} {value}") };
             let start = Instant::now();
             let response = client.request(&line, SECOND).await;
