@@ -1,4 +1,4 @@
-//! Packet-level tests of the φ-accrual monitor. The simulator's `monitors` module tests whole
+//! Packet-level tests of the φ-accrual monitor. `cluster/detection/monitors.rs` tests whole
 //! clusters.
 
 use std::time::Duration;
