@@ -172,9 +172,9 @@ def is_test(path):
 
 
 def code(text):
-    """Removes the comments, and the test module at the end."""
+    """Removes comments, public re-exports, and the test module at the end."""
     text = re.split(r"\n#\[cfg\((?:all\()?test\b.*\nmod \w+ {", text)[0]
-    return re.sub(r"//.*", "", text)
+    return re.sub(r"//.*|pub use [^;]*", "", text)
 
 
 def run(*command):
