@@ -15,7 +15,7 @@ MAX_CORE_DEPENDENCIES = 10
 # The modules in each of these directories form layers: their imports have no cycle.
 LAYERED = ["swim-core/src", "swim-tokio/src", "extras/agent/src", "extras/agent/src/commands"]
 # State machines below `node` that can be read and tested without a `Node`.
-STATE_MACHINES = ["detection/prober", "anti_entropy/reconcile", "anti_entropy/session"]
+STATE_MACHINES = ["detection/prober", "anti_entropy/reconcile", "anti_entropy/sync_schedule"]
 # (source, pattern, document, format): the document has each match of the pattern, in that format.
 QUOTED = [
     ("swim-core/sim/src/rule.rs", r'"(.+)"', "PROTOCOL.md", "**{}"),
