@@ -4,7 +4,7 @@ use core::fmt;
 
 use embassy_sync::blocking_mutex::raw::NoopRawMutex;
 use embassy_sync::pubsub::{PubSubChannel, Subscriber, WaitResult};
-use swim_protocol::{Address, Endpoint, Event};
+use swim_protocol::{Address, Event, Ipv4Endpoint};
 
 /// The number of events buffered for slow subscribers. When the buffer is full, the oldest event is
 /// overwritten.
@@ -30,7 +30,7 @@ pub(crate) type EventSubscriber<'d, A> =
 /// I/O between two events. Such a task [lags](Lagged) once it is more than [`MAX_EVENTS`] behind.
 ///
 /// Dropping the subscription frees its subscriber slot.
-pub struct Events<'d, A: Address = Endpoint>(pub(crate) EventSubscriber<'d, A>);
+pub struct Events<'d, A: Address = Ipv4Endpoint>(pub(crate) EventSubscriber<'d, A>);
 
 impl<A: Address> Events<'_, A> {
     /// Waits for the next event.

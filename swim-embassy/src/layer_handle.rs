@@ -5,7 +5,7 @@ use core::fmt;
 
 use swim_protocol::layer::{Layer, WritePacket};
 use swim_protocol::storage::Fixed;
-use swim_protocol::{AcceptedPacket, Address, Endpoint, Event, Instant, Transmit};
+use swim_protocol::{AcceptedPacket, Address, Event, Instant, Ipv4Endpoint, Transmit};
 
 use crate::shared_state::{Node, SharedNodeState};
 use crate::swim_handle::Swim;
@@ -44,7 +44,13 @@ use crate::swim_handle::Swim;
 ///
 /// To use separate tasks, put the `RefCell` in a `StaticCell`. The handle's type is then
 /// `LayerHandle<'static, LoadReports, 32, 16>`.
-pub struct LayerHandle<'d, L, const MEMBERS: usize, const METADATA: usize, A: Address = Endpoint> {
+pub struct LayerHandle<
+    'd,
+    L,
+    const MEMBERS: usize,
+    const METADATA: usize,
+    A: Address = Ipv4Endpoint,
+> {
     shared: SharedNodeState<'d, MEMBERS, METADATA, A>,
     layer: &'d RefCell<L>,
 }

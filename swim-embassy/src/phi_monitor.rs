@@ -11,7 +11,7 @@ use embassy_futures::select::select;
 use embassy_sync::blocking_mutex::raw::NoopRawMutex;
 use embassy_sync::signal::Signal;
 use swim_protocol::health::{AckId, Phi};
-use swim_protocol::{Address, Endpoint, NodeId};
+use swim_protocol::{Address, Ipv4Endpoint, NodeId};
 
 use crate::clock;
 use crate::error::MonitorError;
@@ -75,7 +75,7 @@ impl<'d, const MEMBERS: usize, const METADATA: usize, A: Address> Swim<'d, MEMBE
 /// φ underestimates the probability that the monitored process has merely paused. See
 /// [`swim_protocol::health::Monitor`] for the statistical model, its source and its limitations.
 #[must_use = "a monitor pings only while it is awaited"]
-pub struct Monitor<'d, const MEMBERS: usize, const METADATA: usize, A: Address = Endpoint> {
+pub struct Monitor<'d, const MEMBERS: usize, const METADATA: usize, A: Address = Ipv4Endpoint> {
     shared: SharedNodeState<'d, MEMBERS, METADATA, A>,
     slot: &'d AwaitedAckSlot,
     state: swim_protocol::health::Monitor,

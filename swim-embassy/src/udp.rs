@@ -7,7 +7,7 @@ use embassy_futures::select::select;
 use embassy_net::udp::{BindError, SendError, UdpSocket};
 use embassy_net::{IpEndpoint, Stack};
 use embassy_time::{Duration, Instant};
-use swim_protocol::{Address, Endpoint};
+use swim_protocol::{Address, Ipv4Endpoint};
 
 use crate::clock;
 use crate::transport::{Remote, Transport, TransportError};
@@ -20,7 +20,7 @@ const DEFAULT_SEND_TIMEOUT: Duration = Duration::from_millis(50);
 /// a dead neighbor would block the socket forever, so after a [timeout](Self::set_send_timeout) the
 /// socket is reopened, which also discards its unread datagrams. For IPv4 on Ethernet and Wi-Fi,
 /// prefer the `demux` module.
-pub struct UdpTransport<'d, A = Endpoint> {
+pub struct UdpTransport<'d, A = Ipv4Endpoint> {
     stack: Stack<'d>,
     socket: UdpSocket<'d>,
     /// The destination of broadcasts, which has the IP version and the port of the socket.
@@ -29,7 +29,7 @@ pub struct UdpTransport<'d, A = Endpoint> {
 }
 
 #[cfg(feature = "proto-ipv4")]
-impl<'d> UdpTransport<'d, Endpoint> {
+impl<'d> UdpTransport<'d, Ipv4Endpoint> {
     /// Binds `socket` to `port`, for IPv4. Discovery uses 255.255.255.255 and the same port.
     ///
     /// # Errors
@@ -41,7 +41,7 @@ impl<'d> UdpTransport<'d, Endpoint> {
         port: u16,
     ) -> Result<Self, BindError> {
         socket.bind(port)?;
-        let broadcast = Endpoint::new(Ipv4Addr::BROADCAST, socket.endpoint().port);
+        let broadcast = Ipv4Endpoint::new(Ipv4Addr::BROADCAST, socket.endpoint().port);
         Ok(Self { stack, socket, broadcast, send_timeout: DEFAULT_SEND_TIMEOUT })
     }
 }
@@ -146,7 +146,7 @@ impl<A: Address + From<SocketAddr> + Into<SocketAddr>> Transport for UdpTranspor
 
     fn is_unicast(address: A) -> bool {
         match address.into() {
-            SocketAddr::V4(address) => Endpoint::from(address).is_valid_unicast(),
+            SocketAddr::V4(address) => Ipv4Endpoint::from(address).is_valid_unicast(),
             SocketAddr::V6(address) => {
                 address.port() != 0
                     && !address.ip().is_unspecified()

@@ -193,8 +193,8 @@ size_t swim_node_get_tag(const swim_node *node, uint64_t id, const char *key, ch
                          size_t size);
 
 enum swim_node_event_kind {
-    SWIM_NODE_NOTICE, /* for example a wrong key or a full table; log swim_node_event_to_string */
-    SWIM_NODE_JOINED, /* `member` admitted this node to its cluster */
+    SWIM_NODE_OTHER,         /* an event that is newer than this header */
+    SWIM_NODE_JOIN_ACCEPTED, /* `member` admitted this node to its cluster */
     SWIM_NODE_MEMBER_JOINED,
     SWIM_NODE_MEMBER_SUSPECTED,
     SWIM_NODE_MEMBER_RECOVERED,
@@ -207,7 +207,12 @@ enum swim_node_event_kind {
     SWIM_NODE_LEFT_CLUSTER,     /* leaving is complete, so the process may exit */
     SWIM_NODE_ISOLATED,         /* see swim_node_is_isolated; only in a cluster of three or more */
     SWIM_NODE_ISOLATION_ENDED,
-    SWIM_NODE_DECLARED_DEAD /* a member had listed this node as dead; the node has refuted that */
+    SWIM_NODE_DECLARED_DEAD, /* a member had listed this node as dead; the node has refuted that */
+    SWIM_NODE_JOIN_REJECTED, /* a seed refused this node, which retries */
+    SWIM_NODE_NAME_DEFENDED, /* another process claimed the name; this node keeps it */
+    SWIM_NODE_NAME_REGAINED, /* the process that had won the name is gone */
+    SWIM_NODE_ASLEEP,        /* reserved: this API cannot announce a sleep */
+    SWIM_NODE_WARNING        /* see `cause`, and log swim_node_event_to_string */
 };
 
 enum swim_node_death_cause {
@@ -222,6 +227,20 @@ enum swim_node_leave_cause {
     SWIM_NODE_CAUSE_ACKNOWLEDGED = 5, /* a member has acknowledged the leave */
     SWIM_NODE_CAUSE_NO_PEERS,         /* no other member is live and awake */
     SWIM_NODE_CAUSE_UNACKNOWLEDGED    /* no ack came; the others may report this node as dead */
+};
+
+/* What has caused SWIM_NODE_WARNING. */
+enum swim_node_warning {
+    SWIM_NODE_CAUSE_SEED_UNRESPONSIVE = 8, /* a seed does not respond; the node retries */
+    SWIM_NODE_CAUSE_ADDRESS_UNREACHABLE,   /* peers cannot reach the advertised address */
+    SWIM_NODE_CAUSE_UNKNOWN_KEY,           /* a peer uses a key that this node lacks */
+    SWIM_NODE_CAUSE_PACKETS_REJECTED,      /* a peer cannot read this node's packets */
+    SWIM_NODE_CAUSE_CLEARTEXT_REJECTED,    /* a peer sends unencrypted packets */
+    SWIM_NODE_CAUSE_CLOCK_BEHIND,          /* the cluster time is over two minutes ahead */
+    SWIM_NODE_CAUSE_ALL_PROBES_FAILING,    /* neither targets nor relays respond */
+    SWIM_NODE_CAUSE_TABLE_FULL,            /* the cluster has outgrown the member table */
+    SWIM_NODE_CAUSE_RECORD_TOO_LONG,       /* the record of `member` exceeds a datagram */
+    SWIM_NODE_CAUSE_MEMBERS_MISSING        /* a peer lists members that this node cannot get */
 };
 
 struct swim_node_event {

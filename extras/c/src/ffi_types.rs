@@ -3,7 +3,7 @@
 use core::net::{Ipv6Addr, SocketAddr, SocketAddrV6};
 
 use swim_protocol::limits::MAX_NAME_LEN;
-use swim_protocol::{AnnouncementOutcome, DeathCause, NodeId, Status};
+use swim_protocol::{AnnouncementOutcome, DeathCause, Warning, NodeId, Status};
 
 use crate::string_output;
 
@@ -25,7 +25,7 @@ pub struct Address {
 /// The address type that the core uses for members. Embedded targets support only IPv4, to save
 /// flash.
 #[cfg(target_os = "none")]
-pub type PeerAddress = swim_protocol::Endpoint;
+pub type PeerAddress = swim_protocol::Ipv4Endpoint;
 #[cfg(not(target_os = "none"))]
 pub type PeerAddress = SocketAddr;
 
@@ -115,13 +115,12 @@ impl Event {
     }
 }
 
-/// Maps an event to its `enum swim_node_event_kind`. Events that applications only need to log map
-/// to 0 (`SWIM_NODE_NOTICE`).
+/// Maps an event to its `enum swim_node_event_kind`.
 fn event_kind(event: &swim_protocol::Event<PeerAddress>) -> u32 {
     use swim_protocol::Event;
 
     match event {
-        Event::Joined { .. } => 1,
+        Event::JoinAccepted { .. } => 1,
         Event::MemberJoined(_) => 2,
         Event::MemberSuspected(_) => 3,
         Event::MemberRecovered(_) => 4,
@@ -130,18 +129,24 @@ fn event_kind(event: &swim_protocol::Event<PeerAddress>) -> u32 {
         Event::MemberRestarted(_) => 7,
         Event::MemberUpdated(_) => 8,
         Event::MemberForgotten(_) => 9,
-        Event::Conflict { won: false, .. } => 10,
+        Event::IdLost { .. } => 10,
         Event::LeftCluster(_) => 11,
         Event::Isolated => 12,
         Event::IsolationEnded => 13,
         Event::DeclaredDead { .. } => 14,
+Event::JoinRejected { .. } => 15,
+Event::IdDefended { .. } => 16,
+Event::IdRegained { .. } => 17,
+Event::Asleep(_) => 18,
+Event::Warning(_) => 19,
         _ => 0,
     }
 }
 
 /// Maps a death to its `enum swim_node_death_cause`, the end of a leave to its
-/// `enum swim_node_leave_cause`, and any other event to 0.
+/// `enum swim_node_leave_cause`, a warning to its `enum swim_node_warning`, and the rest to 0.
 fn event_cause(event: &swim_protocol::Event<PeerAddress>) -> u32 {
+    if let swim_protocol::Event::Warning(warning) = event { return warning_code(warning); }
     if let swim_protocol::Event::LeftCluster(outcome) = event {
         return match outcome {
             AnnouncementOutcome::Acknowledged => 5,
@@ -158,3 +163,16 @@ fn event_cause(event: &swim_protocol::Event<PeerAddress>) -> u32 {
         _ => 0,
     }
 }
+
+fn warning_code(warning: &Warning<PeerAddress>) -> u32 { match warning {
+Warning::SeedUnresponsive { .. } => 8,
+Warning::AddressUnreachable { .. } => 9,
+Warning::UnknownKey { .. } => 10,
+Warning::PacketsRejected { .. } => 11,
+Warning::CleartextRejected { .. } => 12,
+Warning::ClockBehind { .. } => 13,
+Warning::AllProbesFailing => 14,
+Warning::TableFull => 15,
+Warning::RecordTooLong(_) => 16,
+Warning::MembersMissing { .. } => 17,
+_ => 0, } }

@@ -11,7 +11,7 @@ static struct {
     swim_node *node;
     enum process process;
     bool gets_icmp;
-    int events[SWIM_NODE_DECLARED_DEAD + 1];
+    int events[SWIM_NODE_WARNING + 1];
     uint32_t last_cause;
 } nodes[MAX_NODES];
 static int count;
@@ -152,13 +152,13 @@ static void keys_and_labels_keep_other_nodes_out(void) {
     add((struct swim_node_settings){.cluster = "other"}, KEY);
     run(10);
     EXPECT(known_to(0), 2);
-    EXPECT(nodes[2].events[SWIM_NODE_NOTICE] > 0, true);
-    EXPECT(nodes[3].events[SWIM_NODE_NOTICE] > 0, true);
+    EXPECT(nodes[2].events[SWIM_NODE_WARNING] > 0, true);
+    EXPECT(nodes[3].events[SWIM_NODE_WARNING] > 0, true);
 }
 
 static void events_have_the_numbers_of_the_header(void) {
     start(4, 0, NULL);
-    EXPECT(nodes[1].events[SWIM_NODE_JOINED], 1);
+    EXPECT(nodes[1].events[SWIM_NODE_JOIN_ACCEPTED], 1);
     EXPECT(nodes[1].events[SWIM_NODE_MEMBER_JOINED], 3);
     EXPECT(swim_node_set_tag(nodes[0].node, "role", "db", now), 0);
     EXPECT(swim_node_leave(nodes[3].node, now), 0);

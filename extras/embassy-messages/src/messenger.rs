@@ -10,7 +10,7 @@ use swim_messages::{
     QueryResponse, Receipt, Stats,
 };
 use swim_protocol::storage::Fixed;
-use swim_protocol::{Address, Endpoint, Lifecycle, Member, Node, NodeId};
+use swim_protocol::{Address, Ipv4Endpoint, Lifecycle, Member, Node, NodeId};
 
 use crate::layer::{MessageMemory, MessageResources};
 use crate::message::{IncomingQuery, Message};
@@ -32,7 +32,7 @@ pub struct Messenger<
     const MEMBERS: usize,
     const METADATA: usize,
     M: Memory,
-    A: Address = Endpoint,
+    A: Address = Ipv4Endpoint,
 > {
     pub(crate) layer: LayerHandle<'d, Messages<M>, MEMBERS, METADATA, A>,
     /// The state behind `layer`, for access that needs neither the node nor a wakeup.

@@ -7,7 +7,8 @@ use swim_protocol::encryption::{KeyRing, KeyTextError, MAX_KEYS};
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{Packet, reencode};
 use swim_protocol::{
-    Address, Config, DisplayName, Endpoint, Identity, Instant, Node, NodeId, Tags, TagsBuf, inspect,
+    Address, Config, DisplayName, Identity, Instant, Ipv4Endpoint, Node, NodeId, Tags, TagsBuf,
+    inspect,
 };
 
 /// A metadata limit that is larger than any fuzzer input.
@@ -73,10 +74,11 @@ fn check_packet_round_trip<A: Address>(bytes: &[u8]) {
     }
 }
 
-/// Checks that a packet parses identically with `Endpoint` and `SocketAddr` addresses, because
+/// Checks that a packet parses identically with `Ipv4Endpoint` and `SocketAddr` addresses, because
 /// embedded devices and servers can be members of the same cluster.
 fn check_address_type_parity(bytes: &[u8]) {
-    let (embedded, server) = (Packet::<Endpoint>::parse(bytes), Packet::<SocketAddr>::parse(bytes));
+    let (embedded, server) =
+        (Packet::<Ipv4Endpoint>::parse(bytes), Packet::<SocketAddr>::parse(bytes));
     assert_eq!(embedded.as_ref().err(), server.as_ref().err());
     let (Ok(embedded), Ok(server)) = (embedded, server) else { return };
     let on_embedded =

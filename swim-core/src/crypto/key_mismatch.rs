@@ -1,7 +1,7 @@
 //! Rate-limited reactions to packets that cannot be decrypted: a reply to the sender (a key hint),
 //! and an event for the application.
 
-use crate::event::Event;
+use crate::event::{Event, Warning};
 use crate::member::NodeId;
 use crate::time::{CompactDuration, Instant};
 use crate::wire::KeyId;
@@ -104,19 +104,22 @@ impl<A: Copy> KeyMismatchTracker<A> {
         let unknown_key =
             self.known.pending_event.take().or_else(|| self.unknown.pending_event.take());
         if let Some((key_id, from)) = unknown_key {
-            return Some(Event::UnknownKey { key_id, from });
+            return Some(Event::Warning(Warning::UnknownKey { key_id, from }));
         }
         // The remaining events can only occur on a node that has keys.
         if !cfg!(feature = "crypto") {
             return None;
         }
         if let Some((seconds, id)) = self.pending_clock_behind.take() {
-            return Some(Event::ClockBehind { seconds, id });
+            return Some(Event::Warning(Warning::ClockBehind { seconds, id }));
         }
         if let Some((key_id, from)) = self.packets_rejected.pending_event.take() {
-            return Some(Event::PacketsRejected { key_id, from });
+            return Some(Event::Warning(Warning::PacketsRejected { key_id, from }));
         }
-        self.cleartext_rejected.pending_event.take().map(|from| Event::CleartextRejected { from })
+        self.cleartext_rejected
+            .pending_event
+            .take()
+            .map(|from| Event::Warning(Warning::CleartextRejected { from }))
     }
 
     pub(crate) const fn has_event(&self) -> bool {
@@ -218,7 +221,7 @@ mod tests {
     fn reported_keys(key_mismatch: &mut KeyMismatchTracker<u16>) -> Vec<(u32, u16)> {
         std::iter::from_fn(|| key_mismatch.pop_event())
             .map(|event| match event {
-                Event::UnknownKey { key_id, from } => (key_id.0, from),
+                Event::Warning(Warning::UnknownKey { key_id, from }) => (key_id.0, from),
                 event => panic!("{event:?}"),
             })
             .collect()
@@ -287,8 +290,8 @@ mod tests {
             reported.extend(std::iter::from_fn(|| key_mismatch.pop_event()));
         }
         let pair = [
-            Event::PacketsRejected { key_id: KeyId(5), from: 2 },
-            Event::CleartextRejected { from: 3 },
+            Event::Warning(Warning::PacketsRejected { key_id: KeyId(5), from: 2 }),
+            Event::Warning(Warning::CleartextRejected { from: 3 }),
         ];
         assert_eq!(reported, [pair, pair].concat());
     }

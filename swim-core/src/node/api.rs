@@ -106,7 +106,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Joins the cluster that `seed` belongs to.
     ///
     /// The node retries indefinitely with exponential backoff until the seed responds, and then
-    /// emits [`Event::Joined`]. It keeps the seed for as long as it runs, and
+    /// emits [`Event::JoinAccepted`]. It keeps the seed for as long as it runs, and
     /// contacts it again whenever no live member has that address, so that clusters with a common
     /// seed merge. For host names, see `join_name` (feature `alloc`).
     ///

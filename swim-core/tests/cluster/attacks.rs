@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing, NonceParams};
 use swim_protocol::wire::{Header, PacketWriter, TAG_LEN, Update};
-use swim_protocol::{Config, Event, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo};
+use swim_protocol::{
+    Config, Event, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo, Warning,
+};
 use swim_sim::{
     CheckLevel, Cluster, Failure, Link, MissingMemberTracker, NodeEvent, Outsider, OutsiderAttack,
     Scenario, SimAddress, SimStorage, SourceAddressChoice, address, storage, test_rng_seeds,
@@ -69,7 +71,11 @@ fn same_statuses(one: &Cluster, other: &Cluster) -> bool {
 /// Returns all events except those about unknown keys and rejected cleartext.
 fn member_events(cluster: &Cluster) -> Vec<NodeEvent> {
     let is_about_keys = |heard: &&NodeEvent| {
-        matches!(heard.event, Event::UnknownKey { .. } | Event::CleartextRejected { .. })
+        matches!(
+            heard.event,
+            Event::Warning(Warning::UnknownKey { .. })
+                | Event::Warning(Warning::CleartextRejected { .. })
+        )
     };
     cluster.events().iter().filter(|heard| !is_about_keys(heard)).copied().collect()
 }

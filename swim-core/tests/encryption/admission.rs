@@ -44,7 +44,7 @@ fn expect_member_undisturbed(world: &World) {
     assert!(is_listed_at(world, MEMBER));
     assert_eq!(world.nodes[&MEMBER].lifecycle(), Lifecycle::Alive);
     for (observer, event) in world.events.iter().filter(|(observer, _)| *observer < MEMBER) {
-        let is_join = matches!(event, Event::MemberJoined(_) | Event::Joined { .. });
+        let is_join = matches!(event, Event::MemberJoined(_) | Event::JoinAccepted { .. });
         assert!(is_join || event.member() != Some(id(MEMBER)), "{observer}: {event:?}");
     }
 }
@@ -286,9 +286,7 @@ fn replays_neither_let_a_copy_in_nor_keep_it_out_after_the_member_has_left() {
         replayer.run(&mut world, 5);
         expect_member_undisturbed(&world);
         assert_eq!(world.nodes[&RIVAL].lifecycle(), Lifecycle::IdLost);
-        assert!(
-            !world.events.contains(&(RIVAL, Event::Conflict { other_address: MEMBER, won: true }))
-        );
+        assert!(!world.events.contains(&(RIVAL, Event::IdDefended { other_address: MEMBER })));
 
         let now = world.now;
         world.node(MEMBER).leave(now);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::error::PacketError;
 use swim_protocol::wire::{EncryptionHeader, OuterHeader};
-use swim_protocol::{Config, Event, NodeId};
+use swim_protocol::{Config, Event, NodeId, Warning};
 
 use crate::harness::{OUTSIDER, Sent, TestNode, World, id, key, ring};
 use crate::nonces;
@@ -150,7 +150,9 @@ fn a_new_key_starts_with_the_current_time_of_the_members() {
     world.join(9, 1);
     world.run(5);
     let behind = |(member, event): &(u16, Event<u16>)| {
-        *member == 1 && matches!(event, Event::ClockBehind { id, .. } if *id == self::id(9))
+        *member == 1
+            && matches!(event, Event::Warning(Warning::ClockBehind { id, .. })
+                if *id == self::id(9))
     };
     assert_eq!(world.events.iter().filter(|event| behind(event)).count(), 1);
     world.nodes.remove(&9);
@@ -332,7 +334,10 @@ fn members_join_although_each_packet_is_replayed_from_another_address_first() {
     world.expect_all_alive();
     world.expect_no_suspicion();
     let is_harmless = |event: &Event<u16>| {
-        matches!(event, Event::Joined { .. } | Event::MemberJoined(_) | Event::MemberUpdated(_))
+        matches!(
+            event,
+            Event::JoinAccepted { .. } | Event::MemberJoined(_) | Event::MemberUpdated(_)
+        )
     };
     let other = world.events.iter().find(|(_, event)| !is_harmless(event));
     assert_eq!(other, None);
@@ -442,5 +447,5 @@ fn a_clock_difference_is_reported_with_the_member_that_is_ahead() {
     let join = world.recorded.iter().find(|sent| sent.from == 9).unwrap().clone();
     let _ = world.inject(1, 2, &join.bytes);
     let seconds = 1_000_000 - 20;
-    assert_eq!(world.events, [(1, Event::ClockBehind { seconds, id: id(9) })]);
+    assert_eq!(world.events, [(1, Event::Warning(Warning::ClockBehind { seconds, id: id(9) }))]);
 }

@@ -8,7 +8,7 @@ use swim_protocol::error::PacketError;
 use swim_protocol::internals::PacketCrypto;
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{Header, Message, Packet, PacketWriter};
-use swim_protocol::{Config, Event, Identity, Instant, Node, NodeId, Stats};
+use swim_protocol::{Config, Event, Identity, Instant, Node, NodeId, Stats, Warning};
 
 pub type TestNode = Node<u16, Growable>;
 
@@ -291,7 +291,10 @@ impl World {
 
     pub fn expect_no_unreachable_address(&self) {
         for (member, event) in &self.events {
-            assert!(!matches!(event, Event::AddressUnreachable { .. }), "{member}: {event:?}");
+            assert!(
+                !matches!(event, Event::Warning(Warning::AddressUnreachable { .. })),
+                "{member}: {event:?}"
+            );
         }
     }
 

@@ -3,7 +3,7 @@
 use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::error::PacketError;
 use swim_protocol::wire::{ENCRYPTION_OVERHEAD, Message, Ping};
-use swim_protocol::{Config, Event};
+use swim_protocol::{Config, Event, Warning};
 
 use crate::harness::{World, cleartext_packet, id, key, ring};
 use crate::nonces;
@@ -14,11 +14,11 @@ fn count_events(world: &World, member: u16, predicate: impl Fn(&Event<u16>) -> b
 }
 
 fn packets_rejected(event: &Event<u16>) -> bool {
-    matches!(event, Event::PacketsRejected { .. })
+    matches!(event, Event::Warning(Warning::PacketsRejected { .. }))
 }
 
 fn cleartext_rejected(event: &Event<u16>) -> bool {
-    matches!(event, Event::CleartextRejected { .. })
+    matches!(event, Event::Warning(Warning::CleartextRejected { .. }))
 }
 
 #[test]
@@ -40,13 +40,15 @@ fn a_node_that_still_sends_cleartext_is_reported_on_both_sides() {
     world.run(30);
     let from_either = |event: &Event<u16>| {
         let key_id = key(1).id();
-        [1, 2].into_iter().any(|from| *event == Event::PacketsRejected { key_id, from })
+        [1, 2]
+            .into_iter()
+            .any(|from| *event == Event::Warning(Warning::PacketsRejected { key_id, from }))
     };
     let of_3 = count_events(&world, 3, from_either);
     assert!((1..=4).contains(&of_3) && of_3 == count_events(&world, 3, packets_rejected), "{of_3}");
-    assert!(
-        [1, 2].iter().any(|&to| world.events.contains(&(to, Event::CleartextRejected { from: 3 })))
-    );
+    assert!([1, 2].iter().any(|&to| {
+        world.events.contains(&(to, Event::Warning(Warning::CleartextRejected { from: 3 })))
+    }));
     assert!([1, 2].iter().all(|&to| (0..=4).contains(&count_events(
         &world,
         to,
@@ -73,11 +75,15 @@ fn a_node_that_encrypts_with_a_removed_key_gets_a_hint() {
     assert!((1..=3).contains(&count_events(&world, 3, packets_rejected)));
     let key_id = key(2).id();
     let is_right = |event: &Event<u16>| {
-        [1, 2].into_iter().any(|from| *event == Event::PacketsRejected { key_id, from })
+        [1, 2]
+            .into_iter()
+            .any(|from| *event == Event::Warning(Warning::PacketsRejected { key_id, from }))
     };
     assert_eq!(count_events(&world, 3, is_right), count_events(&world, 3, packets_rejected));
     assert!([1, 2].iter().any(|&to| {
-        world.events.contains(&(to, Event::UnknownKey { key_id: key(1).id(), from: 3 }))
+        world
+            .events
+            .contains(&(to, Event::Warning(Warning::UnknownKey { key_id: key(1).id(), from: 3 })))
     }));
 }
 
@@ -102,7 +108,7 @@ fn a_correct_key_change_reports_no_key_mismatch() {
     let keys = |event: &Event<u16>| {
         packets_rejected(event)
             || cleartext_rejected(event)
-            || matches!(event, Event::UnknownKey { .. })
+            || matches!(event, Event::Warning(Warning::UnknownKey { .. }))
     };
     assert!((1..=6).all(|member| count_events(&world, member, keys) == 0), "{:?}", world.events);
 }
@@ -120,7 +126,7 @@ fn cleartext_from_unknown_nodes_is_reported_only_for_joins() {
     world.join(9, 1);
     world.run(9);
     assert_eq!(count_events(&world, 1, cleartext_rejected), 1);
-    assert!(world.events.contains(&(1, Event::CleartextRejected { from: 9 })));
+    assert!(world.events.contains(&(1, Event::Warning(Warning::CleartextRejected { from: 9 }))));
 }
 
 #[test]
@@ -155,7 +161,9 @@ fn packets_with_fake_keys_do_not_suppress_reports_of_the_missing_key() {
         }
     }
     let is_reported = world.events.iter().any(|(to, event)| {
-        *to == 2 && matches!(event, Event::UnknownKey { key_id, .. } if *key_id == key(2).id())
+        *to == 2
+            && matches!(event, Event::Warning(Warning::UnknownKey { key_id, .. })
+            if *key_id == key(2).id())
     });
     assert!(is_reported);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyId, KeyRing, NonceParams};
 use swim_protocol::storage::Growable;
-use swim_protocol::{Config, Event, Identity, Instant, Node, NodeId};
+use swim_protocol::{Config, Event, Identity, Instant, Node, NodeId, Warning};
 
 use crate::harness::TestNode;
 
@@ -57,13 +57,13 @@ fn count_unknown_key_events(is_flooded: bool) -> (usize, usize) {
             }
         }
         while let Some(event) = sleeper.poll_event() {
-            let is_expected =
-                matches!(event, Event::UnknownKey { key_id, .. } if key_id == key_of(2));
+            let is_expected = matches!(event, Event::Warning(Warning::UnknownKey { key_id, .. })
+                if key_id == key_of(2));
             told_sleeper += usize::from(is_expected);
         }
         while let Some(event) = other.poll_event() {
-            let is_expected =
-                matches!(event, Event::UnknownKey { key_id, .. } if key_id == key_of(1));
+            let is_expected = matches!(event, Event::Warning(Warning::UnknownKey { key_id, .. })
+                if key_id == key_of(1));
             told_other += usize::from(is_expected);
         }
     }

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 
 use swim_protocol::wire::Message;
-use swim_protocol::{Event, Lifecycle};
+use swim_protocol::{Event, Lifecycle, Warning};
 
 use crate::harness::{OUTSIDER, Sent, World, id};
 
@@ -253,8 +253,8 @@ fn replays_make_no_settled_member_lose_its_id_or_report_its_death() {
         matches!(
             event,
             Event::DeclaredDead { .. }
-                | Event::Conflict { won: false, .. }
-                | Event::AddressUnreachable { .. }
+                | Event::IdLost { .. }
+                | Event::Warning(Warning::AddressUnreachable { .. })
         ) || event.member().is_some()
     };
     for run in 0..2 {

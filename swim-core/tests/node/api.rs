@@ -7,7 +7,9 @@ use serde_json::json;
 use swim_protocol::error::InitError;
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{Introduction, RejectReason};
-use swim_protocol::{Config, Event, Identity, Instant, Label, Node, NodeId, Status, TagsBuf};
+use swim_protocol::{
+    Config, Event, Identity, Instant, Label, Node, NodeId, Status, TagsBuf, Warning,
+};
 
 use crate::harness::*;
 
@@ -274,7 +276,7 @@ fn a_node_whose_table_only_fits_itself_reports_a_full_table() {
     world.start(B);
     world.join(B, A);
     world.run(0);
-    assert_eq!(world.events(A), [Event::TableFull]);
+    assert_eq!(world.events(A), [Event::Warning(Warning::TableFull)]);
     let refused = Event::JoinRejected { seed: A, reason: RejectReason::TableFull };
     assert_eq!(world.events(B), [refused]);
     assert_eq!(
@@ -316,7 +318,7 @@ fn a_full_table_replaces_tombstones_first() {
     assert_eq!((world.stats(A).evicted, world.stats(A).table_full), (1, 0));
     assert_eq!(world.events(A), [Event::MemberJoined(id(E))]);
     world.gossip(A, &[alive(F, 0)]);
-    assert_eq!(world.events(A), [Event::TableFull]);
+    assert_eq!(world.events(A), [Event::Warning(Warning::TableFull)]);
     world.gossip(A, &[alive(F, 0), alive(77, 0), alive(78, 0)]);
     assert_eq!((world.events(A), world.stats(A).table_full), (vec![], 4), "reported once");
     let mut known: Vec<_> = world.node(A).members().iter().map(|row| row.id).collect();
@@ -346,7 +348,7 @@ fn a_seed_admits_a_node_although_its_table_is_full() {
     world.join(B, A);
     world.run(0);
     assert!(world.node(A).has_partial_view());
-    let joined = Event::Joined { seed: A, by: id(A) };
+    let joined = Event::JoinAccepted { seed: A, by: id(A) };
     assert_eq!(world.events(B)[0], joined);
     assert_eq!(world.status(B, A), Some(Status::Alive));
     assert!([C, D].iter().any(|&other| world.status(B, other) == Some(Status::Alive)));

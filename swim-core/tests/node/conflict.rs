@@ -38,12 +38,20 @@ fn an_id_conflict_is_reported_on_both_sides() {
     let mut world = resolved_conflict();
     let (winner, loser) = winner_and_loser(&world);
     let conflicts = |events: Vec<Event<u16>>| -> Vec<_> {
-        events.into_iter().filter(|event| matches!(event, Event::Conflict { .. })).collect()
+        events
+            .into_iter()
+            .filter(|event| {
+                matches!(
+                    event,
+                    Event::IdLost { .. } | Event::IdDefended { .. } | Event::IdRegained { .. }
+                )
+            })
+            .collect()
     };
     let of_winner = conflicts(world.events(winner));
     let of_loser = conflicts(world.events(loser));
-    assert_eq!(of_winner, [Event::Conflict { other_address: loser, won: true }]);
-    assert_eq!(of_loser, [Event::Conflict { other_address: winner, won: false }]);
+    assert_eq!(of_winner, [Event::IdDefended { other_address: loser }]);
+    assert_eq!(of_loser, [Event::IdLost { other_address: winner }]);
     assert!(world.node(winner).incarnation() <= 8, "{}", world.node(winner).incarnation());
     assert_eq!(world.node(C).member(A).unwrap().address, Some(winner));
     assert_eq!(world.status(C, A), Some(Status::Alive));
@@ -100,7 +108,7 @@ fn the_loser_of_an_id_conflict_rejoins_when_the_winner_is_gone() {
     world.kill(winner);
     world.events(loser);
     let gone = world.until_dead(C, A);
-    world.until(loser, Event::Conflict { other_address: winner, won: true });
+    world.until(loser, Event::IdRegained { other_address: winner });
     assert!(
         world.now.saturating_duration_since(gone) <= Duration::from_secs(1),
         "{:?}",
@@ -153,7 +161,13 @@ fn an_id_does_not_alternate_when_the_winner_was_only_unreachable() {
     assert_eq!(winner_and_loser(&world).0, winner);
     for node in [50, 51] {
         let events = world.events(node);
-        assert!(!events.iter().any(|event| matches!(event, Event::Conflict { .. })), "{events:?}");
+        assert!(
+            !events.iter().any(|event| matches!(
+                event,
+                Event::IdLost { .. } | Event::IdDefended { .. } | Event::IdRegained { .. }
+            )),
+            "{events:?}"
+        );
     }
 }
 
@@ -348,7 +362,13 @@ fn the_application_can_rejoin_the_loser_when_the_winner_is_gone() {
     assert_eq!((known.address, known.status), (Some(loser), Status::Alive));
     assert_eq!(world.node(loser).lifecycle(), Lifecycle::Alive);
     let events = world.events(loser);
-    assert!(!events.iter().any(|event| matches!(event, Event::Conflict { .. })), "{events:?}");
+    assert!(
+        !events.iter().any(|event| matches!(
+            event,
+            Event::IdLost { .. } | Event::IdDefended { .. } | Event::IdRegained { .. }
+        )),
+        "{events:?}"
+    );
 }
 
 #[test]

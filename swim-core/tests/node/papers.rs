@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swim_protocol::wire::{Introduction, KnownTargetState, Message, NackReason};
-use swim_protocol::{Accuser, DeathCause, Event, Status};
+use swim_protocol::{Accuser, DeathCause, Event, Status, Warning};
 
 use crate::harness::probes::*;
 use crate::harness::*;
@@ -190,7 +190,7 @@ fn two_nodes_see_each_other_after_one_round_trip() {
     assert!(matches!(sent[1].message(), Some(Message::Welcome(_))));
     assert_eq!((world.node(A).live_count(), world.node(B).live_count()), (2, 2));
     assert_eq!(world.events(A), [Event::MemberJoined(id(B))]);
-    let joined = Event::Joined { seed: A, by: id(A) };
+    let joined = Event::JoinAccepted { seed: A, by: id(A) };
     assert_eq!(world.events(B), [joined, Event::MemberJoined(id(A))]);
 }
 
@@ -663,7 +663,11 @@ fn a_node_that_receives_no_responses_suspects_no_member() {
     let config = exact().with_pause_tolerance(Duration::from_secs(200));
     let mut world = alone_with(config, &others(12));
     world.run(600_000);
-    assert_eq!(world.events(A), [Event::AllProbesFailing; 2], "one every five minutes");
+    assert_eq!(
+        world.events(A),
+        [Event::Warning(Warning::AllProbesFailing); 2],
+        "one every five minutes"
+    );
     assert_eq!((world.stats(A).suspected, world.node(A).health_score()), (0, 8));
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swim_protocol::wire::{Message, Pull};
-use swim_protocol::{Event, Status};
+use swim_protocol::{Event, Status, Warning};
 
 use crate::harness::*;
 
@@ -17,7 +17,7 @@ fn partial_view() -> World<4, 8> {
     [B, C, D, E, F].iter().for_each(|&member| world.add_stub(member));
     world.introduce(A, &[B, C, D]);
     world.gossip(A, &[alive(E, 0)]);
-    assert_eq!(world.events(A), [Event::TableFull]);
+    assert_eq!(world.events(A), [Event::Warning(Warning::TableFull)]);
     world
 }
 
@@ -93,7 +93,7 @@ fn a_view_is_partial_until_a_row_has_been_free_for_long() {
     assert!(!world.node(A).has_partial_view());
     world.gossip(A, &[alive(E, 0), alive(F, 0)]);
     assert!(world.node(A).has_partial_view());
-    assert!(!world.events(A).contains(&Event::TableFull), "reported once");
+    assert!(!world.events(A).contains(&Event::Warning(Warning::TableFull)), "reported once");
 }
 
 #[test]

@@ -250,7 +250,7 @@ fn a_restart_in_any_epoch_supersedes_its_predecessor_in_one_round_trip() {
         assert_eq!((listed.incarnation, listed.metadata), (own.incarnation, &b""[..]), "{epoch}");
         assert_eq!(own.incarnation.epoch(), BEFORE + 1);
         assert_eq!(world.events(A), [Event::MemberRestarted(id(B))]);
-        assert!(world.events(B).contains(&Event::Joined { seed: A, by: id(A) }));
+        assert!(world.events(B).contains(&Event::JoinAccepted { seed: A, by: id(A) }));
     }
 }
 
@@ -289,7 +289,10 @@ fn a_restart_at_another_address_is_no_conflict() {
     let known = world.node(B).member(A).unwrap();
     assert_eq!((known.address, known.status), (Some(50), Status::Alive));
     assert_eq!(world.node(50).lifecycle(), Lifecycle::Alive);
-    assert!(!world.events(50).iter().any(|event| matches!(event, Event::Conflict { .. })));
+    assert!(!world.events(50).iter().any(|event| matches!(
+        event,
+        Event::IdLost { .. } | Event::IdDefended { .. } | Event::IdRegained { .. }
+    )));
 }
 
 #[test]

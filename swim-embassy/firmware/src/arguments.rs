@@ -5,7 +5,7 @@ use core::str::FromStr;
 
 use embassy_time::Duration;
 use heapless::Vec;
-use swim_embassy::Endpoint;
+use swim_embassy::Ipv4Endpoint;
 
 /// Maximum number of `join=` options. One responding seed is enough to join.
 const MAX_SEEDS: usize = 4;
@@ -25,7 +25,7 @@ pub struct Arguments {
     /// and the time.
     pub rng_seed: Option<u64>,
     /// The seed members to join (`join=10.0.0.1:7946`). The option can be given up to four times.
-    pub seeds: Vec<Endpoint, MAX_SEEDS>,
+    pub seeds: Vec<Ipv4Endpoint, MAX_SEEDS>,
     /// The time after which the firmware exits, given in seconds (`exit-after=60`).
     pub exit_after: Option<Duration>,
 }
@@ -70,8 +70,8 @@ pub fn parse_seconds(text: &str) -> Option<Duration> {
 }
 
 /// Parses an IPv4 address with a port.
-pub fn parse_endpoint(text: &str) -> Option<Endpoint> {
-    parse_value::<SocketAddrV4>(text).map(Endpoint::from)
+pub fn parse_endpoint(text: &str) -> Option<Ipv4Endpoint> {
+    parse_value::<SocketAddrV4>(text).map(Ipv4Endpoint::from)
 }
 
 pub fn parse_value<T: FromStr>(text: &str) -> Option<T> {

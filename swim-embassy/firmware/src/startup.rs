@@ -8,7 +8,7 @@ use embassy_time::Instant;
 use static_cell::ConstStaticCell;
 use swim_embassy::demux::{self, Demux, UnboundSocket};
 use swim_embassy::swim_protocol::{Config, Identity, NodeId, TagsBuf};
-use swim_embassy::{Endpoint, InitError, JoinError, Options, Resources};
+use swim_embassy::{InitError, Ipv4Endpoint, JoinError, Options, Resources};
 
 use crate::arguments::Arguments;
 use crate::lan9118::Lan9118;
@@ -121,7 +121,7 @@ fn start_node(
     static RESOURCES: ConstStaticCell<Resources<MAX_MEMBERS, MAX_METADATA_LEN, MAX_DATAGRAM_LEN>> =
         ConstStaticCell::new(Resources::new());
     let id = arguments.name.map_or_else(|| node_id_from_mac(stack), NodeId::from_name);
-    let identity = Identity::new(id, Endpoint::new(arguments.ip, arguments.port));
+    let identity = Identity::new(id, Ipv4Endpoint::new(arguments.ip, arguments.port));
     let identity = identity.with_epoch(semihosting::unix_time());
     let tags = arguments.name.map(TagsBuf::<MAX_METADATA_LEN>::new).transpose();
     let tags = tags.map_err(|error| StartError::Init(InitError::Name(error)))?;

@@ -2,8 +2,8 @@
 //! pairs.
 
 use embassy_time::Instant;
-use swim_embassy::swim_protocol::Event;
-use swim_embassy::{Endpoint, Lagged};
+use swim_embassy::swim_protocol::{Event, Warning};
+use swim_embassy::{Ipv4Endpoint, Lagged};
 
 use crate::startup::Swim;
 use crate::{console_println, stack_usage};
@@ -11,7 +11,7 @@ use crate::{console_println, stack_usage};
 /// Prints the startup line with the local node's ID and address.
 pub fn print_started(swim: Swim) {
     let local = swim.local();
-    let address = local.address.unwrap_or(Endpoint::UNREACHABLE);
+    let address = local.address.unwrap_or(Ipv4Endpoint::UNREACHABLE);
     console_println!("started id={} address={address} generation={}", local.id, local.generation);
 }
 
@@ -31,7 +31,7 @@ pub async fn print_events(swim: Swim) {
     }
 }
 
-fn print_event(swim: Swim, event: &Event<Endpoint>) {
+fn print_event(swim: Swim, event: &Event<Ipv4Endpoint>) {
     let (live, at_ms) = (swim.live_count(), uptime_ms());
     let about = |what| {
         let Some(id) = event.member() else { return };
@@ -40,7 +40,7 @@ fn print_event(swim: Swim, event: &Event<Endpoint>) {
         console_println!("event={what} name={name} id={id} live={live} at_ms={at_ms}");
     };
     match event {
-        Event::Joined { seed, by } => {
+        Event::JoinAccepted { seed, by } => {
             console_println!("event=admitted seed={seed} id={by} live={live} at_ms={at_ms}");
         }
         Event::JoinRejected { seed, reason } => {
@@ -57,10 +57,12 @@ fn print_event(swim: Swim, event: &Event<Endpoint>) {
         Event::DeclaredDead { by } => console_println!("event=declared-dead id={by} at_ms={at_ms}"),
         Event::Asleep(_) => console_println!("event=asleep at_ms={at_ms}"),
         Event::LeftCluster(_) => console_println!("event=left-cluster at_ms={at_ms}"),
-        Event::Conflict { other_address, won } => {
-            console_println!("event=conflict other_address={other_address} won={won}")
+        Event::IdLost { other_address } => {
+            console_println!("event=id-lost other_address={other_address}")
         }
-        Event::TableFull => console_println!("event=table-full live={live} at_ms={at_ms}"),
+        Event::Warning(Warning::TableFull) => {
+            console_println!("event=table-full live={live} at_ms={at_ms}")
+        }
         other => console_println!("event=other what={other:?} at_ms={at_ms}"),
     }
 }
@@ -69,7 +71,7 @@ fn print_event(swim: Swim, event: &Event<Endpoint>) {
 pub fn print_members(swim: Swim) {
     let mut known = 0;
     for member in swim.members() {
-        let address = member.address.unwrap_or(Endpoint::UNREACHABLE);
+        let address = member.address.unwrap_or(Ipv4Endpoint::UNREACHABLE);
         let (id, status, incarnation) = (member.id, member.status, member.incarnation);
         let (asleep, generation) = (member.asleep, member.generation);
         console_println!(

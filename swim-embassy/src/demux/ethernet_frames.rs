@@ -7,7 +7,7 @@ use smoltcp::phy::{Checksum, ChecksumCapabilities};
 use smoltcp::wire::{
     IPV4_HEADER_LEN, IpProtocol, Ipv4Packet, Ipv4Repr, UDP_HEADER_LEN, UdpPacket, UdpRepr,
 };
-use swim_protocol::Endpoint;
+use swim_protocol::Ipv4Endpoint;
 
 pub(crate) type Mac = [u8; 6];
 
@@ -45,8 +45,8 @@ pub(crate) enum ParsedEthernetFrame<'a> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UdpDatagram<'a> {
-    pub from: Endpoint,
-    pub to: Endpoint,
+    pub from: Ipv4Endpoint,
+    pub to: Ipv4Endpoint,
     pub payload: &'a [u8],
 }
 
@@ -118,9 +118,9 @@ impl LinkProperties {
         let udp = UdpPacket::new_checked(ip.payload()).ok()?;
         let Ipv4Repr { src_addr, dst_addr, .. } = Ipv4Repr::parse(&ip, &self.checksums).ok()?;
         let ports = UdpRepr::parse(&udp, &src_addr.into(), &dst_addr.into(), &self.checksums);
-        let from = Endpoint::new(src_addr, ports.ok()?.src_port);
+        let from = Ipv4Endpoint::new(src_addr, ports.ok()?.src_port);
         let datagram =
-            UdpDatagram { from, to: Endpoint::new(dst_addr, port), payload: udp.payload() };
+            UdpDatagram { from, to: Ipv4Endpoint::new(dst_addr, port), payload: udp.payload() };
         Some(ParsedEthernetFrame::Udp(datagram, source))
     }
 
@@ -211,8 +211,8 @@ mod tests {
     const LOCAL: Mac = [2, 0, 0, 0, 0, 1];
     const PEER: Mac = [2, 0, 0, 0, 0, 2];
     const DATAGRAM: UdpDatagram<'_> = UdpDatagram {
-        from: Endpoint::new(Ipv4Addr::new(10, 0, 0, 2), 1_234),
-        to: Endpoint::new(Ipv4Addr::new(10, 0, 0, 1), 7_946),
+        from: Ipv4Endpoint::new(Ipv4Addr::new(10, 0, 0, 2), 1_234),
+        to: Ipv4Endpoint::new(Ipv4Addr::new(10, 0, 0, 1), 7_946),
         payload: b"hello",
     };
 

@@ -12,7 +12,7 @@ use embassy_net::driver::{Driver, TxToken};
 use embassy_net::{Ipv4Cidr, Stack};
 use embassy_sync::waitqueue::WakerRegistration;
 use heapless::Vec;
-use swim_protocol::{CompactDuration, Endpoint, Instant};
+use swim_protocol::{CompactDuration, Instant, Ipv4Endpoint};
 
 use super::arp_cache::{ArpCache, ArpEntry};
 use super::ethernet_frames::{
@@ -70,7 +70,7 @@ pub struct UnboundSocket<'d>(pub(super) SharedSocket<'d>);
 impl<'d> UnboundSocket<'d> {
     /// Binds the socket to a UDP port. `stack` must use this socket's `Demux` as its driver.
     pub fn bind(self, stack: Stack<'d>, port: u16) -> Socket<'d> {
-        let broadcast = Endpoint::new(Ipv4Addr::BROADCAST, port);
+        let broadcast = Ipv4Endpoint::new(Ipv4Addr::BROADCAST, port);
         self.0.state.borrow_mut().binding = Some(Binding { port, broadcast });
         Socket { stack, shared: self.0 }
     }
@@ -86,7 +86,7 @@ pub struct Socket<'d> {
 impl Socket<'_> {
     /// Sets the address for discovery, which defaults to 255.255.255.255 and the bound port. Any
     /// other IP address stands for the broadcast address of the current subnet.
-    pub fn set_broadcast_address(&mut self, address: Endpoint) {
+    pub fn set_broadcast_address(&mut self, address: Ipv4Endpoint) {
         if let Some(binding) = &mut self.shared.state.borrow_mut().binding {
             binding.broadcast = address;
         }
@@ -110,7 +110,7 @@ impl Socket<'_> {
         &self,
         buffer: &mut [u8],
         cx: &mut Context<'_>,
-    ) -> Poll<Result<(usize, Remote<Endpoint>), TransportError>> {
+    ) -> Poll<Result<(usize, Remote<Ipv4Endpoint>), TransportError>> {
         let network = self.refresh_config().map(|it| it.address);
         let mut state = self.shared.state.borrow_mut();
         if state.received.is_empty() {
@@ -135,7 +135,7 @@ impl Socket<'_> {
     /// Hands a datagram to the network stack's task, and returns how long to wait for it.
     fn start_send(
         &self,
-        to: Remote<Endpoint>,
+        to: Remote<Ipv4Endpoint>,
         payload: &[u8],
     ) -> Result<CompactDuration, TransportError> {
         let mut state = self.shared.state.borrow_mut();
@@ -184,21 +184,25 @@ impl Socket<'_> {
 }
 
 impl Transport for Socket<'_> {
-    type Address = Endpoint;
+    type Address = Ipv4Endpoint;
 
-    fn local_address(&self) -> Option<Endpoint> {
+    fn local_address(&self) -> Option<Ipv4Endpoint> {
         let ip = self.refresh_config()?.address.address();
-        Some(Endpoint::new(ip, self.shared.state.borrow().binding?.port))
+        Some(Ipv4Endpoint::new(ip, self.shared.state.borrow().binding?.port))
     }
 
     fn receive(
         &mut self,
         buffer: &mut [u8],
-    ) -> impl Future<Output = Result<(usize, Remote<Endpoint>), TransportError>> {
+    ) -> impl Future<Output = Result<(usize, Remote<Ipv4Endpoint>), TransportError>> {
         poll_fn(|cx| self.poll_receive(buffer, cx))
     }
 
-    async fn send(&mut self, to: Remote<Endpoint>, datagram: &[u8]) -> Result<(), TransportError> {
+    async fn send(
+        &mut self,
+        to: Remote<Ipv4Endpoint>,
+        datagram: &[u8],
+    ) -> Result<(), TransportError> {
         let deadline = clock::now().saturating_add(self.start_send(to, datagram)?);
         select(poll_fn(|cx| self.poll_sent(cx)), clock::time_out_at(deadline)).await;
         self.finish_send()
@@ -375,11 +379,11 @@ struct SocketState {
 #[derive(Clone, Copy)]
 struct Binding {
     port: u16,
-    broadcast: Endpoint,
+    broadcast: Ipv4Endpoint,
 }
 
 struct ReceivedDatagram {
-    from: Endpoint,
+    from: Ipv4Endpoint,
     to: Ipv4Addr,
     len: usize,
 }
@@ -398,8 +402,8 @@ enum SendState {
 
 #[derive(Clone, Copy)]
 struct OutgoingDatagram {
-    from: Endpoint,
-    to: Endpoint,
+    from: Ipv4Endpoint,
+    to: Ipv4Endpoint,
     hop: NextHop,
     len: usize,
 }
@@ -414,12 +418,17 @@ enum NextHop {
 
 impl SocketState {
     /// Chooses the addresses of an outgoing datagram. Returns `None` if there is no route.
-    fn route(&self, to: Remote<Endpoint>, len: usize, now: Instant) -> Option<OutgoingDatagram> {
+    fn route(
+        &self,
+        to: Remote<Ipv4Endpoint>,
+        len: usize,
+        now: Instant,
+    ) -> Option<OutgoingDatagram> {
         let (network, Binding { port, broadcast }) = (self.network?, self.binding?);
-        let from = Endpoint::new(network.address.address(), port);
+        let from = Ipv4Endpoint::new(network.address.address(), port);
         let Remote::Unicast(to) = to else {
             let subnet = network.address.broadcast().filter(|_| !broadcast.ip().is_broadcast());
-            let to = Endpoint::new(subnet.unwrap_or(Ipv4Addr::BROADCAST), broadcast.port());
+            let to = Ipv4Endpoint::new(subnet.unwrap_or(Ipv4Addr::BROADCAST), broadcast.port());
             return Some(OutgoingDatagram { from, to, hop: NextHop::Mac(BROADCAST_MAC), len });
         };
         let Some(neighbor) = network.next_hop(to, self.needs_arp) else {
@@ -501,7 +510,7 @@ struct Ipv4Config {
 impl Ipv4Config {
     /// Returns the next hop for `to`, which is either the gateway or `to` itself. Returns `None` if
     /// there is no route or `to` is not a unicast address.
-    fn next_hop(self, to: Endpoint, needs_arp: bool) -> Option<Ipv4Addr> {
+    fn next_hop(self, to: Ipv4Endpoint, needs_arp: bool) -> Option<Ipv4Addr> {
         if !to.is_valid_unicast() || self.address.broadcast() == Some(to.ip()) {
             None
         } else if !needs_arp || self.address.contains_addr(&to.ip()) {
@@ -520,7 +529,7 @@ mod tests {
     fn a_point_to_point_link_needs_no_gateway() {
         let address = Ipv4Cidr::new(Ipv4Addr::new(10, 0, 0, 7), 32);
         let network = Ipv4Config { address, gateway: None };
-        let to = Endpoint::new(Ipv4Addr::new(192, 0, 2, 1), 7_946);
+        let to = Ipv4Endpoint::new(Ipv4Addr::new(192, 0, 2, 1), 7_946);
         assert_eq!(network.next_hop(to, false), Some(to.ip()));
         assert_eq!(network.next_hop(to, true), None);
     }

@@ -1,8 +1,8 @@
 //! Encryption and key rotation.
 
 use swim_embassy::Options;
-use swim_embassy::swim_protocol::Event;
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
+use swim_embassy::swim_protocol::{Event, Warning};
 
 use crate::world::{Board, World, endpoint, id, secs};
 
@@ -54,7 +54,7 @@ fn a_board_with_another_key_stays_outside_and_is_told_why() {
     world.run_for(secs(30));
     assert_eq!((boards[0].live(), boards[2].live()), (vec![1, 2], vec![3]));
     assert!(boards[0].swim.member(id(3)).is_none());
-    let unknown = Event::UnknownKey { key_id: key(1).id(), from: endpoint(1) };
+    let unknown = Event::Warning(Warning::UnknownKey { key_id: key(1).id(), from: endpoint(1) });
     assert!(boards[2].events().iter().any(|(_, event)| *event == Ok(unknown)));
     assert_eq!(boards[2].swim.set_encryption_mode(EncryptionMode::Send), Ok(true));
 }

@@ -7,7 +7,7 @@ use std::task::{Poll, Waker};
 
 use embassy_time::Timer;
 use swim_embassy::swim_protocol::{Config, Identity, Status};
-use swim_embassy::{Endpoint, Options, Remote, Resources, Transport, TransportError, demux};
+use swim_embassy::{Ipv4Endpoint, Options, Remote, Resources, Transport, TransportError, demux};
 
 use crate::hub::is_datagram;
 use crate::world::{Handle, World, endpoint, id, secs};
@@ -105,11 +105,11 @@ struct Faulty {
 }
 
 impl Transport for Faulty {
-    type Address = Endpoint;
+    type Address = Ipv4Endpoint;
 
-    fn local_address(&self) -> Option<Endpoint> {
+    fn local_address(&self) -> Option<Ipv4Endpoint> {
         if self.faults.has_unusable_address.get() {
-            return Some(Endpoint::UNREACHABLE);
+            return Some(Ipv4Endpoint::UNREACHABLE);
         }
         self.socket.local_address()
     }
@@ -117,7 +117,7 @@ impl Transport for Faulty {
     async fn receive(
         &mut self,
         buffer: &mut [u8],
-    ) -> Result<(usize, Remote<Endpoint>), TransportError> {
+    ) -> Result<(usize, Remote<Ipv4Endpoint>), TransportError> {
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
         if !self.faults.wakers.borrow().iter().any(|it| it.data() == waker.data()) {
             self.faults.wakers.borrow_mut().push(waker);
@@ -129,7 +129,11 @@ impl Transport for Faulty {
         Ok((if self.faults.overstates_len.get() { usize::MAX } else { len }, from))
     }
 
-    async fn send(&mut self, to: Remote<Endpoint>, datagram: &[u8]) -> Result<(), TransportError> {
+    async fn send(
+        &mut self,
+        to: Remote<Ipv4Endpoint>,
+        datagram: &[u8],
+    ) -> Result<(), TransportError> {
         if self.faults.send_fails.get() {
             return Err(TransportError::Link);
         }
@@ -141,7 +145,7 @@ impl Transport for Faulty {
 fn start(
     world: &mut World,
     number: u8,
-    address: Endpoint,
+    address: Ipv4Endpoint,
     config: Config,
     faults: &Rc<Faults>,
 ) -> Handle {

@@ -97,7 +97,7 @@ fn a_datagram_is_not_dropped_while_its_arp_reply_is_pending() {
 }
 
 /// Returns the events in which the board reported a member as suspect or dead after `since`.
-fn accusations(board: &Board, since: Duration) -> Vec<Event<swim_embassy::Endpoint>> {
+fn accusations(board: &Board, since: Duration) -> Vec<Event<swim_embassy::Ipv4Endpoint>> {
     let told = board.events().into_iter().filter(|(at, _)| *at > since);
     told.map(|(_, event)| event.unwrap())
         .filter(|event| matches!(event, Event::MemberSuspected(_) | Event::MemberDead { .. }))

@@ -41,16 +41,16 @@ pub enum JoinFailure {
     #[error("rejected: {0}")]
     Rejected(RejectReason),
     /// The seed encrypts with the given key, which this member does not have. See
-    /// [`Event::UnknownKey`](swim_protocol::Event::UnknownKey).
+    /// [`Warning::UnknownKey`](swim_protocol::Warning::UnknownKey).
     #[error("encrypts with key {0}, which this member lacks")]
     UnknownKey(KeyId),
     /// The seed, which uses the given key, cannot read this member's packets. See
-    /// [`Event::PacketsRejected`](swim_protocol::Event::PacketsRejected).
+    /// [`Warning::PacketsRejected`](swim_protocol::Warning::PacketsRejected).
     #[error("cannot read the packets of this member; it uses key {0}")]
     PacketsRejected(KeyId),
     /// The seed cannot reach this member at the address that it
     /// [advertises](crate::Builder::advertise). See
-    /// [`Event::AddressUnreachable`](swim_protocol::Event::AddressUnreachable).
+    /// [`Warning::AddressUnreachable`](swim_protocol::Warning::AddressUnreachable).
     #[error(
         "cannot reach this member at {advertised}; its packets come from {observed}: open or \
          forward the port, or advertise a reachable address"

@@ -22,8 +22,8 @@ pub enum Update {
         /// concern a member, or if the member has been removed from the member table.
         member: Option<MemberInfo>,
     },
-    /// A seed is not responding. The member keeps retrying, and reports [`Event::Joined`] if the
-    /// seed admits it. This update is reported once per outage; use
+    /// A seed is not responding. The member keeps retrying, and reports [`Event::JoinAccepted`] if
+    /// the seed admits it. This update is reported once per outage; use
     /// [`Swim::seeds`](crate::Swim::seeds) for the status of all seeds.
     SeedUnresponsive {
         /// The seed.

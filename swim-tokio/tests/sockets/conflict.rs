@@ -44,7 +44,7 @@ async fn start_conflict() -> ConflictingMembers {
 async fn loses(events: &mut Events) {
     loop {
         let update = events.next().await.expect("the runner runs");
-        if matches!(update, Update::Event { event: Event::Conflict { won: false, .. }, .. }) {
+        if matches!(update, Update::Event { event: Event::IdLost { .. }, .. }) {
             return;
         }
     }

@@ -8,7 +8,7 @@ use swim_tokio::encryption::{EncryptionMode, Key, KeyId, KeyRing};
 use swim_tokio::net::JoinFailure;
 use swim_tokio::swim_protocol::encryption::KEY_LEN;
 use swim_tokio::swim_protocol::wire::OuterHeader;
-use swim_tokio::{Builder, Event, Events, Status, Update};
+use swim_tokio::{Builder, Event, Events, Status, Update, Warning};
 use tokio::time;
 
 use crate::common::{DEADLINE, Peer, builder, cluster, completes, eventually};
@@ -64,9 +64,10 @@ async fn unknown_key(events: &mut Events, sender: SocketAddr) -> KeyId {
     let found = async {
         loop {
             match events.next().await.expect("the runner runs") {
-                Update::Event { event: Event::UnknownKey { key_id, from }, .. }
-                    if from == sender =>
-                {
+                Update::Event {
+                    event: Event::Warning(Warning::UnknownKey { key_id, from }),
+                    ..
+                } if from == sender => {
                     return key_id;
                 }
                 _ => {}

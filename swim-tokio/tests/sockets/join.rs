@@ -33,7 +33,7 @@ async fn a_silent_seed_is_reported_and_contacted_again() {
 
     drop(silent);
     let late = Peer::start(builder("late").bind(address)).await;
-    event(&mut events, Event::Joined { seed: address, by: late.id() }).await;
+    event(&mut events, Event::JoinAccepted { seed: address, by: late.id() }).await;
 }
 
 #[tokio::test]
@@ -51,7 +51,7 @@ async fn an_unresponsive_seed_is_reported_once_until_it_responds() {
     assert!(next.is_err(), "{next:?}");
 
     let late = Peer::start(builder("late").bind(address)).await;
-    event(&mut events, Event::Joined { seed: address, by: late.id() }).await;
+    event(&mut events, Event::JoinAccepted { seed: address, by: late.id() }).await;
 }
 
 #[tokio::test]

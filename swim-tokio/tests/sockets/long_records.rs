@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{Builder, Config, Event, Events, Swim, Update};
+use swim_tokio::{Builder, Config, Event, Events, Swim, Update, Warning};
 use tokio::time::{sleep, timeout};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -22,7 +22,11 @@ async fn warnings(mut events: Events) -> Vec<Event<SocketAddr>> {
     let mut warnings = Vec::new();
     while let Ok(Some(update)) = timeout(2 * MINUTE, events.next()).await {
         if let Update::Event { event, .. } = update
-            && matches!(event, Event::RecordTooLong(_) | Event::MembersMissing { .. })
+            && matches!(
+                event,
+                Event::Warning(Warning::RecordTooLong(_))
+                    | Event::Warning(Warning::MembersMissing { .. })
+            )
         {
             warnings.push(event);
         }
@@ -37,7 +41,7 @@ async fn a_member_that_cannot_get_a_record_reports_that_and_waits_until_it_fits(
     let b = join_with_long_tag(&network, "b").await;
     b.wait_synchronized().await.unwrap();
     let c = join_with_long_tag(&network, "c").await;
-    assert_eq!(warnings(c.events()).await, [Event::MembersMissing { count: 1 }]);
+    assert_eq!(warnings(c.events()).await, [Event::Warning(Warning::MembersMissing { count: 1 })]);
     assert!(!c.is_synchronized());
 
     let _d = with_short_datagrams(&network, "d").join("a").start().await.unwrap();
@@ -57,7 +61,7 @@ async fn tags_that_grow_after_the_join_are_reported_and_awaited_until_their_memb
     b.wait_synchronized().await.unwrap();
     let events = a.events();
     b.set_tag("x", &"x".repeat(248)).await.unwrap();
-    assert_eq!(warnings(events).await, [Event::RecordTooLong(b.id())]);
+    assert_eq!(warnings(events).await, [Event::Warning(Warning::RecordTooLong(b.id()))]);
 
     let c = join_with_long_tag(&network, "c").await;
     assert!(timeout(MINUTE, c.wait_synchronized()).await.is_err());

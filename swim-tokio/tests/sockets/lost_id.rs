@@ -35,7 +35,7 @@ async fn replace_member(network: &TestNetwork) -> [Swim; 4] {
     let new = twin(network, &old).join("a").start().await.unwrap();
     sleep(SECOND).await;
     network.heal();
-    event(&mut events, Event::Conflict { other_address: new.local_addr(), won: false }).await;
+    event(&mut events, Event::IdLost { other_address: new.local_addr() }).await;
     [a, c, old, new]
 }
 
@@ -60,7 +60,7 @@ async fn a_member_that_takes_its_id_back_works_again() {
     let (watch, mut events) = (old.watch(|_| true), old.events());
     sleep(60 * SECOND).await;
     new.leave().await.unwrap();
-    event(&mut events, Event::Conflict { other_address: new.local_addr(), won: true }).await;
+    event(&mut events, Event::IdRegained { other_address: new.local_addr() }).await;
     assert_eq!(timeout(5 * SECOND, old.wait_synchronized()).await, Ok(Ok(())));
     assert_eq!((old.lifecycle(), old.id_holder(), watch.len()), (Lifecycle::Alive, None, 4));
     assert_eq!(old.join(["a"]).await[0].1, Ok(a.id()));

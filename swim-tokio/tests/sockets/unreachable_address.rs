@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swim_tokio::net::JoinFailure;
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{Event, Update};
+use swim_tokio::{Event, Update, Warning};
 use tokio::time::{sleep, timeout};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -44,8 +44,10 @@ async fn a_seed_that_cannot_reach_this_member_is_not_blamed() {
         let _a = network.builder("a").start().await.unwrap();
         let b = network.builder("b").advertise(unreachable()).join("a").start().await.unwrap();
         let first = b.events().next().await.unwrap();
-        let is_cause =
-            matches!(first, Update::Event { event: Event::AddressUnreachable { .. }, .. });
+        let is_cause = matches!(
+            first,
+            Update::Event { event: Event::Warning(Warning::AddressUnreachable { .. }), .. }
+        );
         assert!(is_cause, "seed {seed}: {first}");
     }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use swim_cluster::Cluster;
 use swim_tokio::net::{JoinFailure, RejectReason};
-use swim_tokio::{DeathCause, DisplayName, Event, MemberInfo, NodeId, Tags, Update};
+use swim_tokio::{DeathCause, DisplayName, Event, MemberInfo, NodeId, Tags, Update, Warning};
 
 use crate::agent_event::{AgentEvent, MemberRecord};
 use crate::print::PUBLIC_ADDRESS_ADVICE;
@@ -29,7 +29,7 @@ pub fn to_agent_events(update: &Update) -> Vec<AgentEvent> {
         // Skip these events: `EventSources` reports the first two with the member's name, and the
         // agent itself reports that it has left.
         Update::Event {
-            event: Event::Joined { .. } | Event::DeclaredDead { .. } | Event::LeftCluster(_),
+            event: Event::JoinAccepted { .. } | Event::DeclaredDead { .. } | Event::LeftCluster(_),
             ..
         } => Vec::new(),
         Update::Event { event, member } => {
@@ -91,13 +91,13 @@ fn convert_event(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Opti
         Event::MemberRestarted(id) => AgentEvent::MemberRestarted(record_for(id)),
         Event::MemberUpdated(id) => AgentEvent::MemberUpdated(record_for(id)),
         Event::MemberForgotten(id) => AgentEvent::MemberForgotten(record_for(id)),
-        Event::ClockBehind { seconds, id } => {
+        Event::Warning(Warning::ClockBehind { seconds, id }) => {
             AgentEvent::ClockBehind { seconds: *seconds, by: record_for(id).name }
         }
-        Event::AllProbesFailing => AgentEvent::AllProbesFailing,
+        Event::Warning(Warning::AllProbesFailing) => AgentEvent::AllProbesFailing,
         Event::Isolated => AgentEvent::Isolated,
         Event::IsolationEnded => AgentEvent::IsolationEnded,
-        Event::TableFull => AgentEvent::TableFull,
+        Event::Warning(Warning::TableFull) => AgentEvent::TableFull,
         other => return convert_address_event(other),
     })
 }
@@ -118,23 +118,27 @@ const fn cause_name(cause: DeathCause) -> &'static str {
 /// `daemon/sources/encryption_key_events.rs`.
 fn convert_address_event(event: &Event<SocketAddr>) -> Option<AgentEvent> {
     Some(match *event {
-        Event::Conflict { other_address, won } => AgentEvent::Conflict { other_address, won },
-        Event::AddressUnreachable { advertised, observed } => {
+        Event::IdLost { other_address } => AgentEvent::Conflict { other_address, won: false },
+        Event::IdDefended { other_address } => AgentEvent::Conflict { other_address, won: true },
+        Event::IdRegained { other_address } => AgentEvent::NameRegained { other_address },
+        Event::Warning(Warning::AddressUnreachable { advertised, observed }) => {
             AgentEvent::AddressUnreachable { advertised, observed }
         }
-        Event::UnknownKey { key_id, from } => AgentEvent::UnknownKey {
+        Event::Warning(Warning::UnknownKey { key_id, from }) => AgentEvent::UnknownKey {
             key_id: key_id.to_string(),
             from,
             name: None,
             local_keys: Vec::new(),
         },
-        Event::PacketsRejected { key_id, from } => AgentEvent::PacketsRejected {
+        Event::Warning(Warning::PacketsRejected { key_id, from }) => AgentEvent::PacketsRejected {
             key_id: key_id.to_string(),
             from,
             name: None,
             local_key: None,
         },
-        Event::CleartextRejected { from } => AgentEvent::CleartextRejected { from, name: None },
+        Event::Warning(Warning::CleartextRejected { from }) => {
+            AgentEvent::CleartextRejected { from, name: None }
+        }
         _ => return None,
     })
 }

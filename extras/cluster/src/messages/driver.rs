@@ -312,14 +312,12 @@ impl Layer<SocketAddr, Growable> for MessageDriver {
     }
 
     fn handle_event(&mut self, _: &Node, event: &swim_protocol::Event<SocketAddr>) {
-        use swim_protocol::Event::{
-            Conflict, LeftCluster, MemberDead, MemberLeft, MemberRestarted,
-        };
+        use swim_protocol::Event::{IdLost, LeftCluster, MemberDead, MemberLeft, MemberRestarted};
 
         if let MemberDead { id, .. } | MemberLeft(id) | MemberRestarted(id) = event {
             // The process that received the query is gone, so its response will never arrive.
             self.shared.messaging.queries.lock().handle_member_gone(*id);
-        } else if let LeftCluster(_) | Conflict { won: false, .. } = event {
+        } else if let LeftCluster(_) | IdLost { .. } = event {
             // Other members send nothing to one that has left or has lost its ID.
             self.shared.messaging.queries.lock().close_all();
             for response in std::mem::take(&mut self.waiting).responses {

@@ -7,7 +7,9 @@ use super::setup::Addr;
 use swim_protocol::driver::SnapshotRecord;
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::Packet;
-use swim_protocol::{Event, Incarnation, Lifecycle, Member, Node, NodeId, Status, Transmit};
+use swim_protocol::{
+    Event, Incarnation, Lifecycle, Member, Node, NodeId, Status, Transmit, Warning,
+};
 
 use super::setup::is_address_allowed;
 use crate::parsers::canonical_encoding;
@@ -62,7 +64,9 @@ impl InvariantChecker {
         // These events name a member, but say nothing about its membership state.
         if matches!(
             event,
-            Event::Joined { .. } | Event::ClockBehind { .. } | Event::RecordTooLong(_)
+            Event::JoinAccepted { .. }
+                | Event::Warning(Warning::ClockBehind { .. })
+                | Event::Warning(Warning::RecordTooLong(_))
         ) {
             return;
         }

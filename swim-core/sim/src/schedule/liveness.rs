@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use arbitrary::Arbitrary;
 use serde::{Deserialize, Serialize};
 use swim_protocol::internals::{MAX_TRANSMITS, STABLE_AFTER_PROBES};
-use swim_protocol::{Config, Event, Lifecycle, Node, Stats, Status};
+use swim_protocol::{Config, Event, Lifecycle, Node, Stats, Status, Warning};
 
 use crate::cluster::Cluster;
 use crate::convergence_check::MAX_CONVERGENCE_TIME;
@@ -179,8 +179,11 @@ impl GuaranteeChecker<'_> {
         let is_regular = probes.abs_diff(periods) <= members;
         self.cluster.expect("each member completes one probe in each period", is_regular)?;
         // The first response of a seed that has returned is followed by a sync.
-        let joins =
-            self.cluster.events().iter().filter(|it| matches!(it.event, Event::Joined { .. }));
+        let joins = self
+            .cluster
+            .events()
+            .iter()
+            .filter(|it| matches!(it.event, Event::JoinAccepted { .. }));
         let is_idle = after.repairs == before.repairs
             && after.syncs <= before.syncs + joins.count() as u64
             && cluster_events(self.cluster).next().is_none();
@@ -462,8 +465,8 @@ struct StatTotals {
 fn cluster_events(cluster: &Cluster) -> impl Iterator<Item = &NodeEvent> {
     let mut admissions = BTreeSet::new();
     cluster.events().iter().filter(move |it| match it.event {
-        Event::ClockBehind { .. } => false,
-        Event::Joined { seed, .. } => !admissions.insert((it.node, seed)),
+        Event::Warning(Warning::ClockBehind { .. }) => false,
+        Event::JoinAccepted { seed, .. } => !admissions.insert((it.node, seed)),
         _ => true,
     })
 }

@@ -10,7 +10,7 @@
 //! Rules in `PROTOCOL.md`: **Initial sync**, **Missing members**.
 
 use crate::address::Address;
-use crate::event::Event;
+use crate::event::{Event, Warning};
 use crate::member::NodeId;
 use crate::node::Node;
 use crate::node::packets::outbox::OutgoingPacket;
@@ -29,7 +29,7 @@ const INTERVALS_BEFORE_REPORT: u32 = 30;
 /// The longest wait for the next count from a peer that is itself missing, in probe intervals.
 const MAX_INTERVALS_FOR_UNLISTED_PEER: u32 = 64;
 
-/// The minimum time between two [`Event::RecordTooLong`].
+/// The minimum time between two [`Warning::RecordTooLong`].
 const LONG_RECORD_REPORT_INTERVAL: CompactDuration = CompactDuration::from_secs(60);
 
 /// The progress of the first table sync.
@@ -72,16 +72,16 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// only a few members, so wait for this before you query all members or assign keys to them.
     ///
     /// The result is `false` from the first [`join`](Self::join) until the table has been synced,
-    /// which takes a few round trips after [`Event::Joined`](crate::Event::Joined). If this node or
-    /// its seed has a [partial view](Self::has_partial_view), the seed's response is enough. A node
-    /// without seeds or saved peers has nothing to wait for.
+    /// which takes a few round trips after [`Event::JoinAccepted`](crate::Event::JoinAccepted). If
+    /// this node or its seed has a [partial view](Self::has_partial_view), the seed's response is
+    /// enough. A node without seeds or saved peers has nothing to wait for.
     ///
     /// Nodes that reach only each other cannot tell a new cluster from an unreachable one. They
     /// count as synchronized once their tables have agreed for a second or two.
     ///
     /// A node that cannot get the records of some members keeps waiting, and reports
-    /// [`Event::MembersMissing`](crate::Event::MembersMissing). That check is off once the node's
-    /// address filter has excluded a member, because peers are then expected to list more.
+    /// [`Warning::MembersMissing`](crate::Warning::MembersMissing). That check is off once the
+    /// node's address filter has excluded a member, because peers are then expected to list more.
     ///
     /// Check the result after each datagram. It becomes `false` again only if this node
     /// [loses its ID](crate::Lifecycle::IdLost), or if a seed or the first peer to make contact
@@ -273,8 +273,10 @@ impl MissingMembers {
     }
 
     pub(in crate::node) fn pop_event<A>(&mut self) -> Option<Event<A>> {
-        let missing = self.unreported_count.take().map(|count| Event::MembersMissing { count });
-        missing.or_else(|| self.unreported_long_record.take().map(Event::RecordTooLong))
+        let missing = self.unreported_count.take().map(|count| Warning::MembersMissing { count });
+        missing
+            .or_else(|| self.unreported_long_record.take().map(Warning::RecordTooLong))
+            .map(Event::Warning)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swim_protocol::{Event, Lifecycle, Node};
+use swim_protocol::{Event, Lifecycle, Node, Warning};
 use swim_sim::{Cluster, EpochSource, Failure, Link, Scenario, address, storage, test_rng_seeds};
 
 type Outcome<T = ()> = Result<T, Failure>;
@@ -26,7 +26,7 @@ fn count(cluster: &Cluster, is_counted: impl Fn(&Event<swim_sim::SimAddress>) ->
 }
 
 fn is_told_of_wrong_address(cluster: &Cluster) -> bool {
-    count(cluster, |it| matches!(it, Event::AddressUnreachable { .. })) > 0
+    count(cluster, |it| matches!(it, Event::Warning(Warning::AddressUnreachable { .. }))) > 0
 }
 
 fn has_lost(cluster: &Cluster, node: usize) -> bool {

@@ -77,9 +77,10 @@ impl ConflictScenario {
         let end = self.cluster.now().saturating_add(Duration::from_millis(millis));
         while self.cluster.now() < end {
             self.cluster.run_for(Duration::from_millis(50))?;
-            let lost = self.cluster.take_events().into_iter().filter(|heard| {
-                matches!(heard.event, Event::Conflict { won: false, .. }) && self.losers_exit
-            });
+            let lost =
+                self.cluster.take_events().into_iter().filter(|heard| {
+                    matches!(heard.event, Event::IdLost { .. }) && self.losers_exit
+                });
             lost.for_each(|heard| self.cluster.kill_process(heard.node));
         }
         Ok(())

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swim_protocol::{Config, Event, Lifecycle, Node};
+use swim_protocol::{Config, Event, Lifecycle, Node, Warning};
 use swim_sim::{
     CheckLevel, Cluster, EpochSource, Failure, Link, Scenario, SimAddress, VIRTUAL_ADDRESS,
     address, one_key, storage, test_rng_seeds,
@@ -69,7 +69,10 @@ fn is_member(cluster: &Cluster, node: usize) -> bool {
 }
 
 fn is_told(cluster: &Cluster) -> bool {
-    cluster.events().iter().any(|it| matches!(it.event, Event::AddressUnreachable { .. }))
+    cluster
+        .events()
+        .iter()
+        .any(|it| matches!(it.event, Event::Warning(Warning::AddressUnreachable { .. })))
 }
 
 /// Like `expect_within`, but prints how late the condition holds, if within twelve minutes.

@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use swim_protocol::{Config, Event, Instant, Lifecycle, NodeId, Stats, Status};
+use swim_protocol::{Config, Event, Instant, Lifecycle, NodeId, Stats, Status, Warning};
 use swim_sim::{
     CheckLevel, Cluster, Failure, Link, NodeEvent, Scenario, SimStorage, storage, test_rng_seeds,
 };
@@ -454,7 +454,8 @@ fn one_of_two_nodes_with_the_same_id_goes_silent() -> Outcome {
         cluster.expect("one of the two falls silent", silenced[0] != silenced[1])?;
         for (node, silenced) in duplicates.into_iter().zip(silenced) {
             let mut verdicts = cluster.events().iter().filter_map(|heard| match heard.event {
-                Event::Conflict { won, .. } if heard.node == node => Some(won),
+                Event::IdDefended { .. } if heard.node == node => Some(true),
+                Event::IdLost { .. } if heard.node == node => Some(false),
                 _ => None,
             });
             cluster.expect("both are told how it ends", verdicts.next_back() == Some(!silenced))?;
@@ -495,7 +496,10 @@ fn a_table_for_eight_members_in_a_cluster_of_twelve_is_reported_as_full_once() -
         let crowded =
             cluster.node(4).is_some_and(|n| n.live_count() == 8 && n.members().count() == 8);
         cluster.expect("the small table is full of live members", crowded)?;
-        let said = cluster.events().iter().filter(|heard| heard.event == Event::TableFull);
+        let said = cluster
+            .events()
+            .iter()
+            .filter(|heard| heard.event == Event::Warning(Warning::TableFull));
         let said: Vec<usize> = said.map(|heard| heard.node).collect();
         cluster.expect("only this node reports it, once", said == [4])?;
         cluster.expect("no node is declared dead", cluster.run_summary().counts.deaths == 0)?;

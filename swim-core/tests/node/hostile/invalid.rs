@@ -7,7 +7,7 @@ use swim_protocol::wire::{
     Busy, Challenge, Cookie, Digest, Header, Holder, IdQuery, IdStatus, Join, JoinRequired,
     Message, ObservedAddress, Page, Ping, Pull, Sync, SyncReply, TableCoverage, VERSION, Welcome,
 };
-use swim_protocol::{Config, Event, Identity, Instant, Member, Stats};
+use swim_protocol::{Config, Event, Identity, Instant, Member, Stats, Warning};
 
 use crate::harness::*;
 use swim_test_support::random_cases;
@@ -139,7 +139,7 @@ fn a_node_without_a_key_rejects_encrypted_packets() {
     bytes.splice(6..6, [7; 16]);
     let key = KeyId(0x0707_0707);
     assert_eq!(world.inject_bytes(A, B, &bytes), Err(PacketError::UnknownKey(key)));
-    assert_eq!(world.events(A), [Event::UnknownKey { key_id: key, from: B }]);
+    assert_eq!(world.events(A), [Event::Warning(Warning::UnknownKey { key_id: key, from: B })]);
     assert_eq!(world.stats(A).rejected_unknown_key, 1);
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swim_protocol::wire::{Challenge, Join, Message, ObservedAddress};
-use swim_protocol::{Config, DeathCause, Event, Identity, Lifecycle, Status};
+use swim_protocol::{Config, DeathCause, Event, Identity, Lifecycle, Status, Warning};
 
 use crate::harness::*;
 
@@ -32,7 +32,10 @@ fn a_node_with_an_unreachable_address_is_notified_and_not_gossiped() {
     world.join(REAL_ADDRESS, C);
     world.run(60_000);
     let (advertised, observed) = (OTHER_ADDRESS, REAL_ADDRESS);
-    assert_eq!(world.events(REAL_ADDRESS), [Event::AddressUnreachable { advertised, observed }]);
+    assert_eq!(
+        world.events(REAL_ADDRESS),
+        [Event::Warning(Warning::AddressUnreachable { advertised, observed })]
+    );
     for node in [B, C, D] {
         assert_eq!(world.status(node, A), None);
         assert_eq!(world.events(node), []);
@@ -47,7 +50,7 @@ fn a_node_with_an_unreachable_address_is_not_welcomed_from_another_port() {
     world.join(REAL_ADDRESS, C);
     let join = world.next(|it| it.from == REAL_ADDRESS);
     let (advertised, observed) = (OTHER_ADDRESS, REAL_ADDRESS);
-    world.until(REAL_ADDRESS, Event::AddressUnreachable { advertised, observed });
+    world.until(REAL_ADDRESS, Event::Warning(Warning::AddressUnreachable { advertised, observed }));
     world.inject_bytes(C, NEW_PORT, &join.bytes).unwrap();
     let reply = world.intercept().into_iter().find(|it| it.to == NEW_PORT).unwrap();
     assert!(matches!(reply.message(), Some(Message::ObservedAddress(_))));
@@ -60,7 +63,10 @@ fn a_node_with_an_unreachable_address_is_notified_without_a_seed() {
     world.start_as(REAL_ADDRESS, Identity::new(id(A), OTHER_ADDRESS));
     world.introduce(REAL_ADDRESS, &[C]);
     world.run(10_000);
-    let told = Event::AddressUnreachable { advertised: OTHER_ADDRESS, observed: REAL_ADDRESS };
+    let told = Event::Warning(Warning::AddressUnreachable {
+        advertised: OTHER_ADDRESS,
+        observed: REAL_ADDRESS,
+    });
     assert!(world.events(REAL_ADDRESS).contains(&told));
 }
 
@@ -72,7 +78,7 @@ fn a_node_that_adopts_its_observed_address_is_a_member_within_two_seconds() {
     for node in [B, C, D] {
         assert_eq!(address_of(&world, node, A), Some(REAL_ADDRESS));
     }
-    assert!(world.events(REAL_ADDRESS).contains(&Event::Joined { seed: C, by: id(C) }));
+    assert!(world.events(REAL_ADDRESS).contains(&Event::JoinAccepted { seed: C, by: id(C) }));
 }
 
 /// The node's packets carry the source address of a different interface.
@@ -83,7 +89,7 @@ fn a_node_with_two_addresses_is_admitted_at_the_one_that_responds() {
     world.add_alias(OTHER_ADDRESS, REAL_ADDRESS);
     world.join(REAL_ADDRESS, C);
     world.run(0);
-    assert!(world.events(REAL_ADDRESS).contains(&Event::Joined { seed: C, by: id(C) }));
+    assert!(world.events(REAL_ADDRESS).contains(&Event::JoinAccepted { seed: C, by: id(C) }));
     assert_eq!(address_of(&world, C, A), Some(OTHER_ADDRESS));
     world.run(60_000);
     for node in [B, C, D] {
@@ -100,7 +106,8 @@ fn a_node_that_advertises_the_address_of_its_seed_is_notified() {
     world.add_alias(OTHER_ADDRESS, C);
     world.join(REAL_ADDRESS, OTHER_ADDRESS);
     world.run(5_000);
-    let told = Event::AddressUnreachable { advertised: C, observed: REAL_ADDRESS };
+    let told =
+        Event::Warning(Warning::AddressUnreachable { advertised: C, observed: REAL_ADDRESS });
     assert!(world.events(REAL_ADDRESS).contains(&told));
     assert_eq!(world.status(C, A), None);
 }
@@ -118,7 +125,10 @@ fn a_restarted_node_that_advertises_its_old_address_is_notified() {
     world.start_as(REAL_ADDRESS, Identity::new(id(A), OTHER_ADDRESS));
     world.join(REAL_ADDRESS, C);
     world.run(90_000);
-    let told = Event::AddressUnreachable { advertised: OTHER_ADDRESS, observed: REAL_ADDRESS };
+    let told = Event::Warning(Warning::AddressUnreachable {
+        advertised: OTHER_ADDRESS,
+        observed: REAL_ADDRESS,
+    });
     assert_eq!(world.events(REAL_ADDRESS).iter().filter(|&&event| event == told).count(), 1);
     for node in [B, C, D] {
         let events = world.events(node);
@@ -137,7 +147,7 @@ fn a_node_is_admitted_at_an_address_that_was_unreachable_before() {
     assert_eq!(address_of(&world, C, A), Some(OTHER_ADDRESS));
     let events = world.events(REAL_ADDRESS);
     for seed in [C, D] {
-        assert!(events.contains(&Event::Joined { seed, by: id(seed) }), "{seed} {events:?}");
+        assert!(events.contains(&Event::JoinAccepted { seed, by: id(seed) }), "{seed} {events:?}");
     }
 }
 
@@ -145,8 +155,10 @@ fn a_node_is_admitted_at_an_address_that_was_unreachable_before() {
 #[test]
 fn a_process_is_admitted_at_an_address_where_its_predecessor_was_unreachable() {
     let mut world = settled();
-    let unreachable =
-        Event::AddressUnreachable { advertised: OTHER_ADDRESS, observed: REAL_ADDRESS };
+    let unreachable = Event::Warning(Warning::AddressUnreachable {
+        advertised: OTHER_ADDRESS,
+        observed: REAL_ADDRESS,
+    });
     world.start_as(REAL_ADDRESS, Identity::new(id(A), OTHER_ADDRESS));
     world.join(REAL_ADDRESS, C);
     world.until(REAL_ADDRESS, unreachable);
@@ -156,7 +168,7 @@ fn a_process_is_admitted_at_an_address_where_its_predecessor_was_unreachable() {
     world.join(REAL_ADDRESS, C);
     world.run(500);
     let events = world.events(REAL_ADDRESS);
-    assert!(events.contains(&Event::Joined { seed: C, by: id(C) }), "{events:?}");
+    assert!(events.contains(&Event::JoinAccepted { seed: C, by: id(C) }), "{events:?}");
     assert!(!events.contains(&unreachable), "{events:?}");
 }
 
@@ -192,7 +204,7 @@ fn a_member_can_join_a_seed_that_has_rejected_its_earlier_process() {
     world.join(REAL_ADDRESS, C);
     world.run(5_000);
     let events = world.events(REAL_ADDRESS);
-    assert!(events.contains(&Event::Joined { seed: C, by: id(C) }), "{events:?}");
+    assert!(events.contains(&Event::JoinAccepted { seed: C, by: id(C) }), "{events:?}");
 }
 
 #[test]
@@ -208,7 +220,9 @@ fn an_unreachable_address_is_reported_once_although_the_member_acks_at_its_old_o
         }
         world.run(60_000);
         let events = world.events(A);
-        let reports = events.iter().filter(|it| matches!(it, Event::AddressUnreachable { .. }));
+        let reports = events
+            .iter()
+            .filter(|it| matches!(it, Event::Warning(Warning::AddressUnreachable { .. })));
         assert_eq!(reports.count(), 1, "{events:?}");
     }
 }
@@ -246,11 +260,11 @@ fn a_clone_that_restarts_repeatedly_does_not_move_a_member() {
             }
         }
         let events = world.events(REAL_ADDRESS);
-        assert!(events.contains(&Event::Conflict { other_address: A, won: false }), "{events:?}");
+        assert!(events.contains(&Event::IdLost { other_address: A }), "{events:?}");
         assert_eq!(world.node(REAL_ADDRESS).lifecycle(), Lifecycle::IdLost);
         world.kill(REAL_ADDRESS);
     }
-    assert_eq!(world.events(A), [Event::Conflict { other_address: REAL_ADDRESS, won: true }]);
+    assert_eq!(world.events(A), [Event::IdDefended { other_address: REAL_ADDRESS }]);
     for node in [B, C, D] {
         assert_eq!(world.events(node), []);
     }
@@ -276,9 +290,7 @@ fn a_replaced_node_that_returns_loses_its_id() {
         world.run(10_000);
         assert_eq!(world.node(A).lifecycle(), Lifecycle::IdLost, "{seed} {partition_ms}");
         assert_eq!(world.node(REAL_ADDRESS).lifecycle(), Lifecycle::Alive, "{seed} {partition_ms}");
-        assert!(
-            world.events(A).contains(&Event::Conflict { other_address: REAL_ADDRESS, won: false })
-        );
+        assert!(world.events(A).contains(&Event::IdLost { other_address: REAL_ADDRESS }));
         for node in [B, C, D] {
             assert_eq!(address_of(&world, node, A), Some(REAL_ADDRESS));
             let events = world.events(node);
@@ -330,7 +342,8 @@ fn an_address_is_unreachable_after_four_requests_that_got_only_a_report() {
             let report = ObservedAddress { join, address: REAL_ADDRESS };
             world.inject(A, B, Some(Message::ObservedAddress(report)), &[]).unwrap();
         }
-        let unreachable = Event::AddressUnreachable { advertised: A, observed: REAL_ADDRESS };
+        let unreachable =
+            Event::Warning(Warning::AddressUnreachable { advertised: A, observed: REAL_ADDRESS });
         assert_eq!(world.events(A).contains(&unreachable), reports == 4);
         join = next_join(&mut world);
     }
@@ -403,7 +416,10 @@ fn settled_with_rejected_node() -> World {
     world.join(REAL_ADDRESS, C);
     world.until(
         REAL_ADDRESS,
-        Event::AddressUnreachable { advertised: OTHER_ADDRESS, observed: REAL_ADDRESS },
+        Event::Warning(Warning::AddressUnreachable {
+            advertised: OTHER_ADDRESS,
+            observed: REAL_ADDRESS,
+        }),
     );
     world
 }

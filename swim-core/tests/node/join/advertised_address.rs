@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use swim_protocol::driver::{AddressPredicate, AddressSource, Reach};
 use swim_protocol::storage::Fixed;
-use swim_protocol::{Address, Config, Endpoint, Event, Identity, Instant, Node, NodeId};
+use swim_protocol::{
+    Address, Config, Event, Identity, Instant, Ipv4Endpoint, Node, NodeId, Warning,
+};
 
 struct Process<A: Address> {
     /// The host's IP address, with the bound port.
@@ -106,23 +108,23 @@ fn nodes_on_a_wildcard_learn_their_addresses_when_another_host_joins() {
     join_locally_and_then_remotely(v6.map(parse::<SocketAddr>));
     join_locally_and_then_remotely(v4.map(parse::<SocketAddrV4>));
     join_locally_and_then_remotely(v6.map(parse::<SocketAddrV6>));
-    join_locally_and_then_remotely(v4.map(parse::<SocketAddrV4>).map(Endpoint::from));
+    join_locally_and_then_remotely(v4.map(parse::<SocketAddrV4>).map(Ipv4Endpoint::from));
 }
 
-const fn host(number: u8, port: u16) -> Endpoint {
-    Endpoint::new(std::net::Ipv4Addr::new(10, 0, 0, number), port)
+const fn host(number: u8, port: u16) -> Ipv4Endpoint {
+    Ipv4Endpoint::new(std::net::Ipv4Addr::new(10, 0, 0, number), port)
 }
 
-const ANY: Endpoint = Endpoint::new(std::net::Ipv4Addr::UNSPECIFIED, 0);
-const A: Endpoint = host(1, 1);
-const B: Endpoint = host(2, 2);
-const INNER: Endpoint = host(3, 7);
+const ANY: Ipv4Endpoint = Ipv4Endpoint::new(std::net::Ipv4Addr::UNSPECIFIED, 0);
+const A: Ipv4Endpoint = host(1, 1);
+const B: Ipv4Endpoint = host(2, 2);
+const INNER: Ipv4Endpoint = host(3, 7);
 const GATEWAY: u8 = 4;
 
 #[test]
 fn a_node_on_a_wildcard_joins_a_seed_that_does_not_allow_loopback() {
     let mut hosts = Hosts::new();
-    let filter = AddressPredicate::from_fn(|it: &Endpoint| it.ip().is_private());
+    let filter = AddressPredicate::from_fn(|it: &Ipv4Endpoint| it.ip().is_private());
     hosts.start(A, A, &[]).set_address_filter(filter);
     hosts.start(B, ANY, &[A]);
     hosts.run(5);
@@ -144,10 +146,10 @@ fn repeated_guesses_from_the_route_to_a_dead_seed_do_not_keep_a_node_out() {
 
 /// Translates the packets of `INNER`. `port_for` returns the external port for a peer.
 fn nat(
-    from: Endpoint,
-    to: Endpoint,
-    port_for: fn(Endpoint) -> u16,
-) -> Option<(Endpoint, Endpoint)> {
+    from: Ipv4Endpoint,
+    to: Ipv4Endpoint,
+    port_for: fn(Ipv4Endpoint) -> u16,
+) -> Option<(Ipv4Endpoint, Ipv4Endpoint)> {
     if from == INNER {
         Some((host(GATEWAY, port_for(to)), to))
     } else if to == host(GATEWAY, port_for(from)) {
@@ -157,7 +159,7 @@ fn nat(
     }
 }
 
-fn two_seeds_and_a_container() -> Hosts<Endpoint> {
+fn two_seeds_and_a_container() -> Hosts<Ipv4Endpoint> {
     let mut hosts = Hosts::new();
     hosts.start(A, A, &[]);
     hosts.start(B, B, &[A]);
@@ -173,7 +175,10 @@ fn a_node_with_another_port_for_each_peer_stays_out_until_it_is_reachable() {
     hosts.run(120);
     assert_eq!(hosts.processes[0].node.members().count(), 2);
     let events = &hosts.processes[2].events;
-    assert!(matches!(events[..], [Event::AddressUnreachable { .. }]), "{events:?}");
+    assert!(
+        matches!(events[..], [Event::Warning(Warning::AddressUnreachable { .. })]),
+        "{events:?}"
+    );
 
     hosts.translate = |from, to| Some((from, to));
     hosts.run(90);

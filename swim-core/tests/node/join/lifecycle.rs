@@ -24,7 +24,7 @@ fn an_unresponsive_seed_is_retried_forever() {
     world.join(B, 77);
     world.join(B, A);
     world.run(0);
-    assert_eq!(world.events(B)[0], Event::Joined { seed: A, by: id(A) });
+    assert_eq!(world.events(B)[0], Event::JoinAccepted { seed: A, by: id(A) });
     world.sent();
     world.run(120_000);
     let asked: Vec<_> = world.sent().into_iter().filter(|sent| sent.to == 77).collect();
@@ -103,8 +103,8 @@ fn a_seed_with_the_same_id_keeps_it() {
     world.start_as(50, Identity::new(id(A), 50));
     world.join(50, A);
     world.run(0);
-    assert_eq!(world.events(50), [Event::Conflict { other_address: A, won: false }]);
-    assert_eq!(world.events(A), [Event::Conflict { other_address: 50, won: true }]);
+    assert_eq!(world.events(50), [Event::IdLost { other_address: A }]);
+    assert_eq!(world.events(A), [Event::IdDefended { other_address: 50 }]);
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn a_cancelled_join_stops_and_ignores_a_late_response() {
     world.inject_bytes(A, B, &asked.bytes).unwrap();
     world.run(0);
     let events = world.events(B);
-    assert!(!events.iter().any(|event| matches!(event, Event::Joined { .. })), "{events:?}");
+    assert!(!events.iter().any(|event| matches!(event, Event::JoinAccepted { .. })), "{events:?}");
     assert_eq!(world.stats(B).joins_sent, 1);
 }
 

@@ -7,7 +7,7 @@ use swim_protocol::error::JoinError;
 use swim_protocol::limits::MAX_SEED_NAMES;
 use swim_protocol::storage::Fixed;
 use swim_protocol::wire::{Header, JoinReject, Message, Packet, TableCoverage, Welcome};
-use swim_protocol::{Config, Event, Identity, Instant, Node, RejectReason};
+use swim_protocol::{Config, Event, Identity, Instant, Node, RejectReason, Warning};
 
 use crate::harness::{alive, at, forge, id, passive};
 
@@ -146,8 +146,8 @@ fn revisits_go_to_the_addresses_that_are_not_members() {
     driver.admit(requests[0]);
     driver.admit(requests[1]);
     assert_eq!(driver.contacted(1), [3]);
-    driver.events.retain(|event| matches!(event, Event::Joined { .. }));
-    assert_eq!(driver.events, [Event::Joined { seed: 1, by: id(1) }]);
+    driver.events.retain(|event| matches!(event, Event::JoinAccepted { .. }));
+    assert_eq!(driver.events, [Event::JoinAccepted { seed: 1, by: id(1) }]);
     let count = driver.node.seed_count();
     assert_eq!((count.joined, count.missing, count.includes_self), (2, 1, true));
 }
@@ -202,4 +202,15 @@ fn a_silent_seed_is_listed_as_unresponsive_while_the_node_needs_it() {
     assert_eq!(Vec::from_iter(driver.node.unresponsive_seeds()), [1]);
     driver.node.leave(driver.now);
     assert_eq!(driver.node.unresponsive_seeds().count(), 0);
+}
+
+#[test]
+fn a_silent_seed_causes_one_warning() {
+    let mut driver = Driver::new([1]);
+    driver.run(1);
+    assert_eq!(driver.events, []);
+    for seconds in [2, 300] {
+        driver.run(seconds);
+        assert_eq!(driver.events, [Event::Warning(Warning::SeedUnresponsive { seed: 1 })]);
+    }
 }

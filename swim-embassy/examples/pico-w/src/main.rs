@@ -22,14 +22,14 @@ use embassy_time::{Duration, Timer};
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
 use swim_embassy::swim_protocol::Config;
-use swim_embassy::{Endpoint, Options, Resources, Swim};
+use swim_embassy::{Ipv4Endpoint, Options, Resources, Swim};
 
 use saved_epoch::SavedEpoch;
 
 const NETWORK: &str = "my-network";
 const PASSWORD: &str = "my-password";
 /// The address of any cluster member, such as a server or another microcontroller.
-const SEED: Endpoint = Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
+const SEED: Ipv4Endpoint = Ipv4Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
 const NAME: &str = "pico-1";
 const FLASH_LEN: usize = 2 * 1024 * 1024;
 /// The offset of the last flash sector, which holds the epoch. `memory.x` keeps it free.

@@ -23,12 +23,12 @@ use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
 use swim_embassy::swim_protocol::Config;
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
-use swim_embassy::{Endpoint, Options, Resources, Swim};
+use swim_embassy::{Ipv4Endpoint, Options, Resources, Swim};
 
 use saved_epoch::SavedEpoch;
 
 /// The address of any cluster member, such as a server or another microcontroller.
-const SEED: Endpoint = Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
+const SEED: Ipv4Endpoint = Ipv4Endpoint::new(Ipv4Address::new(192, 168, 1, 10), 7946);
 /// The name of this member, which must be unique in the cluster.
 const NAME: &str = "stm32-1";
 /// The offset of the last flash sector, which holds the epoch. The firmware must end before it.

@@ -9,7 +9,7 @@ use core::panic::PanicInfo;
 use cortex_m as _;
 use cortex_m_semihosting::debug::{self, EXIT_FAILURE, EXIT_SUCCESS};
 use cortex_m_semihosting::hprintln;
-use swim_embassy::{Endpoint, Resources, demux};
+use swim_embassy::{Ipv4Endpoint, Resources, demux};
 use swim_protocol::Node;
 use swim_protocol::storage::Fixed;
 
@@ -30,7 +30,7 @@ fn main() -> ! {
 /// Prints four sizes: a node, a node with two-byte addresses, and a member's complete memory
 /// with 1400-byte and with 127-byte datagram buffers.
 fn print_sizes<const MEMBERS: usize, const METADATA: usize>() {
-    let node = size_of::<Node<Endpoint, Fixed<MEMBERS, METADATA>>>();
+    let node = size_of::<Node<Ipv4Endpoint, Fixed<MEMBERS, METADATA>>>();
     let radio = size_of::<Node<u16, Fixed<MEMBERS, METADATA>>>();
     let member = size_of::<Resources<MEMBERS, METADATA, 1_400>>()
         + size_of::<demux::Buffers<MEMBERS, 1_400>>();

@@ -16,7 +16,7 @@ use swim_cluster::Cluster;
 use swim_cluster::mailbox::{Receiver, Sender, mailbox};
 use swim_cluster::state::Entry;
 use swim_tokio::diagnostics::Decision;
-use swim_tokio::{Changes, Event, NodeId, Update};
+use swim_tokio::{Changes, Event, NodeId, Update, Warning};
 
 use super::lock;
 use crate::agent_event::{AgentEvent, TimestampedEvent, json_len};
@@ -103,7 +103,7 @@ impl EventFeed {
         if let Update::Event { event, .. } = update {
             self.record_key_mismatch(event);
         }
-        if let Update::Event { event: Event::Conflict { other_address, won: false }, .. } = update {
+        if let Update::Event { event: Event::IdLost { other_address }, .. } = update {
             self.readiness.initial_sync.set_state(SyncState::NameLost(*other_address));
         }
         let members = match update {
@@ -124,7 +124,8 @@ impl EventFeed {
 
     /// Records in a member's history that its encryption key does not match this agent's keys.
     fn record_key_mismatch(&self, event: &Event<SocketAddr>) {
-        let (Event::UnknownKey { key_id, from } | Event::PacketsRejected { key_id, from }) = event
+        let (Event::Warning(Warning::UnknownKey { key_id, from })
+        | Event::Warning(Warning::PacketsRejected { key_id, from })) = event
         else {
             return;
         };

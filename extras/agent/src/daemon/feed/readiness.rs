@@ -27,7 +27,9 @@ pub struct Readiness {
 impl Readiness {
     pub fn record_peer_contact(&self, update: &Update) {
         let has_met = match update {
-            Update::Event { event: Event::Joined { .. } | Event::MemberJoined(_), .. } => true,
+            Update::Event {
+                event: Event::JoinAccepted { .. } | Event::MemberJoined(_), ..
+            } => true,
             Update::Lagged { members, .. } => members.len() > 1,
             _ => false,
         };

@@ -52,7 +52,8 @@ async fn wait_for_rejoin(events: &mut Events) -> Option<()> {
         match events.next().await? {
             Update::Lagged { .. }
             | Update::Event {
-                event: Event::Joined { .. } | Event::MemberJoined(_) | Event::MemberRestarted(_),
+                event:
+                    Event::JoinAccepted { .. } | Event::MemberJoined(_) | Event::MemberRestarted(_),
                 ..
             } => return Some(()),
             _ => {}

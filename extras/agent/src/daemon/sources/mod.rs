@@ -32,8 +32,6 @@ pub struct EventSources {
     key_rejection: KeyRejectionDetector,
     decisions: DecisionLogger,
     poller: StatusPoller,
-    /// Whether the last name conflict was lost.
-    has_lost_name: bool,
 }
 
 impl EventSources {
@@ -59,7 +57,6 @@ impl EventSources {
             decisions: DecisionLogger::new(agent).await?,
             poller: StatusPoller::start_joining(agent.swim.clone(), agent.feed.clone(), seeds)
                 .await,
-            has_lost_name: false,
         })
     }
 
@@ -71,7 +68,7 @@ impl EventSources {
                 let update = update?;
                 self.agent.feed.record_update(&update);
                 self.agent.stats.update_incident_log(&update);
-                if let Update::Event { event: Event::Joined { seed, by }, .. } = update {
+                if let Update::Event { event: Event::JoinAccepted { seed, by }, .. } = update {
                     let joined = AgentEvent::Joined { seed, by: String::new() };
                     self.pending_names.push(joined, Some(by));
                 }
@@ -87,7 +84,6 @@ impl EventSources {
                 for event in &mut events {
                     encryption_key_events::add_member_name_and_key_ids(event, &self.agent);
                     self.key_rejection.record_event(event);
-                    self.detect_regained_name(event);
                 }
                 return Some(events);
             }
@@ -105,15 +101,5 @@ impl EventSources {
             event = self.poller.next_event() => event,
         };
         Some(vec![event])
-    }
-
-    /// Replaces a won conflict that follows a lost one, which is how the library reports that the
-    /// winner is gone.
-    fn detect_regained_name(&mut self, event: &mut AgentEvent) {
-        let AgentEvent::Conflict { other_address, won } = *event else { return };
-        if won && self.has_lost_name {
-            *event = AgentEvent::NameRegained { other_address };
-        }
-        self.has_lost_name = !won;
     }
 }

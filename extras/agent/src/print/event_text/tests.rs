@@ -1,5 +1,5 @@
 use swim_tokio::net::RejectReason;
-use swim_tokio::{Event, Update};
+use swim_tokio::{Event, Update, Warning};
 
 use super::*;
 use crate::print::event_conversion::to_agent_events;
@@ -48,7 +48,7 @@ fn the_first_line_has_the_bound_address_and_the_advertised_one_if_it_differs() {
 #[test]
 fn an_unreachable_address_is_reported_with_the_option_that_fixes_it() {
     let (advertised, observed) = ("10.0.0.9:1".parse().unwrap(), "10.0.0.3:2".parse().unwrap());
-    let event = Event::AddressUnreachable { advertised, observed };
+    let event = Event::Warning(Warning::AddressUnreachable { advertised, observed });
     let events = to_agent_events(&Update::Event { event, member: None });
     let [line] = &events.iter().map(format_event).collect::<Vec<_>>()[..] else {
         panic!("one line: {event:?}")

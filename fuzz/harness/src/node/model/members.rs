@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use swim_protocol::wire::{KnownTargetState, Message, Update};
-use swim_protocol::{Accuser, DeathCause, Event, Incarnation, NodeId, Status};
+use swim_protocol::{Accuser, DeathCause, Event, Incarnation, NodeId, Status, Warning};
 
 use super::gossip::Spread;
 use super::timers::SECOND;
@@ -630,7 +630,9 @@ impl Model {
         let is_about_table = |event: &&Event<Addr>| {
             !matches!(
                 event,
-                Event::Joined { .. } | Event::ClockBehind { .. } | Event::RecordTooLong(_)
+                Event::JoinAccepted { .. }
+                    | Event::Warning(Warning::ClockBehind { .. })
+                    | Event::Warning(Warning::RecordTooLong(_))
             )
         };
         for (id, member) in &mut self.members {

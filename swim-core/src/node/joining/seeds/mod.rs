@@ -22,7 +22,7 @@ use core::slice;
 
 use crate::address::Address;
 use crate::config::{RECONNECT_INTERVAL_PER_MEMBER, ValidatedConfig};
-use crate::event::Event;
+use crate::event::{Event, Warning};
 use crate::member::NodeId;
 use crate::rng::Rng;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SEEDS, Storage};
@@ -86,6 +86,7 @@ pub(super) struct Seed<A> {
     unreported: Option<A>,
     /// An address that has admitted the local node, and whose table has not been synced yet.
     deferred_sync: Option<A>,
+    silence_warning: SilenceWarning,
     /// Whether the seed came from an offer, which any host on the link can send.
     pub is_discovered: bool,
 }
@@ -94,6 +95,14 @@ enum Target<A> {
     Address(SeedAddress<A>),
     #[cfg(feature = "alloc")]
     Name(Box<names::SeedName<A>>),
+}
+
+/// The progress of a seed's only [`Warning::SeedUnresponsive`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SilenceWarning {
+    NotDue,
+    Due,
+    Reported,
 }
 
 /// Decides when a seed is contacted.
@@ -256,7 +265,8 @@ impl<A: Address, L: Limits> Seeds<A, L> {
     }
 
     pub(crate) fn has_event(&self) -> bool {
-        self.iter().any(|seed| seed.unreported.is_some())
+        self.iter()
+            .any(|seed| seed.unreported.is_some() || seed.silence_warning == SilenceWarning::Due)
     }
 
     pub(crate) fn pop_event(&mut self) -> Option<Event<A>> {
@@ -335,10 +345,21 @@ impl<A: Address, L: Limits> Seeds<A, L> {
 impl<A: Address> Seed<A> {
     const fn new(target: Target<A>, now: Instant) -> Self {
         let schedule = Schedule::new(SeedState::New, now);
-        Self { target, schedule, unreported: None, deferred_sync: None, is_discovered: false }
+        Self {
+            target,
+            schedule,
+            unreported: None,
+            deferred_sync: None,
+            silence_warning: SilenceWarning::NotDue,
+            is_discovered: false,
+        }
     }
 
     fn handle_timeout<S: Storage>(&mut self, context: &mut SeedContext<'_, A, S>) {
+        // A node that has lost its ID sends no join requests, so it expects no response.
+        if context.table.local_record().is_live() {
+            self.detect_silence(context.now);
+        }
         if !self.schedule.advance(context) {
             return;
         }
@@ -349,6 +370,17 @@ impl<A: Address> Seed<A> {
             return;
         }
         self.start_attempt(context);
+    }
+
+    fn detect_silence(&mut self, now: Instant) {
+        // Any host on the link can offer addresses, and could flood the log with them.
+        if self.is_discovered || self.schedule.state != SeedState::New {
+            return;
+        }
+        let is_silent = self.addresses().iter().any(|it| it.is_unresponsive(now));
+        if is_silent && self.silence_warning == SilenceWarning::NotDue {
+            self.silence_warning = SilenceWarning::Due;
+        }
     }
 
     /// Selects the addresses that get a join request.
@@ -412,9 +444,15 @@ impl<A: Address> Seed<A> {
     }
 
     fn pop_event(&mut self) -> Option<Event<A>> {
+        if self.silence_warning == SilenceWarning::Due {
+            self.silence_warning = SilenceWarning::Reported;
+            if let Some(silent) = self.addresses().iter().min_by_key(|it| it.silent_since) {
+                return Some(Event::Warning(Warning::SeedUnresponsive { seed: silent.address }));
+            }
+        }
         let seed = self.unreported.take()?;
         match self.find_address(seed)?.response? {
-            JoinResponse::Admitted { by } => Some(Event::Joined { seed, by }),
+            JoinResponse::Admitted { by } => Some(Event::JoinAccepted { seed, by }),
             JoinResponse::Rejected(reason) => Some(Event::JoinRejected { seed, reason }),
             JoinResponse::Hairpin => None,
         }
