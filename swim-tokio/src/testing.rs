@@ -34,13 +34,15 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use fastrand::Rng;
-use tokio::time::{self, Instant};
+use tokio::time;
+use tokio::time::Instant;
 
 use crate::builder::Builder;
 use crate::handle::Swim;
-use crate::lock::NonPoisoningMutex;
-use crate::network::{Inbox, Transport};
-use crate::seeds::{DEFAULT_PORT, Resolver};
+use crate::network::transport::{Inbox, Transport};
+use crate::seeds::DEFAULT_PORT;
+use crate::seeds::resolver::Resolver;
+use crate::sync::NonPoisoningMutex;
 
 /// The wall-clock time of all members when the network is created: January 15, 2027.
 const START_UNIX_TIME: Duration = Duration::from_secs(1_800_000_000);

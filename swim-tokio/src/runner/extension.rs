@@ -1,61 +1,17 @@
-//! A layer's access to its member, and the hooks of a layer that does its own I/O.
+//! The hooks through which a layer that does its own I/O takes part in the event loop.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{self, Poll};
+use std::task;
+use std::task::Poll;
 
-use swim_protocol::driver::SavedPeers;
+use swim_protocol::NodeId;
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
-use swim_protocol::{Instant, NodeId};
 
 use super::Runner;
-use super::layer_handle::LayerHandle;
-use crate::seeds::{SeedList, SeedStatus};
-use crate::shared::{Clock, MemberInfo, Node, Shared};
-
-/// A layer's access to the member that runs it.
-#[derive(Debug)]
-pub struct Context<'r> {
-    pub(crate) node: &'r mut Node,
-    pub(crate) seeds: &'r SeedList,
-    pub(crate) saved_peers: &'r mut SavedPeers<SocketAddr>,
-    pub(crate) shared: &'r Shared,
-}
-
-impl Context<'_> {
-    /// Returns the protocol's state machine.
-    pub fn node(&self) -> &Node {
-        self.node
-    }
-
-    /// Returns the current time of the node and its layers.
-    pub fn now(&self) -> Instant {
-        self.shared.clock.now()
-    }
-
-    /// Returns the member's clock, for reading the time outside of its task.
-    pub fn clock(&self) -> Clock {
-        self.shared.clock
-    }
-
-    /// Like [`Swim::member`](crate::Swim::member).
-    pub fn member(&self, id: NodeId) -> Option<MemberInfo> {
-        self.shared.table.member(id)
-    }
-
-    /// Like [`Swim::seeds`](crate::Swim::seeds).
-    pub fn seeds(&self) -> impl Iterator<Item = &SeedStatus> {
-        self.seeds.iter()
-    }
-
-    /// Returns the random seed of a deterministic member in a test, or `None` for any other member.
-    /// Derive the layer's random choices from it to keep such tests reproducible.
-    pub fn test_seed(&self) -> Option<u64> {
-        self.shared.test_seed
-    }
-}
+use super::layers::{Context, Layers, SharedLayer};
+use crate::member::MemberInfo;
 
 /// A [`Layer`] that also takes part in the member's event loop, for example to write to a disk or
 /// to delay a leave. Pass it to [`Runner::extend`].
@@ -104,28 +60,57 @@ pub trait Extension: Layer<SocketAddr, Growable> + Send + 'static {
 /// The future that [`Extension::close`] returns.
 pub type Closing<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// # Extensions
 impl Runner {
-    /// Returns the member as a layer sees it, for creating an [`Extension`] from the node.
-    pub fn context(&mut self) -> Context<'_> {
-        self.layers_and_context().1
+    pub(super) fn call_extensions(&mut self, hook: fn(&mut dyn Extension, &mut Context<'_>)) {
+        let (layers, mut member) = self.layers_and_context();
+        for extension in &mut layers.extensions {
+            hook(&mut **extension, &mut member);
+        }
+    }
+}
+
+/// Returns `Ready` if any extension has work. All are polled, so that each registers the waker.
+pub(super) fn poll_extensions(layers: &mut Layers, context: &mut task::Context<'_>) -> Poll<()> {
+    let mut result = Poll::Pending;
+    for extension in &mut layers.extensions {
+        if extension.poll_ready(context).is_ready() {
+            result = Poll::Ready(());
+        }
+    }
+    result
+}
+
+impl<E: Extension> Extension for SharedLayer<E> {
+    fn poll_ready(&mut self, context: &mut task::Context<'_>) -> Poll<()> {
+        self.with(|extension| extension.poll_ready(context))
     }
 
-    /// Adds an extension to this member, and returns a handle to it. Extensions are called in the
-    /// order in which they were added, and before the layers from the builder.
-    ///
-    /// The node exists by now, so a new [capability](Layer::capabilities) raises its incarnation.
-    /// To announce it from the first packet, pass the extension's bits to
-    /// [`Builder::capabilities`](crate::Builder::capabilities) instead.
-    pub fn extend<E: Extension>(&mut self, mut extension: E) -> LayerHandle<E> {
-        for member in self.shared.table.members() {
-            extension.member_changed(member.id, Some(&member));
-        }
-        LayerHandle {
-            has_unpublished_events: self.layers.has_unpublished_events.subscribe(),
-            slot: self.layers.add_extension(extension),
-            commands: self.command_sender.clone(),
-            table: Arc::clone(&self.shared.table),
-        }
+    fn after_datagram(&mut self, member: &mut Context<'_>) {
+        self.with(|extension| extension.after_datagram(member));
+    }
+
+    fn before_send(&mut self, member: &mut Context<'_>) {
+        self.with(|extension| extension.before_send(member));
+    }
+
+    fn after_send(&mut self, member: &mut Context<'_>) {
+        self.with(|extension| extension.after_send(member));
+    }
+
+    fn member_changed(&mut self, id: NodeId, member: Option<&MemberInfo>) {
+        self.with(|extension| extension.member_changed(id, member));
+    }
+
+    fn prepare_leave(&mut self) -> bool {
+        self.with(E::prepare_leave)
+    }
+
+    fn rejoin(&mut self) {
+        self.with(E::rejoin);
+    }
+
+    fn close<'a>(&'a mut self, member: &'a Context<'_>) -> Closing<'a> {
+        let extension = self.slot.lock().take().expect("an extension is closed only once");
+        self.closing.insert(extension).close(member)
     }
 }

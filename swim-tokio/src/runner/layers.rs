@@ -1,21 +1,74 @@
-//! Holds the layers of a member.
+//! Runs all layers of a member as one.
+//!
+//! The runner shares each of the application's layers with its handles, behind a mutex. A handle
+//! takes output in the caller's task, because a value that the runner sent through a channel would
+//! be lost if the caller stopped waiting.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use swim_protocol::driver::SavedPeers;
 use swim_protocol::layer::{Layer, WritePacket};
 use swim_protocol::storage::Growable;
-use swim_protocol::{AcceptedPacket, Event, Instant, Transmit};
+use swim_protocol::{AcceptedPacket, Event, Instant, NodeId, Transmit};
 use tokio::sync::watch;
 
 use super::extension::Extension;
-use super::shared_layer::{LayerSlot, SharedLayer};
-use crate::shared::Node;
+use super::publish::Shared;
+use crate::clock::Clock;
+use crate::member::MemberInfo;
+use crate::monitor::Monitors;
+use crate::seeds::status::{SeedList, SeedStatus};
+use crate::sync::NonPoisoningMutex;
+use crate::table::Node;
+
+/// A layer's access to the member that runs it.
+#[derive(Debug)]
+pub struct Context<'r> {
+    pub(crate) node: &'r mut Node,
+    pub(crate) seeds: &'r SeedList,
+    pub(crate) saved_peers: &'r mut SavedPeers<SocketAddr>,
+    pub(crate) shared: &'r Shared,
+}
+
+impl Context<'_> {
+    /// Returns the protocol's state machine.
+    pub fn node(&self) -> &Node {
+        self.node
+    }
+
+    /// Returns the current time of the node and its layers.
+    pub fn now(&self) -> Instant {
+        self.shared.clock.now()
+    }
+
+    /// Returns the member's clock, for reading the time outside of its task.
+    pub fn clock(&self) -> Clock {
+        self.shared.clock
+    }
+
+    /// Like [`Swim::member`](crate::Swim::member).
+    pub fn member(&self, id: NodeId) -> Option<MemberInfo> {
+        self.shared.table.member(id)
+    }
+
+    /// Like [`Swim::seeds`](crate::Swim::seeds).
+    pub fn seeds(&self) -> impl Iterator<Item = &SeedStatus> {
+        self.seeds.iter()
+    }
+
+    /// Returns the random seed of a deterministic member in a test, or `None` for any other member.
+    /// Derive the layer's random choices from it to keep such tests reproducible.
+    pub fn test_seed(&self) -> Option<u64> {
+        self.shared.test_seed
+    }
+}
 
 /// All layers of a member, which act as one layer. Extensions come first, so that the application's
 /// packets cannot delay theirs.
 #[derive(Default)]
 pub(crate) struct Layers {
+    pub monitors: Monitors,
     pub extensions: Vec<Box<dyn Extension>>,
     plain: Vec<Box<dyn Layer<SocketAddr, Growable> + Send>>,
     /// Whether the layers have seen events that the handles' member table may not show yet. It is
@@ -43,12 +96,14 @@ impl Layers {
 
     fn iter(&self) -> impl Iterator<Item = &dyn Layer<SocketAddr, Growable>> {
         let extensions = self.extensions.iter().map(|layer| &**layer as &dyn Layer<_, _>);
-        extensions.chain(self.plain.iter().map(|layer| &**layer as _))
+        let plain = self.plain.iter().map(|layer| &**layer as _);
+        extensions.chain(plain).chain([&self.monitors as _])
     }
 
     fn iter_mut(&mut self) -> impl Iterator<Item = &mut dyn Layer<SocketAddr, Growable>> {
         let extensions = self.extensions.iter_mut().map(|it| &mut **it as &mut dyn Layer<_, _>);
-        extensions.chain(self.plain.iter_mut().map(|it| &mut **it as _))
+        let plain = self.plain.iter_mut().map(|layer| &mut **layer as _);
+        extensions.chain(plain).chain([&mut self.monitors as _])
     }
 }
 
@@ -100,5 +155,72 @@ impl Layer<SocketAddr, Growable> for Layers {
             check_times.extend(layer.flush(node, requested_at, now));
         }
         check_times.into_iter().min()
+    }
+}
+
+/// Holds a layer until its member stops.
+pub(crate) type LayerSlot<L> = Arc<NonPoisoningMutex<Option<L>>>;
+
+/// The runner's side of a [`LayerSlot`], which it locks for one method call at a time.
+pub(super) struct SharedLayer<L> {
+    pub slot: LayerSlot<L>,
+    /// An extension moves here when it closes, because the lock cannot be held across an `await`.
+    pub closing: Option<L>,
+}
+
+impl<L> SharedLayer<L> {
+    fn new(layer: L) -> Self {
+        Self { slot: Arc::new(NonPoisoningMutex::new(Some(layer))), closing: None }
+    }
+
+    pub(super) fn with<T>(&mut self, act: impl FnOnce(&mut L) -> T) -> T {
+        let mut slot = self.slot.lock();
+        act(slot.as_mut().or(self.closing.as_mut()).expect("only `drop` removes the layer"))
+    }
+}
+
+impl<L> Drop for SharedLayer<L> {
+    fn drop(&mut self) {
+        // A handle must not keep the files and channels of a stopped member's layer open.
+        let layer = self.slot.lock().take();
+        drop(layer);
+    }
+}
+
+impl<L: Layer<SocketAddr, Growable>> Layer<SocketAddr, Growable> for SharedLayer<L> {
+    fn capabilities(&self) -> u8 {
+        self.slot.lock().as_ref().map_or(0, L::capabilities)
+    }
+
+    fn handle_packet(&mut self, node: &mut Node, received: &AcceptedPacket<'_>, now: Instant) {
+        self.with(|layer| layer.handle_packet(node, received, now));
+    }
+
+    fn handle_event(&mut self, node: &Node, event: &Event<SocketAddr>) {
+        self.with(|layer| layer.handle_event(node, event));
+    }
+
+    fn handle_timeout(&mut self, node: &mut Node, now: Instant) {
+        self.with(|layer| layer.handle_timeout(node, now));
+    }
+
+    fn handle_port_unreachable(&mut self, node: &mut Node, address: SocketAddr, now: Instant) {
+        self.with(|layer| layer.handle_port_unreachable(node, address, now));
+    }
+
+    fn poll_transmit(
+        &mut self,
+        now: Instant,
+        write: &mut WritePacket<'_, SocketAddr>,
+    ) -> Option<Transmit<SocketAddr>> {
+        self.with(|layer| layer.poll_transmit(now, write))
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        self.slot.lock().as_ref()?.poll_timeout()
+    }
+
+    fn flush(&mut self, node: &Node, requested_at: Instant, now: Instant) -> Option<Instant> {
+        self.with(|layer| layer.flush(node, requested_at, now))
     }
 }

@@ -1,22 +1,20 @@
 //! Resolves the host names of seeds in background tasks, so that the runner never waits for DNS.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use thiserror::Error;
 use tokio::sync::Semaphore;
-use tokio::task::{self, JoinSet};
-use tokio::time;
-
-use crate::blocking;
+use tokio::task::JoinSet;
+use tokio::{task, time};
 
 use super::Seed;
+use crate::sync::run_on_thread;
 
 /// The maximum number of concurrent lookups. The system resolver needs one thread per lookup, and
 /// that thread outlives a timeout for a while.
@@ -62,7 +60,7 @@ impl Resolver {
     /// Returns the operating system's resolver.
     pub fn system() -> Self {
         Self::new(|host, port| {
-            blocking::run_on_thread(move || Ok((host.as_str(), port).to_socket_addrs()?.collect()))
+            run_on_thread(move || Ok((host.as_str(), port).to_socket_addrs()?.collect()))
         })
     }
 }

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 
 use swim_tokio::Builder;
 use swim_tokio::error::BindError;
-use swim_tokio::net::{JoinFailure, Network};
+use swim_tokio::net::{IpNet, JoinFailure};
 
 use crate::common::{Peer, builder, completes, eventually};
 
-fn networks(texts: &[&str]) -> Vec<Network> {
+fn networks(texts: &[&str]) -> Vec<IpNet> {
     texts.iter().map(|text| text.parse().expect("a network")).collect()
 }
 

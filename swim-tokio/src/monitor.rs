@@ -1,61 +1,24 @@
 //! φ-accrual failure detectors, which give a continuous suspicion level for a few important
 //! members.
+//!
+//! Each detector is the core's monitor, run as a layer. It lives in a watch channel, so a
+//! [`Monitor`] handle computes φ without asking the runner, and wakes at every ping and ack.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_protocol::NodeId;
 use swim_protocol::health::Phi;
-use thiserror::Error;
+use swim_protocol::layer::Layer;
+use swim_protocol::storage::Growable;
+use swim_protocol::{AcceptedPacket, Instant, NodeId, health};
 use tokio::sync::watch;
 
-use super::Swim;
-use crate::shared::{CallError, Clock, Closed, MonitorError};
+use crate::clock::Clock;
+use crate::error::{CallError, Closed, InvalidThreshold, MonitorError};
+use crate::table::Node;
 
-/// # Monitors
-impl Swim {
-    /// Starts a φ-accrual failure detector for one member, such as a primary or a leader.
-    ///
-    /// With a 100 ms interval on a LAN, φ reaches 8 about 0.3 s after the monitored member crashes
-    /// or hangs. The monitored member needs no configuration, and a high φ does not affect its
-    /// status in the cluster.
-    ///
-    /// ```no_run
-    /// # use {std::time::Duration, swim_tokio::{NodeId, Swim}};
-    /// # async fn follow(swim: Swim) -> Result<(), Box<dyn std::error::Error>> {
-    /// let id = NodeId::from_name("db-1");
-    /// let mut primary = swim.monitor(id, Duration::from_millis(100)).await?;
-    /// loop {
-    ///     primary.above(8.0).await?;
-    ///     println!("reading from a replica");
-    ///     primary.below(1.0).await?;
-    ///     println!("reading from the primary again");
-    /// }
-    /// # }
-    /// ```
-    ///
-    /// `interval` is the time from an ack to the next ping, and must be between 20 ms and 60 s.
-    /// Calls with the same member and interval share one monitor. A different interval creates a
-    /// separate monitor, so callers never affect each other's φ. You can monitor a member that is
-    /// not known yet.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the interval is out of range, `id` is the local member,
-    /// 32 monitors are already running, or this
-    /// member has stopped.
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe. Dropping the future is like dropping the monitor.
-    pub async fn monitor(
-        &self,
-        id: NodeId,
-        interval: Duration,
-    ) -> Result<Monitor, CallError<MonitorError>> {
-        let state = self.call_runner(move |runner| runner.start_monitor(id, interval)).await?;
-        Ok(Monitor { state: state.map_err(CallError::Rejected)?, clock: self.shared.clock })
-    }
-}
+/// The maximum number of [monitors](crate::Swim::monitor) that a member can run concurrently.
+pub const MAX_MONITORS: usize = 32;
 
 /// A handle to the suspicion level φ of one member. Created by [`Swim::monitor`].
 ///
@@ -69,7 +32,7 @@ impl Swim {
 /// explains why φ is not computed for every member.
 #[derive(Clone, Debug)]
 pub struct Monitor {
-    state: watch::Receiver<swim_protocol::health::Monitor>,
+    state: watch::Receiver<health::Monitor>,
     clock: Clock,
 }
 
@@ -154,13 +117,76 @@ impl Monitor {
     }
 }
 
-/// The error returned when a φ threshold is NaN, not positive, or greater than 100.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("a threshold for phi must be greater than 0 and at most 100")]
-pub struct InvalidThreshold;
-
 /// Rejects thresholds that φ can never cross, because a caller would wait forever for such a
 /// threshold.
 fn validate_threshold(threshold: f64) -> Result<(), InvalidThreshold> {
     if threshold > 0.0 && threshold <= 100.0 { Ok(()) } else { Err(InvalidThreshold) }
+}
+
+/// The running monitors, as one layer. Handles with the same member and interval share a monitor.
+#[derive(Debug, Default)]
+pub(crate) struct Monitors(Vec<watch::Sender<health::Monitor>>);
+
+impl Monitors {
+    /// Returns a handle to the monitor for `id` and `interval`, which is started if necessary.
+    pub(crate) fn subscribe(
+        &mut self,
+        id: NodeId,
+        interval: Duration,
+        clock: Clock,
+    ) -> Result<Monitor, MonitorError> {
+        let new = health::Monitor::new(id, interval, clock.now())?;
+        self.remove_unused();
+        for sender in &self.0 {
+            let running = *sender.borrow();
+            if running.id() == id && running.interval() == new.interval() {
+                return Ok(Monitor { state: sender.subscribe(), clock });
+            }
+        }
+        if self.0.len() >= MAX_MONITORS {
+            return Err(MonitorError::TooMany);
+        }
+        let (sender, state) = watch::channel(new);
+        self.0.push(sender);
+        Ok(Monitor { state, clock })
+    }
+
+    fn remove_unused(&mut self) {
+        self.0.retain(|sender| !sender.is_closed());
+    }
+
+    /// Passes an input to every monitor, and wakes the handles of those that it has affected.
+    fn update(&self, mut input: impl FnMut(&mut dyn Layer<SocketAddr, Growable>)) {
+        for sender in &self.0 {
+            sender.send_if_modified(|monitor| {
+                // A monitor sets a new deadline at each ping and each ack, and at no other time.
+                let deadline = next_ping_at(monitor);
+                input(monitor);
+                next_ping_at(monitor) != deadline
+            });
+        }
+    }
+}
+
+impl Layer<SocketAddr, Growable> for Monitors {
+    fn handle_packet(&mut self, node: &mut Node, received: &AcceptedPacket<'_>, now: Instant) {
+        self.update(|monitor| monitor.handle_packet(node, received, now));
+    }
+
+    fn handle_timeout(&mut self, node: &mut Node, now: Instant) {
+        self.remove_unused();
+        self.update(|monitor| monitor.handle_timeout(node, now));
+    }
+
+    fn handle_port_unreachable(&mut self, node: &mut Node, address: SocketAddr, now: Instant) {
+        self.update(|monitor| monitor.handle_port_unreachable(node, address, now));
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        self.0.iter().filter_map(|sender| next_ping_at(&sender.borrow())).min()
+    }
+}
+
+fn next_ping_at(monitor: &health::Monitor) -> Option<Instant> {
+    Layer::<SocketAddr, Growable>::poll_timeout(monitor)
 }

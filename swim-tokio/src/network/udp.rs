@@ -1,17 +1,19 @@
-//! The member's UDP socket, for IPv4 and IPv6.
+//! The member's UDP socket, for IPv4 and IPv6, and the ephemeral socket for join requests.
+//!
+//! tokio's reactor only signals readiness. The system calls bypass it, so that a runner that has
+//! stalled finds everything that the kernel holds.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::net::{SocketAddr, SocketAddrV6};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::Interest;
 
-use crate::lock::NonPoisoningMutex;
-
-use super::{
-    DatagramInfo, PortUnreachable, ReachabilityCache, SocketStats, broadcast_detection, icmp_errors,
-};
+use super::routes::ReachabilityCache;
+use super::{DatagramInfo, PortUnreachable, SocketStats, normalize_address, platform};
+use crate::sync::NonPoisoningMutex;
 
 /// The requested size of the socket buffers. 2 MiB holds one second of traffic in a large cluster.
 /// The OS grants less if its limit is lower.
@@ -20,32 +22,8 @@ const MIN_SOCKET_BUFFER_LEN: usize = 64 << 10;
 /// The maximum number of attempts to send one datagram. A send fails when the kernel reports a
 /// pending error from an earlier datagram, and each attempt clears one such error.
 const MAX_SEND_ATTEMPTS: usize = 4;
-
-fn new_udp_socket(bind: SocketAddr) -> io::Result<Socket> {
-    let udp = Socket::new(Domain::for_address(bind), Type::DGRAM, Some(Protocol::UDP))?;
-    if bind.is_ipv6() {
-        // Some systems do not support dual-stack sockets, in which case `[::]` means IPv6 only.
-        let _ = udp.set_only_v6(false);
-    }
-    if is_wildcard(bind) {
-        broadcast_detection::enable_pktinfo(&udp);
-    }
-    udp.set_nonblocking(true)?;
-    Ok(udp)
-}
-
-fn is_wildcard(bind: SocketAddr) -> bool {
-    bind.ip().to_canonical().is_unspecified()
-}
-
-/// Requests a large socket buffer, halving the size until `set` succeeds. Linux silently caps the
-/// size, whereas other systems reject a size that is too large.
-fn enlarge_socket_buffer(set: impl Fn(usize) -> io::Result<()>) {
-    let mut len = SOCKET_BUFFER_LEN;
-    while len >= MIN_SOCKET_BUFFER_LEN && set(len).is_err() {
-        len /= 2;
-    }
-}
+/// The join socket is replaced once it has sent to this many addresses.
+const MAX_JOIN_DESTINATIONS: usize = 256;
 
 /// A non-blocking UDP socket. Its methods use addresses in their advertised form: IPv4 addresses
 /// are not IPv6-mapped, and link-local addresses have no scope ID.
@@ -70,7 +48,7 @@ impl DatagramSocket {
         let udp = new_udp_socket(bind)?;
         enlarge_socket_buffer(|len| udp.set_recv_buffer_size(len));
         enlarge_socket_buffer(|len| udp.set_send_buffer_size(len));
-        icmp_errors::enable_error_queue(&udp);
+        platform::enable_error_queue(&udp);
         udp.bind(&bind.into())?;
         Self::new(udp.into())
     }
@@ -84,24 +62,6 @@ impl DatagramSocket {
         Self::new(udp.into())
     }
 
-    fn new(std_socket: std::net::UdpSocket) -> io::Result<Self> {
-        let local_addr = std_socket.local_addr()?;
-        let tokio_socket = tokio::net::UdpSocket::from_std(std_socket.try_clone()?)?;
-        // Disable inheritance, or child processes would inherit the cloned socket and keep the port
-        // open (rust-lang/rust#70719).
-        #[cfg(windows)]
-        socket2::SockRef::from(&tokio_socket).set_no_inherit(true)?;
-        let routes = Arc::new(ReachabilityCache::new(local_addr));
-        Ok(Self {
-            is_secondary: false,
-            tokio_socket,
-            std_socket,
-            local_addr,
-            is_wildcard: is_wildcard(local_addr),
-            routes,
-        })
-    }
-
     /// Opens a second socket on the same IP address with an ephemeral port. The new socket does not
     /// report ICMP errors.
     pub(crate) fn open_secondary(&self) -> io::Result<Self> {
@@ -113,7 +73,7 @@ impl DatagramSocket {
 
     /// Waits until a datagram or an ICMP error may be ready to read. Cancel safe.
     pub(crate) async fn readable(&self) -> io::Result<()> {
-        self.tokio_socket.ready(icmp_errors::INTEREST).await.map(drop)
+        self.tokio_socket.ready(platform::INTEREST).await.map(drop)
     }
 
     /// Waits until the send buffer has space again after [`try_send`](Self::try_send) returned
@@ -126,7 +86,7 @@ impl DatagramSocket {
     pub(crate) fn try_recv(&self, buffer: &mut [u8]) -> io::Result<DatagramInfo> {
         let datagram = self.try_io(Interest::READABLE, |std_socket| {
             if self.is_wildcard {
-                broadcast_detection::recv_with_pktinfo(std_socket, buffer)
+                platform::recv_with_pktinfo(std_socket, buffer)
             } else {
                 std_socket.recv_from(buffer).map(DatagramInfo::unicast)
             }
@@ -140,27 +100,10 @@ impl DatagramSocket {
     /// Reads one ICMP error, or fails with `WouldBlock` if none is pending. Returns `None` for
     /// errors other than "port unreachable".
     pub(crate) fn try_recv_port_unreachable(&self) -> io::Result<Option<PortUnreachable>> {
-        let error = self.try_io(Interest::ERROR, icmp_errors::try_recv)?;
+        let error = self.try_io(Interest::ERROR, platform::recv_icmp_error)?;
         let advertised =
             |peer| self.routes.advertised_address_for(self.routes.strip_scope_id(peer));
         Ok(error.map(|(peer, quote)| (advertised(peer), quote)))
-    }
-
-    /// Performs a non-blocking system call, even if the reactor does not consider the socket ready.
-    ///
-    /// The reactor's readiness is only as recent as its last poll, which is not enough in two
-    /// cases. After a long stall, the runner must read everything that arrived in the meantime
-    /// before it fires timers. Also, a new socket is writable before the reactor notices.
-    /// `WouldBlock` is therefore trusted only when it comes from the kernel.
-    fn try_io<T>(
-        &self,
-        interest: Interest,
-        mut call: impl FnMut(&std::net::UdpSocket) -> io::Result<T>,
-    ) -> io::Result<T> {
-        match self.tokio_socket.try_io(interest, || call(&self.std_socket)) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => call(&self.std_socket),
-            result => result,
-        }
     }
 
     /// Sends a datagram without blocking. If the send buffer is full, drops the datagram and
@@ -201,6 +144,41 @@ impl DatagramSocket {
         true
     }
 
+    fn new(std_socket: std::net::UdpSocket) -> io::Result<Self> {
+        let local_addr = std_socket.local_addr()?;
+        let tokio_socket = tokio::net::UdpSocket::from_std(std_socket.try_clone()?)?;
+        // Disable inheritance, or child processes would inherit the cloned socket and keep the port
+        // open (rust-lang/rust#70719).
+        #[cfg(windows)]
+        socket2::SockRef::from(&tokio_socket).set_no_inherit(true)?;
+        let routes = Arc::new(ReachabilityCache::new(local_addr));
+        Ok(Self {
+            is_secondary: false,
+            tokio_socket,
+            std_socket,
+            local_addr,
+            is_wildcard: is_wildcard(local_addr),
+            routes,
+        })
+    }
+
+    /// Performs a non-blocking system call, even if the reactor does not consider the socket ready.
+    ///
+    /// The reactor's readiness is only as recent as its last poll, which is not enough in two
+    /// cases. After a long stall, the runner must read everything that arrived in the meantime
+    /// before it fires timers. Also, a new socket is writable before the reactor notices.
+    /// `WouldBlock` is therefore trusted only when it comes from the kernel.
+    fn try_io<T>(
+        &self,
+        interest: Interest,
+        mut call: impl FnMut(&std::net::UdpSocket) -> io::Result<T>,
+    ) -> io::Result<T> {
+        match self.tokio_socket.try_io(interest, || call(&self.std_socket)) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => call(&self.std_socket),
+            result => result,
+        }
+    }
+
     fn to_os_address(&self, to: SocketAddr) -> SocketAddr {
         match to {
             SocketAddr::V4(v4) if self.local_addr.is_ipv6() => {
@@ -211,21 +189,84 @@ impl DatagramSocket {
     }
 }
 
-/// Returns the canonical form of an address: IPv4-mapped addresses become plain IPv4, and the IPv6
-/// flow label is cleared.
-pub(crate) fn normalize_address(address: SocketAddr) -> SocketAddr {
-    match address {
-        SocketAddr::V4(_) => address,
-        SocketAddr::V6(v6) => match v6.ip().to_ipv4_mapped() {
-            Some(v4) => SocketAddr::new(v4.into(), v6.port()),
-            None => SocketAddrV6::new(*v6.ip(), v6.port(), 0, v6.scope_id()).into(),
-        },
+fn new_udp_socket(bind: SocketAddr) -> io::Result<Socket> {
+    let udp = Socket::new(Domain::for_address(bind), Type::DGRAM, Some(Protocol::UDP))?;
+    if bind.is_ipv6() {
+        // Some systems do not support dual-stack sockets, in which case `[::]` means IPv6 only.
+        let _ = udp.set_only_v6(false);
+    }
+    if is_wildcard(bind) {
+        platform::enable_pktinfo(&udp);
+    }
+    udp.set_nonblocking(true)?;
+    Ok(udp)
+}
+
+pub(crate) fn is_wildcard(bind: SocketAddr) -> bool {
+    bind.ip().to_canonical().is_unspecified()
+}
+
+/// Requests a large socket buffer, halving the size until `set` succeeds. Linux silently caps the
+/// size, whereas other systems reject a size that is too large.
+fn enlarge_socket_buffer(set: impl Fn(usize) -> io::Result<()>) {
+    let mut len = SOCKET_BUFFER_LEN;
+    while len >= MIN_SOCKET_BUFFER_LEN && set(len).is_err() {
+        len /= 2;
+    }
+}
+
+/// The socket for packets that the node wants sent from a new port.
+///
+/// A virtual service address (in Docker Swarm, or a Kubernetes ClusterIP) balances over several
+/// members, but routes all packets from one source port to the same member until the traffic stops.
+/// The chosen member may be gone, or may be the sender itself. Packets from a new port get a new
+/// routing decision. See `docs/decisions/040-stale-flows.md`.
+#[derive(Debug, Default)]
+pub(crate) struct EphemeralJoinSocket {
+    socket: Option<DatagramSocket>,
+    /// The addresses that `socket` has sent to.
+    destinations: BTreeSet<SocketAddr>,
+}
+
+impl EphemeralJoinSocket {
+    /// Returns a socket that has not sent to `to` yet, or `main` if no port is available. The last
+    /// socket is kept if possible, because responses from other seeds may be on their way.
+    pub(crate) fn open_flow<'s>(
+        &'s mut self,
+        main: &'s DatagramSocket,
+        to: SocketAddr,
+    ) -> &'s DatagramSocket {
+        if self.socket.is_none()
+            || self.has_sent_to(to)
+            || self.destinations.len() >= MAX_JOIN_DESTINATIONS
+        {
+            self.socket = main.open_secondary().ok();
+            self.destinations.clear();
+        }
+        self.destinations.insert(to);
+        self.socket.as_ref().unwrap_or(main)
+    }
+
+    /// Returns whether a datagram from `address` may be a response. Others must be dropped, because
+    /// a firewall that protects the main port may leave this one open.
+    pub(crate) fn has_sent_to(&self, address: SocketAddr) -> bool {
+        self.destinations.contains(&address)
+    }
+
+    /// Waits until the ephemeral socket is readable. Returns `None` if it is not open. Cancel safe.
+    pub(crate) async fn readable(&self) -> Option<io::Result<()>> {
+        Some(self.socket.as_ref()?.readable().await)
+    }
+
+    /// Reads a pending response from the ephemeral socket, if there is one.
+    pub(crate) fn try_recv(&self, buffer: &mut [u8]) -> Option<DatagramInfo> {
+        self.socket.as_ref()?.try_recv(buffer).ok()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+    use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6};
 
     use super::*;
 
@@ -263,7 +304,7 @@ mod tests {
         let mut buffer = [0; 64];
         let (len, from) = receiver.recv_from(&mut buffer).unwrap();
         assert_eq!((&buffer[..len], from), (&b"first"[..], datagrams.local_addr));
-        assert_eq!(*counters.lock(), crate::network::SocketStats::default());
+        assert_eq!(*counters.lock(), SocketStats::default());
     }
 
     #[tokio::test]
@@ -278,6 +319,18 @@ mod tests {
         // datagram.
         let DatagramInfo { len, from, .. } = datagrams.try_recv(&mut buffer).unwrap();
         assert_eq!((&buffer[..len], from), (&b"late"[..], sender.local_addr().unwrap()));
+    }
+
+    #[tokio::test]
+    async fn each_request_to_an_address_comes_from_another_port() {
+        let [any, one, other] = [0, 1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let main = DatagramSocket::open(any).unwrap();
+        let mut socket = EphemeralJoinSocket::default();
+        let sources = [one, other, one].map(|to| socket.open_flow(&main, to).local_addr);
+        assert!(!sources.contains(&main.local_addr));
+        assert_eq!(sources[0], sources[1]);
+        assert_ne!(sources[0], sources[2]);
+        assert!(socket.has_sent_to(one) && !socket.has_sent_to(other));
     }
 
     #[cfg(target_os = "linux")]

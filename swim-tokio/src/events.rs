@@ -1,14 +1,73 @@
-//! [`Update`], the item type of an event subscription.
+//! Subscriptions to membership events and to the decision log.
+//!
+//! Each is a bounded broadcast channel, so the runner never waits for a subscriber. A subscriber
+//! that falls behind is told how many items it has missed.
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
+use swim_protocol::driver::Decision;
 use swim_protocol::{DisplayName, Event};
+use tokio::sync::broadcast;
+use tokio::sync::broadcast::error::RecvError;
+use tokio_stream::wrappers::BroadcastStream;
+use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
+use tokio_stream::{Stream, StreamExt};
 
-use crate::network::PUBLIC_ADDRESS_HINT;
-use crate::seeds::{JoinFailure, Seed};
+use crate::member::MemberInfo;
+use crate::network::allow::PUBLIC_ADDRESS_HINT;
+use crate::seeds::Seed;
+use crate::seeds::status::JoinFailure;
+use crate::table::SharedMemberTable;
 
-use super::MemberInfo;
+/// A `Stream` of membership events. Created by [`Swim::events`](crate::Swim::events).
+///
+/// A slow subscriber does not delay other subscribers. It misses the oldest events if more than
+/// [`Builder::subscriber_capacity`](crate::Builder::subscriber_capacity) events are queued.
+pub struct Events {
+    updates: BroadcastStream<Update>,
+    table: Arc<SharedMemberTable>,
+}
+
+impl Events {
+    /// Waits for the next event. Returns `None` once the member has stopped and all events have
+    /// been read.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If it is used in `select!` and another branch completes first,
+    /// no item is lost.
+    pub async fn next(&mut self) -> Option<Update> {
+        StreamExt::next(self).await
+    }
+
+    pub(crate) fn new(updates: broadcast::Receiver<Update>, table: Arc<SharedMemberTable>) -> Self {
+        Self { updates: updates.into(), table }
+    }
+}
+
+impl Stream for Events {
+    type Item = Update;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Update>> {
+        Poll::Ready(match ready!(Pin::new(&mut self.updates).poll_next(context)) {
+            Some(Ok(update)) => Some(update),
+            Some(Err(BroadcastStreamRecvError::Lagged(missed))) => {
+                Some(Update::Lagged { missed, members: self.table.members() })
+            }
+            None => None,
+        })
+    }
+}
+
+impl fmt::Debug for Events {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Events").finish_non_exhaustive()
+    }
+}
 
 /// A membership event, or a notification about a seed, dropped packets or missed events.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,6 +162,31 @@ impl fmt::Display for Update {
             Self::Lagged { missed, members } => {
                 write!(f, "{missed} events were missed; {} members are known", members.len())
             }
+        }
+    }
+}
+
+/// A subscription to this member's decisions and their reasons. Created by
+/// [`Diagnostics::decisions`](crate::diagnostics::Diagnostics::decisions).
+#[derive(Debug)]
+pub struct Decisions(pub(crate) broadcast::Receiver<Decision<SocketAddr>>);
+
+impl Decisions {
+    /// Waits for the next decision. Returns `None` once the member has stopped and all decisions
+    /// have been read. A subscriber that falls behind receives [`Decision::Dropped`] with the
+    /// number of decisions it missed.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If it is used in `select!` and another branch completes first,
+    /// no item is lost.
+    pub async fn next(&mut self) -> Option<Decision<SocketAddr>> {
+        match self.0.recv().await {
+            Ok(decision) => Some(decision),
+            Err(RecvError::Lagged(missed)) => {
+                Some(Decision::Dropped(u32::try_from(missed).unwrap_or(u32::MAX)))
+            }
+            Err(RecvError::Closed) => None,
         }
     }
 }

@@ -1,18 +1,19 @@
-//! Reads the ICMP errors caused by datagrams that this member sent.
+//! The socket features that only Linux has, and their substitutes on other systems.
 //!
-//! Linux puts ICMP errors into the socket's error queue, together with the destination of the
-//! original datagram. Other systems either do not report them on an unconnected socket or omit the
-//! destination, so this module reads them only on Linux.
+//! **ICMP errors.** Linux puts them into the socket's error queue, together with the destination of
+//! the original datagram. Other systems either do not report them on an unconnected socket, or omit
+//! the destination.
+//!
+//! **Destination addresses.** A socket on the wildcard address also receives broadcasts and
+//! multicasts. If members responded to those, one spoofed packet could make a whole subnet send
+//! responses to a victim. On other systems, every datagram is treated as unicast.
 
-use std::net::SocketAddr;
+pub(super) use system::{
+    INTEREST, enable_error_queue, enable_pktinfo, recv_icmp_error, recv_with_pktinfo,
+};
 
-#[cfg(target_os = "linux")]
-pub(super) use system::{CmsgBuffer, to_socket_addr};
-pub(crate) use system::{INTEREST, IS_SUPPORTED, enable_error_queue, try_recv};
-
-/// An ICMP "port unreachable" error: the address at which no process is listening, and the first
-/// bytes of the datagram that caused the error. A firewall can send the same error.
-pub(crate) type PortUnreachable = (SocketAddr, Vec<u8>);
+/// Whether this system reports ICMP errors and destination addresses.
+pub(crate) const IS_SUPPORTED: bool = cfg!(target_os = "linux");
 
 #[cfg(target_os = "linux")]
 mod system {
@@ -30,11 +31,8 @@ mod system {
     use swim_protocol::driver::MAX_QUOTE_LEN;
     use tokio::io::Interest;
 
-    use super::PortUnreachable;
-    use crate::network::normalize_address;
+    use crate::network::{DatagramInfo, PortUnreachable, normalize_address};
 
-    /// Whether ICMP errors can be read on this operating system.
-    pub(crate) const IS_SUPPORTED: bool = true;
     /// The readiness events to wait for. The reactor reports a non-empty error queue as error
     /// readiness.
     pub(crate) const INTEREST: Interest = Interest::READABLE.add(Interest::ERROR);
@@ -49,7 +47,7 @@ mod system {
     /// destination takes up to 72 more.
     #[derive(Default)]
     #[repr(align(16))]
-    pub(crate) struct CmsgBuffer(pub [[u8; 16]; 12]);
+    struct CmsgBuffer([[u8; 16]; 12]);
 
     /// Enables the socket's error queue. Failures are ignored, because without ICMP errors crashes
     /// merely take longer to detect.
@@ -62,7 +60,7 @@ mod system {
     /// Reads one error from the error queue, or fails with `WouldBlock` if the queue is empty.
     /// Returns `None` for errors other than "port unreachable": no route, host unreachable, or a
     /// datagram that was filtered or too long.
-    pub(crate) fn try_recv(socket: &UdpSocket) -> io::Result<Option<PortUnreachable>> {
+    pub(crate) fn recv_icmp_error(socket: &UdpSocket) -> io::Result<Option<PortUnreachable>> {
         let mut quote = [0; MAX_QUOTE_LEN];
         let mut beginning = [IoSliceMut::new(&mut quote)];
         let mut control = CmsgBuffer::default();
@@ -72,7 +70,8 @@ mod system {
             Some(control.0.as_flattened_mut()),
             MsgFlags::MSG_ERRQUEUE,
         )?;
-        let (to, len) = (message.address.as_ref().and_then(to_socket_addr), message.bytes);
+        let to = message.address.as_ref().and_then(to_socket_addr);
+        let len = message.bytes;
         let is_unreachable = message.cmsgs()?.any(|control| match control {
             ControlMessageOwned::Ipv4RecvErr(error, sender) => {
                 let sender = sender.map(|it| Ipv4Addr::from_bits(u32::from_be(it.sin_addr.s_addr)));
@@ -110,7 +109,50 @@ mod system {
         error.ee_type == unreachable && is_match
     }
 
-    pub(crate) fn to_socket_addr(address: &SockaddrStorage) -> Option<SocketAddr> {
+    /// Makes the kernel report the destination address of each datagram. Call this before binding
+    /// the socket, so that no datagram is missed.
+    pub(crate) fn enable_pktinfo(socket: &Socket) {
+        // A dual-stack socket needs both options. An IPv4 socket rejects the second.
+        let _ = setsockopt(socket, sockopt::Ipv4PacketInfo, &true);
+        let _ = setsockopt(socket, sockopt::Ipv6RecvPacketInfo, &true);
+    }
+
+    pub(crate) fn recv_with_pktinfo(
+        socket: &UdpSocket,
+        buffer: &mut [u8],
+    ) -> io::Result<DatagramInfo> {
+        let mut slices = [IoSliceMut::new(buffer)];
+        let mut control = CmsgBuffer::default();
+        let message = recvmsg::<SockaddrStorage>(
+            socket.as_raw_fd(),
+            &mut slices,
+            Some(control.0.as_flattened_mut()),
+            MsgFlags::empty(),
+        )?;
+        let from = message.address.as_ref().and_then(to_socket_addr);
+        let from = from.ok_or(io::ErrorKind::AddrNotAvailable)?;
+        let is_broadcast = message.cmsgs()?.any(|control| is_broadcast_destination(&control));
+        Ok(DatagramInfo { len: message.bytes, from, is_broadcast })
+    }
+
+    fn is_broadcast_destination(control: &ControlMessageOwned) -> bool {
+        match control {
+            ControlMessageOwned::Ipv4PacketInfo(info) => {
+                let to = Ipv4Addr::from(info.ipi_addr.s_addr.to_ne_bytes());
+                // `ipi_spec_dst` is the local address that a reply would come from (see ip(7)). It
+                // equals the destination of a unicast datagram, so the interface netmasks are not
+                // needed.
+                let local = Ipv4Addr::from(info.ipi_spec_dst.s_addr.to_ne_bytes());
+                to.is_broadcast() || to.is_multicast() || (to != local && !local.is_unspecified())
+            }
+            ControlMessageOwned::Ipv6PacketInfo(info) => {
+                Ipv6Addr::from(info.ipi6_addr.s6_addr).is_multicast()
+            }
+            _ => false,
+        }
+    }
+
+    fn to_socket_addr(address: &SockaddrStorage) -> Option<SocketAddr> {
         let v4 = address.as_sockaddr_in().map(|v4| SocketAddrV4::from(*v4).into());
         let v6 = || address.as_sockaddr_in6().map(|v6| SocketAddrV6::from(*v6).into());
         v4.or_else(v6).map(normalize_address)
@@ -125,14 +167,22 @@ mod system {
     use socket2::Socket;
     use tokio::io::Interest;
 
-    use super::PortUnreachable;
+    use crate::network::{DatagramInfo, PortUnreachable};
 
-    pub(crate) const IS_SUPPORTED: bool = false;
     pub(crate) const INTEREST: Interest = Interest::READABLE;
 
     pub(crate) fn enable_error_queue(_socket: &Socket) {}
 
-    pub(crate) fn try_recv(_socket: &UdpSocket) -> io::Result<Option<PortUnreachable>> {
+    pub(crate) fn recv_icmp_error(_socket: &UdpSocket) -> io::Result<Option<PortUnreachable>> {
         Err(io::ErrorKind::WouldBlock.into())
+    }
+
+    pub(crate) fn enable_pktinfo(_socket: &Socket) {}
+
+    pub(crate) fn recv_with_pktinfo(
+        socket: &UdpSocket,
+        buffer: &mut [u8],
+    ) -> io::Result<DatagramInfo> {
+        socket.recv_from(buffer).map(DatagramInfo::unicast)
     }
 }

@@ -1,4 +1,6 @@
-//! [`MemberInfo`], the application-facing description of a member.
+//! The descriptions of members that the application gets: [`MemberInfo`] and [`IdHolder`].
+//!
+//! They are owned copies of the node's state, so they stay valid outside of the member's task.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -64,34 +66,6 @@ impl MemberInfo {
         }
         let unknown = Self::placeholder(NodeId::from_name(name));
         Ok(Self { status: Status::Alive, metadata: metadata.as_bytes().into(), ..unknown })
-    }
-
-    /// Creates a snapshot from a row of the member table. `previous` is the member's last snapshot,
-    /// if any.
-    pub(crate) fn new(
-        member: Member<'_, SocketAddr>,
-        previous: Option<&Self>,
-        now: SystemTime,
-    ) -> Self {
-        let same_status = previous.filter(|previous| previous.status == member.status);
-        let same_generation = previous.filter(|previous| previous.generation == member.generation);
-        // A tombstone may have no address or metadata, so keep the ones that were known before.
-        let previous_info = previous.filter(|_| member.address.is_none());
-        Self {
-            id: member.id,
-            address: previous_info.map_or(member.address, |previous| previous.address),
-            status: member.status,
-            incarnation: member.incarnation,
-            generation: member.generation,
-            metadata: previous_info
-                .map_or_else(|| member.metadata.into(), |previous| Arc::clone(&previous.metadata)),
-            asleep: member.asleep,
-            paused: member.paused,
-            unstable: member.is_unstable(),
-            withheld: member.withheld,
-            since: same_status.map_or(now, |previous| previous.since),
-            rtt: same_generation.and_then(|previous| previous.rtt),
-        }
     }
 
     /// Returns the member's name and tags, or `None` if its metadata is not in the [`Tags`] format.
@@ -169,6 +143,34 @@ impl MemberInfo {
         }
     }
 
+    /// Creates a snapshot from a row of the member table. `previous` is the member's last snapshot,
+    /// if any.
+    pub(crate) fn new(
+        member: Member<'_, SocketAddr>,
+        previous: Option<&Self>,
+        now: SystemTime,
+    ) -> Self {
+        let same_status = previous.filter(|previous| previous.status == member.status);
+        let same_generation = previous.filter(|previous| previous.generation == member.generation);
+        // A tombstone may have no address or metadata, so keep the ones that were known before.
+        let previous_info = previous.filter(|_| member.address.is_none());
+        Self {
+            id: member.id,
+            address: previous_info.map_or(member.address, |previous| previous.address),
+            status: member.status,
+            incarnation: member.incarnation,
+            generation: member.generation,
+            metadata: previous_info
+                .map_or_else(|| member.metadata.into(), |previous| Arc::clone(&previous.metadata)),
+            asleep: member.asleep,
+            paused: member.paused,
+            unstable: member.is_unstable(),
+            withheld: member.withheld,
+            since: same_status.map_or(now, |previous| previous.since),
+            rtt: same_generation.and_then(|previous| previous.rtt),
+        }
+    }
+
     /// Returns `true` if this snapshot still matches the given row of the member table. Avoids
     /// copying the metadata.
     pub(crate) fn matches_table_row(&self, member: &Member<'_, SocketAddr>) -> bool {
@@ -222,5 +224,35 @@ impl fmt::Display for MemberInfo {
             Some(address) => write!(f, " at {address}"),
             None => Ok(()),
         }
+    }
+}
+
+/// The process that has this member's ID. See [`Swim::id_holder`](crate::Swim::id_holder).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct IdHolder {
+    /// The holder's address at the time of the conflict.
+    pub address: SocketAddr,
+    /// The time from the loss of the ID until the holder last responded, or another member last
+    /// listed it as alive. It does not grow while no node responds.
+    pub confirmed_for: Duration,
+    /// Whether this member has asked in vain about the holder for 2 minutes. That time
+    /// [scales with the configuration](swim_protocol::IdHolder::is_unreachable).
+    pub is_unreachable: bool,
+}
+
+impl IdHolder {
+    /// How long a predecessor is expected to keep running after its replacement has started: 30 s.
+    pub const MAX_HANDOVER: Duration = swim_protocol::IdHolder::<SocketAddr>::MAX_HANDOVER;
+
+    /// Returns `true` if the holder has been confirmed for [`MAX_HANDOVER`](Self::MAX_HANDOVER).
+    /// This member is then probably a copy or has been replaced, and should exit.
+    pub fn is_staying(&self) -> bool {
+        self.confirmed_for >= Self::MAX_HANDOVER
+    }
+
+    pub(crate) fn new(holder: swim_protocol::IdHolder<SocketAddr>) -> Self {
+        let confirmed_for = holder.confirmed_at.saturating_duration_since(holder.lost_at);
+        Self { address: holder.address, confirmed_for, is_unreachable: holder.is_unreachable }
     }
 }

@@ -1,17 +1,26 @@
 //! [`MemberWatch`], a self-updating list of members, and key ownership by rendezvous hashing.
+//!
+//! A watch has no task. When it is read, a [`Tracker`] applies the rows that have changed in the
+//! [`SharedMemberTable`] since, so filters run in the reader's task. All clones share one tracker
+//! for the list, and each clone that asks for changes has another.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swim_protocol::ownership::{self, KeyHash};
-use tokio::sync::watch::Receiver;
+use swim_protocol::health::{HealthFilter, MemberHealth};
+use swim_protocol::ownership::KeyHash;
+use swim_protocol::{NodeId, ownership};
+use tokio::sync::broadcast::error::TryRecvError;
+use tokio::sync::{broadcast, watch};
 use tokio::time::{Instant, sleep_until};
 
-use super::watch_tracker::{MemberFilter, Selection, Tracker};
-use crate::lock::NonPoisoningMutex;
-use crate::shared::{Closed, MemberInfo, SharedMemberTable};
+use crate::error::Closed;
+use crate::member::MemberInfo;
+use crate::sync::NonPoisoningMutex;
+use crate::table::SharedMemberTable;
 
 /// How long to wait for further changes before reporting one, because a joining node learns about
 /// many members at once.
@@ -22,6 +31,11 @@ const POLL_DELAY_FACTOR: u32 = 5;
 /// The upper bound on the delay between polls. Without this bound, a process pause during one poll
 /// would delay the next poll for a long time.
 const MAX_POLL_DELAY: Duration = Duration::from_millis(500);
+/// The maximum number of changes to apply one by one before reloading the whole list. Without this
+/// limit, members could change faster than a watch can keep up.
+const MAX_INCREMENTAL_CHANGES: usize = 2_048;
+
+pub(crate) type MemberFilter = Arc<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
 
 /// A self-updating list of the healthy members that pass a filter. Created by
 /// [`Swim::watch`](crate::Swim::watch).
@@ -70,47 +84,6 @@ pub struct MemberWatch {
     cache: Arc<NonPoisoningMutex<Option<CachedList>>>,
     /// Created on first use, because most clones of a watch only read the list.
     subscription: Option<Subscription>,
-}
-
-/// The changes to a watch's list since the previous call to [`MemberWatch::changed`].
-///
-/// The first call reports every member as [`added`](Self::added), so you can maintain an exact copy
-/// of the list from these changes alone.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Changes<T = MemberInfo> {
-    /// The items that were added to the list.
-    pub added: Vec<T>,
-    /// The items that are still in the list, but have changed.
-    pub changed: Vec<T>,
-    /// The items that were removed from the list, as they were last reported.
-    pub removed: Vec<T>,
-}
-
-impl<T> Default for Changes<T> {
-    fn default() -> Self {
-        Self { added: Vec::new(), changed: Vec::new(), removed: Vec::new() }
-    }
-}
-
-impl<T> Changes<T> {
-    /// Returns `true` if nothing has changed.
-    pub fn is_empty(&self) -> bool {
-        self.added.is_empty() && self.changed.is_empty() && self.removed.is_empty()
-    }
-}
-
-struct CachedList {
-    tracker: Tracker,
-    members: Arc<[MemberInfo]>,
-}
-
-struct Subscription {
-    tracker: Tracker,
-    notifications: Receiver<()>,
-    /// Whether a notification has arrived since the last poll.
-    is_pending: bool,
-    next_poll_at: Instant,
 }
 
 impl MemberWatch {
@@ -294,41 +267,6 @@ impl MemberWatch {
     }
 }
 
-impl Subscription {
-    /// Waits until the next poll for changes is due. Cancel safe.
-    async fn wait_for_next_poll(&mut self) -> Result<(), Closed> {
-        if !self.is_pending {
-            self.notifications.changed().await.map_err(|_| Closed)?;
-            self.is_pending = true;
-            self.next_poll_at = self.next_poll_at.max(Instant::now() + SETTLE_TIME);
-        }
-        sleep_unless_past(self.next_poll_at).await;
-        Ok(())
-    }
-
-    fn poll(&mut self) -> Changes {
-        self.is_pending = false;
-        let started_at = Instant::now();
-        let changes = self.tracker.take_changes();
-        self.next_poll_at = next_poll_time(started_at);
-        changes
-    }
-}
-
-fn next_poll_time(started_at: Instant) -> Instant {
-    let delay = MAX_POLL_DELAY.min(started_at.elapsed() * POLL_DELAY_FACTOR);
-    // Skip very short delays: timers have millisecond resolution, and most polls take microseconds.
-    if delay < Duration::from_millis(1) { started_at } else { Instant::now() + delay }
-}
-
-/// Sleeps until `time`. Returns immediately if `time` has passed, whereas a tokio timer would still
-/// wait for the next tick.
-async fn sleep_unless_past(time: Instant) {
-    if time > Instant::now() {
-        sleep_until(time).await;
-    }
-}
-
 impl Clone for MemberWatch {
     fn clone(&self) -> Self {
         Self {
@@ -372,11 +310,241 @@ impl Iterator for WatchIter {
     }
 }
 
+/// The changes to a watch's list since the previous call to [`MemberWatch::changed`].
+///
+/// The first call reports every member as [`added`](Self::added), so you can maintain an exact copy
+/// of the list from these changes alone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Changes<T = MemberInfo> {
+    /// The items that were added to the list.
+    pub added: Vec<T>,
+    /// The items that are still in the list, but have changed.
+    pub changed: Vec<T>,
+    /// The items that were removed from the list, as they were last reported.
+    pub removed: Vec<T>,
+}
+
+impl<T> Default for Changes<T> {
+    fn default() -> Self {
+        Self { added: Vec::new(), changed: Vec::new(), removed: Vec::new() }
+    }
+}
+
+impl<T> Changes<T> {
+    /// Returns `true` if nothing has changed.
+    pub fn is_empty(&self) -> bool {
+        self.added.is_empty() && self.changed.is_empty() && self.removed.is_empty()
+    }
+}
+
+/// The criteria that select the members of a watch.
+#[derive(Clone)]
+struct Selection {
+    table: Arc<SharedMemberTable>,
+    filter: MemberFilter,
+    includes_suspected: bool,
+}
+
+impl Selection {
+    /// Returns a member's health for this watch. A member that does not pass the filter counts as
+    /// unavailable.
+    fn health(&self, member: &MemberInfo) -> MemberHealth {
+        let is_kept = self.includes_suspected && member.status.is_live();
+        let health = if is_kept { MemberHealth::Healthy } else { member.health() };
+        let is_selected = health != MemberHealth::Unavailable && (self.filter)(member);
+        if is_selected { health } else { MemberHealth::Unavailable }
+    }
+}
+
+struct CachedList {
+    tracker: Tracker,
+    members: Arc<[MemberInfo]>,
+}
+
+/// The state of a clone that reports changes.
+struct Subscription {
+    tracker: Tracker,
+    notifications: watch::Receiver<()>,
+    /// Whether a notification has arrived since the last poll.
+    is_pending: bool,
+    next_poll_at: Instant,
+}
+
+impl Subscription {
+    /// Waits until the next poll for changes is due. Cancel safe.
+    async fn wait_for_next_poll(&mut self) -> Result<(), Closed> {
+        if !self.is_pending {
+            self.notifications.changed().await.map_err(|_| Closed)?;
+            self.is_pending = true;
+            self.next_poll_at = self.next_poll_at.max(Instant::now() + SETTLE_TIME);
+        }
+        sleep_unless_past(self.next_poll_at).await;
+        Ok(())
+    }
+
+    fn poll(&mut self) -> Changes {
+        self.is_pending = false;
+        let started_at = Instant::now();
+        let changes = self.tracker.take_changes();
+        self.next_poll_at = next_poll_time(started_at);
+        changes
+    }
+}
+
+fn next_poll_time(started_at: Instant) -> Instant {
+    let delay = MAX_POLL_DELAY.min(started_at.elapsed() * POLL_DELAY_FACTOR);
+    // Skip very short delays: timers have millisecond resolution, and most polls take microseconds.
+    if delay < Duration::from_millis(1) { started_at } else { Instant::now() + delay }
+}
+
+/// Sleeps until `time`. Returns immediately if `time` has passed, whereas a tokio timer would still
+/// wait for the next tick.
+async fn sleep_unless_past(time: Instant) {
+    if time > Instant::now() {
+        sleep_until(time).await;
+    }
+}
+
+/// A copy of the selected members, and of how they have changed since the last report.
+struct Tracker {
+    selection: Selection,
+    changed_ids: broadcast::Receiver<NodeId>,
+    health: HealthTracker,
+    listed: BTreeMap<NodeId, MemberInfo>,
+    /// For each member that has been updated since the last report, its row as of that report.
+    reported: BTreeMap<NodeId, Option<MemberInfo>>,
+}
+
+impl Tracker {
+    /// Creates a tracker that initially reports every member as added.
+    fn new(selection: Selection) -> Self {
+        let mut tracker = Self {
+            changed_ids: selection.table.changes.subscribe(),
+            selection,
+            health: HealthTracker::default(),
+            listed: BTreeMap::new(),
+            reported: BTreeMap::new(),
+        };
+        tracker.update_all();
+        tracker
+    }
+
+    /// Returns the list as of the last call to [`take_changes`](Self::take_changes).
+    fn members(&self) -> Arc<[MemberInfo]> {
+        self.listed.values().cloned().collect()
+    }
+
+    /// Brings the list up to date, and returns the changes since the previous call, sorted by ID.
+    fn take_changes(&mut self) -> Changes {
+        self.update_changed();
+        for id in self.health.recompute_exclusions() {
+            self.update(id);
+        }
+        let mut changes = Changes::default();
+        for (id, reported) in std::mem::take(&mut self.reported) {
+            match (reported, self.listed.get(&id)) {
+                (None, Some(member)) => changes.added.push(member.clone()),
+                (Some(reported), Some(member)) if !reported.is_same(member) => {
+                    changes.changed.push(member.clone());
+                }
+                // Keep the row that was reported, although its incarnation or RTT may be outdated.
+                (Some(reported), Some(_)) => _ = self.listed.insert(id, reported),
+                (Some(reported), None) => changes.removed.push(reported),
+                (None, None) => {}
+            }
+        }
+        changes
+    }
+
+    fn update_changed(&mut self) {
+        for _ in 0..MAX_INCREMENTAL_CHANGES {
+            match self.changed_ids.try_recv() {
+                Ok(id) => self.update(id),
+                Err(TryRecvError::Lagged(_)) => break,
+                Err(TryRecvError::Empty | TryRecvError::Closed) => return,
+            }
+        }
+        // Skip the changes that are still queued, because reloading the whole list picks them up.
+        self.changed_ids = self.changed_ids.resubscribe();
+        self.update_all();
+    }
+
+    fn update_all(&mut self) {
+        let mut ids: BTreeSet<_> = self.health.tracked_members().collect();
+        ids.extend(self.selection.table.members().iter().map(|member| member.id));
+        for id in ids {
+            self.update(id);
+        }
+    }
+
+    fn update(&mut self, id: NodeId) {
+        let member = self.selection.table.member(id);
+        let health =
+            member.as_ref().map_or(MemberHealth::Unavailable, |it| self.selection.health(it));
+        let is_listed = self.health.record_member_health(id, health);
+        let previous = match member {
+            Some(member) if is_listed => self.listed.insert(id, member),
+            _ => self.listed.remove(&id),
+        };
+        self.reported.entry(id).or_insert(previous);
+    }
+}
+
+/// The health of the members that pass a watch's filter. A watch may omit only a fraction of its
+/// members for flapping, so a change in one member's health can add or remove another member.
+#[derive(Debug, Default)]
+struct HealthTracker {
+    members: BTreeMap<NodeId, MemberHealth>,
+    unstable: BTreeSet<NodeId>,
+    filter: HealthFilter,
+    /// Whether a member's health has changed since `filter` was computed.
+    is_stale: bool,
+}
+
+impl HealthTracker {
+    /// Records a member's health, and returns `true` if the member belongs in the list. For an
+    /// unstable member, the result is provisional until the next
+    /// [`recompute_exclusions`](Self::recompute_exclusions).
+    fn record_member_health(&mut self, id: NodeId, health: MemberHealth) -> bool {
+        let previous = match health {
+            MemberHealth::Unavailable => self.members.remove(&id),
+            _ => self.members.insert(id, health),
+        };
+        self.is_stale |= previous.unwrap_or(MemberHealth::Unavailable) != health;
+        if health.is_unstable() {
+            self.unstable.insert(id);
+        } else {
+            self.unstable.remove(&id);
+        }
+        self.filter.includes(id, health)
+    }
+
+    /// Returns all tracked members. Unavailable members are not tracked.
+    fn tracked_members(&self) -> impl Iterator<Item = NodeId> {
+        self.members.keys().copied()
+    }
+
+    /// Recomputes which flapping members the watch omits, and returns the members that were added
+    /// to or removed from the watch as a result.
+    fn recompute_exclusions(&mut self) -> Vec<NodeId> {
+        if self.unstable.is_empty() || !self.is_stale {
+            return Vec::new();
+        }
+        self.is_stale = false;
+        let filter = HealthFilter::new(self.members.iter().map(|(&id, &health)| (id, health)));
+        let previous = std::mem::replace(&mut self.filter, filter);
+        let has_moved = |id: &NodeId| {
+            let health = self.members[id];
+            previous.includes(*id, health) != filter.includes(*id, health)
+        };
+        self.unstable.iter().copied().filter(has_moved).collect()
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use swim_protocol::{NodeId, Status};
+    use swim_protocol::Status;
 
     use super::*;
 

@@ -1,17 +1,25 @@
 //! A copy of the member table that handles can read without waiting for the protocol.
+//!
+//! The runner writes a row, and then announces its ID. Watches reread only the announced rows.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use swim_protocol::NodeId;
+use swim_protocol::storage::Growable;
 
-use super::{BroadcastChannel, ChangeNotifier, MemberInfo};
+use crate::member::MemberInfo;
+use crate::sync::{BroadcastChannel, ChangeNotifier};
 
 /// The number of members to copy, or to look up RTTs for, in one batch. A batch takes well under a
 /// millisecond.
 pub(crate) const PAGE_LEN: usize = 512;
+
+/// The protocol's state machine, as this crate runs it.
+pub type Node = swim_protocol::Node<SocketAddr, Growable>;
 
 /// The local node's view of the cluster: a copy of the member table. Only the runner writes to it.
 #[derive(Debug, Default)]
@@ -66,14 +74,14 @@ impl SharedMemberTable {
         }
     }
 
-    /// Closes the notifier, so that all waiting watches return `Closed`.
-    pub(crate) fn close(&self) {
-        self.notifier.close();
-    }
-
     pub(crate) fn notify_watches(&self, id: NodeId) {
         self.changes.send(id);
         self.notifier.notify();
+    }
+
+    /// Closes the notifier, so that all waiting watches return `Closed`.
+    pub(crate) fn close(&self) {
+        self.notifier.close();
     }
 
     // Rows are always replaced whole, so they remain valid even if the lock is poisoned.

@@ -1,4 +1,7 @@
 //! Tells the node about this host's routes, from which it chooses the address to advertise.
+//!
+//! Only a member on the wildcard address follows the routes. It starts with the default route,
+//! moves to the route to its seeds or its first peer, and then checks periodically for a change.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -8,8 +11,10 @@ use swim_protocol::driver::AddressSource;
 use swim_protocol::error::InitError;
 
 use super::Runner;
-use crate::network::{IpAllowList, common_source_ip, complete_address, source_ip_for};
-use crate::shared::BindError;
+use crate::error::BindError;
+use crate::network::allow::IpAllowList;
+use crate::network::routes::{common_source_ip, complete_address, source_ip_for};
+use crate::network::udp::is_wildcard;
 
 /// How often to check whether the addresses of this host have changed.
 const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,10 +43,6 @@ pub(crate) fn checked_address(
         AddressSource::Route
     };
     Ok((advertised, source))
-}
-
-fn is_wildcard(address: SocketAddr) -> bool {
-    address.ip().to_canonical().is_unspecified()
 }
 
 impl Runner {
@@ -86,21 +87,6 @@ impl Runner {
         }
     }
 
-    fn offer_ip(&mut self, ip: IpAddr, source: AddressSource) {
-        let Some(routed) = &mut self.routed_address else { return };
-        let address = SocketAddr::new(ip, routed.port());
-        // If the address is not allowed or too long, the node keeps the one that it has.
-        let _ = self.node.offer_address(address, source, self.clock.now());
-        if self.node.address() == address {
-            *routed = address;
-        }
-        self.publish_address();
-    }
-
-    pub(super) fn publish_address(&self) {
-        *self.shared.local.advertised.lock() = self.node.address();
-    }
-
     /// Returns when the next check of this host's addresses is due. Returns `None` if the address
     /// is fixed, or if this member has no peers, in which case the route to the next peer
     /// determines the address.
@@ -128,5 +114,20 @@ impl Runner {
         if let Some(ip) = common_source_ip(routed.ip(), addresses) {
             self.offer_ip(ip, AddressSource::Route);
         }
+    }
+
+    fn offer_ip(&mut self, ip: IpAddr, source: AddressSource) {
+        let Some(routed) = &mut self.routed_address else { return };
+        let address = SocketAddr::new(ip, routed.port());
+        // If the address is not allowed or too long, the node keeps the one that it has.
+        let _ = self.node.offer_address(address, source, self.clock.now());
+        if self.node.address() == address {
+            *routed = address;
+        }
+        self.publish_address();
+    }
+
+    pub(super) fn publish_address(&self) {
+        *self.shared.local.advertised.lock() = self.node.address();
     }
 }

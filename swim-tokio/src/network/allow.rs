@@ -1,0 +1,264 @@
+//! The allow list of IP networks that this member may communicate with.
+//!
+//! Without an explicit list, a member that accepts cleartext allows only private addresses, so a
+//! forgotten key does not open the cluster to the internet. That default follows the encryption
+//! mode at runtime.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use swim_protocol::driver::AddressPredicate;
+
+use super::normalize_address;
+use super::routes::host_ips;
+use crate::sync::NonPoisoningMutex;
+
+/// What to do about an address that the default filter rejects.
+pub(crate) const PUBLIC_ADDRESS_HINT: &str =
+    "require encryption with a key, or list the allowed networks explicitly";
+/// The prefix length of IPv4-mapped IPv6 addresses (RFC 4291, section 2.5.5.2).
+const IPV4_MAPPED_BITS: u8 = 96;
+/// The ranges that are not globally routable, and for which `std` has no stable method.
+const OTHER_PRIVATE_V4: [Ipv4Net; 5] = [
+    Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 8), // this network (RFC 791)
+    Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 10), // shared address space (RFC 6598)
+    Ipv4Net::new_assert(Ipv4Addr::new(192, 0, 0, 0), 29), // service continuity (RFC 7335)
+    Ipv4Net::new_assert(Ipv4Addr::new(198, 18, 0, 0), 15), // benchmarking (RFC 2544)
+    Ipv4Net::new_assert(Ipv4Addr::new(240, 0, 0, 0), 4), // reserved, and broadcast (RFC 1112)
+];
+const OTHER_PRIVATE_V6: [Ipv6Net; 4] = [
+    ipv6_network(0x2001, 0x2, 48),   // benchmarking (RFC 5180)
+    ipv6_network(0x2001, 0xdb8, 32), // documentation (RFC 3849)
+    ipv6_network(0x3fff, 0, 20),     // documentation (RFC 9637)
+    ipv6_network(0xfec0, 0, 10),     // site-local (RFC 3879)
+];
+const SUBNET_PREFIX_LEN: u8 = 64;
+/// How long the list of local subnets is reused, so that a flood does not cause system calls.
+const SUBNETS_MAX_AGE: Duration = Duration::from_secs(1);
+
+/// The addresses that this member may communicate with. Clones share their state.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum IpAllowList {
+    #[default]
+    All,
+    Networks(Arc<[IpNet]>),
+    /// Only private addresses while the member accepts cleartext, and all addresses otherwise.
+    PrivateIfCleartext(Arc<CleartextFilter>),
+}
+
+#[derive(Debug)]
+pub(crate) struct CleartextFilter {
+    accepts_cleartext: AtomicBool,
+    private: PrivateAddresses,
+}
+
+impl IpAllowList {
+    pub(crate) fn from_networks(networks: &[IpNet]) -> Self {
+        Self::Networks(networks.iter().copied().map(normalize_network).collect())
+    }
+
+    /// Returns the default list for a UDP socket that is bound to `local`.
+    pub(crate) fn for_socket(local: SocketAddr, accepts_cleartext: bool) -> Self {
+        Self::PrivateIfCleartext(Arc::new(CleartextFilter {
+            accepts_cleartext: accepts_cleartext.into(),
+            private: PrivateAddresses::new(local.ip().to_canonical()),
+        }))
+    }
+
+    /// Returns `true` if the list is the default for a socket, so it rejects only public addresses.
+    pub(crate) fn is_socket_default(&self) -> bool {
+        matches!(self, Self::PrivateIfCleartext(_))
+    }
+
+    #[cfg(feature = "crypto")]
+    pub(crate) fn set_accepts_cleartext(&self, accepts_cleartext: bool) {
+        if let Self::PrivateIfCleartext(filter) = self {
+            filter.accepts_cleartext.store(accepts_cleartext, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns `true` if `address` is allowed only as long as encryption is required.
+    #[cfg(feature = "crypto")]
+    pub(crate) fn needs_encryption(&self, address: SocketAddr) -> bool {
+        matches!(self, Self::PrivateIfCleartext(filter) if !filter.private.contains(address.ip()))
+    }
+
+    /// Returns `true` if packets from and to `address` are allowed.
+    pub(crate) fn permits(&self, address: SocketAddr) -> bool {
+        let ip = normalize_address(address).ip();
+        match self {
+            Self::All => true,
+            Self::Networks(networks) => networks.iter().any(|network| network.contains(&ip)),
+            Self::PrivateIfCleartext(filter) => {
+                !filter.accepts_cleartext.load(Ordering::Relaxed) || filter.private.contains(ip)
+            }
+        }
+    }
+
+    /// Returns the allow list as a predicate that the protocol applies to advertised addresses.
+    pub(crate) fn predicate(&self) -> AddressPredicate<SocketAddr> {
+        let list = self.clone();
+        AddressPredicate::from_closure(move |address| list.permits(*address))
+    }
+}
+
+/// Converts an IPv4-mapped network to plain IPv4, because addresses are normalized in the same way
+/// before they are compared.
+fn normalize_network(network: IpNet) -> IpNet {
+    let mapped = match network.addr() {
+        IpAddr::V6(v6) if network.prefix_len() >= IPV4_MAPPED_BITS => v6.to_ipv4_mapped(),
+        _ => None,
+    };
+    let within = |v4| Ipv4Net::new(v4, network.prefix_len() - IPV4_MAPPED_BITS).ok();
+    mapped.and_then(within).map_or(network, IpNet::V4)
+}
+
+/// The addresses that are not globally routable, and the IPv6 subnets of this host. An IPv6 LAN
+/// often has no other addresses.
+#[derive(Debug)]
+struct PrivateAddresses {
+    /// The address of the socket, which is local even where interfaces cannot be listed.
+    bound: IpAddr,
+    /// The host's addresses, and when they were read. Routers can change the prefix at any time.
+    host_ips: NonPoisoningMutex<Option<(Vec<IpAddr>, Instant)>>,
+}
+
+impl PrivateAddresses {
+    fn new(bound: IpAddr) -> Self {
+        Self { bound, host_ips: NonPoisoningMutex::default() }
+    }
+
+    fn contains(&self, ip: IpAddr) -> bool {
+        match ip.to_canonical() {
+            ip if !is_globally_routable(ip) => true,
+            IpAddr::V4(_) => false,
+            IpAddr::V6(ip) => self.is_in_local_subnet(ip),
+        }
+    }
+
+    fn is_in_local_subnet(&self, ip: Ipv6Addr) -> bool {
+        let mut cache = self.host_ips.lock();
+        cache.take_if(|(_, read_at)| read_at.elapsed() > SUBNETS_MAX_AGE);
+        let (ips, _) = cache.get_or_insert_with(|| (host_ips(), Instant::now()));
+        let subnet = Ipv6Net::new_assert(ip, SUBNET_PREFIX_LEN);
+        ips.iter().chain([&self.bound]).any(|local| match local {
+            // These two would make all of `::/64` local.
+            IpAddr::V6(local) if local.is_unspecified() || local.is_loopback() => false,
+            IpAddr::V6(local) => subnet.contains(local),
+            IpAddr::V4(_) => false,
+        })
+    }
+}
+
+/// Returns `false` for addresses that the internet does not route: loopback, private, link-local
+/// and unique local addresses, `100.64.0.0/10`, and reserved ranges. An IPv4-mapped address counts
+/// as IPv4.
+///
+/// Members that accept cleartext [drop packets](crate::Builder::allow) from routable addresses. A
+/// hand-written event loop gets nearly the same filter with:
+///
+/// ```
+/// use std::net::SocketAddr;
+/// use swim_tokio::net::is_globally_routable;
+/// use swim_tokio::swim_protocol::driver::AddressPredicate;
+///
+/// # fn restrict(node: &mut swim_tokio::layer::Node) {
+/// let is_private = |address: &SocketAddr| !is_globally_routable(address.ip());
+/// node.set_address_filter(AddressPredicate::from_fn(is_private));
+/// # }
+/// ```
+pub fn is_globally_routable(ip: IpAddr) -> bool {
+    let is_private = match ip.to_canonical() {
+        IpAddr::V4(ip) => {
+            ip.is_loopback()
+                || ip.is_private()
+                || ip.is_link_local()
+                || ip.is_documentation()
+                || OTHER_PRIVATE_V4.iter().any(|network| network.contains(&ip))
+        }
+        IpAddr::V6(ip) => {
+            ip.is_loopback()
+                || ip.is_unspecified()
+                || ip.is_unique_local()
+                || ip.is_unicast_link_local()
+                || OTHER_PRIVATE_V6.iter().any(|network| network.contains(&ip))
+        }
+    };
+    !is_private
+}
+
+const fn ipv6_network(first: u16, second: u16, prefix_len: u8) -> Ipv6Net {
+    Ipv6Net::new_assert(Ipv6Addr::new(first, second, 0, 0, 0, 0, 0, 0), prefix_len)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn permits(networks: Option<&[&str]>, ip: &str) -> bool {
+        let networks: Option<Vec<IpNet>> =
+            networks.map(|list| list.iter().map(|text| text.parse().unwrap()).collect());
+        let address = SocketAddr::new(ip.parse().unwrap(), 7_946);
+        networks.map_or(IpAllowList::All, |list| IpAllowList::from_networks(&list)).permits(address)
+    }
+
+    #[test]
+    fn no_list_permits_all_and_an_empty_one_none() {
+        assert!(permits(None, "203.0.113.9") && permits(None, "2001:db8::9"));
+        assert!(!permits(Some(&[]), "127.0.0.1") && !permits(Some(&[]), "::1"));
+    }
+
+    #[test]
+    fn only_addresses_within_a_network_pass() {
+        let list = Some(&["10.0.0.0/8", "fd00::/16"][..]);
+        assert!(permits(list, "10.255.0.1") && permits(list, "fd00::7"));
+        assert!(!permits(list, "11.0.0.1") && !permits(list, "fd01::7"));
+        assert!(!permits(list, "::"), "IPv4 says nothing of IPv6");
+    }
+
+    #[test]
+    fn ipv4_mapped_addresses_and_networks_are_treated_as_ipv4() {
+        assert!(permits(Some(&["10.0.0.0/8"]), "::ffff:10.1.2.3"));
+        assert!(!permits(Some(&["10.0.0.0/8"]), "::ffff:11.1.2.3"));
+        assert!(permits(Some(&["::ffff:10.0.0.0/104"]), "10.1.2.3"));
+        assert!(!permits(Some(&["::ffff:10.0.0.0/104"]), "11.1.2.3"));
+        assert!(permits(Some(&["::ffff:0:0/96"]), "203.0.113.9"));
+    }
+
+    fn ip(text: &str) -> IpAddr {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn private_and_reserved_addresses_are_not_routable() {
+        let addresses = "127.0.0.2 10.1.2.3 172.31.255.255 192.168.0.1 169.254.0.1 100.64.0.0 \
+            100.127.255.255 198.19.0.1 203.0.113.9 240.0.0.1 255.255.255.255 ::1 fd00::1 fe80::1 \
+            fec0::1 2001:db8::1 ::ffff:10.0.0.1";
+        for text in addresses.split(' ') {
+            assert!(!is_globally_routable(ip(text)), "{text}");
+        }
+    }
+
+    #[test]
+    fn public_addresses_are_routable_in_any_notation() {
+        let addresses = "8.8.8.8 11.0.0.0 172.32.0.0 100.63.255.255 100.128.0.0 198.20.0.0 \
+            2606:4700::1 ::ffff:8.8.8.8 64:ff9b::808:808 2002:a00:1::1 2001::1";
+        for text in addresses.split_whitespace() {
+            assert!(is_globally_routable(ip(text)), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_ipv6_neighbors_of_a_public_address_are_private() {
+        let private = PrivateAddresses::new(ip("2606:4700:0:1::1"));
+        assert!(private.contains(ip("2606:4700:0:1:ffff::2")));
+        assert!(!private.contains(ip("2606:4700:0:2::1")));
+        assert!(!PrivateAddresses::new(ip("8.8.8.8")).contains(ip("8.8.8.9")));
+        for text in ["::ffff:8.8.8.8", "::8.8.8.8"] {
+            assert!(!PrivateAddresses::new(ip("::")).contains(ip(text)), "{text}");
+        }
+    }
+}

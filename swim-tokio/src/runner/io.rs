@@ -1,0 +1,428 @@
+//! Passes datagrams and ICMP errors to the node, and sends its packets and those of the layers.
+//!
+//! Both directions work in bounded batches, so neither a flood nor a busy layer can keep the timers
+//! from firing. Membership packets are sent at once, and those of layers at the end of a round.
+
+use std::future;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use swim_protocol::driver::{AddressSource, Discovery};
+use swim_protocol::{Instant, Layered, Transmit};
+use tokio::task;
+
+use super::Runner;
+use super::extension::Extension;
+use crate::events::Update;
+use crate::network::{DatagramInfo, PortUnreachable, SocketOrTransport};
+
+/// The number of datagrams to read before yielding to other tasks.
+const BATCH_LEN: usize = 128;
+/// The maximum number of datagrams to read before firing timers, so that this member keeps probing
+/// during a flood. The socket buffer usually holds fewer.
+const MAX_DATAGRAMS_PER_ITERATION: usize = 64 * BATCH_LEN;
+/// The maximum number of ICMP errors to read per iteration of the event loop.
+const MAX_ICMP_ERRORS: usize = 128;
+/// The minimum interval between two reports of a packet from a public address.
+const DROP_REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// The maximum number of layer packets sent per iteration of the event loop, chosen to fit in a
+/// small socket buffer. Between batches the runner reads datagrams and fires timers, so large
+/// messages do not delay the membership protocol.
+const MAX_PACKETS_PER_BATCH: usize = 64;
+
+/// Whether layer packets are left over for the next iteration of the event loop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LayerSendStatus {
+    Empty,
+    /// The last batch was full, so more packets may be pending.
+    Pending,
+    /// The socket's send buffer is full.
+    Blocked,
+}
+
+impl LayerSendStatus {
+    /// Waits until the next batch can be sent, yielding to other tasks first. Cancel safe.
+    pub(super) async fn wait_until_sendable(self, channel: &SocketOrTransport) {
+        match self {
+            Self::Empty => future::pending().await,
+            Self::Pending => task::yield_now().await,
+            Self::Blocked => channel.writable().await,
+        }
+    }
+}
+
+impl Runner {
+    /// Reads all pending datagrams and ICMP errors, so that a probe does not time out when its ack
+    /// arrived while this process was suspended. Returns the time up to which all input has been
+    /// read. Timers that are due later must wait for the next iteration.
+    ///
+    /// "Port unreachable" errors are read before the datagrams but handled after them, using the
+    /// time at which the errors were read. A member that has responded since that time is therefore
+    /// still considered alive.
+    pub(super) async fn receive_all(&mut self) -> Instant {
+        let read_until = self.clock.now();
+        let errors = self.read_port_unreachable();
+        self.read_datagrams().await;
+        self.read_join_responses();
+        self.read_broadcasts();
+        for (peer, quote) in errors {
+            self.layered().handle_quoted_port_unreachable(peer, &quote, read_until);
+            self.flush_node_output();
+        }
+        read_until
+    }
+
+    /// Drains the ICMP error queue and returns the "port unreachable" errors.
+    fn read_port_unreachable(&mut self) -> Vec<PortUnreachable> {
+        let mut errors = Vec::new();
+        for _ in 0..MAX_ICMP_ERRORS {
+            match self.channel.try_recv_port_unreachable() {
+                Ok(Some(error)) => {
+                    self.shared.counters.lock().port_unreachable_read += 1;
+                    errors.push(error);
+                }
+                Ok(None) => self.shared.counters.lock().icmp_ignored += 1,
+                Err(_) => break,
+            }
+        }
+        errors
+    }
+
+    async fn read_datagrams(&mut self) {
+        for number in 1..=MAX_DATAGRAMS_PER_ITERATION {
+            match self.channel.try_recv(&mut self.recv_buffer) {
+                Ok(datagram) => self.handle_datagram(datagram),
+                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return,
+                // The error is usually caused by an earlier datagram, and the socket remains
+                // usable.
+                Err(_) => self.shared.counters.lock().receive_errors += 1,
+            }
+            if number % BATCH_LEN == 0 {
+                // `try_recv` never waits, so a flood would otherwise starve the other tasks on this
+                // thread.
+                task::yield_now().await;
+            }
+        }
+    }
+
+    /// Reads the join responses that have arrived on the secondary join socket.
+    fn read_join_responses(&mut self) {
+        for _ in 0..BATCH_LEN {
+            let Some(datagram) = self.join_socket.try_recv(&mut self.recv_buffer) else { break };
+            if self.join_socket.has_sent_to(datagram.from) {
+                self.handle_datagram(datagram);
+            }
+        }
+    }
+
+    /// Reads one batch of datagrams from the discovery socket. Any others are read in the next
+    /// iteration.
+    fn read_broadcasts(&mut self) {
+        for _ in 0..BATCH_LEN {
+            let Some(listener) = self.broadcasts.as_ref().and_then(|it| it.listener.as_ref())
+            else {
+                return;
+            };
+            let Ok(datagram) = listener.try_recv(&mut self.recv_buffer) else { return };
+            self.handle_datagram(DatagramInfo { is_broadcast: true, ..datagram });
+        }
+    }
+
+    fn handle_datagram(&mut self, DatagramInfo { len, from, is_broadcast }: DatagramInfo) {
+        if !self.shared.local.allow.permits(from) {
+            return self.record_denied_datagram(from);
+        }
+        let datagram = self.recv_buffer.get_mut(..len).unwrap_or_default();
+        let is_discovery = Discovery::<SocketAddr>::is_discovery(datagram);
+        // Accept discovery packets only as broadcasts, because a unicast may come from outside the
+        // local link.
+        if is_discovery && is_broadcast && self.broadcasts.is_some() {
+            return self.discovery.handle_datagram(&mut self.node, datagram, self.clock.now());
+        }
+        // Drop other broadcasts, because every member on the link would respond to a source that
+        // may be spoofed. Drop other discovery packets too, because the node would count them as a
+        // different wire version.
+        if is_broadcast || is_discovery {
+            return self.shared.counters.lock().broadcasts_ignored += 1;
+        }
+        let was_alone = self.node.is_alone();
+        // The node counts rejected packets and may respond to them. Read the clock after receiving
+        // each datagram, because a layer may rely on the time not being earlier than the arrival.
+        let now = self.clock.now();
+        let accepted =
+            Layered::new(&mut self.node, &mut self.layers).handle_datagram(from, datagram, now);
+        if let Ok(received) = &accepted {
+            // The sender may not be listed yet, but its challenge needs a route.
+            let listed = || self.node.member(received.sender)?.address;
+            if let Some(advertised) = received.advertised_address().or_else(listed) {
+                self.shared.local.routes.record_observed_source(advertised, from);
+            }
+            if was_alone {
+                self.offer_route([from], AddressSource::Route);
+            }
+        }
+        self.flush_node_output();
+        // This comes after the membership events, because one may concern the sender of a frame.
+        self.call_extensions(Extension::after_datagram);
+    }
+
+    fn record_denied_datagram(&mut self, from: SocketAddr) {
+        self.shared.counters.lock().datagrams_denied += 1;
+        let now = self.clock.now();
+        // With an explicit allow list, dropped packets are expected.
+        if self.shared.local.allow.is_socket_default() && now >= self.next_drop_report_at {
+            self.next_drop_report_at = now.saturating_add(DROP_REPORT_INTERVAL);
+            self.publish_update(Update::PublicPacketDropped { from });
+        }
+    }
+
+    /// Sends the node's pending packets and publishes its pending events. Call this after every
+    /// input. Layer packets are sent separately, at the end of the event loop iteration.
+    pub(crate) fn flush_node_output(&mut self) {
+        let now = self.clock.now();
+        while let Some(transmit) = self.node.poll_transmit(now, &mut self.send_buffer) {
+            self.send_packet(&transmit);
+            let mut counters = self.shared.counters.lock();
+            counters.membership_packets_sent += 1;
+            counters.membership_bytes_sent += transmit.len as u64;
+        }
+        self.publish_node_output();
+    }
+
+    /// Sends one batch of layer packets. Call this at the end of each iteration of the event loop.
+    pub(super) fn send_layer_packets(&mut self) -> LayerSendStatus {
+        let now = self.clock.now();
+        for _ in 0..MAX_PACKETS_PER_BATCH {
+            // The node's packets have already been flushed, so this packet belongs to a layer.
+            let mut layered = Layered::new(&mut self.node, &mut self.layers);
+            let Some(transmit) = layered.poll_transmit(now, &mut self.send_buffer) else {
+                return LayerSendStatus::Empty;
+            };
+            let is_sent = self.send_packet(&transmit);
+            let mut counters = self.shared.counters.lock();
+            counters.layer_packets_sent += 1;
+            counters.layer_bytes_sent += transmit.len as u64;
+            if !is_sent {
+                return LayerSendStatus::Blocked;
+            }
+        }
+        LayerSendStatus::Pending
+    }
+
+    /// Sends the packet in `send_buffer`. Returns `false` if the socket's send buffer is full.
+    fn send_packet(&mut self, transmit: &Transmit<SocketAddr>) -> bool {
+        if !self.shared.local.allow.permits(transmit.to) {
+            self.shared.counters.lock().sends_denied += 1;
+            return true;
+        }
+        let packet = self.send_buffer.get(..transmit.len).unwrap_or_default();
+        let counters = &self.shared.counters;
+        match self.channel.udp_socket().filter(|_| transmit.from_new_port) {
+            Some(main) => {
+                let socket = self.join_socket.open_flow(main, transmit.to);
+                socket.try_send(packet, transmit.to, counters)
+            }
+            None => self.channel.try_send(packet, transmit.to, counters),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time;
+
+    use super::*;
+    use crate::Builder;
+
+    #[tokio::test(start_paused = true)]
+    async fn packets_from_public_addresses_are_counted_and_reported_once_a_minute() {
+        let (swim, mut runner) = Builder::default().bind("127.0.0.1:0").build().await.unwrap();
+        let mut events = swim.events();
+        let public = |port| SocketAddr::from(([11, 0, 0, 1], port));
+        for port in 1..=3 {
+            let datagram = DatagramInfo { len: 8, from: public(port), is_broadcast: false };
+            runner.handle_datagram(datagram);
+            time::advance(DROP_REPORT_INTERVAL * 2 / 3).await;
+        }
+        assert_eq!(swim.diagnostics().socket_stats().datagrams_denied, 3);
+        assert_eq!(runner.node.stats().rejected_malformed, 0);
+        for from in [public(1), public(3)] {
+            assert_eq!(events.next().await, Some(Update::PublicPacketDropped { from }));
+        }
+    }
+
+    /// Only Linux reports ICMP errors.
+    #[cfg(target_os = "linux")]
+    mod icmp {
+        use std::iter;
+        use std::sync::Arc;
+        use std::sync::atomic::{AtomicBool, Ordering};
+
+        use swim_protocol::Status;
+
+        use super::*;
+        use crate::Swim;
+
+        async fn member(name: &str) -> (Swim, Runner) {
+            member_at(SocketAddr::from(([127, 0, 0, 1], 0)), name).await
+        }
+
+        async fn member_at(bind: SocketAddr, name: &str) -> (Swim, Runner) {
+            let config = swim_protocol::Config::local();
+            Swim::builder(name)
+                .bind(bind)
+                .config(config)
+                .build()
+                .await
+                .expect("loopback can be bound")
+        }
+
+        /// Sends to a closed port, from the member's own socket, until `stop` is set.
+        fn flood(runner: &Runner, stop: Arc<AtomicBool>) -> std::thread::JoinHandle<()> {
+            let socket = runner
+                .channel
+                .udp_socket()
+                .expect("UDP")
+                .std_socket
+                .try_clone()
+                .expect("a second handle");
+            let closed = std::net::UdpSocket::bind("127.0.0.1:0").and_then(|it| it.local_addr());
+            let closed = closed.expect("loopback");
+            std::thread::spawn(move || {
+                while !stop.load(Ordering::Relaxed) {
+                    // Every other attempt fails because of the ICMP error of the previous one.
+                    let _ = socket.send_to(b"ping", closed);
+                }
+            })
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn a_flood_of_icmp_errors_does_not_starve_a_member() {
+            let (swim, runner) = member("flooded").await;
+            let (friend, friends_runner) = member("friend").await;
+            let stop = Arc::new(AtomicBool::new(false));
+            let flood = flood(&runner, Arc::clone(&stop));
+            tokio::spawn(runner.run());
+            tokio::spawn(friends_runner.run());
+            friend.join_in_background(&[swim.advertised_addr()]).await;
+            let all_is_well = async {
+                let knows = |one: &Swim, other: &Swim| {
+                    one.member(other.id()).is_some_and(|it| it.status == Status::Alive)
+                };
+                let is_flooded =
+                    || swim.diagnostics().socket_stats().port_unreachable_read > 10_000;
+                while !(knows(&swim, &friend) && knows(&friend, &swim) && is_flooded()) {
+                    swim.diagnostics().stats().await.expect("it obeys");
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+            };
+            let ended = tokio::time::timeout(Duration::from_secs(60), all_is_well).await;
+            stop.store(true, Ordering::Relaxed);
+            flood.join().expect("it only sends");
+            ended.unwrap_or_else(|_| panic!("starved: {:?}", swim.diagnostics().socket_stats()));
+        }
+
+        /// The process stalls until a timer is due, and all packets arrive during the stall.
+        #[tokio::test]
+        async fn all_that_arrived_during_a_stall_is_read_before_timers_fire() {
+            let (swim, mut runner) = member("sleeper").await;
+            let (_friend, friends_runner) = member("friend").await;
+            runner
+                .node
+                .join(*friends_runner.shared.local.advertised.lock(), runner.clock.now())
+                .expect("capacity");
+            runner.flush_node_output();
+            let unknown_node = std::net::UdpSocket::bind("127.0.0.1:0").expect("loopback");
+            unknown_node.send_to(b"junk", swim.local_addr()).expect("sent");
+            let closed = std::net::UdpSocket::bind("127.0.0.1:0").and_then(|it| it.local_addr());
+            runner
+                .channel
+                .udp_socket()
+                .expect("UDP")
+                .std_socket
+                .send_to(b"?", closed.expect("loopback"))
+                .expect("sent");
+            while runner.node.poll_timeout().is_some_and(|due| due > runner.clock.now()) {
+                std::thread::sleep(Duration::from_millis(10));
+            }
+
+            let rejected_before = runner.node.stats().rejected_malformed;
+            runner.receive_all().await;
+            assert_eq!(runner.node.stats().rejected_malformed - rejected_before, 1);
+            assert_eq!(swim.diagnostics().socket_stats().port_unreachable_read, 1);
+        }
+
+        async fn run_until(runner: &mut Runner, done: impl Fn(&Runner) -> bool) {
+            let rounds = async {
+                while !done(runner) {
+                    runner.run_once().await;
+                }
+            };
+            tokio::time::timeout(Duration::from_secs(60), rounds).await.expect("it happens");
+        }
+
+        /// Without a third member, only this member's own ICMP errors decide.
+        #[tokio::test]
+        async fn a_member_that_restarts_before_its_icmp_error_is_read_is_not_declared_dead() {
+            let (swim, mut runner) = member("watcher").await;
+            let (victim, victims_runner) = member("victim").await;
+            let (id, address) = (victim.id(), victim.advertised_addr());
+            tokio::spawn(victims_runner.run());
+            victim.join_in_background(&[swim.advertised_addr()]).await;
+            run_until(&mut runner, |it| {
+                let stats = it.node.stats();
+                stats.probes_acked > 0 && stats.probes_acked == stats.probes
+            })
+            .await;
+
+            victim.shutdown().await;
+            let probes_before = runner.node.stats().probes;
+            while runner.node.stats().probes == probes_before {
+                std::thread::sleep(Duration::from_millis(10));
+                runner.fire_timers(runner.clock.now());
+            }
+            // Gossip may have been sent there as well.
+            let errors: Vec<_> =
+                iter::from_fn(|| runner.channel.try_recv_port_unreachable().ok()).collect();
+            let (_restarted, restarted_runner) = member_at(address, "victim").await;
+            tokio::spawn(restarted_runner.run());
+            for error in errors {
+                let (peer, quote) = error.expect("port unreachable");
+                assert_eq!(peer, address);
+                runner.node.handle_quoted_port_unreachable(
+                    address,
+                    quote.as_slice(),
+                    runner.clock.now(),
+                );
+            }
+            runner.flush_node_output();
+
+            let acked_before = runner.node.stats().probes_acked;
+            run_until(&mut runner, |it| it.node.stats().probes_acked > acked_before + 1).await;
+            let stats = runner.node.stats();
+            assert_eq!(
+                (stats.port_unreachable_received, stats.deaths_declared, stats.died),
+                (1, 0, 0)
+            );
+            assert!(swim.member(id).is_some_and(|it| it.status == Status::Alive));
+        }
+
+        /// A runner that kept seeing errors that it had already read would spin forever.
+        #[tokio::test]
+        async fn icmp_errors_that_were_read_do_not_wake_the_runner_again() {
+            let (swim, mut runner) = member("alone").await;
+            let closed = std::net::UdpSocket::bind("127.0.0.1:0").and_then(|it| it.local_addr());
+            let closed = closed.expect("loopback");
+            runner.channel.try_send(b"ping", closed, &runner.shared.counters);
+            let wake = async {
+                runner.channel.readable().await.expect("the reactor runs");
+                runner.receive_all().await;
+                swim.diagnostics().socket_stats().port_unreachable_read
+            };
+            let read = tokio::time::timeout(Duration::from_secs(60), wake).await;
+            assert_eq!(read, Ok(1));
+            let again = tokio::time::timeout(Duration::from_millis(200), runner.channel.readable());
+            assert!(again.await.is_err(), "there is nothing to read");
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! Publishes the node's state to the handles, which read it without waiting for the runner.
+//!
+//! State is always written before it is announced: first the local member's, then a member's row,
+//! then the event about it. A task that a notification wakes therefore never reads older state.
+
+use std::iter;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use swim_protocol::driver::Decision;
+use swim_protocol::{AnnouncementOutcome, Event, Lifecycle, NodeId, Status, Warning};
+
+use super::Runner;
+use crate::clock::Clock;
+use crate::events::Update;
+use crate::member::{IdHolder, MemberInfo};
+use crate::network::SocketStats;
+use crate::seeds::SeedAddressFilter;
+use crate::seeds::status::JoinFailure;
+use crate::sync::{BroadcastChannel, NonPoisoningMutex};
+use crate::table::{Node, SharedMemberTable};
+
+/// The state that handles can access directly, without sending a command to the runner.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub id: NodeId,
+    pub clock: Clock,
+    pub test_seed: Option<u64>,
+    pub local: Arc<SeedAddressFilter>,
+    pub table: Arc<SharedMemberTable>,
+    pub updates: BroadcastChannel<Update>,
+    pub decisions: BroadcastChannel<Decision<SocketAddr>>,
+    pub counters: NonPoisoningMutex<SocketStats>,
+}
+
+/// The local member's standing in its cluster, as published to handles.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LocalState {
+    pub lifecycle: Lifecycle,
+    pub id_holder: Option<IdHolder>,
+    /// Whether the handles have the complete member list.
+    pub is_synchronized: bool,
+}
+
+impl LocalState {
+    pub(crate) const STARTING: Self =
+        Self { lifecycle: Lifecycle::Alive, id_holder: None, is_synchronized: false };
+}
+
+/// The progress of a graceful leave, as published to handles.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LeaveState {
+    /// The number of times that the member has left the cluster.
+    pub count: u64,
+    /// The outcome of the last leave, or `None` if it was canceled.
+    pub outcome: Option<AnnouncementOutcome>,
+    /// The address of the node that took this member's ID, until the conflict is resolved.
+    pub id_lost_to: Option<SocketAddr>,
+}
+
+impl LeaveState {
+    pub(crate) fn finish(&mut self, outcome: Option<AnnouncementOutcome>) {
+        self.count += 1;
+        self.outcome = outcome;
+    }
+}
+
+impl Runner {
+    /// Publishes the node's pending decisions, events and changes.
+    pub(super) fn publish_node_output(&mut self) {
+        self.refresh_shared_local_state();
+        while let Some(decision) = self.node.poll_decision() {
+            self.shared.decisions.send(decision);
+        }
+        // Let the layers handle all events before the `SharedMemberTable` is updated. Otherwise a
+        // restarted member could be listed with a layer's data about its previous process.
+        let events: Vec<_> = iter::from_fn(|| self.layered().poll_event()).collect();
+        for event in events {
+            self.handle_event(event);
+        }
+        while let Some(id) = self.node.poll_change() {
+            self.copy_member_if_changed(id);
+        }
+        // This comes last, so that a task that it wakes finds all members in the table.
+        self.update_expects_seeds();
+        self.publish_local_state(self.node.is_synchronized());
+    }
+
+    /// Makes the local node's current state visible to `Swim` handles. Call this before reporting a
+    /// change, so that handles never read older state.
+    pub(super) fn refresh_shared_local_state(&mut self) {
+        self.publish_address();
+        self.shared.table.health_score.store(self.node.health_score(), Ordering::Relaxed);
+        self.shared.table.is_isolated.store(self.node.is_isolated(), Ordering::Relaxed);
+        // Only `publish_node_output` can tell when the handles have all members.
+        let was_synchronized = self.local_state.borrow().is_synchronized;
+        self.publish_local_state(was_synchronized && self.node.is_synchronized());
+        self.copy_member_if_changed(self.node.id());
+        if let Some(id) = self.node.last_acked_member() {
+            copy_rtt_to_shared_table(id, &self.node, &self.shared.table);
+        }
+    }
+
+    fn publish_local_state(&self, is_synchronized: bool) {
+        let id_holder = self.node.id_holder().map(IdHolder::new);
+        let state = LocalState { lifecycle: self.node.lifecycle(), id_holder, is_synchronized };
+        if *self.local_state.borrow() != state {
+            self.local_state.send_replace(state);
+        }
+    }
+
+    fn handle_event(&mut self, event: Event<SocketAddr>) {
+        // `Update::SeedUnresponsive` replaces this warning. It has the seed's host name, and is
+        // not sent if a better reason is known, such as a failed send or a wrong key.
+        if matches!(event, Event::Warning(Warning::SeedUnresponsive { .. })) {
+            return;
+        }
+        let member = event.member().and_then(|id| self.copy_member(id));
+        self.publish_update(Update::Event { event, member });
+        match event {
+            // A seed has reached this member, so the advertised address is reachable.
+            Event::JoinAccepted { .. } => self.seeds.local_error = None,
+            Event::Warning(Warning::UnknownKey { key_id, from }) => {
+                self.seeds.record_key_error(from, &JoinFailure::UnknownKey(key_id));
+            }
+            Event::Warning(Warning::PacketsRejected { key_id, from }) => {
+                self.seeds.record_key_error(from, &JoinFailure::PacketsRejected(key_id));
+            }
+            Event::Warning(Warning::AddressUnreachable { advertised, observed }) => {
+                self.seeds.local_error =
+                    Some(JoinFailure::AddressUnreachable { advertised, observed });
+            }
+            Event::IdLost { other_address } => {
+                self.leave_state.send_modify(|state| state.id_lost_to = Some(other_address));
+            }
+            Event::IdDefended { .. } | Event::IdRegained { .. } => {
+                self.leave_state.send_modify(|state| state.id_lost_to = None);
+            }
+            Event::LeftCluster(outcome) => {
+                self.leave_state.send_modify(|state| state.finish(Some(outcome)));
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn publish_update(&self, update: Update) {
+        #[cfg(feature = "tracing")]
+        log_update(&update);
+        self.shared.updates.send(update);
+    }
+
+    pub(super) fn publish_stop(&mut self) {
+        self.local_state.send_modify(|state| state.is_synchronized = false);
+        // A member that has stopped must not go on owning keys in its own watches.
+        let id = self.shared.id;
+        if let Some(local) = self.shared.table.member(id).filter(|it| it.status.is_live()) {
+            let since = self.clock.system_time();
+            self.publish_member(id, Some(&MemberInfo { status: Status::Dead, since, ..local }));
+        }
+    }
+
+    /// Updates a member in the table that `Swim` handles read, unless it is already up to date, for
+    /// example because an event was just published for it.
+    fn copy_member_if_changed(&mut self, id: NodeId) {
+        let is_same = match (self.node.member(id), self.shared.table.read_members().get(&id)) {
+            (Some(member), Some(known)) => known.matches_table_row(&member),
+            (member, known) => member.is_none() && known.is_none(),
+        };
+        if !is_same {
+            self.copy_member(id);
+        }
+    }
+
+    /// Copies a member's state into the member table that `Swim` handles read, and returns the
+    /// copy. Removes the member from that table if the node no longer knows it.
+    fn copy_member(&mut self, id: NodeId) -> Option<MemberInfo> {
+        let previous = self.shared.table.member(id);
+        let now = self.clock.system_time();
+        let member = self.node.member(id).map(|it| MemberInfo::new(it, previous.as_ref(), now));
+        self.publish_member(id, member.as_ref());
+        member
+    }
+
+    /// Sets or removes a row of the table that `Swim` handles read, and announces the change.
+    fn publish_member(&mut self, id: NodeId, member: Option<&MemberInfo>) {
+        // The order matters: an extension may invalidate a cache of the row, which a task that a
+        // watch wakes may read at once.
+        self.shared.table.set_member(id, member.cloned());
+        for extension in &mut self.layers.extensions {
+            extension.member_changed(id, member);
+        }
+        self.shared.table.notify_watches(id);
+    }
+}
+
+/// Updates a member's RTT in the table that `Swim` handles read. Watches are not notified, because
+/// they do not report RTT changes.
+fn copy_rtt_to_shared_table(id: NodeId, node: &Node, table: &SharedMemberTable) {
+    let rtt = node.rtt(id);
+    let is_known = |known: &MemberInfo| known.rtt == rtt;
+    if !table.read_members().get(&id).is_none_or(is_known)
+        && let Some(known) = table.write_members().get_mut(&id)
+    {
+        known.rtt = rtt;
+    }
+}
+
+/// Logs a membership event or notification. Problems that an operator can fix are logged as
+/// warnings.
+#[cfg(feature = "tracing")]
+fn log_update(update: &Update) {
+    let Update::Event { event, .. } = update else { return tracing::warn!("{update}") };
+    let member = event.member().map(tracing::field::display);
+    match event {
+        // This rejection is expected during a planned restart of the seed.
+        Event::JoinRejected { reason: swim_protocol::RejectReason::Leaving, .. } => {
+            tracing::info!(member, "{update}");
+        }
+        Event::JoinRejected { .. }
+        | Event::IdLost { .. }
+        | Event::IdDefended { .. }
+        | Event::IdRegained { .. }
+        | Event::DeclaredDead { .. }
+        | Event::Isolated
+        | Event::Asleep(swim_protocol::AnnouncementOutcome::Unacknowledged)
+        | Event::LeftCluster(swim_protocol::AnnouncementOutcome::Unacknowledged)
+        | Event::Warning(_) => tracing::warn!(member, "{update}"),
+        _ => tracing::info!(member, "{update}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swim_protocol::wire::{Header, PacketWriter, Update};
+    use swim_protocol::{Incarnation, Instant, Label, NodeInfo};
+
+    use super::*;
+    use crate::Builder;
+
+    /// Makes `node` receive a packet in which member 1 reports itself alive at `incarnation`.
+    fn introduce(node: &mut Node, incarnation: u16) {
+        let (id, address) = (NodeId::new(1), SocketAddr::from(([127, 0, 0, 1], 1)));
+        let incarnation = Incarnation::new(0, 7, incarnation);
+        let header = Header { label: Label::new(""), sender: id, incarnation, period: 0 };
+        let mut packet = [0; 128];
+        let mut writer = PacketWriter::new(&mut packet, &header).unwrap();
+        assert!(writer.write_update(&Update::alive(id, NodeInfo::new(incarnation, address))));
+        let len = writer.finish();
+        node.handle_datagram(address, &mut packet[..len], Instant::ZERO).unwrap();
+    }
+
+    #[tokio::test]
+    async fn changes_without_an_event_are_copied_too() {
+        let (swim, mut runner) = Builder::default().bind("127.0.0.1:0").build().await.unwrap();
+        introduce(&mut runner.node, 0);
+        while runner.node.poll_event().is_some() {}
+        introduce(&mut runner.node, 5);
+        assert_eq!(runner.node.poll_event(), None);
+        let id = runner.node.poll_change().unwrap();
+        runner.copy_member_if_changed(id);
+        assert_eq!(swim.member(NodeId::new(1)).unwrap().incarnation.number(), 5);
+    }
+}

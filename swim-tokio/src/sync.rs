@@ -1,0 +1,126 @@
+//! Synchronization between the runner, its handles and worker threads.
+//!
+//! Handles outlive the runner, even if it panics. Locks therefore ignore poisoning, and channels
+//! can be closed while the handles still refer to their senders.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{io, thread};
+
+use tokio::sync::{broadcast, oneshot, watch};
+
+/// The default number of items buffered for the slowest subscriber.
+const DEFAULT_CAPACITY: usize = 1_024;
+
+/// A mutex that ignores poisoning. Only use it for data that remains valid if a panic interrupts an
+/// update.
+#[derive(Debug, Default)]
+pub(crate) struct NonPoisoningMutex<T>(Mutex<T>);
+
+impl<T> NonPoisoningMutex<T> {
+    pub(crate) fn new(value: T) -> Self {
+        Self(Mutex::new(value))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A broadcast channel that is closed when the runner stops. A subscriber that falls behind misses
+/// the oldest items.
+#[derive(Debug)]
+pub(crate) struct BroadcastChannel<T>(NonPoisoningMutex<Option<broadcast::Sender<T>>>);
+
+impl<T: Clone> BroadcastChannel<T> {
+    pub(crate) fn new(max_items: usize) -> Self {
+        Self(NonPoisoningMutex::new(Some(broadcast::Sender::new(max_items))))
+    }
+
+    pub(crate) fn send(&self, item: T) {
+        // Sending fails only if there are no subscribers.
+        let _ = self.0.lock().as_ref().map(|sender| sender.send(item));
+    }
+
+    /// Subscribes to all future items.
+    pub(crate) fn subscribe(&self) -> broadcast::Receiver<T> {
+        let sender = self.0.lock();
+        sender.as_ref().map_or_else(|| broadcast::channel(1).1, broadcast::Sender::subscribe)
+    }
+
+    pub(crate) fn close(&self) {
+        *self.0.lock() = None;
+    }
+}
+
+impl<T: Clone> Default for BroadcastChannel<T> {
+    fn default() -> Self {
+        Self::new(DEFAULT_CAPACITY)
+    }
+}
+
+/// Notifies watches that a member has changed, without saying which one. Pending
+/// notifications are coalesced.
+#[derive(Debug)]
+pub(crate) struct ChangeNotifier(NonPoisoningMutex<Option<watch::Sender<()>>>);
+
+impl ChangeNotifier {
+    pub(crate) fn notify(&self) {
+        if let Some(sender) = &*self.0.lock() {
+            sender.send_replace(());
+        }
+    }
+
+    /// Subscribes to all future notifications.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
+        self.0.lock().as_ref().map_or_else(|| watch::channel(()).1, watch::Sender::subscribe)
+    }
+
+    pub(crate) fn close(&self) {
+        *self.0.lock() = None;
+    }
+}
+
+impl Default for ChangeNotifier {
+    fn default() -> Self {
+        Self(NonPoisoningMutex::new(Some(watch::Sender::new(()))))
+    }
+}
+
+/// Runs `work` on a new thread.
+///
+/// If the operating system cannot create another thread, this function returns an error, whereas
+/// `tokio::task::spawn_blocking` would panic or wait forever.
+///
+/// # Errors
+///
+/// Returns an error if `work` fails or panics, or if the thread cannot be spawned.
+///
+/// # Cancel safety
+///
+/// This function is not cancel safe. Dropping the future does not stop the thread, and the result
+/// of `work` is lost.
+pub async fn run_on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let (sender, outcome) = oneshot::channel();
+    let work = move || {
+        // Sending fails only if the caller has dropped the future.
+        let _ = sender.send(work());
+    };
+    let spawn_error =
+        |error: io::Error| io::Error::new(error.kind(), format!("cannot spawn a thread: {error}"));
+    thread::Builder::new().name("swim-blocking".into()).spawn(work).map_err(spawn_error)?;
+    outcome.await.map_err(|_| io::Error::other("the worker thread panicked"))?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_result_of_the_work_is_returned() {
+        assert_eq!(run_on_thread(|| Ok(7)).await.ok(), Some(7));
+        let failed = run_on_thread::<()>(|| Err(io::ErrorKind::StorageFull.into())).await;
+        assert_eq!(failed.err().map(|error| error.kind()), Some(io::ErrorKind::StorageFull));
+    }
+}
