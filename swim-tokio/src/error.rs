@@ -1,7 +1,8 @@
 //! The errors of starting a member, and of the methods of its handles.
 
-use std::io;
+use std::error::Error as _;
 use std::net::SocketAddr;
+use std::{fmt, io, iter};
 
 use thiserror::Error;
 
@@ -14,9 +15,9 @@ pub use swim_protocol::error::{
 };
 
 /// The error returned when a member cannot be started. No socket is left open.
-#[derive(Debug, Error)]
+#[derive(Error)]
 #[non_exhaustive]
-pub enum BindError {
+pub enum StartError {
     /// The port is already in use by another process, or by another member in this process.
     #[error("{address} is in use by another process")]
     PortInUse {
@@ -85,6 +86,17 @@ pub enum BindError {
     Node(#[from] InitError),
 }
 
+/// Prints the message and its causes, because `main` reports an error with `Debug`.
+impl fmt::Debug for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{self}")?;
+        for cause in iter::successors(self.source(), |&error| error.source()) {
+            write!(f, ": {cause}")?;
+        }
+        Ok(())
+    }
+}
+
 /// The error returned when the local member has stopped, because its runner has exited or was
 /// dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -109,8 +121,13 @@ impl<E> From<Closed> for CallError<E> {
     }
 }
 
-/// The error returned when this member cannot expect to receive the member list.
+/// The error returned when a member that is leaving or has left is given seeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("this member has left its cluster")]
+pub struct NotAlive;
+
+/// The error returned when this member cannot expect to receive the member list.
+#[derive(Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum SyncError {
     /// This member has lost its ID to a process that [is staying](crate::IdHolder::is_staying) or
@@ -129,6 +146,13 @@ pub enum SyncError {
     Closed,
 }
 
+/// Prints the message, because `main` reports an error with `Debug`.
+impl fmt::Debug for SyncError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
 impl From<Closed> for SyncError {
     fn from(Closed: Closed) -> Self {
         Self::Closed
@@ -143,6 +167,9 @@ pub enum LeaveError {
     /// [isolated](crate::Swim::is_isolated). It has left all the same, and the process may exit.
     #[error("no member has acknowledged the leave, so the cluster may report this member as dead")]
     Unacknowledged,
+    /// [`Swim::rejoin`](crate::Swim::rejoin) has canceled the leave, so this member is alive.
+    #[error("the leave was canceled, because this member has rejoined")]
+    Canceled,
     /// Another live node has taken this member's ID, so the cluster would have applied the leave to
     /// that node. See [`Event::IdLost`](crate::Event::IdLost).
     #[error("the cluster was not informed: the node at {other_address} has this member's ID")]

@@ -20,8 +20,8 @@
 //! }
 //!
 //! # async fn start() -> Result<(), Box<dyn std::error::Error>> {
-//! let mut builder = Swim::builder("db-1").join("db-2");
-//! let reports = builder.add_layer(LoadReports::default());
+//! let builder = Swim::builder("db-1").join("db-2");
+//! let (builder, reports) = builder.add_layer(LoadReports::default());
 //! builder.start().await?.wait_synchronized().await?;
 //!
 //! let db_2 = NodeId::from_name("db-2");
@@ -35,7 +35,7 @@
 //! layers, as long as they use different frame kinds.
 //!
 //! Few layers need more than that. One that does its own I/O, such as saving to a disk, also
-//! implements [`Extension`].
+//! implements `Extension`, which needs the `extension` feature.
 //!
 //! [`Layer`]: swim_protocol::layer::Layer
 
@@ -54,13 +54,14 @@ use crate::runner::layers::LayerSlot;
 use crate::table::SharedMemberTable;
 
 pub use crate::clock::Clock;
+#[cfg(feature = "extension")]
 pub use crate::runner::extension::{Closing, Extension};
 pub use crate::runner::layers::Context;
 pub use crate::sync::run_on_thread;
 pub use crate::table::Node;
 
 /// A handle to a layer that runs in a member's task. Returned by
-/// [`Builder::add_layer`](crate::Builder::add_layer) and [`Runner::extend`].
+/// [`Builder::add_layer`](crate::Builder::add_layer).
 ///
 /// The handle is cheap to clone. Unlike a [`Swim`](crate::Swim), it does not keep a member that has
 /// left from stopping. A [`call`](Self::call) only makes progress once the member has started.
@@ -92,7 +93,7 @@ impl<L: Send + 'static> LayerHandle<L> {
     ) -> Result<T, Closed> {
         let slot = Arc::clone(&self.slot);
         let command = move |runner: &mut Runner| {
-            Ok(act(slot.lock().as_mut().ok_or(Closed)?, &mut runner.context()))
+            Ok(act(slot.lock().as_mut().ok_or(Closed)?, &mut runner.layers_and_context().1))
         };
         call_runner(&self.commands, command).await?
     }
@@ -168,6 +169,7 @@ impl<L> fmt::Debug for LayerHandle<L> {
 }
 
 /// # Extensions
+#[cfg(feature = "extension")]
 impl Runner {
     /// Returns the member as a layer sees it, for creating an [`Extension`] from the node.
     pub fn context(&mut self) -> Context<'_> {

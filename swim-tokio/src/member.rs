@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use serde::ser::{Serialize, SerializeStruct, Serializer};
-use swim_protocol::error::TagsError;
 use swim_protocol::health::{HealthFilter, MemberHealth};
-use swim_protocol::{DisplayName, Incarnation, Member, NodeId, Status, Tags, TagsBuf};
+use swim_protocol::{DisplayName, Incarnation, Member, NodeId, Status, Tags};
+#[cfg(feature = "testing")]
+use swim_protocol::{TagsBuf, error::TagsError};
 
 /// A snapshot of what the local node knows about a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +60,7 @@ impl MemberInfo {
     /// # Errors
     ///
     /// Returns a [`TagsError`] if [`TagsBuf`] rejects the name or a tag.
+    #[cfg(feature = "testing")]
     pub fn named(name: &str, tags: &[(&str, &str)]) -> Result<Self, TagsError> {
         let mut metadata: TagsBuf = TagsBuf::new(name)?;
         for (key, value) in tags {
@@ -98,34 +100,14 @@ impl MemberInfo {
         self.tags()?.get(key)
     }
 
-    /// Compares two snapshots of the same member, and returns `true` if a
-    /// [watch](crate::MemberWatch) would report no change. The `incarnation`, `rtt` and `since`
-    /// fields are ignored.
-    pub fn is_same(&self, other: &Self) -> bool {
-        self.address == other.address
-            && self.generation == other.generation
-            && self.metadata == other.metadata
-            && self.status == other.status
-            && self.asleep == other.asleep
-            && self.paused == other.paused
-            && self.unstable == other.unstable
-            && self.withheld == other.withheld
-    }
-
     /// Classifies the member for a [`HealthFilter`], which selects the members that a watch lists.
     pub const fn health(&self) -> MemberHealth {
         MemberHealth::new(self.status, self.asleep, self.unstable, self.withheld)
     }
 
-    /// Removes the items that belong to unhealthy members from `list`.
-    pub fn retain_healthy<T>(list: &mut Vec<T>, member: fn(&T) -> &Self) {
-        let health = |item: &T| (member(item).id, member(item).health());
-        let filter = HealthFilter::new(list.iter().map(health));
-        list.retain(|item| filter.includes(member(item).id, member(item).health()));
-    }
-
     /// Creates a dead member without an address or metadata, to stand for one that is no longer in
     /// the member table.
+    #[cfg(any(feature = "extension", feature = "testing"))]
     pub fn placeholder(id: NodeId) -> Self {
         Self {
             id,
@@ -169,6 +151,26 @@ impl MemberInfo {
             since: same_status.map_or(now, |previous| previous.since),
             rtt: same_generation.and_then(|previous| previous.rtt),
         }
+    }
+
+    /// Compares two snapshots of the same member, and returns `true` if a
+    /// [watch](crate::MemberWatch) would report no change. The `incarnation`, `rtt` and `since`
+    /// fields are ignored.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.address == other.address
+            && self.generation == other.generation
+            && self.metadata == other.metadata
+            && self.status == other.status
+            && self.asleep == other.asleep
+            && self.paused == other.paused
+            && self.unstable == other.unstable
+            && self.withheld == other.withheld
+    }
+
+    /// Removes the members that a watch would not list.
+    pub(crate) fn retain_healthy(members: &mut Vec<Self>) {
+        let filter = HealthFilter::new(members.iter().map(|member| (member.id, member.health())));
+        members.retain(|member| filter.includes(member.id, member.health()));
     }
 
     /// Returns `true` if this snapshot still matches the given row of the member table. Avoids

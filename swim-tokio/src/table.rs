@@ -28,6 +28,7 @@ pub(crate) struct SharedMemberTable {
     /// A channel that announces the ID of each member whose state has changed.
     pub changes: BroadcastChannel<NodeId>,
     pub notifier: ChangeNotifier,
+    /// The number of live rows, which changes only while `rows` is locked for writing.
     live_count: AtomicUsize,
     pub health_score: AtomicU8,
     pub is_isolated: AtomicBool,
@@ -54,17 +55,21 @@ impl SharedMemberTable {
         self.read_members().get(&id).cloned()
     }
 
-    pub(crate) fn live_count(&self) -> usize {
-        self.live_count.load(Ordering::Relaxed)
+    /// Returns the number of live members other than `local`.
+    pub(crate) fn live_peer_count(&self, local: NodeId) -> usize {
+        let rows = self.read_members();
+        let is_counted = rows.get(&local).is_some_and(|row| row.status.is_live());
+        self.live_count.load(Ordering::Relaxed) - usize::from(is_counted)
     }
 
     /// Updates a member in the table, or removes it if `member` is `None`. Call
     /// [`notify_watches`](Self::notify_watches) afterward.
     pub(crate) fn set_member(&self, id: NodeId, member: Option<MemberInfo>) {
         let is_live = member.as_ref().is_some_and(|member| member.status.is_live());
+        let mut rows = self.write_members();
         let previous = match member {
-            Some(member) => self.write_members().insert(id, member),
-            None => self.write_members().remove(&id),
+            Some(member) => rows.insert(id, member),
+            None => rows.remove(&id),
         };
         let was_live = previous.as_ref().is_some_and(|previous| previous.status.is_live());
         match (was_live, is_live) {

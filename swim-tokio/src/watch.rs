@@ -43,7 +43,7 @@ pub(crate) type MemberFilter = Arc<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
 /// ```no_run
 /// # async fn route(swim: swim_tokio::Swim) -> Result<(), swim_tokio::error::Closed> {
 /// let mut caches = swim.watch(|member| member.tag("role") == Some("cache"));
-/// for cache in &caches {
+/// for cache in caches.list().iter() {
 ///     println!("{cache} is healthy");
 /// }
 /// loop {
@@ -101,12 +101,6 @@ impl MemberWatch {
             list.members = list.tracker.members();
         }
         Arc::clone(&cache.insert(list).members)
-    }
-
-    /// Returns an iterator over clones of the current members. You can also write
-    /// `for member in &watch`.
-    pub fn iter(&self) -> WatchIter {
-        WatchIter { list: self.list(), position: 0 }
     }
 
     /// Returns the number of members in the [list](Self::list).
@@ -249,6 +243,7 @@ impl MemberWatch {
     /// assert_eq!(caches.owners("user/4711", 5).len(), 2);
     /// # Ok::<(), swim_tokio::error::TagsError>(())
     /// ```
+    #[cfg(feature = "testing")]
     pub fn fixed(members: impl IntoIterator<Item = MemberInfo>) -> Self {
         let table = SharedMemberTable::default();
         for member in members {
@@ -280,33 +275,6 @@ impl Clone for MemberWatch {
 impl fmt::Debug for MemberWatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("MemberWatch").field(&self.list()).finish()
-    }
-}
-
-/// Iterates over clones of the members in the current [list](MemberWatch::list).
-impl IntoIterator for &MemberWatch {
-    type Item = MemberInfo;
-    type IntoIter = WatchIter;
-
-    fn into_iter(self) -> WatchIter {
-        self.iter()
-    }
-}
-
-/// An iterator over a snapshot of the members in a watch. Created by [`MemberWatch::iter`].
-#[derive(Clone, Debug)]
-pub struct WatchIter {
-    list: Arc<[MemberInfo]>,
-    position: usize,
-}
-
-impl Iterator for WatchIter {
-    type Item = MemberInfo;
-
-    fn next(&mut self) -> Option<MemberInfo> {
-        let member = self.list.get(self.position)?.clone();
-        self.position += 1;
-        Some(member)
     }
 }
 
@@ -636,7 +604,7 @@ mod tests {
             let mut expected = table.members();
             expected.retain(|member| is_selected(member) && member.status.is_live());
             let alive = expected.iter().filter(|member| member.status == Status::Alive).count();
-            MemberInfo::retain_healthy(&mut expected, |member| member);
+            MemberInfo::retain_healthy(&mut expected);
             assert_eq!(numbers(&watch.list()), numbers(&expected), "round {round}");
             exclusions += alive - expected.len();
         }
@@ -664,7 +632,10 @@ mod tests {
             for member in removed {
                 assert_eq!(told.remove(&member.id), Some(member.unstable));
             }
-            assert_eq!(told, watch.iter().map(|member| (member.id, member.unstable)).collect());
+            assert_eq!(
+                told,
+                watch.list().iter().map(|member| (member.id, member.unstable)).collect()
+            );
         }
     }
 }

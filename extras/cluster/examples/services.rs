@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_cluster::Cluster;
-use swim_cluster::error::BindError;
+use swim_cluster::error::StartError;
 use swim_tokio::net::Seed;
 use swim_tokio::{NodeId, Swim};
 use tokio::time;
@@ -24,7 +24,7 @@ pub async fn join_and_register(
     bind: SocketAddr,
     seed: Seed,
     address: &str,
-) -> Result<Cluster, BindError> {
+) -> Result<Cluster, StartError> {
     // Other members receive both entries atomically.
     let member = Swim::builder(name).bind(bind).join(seed);
     Cluster::builder(member)

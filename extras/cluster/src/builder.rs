@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use crate::data_dir::{DataDirWriter, PreviousRun};
 use crate::handle::Cluster;
 use crate::messages::{MIN_DATAGRAM_LEN, MessageDriver, SharedMessaging};
-use crate::options::{BindError, EntryOptions, MessageOptions, Options};
+use crate::options::{EntryOptions, MessageOptions, Options, StartError};
 use crate::shared::Shared;
 use crate::state::{SharedState, StateDriver};
 use crate::views::{ViewsDriver, Voting};
@@ -109,9 +109,9 @@ impl Builder {
     ///
     /// # Errors
     ///
-    /// Returns a [`BindError`] if the address cannot be bound, the data directory is unusable, or a
+    /// Returns a [`StartError`] if the address cannot be bound, the data directory is unusable, or a
     /// setting is invalid. No socket is left open.
-    pub async fn start(self) -> Result<Cluster, BindError> {
+    pub async fn start(self) -> Result<Cluster, StartError> {
         let (swim, runner) = self.build().await?;
         tokio::spawn(runner.run());
         Ok(swim)
@@ -122,7 +122,7 @@ impl Builder {
     /// # Errors
     ///
     /// Returns the same errors as [`start`](Self::start).
-    pub async fn build(self) -> Result<(Cluster, Runner), BindError> {
+    pub async fn build(self) -> Result<(Cluster, Runner), StartError> {
         let Self { base, options } = self;
         // Bind first, so that a second process with this port fails before it touches the files of
         // the running one.
@@ -143,12 +143,12 @@ async fn extend(
     runner: &mut Runner,
     options: &Options,
     previous: Option<PreviousRun>,
-) -> Result<Cluster, BindError> {
+) -> Result<Cluster, StartError> {
     let member = runner.context();
     let node = member.node();
     let has_logs = options.messages.is_some() || options.entries.is_some();
     if has_logs && node.config().max_datagram_len < MIN_DATAGRAM_LEN {
-        return Err(BindError::DatagramTooShort);
+        return Err(StartError::DatagramTooShort);
     }
     let views = ViewsDriver::start(options, &member, secret(&member, "views")?).await?;
     let (notifier, notifications) = watch::channel(());
@@ -170,7 +170,7 @@ async fn extend(
     if !options.initial_entries.is_empty() {
         state
             .update_entries(&options.initial_entries, None, member.now())
-            .map_err(BindError::Entry)?;
+            .map_err(StartError::Entry)?;
     }
 
     // Views come first, so that large messages cannot delay a lease renewal.
@@ -183,10 +183,10 @@ async fn extend(
 }
 
 /// Returns 64 random bits. A deterministic member derives them from its seed and from `purpose`.
-fn secret(member: &Context<'_>, purpose: &str) -> Result<u64, swim_tokio::error::BindError> {
+fn secret(member: &Context<'_>, purpose: &str) -> Result<u64, swim_tokio::error::StartError> {
     let Some(seed) = member.test_seed() else {
         return getrandom::u64()
-            .map_err(|error| swim_tokio::error::BindError::NoRandomness(io::Error::other(error)));
+            .map_err(|error| swim_tokio::error::StartError::NoRandomness(io::Error::other(error)));
     };
     // With the time, a process that restarts with the same seed still writes logs of its own.
     let input = (seed, member.clock().unix_time(), purpose);

@@ -128,7 +128,7 @@ pub mod config {
 /// The errors of starting a member, and of the data directory.
 pub mod error {
     pub use crate::disk::data_error::DataError;
-    pub use crate::options::BindError;
+    pub use crate::options::StartError;
 }
 
 /// Compiles the code examples in the guides as doctests.

@@ -1,8 +1,9 @@
 //! The settings of the layers, and the errors that can occur at startup.
 
-use std::io;
+use std::error::Error as _;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::{fmt, io, iter};
 
 use swim_messages::MIN_DATAGRAM_LEN;
 use thiserror::Error;
@@ -166,12 +167,12 @@ impl Default for EntryOptions {
 }
 
 /// The error returned when a member cannot be started. No socket is left open.
-#[derive(Debug, Error)]
+#[derive(Error)]
 #[non_exhaustive]
-pub enum BindError {
+pub enum StartError {
     /// The socket cannot be bound, or a setting of the membership protocol is invalid.
     #[error(transparent)]
-    Base(#[from] swim_tokio::error::BindError),
+    Base(#[from] swim_tokio::error::StartError),
     /// Messages or state are enabled, and datagrams are too short for their frames.
     #[error("messages and state need {MIN_DATAGRAM_LEN}-byte datagrams; raise `max_datagram_len`")]
     DatagramTooShort,
@@ -220,4 +221,15 @@ pub enum BindError {
         /// The path of the file.
         path: PathBuf,
     },
+}
+
+/// Prints the message and its causes, because `main` reports an error with `Debug`.
+impl fmt::Debug for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{self}")?;
+        for cause in iter::successors(self.source(), |&error| error.source()) {
+            write!(f, ": {cause}")?;
+        }
+        Ok(())
+    }
 }

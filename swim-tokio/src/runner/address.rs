@@ -11,7 +11,7 @@ use swim_protocol::driver::AddressSource;
 use swim_protocol::error::InitError;
 
 use super::Runner;
-use crate::error::BindError;
+use crate::error::StartError;
 use crate::network::allow::IpAllowList;
 use crate::network::routes::{common_source_ip, complete_address, source_ip_for};
 use crate::network::udp::is_wildcard;
@@ -25,14 +25,14 @@ pub(crate) fn checked_address(
     wanted: Option<SocketAddr>,
     local: SocketAddr,
     allow: &IpAllowList,
-) -> Result<(SocketAddr, AddressSource), BindError> {
+) -> Result<(SocketAddr, AddressSource), StartError> {
     let advertised = complete_address(wanted.unwrap_or(local), local, allow);
     // An empty list asks for a member that stays alone.
     let stays_alone = matches!(allow, IpAllowList::Networks(networks) if networks.is_empty());
     if !stays_alone && !allow.permits(advertised) {
         return Err(match allow {
-            IpAllowList::PrivateIfCleartext(_) => BindError::PublicAddress { advertised },
-            _ => BindError::NotAllowed { advertised },
+            IpAllowList::PrivateIfCleartext(_) => StartError::PublicAddress { advertised },
+            _ => StartError::NotAllowed { advertised },
         });
     }
     let source = if wanted.is_some_and(|it| !is_wildcard(it)) {
@@ -46,7 +46,7 @@ pub(crate) fn checked_address(
 }
 
 impl Runner {
-    pub(crate) fn advertise(&mut self, wanted: SocketAddr) -> Result<(), BindError> {
+    pub(crate) fn advertise(&mut self, wanted: SocketAddr) -> Result<(), StartError> {
         let local = &self.shared.local;
         let (address, source) = checked_address(Some(wanted), local.local_addr, &local.allow)?;
         let now = self.clock.now();
@@ -66,7 +66,7 @@ impl Runner {
     /// Offers the route to the seeds. A broadcast seed comes first, because a discovery offer with
     /// an address from another network gets no response that would correct it.
     pub(super) fn offer_route_to_seeds(&mut self) {
-        let broadcast = self.broadcasts.as_ref().map(|open| open.address);
+        let broadcast = self.broadcast.as_ref().map(|seed| seed.sockets.address);
         let others = self.seeds.iter().flat_map(|seed| &seed.addresses).copied();
         let seeds: Vec<_> = broadcast.into_iter().chain(others).collect();
         self.offer_route(seeds, AddressSource::Guess);

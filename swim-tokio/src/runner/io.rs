@@ -119,7 +119,8 @@ impl Runner {
     /// iteration.
     fn read_broadcasts(&mut self) {
         for _ in 0..BATCH_LEN {
-            let Some(listener) = self.broadcasts.as_ref().and_then(|it| it.listener.as_ref())
+            let Some(listener) =
+                self.broadcast.as_ref().and_then(|it| it.sockets.listener.as_ref())
             else {
                 return;
             };
@@ -136,8 +137,11 @@ impl Runner {
         let is_discovery = Discovery::<SocketAddr>::is_discovery(datagram);
         // Accept discovery packets only as broadcasts, because a unicast may come from outside the
         // local link.
-        if is_discovery && is_broadcast && self.broadcasts.is_some() {
-            return self.discovery.handle_datagram(&mut self.node, datagram, self.clock.now());
+        if is_discovery
+            && is_broadcast
+            && let Some(seed) = &mut self.broadcast
+        {
+            return seed.discovery.handle_datagram(&mut self.node, datagram, self.clock.now());
         }
         // Drop other broadcasts, because every member on the link would respond to a source that
         // may be spoofed. Drop other discovery packets too, because the node would count them as a
@@ -304,7 +308,7 @@ mod tests {
             let flood = flood(&runner, Arc::clone(&stop));
             tokio::spawn(runner.run());
             tokio::spawn(friends_runner.run());
-            friend.join_in_background(&[swim.advertised_addr()]).await;
+            friend.join_in_background(&[swim.advertised_addr()]).await.unwrap();
             let all_is_well = async {
                 let knows = |one: &Swim, other: &Swim| {
                     one.member(other.id()).is_some_and(|it| it.status == Status::Alive)
@@ -368,7 +372,7 @@ mod tests {
             let (victim, victims_runner) = member("victim").await;
             let (id, address) = (victim.id(), victim.advertised_addr());
             tokio::spawn(victims_runner.run());
-            victim.join_in_background(&[swim.advertised_addr()]).await;
+            victim.join_in_background(&[swim.advertised_addr()]).await.unwrap();
             run_until(&mut runner, |it| {
                 let stats = it.node.stats();
                 stats.probes_acked > 0 && stats.probes_acked == stats.probes

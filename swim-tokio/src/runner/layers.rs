@@ -87,6 +87,7 @@ impl Layers {
         slot
     }
 
+    #[cfg(feature = "extension")]
     pub(crate) fn add_extension<E: Extension>(&mut self, extension: E) -> LayerSlot<E> {
         let shared = SharedLayer::new(extension);
         let slot = Arc::clone(&shared.slot);

@@ -13,6 +13,7 @@ use swim_protocol::{AnnouncementOutcome, Event, Lifecycle, NodeId, Status, Warni
 
 use super::Runner;
 use crate::clock::Clock;
+use crate::error::LeaveError;
 use crate::events::Update;
 use crate::member::{IdHolder, MemberInfo};
 use crate::network::SocketStats;
@@ -51,19 +52,10 @@ impl LocalState {
 /// The progress of a graceful leave, as published to handles.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LeaveState {
-    /// The number of times that the member has left the cluster.
-    pub count: u64,
-    /// The outcome of the last leave, or `None` if it was canceled.
-    pub outcome: Option<AnnouncementOutcome>,
+    /// `None` until the leave is complete or canceled.
+    pub result: Option<Result<(), LeaveError>>,
     /// The address of the node that took this member's ID, until the conflict is resolved.
     pub id_lost_to: Option<SocketAddr>,
-}
-
-impl LeaveState {
-    pub(crate) fn finish(&mut self, outcome: Option<AnnouncementOutcome>) {
-        self.count += 1;
-        self.outcome = outcome;
-    }
 }
 
 impl Runner {
@@ -138,7 +130,11 @@ impl Runner {
                 self.leave_state.send_modify(|state| state.id_lost_to = None);
             }
             Event::LeftCluster(outcome) => {
-                self.leave_state.send_modify(|state| state.finish(Some(outcome)));
+                let result = match outcome {
+                    AnnouncementOutcome::Unacknowledged => Err(LeaveError::Unacknowledged),
+                    _ => Ok(()),
+                };
+                self.leave_state.send_modify(|state| state.result = Some(result));
             }
             _ => {}
         }

@@ -164,7 +164,7 @@ pub async fn handle_info(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         pid: std::process::id(),
         uptime_ms: now_unix_ms().saturating_sub(feed.started_unix_ms()),
-        live_members: swim.live_count(),
+        live_members: swim.members().iter().filter(|it| it.status.is_live()).count(),
         known_members: swim.members().len(),
         ready: not_ready.is_none(),
         not_ready,

@@ -18,7 +18,7 @@ use tokio::time;
 
 use crate::disk::data_error::DataError;
 use crate::disk::private_file;
-use crate::options::{BindError, Options};
+use crate::options::{Options, StartError};
 use crate::shared::{Node, Shared};
 
 use departed_peers::DepartedPeers;
@@ -51,9 +51,9 @@ impl PreviousRun {
     pub(crate) async fn read(
         options: &Options,
         id: Option<NodeId>,
-    ) -> Result<Option<Self>, BindError> {
+    ) -> Result<Option<Self>, StartError> {
         let Some(directory) = &options.data_dir else { return Ok(None) };
-        let failed = |source| BindError::DataDir { directory: directory.clone(), source };
+        let failed = |source| StartError::DataDir { directory: directory.clone(), source };
         let Some(id) = id else {
             // A random ID changes on every restart, so the file would never be found again.
             return Err(failed(io::Error::new(io::ErrorKind::InvalidInput, NO_STABLE_ID)));
@@ -115,14 +115,14 @@ impl DataDirWriter {
     ///
     /// # Errors
     ///
-    /// Returns [`BindError::DataDir`] if there is no state file yet and permission to create it is
+    /// Returns [`StartError::DataDir`] if there is no state file yet and permission to create it is
     /// denied, which indicates a misconfiguration.
     pub(crate) async fn start(
         previous: PreviousRun,
         member: &Context<'_>,
         shared: &Arc<Shared>,
         options: &Options,
-    ) -> Result<Self, BindError> {
+    ) -> Result<Self, StartError> {
         let PreviousRun { path, has_file, state, ignored } = previous;
         // Members that were never synchronized may know only a part of the cluster, so a majority
         // of them must not bootstrap it.
@@ -149,7 +149,7 @@ impl DataDirWriter {
         match writer.wait_for_write().await {
             Some(Err(source)) if !has_file && source.kind() == io::ErrorKind::PermissionDenied => {
                 let directory = options.data_dir.clone().unwrap_or_default();
-                return Err(BindError::DataDir { directory, source });
+                return Err(StartError::DataDir { directory, source });
             }
             Some(Err(error)) => writer.handle_write_result(Err(error)),
             _ => writer.has_written = true,

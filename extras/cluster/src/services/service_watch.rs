@@ -190,9 +190,12 @@ impl DerivedList for WatchedInstanceList {
     }
 
     fn is_same(one: &Instance, other: &Instance) -> bool {
-        one.value == other.value
-            && one.failing == other.failing
-            && one.member.is_same(&other.member)
+        // As in a watch of members, these fields alone make no change.
+        let mut member = other.member.clone();
+        member.incarnation = one.member.incarnation;
+        member.rtt = one.member.rtt;
+        member.since = one.member.since;
+        one.value == other.value && one.failing == other.failing && one.member == member
     }
 }
 

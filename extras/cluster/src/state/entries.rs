@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swim_protocol::NodeId;
+use swim_protocol::health::HealthFilter;
 use thiserror::Error;
 use tokio::time;
 
@@ -183,8 +184,10 @@ impl Entries {
             let value = replica.state().get(member.id, key)?;
             table.has_current_entries(&replica, member.id).then(|| (member, Arc::clone(value)))
         };
-        let mut members = self.0.members().into_iter().filter_map(with_value).collect();
-        MemberInfo::retain_healthy(&mut members, |(member, _)| member);
+        let mut members: Vec<_> = self.0.members().into_iter().filter_map(with_value).collect();
+        let filter =
+            HealthFilter::new(members.iter().map(|(member, _)| (member.id, member.health())));
+        members.retain(|(member, _)| filter.includes(member.id, member.health()));
         members
     }
 

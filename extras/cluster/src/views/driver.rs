@@ -12,14 +12,14 @@ use swim_protocol::storage::Growable;
 use swim_protocol::{AcceptedPacket, Instant, Transmit};
 use swim_tokio::layer::{Closing, Context, Extension, run_on_thread};
 use swim_tokio::net::JoinFailure;
-use swim_views::{BootstrapError, BootstrapMode, DiskStatus, StartError, Views};
+use swim_views::{BootstrapError, BootstrapMode, DiskStatus, Views};
 use tokio::sync::mpsc;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time;
 
 use super::SharedViews;
 use super::voter_file::VoterFile;
-use crate::options::{BindError, Options};
+use crate::options::{Options, StartError};
 use crate::shared::Node;
 
 /// How long shutdown waits for a save in progress, which holds the lock on the voter file.
@@ -49,7 +49,7 @@ impl ViewsDriver {
         options: &Options,
         member: &Context<'_>,
         secret: u64,
-    ) -> Result<Option<Self>, BindError> {
+    ) -> Result<Option<Self>, StartError> {
         let Some(settings) = options.views else { return Ok(None) };
         let node = member.node();
         let clock = member.clock();
@@ -57,17 +57,18 @@ impl ViewsDriver {
             Some(directory) => {
                 let (path, id) = (directory.clone(), node.id());
                 let opened = run_on_thread(move || Ok(VoterFile::open(&path, id))).await;
-                let unusable = |source| BindError::DataDir { directory: directory.clone(), source };
+                let unusable =
+                    |source| StartError::DataDir { directory: directory.clone(), source };
                 let (file, saved) = opened.map_err(unusable)??;
                 (Some(Arc::new(file)), saved)
             }
-            None if settings.may_vote => return Err(BindError::VoterWithoutDataDir),
+            None if settings.may_vote => return Err(StartError::VoterWithoutDataDir),
             None => (None, None),
         };
         let now = clock.now();
         let layer = match (Views::new(node, settings, saved.as_deref(), secret, now), &file) {
-            (Err(StartError::ForeignVotes), Some(file)) => {
-                return Err(BindError::ForeignVotes { path: file.path().to_owned() });
+            (Err(swim_views::StartError::ForeignVotes), Some(file)) => {
+                return Err(StartError::ForeignVotes { path: file.path().to_owned() });
             }
             (layer, _) => layer?,
         };

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use swim_protocol::NodeId;
 
 use crate::disk::private_file;
-use crate::options::BindError;
+use crate::options::StartError;
 
 /// The maximum size of a voter file. It leaves ample space for the largest membership view. A
 /// larger file is treated as corrupt.
@@ -31,17 +31,20 @@ pub(super) struct VoterFile {
 impl VoterFile {
     /// Locks the voter file of member `id`, and returns it together with its contents, if the file
     /// exists. Blocks the thread.
-    pub(super) fn open(directory: &Path, id: NodeId) -> Result<(Self, Option<Vec<u8>>), BindError> {
-        let unusable = |source| BindError::DataDir { directory: directory.to_owned(), source };
+    pub(super) fn open(
+        directory: &Path,
+        id: NodeId,
+    ) -> Result<(Self, Option<Vec<u8>>), StartError> {
+        let unusable = |source| StartError::DataDir { directory: directory.to_owned(), source };
         private_file::create_directory(directory).map_err(unusable)?;
         // Lock a separate file, because every save replaces the voter file itself.
         let lock = try_lock(&directory.join(format!("{id}.views.lock"))).map_err(unusable)?;
         let lock =
-            lock.ok_or_else(|| BindError::DataDirLocked { directory: directory.to_owned() })?;
+            lock.ok_or_else(|| StartError::DataDirLocked { directory: directory.to_owned() })?;
         let path = directory.join(format!("{id}.views"));
         match read(&path) {
             Ok(content) => Ok((Self { path, _lock: lock }, content)),
-            Err(source) => Err(BindError::VoterFile { path, source }),
+            Err(source) => Err(StartError::VoterFile { path, source }),
         }
     }
 

@@ -28,8 +28,8 @@ impl<A: Address, S: Storage> Layer<A, S> for LastSender {
 #[tokio::test(start_paused = true)]
 async fn a_layer_of_the_member_runs_beside_messages_and_entries() {
     let network = TestNetwork::new(1);
-    let mut member = network.builder("a");
-    let layer = member.add_layer(LastSender(None));
+    let member = network.builder("a");
+    let (member, layer) = member.add_layer(LastSender(None));
     let a = Cluster::builder(member).entry("flag", "on").start().await.unwrap();
     let b = Cluster::builder(network.builder("b").join("a")).start().await.unwrap();
     sleep(SETTLE).await;

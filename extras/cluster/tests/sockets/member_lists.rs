@@ -44,7 +44,8 @@ async fn a_query_after_join_accounts_for_every_member() {
     for seed in seeds() {
         let (network, members) = start(seed, 20, Config::lan()).await;
         let tool = Cluster::builder(network.builder("tool")).start().await.unwrap();
-        assert!(tool.join(["n0"]).await[0].1.is_ok());
+        tool.join_in_background(["n0"]).await.unwrap();
+        tool.wait_synchronized().await.unwrap();
         let mut query = tool.query("", "version", "").await.unwrap();
         // No member reads its messages, so all of them must be reported as missing.
         assert!(query.next().await.is_none());

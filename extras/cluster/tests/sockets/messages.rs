@@ -9,7 +9,7 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use swim_cluster::config::MessageOptions;
-use swim_cluster::error::BindError;
+use swim_cluster::error::StartError;
 use swim_cluster::messages::{MIN_DATAGRAM_LEN, Message, Messages, Query, SendError};
 use swim_cluster::{Builder, Cluster};
 use swim_tokio::encryption::{Key, KeyRing};
@@ -412,7 +412,7 @@ fn run_stalled_member(
     let runtime = runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let (_peer, mut messages) = runtime.block_on(async {
         let peer = Peer::start(patient("still")).await;
-        peer.swim.join_in_background(&[seed]).await;
+        peer.swim.join_in_background(&[seed]).await.unwrap();
         eventually("it knows all", || peer.swim.live_count() == 3).await;
         ready.send(peer.id()).expect("the test runs");
         let messages = peer.swim.messages();
@@ -481,6 +481,6 @@ async fn a_member_with_messages_does_not_start_on_datagrams_that_are_too_short_f
         Cluster::builder(network.builder("a").config(config)).start()
     };
     let error = start(MIN_DATAGRAM_LEN - 1).await.unwrap_err();
-    assert!(matches!(error, BindError::DatagramTooShort), "{error}");
+    assert!(matches!(error, StartError::DatagramTooShort), "{error}");
     start(MIN_DATAGRAM_LEN).await.unwrap();
 }

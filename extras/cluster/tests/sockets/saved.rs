@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use swim_cluster::Builder;
-use swim_cluster::error::{BindError, DataError};
+use swim_cluster::error::{DataError, StartError};
 use swim_tokio::Snapshot;
 use tokio::time;
 
@@ -151,7 +151,7 @@ async fn an_unwritable_directory_prevents_startup() {
     let blocked = directory.join("file").join("state");
     fs::write(directory.join("file"), "in the way").expect("written");
     let error = with_data_dir(member("blocked"), &blocked).build().await.expect_err("in the way");
-    assert!(matches!(&error, BindError::DataDir { directory, .. } if *directory == blocked));
+    assert!(matches!(&error, StartError::DataDir { directory, .. } if *directory == blocked));
     assert!(error.to_string().contains(&*blocked.to_string_lossy()), "{error}");
     assert!(error.source().is_some(), "the system's reason is kept");
 }
@@ -469,7 +469,10 @@ async fn saved_members_recover_without_their_seed_only_if_they_were_synchronized
         for is_first_run in [true, false] {
             let [a, b] = [start("a", &directory).await, start("b", &directory).await];
             for (peer, other) in [(&a, &b), (&b, &a)] {
-                peer.swim.join_in_background([silent.local_addr().unwrap(), other.addr()]).await;
+                peer.swim
+                    .join_in_background([silent.local_addr().unwrap(), other.addr()])
+                    .await
+                    .unwrap();
             }
             eventually("they meet", || a.swim.live_count() == 2).await;
             if !is_first_run {

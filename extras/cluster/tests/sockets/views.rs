@@ -4,10 +4,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use swim_cluster::error::BindError;
+use swim_cluster::error::StartError;
 use swim_cluster::views::{
     BootstrapError, BootstrapFailure, BootstrapMode, Candidate, DiskStatus, Lease, RestoreOutcome,
-    StartError, ViewsConfig, ViewsDisabled, Voting,
+    ViewsConfig, ViewsDisabled, Voting,
 };
 use swim_cluster::{Builder, Cluster};
 use swim_tokio::NodeId;
@@ -85,10 +85,13 @@ async fn a_member_does_not_start_without_what_views_need() {
         .start()
         .await
         .unwrap_err();
-    assert!(matches!(error, BindError::Views(StartError::EncryptionRequired)), "{error}");
+    assert!(
+        matches!(error, StartError::Views(swim_cluster::views::StartError::EncryptionRequired)),
+        "{error}"
+    );
     let error =
         Cluster::builder(cluster.member("a")).views(Voting::Voter).start().await.unwrap_err();
-    assert!(matches!(error, BindError::VoterWithoutDataDir), "{error}");
+    assert!(matches!(error, StartError::VoterWithoutDataDir), "{error}");
     assert_eq!(
         Cluster::builder(cluster.member("a")).start().await.unwrap().views().err(),
         Some(ViewsDisabled)
@@ -96,13 +99,13 @@ async fn a_member_does_not_start_without_what_views_need() {
 
     let running = cluster.voter("b").start().await.unwrap();
     let error = cluster.voter("b").start().await.unwrap_err();
-    assert!(matches!(error, BindError::DataDirLocked { .. }), "{error}");
+    assert!(matches!(error, StartError::DataDirLocked { .. }), "{error}");
     running.shutdown().await;
     cluster.voter("b").start().await.unwrap();
 
     fs::create_dir(cluster.file("c", "views")).unwrap();
     let error = cluster.voter("c").start().await.unwrap_err();
-    assert!(matches!(error, BindError::VoterFile { .. }), "{error}");
+    assert!(matches!(error, StartError::VoterFile { .. }), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -238,7 +241,7 @@ async fn a_member_leads_again_after_a_rejoin() {
         a.rejoin().await
     };
     let (left, rejoined) = soon(async { tokio::join!(a.leave(), cancel) }).await;
-    assert_eq!((left, rejoined), (Ok(()), Ok(())));
+    assert_eq!((left, rejoined), (Err(swim_tokio::error::LeaveError::Canceled), Ok(())));
     drop(soon(first.lead()).await.unwrap());
 
     soon(a.leave()).await.unwrap();
@@ -313,7 +316,7 @@ async fn a_wrong_key_keeps_the_votes_and_a_start_with_both_keys_replaces_it() {
     let error =
         cluster.voter_from(cluster.member("a").keys(new.clone())).start().await.unwrap_err();
     assert!(
-        matches!(&error, BindError::ForeignVotes { path } if *path == cluster.file("a", "views")),
+        matches!(&error, StartError::ForeignVotes { path } if *path == cluster.file("a", "views")),
         "{error}"
     );
 

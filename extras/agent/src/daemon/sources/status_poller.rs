@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use swim_cluster::Cluster;
 use swim_cluster::error::DataError;
 use swim_tokio::diagnostics::Stats;
-use swim_tokio::net::{JoinFailure, Seed};
+use swim_tokio::net::{JoinFailure, Seed, SendError};
 use tokio::time::Interval;
 
 use crate::agent_event::AgentEvent;
@@ -39,7 +39,8 @@ impl StatusPoller {
         for seed in &seeds {
             tracing::info!("joining {seed}");
         }
-        let skipped = swim.join_in_background(seeds).await;
+        // This fails only if the agent is already leaving or has stopped, and needs no seeds then.
+        let skipped = swim.join_in_background(seeds).await.unwrap_or_default();
         let pending =
             skipped.into_iter().filter_map(|(seed, why)| seed_failure_event(&seed, &why)).collect();
         let (polls, seed_errors) = (new_poll_interval(), BTreeMap::new());
@@ -148,7 +149,7 @@ fn seed_failure_event(seed: &Seed, error: &JoinFailure) -> Option<AgentEvent> {
         | JoinFailure::AddressUnreachable { .. }
         | JoinFailure::IdLost { .. }
         | JoinFailure::NoResponse => None,
-        JoinFailure::PublicAddress => Some(AgentEvent::SeedSkipped {
+        JoinFailure::NotSent(SendError::PublicAddress) => Some(AgentEvent::SeedSkipped {
             seed,
             reason: format!(
                 "its address is public, and this agent accepts cleartext; {PUBLIC_ADDRESS_ADVICE}"
@@ -156,11 +157,11 @@ fn seed_failure_event(seed: &Seed, error: &JoinFailure) -> Option<AgentEvent> {
         }),
         JoinFailure::LocalAddress => Some(AgentEvent::SeedIsSelf { seed }),
         JoinFailure::Hairpin => Some(AgentEvent::SeedHairpin { seed }),
-        JoinFailure::BoundToLoopback(_) => Some(AgentEvent::SeedSendFailed {
+        JoinFailure::NotSent(SendError::BoundToLoopback(_)) => Some(AgentEvent::SeedSendFailed {
             seed,
             reason: format!("{error}; remove --bind, or set another address"),
         }),
-        JoinFailure::SendFailed(_) => Some(AgentEvent::SeedSendFailed {
+        JoinFailure::NotSent(SendError::Io(_)) => Some(AgentEvent::SeedSendFailed {
             seed,
             reason: format!("{error}; check this host's routes and firewall"),
         }),

@@ -1,24 +1,21 @@
-//! The results of `join`, and what happens when a `join` call is cancelled.
+//! The result that is reported for each seed.
 
 use std::time::Duration;
 
 use swim_test_support::free_address;
+use swim_tokio::error::CallError;
 use swim_tokio::net::{JoinFailure, RejectReason, Seed};
-use swim_tokio::{Builder, Event, Label, Status, Update};
+use swim_tokio::{Event, Label, Status, Update};
 use tokio::net::UdpSocket;
 use tokio::time;
 
-use crate::common::{Peer, builder, completes, event, eventually, fast};
-
-fn with_short_deadline(name: &str) -> Builder {
-    builder(name).join_timeout(Duration::from_millis(600))
-}
+use crate::common::{Peer, builder, completes, event, eventually, fast, join};
 
 #[tokio::test]
 async fn a_seed_that_admits_is_named() {
     let seed = Peer::named("seed").await;
     let joiner = Peer::named("joiner").await;
-    let admissions = completes("join", joiner.swim.join(&[seed.addr()])).await;
+    let admissions = join(&joiner.swim, [seed.addr()]).await;
     assert_eq!(admissions, [(seed.addr().into(), Ok(seed.id()))]);
 }
 
@@ -26,9 +23,9 @@ async fn a_seed_that_admits_is_named() {
 async fn a_silent_seed_is_reported_and_contacted_again() {
     let address = free_address();
     let silent = UdpSocket::bind(address).await.expect("loopback");
-    let joiner = Peer::start(with_short_deadline("joiner")).await;
+    let joiner = Peer::named("joiner").await;
     let mut events = joiner.swim.events();
-    let admissions = completes("join", joiner.swim.join(&[address])).await;
+    let admissions = join(&joiner.swim, [address]).await;
     assert_eq!(admissions, [(address.into(), Err(JoinFailure::NoResponse))]);
 
     drop(silent);
@@ -39,12 +36,9 @@ async fn a_silent_seed_is_reported_and_contacted_again() {
 #[tokio::test]
 async fn an_unresponsive_seed_is_reported_once_until_it_responds() {
     let address = free_address();
-    let joiner = Peer::start(with_short_deadline("joiner")).await;
+    let joiner = Peer::named("joiner").await;
     let mut events = joiner.swim.events();
-    assert_eq!(
-        completes("join_in_background", joiner.swim.join_in_background([address])).await,
-        []
-    );
+    assert_eq!(joiner.swim.join_in_background([address]).await.unwrap(), []);
     let silence = Update::SeedUnresponsive { seed: address.into() };
     assert_eq!(completes("silence", events.next()).await, Some(silence));
     let next = time::timeout(Duration::from_secs(3), events.next()).await;
@@ -59,7 +53,7 @@ async fn a_seed_of_another_cluster_rejects_the_join() {
     let config = fast().with_label(Label::new("other"));
     let other = Peer::start(builder("other").config(config)).await;
     let joiner = Peer::named("joiner").await;
-    let admissions = completes("join", joiner.swim.join(&[other.addr()])).await;
+    let admissions = join(&joiner.swim, [other.addr()]).await;
     let refused = JoinFailure::Rejected(RejectReason::OtherCluster);
     assert_eq!(admissions, [(other.addr().into(), Err(refused))]);
     assert_eq!(joiner.swim.live_count(), 1);
@@ -69,10 +63,9 @@ async fn a_seed_of_another_cluster_rejects_the_join() {
 #[tokio::test]
 async fn the_local_address_is_not_a_valid_seed() {
     let peer = Peer::named("alone").await;
-    let admissions = completes("join", peer.swim.join(&[peer.addr()])).await;
+    let admissions = join(&peer.swim, [peer.addr()]).await;
     assert_eq!(admissions, [(peer.addr().into(), Err(JoinFailure::LocalAddress))]);
-    let not_asked =
-        completes("join_in_background", peer.swim.join_in_background(&[peer.addr()])).await;
+    let not_asked = peer.swim.join_in_background(&[peer.addr()]).await.unwrap();
     assert_eq!(not_asked, [(peer.addr().into(), JoinFailure::LocalAddress)]);
 }
 
@@ -81,9 +74,8 @@ async fn every_seed_gets_its_own_report() {
     let silent = UdpSocket::bind("127.0.0.1:0").await.expect("loopback");
     let silent = silent.local_addr().expect("bound");
     let seed = Peer::named("seed").await;
-    let joiner = Peer::start(with_short_deadline("joiner")).await;
-    let admissions =
-        completes("join", joiner.swim.join(&[silent, seed.addr(), joiner.addr()])).await;
+    let joiner = Peer::named("joiner").await;
+    let admissions = join(&joiner.swim, [silent, seed.addr(), joiner.addr()]).await;
     let expected = [
         (silent.into(), Err(JoinFailure::NoResponse)),
         (seed.addr().into(), Ok(seed.id())),
@@ -93,34 +85,11 @@ async fn every_seed_gets_its_own_report() {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
-async fn a_dropped_join_is_not_repeated() {
-    let silent = UdpSocket::bind("127.0.0.1:0").await.expect("loopback");
-    let address = silent.local_addr().expect("bound");
-    let joiner = Peer::named("joiner").await;
-    let mut buffer = [0; 2_048];
-    let seeds = [address];
-    tokio::select! {
-        admissions = joiner.swim.join(&seeds) => panic!("{admissions:?}"),
-        joined = completes("a join", silent.recv_from(&mut buffer)) => {
-            joined.expect("a datagram");
-        }
-    }
-    // Drain the packets that were in flight before the call was dropped.
-    joiner.swim.diagnostics().stats().await.expect("it runs");
-    while silent.try_recv_from(&mut buffer).is_ok() {}
-    // Twice the longest delay between two attempts in `Config::local`.
-    let several_retries = Duration::from_secs(4);
-    let contacted_again = time::timeout(several_retries, silent.recv_from(&mut buffer)).await;
-    assert!(contacted_again.is_err(), "still contacted");
-}
-
-#[tokio::test]
 async fn a_background_join_needs_no_waiting_call() {
     let address = free_address();
     let silent = UdpSocket::bind(address).await.expect("loopback");
     let joiner = Peer::named("joiner").await;
-    assert_eq!(joiner.swim.join_in_background(&[address]).await, []);
+    assert_eq!(joiner.swim.join_in_background(&[address]).await.unwrap(), []);
     drop(silent);
     let late = Peer::start(builder("late").bind(address)).await;
     eventually("joined", || joiner.sees(late.id(), Status::Alive)).await;
@@ -131,6 +100,5 @@ async fn a_member_that_has_shut_down_cannot_join() {
     let peer = Peer::named("alone").await;
     let seed = || Seed::from("127.0.0.1:9");
     peer.swim.shutdown().await;
-    assert_eq!(peer.swim.join([seed()]).await, [(seed(), Err(JoinFailure::Closed))]);
-    assert_eq!(peer.swim.join_in_background([seed()]).await, [(seed(), JoinFailure::Closed)]);
+    assert_eq!(peer.swim.join_in_background([seed()]).await, Err(CallError::Closed));
 }

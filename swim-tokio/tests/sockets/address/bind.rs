@@ -4,11 +4,11 @@ use std::error::Error;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
 use swim_test_support::{free_address, lacks_ipv6};
-use swim_tokio::error::BindError;
+use swim_tokio::error::StartError;
 use swim_tokio::swim_protocol::error::InitError;
 use swim_tokio::{Config, Status};
 
-use crate::common::{Peer, builder, completes, eventually};
+use crate::common::{Peer, builder, eventually, join};
 
 #[tokio::test]
 async fn a_member_occupies_one_udp_port_and_no_tcp_port() {
@@ -23,7 +23,7 @@ async fn a_port_in_use_is_named() {
     let peer = Peer::named("first").await;
     let bind = peer.swim.local_addr();
     let error = builder("second").bind(bind).build().await.expect_err("in use");
-    assert!(matches!(error, BindError::PortInUse { address, .. } if address == bind), "{error:?}");
+    assert!(matches!(error, StartError::PortInUse { address, .. } if address == bind), "{error:?}");
     assert!(error.to_string().contains(&bind.to_string()), "{error}");
 }
 
@@ -31,7 +31,7 @@ async fn a_port_in_use_is_named() {
 async fn an_address_of_another_machine_cannot_be_bound() {
     let bind = "198.51.100.7:0".parse().expect("an address");
     let error = builder("lost").bind(bind).build().await.expect_err("not here");
-    assert!(matches!(error, BindError::Socket { address, .. } if address == bind), "{error:?}");
+    assert!(matches!(error, StartError::Socket { address, .. } if address == bind), "{error:?}");
     assert!(error.source().is_some(), "the system's reason is kept");
 }
 
@@ -41,7 +41,7 @@ async fn an_invalid_config_starts_no_member_and_releases_the_port() {
     let config = Config::lan().with_gossip_nodes(0);
     let error = builder("bad").bind(bind).config(config).build().await;
     let error = error.expect_err("gossip_nodes is 0");
-    assert!(matches!(error, BindError::Node(InitError::Config(_))), "{error:?}");
+    assert!(matches!(error, StartError::Node(InitError::Config(_))), "{error:?}");
     Peer::start(builder("good").bind(bind)).await;
 }
 
@@ -83,7 +83,7 @@ async fn what_is_advertised_need_not_be_what_is_bound() {
     let port = peer.swim.local_addr().port();
     assert_eq!(peer.addr(), SocketAddr::from(([127, 0, 0, 2], port)));
     let other = Peer::named("other").await;
-    completes("join", peer.swim.join(&[other.addr()])).await;
+    join(&peer.swim, [other.addr()]).await;
     eventually("the other knows the advertised address", || {
         other.swim.member(peer.id()).is_some_and(|member| member.address == Some(peer.addr()))
     })
@@ -111,11 +111,11 @@ async fn a_dual_stack_member_joins_both_families() {
     let both = Peer::start(builder("both").bind(bind)).await;
     let port = both.swim.local_addr().port();
     let over_v4 = Peer::named("over-v4").await;
-    let admissions = over_v4.swim.join(&[SocketAddr::from(([127, 0, 0, 1], port))]).await;
+    let admissions = join(&over_v4.swim, [SocketAddr::from(([127, 0, 0, 1], port))]).await;
     assert_eq!(admissions.first().map(|(_, result)| result.clone()), Some(Ok(both.id())));
     let bind = SocketAddr::from((Ipv6Addr::LOCALHOST, 0));
     let over_v6 = Peer::start(builder("over-v6").bind(bind)).await;
-    let admissions = over_v6.swim.join(&[SocketAddr::from((Ipv6Addr::LOCALHOST, port))]).await;
+    let admissions = join(&over_v6.swim, [SocketAddr::from((Ipv6Addr::LOCALHOST, port))]).await;
     assert_eq!(admissions.first().map(|(_, result)| result.clone()), Some(Ok(both.id())));
 
     for peer in [&over_v4, &over_v6] {
@@ -126,6 +126,6 @@ async fn a_dual_stack_member_joins_both_families() {
     // A dual-stack member can also initiate the join, by sending to an IPv4 seed.
     let bind = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
     let newcomer = Peer::start(builder("newcomer").bind(bind)).await;
-    let admissions = newcomer.swim.join(&[over_v4.addr()]).await;
+    let admissions = join(&newcomer.swim, [over_v4.addr()]).await;
     assert_eq!(admissions, [(over_v4.addr().into(), Ok(over_v4.id()))]);
 }

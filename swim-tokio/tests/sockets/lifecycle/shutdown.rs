@@ -81,8 +81,8 @@ async fn a_member_without_handles_keeps_running() {
 #[tokio::test(start_paused = true)]
 async fn a_stopped_member_is_not_synchronized_and_owns_no_key() {
     for cause in ["shutdown", "abort", "panic"] {
-        let mut builder = TestNetwork::new(1).builder("a");
-        let layer = builder.add_layer(());
+        let builder = TestNetwork::new(1).builder("a");
+        let (builder, layer) = builder.add_layer(());
         let Peer { swim, task } = Peer::start(builder).await;
         swim.wait_synchronized().await.unwrap();
         let members = swim.watch(|_| true).with_suspected();

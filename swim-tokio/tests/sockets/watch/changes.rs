@@ -18,7 +18,7 @@ async fn member(name: &str, role: &str, seed: Option<&Swim>) -> Swim {
 }
 
 fn names(caches: &MemberWatch) -> Vec<String> {
-    let mut names: Vec<_> = caches.iter().map(|it| it.display_name().to_string()).collect();
+    let mut names: Vec<_> = caches.list().iter().map(|it| it.display_name().to_string()).collect();
     names.sort_unstable();
     names
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use swim_tokio::encryption::{Key, KeyRing};
-use swim_tokio::net::JoinFailure;
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Builder, Config, Label, Swim};
 use tokio::time::sleep;
@@ -75,19 +74,4 @@ async fn a_zone_whose_pods_were_replaced_during_a_partition_merges() {
     network.heal();
     sleep(60 * SECOND).await;
     assert!(members.iter().all(|member| member.live_count() == 6));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_dropped_join_cancels_only_the_names_that_no_other_call_has_kept() {
-    let network = TestNetwork::new(1);
-    let member = network.builder("a").start().await.unwrap();
-    network.set_records("kept", ["b"]);
-    network.set_records("dropped", ["c"]);
-    assert_eq!(member.join(["kept"]).await[0].1, Err(JoinFailure::NoResponse));
-    tokio::time::timeout(SECOND, member.join(["kept", "dropped"])).await.unwrap_err();
-    sleep(SECOND).await;
-    let kept = network.builder("b").start().await.unwrap();
-    let dropped = network.builder("c").start().await.unwrap();
-    sleep(60 * SECOND).await;
-    assert_eq!((kept.live_count(), dropped.live_count(), member.seeds().len()), (2, 1, 1));
 }

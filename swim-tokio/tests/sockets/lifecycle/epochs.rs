@@ -23,12 +23,13 @@ async fn the_epoch_is_the_unix_time_of_the_start() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_resumed_member_exceeds_its_saved_epoch_whatever_the_clock_says() {
+async fn a_restored_member_exceeds_its_saved_epoch_whatever_the_clock_says() {
     let now = SystemTime::UNIX_EPOCH + 1_000 * SECOND;
     for (saved, expected) in [(5, 1_000), (1_000, 1_001), (9_000, 9_001)] {
         let builder = TestNetwork::new(1).builder("a").deterministic(1, now);
-        let resumed = builder.resume(Incarnation::new(saved, 7, 3));
-        assert_eq!(first_epoch(resumed).await, expected);
+        let snapshot = serde_json::json!({"epoch": saved, "peers": []});
+        let restored = builder.restore(serde_json::from_value(snapshot).unwrap());
+        assert_eq!(first_epoch(restored).await, expected);
     }
 }
 

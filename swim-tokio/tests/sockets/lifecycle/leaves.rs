@@ -87,7 +87,19 @@ async fn a_stopped_member_owns_no_keys() {
     let mut watch = members[1].watch(|_| true);
     watch.changed().await.unwrap();
     members[1].shutdown().await;
-    assert!(watch.iter().all(|member| member.id != members[1].id()));
+    assert!(watch.list().iter().all(|member| member.id != members[1].id()));
     assert_eq!(watch.changed().await.unwrap().removed[0].id, members[1].id());
     assert!(watch.changed().await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leave_that_a_rejoin_cancels_fails_whatever_becomes_of_the_next_one() {
+    let (_network, members) = start(3).await;
+    let swim = &members[1];
+    let mut first = Box::pin(swim.leave());
+    timeout(Duration::from_millis(1), &mut first).await.unwrap_err();
+    swim.rejoin().await.unwrap();
+    assert_eq!(swim.leave().await, Ok(()));
+    assert_eq!(first.await, Err(LeaveError::Canceled));
+    assert_eq!(swim.live_count(), 3, "the local member still counts");
 }

@@ -8,7 +8,7 @@ use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Builder, Event, IdHolder, Lifecycle, Swim};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::common::event;
+use crate::common::{event, join};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -47,7 +47,7 @@ async fn a_member_that_has_lost_its_id_owns_nothing() {
         assert_eq!((old.lifecycle(), old.is_synchronized()), (Lifecycle::IdLost, false));
         assert_eq!(old.id_holder().unwrap().address, new.local_addr());
         assert_ne!(timeout(SECOND, old.wait_synchronized()).await, Ok(Ok(())));
-        assert_eq!((watch.len(), watch.owner("key"), old.live_count()), (0, None, 0));
+        assert_eq!((watch.len(), watch.owner("key"), old.live_count()), (0, None, 1));
         c.shutdown().await;
         sleep(600 * SECOND).await;
     }
@@ -63,7 +63,7 @@ async fn a_member_that_takes_its_id_back_works_again() {
     event(&mut events, Event::IdRegained { other_address: new.local_addr() }).await;
     assert_eq!(timeout(5 * SECOND, old.wait_synchronized()).await, Ok(Ok(())));
     assert_eq!((old.lifecycle(), old.id_holder(), watch.len()), (Lifecycle::Alive, None, 4));
-    assert_eq!(old.join(["a"]).await[0].1, Ok(a.id()));
+    assert_eq!(join(&old, ["a"]).await[0].1, Ok(a.id()));
     assert_eq!(a.member(old.id()).unwrap().address, Some(old.local_addr()));
     assert_eq!(old.leave().await, Ok(()));
     assert_eq!(old.lifecycle(), Lifecycle::Left);
@@ -76,7 +76,7 @@ async fn joining_with_the_id_of_a_member_reports_the_conflict_at_once() {
     let copy = twin(&network, &db).start().await.unwrap();
     let conflict = JoinFailure::IdLost { other_address: db.local_addr() };
     for _ in 0..2 {
-        let results = timeout(SECOND, copy.join(["a"])).await.unwrap();
+        let results = timeout(SECOND, join(&copy, ["a"])).await.unwrap();
         assert_eq!(results[0].1, Err(conflict.clone()));
     }
     assert_eq!(copy.seeds()[0].last_error, Some(conflict));

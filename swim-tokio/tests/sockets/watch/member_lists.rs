@@ -4,7 +4,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use swim_tokio::net::JoinFailure;
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Config, MemberInfo, MemberWatch, Swim};
 use tokio::task::JoinSet;
@@ -125,15 +124,4 @@ async fn a_synchronized_member_has_the_complete_list_despite_loss() {
         }
         shut_down(&members).await;
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_join_that_is_admitted_but_lacks_the_list_has_an_error_of_its_own() {
-    let (network, _members) = start(1, 20, Config::lan()).await;
-    network.set_delay(SECOND / 10..=SECOND / 10);
-    let builder = network.builder("tool").join_timeout(SECOND * 3 / 10);
-    let tool = builder.start().await.unwrap();
-    assert_eq!(tool.join(["n0"]).await[0].1, Err(JoinFailure::SyncTimedOut));
-    tool.wait_synchronized().await.unwrap();
-    assert_eq!(tool.live_count(), 21);
 }

@@ -2,19 +2,18 @@
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::time::Duration;
 
 use swim_protocol::driver::Discovery;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Identity, Instant, Node, NodeId};
 use swim_test_support::lacks_ipv6;
 use swim_tokio::Builder;
-use swim_tokio::error::BindError;
-use swim_tokio::net::{DiscoveryError, JoinFailure};
+use swim_tokio::error::StartError;
+use swim_tokio::net::{DiscoveryError, JoinFailure, SeedError};
 use swim_tokio::testing::TestNetwork;
 use tokio::net::UdpSocket;
 
-use crate::common::{DEADLINE, Peer, builder, completes, eventually, fast, member_address};
+use crate::common::{Peer, builder, completes, eventually, fast, join, member_address};
 
 pub const BROADCAST: Ipv4Addr = Ipv4Addr::new(127, 255, 255, 255);
 
@@ -67,7 +66,7 @@ async fn discover(members: impl IntoIterator<Item = Builder>, seed: SocketAddr) 
     let mut peers = Vec::new();
     for builder in members {
         let peer = Peer::start(builder).await;
-        assert_eq!(peer.swim.join_in_background([seed]).await, []);
+        assert_eq!(peer.swim.join_in_background([seed]).await.unwrap(), []);
         peers.push(peer);
     }
     let is_done = |peer: &Peer| {
@@ -121,7 +120,7 @@ async fn a_member_on_all_addresses_receives_discovery_on_its_own_socket() {
     socket.send_to(&request(), seed).await.unwrap();
     eventually("a member without discovery ignores it", || ignored() == 1).await;
 
-    assert_eq!(peer.swim.join_in_background([seed]).await, []);
+    assert_eq!(peer.swim.join_in_background([seed]).await.unwrap(), []);
     socket.send_to(&request(), seed).await.unwrap();
     socket.send_to(&request(), (Ipv4Addr::LOCALHOST, port)).await.unwrap();
     eventually("the unicast is ignored", || ignored() >= 2).await;
@@ -130,42 +129,35 @@ async fn a_member_on_all_addresses_receives_discovery_on_its_own_socket() {
 
     // No other socket can listen there now.
     let other = Peer::named("b").await;
-    let in_use = JoinFailure::Discovery(DiscoveryError::PortInUse(port));
-    assert_eq!(other.swim.join_in_background([seed]).await, [(seed.into(), in_use)]);
+    let in_use = JoinFailure::Invalid(SeedError::Discovery(DiscoveryError::PortInUse(port)));
+    assert_eq!(other.swim.join_in_background([seed]).await.unwrap(), [(seed.into(), in_use)]);
 }
 
 #[tokio::test]
-async fn the_first_member_waits_and_the_join_of_the_second_returns_it() {
+async fn the_first_member_waits_and_the_second_finds_it() {
     let seed = free_seed();
-    let join_timeout = Duration::from_millis(50);
-    let first = Peer::start(builder("a").join_timeout(join_timeout)).await;
-    assert_eq!(first.swim.join([seed]).await, [(seed.into(), Err(JoinFailure::NoResponse))]);
-    let second = Peer::start(builder("b").join_timeout(DEADLINE)).await;
-    assert_eq!(second.swim.join([seed]).await, [(seed.into(), Ok(first.id()))]);
+    let first = Peer::named("a").await;
+    assert_eq!(join(&first.swim, [seed]).await, [(seed.into(), Err(JoinFailure::NoResponse))]);
+    let second = Peer::named("b").await;
+    assert_eq!(second.swim.join_in_background([seed]).await.unwrap(), []);
+    eventually("it is found", || second.swim.seeds()[0].admitted_by == Some(first.id())).await;
 
     completes("a leave", first.swim.leave()).await.unwrap();
     eventually("the seed is open again", || second.swim.seeds()[0].admitted_by.is_none()).await;
 }
 
 #[tokio::test]
-async fn a_member_has_one_broadcast_seed_until_its_join_is_cancelled() {
-    let peer = Peer::start(builder("a").join_timeout(DEADLINE)).await;
+async fn a_member_has_one_broadcast_seed() {
+    let peer = Peer::named("a").await;
     let [seed, other] = [free_seed(), free_seed()];
-    let running = JoinFailure::Discovery(DiscoveryError::AlreadyRunning(seed));
-    tokio::select! {
-        biased;
-        _ = peer.swim.join([seed]) => panic!("no member can answer"),
-        failures = peer.swim.join_in_background([other]) => {
-            assert_eq!(failures, [(other.into(), running)]);
-        }
-    }
-    eventually("the seed is forgotten", || peer.swim.seeds().is_empty()).await;
-    assert_eq!(peer.swim.join_in_background([other]).await, []);
+    let running = JoinFailure::Invalid(SeedError::Discovery(DiscoveryError::AlreadyRunning(seed)));
+    assert_eq!(peer.swim.join_in_background([seed]).await.unwrap(), []);
+    assert_eq!(peer.swim.join_in_background([other]).await.unwrap(), [(other.into(), running)]);
 }
 
 #[tokio::test]
 async fn a_transport_cannot_broadcast() {
     let error = TestNetwork::new(1).builder("a").join("255.255.255.255").start().await.unwrap_err();
-    let expected = JoinFailure::Discovery(DiscoveryError::Transport);
-    assert!(matches!(&error, BindError::Seed { source, .. } if *source == expected), "{error}");
+    let expected = JoinFailure::Invalid(SeedError::Discovery(DiscoveryError::Transport));
+    assert!(matches!(&error, StartError::Seed { source, .. } if *source == expected), "{error}");
 }

@@ -8,7 +8,7 @@ use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Config, Snapshot, Swim, Update};
 use tokio::time::{sleep, timeout};
 
-use crate::common::eventually;
+use crate::common::{eventually, join};
 
 #[tokio::test(start_paused = true)]
 async fn a_restored_member_finds_the_one_survivor_of_many_without_a_seed() {
@@ -76,8 +76,8 @@ async fn the_label_of_the_builder_overrides_a_later_config() {
     let _a = network.builder("a").label("blue").config(Config::lan()).start().await.unwrap();
     let b = network.builder("b").label("blue").start().await.unwrap();
     let c = network.builder("c").start().await.unwrap();
-    assert_eq!(b.join(["a"]).await[0].1.as_ref().err(), None);
-    assert_eq!(c.join(["a"]).await[0].1, Err(JoinFailure::Rejected(RejectReason::OtherCluster)));
+    assert_eq!(join(&b, ["a"]).await[0].1.as_ref().err(), None);
+    assert_eq!(join(&c, ["a"]).await[0].1, Err(JoinFailure::Rejected(RejectReason::OtherCluster)));
 }
 
 #[tokio::test(start_paused = true)]

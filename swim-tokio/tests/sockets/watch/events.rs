@@ -12,7 +12,7 @@ use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Event, Label, Status, Update};
 use tokio::time::{sleep, timeout};
 
-use crate::common::{Peer, builder, completes, event, eventually, fast};
+use crate::common::{Peer, builder, completes, event, eventually, fast, join};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MAX_UPDATES: usize = 4;
@@ -69,7 +69,7 @@ async fn the_view_holds_at_least_what_an_event_has_reported() {
     let first = Peer::named("first").await;
     let mut events = first.swim.events();
     let second = Peer::named("second").await;
-    second.swim.join_in_background(&[first.addr()]).await;
+    second.swim.join_in_background(&[first.addr()]).await.unwrap();
     let member = event(&mut events, Event::MemberJoined(second.id())).await;
     assert_eq!(member.expect("about a member").address, Some(second.addr()));
     assert!(first.swim.member(second.id()).is_some());
@@ -111,7 +111,7 @@ async fn a_seed_name_that_does_not_resolve_is_reported_once() {
     let resolver = Resolver::new(|_, _| ready(Err(io::Error::other("no such host"))));
     let swim = TestNetwork::new(1).builder("a").resolver(resolver).start().await.unwrap();
     let mut events = swim.events();
-    swim.join_in_background(["typo"]).await;
+    swim.join_in_background(["typo"]).await.unwrap();
     let update = completes("the report", events.next()).await.unwrap();
     assert_eq!(update.to_string(), "seed typo is unreachable: cannot resolve: no such host");
     assert!(timeout(600 * SECOND, events.next()).await.is_err());
@@ -121,7 +121,7 @@ async fn a_seed_name_that_does_not_resolve_is_reported_once() {
 async fn a_seed_that_the_socket_cannot_send_to_is_reported() {
     let peer = Peer::named("on-loopback").await;
     let mut events = peer.swim.events();
-    peer.swim.join_in_background(["10.0.0.1:7946"]).await;
+    peer.swim.join_in_background(["10.0.0.1:7946"]).await.unwrap();
     let update = completes("the report", events.next()).await.unwrap();
     assert!(matches!(update, Update::SeedUnreachable { .. }), "{update}");
 }
@@ -138,11 +138,13 @@ async fn events_are_logged_and_problems_are_warnings() {
     let other = Peer::start(builder("other").config(config)).await;
     let [first, second] = [Peer::named("first").await, Peer::named("second").await];
     second.join(&first).await;
-    completes("join", first.swim.join(&[other.addr()])).await;
+    join(&first.swim, [other.addr()]).await;
     let log = fs::read_to_string(&path).expect("a file");
     let has = |level: &str, text: &str| {
         log.lines().any(|line| line.contains(level) && line.contains(text))
     };
     assert!(has("INFO", &format!("second at {} joined", second.addr())), "{log}");
+    let start = format!("first listens on {0} and advertises {0}; encryption is off", first.addr());
+    assert!(has("INFO", &start), "{log}");
     assert!(has("WARN", &other.addr().to_string()), "{log}");
 }

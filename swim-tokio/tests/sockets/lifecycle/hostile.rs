@@ -37,13 +37,10 @@ async fn a_flood_of_junk_does_not_stop_a_member() {
 /// 40 000 datagrams of all lengths, the empty one included, in bursts.
 async fn flood(target: SocketAddr) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("loopback");
-    let mut state = 0x9e37_79b9_7f4a_7c15u64;
+    let mut rng = fastrand::Rng::with_seed(1);
     let mut junk = vec![0u8; 1_400];
     for number in 0..40_000usize {
-        for byte in &mut junk {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            *byte = (state >> 56) as u8;
-        }
+        rng.fill(&mut junk);
         // Half of the junk starts like a valid packet, so that it passes the first check.
         junk[0] = if number % 2 == 0 { 1 } else { junk[0] };
         let len = number % junk.len();
@@ -60,7 +57,7 @@ async fn datagrams_to_closed_ports_do_not_stop_the_member() {
     let gone = UdpSocket::bind("127.0.0.1:0").await.expect("loopback");
     let address = gone.local_addr().expect("bound");
     drop(gone);
-    peer.swim.join_in_background(&[address]).await;
+    peer.swim.join_in_background(&[address]).await.unwrap();
     let friend = Peer::named("friend").await;
     friend.join(&peer).await;
 }

@@ -5,11 +5,11 @@ use std::future::ready;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use swim_tokio::encryption::{EncryptionMode, Key, KeyRing, SetKeysError};
-use swim_tokio::error::{BindError, CallError};
-use swim_tokio::net::{Inbox, JoinFailure, Resolver, Transport};
+use swim_tokio::error::{CallError, StartError};
+use swim_tokio::net::{Inbox, JoinFailure, Resolver, SendError, Transport};
 use swim_tokio::{Builder, Update};
 
-use crate::common::{Peer, builder, completes};
+use crate::common::{Peer, builder, completes, join};
 
 const PUBLIC: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::new(11, 0, 0, 1), 7_946));
 
@@ -32,7 +32,7 @@ async fn a_member_at_a_public_address_does_not_start_while_it_accepts_cleartext(
         [public_member(), migrating(EncryptionMode::Accept), migrating(EncryptionMode::Send)]
     {
         let error = member.build().await.unwrap_err();
-        assert!(matches!(error, BindError::PublicAddress { advertised: PUBLIC }), "{error}");
+        assert!(matches!(error, StartError::PublicAddress { advertised: PUBLIC }), "{error}");
         assert!(error.to_string().contains("require encryption with a key"), "{error}");
     }
 }
@@ -51,14 +51,20 @@ async fn a_key_an_allow_list_or_a_custom_transport_lifts_the_restriction() {
 #[tokio::test]
 async fn a_public_ip_address_as_a_seed_fails_the_start() {
     let error = builder("a").join(PUBLIC).build().await.unwrap_err();
-    assert!(matches!(error, BindError::Seed { source: JoinFailure::PublicAddress, .. }), "{error}");
+    assert!(
+        matches!(
+            error,
+            StartError::Seed { source: JoinFailure::NotSent(SendError::PublicAddress), .. }
+        ),
+        "{error}"
+    );
 }
 
 #[tokio::test]
 async fn the_public_addresses_of_a_seed_name_are_skipped() {
     let seed = Peer::named("seed").await;
     let peer = Peer::start(builder("a").resolver(resolver(vec![PUBLIC, seed.addr()]))).await;
-    assert_eq!(peer.swim.join(["seeds"]).await[0].1, Ok(seed.id()));
+    assert_eq!(join(&peer.swim, ["seeds"]).await[0].1, Ok(seed.id()));
     assert_eq!(peer.swim.seeds()[0].addresses, [seed.addr()]);
 }
 
@@ -82,8 +88,11 @@ async fn each_reason_to_skip_some_addresses_of_a_seed_is_reported_once() {
 async fn a_seed_name_with_only_public_addresses_is_reported() {
     let peer = Peer::start(builder("a").resolver(resolver(vec![PUBLIC]))).await;
     let mut events = peer.swim.events();
-    assert_eq!(peer.swim.join(["seeds"]).await[0].1, Err(JoinFailure::PublicAddress));
-    let reason = JoinFailure::PublicAddress;
+    assert_eq!(
+        join(&peer.swim, ["seeds"]).await[0].1,
+        Err(JoinFailure::NotSent(SendError::PublicAddress))
+    );
+    let reason = JoinFailure::NotSent(SendError::PublicAddress);
     let skipped = Update::SeedUnreachable { seed: "seeds".into(), reason };
     assert_eq!(completes("the report", events.next()).await, Some(skipped));
 }
@@ -93,7 +102,7 @@ async fn the_restriction_follows_the_encryption_mode() {
     let peer = Peer::named("a").await;
     for mode in [EncryptionMode::Send, EncryptionMode::Require, EncryptionMode::Accept] {
         peer.swim.set_keys(keys(), mode).await.unwrap();
-        let is_allowed = peer.swim.join_in_background([PUBLIC]).await.is_empty();
+        let is_allowed = peer.swim.join_in_background([PUBLIC]).await.unwrap().is_empty();
         assert_eq!(is_allowed, mode == EncryptionMode::Require, "{mode:?}");
     }
 }

@@ -7,13 +7,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use swim_tokio::error::BindError;
+use swim_tokio::error::{CallError, NotAlive, StartError};
 use swim_tokio::net::{JoinFailure, ResolveError, Resolver, Seed, SeedError};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Builder, NodeId, Status, Swim};
 use tokio::net::UdpSocket;
 
-use crate::common::{Peer, builder, completes, eventually};
+use crate::common::{Peer, builder, completes, eventually, join};
 
 /// A name server with one zone. Names that are not in the zone do not exist.
 #[derive(Clone, Default)]
@@ -54,10 +54,7 @@ impl Zone {
 }
 
 fn using(zone: &Zone, name: &str) -> Builder {
-    builder(name)
-        .resolver(zone.resolver())
-        .resolve_timeout(Duration::from_millis(300))
-        .join_timeout(Duration::from_secs(2))
+    builder(name).resolver(zone.resolver()).resolve_timeout(Duration::from_millis(300))
 }
 
 /// Opens a socket that never responds, like a host whose cluster has moved elsewhere.
@@ -83,7 +80,7 @@ async fn a_name_can_resolve_to_other_addresses_later() {
     let (_silent, old) = silent().await;
     zone.set("db", &[old]);
     let joiner = Peer::start(using(&zone, "joiner")).await;
-    let admissions = completes("join", joiner.swim.join(["db:7946"])).await;
+    let admissions = join(&joiner.swim, ["db:7946"]).await;
     assert_eq!(admissions, [("db:7946".into(), Err(JoinFailure::NoResponse))]);
 
     let seed = Peer::named("seed").await;
@@ -107,7 +104,7 @@ async fn of_several_addresses_one_that_admits_is_enough() {
     let (_first, first) = silent().await;
     let (_second, second) = silent().await;
     zone.set("db", &[first, joiner.addr(), seed.addr(), second]);
-    let admissions = completes("join", joiner.swim.join([String::from("db:7946")])).await;
+    let admissions = join(&joiner.swim, [String::from("db:7946")]).await;
     assert_eq!(admissions, [("db:7946".into(), Ok(seed.id()))]);
     let [status] = &joiner.swim.seeds()[..] else { panic!("one seed") };
     assert_eq!((status.admitted_by, &status.last_error), (Some(seed.id()), &None));
@@ -128,7 +125,7 @@ async fn many_addresses_are_all_contacted_eventually() {
     }
     zone.set("db", &addresses);
     let joiner = Peer::start(using(&zone, "joiner")).await;
-    assert_eq!(joiner.swim.join_in_background(["db:7946"]).await, []);
+    assert_eq!(joiner.swim.join_in_background(["db:7946"]).await.unwrap(), []);
     eventually("joined", || joiner.sees(seed.id(), Status::Alive)).await;
 }
 
@@ -137,9 +134,10 @@ async fn many_addresses_are_all_contacted_eventually() {
 async fn a_name_that_is_not_there_yet_is_waited_for() {
     let zone = Zone::default();
     let joiner = Peer::start(using(&zone, "joiner")).await;
-    let admissions = completes("join", joiner.swim.join(["db:7946"])).await;
+    let admissions = join(&joiner.swim, ["db:7946"]).await;
     assert_eq!(admissions, [("db:7946".into(), Err(no_such_host()))]);
     assert_eq!(last_error(&joiner.swim), Some(no_such_host()));
+    eventually("a retry", || joiner.swim.diagnostics().socket_stats().lookups_failed > 1).await;
     let stats = joiner.swim.diagnostics().socket_stats();
     assert!(stats.lookups_failed > 1 && stats.lookups >= stats.lookups_failed, "{stats:?}");
     zone.set("db", &[]);
@@ -156,7 +154,7 @@ async fn a_name_of_this_member_alone_is_looked_up_until_there_are_others() {
     let zone = Zone::default();
     let first = Peer::start(using(&zone, "first")).await;
     zone.set("db", &[first.addr()]);
-    let admissions = completes("join", first.swim.join(["db:7946"])).await;
+    let admissions = join(&first.swim, ["db:7946"]).await;
     assert_eq!(admissions, [("db:7946".into(), Err(JoinFailure::LocalAddress))]);
     let second = Peer::named("second").await;
     zone.set("db", &[first.addr(), second.addr()]);
@@ -194,7 +192,7 @@ async fn a_member_does_not_start_with_a_seed_that_it_can_never_contact() {
     for seed in ["0.0.0.0:7946", "[::1]:7946", "10.0.0.1:7946"] {
         let loopback = "127.0.0.0/8".parse().unwrap();
         let error = builder("a").allow([loopback]).join(seed).start().await.unwrap_err();
-        assert!(matches!(error, BindError::Seed { .. }), "{seed}: {error}");
+        assert!(matches!(error, StartError::Seed { .. }), "{seed}: {error}");
     }
 }
 
@@ -205,7 +203,7 @@ async fn a_resolver_that_hangs_delays_no_other() {
     let seed = Peer::named("seed").await;
     zone.set("db", &[seed.addr()]);
     let joiner = Peer::start(using(&zone, "joiner")).await;
-    let admissions = completes("join", joiner.swim.join(["slow:7946", "db:7946"])).await;
+    let admissions = join(&joiner.swim, ["slow:7946", "db:7946"]).await;
     let timed_out = JoinFailure::Unresolved(ResolveError::TimedOut);
     let expected = [("slow:7946".into(), Err(timed_out)), ("db:7946".into(), Ok(seed.id()))];
     assert_eq!(admissions, expected);
@@ -224,7 +222,7 @@ async fn a_member_left_alone_looks_its_seeds_up_again() {
     let seed = Peer::named("seed").await;
     zone.set("db", &[seed.addr()]);
     let joiner = Peer::start(using(&zone, "joiner")).await;
-    let admissions = completes("join", joiner.swim.join(["db:7946"])).await;
+    let admissions = join(&joiner.swim, ["db:7946"]).await;
     assert_eq!(admissions, [("db:7946".into(), Ok(seed.id()))]);
 
     let successor = Peer::named("successor").await;
@@ -240,7 +238,7 @@ async fn a_member_with_peers_looks_for_a_successor_of_its_seed() {
     friend.join(&seed).await;
     zone.set("db", &[seed.addr()]);
     let joiner = Peer::start(using(&zone, "joiner")).await;
-    completes("join", joiner.swim.join(["db:7946"])).await;
+    join(&joiner.swim, ["db:7946"]).await;
     eventually("three", || joiner.swim.live_count() == 3).await;
 
     // Only the joiner can know the other member, and only by its name.
@@ -253,8 +251,8 @@ async fn a_member_with_peers_looks_for_a_successor_of_its_seed() {
 #[tokio::test]
 async fn a_malformed_seed_is_reported_at_once() {
     let peer = Peer::named("alone").await;
-    let malformed = JoinFailure::Malformed(SeedError::Port);
-    let not_asked = peer.swim.join_in_background(["db:http", "127.0.0.1:9"]).await;
+    let malformed = JoinFailure::Invalid(SeedError::Port);
+    let not_asked = peer.swim.join_in_background(["db:http", "127.0.0.1:9"]).await.unwrap();
     assert_eq!(not_asked, [("db:http".into(), malformed)]);
     let seeds: Vec<Seed> = peer.swim.seeds().into_iter().map(|status| status.seed).collect();
     assert_eq!(seeds, ["127.0.0.1:9".into()]);
@@ -265,9 +263,9 @@ async fn a_malformed_seed_is_reported_at_once() {
 async fn a_member_that_left_joins_again_when_it_is_back() {
     let zone = Zone::default();
     let joiner = Peer::start(using(&zone, "joiner")).await;
-    assert_eq!(joiner.swim.join_in_background(["db:7946"]).await, []);
+    assert_eq!(joiner.swim.join_in_background(["db:7946"]).await.unwrap(), []);
     completes("leave", joiner.swim.leave()).await.expect("it runs");
-    let not_alive = [("10.0.0.1:1".into(), JoinFailure::NotAlive)];
+    let not_alive = Err(CallError::Rejected(NotAlive));
     assert_eq!(joiner.swim.join_in_background(["10.0.0.1:1"]).await, not_alive);
     let lookups = joiner.swim.diagnostics().socket_stats().lookups;
     tokio::time::sleep(Duration::from_secs(3)).await;

@@ -58,11 +58,12 @@ async fn receive(reports: &LayerHandle<Reports>) -> Option<(NodeId, u32)> {
 
 /// Starts a member with two layers of the same type.
 async fn start(network: &TestNetwork, name: &str) -> (Swim, [LayerHandle<Reports>; 2]) {
-    let mut builder = network.builder(name).join("a");
-    let layers = [REPORT, REPORT + 1].map(|kind| builder.add_layer(Reports::new(kind)));
+    let builder = network.builder(name).join("a");
+    let (builder, first) = builder.add_layer(Reports::new(REPORT));
+    let (builder, second) = builder.add_layer(Reports::new(REPORT + 1));
     let swim = builder.start().await.unwrap();
     sleep(SETTLE).await;
-    (swim, layers)
+    (swim, [first, second])
 }
 
 #[tokio::test(start_paused = true)]
@@ -90,8 +91,8 @@ async fn a_canceled_wait_takes_no_later_output() {
 /// Reads a layer's output while another task produces it, and cancels every wait that is not ready.
 async fn read_in_a_busy_select() {
     const COUNT: u32 = 1_000;
-    let mut builder = TestNetwork::new(1).builder("a");
-    let reports = builder.add_layer(Reports::new(REPORT));
+    let builder = TestNetwork::new(1).builder("a");
+    let (builder, reports) = builder.add_layer(Reports::new(REPORT));
     let id = builder.start().await.unwrap().id();
     let producer = reports.clone();
     tokio::spawn(async move {
@@ -136,8 +137,8 @@ async fn a_packet_that_is_queued_when_a_wait_ends_is_sent_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_layer_is_announced_without_raising_the_incarnation() {
-    let mut builder = TestNetwork::new(1).builder("a");
-    let reports = builder.add_layer(Reports::new(REPORT));
+    let builder = TestNetwork::new(1).builder("a");
+    let (builder, reports) = builder.add_layer(Reports::new(REPORT));
     builder.start().await.unwrap();
     sleep(SETTLE).await;
     let local = reports.call(|_, member| {

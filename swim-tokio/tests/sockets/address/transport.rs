@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use swim_tokio::error::BindError;
+use swim_tokio::error::StartError;
 use swim_tokio::net::{Inbox, Resolver, Transport};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Config, Swim, Update};
@@ -117,7 +117,7 @@ async fn errors_of_a_transport_are_counted_and_its_member_needs_a_complete_addre
     let failing = |kind: io::ErrorKind| Transport::new(Inbox::new(), move |_, _| Err(kind.into()));
     for address in ["0.0.0.0:7946", "10.0.0.1:0"] {
         let builder = Swim::builder("a").bind(address).transport(failing(io::ErrorKind::Other));
-        assert!(matches!(builder.start().await, Err(BindError::TransportAddress { .. })));
+        assert!(matches!(builder.start().await, Err(StartError::TransportAddress { .. })));
     }
     for kind in [io::ErrorKind::WouldBlock, io::ErrorKind::ConnectionRefused] {
         let builder = Swim::builder("a").bind("10.0.0.1:7946").transport(failing(kind));

@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 
 use swim_tokio::Builder;
-use swim_tokio::error::BindError;
-use swim_tokio::net::{IpNet, JoinFailure};
+use swim_tokio::error::StartError;
+use swim_tokio::net::{IpNet, JoinFailure, SendError};
 
-use crate::common::{Peer, builder, completes, eventually};
+use crate::common::{Peer, builder, completes, eventually, join};
 
 fn networks(texts: &[&str]) -> Vec<IpNet> {
     texts.iter().map(|text| text.parse().expect("a network")).collect()
@@ -45,7 +45,7 @@ async fn a_member_that_is_not_on_the_list_is_not_admitted() {
     let peer = Peer::start(allowing("peer", &["127.0.0.1/32"])).await;
     let bind = "127.0.0.2:0";
     let unknown_node = Peer::start(builder("unknown").bind(bind)).await;
-    unknown_node.swim.join_in_background([peer.addr()]).await;
+    unknown_node.swim.join_in_background([peer.addr()]).await.unwrap();
     eventually("denied", || peer.swim.diagnostics().socket_stats().datagrams_denied > 0).await;
     assert_eq!(peer.swim.members().len(), 1);
 }
@@ -72,15 +72,15 @@ async fn a_member_in_another_network_is_not_learned_by_gossip() {
 #[tokio::test]
 async fn a_seed_in_another_network_is_not_contacted() {
     let peer = Peer::start(allowing("peer", &["127.0.0.0/8"])).await;
-    let outcome = completes("the join", peer.swim.join(["203.0.113.1:7946"])).await;
-    assert_eq!(outcome[0].1, Err(JoinFailure::NotAllowed));
+    let outcome = join(&peer.swim, ["203.0.113.1:7946"]).await;
+    assert_eq!(outcome[0].1, Err(JoinFailure::NotSent(SendError::NotAllowed)));
 }
 
 #[tokio::test]
 async fn a_member_the_others_may_not_reach_is_not_started() {
     let outside = allowing("outside", &["10.0.0.0/8"]);
     let error = outside.build().await.expect_err("127.0.0.1 is outside");
-    let BindError::NotAllowed { advertised } = error else { panic!("{error}") };
+    let StartError::NotAllowed { advertised } = error else { panic!("{error}") };
     assert_eq!(advertised.ip(), SocketAddr::from(([127, 0, 0, 1], 0)).ip());
     let advertise = "10.0.0.1:7946".parse().expect("an address");
     let _ = allowing("inside", &["10.0.0.0/8"])
@@ -94,9 +94,9 @@ async fn a_member_the_others_may_not_reach_is_not_started() {
 async fn an_empty_list_makes_a_member_that_stays_alone() {
     let alone = Peer::start(allowing("alone", &[])).await;
     let friend = Peer::named("friend").await;
-    friend.swim.join_in_background([alone.addr()]).await;
+    friend.swim.join_in_background([alone.addr()]).await.unwrap();
     eventually("denied", || alone.swim.diagnostics().socket_stats().datagrams_denied > 1).await;
-    let outcome = completes("the join", alone.swim.join([friend.addr()])).await;
-    assert_eq!(outcome[0].1, Err(JoinFailure::NotAllowed));
+    let outcome = join(&alone.swim, [friend.addr()]).await;
+    assert_eq!(outcome[0].1, Err(JoinFailure::NotSent(SendError::NotAllowed)));
     assert_eq!((alone.swim.members().len(), friend.swim.members().len()), (1, 1));
 }

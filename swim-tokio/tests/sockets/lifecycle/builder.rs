@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swim_tokio::error::{BindError, CallError, TagsError};
+use swim_tokio::error::{CallError, StartError, TagsError};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Config, Swim};
 use tokio::time::timeout;
@@ -23,8 +23,8 @@ async fn members_see_names_tags_and_their_changes() {
     eventually("the tag is seen", || role(&first).as_deref() == Some("cache")).await;
     first.set_tag("role", "spare").await.expect("a valid tag");
     eventually("the new value is seen", || role(&first).as_deref() == Some("spare")).await;
-    assert_eq!(first.remove_tag("role").await, Ok(true));
-    assert_eq!(first.remove_tag("role").await, Ok(false));
+    assert_eq!(first.remove_tag("role").await, Ok(()));
+    assert_eq!(first.remove_tag("role").await, Ok(()));
     eventually("it is gone", || role(&first).is_none()).await;
     let shown = second.member(first.id()).expect("it is known").to_string();
     assert_eq!(shown, format!("cache-1 at {seed}"));
@@ -33,15 +33,17 @@ async fn members_see_names_tags_and_their_changes() {
 #[tokio::test]
 async fn wrong_settings_are_reported_before_anything_starts() {
     let error = builder("a\nb").start().await.expect_err("a control character");
-    assert!(matches!(error, BindError::Tags(TagsError::ControlCharacter)), "{error:?}");
+    assert!(matches!(error, StartError::Tags(TagsError::ControlCharacter)), "{error:?}");
     let error = builder("a").tag("", "b").tag("c", "d").start().await.expect_err("no key");
-    assert!(matches!(error, BindError::Tags(TagsError::KeyEmpty)), "{error:?}");
+    assert!(matches!(error, StartError::Tags(TagsError::KeyEmpty)), "{error:?}");
     let error = builder("a").bind("127.0.0.1").start().await.expect_err("no port");
-    assert!(matches!(error, BindError::Address(_)), "{error:?}");
+    assert!(matches!(error, StartError::Address(_)), "{error:?}");
     let error = builder("a").join("db-1:http").start().await.expect_err("no port");
     assert_eq!(error.to_string(), "the seed 'db-1:http' cannot be used");
+    let cause = "expected HOST or HOST:PORT, with a port from 1 to 65535";
+    assert_eq!(format!("{error:?}"), format!("{error}: {cause}"), "what `main` prints");
     let error = builder("a").join_all(vec!["127.0.0.1:1"; 65]).start().await.expect_err("65");
-    assert!(matches!(error, BindError::Seed { .. }), "{error:?}");
+    assert!(matches!(error, StartError::Seed { .. }), "{error:?}");
 }
 
 #[tokio::test]
@@ -68,7 +70,7 @@ async fn an_open_socket_holds_its_port_until_the_builder_binds_another() {
     let address = swim_test_support::free_address();
     let opened = builder("a").bind(address).open_socket().await.expect("it binds");
     let error = builder("b").bind(address).start().await.expect_err("the port is taken");
-    assert!(matches!(error, BindError::PortInUse { .. }), "{error:?}");
+    assert!(matches!(error, StartError::PortInUse { .. }), "{error:?}");
 
     let swim = opened.bind("127.0.0.1:0").start().await.expect("it starts");
     assert_ne!(swim.local_addr(), address);
@@ -92,7 +94,7 @@ async fn a_member_without_seeds_is_synchronized_after_a_second_whatever_its_prob
 async fn a_tag_that_does_not_change_is_not_announced() {
     let swim = TestNetwork::new(1).builder("a").tag("role", "db").start().await.unwrap();
     let before = swim.member(swim.id()).unwrap();
-    assert_eq!(swim.remove_tag("absent").await, Ok(false));
+    assert_eq!(swim.remove_tag("absent").await, Ok(()));
     swim.set_tag("role", "db").await.unwrap();
     swim.set_metadata(before.metadata.to_vec()).await.unwrap();
     assert_eq!(swim.member(swim.id()).unwrap().incarnation, before.incarnation);
