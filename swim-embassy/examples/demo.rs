@@ -3,7 +3,7 @@
 //! `cargo run -p swim-embassy --example demo` needs Linux and QEMU, but not root.
 
 #[cfg(target_os = "linux")]
-#[path = "../tests/boards/emulator/mod.rs"]
+#[path = "../tests/qemu/emulator/mod.rs"]
 #[expect(dead_code, reason = "only the tests inject other faults")]
 mod emulator;
 

@@ -8,7 +8,6 @@ use embassy_time::Timer;
 use swim_embassy::swim_protocol::{Config, Event, Identity, Status, Warning};
 use swim_embassy::{Ipv4Endpoint, Options, Resources};
 
-use crate::random::Random;
 use crate::world::{Board, World, endpoint, id, ip, secs};
 
 const OUTSIDER: u8 = 99;
@@ -32,7 +31,7 @@ fn garbage_datagrams_are_counted_and_harmless() {
 
 /// Sends garbage of random length to four boards, forever.
 async fn send_garbage(stack: Stack<'static>) {
-    let mut random = Random(5);
+    let mut random = fastrand::Rng::with_seed(5);
     let rx = Box::leak(Box::new(([PacketMetadata::EMPTY; 4], [0; 2_000])));
     let tx = Box::leak(Box::new(([PacketMetadata::EMPTY; 4], [0; 2_000])));
     let mut socket = UdpSocket::new(stack, &mut rx.0, &mut rx.1, &mut tx.0, &mut tx.1);
@@ -40,8 +39,8 @@ async fn send_garbage(stack: Stack<'static>) {
     let mut bytes = [0; 1_472];
     loop {
         for number in 1..=4 {
-            bytes.fill_with(|| random.next() as u8);
-            let len = if random.chance(12) { 1_472 } else { random.below(1_400) as usize };
+            bytes.fill_with(|| random.u8(..));
+            let len = if random.u64(..100) < 12 { 1_472 } else { random.usize(..1_400) };
             let to = IpEndpoint::new(ip(number).into(), endpoint(number).port());
             socket.send_to(&bytes[..len], to).await.unwrap();
             Timer::after_millis(20).await;

@@ -17,7 +17,6 @@ use crate::clock;
 use crate::executor::Executor;
 use crate::hub::{Hub, MTU};
 use crate::interface::{Device, Interface};
-use crate::random::Random;
 
 pub const PORT: u16 = 7946;
 pub const MEMBERS: usize = 32;
@@ -32,8 +31,8 @@ pub struct World {
     /// The kind of network interface that new boards get.
     pub interface: Interface,
     /// The discovery address that new boards get instead of the default.
-    pub broadcast: Option<Ipv4Endpoint>,
-    random: Random,
+    pub broadcast: Option<Endpoint>,
+    random: fastrand::Rng,
     /// The halted boards, and when each one resumes.
     halted: BTreeMap<u8, u64>,
 }
@@ -55,7 +54,7 @@ impl World {
             hub: Hub::new(seed),
             interface: Interface::default(),
             broadcast: None,
-            random: Random(!seed),
+            random: fastrand::Rng::with_seed(!seed),
             halted: BTreeMap::new(),
         }
     }
@@ -68,8 +67,7 @@ impl World {
     pub fn board_with_metadata(&mut self, number: u8, options: Options, metadata: &[u8]) -> Board {
         let (_, attachment) = self.attached_stack(number, Resources::<MEMBERS, METADATA>::new());
         let identity = Identity::new(id(number), endpoint(number)).with_metadata(metadata);
-        let (swim, runner) =
-            attachment.create(identity, options, self.random.next().into()).unwrap();
+        let (swim, runner) = attachment.create(identity, options, self.random.u128(..)).unwrap();
         self.executor.spawn(number, async move { runner.run().await });
         let told = Rc::new(RefCell::new(Vec::new()));
         let (mut events, log) = (swim.events().unwrap(), Rc::clone(&told));
@@ -135,7 +133,7 @@ impl World {
         let mut config = embassy_net::Config::default();
         config.ipv4 = Self::address(number);
         let resources = Box::leak(Box::new(StackResources::<SOCKETS>::new()));
-        let (stack, mut runner) = embassy_net::new(driver, config, resources, self.random.next());
+        let (stack, mut runner) = embassy_net::new(driver, config, resources, self.random.u64(..));
         self.executor.spawn(number, async move { runner.run().await });
         stack
     }

@@ -16,7 +16,6 @@ use swim_embassy::{InitError, Ipv4Endpoint, Options, Resources, Swim, demux};
 use crate::clock;
 use crate::hub::{Medium, is_datagram};
 use crate::interface::Interface;
-use crate::random::Random;
 use crate::world::{Board, PORT, World, endpoint, id, ip, now, secs, udp_socket};
 
 /// The board under test.
@@ -221,9 +220,13 @@ fn lost_broadcasts_do_not_affect_a_settled_cluster() {
         let peers = world.cluster(12, Options::default());
         let (_, swim) = join::<32>(&mut world, Options::default());
         world.run_for(secs(30));
-        let mut random = Random(1);
+        let mut random = fastrand::Rng::with_seed(1);
         world.hub.medium = Some(Box::new(move |from, to, frame| {
-            if frame[0] == 0xff && random.chance(90) { vec![] } else { switch(from, to, frame) }
+            if frame[0] == 0xff && random.u64(..100) < 90 {
+                vec![]
+            } else {
+                switch(from, to, frame)
+            }
         }));
         observe(&mut world, &peers, swim, 130, |_| ())
     });

@@ -6,7 +6,6 @@ use embassy_net_driver_channel::Runner;
 use embassy_net_driver_channel::driver::{HardwareAddress, LinkState};
 
 use crate::clock;
-use crate::random::Random;
 
 pub const MTU: usize = 1514;
 /// The combined header length of Ethernet, IPv4 without options, and UDP.
@@ -27,7 +26,7 @@ pub struct Hub {
     /// Frames in flight, keyed by arrival time and send order, with the receiving port and the
     /// bytes.
     in_flight: BTreeMap<(u64, u64), (usize, Vec<u8>)>,
-    random: Random,
+    random: fastrand::Rng,
     frames: u64,
     /// Frames lost, in percent.
     pub loss: u64,
@@ -65,7 +64,7 @@ impl Hub {
             medium: None,
             ports: Vec::new(),
             in_flight: BTreeMap::new(),
-            random: Random(seed),
+            random: fastrand::Rng::with_seed(seed),
             frames: 0,
             loss: 0,
             truncated_frames: 0,
@@ -146,7 +145,7 @@ impl Hub {
             for to in 0..self.ports.len() {
                 let (from, to) = (self.ports[from].board, self.ports[to].board);
                 for (delay, frame) in medium(from, to, frame) {
-                    let delay = delay + MIN_DELAY + self.random.below(DELAY_JITTER);
+                    let delay = delay + MIN_DELAY + self.random.u64(..DELAY_JITTER);
                     self.inject(to, delay, frame);
                 }
             }
@@ -154,18 +153,18 @@ impl Hub {
             return;
         }
         for to in (0..self.ports.len()).filter(|&to| to != from) {
-            let at = clock::now() + MIN_DELAY + self.random.below(DELAY_JITTER);
-            if self.random.chance(self.loss) {
+            let at = clock::now() + MIN_DELAY + self.random.u64(..DELAY_JITTER);
+            if self.random.u64(..100) < self.loss {
                 continue;
             }
             let mut frame = frame.to_vec();
-            if self.random.chance(self.truncated_frames) {
-                frame.truncate(self.random.below(frame.len() as u64) as usize);
+            if self.random.u64(..100) < self.truncated_frames {
+                frame.truncate(self.random.usize(..frame.len()));
                 self.frames_cut += 1;
             }
-            if is_datagram(&frame) && self.random.chance(self.truncated_payloads) {
+            if is_datagram(&frame) && self.random.u64(..100) < self.truncated_payloads {
                 let payload = frame.len() - HEADERS_LEN;
-                shorten(&mut frame, self.random.below(payload as u64) as usize);
+                shorten(&mut frame, self.random.usize(..payload));
             }
             self.frames += 1;
             self.in_flight.insert((at, self.frames), (to, frame));
