@@ -1,8 +1,8 @@
 //! Encryption and key rotation.
 
-use swim_embassy::Options;
+use swim_embassy::swim_protocol::Event;
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
-use swim_embassy::swim_protocol::{Event, Warning};
+use swim_embassy::{EncryptionModeError, Options};
 
 use crate::world::{Board, World, endpoint, id, secs};
 
@@ -56,5 +56,11 @@ fn a_board_with_another_key_stays_outside_and_is_told_why() {
     assert!(boards[0].swim.member(id(3)).is_none());
     let unknown = Event::Warning(Warning::UnknownKey { key_id: key(1).id(), from: endpoint(1) });
     assert!(boards[2].events().iter().any(|(_, event)| *event == Ok(unknown)));
-    assert_eq!(boards[2].swim.set_encryption_mode(EncryptionMode::Send), Ok(true));
+    assert_eq!(boards[2].swim.set_encryption_mode(EncryptionMode::Send), Ok(()));
+}
+
+#[test]
+fn encryption_cannot_be_required_without_keys() {
+    let swim = World::new(3).board(1, Options::default()).swim;
+    assert_eq!(swim.set_encryption_mode(EncryptionMode::Require), Err(EncryptionModeError::NoKeys));
 }

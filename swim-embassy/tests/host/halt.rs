@@ -16,7 +16,7 @@ fn a_halted_board_suspects_no_member() {
         world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 6));
         world.run_for(Duration::from_millis(5_000 + seed * 77));
         let halted_at = now();
-        world.halt(&boards[2], secs(pause));
+        world.halt(boards[2].number, secs(pause));
         world.run_for(secs(pause + 60));
         assert_eq!(accusations(&boards[2], halted_at), [], "after {pause} s");
         assert!(boards.iter().all(|board| board.live().len() == 6), "after {pause} s");
@@ -32,7 +32,7 @@ fn a_halted_board_is_told_that_it_was_declared_dead() {
         let boards = world.cluster(3, Options::default());
         world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 3));
         world.run_for(secs(5));
-        world.halt(&boards[2], secs(30));
+        world.halt(boards[2].number, secs(30));
         world.run_for(secs(90));
         assert_eq!(boards[0].deaths(), [3], "seed {seed}");
         let reports = Vec::from_iter(boards.iter().map(|board| {
@@ -49,7 +49,7 @@ fn no_member_is_suspected_when_all_clocks_jump() {
     let boards = world.cluster(6, Options::default());
     world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 6));
     let halted_at = now();
-    boards.iter().for_each(|board| world.halt(board, secs(3_600)));
+    boards.iter().for_each(|board| world.halt(board.number, secs(3_600)));
     world.run_for(secs(3_660));
     for board in &boards {
         assert_eq!(accusations(board, halted_at), []);
@@ -70,7 +70,7 @@ fn a_pending_ack_is_read_before_its_timeout_fires() {
         while boards[2].swim.stats().probes == probes {
             world.run_for(Duration::from_micros(50));
         }
-        world.halt(&boards[2], Duration::from_millis(240));
+        world.halt(boards[2].number, Duration::from_millis(240));
         world.run_for(secs(2));
     }
     let after = boards[2].swim.stats();
@@ -89,7 +89,7 @@ fn a_datagram_is_not_dropped_while_its_arp_reply_is_pending() {
         boards[0].swim.join(endpoint(2)).unwrap();
         world.run_for(Duration::from_micros(50));
         assert!(world.hub.datagrams.is_empty(), "seed {seed}: it need not ask");
-        world.halt(&boards[0], Duration::from_millis(100));
+        world.halt(boards[0].number, Duration::from_millis(100));
         world.run_for(Duration::from_millis(110));
         assert_eq!(boards[0].swim.socket_stats().sends_timed_out, 0, "seed {seed}");
         assert!(!world.hub.datagrams.is_empty(), "seed {seed}");

@@ -4,58 +4,84 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use swim_embassy::swim_protocol::Status;
-use swim_embassy::swim_protocol::health::Phi;
-use swim_embassy::{MAX_MONITORS, MonitorError, Options};
+use embassy_futures::poll_once;
+use swim_embassy::swim_protocol::health::{Monitor, Phi};
+use swim_embassy::swim_protocol::{Identity, Status};
+use swim_embassy::{LayerHandle, Options, Resources};
 
-use crate::world::{Board, World, id, now, secs};
+use crate::world::{Handle, MEMBERS, METADATA, World, endpoint, id, now, secs};
 
 const INTERVAL: Duration = Duration::from_millis(100);
+const OBSERVER: u8 = 1;
+
+type MonitorHandle = LayerHandle<'static, Monitor, MEMBERS, METADATA>;
 
 #[test]
 fn a_halted_board_is_detected_but_a_halted_observer_suspects_nothing() {
-    let mut world = World::new(1);
-    let boards = world.cluster(3, Options::default());
-    world.run_for(secs(10));
-    let of_second = crossings(&mut world, &boards[0], 2);
-    let of_third = crossings(&mut world, &boards[0], 3);
+    let (mut world, swim, monitors) = observed_cluster();
+    let [of_second, of_third] = monitors.map(|monitor| crossings(&mut world, monitor));
     for _ in 0..5 {
         world.run_for(secs(5));
-        world.halt(&boards[0], secs(1));
+        world.halt(OBSERVER, secs(1));
     }
     world.run_for(secs(5));
     assert_eq!(*of_second.borrow(), []);
 
     let start = now();
-    world.halt(&boards[1], Duration::from_millis(500));
+    world.halt(2, Duration::from_millis(500));
     world.run_for(secs(1));
     let [rose_at, fell_at] = of_second.borrow()[..] else { panic!("{of_second:?}") };
     assert!(rose_at - start <= Duration::from_millis(350), "{:?}", rose_at - start);
     assert!((500..600).contains(&(fell_at - start).as_millis()), "{:?}", fell_at - start);
     assert_eq!(*of_third.borrow(), []);
-    assert_eq!(boards[0].status(2), Some(Status::Alive));
+    assert_eq!(swim.member(id(2)).unwrap().status, Status::Alive);
 }
 
 #[test]
-fn monitors_are_limited_and_dropping_one_frees_its_slot() {
-    let mut world = World::new(2);
-    let swim = world.board(1, Options::default()).swim;
-    assert_eq!(swim.monitor(id(1), INTERVAL).unwrap_err(), MonitorError::LocalId);
-    assert!(matches!(swim.monitor(id(2), Duration::ZERO), Err(MonitorError::Interval(_))));
-    let mut monitors: Vec<_> =
-        (0..MAX_MONITORS).map(|_| swim.monitor(id(2), INTERVAL).unwrap()).collect();
-    assert_eq!(swim.monitor(id(3), INTERVAL).unwrap_err(), MonitorError::TooMany);
-    assert_eq!(swim.socket_stats().monitors_rejected, 1);
-    monitors.pop();
-    assert!(swim.monitor(id(3), INTERVAL).is_ok());
+fn an_observer_that_loses_its_link_notices_as_quickly() {
+    let (mut world, _, [monitor, _]) = observed_cluster();
+    let times = crossings(&mut world, monitor);
+    world.hub.set_link(OBSERVER, false);
+    world.run_for(Duration::from_millis(350));
+    assert_eq!(times.borrow().len(), 1);
 }
 
-/// Monitors a board. Returns the times at which φ rises above 8 and falls below 1, alternately.
-fn crossings(world: &mut World, observer: &Board, subject: u8) -> Rc<RefCell<Vec<Duration>>> {
-    let mut monitor = observer.swim.monitor(id(subject), INTERVAL).unwrap();
+#[test]
+fn the_extreme_thresholds_are_reached_and_a_monitor_can_be_replaced() {
+    let (mut world, _, [monitor, _]) = observed_cluster();
+    assert!(poll_once(monitor.below(Phi::ZERO)).is_ready());
+    assert!(poll_once(monitor.above(Phi::MAX)).is_pending());
+
+    monitor.call(|monitor, _| *monitor = monitor_of(99));
+    world.run_for(Duration::from_millis(1));
+    assert!(poll_once(monitor.below(Phi::ZERO)).is_pending());
+    assert!(poll_once(monitor.above(Phi::MAX)).is_ready());
+}
+
+/// Returns a settled cluster in which the observer monitors the boards 2 and 3.
+fn observed_cluster() -> (World, Handle, [MonitorHandle; 2]) {
+    let mut world = World::new(1);
+    let (_, attachment) = world.attached_stack(OBSERVER, Resources::<MEMBERS, METADATA>::new());
+    let identity = Identity::new(id(OBSERVER), endpoint(OBSERVER));
+    let (swim, runner) = attachment.create(identity, Options::default(), 1).unwrap();
+    let monitors = [2, 3].map(|number| {
+        world.board(number, Options::default()).swim.join(endpoint(OBSERVER)).unwrap();
+        LayerHandle::new(swim, Box::leak(Box::new(RefCell::new(monitor_of(number)))))
+    });
+    world.spawn(OBSERVER, async move { runner.run_with((monitors[0], monitors[1])).await });
+    world.run_for(secs(10));
+    (world, swim, monitors)
+}
+
+fn monitor_of(number: u8) -> Monitor {
+    Monitor::new(id(number), INTERVAL, swim_embassy::now()).unwrap()
+}
+
+/// Returns the times at which φ rises above 8 and falls below 1, alternately.
+fn crossings(world: &mut World, monitor: MonitorHandle) -> Rc<RefCell<Vec<Duration>>> {
     let times = Rc::new(RefCell::new(Vec::new()));
     let log = Rc::clone(&times);
-    world.spawn(observer.number, async move {
+    world.spawn(OBSERVER, async move {
         loop {
             monitor.above(Phi::new(8)).await;
             log.borrow_mut().push(now());

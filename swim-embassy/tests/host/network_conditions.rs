@@ -320,7 +320,7 @@ fn datagrams_beyond_the_receive_buffer_are_counted() {
         pending().await
     });
     world.run_for(secs(1));
-    world.halt(&board, secs(2));
+    world.halt(board.number, secs(2));
     world.run_for(secs(3));
     assert_eq!(board.swim.socket_stats().datagrams_overflowed, 1);
 }

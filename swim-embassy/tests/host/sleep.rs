@@ -24,7 +24,7 @@ fn a_member_in_an_announced_sleep_is_never_suspected() {
                 .filter(|b| b.number != 3)
                 .all(|board| { board.swim.member(id(3)).is_some_and(|member| member.asleep) })
         );
-        world.halt(&boards[SLEEPER], wakes_at - now());
+        world.halt(boards[SLEEPER].number, wakes_at - now());
         world.run_for(NAP + secs(30));
         for board in &boards {
             assert!(!board.has_event(Event::MemberSuspected(id(3))), "seed {seed}");
@@ -87,7 +87,7 @@ fn an_announcement_waits_for_the_link() {
         world.hub.set_link(3, true);
         world.run_until(secs(2), || told.get());
         assert!(now() - announced_at < secs(2), "seed {seed}: it tried long enough");
-        world.halt(&boards[SLEEPER], wakes_at - now());
+        world.halt(boards[SLEEPER].number, wakes_at - now());
         world.run_for(NAP + secs(30));
         for board in &boards {
             assert!(!board.has_event(Event::MemberSuspected(id(3))), "seed {seed}");

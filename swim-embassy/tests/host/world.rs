@@ -161,8 +161,8 @@ impl World {
     }
 
     /// Halts a board for `pause`, as a debugger would. Its clock keeps running.
-    pub fn halt(&mut self, board: &Board, pause: Duration) {
-        self.halted.insert(board.number, clock::now() + pause.as_micros() as u64);
+    pub fn halt(&mut self, number: u8, pause: Duration) {
+        self.halted.insert(number, clock::now() + pause.as_micros() as u64);
     }
 
     pub fn run_for(&mut self, span: Duration) {

@@ -1,14 +1,19 @@
 //! The [`LayerHandle`], which shares an application's layer between the runner and other tasks.
+//!
+//! The layer lives in a `RefCell`. The handle is itself a [`Layer`] that borrows it for one call at
+//! a time, so tasks can use it whenever the runner waits. A φ-accrual [`Monitor`] is such a layer.
 
 use core::cell::RefCell;
 use core::fmt;
 
+use swim_protocol::health::{Monitor, Phi};
 use swim_protocol::layer::{Layer, WritePacket};
 use swim_protocol::storage::Fixed;
 use swim_protocol::{AcceptedPacket, Address, Event, Instant, Ipv4Endpoint, Transmit};
 
-use crate::shared_state::{Node, SharedNodeState};
-use crate::swim_handle::Swim;
+use crate::clock;
+use crate::handle::Swim;
+use crate::shared::{Node, SharedNodeState};
 
 /// A handle to a [`Layer`] of your own, which runs on the node's transport and in its task.
 ///
@@ -104,6 +109,67 @@ impl<'d, L, const MEMBERS: usize, const METADATA: usize, A: Address>
     /// sleep, for example so that other members can request a lost packet again.
     pub fn delay_sleep(self, until: Instant) {
         self.shared.signals.awake_until.update(|earlier| earlier.max(Some(until)));
+    }
+}
+
+/// # φ-accrual monitors
+impl<const MEMBERS: usize, const METADATA: usize, A: Address>
+    LayerHandle<'_, Monitor, MEMBERS, METADATA, A>
+{
+    /// Waits until the suspicion level φ of the monitored member is at least `threshold`. On a
+    /// quiet network, φ reaches 8 about three ping intervals after the member fails. See
+    /// [`Monitor`] for the model and its limitations.
+    ///
+    /// ```no_run
+    /// use core::{cell::RefCell, time::Duration};
+    /// use embassy_futures::join::join;
+    /// use swim_embassy::swim_protocol::NodeId;
+    /// use swim_embassy::swim_protocol::health::{Monitor, Phi};
+    /// use swim_embassy::{LayerHandle, Runner, Swim, demux::Socket, now};
+    ///
+    /// async fn member(swim: Swim<'_, 32, 16>, runner: Runner<'_, Socket<'_>, 32, 16>) {
+    ///     let id = NodeId::from_name("controller");
+    ///     let layer = RefCell::new(Monitor::new(id, Duration::from_millis(100), now()).unwrap());
+    ///     let controller = LayerHandle::new(swim, &layer);
+    ///     let watchdog = async {
+    ///         loop {
+    ///             controller.above(Phi::new(8)).await; // also while the controller is unknown
+    ///             println!("stopping the pump");
+    ///             controller.below(Phi::new(1)).await;
+    ///             println!("the controller responds");
+    ///         }
+    ///     };
+    ///     join(runner.run_with(controller), watchdog).await;
+    /// }
+    /// ```
+    ///
+    /// To monitor two members, run a pair of handles. To switch to another member, replace the
+    /// monitor in a [`call`](Self::call).
+    ///
+    /// φ is checked at each ping and ack, and rises more slowly while a slow
+    /// [`send`](crate::Transport::send) delays the pings. The waiting task counts toward
+    /// [`MAX_WAITERS`](crate::MAX_WAITERS).
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, because it changes nothing.
+    pub async fn above(self, threshold: Phi) {
+        self.shared.wait_until(|_| self.phi() >= threshold).await;
+    }
+
+    /// Waits until φ is less than `threshold`, or zero. See [`above`](Self::above) for an example.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, because it changes nothing.
+    pub async fn below(self, threshold: Phi) {
+        let threshold = threshold.max(Phi::from_hundredths(1));
+        self.shared.wait_until(|_| self.phi() < threshold).await;
+    }
+
+    /// Returns the current suspicion level.
+    pub fn phi(self) -> Phi {
+        self.layer.borrow().phi(clock::now())
     }
 }
 

@@ -8,10 +8,10 @@ use swim_protocol::{Address, Identity, Ipv4Endpoint, NodeId, TagsBuf};
 
 use crate::clock;
 use crate::error::InitError;
+use crate::handle::Swim;
 use crate::options::Options;
 use crate::runner::{LINK_POLL_INTERVAL, Runner};
-use crate::shared_state::{Node, SharedNodeState, SignalsAndCounters};
-use crate::swim_handle::Swim;
+use crate::shared::{Node, SharedNodeState, SignalsAndCounters};
 use crate::transport::{Transport, usable_address};
 
 /// The memory for one node. It holds a table of `MEMBERS` members (including the local node) with
