@@ -1,18 +1,26 @@
-//! The statically allocated memory of a node, and the functions that create a node in it.
+//! Creates a node in statically allocated memory.
+//!
+//! A [`Builder`] derives the node's identity from its name and its transport's address. [`new`]
+//! then builds the node inside [`Resources`], which the handle and the runner borrow from then on.
 
 use core::cell::RefCell;
+use core::fmt;
 use core::mem::MaybeUninit;
 
-use swim_protocol::driver::{AddressSource, ICMP_CAPABILITY, Setup};
-use swim_protocol::{Address, Identity, Ipv4Endpoint, NodeId, TagsBuf};
+use swim_protocol::driver::{AddressSource, ICMP_CAPABILITY, Setup, ValidatedConfig};
+use swim_protocol::{Address, Config, Endpoint, Identity, NodeId, TagsBuf};
 
 use crate::clock;
 use crate::error::InitError;
 use crate::handle::Swim;
-use crate::options::Options;
 use crate::runner::{LINK_POLL_INTERVAL, Runner};
 use crate::shared::{Node, SharedNodeState, SignalsAndCounters};
 use crate::transport::{Transport, usable_address};
+
+const DEFAULT_CONFIG: ValidatedConfig = match Config::lan().validate() {
+    Ok(config) => config,
+    Err(_) => panic!("the presets are valid"),
+};
 
 /// The memory for one node. It holds a table of `MEMBERS` members (including the local node) with
 /// up to `METADATA` bytes of metadata each, and a buffer for a datagram of up to `DATAGRAM` bytes.
@@ -53,70 +61,120 @@ impl<const MEMBERS: usize, const METADATA: usize, const DATAGRAM: usize, A: Addr
 type HandleAndRunner<'d, T, const MEMBERS: usize, const METADATA: usize> =
     (Swim<'d, MEMBERS, METADATA, <T as Transport>::Address>, Runner<'d, T, MEMBERS, METADATA>);
 
-/// Waits until `transport` has an address, and creates a node there with the given `name`. Returns
-/// its handle and its [`Runner`]. Run the runner, and call [`join`](Swim::join) to join a cluster.
+/// Configures and starts a node.
 ///
-/// The name must be unique in the cluster. It determines the ID, and is stored in the metadata.
+/// ```no_run
+/// use swim_embassy::swim_protocol::Config;
+/// use swim_embassy::{Builder, Resources, ValidatedConfig, demux::Socket};
 ///
-/// `epoch` orders this run after earlier ones. Pass one more than the last [`Swim::epoch`] that the
-/// device has saved, or the Unix time in seconds. A device with neither can pass 0, but may then be
-/// suspected for a moment after a restart. See [`Identity::epoch`].
+/// // A constant is validated at compile time, which keeps that code out of the firmware.
+/// const CONFIG: ValidatedConfig = match Config::lan().with_max_datagram_len(548).validate() {
+///     Ok(config) => config,
+///     Err(_) => panic!("invalid settings"),
+/// };
 ///
-/// `secret` seeds all of the node's random numbers. It must be 128 bits from a random number
-/// generator, drawn anew on every boot and kept confidential, because an attacker who knows it can
-/// forge acks from a dead member. On a device without a hardware generator, store a device-specific
-/// random number in flash and hash it with a boot counter.
-///
-/// # Errors
-///
-/// Returns an [`InitError`] if the name or the options are invalid. No node is created then.
-///
-/// # Cancel safety
-///
-/// Dropping the future drops the transport, and no node is created.
-pub async fn start<
-    'd,
-    T: Transport,
-    const MEMBERS: usize,
-    const METADATA: usize,
-    const DATAGRAM: usize,
->(
-    resources: &'d mut Resources<MEMBERS, METADATA, DATAGRAM, T::Address>,
-    transport: T,
-    name: &str,
+/// async fn run(memory: &mut Resources<32, 16>, socket: Socket<'_>, epoch: u32, secret: u128) {
+///     let builder = Builder::new("pump-1", epoch, secret).config(&CONFIG);
+///     let (swim, runner) = builder.start(memory, socket).await.unwrap();
+///     swim.start_discovery().unwrap();
+///     runner.run().await
+/// }
+/// ```
+#[must_use = "a builder does nothing until it is started"]
+pub struct Builder<'a> {
+    name: &'a str,
     epoch: u32,
-    options: Options,
     secret: u128,
-) -> Result<HandleAndRunner<'d, T, MEMBERS, METADATA>, InitError> {
-    let tags = TagsBuf::<METADATA>::new(name).map_err(InitError::Name)?;
-    let address = loop {
-        match usable_address(&transport) {
-            Some(address) => break address,
-            None => clock::sleep_until(Some(clock::now().saturating_add(LINK_POLL_INTERVAL))).await,
-        }
-    };
-    let identity = Identity::new(NodeId::from_name(name), address).with_epoch(epoch);
-    new(resources, transport, identity.with_metadata(tags.as_bytes()), options, secret)
+    /// Borrowed, because a copy would occupy RAM in the task that awaits `start`.
+    config: &'a ValidatedConfig,
 }
 
-/// Like [`start`], but creates the node at once, with any ID, metadata, address and epoch.
+impl<'a> Builder<'a> {
+    /// Creates a builder from the three values that have no safe default.
+    ///
+    /// `name` must be unique in the cluster. It determines the ID, and is stored in the metadata.
+    ///
+    /// `epoch` orders this run after earlier ones. Pass one more than the last [`Swim::epoch`] that
+    /// the device has saved, or the Unix time in seconds. A device with neither can pass 0, but may
+    /// then be suspected for a moment after a restart. See [`Identity::epoch`].
+    ///
+    /// `secret` seeds all of the node's random numbers. It must be 128 bits from a random number
+    /// generator, drawn anew on every boot and kept confidential, because an attacker who knows it
+    /// can forge acks from a dead member. On a device without a hardware generator, store a
+    /// device-specific random number in flash and hash it with a boot counter.
+    pub const fn new(name: &'a str, epoch: u32, secret: u128) -> Self {
+        Self { name, epoch, secret, config: &DEFAULT_CONFIG }
+    }
+
+    /// Sets the protocol configuration. The default is [`Config::lan`]. Its `max_datagram_len` must
+    /// exceed neither the `DATAGRAM` of [`Resources`] nor what the transport can carry.
+    pub const fn config(mut self, config: &'a ValidatedConfig) -> Self {
+        self.config = config;
+        self
+    }
+
+    /// Waits until `transport` has an address, and creates the node there. Returns its handle and
+    /// its [`Runner`]. Run the runner, and call [`join`](Swim::join) to join a cluster.
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`InitError`] if the name is invalid, or if the name or the datagrams do not fit
+    /// into `resources`. No node is created then.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future drops the transport, and no node is created.
+    pub async fn start<
+        'd,
+        T: Transport,
+        const MEMBERS: usize,
+        const METADATA: usize,
+        const DATAGRAM: usize,
+    >(
+        self,
+        resources: &'d mut Resources<MEMBERS, METADATA, DATAGRAM, T::Address>,
+        transport: T,
+    ) -> Result<HandleAndRunner<'d, T, MEMBERS, METADATA>, InitError> {
+        let tags = TagsBuf::<METADATA>::new(self.name).map_err(InitError::Name)?;
+        let address = loop {
+            if let Some(address) = usable_address(&transport) {
+                break address;
+            }
+            clock::sleep_until(Some(clock::now().saturating_add(LINK_POLL_INTERVAL))).await;
+        };
+        let identity = Identity::new(NodeId::from_name(self.name), address)
+            .with_epoch(self.epoch)
+            .with_metadata(tags.as_bytes());
+        new(resources, transport, identity, *self.config, self.secret)
+    }
+}
+
+// A derived implementation would print the secret.
+impl fmt::Debug for Builder<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Builder").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// Like [`Builder::start`], but creates the node at once, with any ID, metadata and address. See
+/// [`Builder::new`] for the requirements on `secret` and on the epoch in `identity`.
 ///
 /// If the address in `identity` is the transport's, or the transport has none yet, the node
 /// advertises every later address of the transport, or the one that its peers observe if they
 /// cannot reach that. Any other address is kept as it is. To set the external address of a NAT,
-/// therefore wait until the link is up, or use [`start`] and then [`Swim::set_address`].
+/// therefore wait until the link is up, or use a [`Builder`] and then [`Swim::set_address`].
 ///
 /// # Errors
 ///
-/// Returns an [`InitError`] if the identity or the options are invalid. No node is created then.
+/// Returns an [`InitError`] if the identity is invalid, or if the metadata or the datagrams do not
+/// fit into `resources`. No node is created then.
 pub fn new<'d, T: Transport, const MEMBERS: usize, const METADATA: usize, const DATAGRAM: usize>(
     resources: &'d mut Resources<MEMBERS, METADATA, DATAGRAM, T::Address>,
     transport: T,
     mut identity: Identity<'_, T::Address>,
-    options: Options,
+    config: ValidatedConfig,
     secret: u128,
 ) -> Result<HandleAndRunner<'d, T, MEMBERS, METADATA>, InitError> {
-    let Options { config } = options;
     let Resources { node, signals, buffer } = resources;
     // A transport does not report ICMP errors.
     identity.capabilities &= !ICMP_CAPABILITY;

@@ -8,7 +8,7 @@ use embassy_time::Instant;
 use static_cell::ConstStaticCell;
 use swim_embassy::demux::{self, Demux, UnboundSocket};
 use swim_embassy::swim_protocol::{Config, Identity, NodeId, TagsBuf};
-use swim_embassy::{InitError, Ipv4Endpoint, JoinError, Options, Resources};
+use swim_embassy::{Endpoint, InitError, JoinError, Resources, ValidatedConfig};
 
 use crate::arguments::Arguments;
 use crate::lan9118::Lan9118;
@@ -22,9 +22,9 @@ pub const MAX_MEMBERS: usize = 32;
 pub const MAX_METADATA_LEN: usize = 16;
 /// No sockets are needed: SWIM does not use one, and the IP address is static.
 const MAX_SOCKETS: usize = 0;
-/// The options are validated at compile time.
-const OPTIONS: Options = match Options::new(Config::local()) {
-    Ok(options) => options,
+/// The configuration is validated at compile time.
+const CONFIG: ValidatedConfig = match Config::local().validate() {
+    Ok(config) => config,
     Err(_) => panic!("invalid settings"),
 };
 
@@ -128,7 +128,7 @@ fn start_node(
     let identity = identity.with_metadata(tags.as_ref().map_or(&[], TagsBuf::as_bytes));
     let socket = socket.bind(stack, arguments.port);
     let (swim, runner) =
-        swim_embassy::new(RESOURCES.take(), socket, identity, OPTIONS, rng_seed(arguments).into())
+        swim_embassy::new(RESOURCES.take(), socket, identity, CONFIG, rng_seed(arguments).into())
             .map_err(StartError::Init)?;
     status_output::print_started(swim);
     spawner.spawn(status_output::print_events(swim).expect("it runs once"));

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use swim_embassy::swim_protocol::error::{InvalidAddress, TagsError};
 use swim_embassy::swim_protocol::{self, Config, Event, Identity, Lifecycle, Status, TagsBuf};
-use swim_embassy::{InitError, Ipv4Endpoint, JoinError, Options, Resources};
+use swim_embassy::{Endpoint, InitError, JoinError, Resources};
 
 use crate::world::{Board, World, endpoint, id, ip, now, secs};
 
 #[test]
 fn boards_find_each_other_through_one_seed() {
     let mut world = World::new(1);
-    let boards = world.cluster(6, Options::default());
+    let boards = world.cluster(6, Config::lan());
     world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 6));
     for board in &boards {
         assert_eq!(board.live(), [1, 2, 3, 4, 5, 6]);
@@ -27,9 +27,9 @@ fn boards_find_each_other_through_one_seed() {
 #[test]
 fn a_board_can_wait_for_the_complete_list() {
     let mut world = World::new(1);
-    let boards = world.cluster(6, Options::default());
+    let boards = world.cluster(6, Config::lan());
     world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 6));
-    let swim = world.board(7, Options::default()).swim;
+    let swim = world.board(7, Config::lan()).swim;
     swim.join(endpoint(1)).unwrap();
     let listed = Rc::new(Cell::new(0));
     let result = Rc::clone(&listed);
@@ -44,7 +44,7 @@ fn a_board_can_wait_for_the_complete_list() {
 #[test]
 fn a_board_whose_link_is_down_reports_all_deaths_after_the_isolation_timeout() {
     let mut world = World::new(1);
-    let boards = world.cluster(4, Options::default());
+    let boards = world.cluster(4, Config::lan());
     world.run_for(secs(10));
     world.hub.set_link(1, false);
     world.run_for(secs(35));
@@ -57,7 +57,7 @@ fn a_board_whose_link_is_down_reports_all_deaths_after_the_isolation_timeout() {
 fn a_board_whose_link_is_down_reports_no_death_until_it_has_contact_again() {
     let mut world = World::new(1);
     let config = Config::lan().with_isolation_timeout(Duration::MAX);
-    let boards = world.cluster(4, Options::new(config).unwrap());
+    let boards = world.cluster(4, config);
     world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 4));
     world.hub.set_link(1, false);
     world.kill(&boards[3]);
@@ -79,7 +79,7 @@ fn twenty_percent_frame_loss_causes_no_deaths() {
     for seed in 0..5 {
         let mut world = World::new(seed);
         world.hub.loss = 20;
-        let boards = world.cluster(6, Options::default());
+        let boards = world.cluster(6, Config::lan());
         world.run_until(secs(60), || boards.iter().all(|board| board.live().len() == 6));
         world.run_for(secs(120));
         for board in &boards {
@@ -92,8 +92,8 @@ fn twenty_percent_frame_loss_causes_no_deaths() {
 #[test]
 fn metadata_and_its_changes_are_seen_by_all() {
     let mut world = World::new(2);
-    let boards = world.cluster(4, Options::default());
-    let first = world.board_with_metadata(5, Options::default(), b"v1");
+    let boards = world.cluster(4, Config::lan());
+    let first = world.board_with_metadata(5, Config::lan(), b"v1");
     first.swim.join(endpoint(2)).unwrap();
     let shows = |metadata: &[u8]| {
         boards
@@ -113,9 +113,9 @@ fn metadata_and_its_changes_are_seen_by_all() {
 #[test]
 fn boards_have_names_and_tags() {
     let mut world = World::new(2);
-    let boards = world.cluster(4, Options::default());
+    let boards = world.cluster(4, Config::lan());
     let name = TagsBuf::<16>::new("pump-1").unwrap();
-    let pump = world.board_with_metadata(5, Options::default(), name.as_bytes());
+    let pump = world.board_with_metadata(5, Config::lan(), name.as_bytes());
     pump.swim.join(endpoint(2)).unwrap();
     pump.swim.set_tag("on", "1").unwrap();
     world.run_until(secs(10), || {
@@ -135,7 +135,7 @@ fn boards_have_names_and_tags() {
 #[test]
 fn a_member_that_leaves_is_listed_as_left_and_can_rejoin() {
     let mut world = World::new(3);
-    let boards = world.cluster(5, Options::default());
+    let boards = world.cluster(5, Config::lan());
     world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 5));
     let (swim, left_at) = (boards[4].swim, Rc::new(Cell::new(None)));
     let noted = Rc::clone(&left_at);
@@ -162,10 +162,10 @@ fn a_member_that_leaves_is_listed_as_left_and_can_rejoin() {
 #[test]
 fn a_board_that_is_given_another_address_is_found_there() {
     let mut world = World::new(8);
-    let boards = world.cluster(4, Options::default());
+    let boards = world.cluster(4, Config::lan());
     let (stack, attachment) = world.attached_stack(5, Resources::<8, 0>::new());
     let identity = Identity::new(id(5), endpoint(5));
-    let (swim, runner) = attachment.create(identity, Options::default(), 1).unwrap();
+    let (swim, runner) = attachment.create(identity, Config::lan(), 1).unwrap();
     world.spawn(5, async move { runner.run().await });
     swim.join(endpoint(1)).unwrap();
     world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 5));
@@ -182,11 +182,11 @@ fn a_board_that_is_given_another_address_is_found_there() {
 #[test]
 fn a_board_whose_epoch_is_too_low_learns_the_one_to_save() {
     let mut world = World::new(8);
-    let boards = world.cluster(3, Options::default());
+    let boards = world.cluster(3, Config::lan());
     let boot = |world: &mut World, epoch: u32| {
         let (_, attachment) = world.attached_stack(5, Resources::<8, 0>::new());
         let identity = Identity::new(id(5), endpoint(5)).with_epoch(epoch);
-        let (swim, runner) = attachment.create(identity, Options::default(), epoch.into()).unwrap();
+        let (swim, runner) = attachment.create(identity, Config::lan(), epoch.into()).unwrap();
         world.spawn(5, async move { runner.run().await });
         swim.join(endpoint(1)).unwrap();
         let reached = Rc::new(Cell::new(epoch));
@@ -205,7 +205,7 @@ fn a_board_whose_epoch_is_too_low_learns_the_one_to_save() {
 #[test]
 fn two_tasks_may_leave_at_once() {
     let mut world = World::new(4);
-    let boards = world.cluster(3, Options::default());
+    let boards = world.cluster(3, Config::lan());
     world.run_for(secs(5));
     let left = Rc::new(Cell::new(0));
     for _ in 0..2 {
@@ -221,7 +221,7 @@ fn two_tasks_may_leave_at_once() {
 #[test]
 fn unusable_addresses_are_rejected() {
     let mut world = World::new(5);
-    let board = world.board(1, Options::default());
+    let board = world.board(1, Config::lan());
     let unusable = [
         Ipv4Endpoint::new(ip(2), 0),
         Ipv4Endpoint::new([0, 0, 0, 0].into(), 7_946),
@@ -241,7 +241,7 @@ fn invalid_settings_are_rejected() {
     let mut world = World::new(6);
     let mut refuse = |identity: Identity<'_, Ipv4Endpoint>, config: Config| {
         let (_, attachment) = world.attached_stack(1, Resources::<8, 4, 512>::new());
-        attachment.create(identity, Options::new(config).unwrap(), 1).unwrap_err()
+        attachment.create(identity, config, 1).unwrap_err()
     };
     let small = Config::lan().with_max_datagram_len(512);
     let identity = Identity::new(id(1), endpoint(1));
@@ -255,7 +255,7 @@ fn invalid_settings_are_rejected() {
         InitError::Node(swim_protocol::error::InitError::Metadata(_))
     ));
     let idle = small.with_gossip_nodes(0);
-    assert_eq!(Options::new(idle).unwrap_err().field, "gossip_nodes");
+    assert_eq!(idle.validate().unwrap_err().field, "gossip_nodes");
 }
 
 #[test]
@@ -263,7 +263,7 @@ fn one_seed_gives_one_history() {
     let trace = |seed| {
         let mut world = World::new(seed);
         (world.hub.loss, world.hub.truncated_frames) = (10, 5);
-        let boards = world.cluster(6, Options::default());
+        let boards = world.cluster(6, Config::lan());
         world.run_for(secs(30));
         world.kill(&boards[5]);
         world.run_for(secs(90));

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use embassy_net::IpEndpoint;
 use embassy_net::udp::{PacketMetadata, UdpSocket};
-use swim_embassy::Options;
-use swim_embassy::swim_protocol::Status;
+use swim_embassy::swim_protocol::{Config, Status};
 
 use crate::world::{Board, PORT, World, endpoint, ip, now, secs};
 
@@ -76,9 +75,9 @@ fn a_dead_neighbor_blocks_a_plain_socket() {
 fn dead_seeds_do_not_prevent_joining_a_live_seed() {
     for seed in 0..SEEDS {
         let mut world = World::new(seed);
-        let _cluster = world.cluster(4, Options::default());
+        let _cluster = world.cluster(4, Config::lan());
         world.run_for(secs(20) + Duration::from_millis(seed * 13));
-        let late = world.board(9, Options::default());
+        let late = world.board(9, Config::lan());
         for dead in 101..=103 {
             late.swim.join(endpoint(dead)).unwrap();
         }
@@ -89,7 +88,7 @@ fn dead_seeds_do_not_prevent_joining_a_live_seed() {
 
 fn one_dies(seed: u64) -> Outcome {
     let mut world = World::new(seed);
-    let mut boards = world.cluster(BOARDS, Options::default());
+    let mut boards = world.cluster(BOARDS, Config::lan());
     world.run_until(secs(20), || boards.iter().all(|b| b.live().len() == BOARDS.into()));
     world.run_for(secs(5) + Duration::from_millis(seed * 37));
     let dead = boards.swap_remove(seed as usize % boards.len());

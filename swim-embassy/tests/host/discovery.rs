@@ -3,10 +3,10 @@
 use std::net::Ipv4Addr;
 
 use embassy_net::udp::{PacketMetadata, UdpSocket};
+use swim_embassy::Endpoint;
 use swim_embassy::swim_protocol::driver::Discovery;
 use swim_embassy::swim_protocol::storage::Fixed;
 use swim_embassy::swim_protocol::{Config, Identity, Instant, Label, Node};
-use swim_embassy::{Ipv4Endpoint, Options};
 
 use crate::world::{Board, PORT, World, endpoint, id, secs};
 
@@ -38,8 +38,8 @@ fn a_new_board_joins_within_a_second_and_few_members_reply() {
 #[test]
 fn a_cluster_with_another_label_or_without_discovery_is_not_joined() {
     let mut world = World::new(5);
-    let silent = world.cluster(2, Options::default());
-    let other = Options::new(Config::lan().with_label(Label::new("other"))).unwrap();
+    let silent = world.cluster(2, Config::lan());
+    let other = Config::lan().with_label(Label::new("other"));
     let foreign = world.board(3, other);
     foreign.swim.start_discovery().unwrap();
     let new = discovering(&mut world, 4..=4, SUBNET);
@@ -64,8 +64,8 @@ fn a_board_that_stops_discovery_is_silent() {
 #[test]
 fn an_offer_replaces_no_seed_of_the_application() {
     let mut world = World::new(7);
-    let boards = world.cluster(5, Options::default());
-    let new = world.board(9, Options::default());
+    let boards = world.cluster(5, Config::lan());
+    let new = world.board(9, Config::lan());
     (1..=4).for_each(|seed| new.swim.join(endpoint(seed)).unwrap());
     world.run_until(secs(10), || new.swim.live_count() == boards.len() + 1);
     let other = discovering(&mut world, 20..=20, SUBNET);
@@ -114,7 +114,7 @@ fn discovering(
     seed: Ipv4Endpoint,
 ) -> Vec<Board> {
     world.broadcast = Some(seed);
-    let boards: Vec<_> = numbers.map(|number| world.board(number, Options::default())).collect();
+    let boards: Vec<_> = numbers.map(|number| world.board(number, Config::lan())).collect();
     boards.iter().for_each(|board| board.swim.start_discovery().unwrap());
     boards
 }

@@ -1,8 +1,8 @@
 //! Encryption and key rotation.
 
-use swim_embassy::swim_protocol::Event;
+use swim_embassy::EncryptionModeError;
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
-use swim_embassy::{EncryptionModeError, Options};
+use swim_embassy::swim_protocol::{Config, Event};
 
 use crate::world::{Board, World, endpoint, id, secs};
 
@@ -18,8 +18,7 @@ fn set_key(board: &Board, key: Key) {
 #[test]
 fn boards_with_one_key_find_each_other_and_change_it() {
     let mut world = World::new(1);
-    let boards: Vec<Board> =
-        (1..=4).map(|number| world.board(number, Options::default())).collect();
+    let boards: Vec<Board> = (1..=4).map(|number| world.board(number, Config::lan())).collect();
     boards.iter().for_each(|board| set_key(board, key(1)));
     boards[1..].iter().for_each(|board| board.swim.join(endpoint(1)).unwrap());
     world.run_until(secs(20), || boards.iter().all(|board| board.live() == [1, 2, 3, 4]));
@@ -46,8 +45,7 @@ fn boards_with_one_key_find_each_other_and_change_it() {
 #[test]
 fn a_board_with_another_key_stays_outside_and_is_told_why() {
     let mut world = World::new(2);
-    let boards: Vec<Board> =
-        (1..=3).map(|number| world.board(number, Options::default())).collect();
+    let boards: Vec<Board> = (1..=3).map(|number| world.board(number, Config::lan())).collect();
     let keys = [key(1), key(1), key(3)];
     boards.iter().zip(keys).for_each(|(board, key)| set_key(board, key));
     boards[1..].iter().for_each(|board| board.swim.join(endpoint(1)).unwrap());
@@ -61,6 +59,6 @@ fn a_board_with_another_key_stays_outside_and_is_told_why() {
 
 #[test]
 fn encryption_cannot_be_required_without_keys() {
-    let swim = World::new(3).board(1, Options::default()).swim;
+    let swim = World::new(3).board(1, Config::lan()).swim;
     assert_eq!(swim.set_encryption_mode(EncryptionMode::Require), Err(EncryptionModeError::NoKeys));
 }

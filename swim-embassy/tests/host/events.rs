@@ -4,15 +4,15 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use embassy_futures::yield_now;
-use swim_embassy::swim_protocol::{Event, TagsBuf};
-use swim_embassy::{Lagged, MAX_EVENTS, MAX_SUBSCRIBERS, Options, TooManySubscribers};
+use swim_embassy::swim_protocol::{Config, Event, TagsBuf};
+use swim_embassy::{Lagged, MAX_EVENTS, MAX_SUBSCRIBERS, TooManySubscribers};
 
 use crate::world::{MEMBERS, World, id, secs};
 
 #[test]
 fn a_slow_subscriber_lags_without_blocking_others() {
     let mut world = World::new(1);
-    let boards = world.cluster(4, Options::default());
+    let boards = world.cluster(4, Config::lan());
     world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 4));
     let mut slow = boards[0].swim.events().unwrap();
     let changes = MAX_EVENTS + 5;
@@ -37,7 +37,7 @@ fn a_slow_subscriber_lags_without_blocking_others() {
 #[test]
 fn a_subscriber_that_keeps_up_gets_every_event_when_all_members_change_at_once() {
     let mut world = World::new(3);
-    let boards = world.cluster(MEMBERS as u8, Options::default());
+    let boards = world.cluster(MEMBERS as u8, Config::lan());
     let last = &boards[MEMBERS - 1];
     let _never_read = boards[0].swim.events().unwrap();
     // This subscriber needs several turns of the executor for each event.
@@ -66,7 +66,7 @@ fn a_subscriber_that_keeps_up_gets_every_event_when_all_members_change_at_once()
 #[test]
 fn a_tag_that_does_not_change_is_not_announced() {
     let tags = TagsBuf::<16>::new("a").unwrap().with("k", "v").unwrap();
-    let swim = World::new(1).board_with_metadata(1, Options::default(), tags.as_bytes()).swim;
+    let swim = World::new(1).board_with_metadata(1, Config::lan(), tags.as_bytes()).swim;
     let before = swim.local().incarnation;
     swim.set_tag("k", "v").unwrap();
     swim.set_metadata(tags.as_bytes()).unwrap();
@@ -76,7 +76,7 @@ fn a_tag_that_does_not_change_is_not_announced() {
 #[test]
 fn subscribers_are_limited_and_dropping_one_frees_its_slot() {
     let mut world = World::new(2);
-    let board = world.board(1, Options::default());
+    let board = world.board(1, Config::lan());
     // The board's own event log takes one subscriber slot.
     let mut taken: Vec<_> = (1..MAX_SUBSCRIBERS).map(|_| board.swim.events().unwrap()).collect();
     assert_eq!(board.swim.events().unwrap_err(), TooManySubscribers);

@@ -7,7 +7,7 @@ use std::task::{Poll, Waker};
 
 use embassy_time::Timer;
 use swim_embassy::swim_protocol::{Config, Identity, Status};
-use swim_embassy::{Ipv4Endpoint, Options, Remote, Resources, Transport, TransportError, demux};
+use swim_embassy::{Endpoint, Remote, Resources, Transport, TransportError, demux};
 
 use crate::hub::is_datagram;
 use crate::world::{Handle, World, endpoint, id, secs};
@@ -152,9 +152,9 @@ fn start(
     let (_, socket) = world.demux_socket::<32, 1_400>(number);
     let transport = Faulty { socket, faults: Rc::clone(faults) };
     let resources = Box::leak(Box::new(Resources::<32, 16>::new()));
-    let (identity, options) = (Identity::new(id(number), address), Options::new(config).unwrap());
+    let (identity, config) = (Identity::new(id(number), address), config.validate().unwrap());
     let (swim, runner) =
-        swim_embassy::new(resources, transport, identity, options, number.into()).unwrap();
+        swim_embassy::new(resources, transport, identity, config, number.into()).unwrap();
     world.spawn(number, async move { runner.run().await });
     swim
 }

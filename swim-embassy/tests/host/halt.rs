@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use swim_embassy::Options;
-use swim_embassy::swim_protocol::Event;
+use swim_embassy::swim_protocol::{Config, Event};
 
 use crate::world::{Board, World, endpoint, now, secs};
 
@@ -12,7 +11,7 @@ use crate::world::{Board, World, endpoint, now, secs};
 fn a_halted_board_suspects_no_member() {
     for (seed, pause) in [(1, 1), (2, 2), (3, 20), (4, 600)] {
         let mut world = World::new(seed);
-        let boards = world.cluster(6, Options::default());
+        let boards = world.cluster(6, Config::lan());
         world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 6));
         world.run_for(Duration::from_millis(5_000 + seed * 77));
         let halted_at = now();
@@ -29,7 +28,7 @@ fn a_halted_board_suspects_no_member() {
 fn a_halted_board_is_told_that_it_was_declared_dead() {
     for seed in 0..5 {
         let mut world = World::new(seed);
-        let boards = world.cluster(3, Options::default());
+        let boards = world.cluster(3, Config::lan());
         world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 3));
         world.run_for(secs(5));
         world.halt(boards[2].number, secs(30));
@@ -46,7 +45,7 @@ fn a_halted_board_is_told_that_it_was_declared_dead() {
 #[test]
 fn no_member_is_suspected_when_all_clocks_jump() {
     let mut world = World::new(5);
-    let boards = world.cluster(6, Options::default());
+    let boards = world.cluster(6, Config::lan());
     world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 6));
     let halted_at = now();
     boards.iter().for_each(|board| world.halt(board.number, secs(3_600)));
@@ -61,7 +60,7 @@ fn no_member_is_suspected_when_all_clocks_jump() {
 #[test]
 fn a_pending_ack_is_read_before_its_timeout_fires() {
     let mut world = World::new(6);
-    let boards = world.cluster(6, Options::default());
+    let boards = world.cluster(6, Config::lan());
     world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 6));
     world.run_for(secs(20));
     let before = boards[2].swim.stats();
@@ -84,7 +83,7 @@ fn a_pending_ack_is_read_before_its_timeout_fires() {
 fn a_datagram_is_not_dropped_while_its_arp_reply_is_pending() {
     for seed in 0..20 {
         let mut world = World::new(seed);
-        let boards = [1, 2].map(|number| world.board(number, Options::default()));
+        let boards = [1, 2].map(|number| world.board(number, Config::lan()));
         world.run_for(secs(1));
         boards[0].swim.join(endpoint(2)).unwrap();
         world.run_for(Duration::from_micros(50));

@@ -5,8 +5,8 @@ use std::time::Duration;
 use embassy_net::udp::{PacketMetadata, UdpSocket};
 use embassy_net::{IpEndpoint, Stack};
 use embassy_time::Timer;
-use swim_embassy::swim_protocol::{Config, Event, Identity, Status, Warning};
-use swim_embassy::{Ipv4Endpoint, Options, Resources};
+use swim_embassy::swim_protocol::{Config, Event, Identity, Status};
+use swim_embassy::{Endpoint, Resources};
 
 use crate::world::{Board, World, endpoint, id, ip, secs};
 
@@ -15,7 +15,7 @@ const OUTSIDER: u8 = 99;
 #[test]
 fn garbage_datagrams_are_counted_and_harmless() {
     let mut world = World::new(1);
-    let boards = world.cluster(4, Options::default());
+    let boards = world.cluster(4, Config::lan());
     let stack = world.stack(OUTSIDER);
     world.spawn(OUTSIDER, async move { send_garbage(stack).await });
     world.run_for(secs(60));
@@ -52,7 +52,7 @@ async fn send_garbage(stack: Stack<'static>) {
 fn truncated_frames_are_only_lost() {
     let mut world = World::new(2);
     world.hub.truncated_frames = 10;
-    let boards = world.cluster(5, Options::default());
+    let boards = world.cluster(5, Config::lan());
     world.run_until(secs(30), || boards.iter().all(|board| board.live().len() == 5));
     world.run_for(secs(60));
     assert!(world.hub.frames_cut > 100, "{} were cut", world.hub.frames_cut);
@@ -63,7 +63,7 @@ fn truncated_frames_are_only_lost() {
 fn truncated_packets_are_only_rejected() {
     let mut world = World::new(2);
     world.hub.truncated_payloads = 10;
-    let boards = world.cluster(5, Options::default());
+    let boards = world.cluster(5, Config::lan());
     world.run_until(secs(30), || boards.iter().all(|board| board.live().len() == 5));
     world.run_for(secs(60));
     for board in &boards {
@@ -76,7 +76,7 @@ fn truncated_packets_are_only_rejected() {
 #[test]
 fn icmp_errors_from_a_seed_are_harmless() {
     let mut world = World::new(3);
-    let boards = world.cluster(3, Options::default());
+    let boards = world.cluster(3, Config::lan());
     // Nothing listens on that port, so the stack replies to every join with an ICMP error.
     world.stack(OUTSIDER);
     boards[2].swim.join(endpoint(OUTSIDER)).unwrap();
@@ -90,7 +90,7 @@ fn icmp_errors_from_a_seed_are_harmless() {
 #[test]
 fn nothing_is_sent_to_unroutable_addresses() {
     let mut world = World::new(4);
-    let boards = world.cluster(3, Options::default());
+    let boards = world.cluster(3, Config::lan());
     world.run_for(secs(5));
     // Without the netmask, the subnet's broadcast address looks like any other address.
     boards[2].swim.set_address(endpoint(255)).unwrap();
@@ -106,7 +106,7 @@ fn nothing_is_sent_to_unroutable_addresses() {
 #[test]
 fn a_link_that_is_down_is_waited_for() {
     let mut world = World::new(5);
-    let boards = world.cluster(3, Options::default());
+    let boards = world.cluster(3, Config::lan());
     world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 3));
     world.hub.set_link(3, false);
     world.run_for(Duration::from_millis(50));
@@ -126,7 +126,7 @@ fn a_link_that_is_down_is_waited_for() {
 fn a_link_may_stay_down_for_long() {
     for seed in 0..5 {
         let mut world = World::new(seed);
-        let boards = world.cluster(5, Options::default());
+        let boards = world.cluster(5, Config::lan());
         world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 5));
         world.hub.set_link(3, false);
         world.run_for(secs(90));
@@ -140,11 +140,11 @@ fn a_link_may_stay_down_for_long() {
 #[test]
 fn a_table_smaller_than_the_cluster_is_enough() {
     let mut world = World::new(6);
-    let boards = world.cluster(8, Options::default());
+    let boards = world.cluster(8, Config::lan());
     let (_, attachment) = world.attached_stack(9, Resources::<4, 0, 512>::new());
     let config = Config::lan().with_max_datagram_len(512);
     let identity = Identity::new(id(9), endpoint(9));
-    let (small, runner) = attachment.create(identity, Options::new(config).unwrap(), 1).unwrap();
+    let (small, runner) = attachment.create(identity, config, 1).unwrap();
     world.spawn(9, async move { runner.run().await });
     let mut events = small.events().unwrap();
     small.join(endpoint(1)).unwrap();

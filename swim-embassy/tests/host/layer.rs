@@ -9,8 +9,8 @@ use embassy_futures::poll_once;
 use swim_embassy::swim_protocol::AnnouncementOutcome::Acknowledged;
 use swim_embassy::swim_protocol::error::SleepError;
 use swim_embassy::swim_protocol::layer::APPLICATION_CAPABILITY;
-use swim_embassy::swim_protocol::{Identity, Status};
-use swim_embassy::{LayerHandle, Options, Resources};
+use swim_embassy::swim_protocol::{Config, Identity, Status};
+use swim_embassy::{LayerHandle, Resources};
 
 use crate::reports::Reports;
 use crate::world::{Handle, MEMBERS, METADATA, World, endpoint, id, now, secs};
@@ -129,8 +129,7 @@ fn two_boards() -> (World, [(Handle, ReportsHandle); 2]) {
     let boards = [1, 2].map(|number| {
         let (_, attachment) = world.attached_stack(number, Resources::<MEMBERS, METADATA>::new());
         let identity = Identity::new(id(number), endpoint(number));
-        let (swim, runner) =
-            attachment.create(identity, Options::default(), number.into()).unwrap();
+        let (swim, runner) = attachment.create(identity, Config::lan(), number.into()).unwrap();
         let reports = LayerHandle::new(swim, Box::leak(Box::<RefCell<Reports>>::default()));
         world.spawn(number, async move { runner.run_with(reports).await });
         (swim, reports)

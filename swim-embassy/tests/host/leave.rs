@@ -7,9 +7,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use swim_embassy::MAX_WAITERS;
 use swim_embassy::swim_protocol::AnnouncementOutcome::{Acknowledged, Unacknowledged};
-use swim_embassy::swim_protocol::Status;
-use swim_embassy::{MAX_WAITERS, Options};
+use swim_embassy::swim_protocol::{Config, Status};
 
 use crate::world::{Board, Handle, World, now, secs};
 
@@ -30,7 +30,7 @@ fn nothing_is_pending_when_leave_completes_with_more_seeds() {
 fn leave_with_each(seeds: Range<u64>) {
     for seed in seeds {
         let mut world = World::new(seed);
-        let boards = world.cluster(8, Options::default());
+        let boards = world.cluster(8, Config::lan());
         // Some members are known only from gossip, so their MAC addresses are unknown.
         world.run_until(secs(20), || boards[LEAVER].live().len() == 8);
         let left = Rc::new(Cell::new(None));
@@ -54,7 +54,7 @@ fn leave_with_each(seeds: Range<u64>) {
 fn a_leave_announcement_waits_for_the_link() {
     for seed in 0..5 {
         let mut world = World::new(seed);
-        let boards = world.cluster(4, Options::default());
+        let boards = world.cluster(4, Config::lan());
         world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 4));
         world.run_for(secs(5) + Duration::from_millis(seed * 111));
         world.hub.set_link(3, false);
@@ -77,7 +77,7 @@ fn a_leave_announcement_waits_for_the_link() {
 fn a_leave_and_a_sleep_say_whether_they_were_acknowledged() {
     for (is_link_up, expected) in [(true, Acknowledged), (false, Unacknowledged)] {
         let mut world = World::new(1);
-        let swim = world.cluster(3, Options::default())[LEAVER].swim;
+        let swim = world.cluster(3, Config::lan())[LEAVER].swim;
         world.run_for(secs(5));
         world.hub.set_link(3, is_link_up);
         let outcomes = Rc::new(Cell::new(None));
@@ -96,7 +96,7 @@ fn a_leave_and_a_sleep_say_whether_they_were_acknowledged() {
 #[test]
 fn more_tasks_can_wait_than_there_are_waiter_slots() {
     let mut world = World::new(4);
-    let boards = world.cluster(3, Options::default());
+    let boards = world.cluster(3, Config::lan());
     world.run_for(secs(5));
     let polls = Rc::new(Cell::new(0));
     let left: Vec<_> = (0..2 * MAX_WAITERS).map(|_| Rc::new(Cell::new(None))).collect();

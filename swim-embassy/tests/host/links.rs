@@ -11,7 +11,7 @@ use embassy_net::{ConfigV4, Ipv4Cidr, Stack, StaticConfigV4};
 use embassy_time::Timer;
 use smoltcp::wire::Ipv4Packet;
 use swim_embassy::swim_protocol::{Config, Event, Identity, Status};
-use swim_embassy::{InitError, Ipv4Endpoint, Options, Resources, Swim, demux};
+use swim_embassy::{Endpoint, InitError, Resources, Swim, demux};
 
 use crate::clock;
 use crate::hub::{Medium, is_datagram};
@@ -82,7 +82,7 @@ fn discovery_survives_conversion_of_broadcasts_to_unicast() {
         frames.iter_mut().for_each(|(_, frame)| frame[..6].copy_from_slice(&mac(to)));
         frames
     }));
-    let boards = [1, 2, 3].map(|number| world.board(number, Options::default()));
+    let boards = [1, 2, 3].map(|number| world.board(number, Config::lan()));
     for board in &boards {
         board.swim.start_discovery().unwrap();
     }
@@ -94,7 +94,7 @@ fn link_local_addresses_work() {
     let mut world = World::new(1);
     let address = |number| Ipv4Addr::new(169, 254, number, 255);
     let members = [1, 2, 3].map(|number| {
-        let (stack, swim) = start::<32>(&mut world, number, Options::default()).unwrap();
+        let (stack, swim) = start::<32>(&mut world, number, Config::lan()).unwrap();
         configure(stack, address(number), 16, None);
         swim
     });
@@ -109,9 +109,8 @@ fn an_upload_over_ppp_costs_few_datagrams() {
         over_seeds(name, |mut world| {
             world.interface = ppp();
             world.hub.medium = Some(Box::new(route_ip));
-            let options = Options::new(config).unwrap();
-            let peers = world.cluster(4, options);
-            let (stack, swim) = join::<32>(&mut world, options);
+            let peers = world.cluster(4, config);
+            let (stack, swim) = join::<32>(&mut world, config);
             world.hub.set_transmit_time(NEW, time);
             world.run_for(secs(30));
             upload(&mut world, stack, 200);
@@ -135,9 +134,9 @@ fn a_saturated_or_pausing_driver_does_not_kill_the_member() {
     let times: [(_, SendTime); 2] = [("saturated", |len| len * 8), ("pausing", pausing)];
     for (name, time) in times {
         let outcome = over_seeds(name, |mut world| {
-            let peers = world.cluster(4, Options::default());
+            let peers = world.cluster(4, Config::lan());
             let _sink = Box::leak(Box::new(socket(world.stack(200))));
-            let (stack, swim) = join::<32>(&mut world, Options::default());
+            let (stack, swim) = join::<32>(&mut world, Config::lan());
             world.hub.set_transmit_time(NEW, time);
             world.run_for(secs(10));
             upload(&mut world, stack, 200);
@@ -153,8 +152,8 @@ fn wifi_boards_are_rarely_suspected_at_their_start() {
     let outcomes = [0, 1, 3].map(|dtim| {
         over_seeds(&format!("16 boards, DTIM {dtim}"), |mut world| {
             world.hub.medium = Some(wifi(dtim));
-            let peers = world.cluster(15, Options::default());
-            let (_, swim) = join::<32>(&mut world, Options::default());
+            let peers = world.cluster(15, Config::lan());
+            let (_, swim) = join::<32>(&mut world, Config::lan());
             observe(&mut world, &peers, swim, 40, |_| ())
         })
     });
@@ -168,10 +167,10 @@ fn wifi_boards_are_rarely_suspected_at_their_start() {
 fn a_small_table_on_wifi_loses_few_datagrams() {
     let outcomes = [0, 1, 3].map(|dtim| {
         over_seeds(&format!("8 rows among 30, DTIM {dtim}"), |mut world| {
-            let peers = world.cluster(30, Options::default());
+            let peers = world.cluster(30, Config::lan());
             world.run_for(secs(40));
             world.hub.medium = Some(wifi(dtim));
-            let (_, swim) = join::<8>(&mut world, Options::default());
+            let (_, swim) = join::<8>(&mut world, Config::lan());
             observe(&mut world, &peers, swim, 120, |_| ())
         })
     });
@@ -184,8 +183,8 @@ fn an_arp_flood_costs_few_datagrams() {
     let outcomes = [0, 1, 3].map(|dtim| {
         over_seeds(&format!("ARP flood, DTIM {dtim}"), |mut world| {
             world.hub.medium = Some(wifi(dtim));
-            let peers = world.cluster(4, Options::default());
-            let (_, swim) = join::<32>(&mut world, Options::default());
+            let peers = world.cluster(4, Config::lan());
+            let (_, swim) = join::<32>(&mut world, Config::lan());
             world.run_for(secs(20));
             observe(&mut world, &peers, swim, 60, |world| {
                 for host in 100..200 {
@@ -202,8 +201,8 @@ fn an_arp_flood_costs_few_datagrams() {
 fn link_flaps_do_not_kill_the_member() {
     let outcomes = [0, 3].map(|dtim| {
         over_seeds(&format!("flaps, DTIM {dtim}"), |mut world| {
-            let peers = world.cluster(12, Options::default());
-            let (_, swim) = join::<32>(&mut world, Options::default());
+            let peers = world.cluster(12, Config::lan());
+            let (_, swim) = join::<32>(&mut world, Config::lan());
             world.run_for(secs(20));
             world.hub.medium = Some(wifi(dtim));
             observe(&mut world, &peers, swim, 120, |world| {
@@ -217,8 +216,8 @@ fn link_flaps_do_not_kill_the_member() {
 #[test]
 fn lost_broadcasts_do_not_affect_a_settled_cluster() {
     let outcome = over_seeds("90 % of broadcasts lost", |mut world| {
-        let peers = world.cluster(12, Options::default());
-        let (_, swim) = join::<32>(&mut world, Options::default());
+        let peers = world.cluster(12, Config::lan());
+        let (_, swim) = join::<32>(&mut world, Config::lan());
         world.run_for(secs(30));
         let mut random = fastrand::Rng::with_seed(1);
         world.hub.medium = Some(Box::new(move |from, to, frame| {
@@ -236,8 +235,8 @@ fn lost_broadcasts_do_not_affect_a_settled_cluster() {
 #[test]
 fn a_member_may_change_its_mac_address() {
     let outcome = over_seeds("new MAC", |mut world| {
-        let peers = world.cluster(12, Options::default());
-        let (_, swim) = join::<32>(&mut world, Options::default());
+        let peers = world.cluster(12, Config::lan());
+        let (_, swim) = join::<32>(&mut world, Config::lan());
         world.run_for(secs(30));
         world.hub.set_mac(NEW, [6, 0, 0, 0, 0, NEW]);
         observe(&mut world, &peers, swim, 70, |_| ())
@@ -276,8 +275,8 @@ fn gateway_failover(prefix: u8, is_announced: bool) -> Outcome {
                 _ => switch(from, to, frame),
             }
         }));
-        let peers = world.cluster(4, Options::default());
-        let (stack, swim) = join::<32>(&mut world, Options::default());
+        let peers = world.cluster(4, Config::lan());
+        let (stack, swim) = join::<32>(&mut world, Config::lan());
         configure(stack, ip(NEW), prefix, Some(ip(GATEWAY)));
         world.run_for(secs(70));
         router.set(202);
@@ -296,7 +295,7 @@ fn a_board_with_a_small_mtu_learns_all_members() {
     }));
     let _peers = cluster_with_metadata(&mut world);
     world.interface.mtu = 590;
-    let (_, swim) = join::<32>(&mut world, Options::default());
+    let (_, swim) = join::<32>(&mut world, Config::lan());
     world.run_for(secs(60));
     println!("MTU 590: {} of 25 members, {:?}", swim.live_count(), swim.socket_stats());
     assert_eq!(swim.live_count(), 25);
@@ -329,7 +328,7 @@ fn fragments_cause_no_port_unreachable() {
         frame[34..].chunks(552).enumerate().map(fragment).collect()
     }));
     let _peers = cluster_with_metadata(&mut world);
-    let (_, swim) = join::<32>(&mut world, Options::default());
+    let (_, swim) = join::<32>(&mut world, Config::lan());
     world.run_for(secs(60));
     println!("fragments: {} ICMP errors, {} of 25 members", errors.get(), swim.live_count());
     assert_eq!(errors.get(), 0);
@@ -350,8 +349,8 @@ fn members_do_not_evict_the_neighbors_of_the_application() {
     fn delayed<const N: usize>(is_member: bool) -> usize {
         let mut world = World::new(1);
         world.hub.medium = Some(Box::new(switch));
-        let _peers = world.cluster(30, Options::default());
-        let (stack, swim) = start::<N>(&mut world, NEW, Options::default()).unwrap();
+        let _peers = world.cluster(30, Config::lan());
+        let (stack, swim) = start::<N>(&mut world, NEW, Config::lan()).unwrap();
         if is_member {
             swim.join(endpoint(1)).unwrap();
         }
@@ -433,7 +432,7 @@ fn observe<const N: usize>(
 fn assert_healthy_cluster(interface: Interface, medium: Medium) {
     let mut world = World::new(1);
     (world.interface, world.hub.medium) = (interface, Some(medium));
-    let boards = world.cluster(4, Options::default());
+    let boards = world.cluster(4, Config::lan());
     world.run_for(secs(70));
     for board in &boards {
         let stats = board.swim.stats();
@@ -442,7 +441,7 @@ fn assert_healthy_cluster(interface: Interface, medium: Medium) {
 }
 
 fn cluster_with_metadata(world: &mut World) -> Vec<Board> {
-    let board = |number| world.board_with_metadata(number, Options::default(), &[number; 16]);
+    let board = |number| world.board_with_metadata(number, Config::lan(), &[number; 16]);
     let boards = Vec::from_iter((1..=24).map(board));
     boards[1..].iter().for_each(|board| board.swim.join(endpoint(1)).unwrap());
     world.run_for(secs(30));
@@ -452,20 +451,20 @@ fn cluster_with_metadata(world: &mut World) -> Vec<Board> {
 fn start<const N: usize>(
     world: &mut World,
     number: u8,
-    options: Options,
+    config: Config,
 ) -> Result<(Stack<'static>, Swim<'static, N, 16>), InitError> {
     let (stack, attachment) = world.attached_stack(number, Resources::<N, 16>::new());
     let identity = Identity::new(id(number), endpoint(number));
-    let (swim, runner) = attachment.create(identity, options, number.into())?;
+    let (swim, runner) = attachment.create(identity, config, number.into())?;
     world.spawn(number, async move { runner.run().await });
     Ok((stack, swim))
 }
 
 fn join<const N: usize>(
     world: &mut World,
-    options: Options,
+    config: Config,
 ) -> (Stack<'static>, Swim<'static, N, 16>) {
-    let (stack, swim) = start(world, NEW, options).unwrap();
+    let (stack, swim) = start(world, NEW, config).unwrap();
     swim.join(endpoint(1)).unwrap();
     (stack, swim)
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use embassy_futures::poll_once;
 use swim_embassy::swim_protocol::health::{Monitor, Phi};
-use swim_embassy::swim_protocol::{Identity, Status};
-use swim_embassy::{LayerHandle, Options, Resources};
+use swim_embassy::swim_protocol::{Config, Identity, Status};
+use swim_embassy::{LayerHandle, Resources};
 
 use crate::world::{Handle, MEMBERS, METADATA, World, endpoint, id, now, secs};
 
@@ -63,9 +63,9 @@ fn observed_cluster() -> (World, Handle, [MonitorHandle; 2]) {
     let mut world = World::new(1);
     let (_, attachment) = world.attached_stack(OBSERVER, Resources::<MEMBERS, METADATA>::new());
     let identity = Identity::new(id(OBSERVER), endpoint(OBSERVER));
-    let (swim, runner) = attachment.create(identity, Options::default(), 1).unwrap();
+    let (swim, runner) = attachment.create(identity, Config::lan(), 1).unwrap();
     let monitors = [2, 3].map(|number| {
-        world.board(number, Options::default()).swim.join(endpoint(OBSERVER)).unwrap();
+        world.board(number, Config::lan()).swim.join(endpoint(OBSERVER)).unwrap();
         LayerHandle::new(swim, Box::leak(Box::new(RefCell::new(monitor_of(number)))))
     });
     world.spawn(OBSERVER, async move { runner.run_with((monitors[0], monitors[1])).await });

@@ -13,7 +13,7 @@ use embassy_time::Timer;
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_embassy::swim_protocol::storage::Fixed;
 use swim_embassy::swim_protocol::{Config, Event, Identity, Instant, Node, Status};
-use swim_embassy::{Ipv4Endpoint, Options, Resources, Swim};
+use swim_embassy::{Endpoint, Resources, Swim};
 
 use crate::world::{Attachment, Board, Handle, PORT, SOCKETS, World, endpoint, id, ip, now, secs};
 
@@ -71,7 +71,7 @@ fn a_seed_without_members_is_found_at_its_new_address() {
     let seed = start(&mut world, 1, attached, 1_232, 1);
     world.run_for(secs(600));
     stack.set_config_v4(World::address(77));
-    world.board(2, Options::default()).swim.join(endpoint(77)).unwrap();
+    world.board(2, Config::lan()).swim.join(endpoint(77)).unwrap();
     world.run_until(secs(1), || seed.live_count() == 2);
     assert_eq!(seed.local().address, Some(endpoint(77)));
 }
@@ -177,10 +177,10 @@ fn the_port_belongs_to_the_stack_again_when_the_runner_is_dropped() {
     let mut world = World::new(5);
     let (stack, attachment) = world.attached_stack(NEW, Resources::<8, 0>::new());
     let identity = Identity::new(id(NEW), endpoint(NEW));
-    let (swim, runner) = attachment.create(identity, Options::default(), 1).unwrap();
+    let (swim, runner) = attachment.create(identity, Config::lan(), 1).unwrap();
     world.spawn(NEW, async move { _ = select(runner.run(), Timer::after_secs(5)).await });
     let application = socket(stack, PORT);
-    world.board(1, Options::default()).swim.join(endpoint(NEW)).unwrap();
+    world.board(1, Config::lan()).swim.join(endpoint(NEW)).unwrap();
     world.run_for(secs(4));
     assert_eq!((swim.live_count(), application.may_recv()), (2, false));
     world.run_for(secs(4));
@@ -217,7 +217,7 @@ fn datagrams_for_another_subnet_go_to_the_gateway() {
 fn short_buffers_work_among_members_with_long_ones() {
     fn run<const DATAGRAM: usize>() {
         let mut world = World::new(6);
-        let board = |number| world.board_with_metadata(number, Options::default(), &[number; 16]);
+        let board = |number| world.board_with_metadata(number, Config::lan(), &[number; 16]);
         let boards = Vec::from_iter((1..=7).map(board));
         boards[1..].iter().for_each(|board| board.swim.join(endpoint(1)).unwrap());
         world.run_for(secs(30));
@@ -245,7 +245,7 @@ fn a_board_without_a_clock_returns_after_each_restart() {
         let keys = KeyRing::new(Key::new([1; 32]));
         swim.set_keys(keys, EncryptionMode::Require, NonceParams { salt, seconds }).unwrap();
     };
-    let boards = world.cluster(4, Options::default());
+    let boards = world.cluster(4, Config::lan());
     boards.iter().for_each(|board| set_keys(board.swim, board.number.into(), 1_800_000_000));
     world.run_for(secs(300));
     for run in 0..8 {
@@ -309,7 +309,7 @@ fn a_burst_does_not_stop_the_timers() {
 #[test]
 fn datagrams_beyond_the_receive_buffer_are_counted() {
     let mut world = World::new(10);
-    let board = world.board(NEW, Options::default());
+    let board = world.board(NEW, Config::lan());
     let other = socket(world.stack(1), PORT);
     world.spawn(1, async move {
         other.send_to(b"", (ip(NEW), PORT)).await.unwrap();
@@ -327,7 +327,7 @@ fn datagrams_beyond_the_receive_buffer_are_counted() {
 
 fn settled(seed: u64, count: u8) -> (World, Vec<Board>) {
     let mut world = World::new(seed);
-    let boards = world.cluster(count, Options::default());
+    let boards = world.cluster(count, Config::lan());
     world.run_for(secs(30));
     (world, boards)
 }
@@ -345,9 +345,9 @@ fn start<const DATAGRAM: usize>(
     max_datagram_len: u16,
     secret: u128,
 ) -> Swim<'static, 32, 16> {
-    let options = Options::new(Config::lan().with_max_datagram_len(max_datagram_len)).unwrap();
+    let config = Config::lan().with_max_datagram_len(max_datagram_len);
     let identity = Identity::new(id(number), endpoint(number));
-    let (swim, runner) = attachment.create(identity, options, secret).unwrap();
+    let (swim, runner) = attachment.create(identity, config, secret).unwrap();
     world.spawn(number, async move { runner.run().await });
     if number != 1 {
         swim.join(endpoint(1)).unwrap();

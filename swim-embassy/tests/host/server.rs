@@ -10,7 +10,6 @@ use embassy_futures::select::select;
 use embassy_net::udp::{PacketMetadata, UdpSocket};
 use embassy_net::{IpEndpoint, Stack};
 use embassy_time::Timer;
-use swim_embassy::Options;
 use swim_embassy::swim_protocol::storage::Fixed;
 use swim_embassy::swim_protocol::{Config, Identity, Instant, Node};
 
@@ -26,7 +25,7 @@ const FAR: [u8; 2] = [61, 62];
 #[test]
 fn boards_and_servers_are_one_cluster_although_boards_do_not_reach_all() {
     let mut world = World::new(1);
-    let boards = world.cluster(4, Options::default());
+    let boards = world.cluster(4, Config::lan());
     let stack = world.stack(SERVER);
     let servers = Rc::new(RefCell::new(servers()));
     let running = Rc::clone(&servers);

@@ -4,9 +4,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use swim_embassy::Options;
 use swim_embassy::swim_protocol::error::SleepError;
-use swim_embassy::swim_protocol::{Event, Lifecycle, Status};
+use swim_embassy::swim_protocol::{Config, Event, Lifecycle, Status};
 
 use crate::world::{Board, World, id, now, secs};
 
@@ -110,7 +109,7 @@ fn a_link_that_stays_down_is_not_waited_for_too_long() {
 
 fn settled(seed: u64) -> (World, Vec<Board>) {
     let mut world = World::new(seed);
-    let boards = world.cluster(6, Options::default());
+    let boards = world.cluster(6, Config::lan());
     world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 6));
     world.run_for(secs(5) + Duration::from_millis(seed * 111));
     (world, boards)

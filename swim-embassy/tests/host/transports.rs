@@ -12,7 +12,7 @@ use embassy_time::{Duration, Timer};
 use swim_embassy::swim_protocol::wire::{Header, Message, Packet, PacketWriter, Ping};
 use swim_embassy::swim_protocol::{Config, Incarnation, Label, NodeId, Status};
 use swim_embassy::{
-    JoinError, Options, Remote, Resources, Swim, Transport, TransportError, UdpTransport,
+    Builder, JoinError, Remote, Resources, Swim, Transport, TransportError, UdpTransport,
 };
 
 use crate::world::{PORT, World, endpoint, ip, secs, udp_socket};
@@ -132,7 +132,7 @@ fn an_ordinary_socket_suffers_from_the_neighbor_cache() {
     assert!(dropped > sent / 2 && sum(|it| it.stats().died) > 200);
 
     let mut world = World::new(1);
-    world.board(1, Options::default());
+    world.board(1, Config::lan());
     let swim = start(&mut world, 2, Config::lan(), |world, number| {
         let stack = world.stack(number);
         let stuck = Box::leak(Box::new(udp_socket(stack)));
@@ -253,11 +253,13 @@ fn start<T: Transport + 'static>(
     let transport = connect(world, number);
     world.run_for(secs(0));
     let resources = Box::leak(Box::new(Resources::<32, 16, 1_400, _>::new()));
-    let (name, options) = (format!("board-{number}"), Options::new(config).unwrap());
-    let started =
-        poll_once(swim_embassy::start(resources, transport, &name, 0, options, number.into()));
+    let name = format!("board-{number}");
+    let config = config.validate().unwrap();
+    let builder = Builder::new(&name, 7, number.into()).config(&config);
+    let started = poll_once(builder.start(resources, transport));
     let Poll::Ready(Ok((swim, runner))) = started else { panic!("{started:?}") };
     assert_eq!((swim.id(), swim.local().name()), (NodeId::from_name(&name), Some(&*name)));
+    assert_eq!(swim.epoch(), 7);
     world.spawn(number, async move { runner.run().await });
     swim
 }

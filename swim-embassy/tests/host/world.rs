@@ -10,8 +10,8 @@ use embassy_net::udp::{PacketMetadata, UdpSocket};
 use embassy_net::{ConfigV4, Ipv4Cidr, Stack, StackResources, StaticConfigV4};
 use embassy_net_driver_channel::State;
 use embassy_net_driver_channel::driver::{Driver, LinkState};
-use swim_embassy::swim_protocol::{Event, Identity, NodeId, Status};
-use swim_embassy::{InitError, Ipv4Endpoint, Lagged, Options, Resources, Runner, Swim, demux};
+use swim_embassy::swim_protocol::{Config, Event, Identity, NodeId, Status};
+use swim_embassy::{Endpoint, InitError, Lagged, Resources, Runner, Swim, demux};
 
 use crate::clock;
 use crate::executor::Executor;
@@ -60,14 +60,14 @@ impl World {
     }
 
     /// A board whose member knows only itself.
-    pub fn board(&mut self, number: u8, options: Options) -> Board {
-        self.board_with_metadata(number, options, b"")
+    pub fn board(&mut self, number: u8, config: Config) -> Board {
+        self.board_with_metadata(number, config, b"")
     }
 
-    pub fn board_with_metadata(&mut self, number: u8, options: Options, metadata: &[u8]) -> Board {
+    pub fn board_with_metadata(&mut self, number: u8, config: Config, metadata: &[u8]) -> Board {
         let (_, attachment) = self.attached_stack(number, Resources::<MEMBERS, METADATA>::new());
         let identity = Identity::new(id(number), endpoint(number)).with_metadata(metadata);
-        let (swim, runner) = attachment.create(identity, options, self.random.u128(..)).unwrap();
+        let (swim, runner) = attachment.create(identity, config, self.random.u128(..)).unwrap();
         self.executor.spawn(number, async move { runner.run().await });
         let told = Rc::new(RefCell::new(Vec::new()));
         let (mut events, log) = (swim.events().unwrap(), Rc::clone(&told));
@@ -81,8 +81,8 @@ impl World {
     }
 
     /// `count` boards numbered from 1 on; the others join through the first.
-    pub fn cluster(&mut self, count: u8, options: Options) -> Vec<Board> {
-        let boards: Vec<Board> = (1..=count).map(|number| self.board(number, options)).collect();
+    pub fn cluster(&mut self, count: u8, config: Config) -> Vec<Board> {
+        let boards: Vec<Board> = (1..=count).map(|number| self.board(number, config)).collect();
         for board in &boards[1..] {
             board.swim.join(endpoint(1)).unwrap();
         }
@@ -205,11 +205,11 @@ type Created<const N: usize, const LEN: usize> =
 impl<const N: usize, const LEN: usize, const DATAGRAM: usize> Attachment<N, LEN, DATAGRAM> {
     pub fn create(
         self,
-        identity: Identity<'_, Ipv4Endpoint>,
-        options: Options,
+        identity: Identity<'_, Endpoint>,
+        config: Config,
         secret: u128,
     ) -> Result<Created<N, LEN>, InitError> {
-        swim_embassy::new(self.resources, self.socket, identity, options, secret)
+        swim_embassy::new(self.resources, self.socket, identity, config.validate().unwrap(), secret)
     }
 }
 

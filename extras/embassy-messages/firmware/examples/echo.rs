@@ -12,7 +12,7 @@ use embassy_net::{Ipv4Address, Ipv4Cidr, StackResources, StaticConfigV4};
 use static_cell::ConstStaticCell;
 use swim_embassy::demux::{self, Demux};
 use swim_embassy::swim_protocol::{Config, Identity, NodeId, TagsBuf};
-use swim_embassy::{Ipv4Endpoint, Options, Resources, Runner, Swim};
+use swim_embassy::{Endpoint, Resources, Runner, Swim, ValidatedConfig};
 use swim_embassy_messages::{Message, MessageMemory, MessageResources, MessagesConfig};
 use swim_firmware::board;
 use swim_firmware::lan9118::Lan9118;
@@ -31,10 +31,11 @@ type Memory = MessageMemory<8, 48, 64>;
 type Messenger = swim_embassy_messages::Messenger<'static, MAX_MEMBERS, MAX_METADATA_LEN, Memory>;
 
 const ID: NodeId = NodeId::from_name(NAME);
-const OPTIONS: Options = match Options::new(Config::lan().with_max_datagram_len(MAX_DATAGRAM_LEN)) {
-    Ok(options) => options,
-    Err(_) => panic!("invalid settings"),
-};
+const CONFIG: ValidatedConfig =
+    match Config::lan().with_max_datagram_len(MAX_DATAGRAM_LEN).validate() {
+        Ok(config) => config,
+        Err(_) => panic!("invalid settings"),
+    };
 
 #[unsafe(no_mangle)]
 static LIVE_MEMBERS: AtomicUsize = AtomicUsize::new(0);
@@ -77,8 +78,8 @@ async fn start_network_and_node(device: &'static mut Lan9118) {
     let identity = Identity::new(ID, Ipv4Endpoint::new(ADDRESS, 7946));
     let identity = identity.with_metadata(tags.as_bytes());
     let socket = socket.bind(stack, 7946);
-    let (swim, runner) = swim_embassy::new(MEMORY.take(), socket, identity, OPTIONS, secret)
-        .expect("valid settings");
+    let (swim, runner) =
+        swim_embassy::new(MEMORY.take(), socket, identity, CONFIG, secret).expect("valid settings");
     let messenger = Messenger::new(MESSAGES.take(), swim, MessagesConfig::embedded());
     spawner.spawn(run_swim_node(runner, messenger).expect("it runs once"));
     spawner.spawn(echo_messages(messenger).expect("it runs once"));

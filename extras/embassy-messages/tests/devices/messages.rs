@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use embassy_time::{Duration, Timer, with_timeout};
-use swim_embassy::{LayerHandle, Options, Remote, Resources, Runner, Swim, Transport, demux};
+use swim_embassy::{LayerHandle, Remote, Resources, Runner, Swim, Transport, demux};
 use swim_embassy_messages::{Message, MessageMemory, Messenger, SendError};
 use swim_messages::{
     CAPABILITY, Event, Filter, HeapMemory, Messages, MessagesConfig, NamedEvent, PayloadKind,
@@ -53,7 +53,7 @@ fn create<const MEMBERS: usize>(
 ) -> (Talker<MEMBERS>, BoardRunner<MEMBERS>) {
     let (_, attachment) = world.attached_stack(number, Resources::<MEMBERS, 0>::new());
     let identity = Identity::new(id(number), endpoint(number));
-    let (swim, runner) = attachment.create(identity, Options::default(), secret).unwrap();
+    let (swim, runner) = attachment.create(identity, Config::lan(), secret).unwrap();
     let messenger = Messenger::new(Box::leak(Box::default()), swim, MessagesConfig::embedded());
     if number > 1 {
         swim.join(endpoint(1)).unwrap();
@@ -236,7 +236,7 @@ fn consecutive_direct_messages_are_acknowledged() {
     let mut world = World::new(2);
     let boards: Vec<_> = (1..=5).map(|number| talker::<32>(&mut world, number)).collect();
     // This board does not support messaging.
-    let plain = world.board(9, Options::default());
+    let plain = world.board(9, Config::lan());
     plain.swim.join(endpoint(1)).unwrap();
     world.run_until(secs(20), || boards.iter().all(|board| board.swim.live_count() == 6));
     let (messenger, is_over) = (boards[0].messenger, Rc::new(Cell::new(false)));

@@ -20,9 +20,8 @@ use esp_radio::wifi::{self, AuthenticationMethodConfig, Interface, WifiControlle
 use esp_storage::FlashStorage;
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
-use swim_embassy::swim_protocol::Config;
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
-use swim_embassy::{Ipv4Endpoint, Options, Resources, Swim};
+use swim_embassy::{Builder, Endpoint, Resources, Swim};
 
 use saved_epoch::SavedEpoch;
 
@@ -39,12 +38,6 @@ const EPOCH_SECTOR: u32 = 0x9000;
 const KEYS: Option<&str> = option_env!("SWIM_KEYS");
 /// The delay between attempts to connect to the access point.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
-
-/// The options are validated at compile time, which keeps the validation code out of the firmware.
-const OPTIONS: Options = match Options::new(Config::lan()) {
-    Ok(options) => options,
-    Err(_) => panic!("invalid settings"),
-};
 
 /// Memory for 32 members (including this one), each with up to 32 bytes of name and tags.
 static MEMBERS: ConstStaticCell<Resources<32, 32>> = ConstStaticCell::new(Resources::new());
@@ -83,9 +76,8 @@ async fn main(spawner: Spawner) {
 
     let socket = socket.bind(stack, 7946);
     let secret = u128::from(hardware_random_u64()) << 64 | u128::from(hardware_random_u64());
-    let (swim, runner) = swim_embassy::start(MEMBERS.take(), socket, NAME, epoch, OPTIONS, secret)
-        .await
-        .expect("valid settings");
+    let builder = Builder::new(NAME, epoch, secret);
+    let (swim, runner) = builder.start(MEMBERS.take(), socket).await.expect("valid settings");
     if let Some(address) = swim.local().address {
         println!("{NAME} has address {address}, joining {SEED}");
     }

@@ -21,8 +21,7 @@ use embassy_rp::{bind_interrupts, dma};
 use embassy_time::{Duration, Timer};
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
-use swim_embassy::swim_protocol::Config;
-use swim_embassy::{Ipv4Endpoint, Options, Resources, Swim};
+use swim_embassy::{Builder, Endpoint, Resources, Swim};
 
 use saved_epoch::SavedEpoch;
 
@@ -86,11 +85,9 @@ async fn main(spawner: Spawner) {
     connect_wifi(&mut control, stack).await;
 
     let socket = socket.bind(stack, 7946);
-    let options = Options::new(Config::lan()).expect("valid settings");
     let secret = u128::from(RoscRng.next_u64()) << 64 | u128::from(RoscRng.next_u64());
-    let (swim, runner) = swim_embassy::start(MEMBERS.take(), socket, NAME, epoch, options, secret)
-        .await
-        .expect("valid settings");
+    let builder = Builder::new(NAME, epoch, secret);
+    let (swim, runner) = builder.start(MEMBERS.take(), socket).await.expect("valid settings");
     spawner.spawn(run_swim_node(runner).expect("it runs once"));
     spawner.spawn(save_epochs(swim, saved_epoch).expect("it runs once"));
     swim.join(SEED).expect("a valid seed");

@@ -21,9 +21,8 @@ use embassy_stm32::usart::UartTx;
 use embassy_stm32::{bind_interrupts, rcc};
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
-use swim_embassy::swim_protocol::Config;
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
-use swim_embassy::{Ipv4Endpoint, Options, Resources, Swim};
+use swim_embassy::{Builder, Endpoint, Resources, Swim};
 
 use saved_epoch::SavedEpoch;
 
@@ -38,12 +37,6 @@ const EPOCH_SECTOR: u32 = 0xe_0000;
 const MAC: [u8; 6] = [0x02, 0, 0, 0, 0, 1];
 /// The contents of the cluster's key file. If unset, packets are not encrypted.
 const KEYS: Option<&str> = option_env!("SWIM_KEYS");
-
-/// The options are validated at compile time, which keeps the validation code out of the firmware.
-const OPTIONS: Options = match Options::new(Config::lan()) {
-    Ok(options) => options,
-    Err(_) => panic!("invalid settings"),
-};
 
 /// Memory for 32 members (including this one), each with up to 32 bytes of name and tags.
 static MEMBERS: ConstStaticCell<Resources<32, 32>> = ConstStaticCell::new(Resources::new());
@@ -94,9 +87,8 @@ async fn main(spawner: Spawner) {
 
     let socket = socket.bind(stack, 7946);
     let secret = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
-    let (swim, runner) = swim_embassy::start(MEMBERS.take(), socket, NAME, epoch, OPTIONS, secret)
-        .await
-        .expect("valid settings");
+    let builder = Builder::new(NAME, epoch, secret);
+    let (swim, runner) = builder.start(MEMBERS.take(), socket).await.expect("valid settings");
     if let Some(address) = swim.local().address {
         console.print(format_args!("{NAME} has address {address}, joining {SEED}"));
     }
