@@ -8,7 +8,7 @@ use core::fmt;
 use core::mem::MaybeUninit;
 
 use swim_protocol::driver::{AddressSource, ICMP_CAPABILITY, Setup, ValidatedConfig};
-use swim_protocol::{Address, Config, Endpoint, Identity, NodeId, TagsBuf};
+use swim_protocol::{Address, Config, Identity, Ipv4Endpoint, NodeId, TagsBuf};
 
 use crate::clock;
 use crate::error::InitError;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use swim_embassy::swim_protocol::error::{InvalidAddress, TagsError};
 use swim_embassy::swim_protocol::{self, Config, Event, Identity, Lifecycle, Status, TagsBuf};
-use swim_embassy::{Endpoint, InitError, JoinError, Resources};
+use swim_embassy::{InitError, Ipv4Endpoint, JoinError, Resources};
 
 use crate::world::{Board, World, endpoint, id, ip, now, secs};
 

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use embassy_net::udp::{PacketMetadata, UdpSocket};
-use swim_embassy::Endpoint;
+use swim_embassy::Ipv4Endpoint;
 use swim_embassy::swim_protocol::driver::Discovery;
 use swim_embassy::swim_protocol::storage::Fixed;
 use swim_embassy::swim_protocol::{Config, Identity, Instant, Label, Node};

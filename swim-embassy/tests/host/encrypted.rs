@@ -2,7 +2,7 @@
 
 use swim_embassy::EncryptionModeError;
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
-use swim_embassy::swim_protocol::{Config, Event};
+use swim_embassy::swim_protocol::{Config, Event, Warning};
 
 use crate::world::{Board, World, endpoint, id, secs};
 

@@ -7,7 +7,7 @@ use std::task::{Poll, Waker};
 
 use embassy_time::Timer;
 use swim_embassy::swim_protocol::{Config, Identity, Status};
-use swim_embassy::{Endpoint, Remote, Resources, Transport, TransportError, demux};
+use swim_embassy::{Ipv4Endpoint, Remote, Resources, Transport, TransportError, demux};
 
 use crate::hub::is_datagram;
 use crate::world::{Handle, World, endpoint, id, secs};

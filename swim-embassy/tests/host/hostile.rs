@@ -5,8 +5,8 @@ use std::time::Duration;
 use embassy_net::udp::{PacketMetadata, UdpSocket};
 use embassy_net::{IpEndpoint, Stack};
 use embassy_time::Timer;
-use swim_embassy::swim_protocol::{Config, Event, Identity, Status};
-use swim_embassy::{Endpoint, Resources};
+use swim_embassy::swim_protocol::{Config, Event, Identity, Status, Warning};
+use swim_embassy::{Ipv4Endpoint, Resources};
 
 use crate::world::{Board, World, endpoint, id, ip, secs};
 

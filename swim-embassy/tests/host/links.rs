@@ -11,7 +11,7 @@ use embassy_net::{ConfigV4, Ipv4Cidr, Stack, StaticConfigV4};
 use embassy_time::Timer;
 use smoltcp::wire::Ipv4Packet;
 use swim_embassy::swim_protocol::{Config, Event, Identity, Status};
-use swim_embassy::{Endpoint, InitError, Resources, Swim, demux};
+use swim_embassy::{InitError, Ipv4Endpoint, Resources, Swim, demux};
 
 use crate::clock;
 use crate::hub::{Medium, is_datagram};

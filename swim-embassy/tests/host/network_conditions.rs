@@ -13,7 +13,7 @@ use embassy_time::Timer;
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_embassy::swim_protocol::storage::Fixed;
 use swim_embassy::swim_protocol::{Config, Event, Identity, Instant, Node, Status};
-use swim_embassy::{Endpoint, Resources, Swim};
+use swim_embassy::{Ipv4Endpoint, Resources, Swim};
 
 use crate::world::{Attachment, Board, Handle, PORT, SOCKETS, World, endpoint, id, ip, now, secs};
 

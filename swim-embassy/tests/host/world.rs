@@ -11,7 +11,7 @@ use embassy_net::{ConfigV4, Ipv4Cidr, Stack, StackResources, StaticConfigV4};
 use embassy_net_driver_channel::State;
 use embassy_net_driver_channel::driver::{Driver, LinkState};
 use swim_embassy::swim_protocol::{Config, Event, Identity, NodeId, Status};
-use swim_embassy::{Endpoint, InitError, Lagged, Resources, Runner, Swim, demux};
+use swim_embassy::{InitError, Ipv4Endpoint, Lagged, Resources, Runner, Swim, demux};
 
 use crate::clock;
 use crate::executor::Executor;
@@ -31,7 +31,7 @@ pub struct World {
     /// The kind of network interface that new boards get.
     pub interface: Interface,
     /// The discovery address that new boards get instead of the default.
-    pub broadcast: Option<Endpoint>,
+    pub broadcast: Option<Ipv4Endpoint>,
     random: fastrand::Rng,
     /// The halted boards, and when each one resumes.
     halted: BTreeMap<u8, u64>,
@@ -205,7 +205,7 @@ type Created<const N: usize, const LEN: usize> =
 impl<const N: usize, const LEN: usize, const DATAGRAM: usize> Attachment<N, LEN, DATAGRAM> {
     pub fn create(
         self,
-        identity: Identity<'_, Endpoint>,
+        identity: Identity<'_, Ipv4Endpoint>,
         config: Config,
         secret: u128,
     ) -> Result<Created<N, LEN>, InitError> {

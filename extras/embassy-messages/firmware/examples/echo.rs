@@ -12,7 +12,7 @@ use embassy_net::{Ipv4Address, Ipv4Cidr, StackResources, StaticConfigV4};
 use static_cell::ConstStaticCell;
 use swim_embassy::demux::{self, Demux};
 use swim_embassy::swim_protocol::{Config, Identity, NodeId, TagsBuf};
-use swim_embassy::{Endpoint, Resources, Runner, Swim, ValidatedConfig};
+use swim_embassy::{Ipv4Endpoint, Resources, Runner, Swim, ValidatedConfig};
 use swim_embassy_messages::{Message, MessageMemory, MessageResources, MessagesConfig};
 use swim_firmware::board;
 use swim_firmware::lan9118::Lan9118;

@@ -21,7 +21,7 @@ use esp_storage::FlashStorage;
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
-use swim_embassy::{Builder, Endpoint, Resources, Swim};
+use swim_embassy::{Builder, Ipv4Endpoint, Resources, Swim};
 
 use saved_epoch::SavedEpoch;
 

@@ -21,7 +21,7 @@ use embassy_rp::{bind_interrupts, dma};
 use embassy_time::{Duration, Timer};
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
-use swim_embassy::{Builder, Endpoint, Resources, Swim};
+use swim_embassy::{Builder, Ipv4Endpoint, Resources, Swim};
 
 use saved_epoch::SavedEpoch;
 

@@ -22,7 +22,7 @@ use embassy_stm32::{bind_interrupts, rcc};
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
-use swim_embassy::{Builder, Endpoint, Resources, Swim};
+use swim_embassy::{Builder, Ipv4Endpoint, Resources, Swim};
 
 use saved_epoch::SavedEpoch;
 
