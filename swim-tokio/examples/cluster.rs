@@ -31,7 +31,7 @@ async fn member(name: &str, seeds: &[String]) -> Result {
     tokio::spawn(async move {
         while members.changed().await.is_ok() {
             let mut names: Vec<_> =
-                members.iter().map(|it| it.display_name().to_string()).collect();
+                members.list().iter().map(|it| it.display_name().to_string()).collect();
             names.sort();
             // Writing fails only if the demo is gone, and then this member is about to leave.
             let _ = writeln!(io::stdout(), "{}", names.join(" "));

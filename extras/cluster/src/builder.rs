@@ -109,8 +109,8 @@ impl Builder {
     ///
     /// # Errors
     ///
-    /// Returns a [`StartError`] if the address cannot be bound, the data directory is unusable, or a
-    /// setting is invalid. No socket is left open.
+    /// Returns a [`StartError`] if the address cannot be bound, the data directory is unusable, or
+    /// a setting is invalid. No socket is left open.
     pub async fn start(self) -> Result<Cluster, StartError> {
         let (swim, runner) = self.build().await?;
         tokio::spawn(runner.run());

@@ -27,7 +27,7 @@ pub async fn manage_voters(swim: Swim, raft: Raft) {
     // retry failed membership changes.
     while !matches!(timeout(Duration::from_secs(1), nodes.changed()).await, Ok(Err(_))) {
         let (now, metrics) = (Instant::now(), raft.metrics().borrow_watched().clone());
-        let live: NodeIdSet = nodes.iter().map(|node| node.id.number()).collect();
+        let live: NodeIdSet = nodes.list().iter().map(|node| node.id.number()).collect();
         // Track last-seen times here, because swim forgets dead members after a few minutes.
         metrics.membership_config.voter_ids().for_each(|id| _ = seen.entry(id).or_insert(now));
         seen.extend(live.iter().map(|id| (*id, now)));
