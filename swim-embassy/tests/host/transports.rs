@@ -38,17 +38,23 @@ fn a_crash_is_detected_over_ipv6_on_a_bare_ip_link() {
     assert_detects_a_crash(world, Config::lan(), ipv6);
 }
 
+/// Each datagram fits in one frame, as the guide recommends.
 #[test]
 fn a_crash_is_detected_over_6lowpan() {
-    // This link loses many datagrams, so with some seeds the join exceeds its time limit.
-    let mut world = World::new(5);
-    world.interface.address = |number| HardwareAddress::Ieee802154([number; 8]);
-    world.interface.mtu = 125;
-    assert_detects_a_crash(world, Config::radio(), |world, number| {
-        let mut transport = ipv6(world, number);
-        transport.set_send_timeout(Duration::from_secs(1));
-        transport
-    });
+    for seed in 1..=3 {
+        let mut world = World::new(seed);
+        world.interface.address = |number| HardwareAddress::Ieee802154([number; 8]);
+        world.interface.mtu = 125;
+        let config = Config::radio().with_max_datagram_len(88);
+        assert_detects_a_crash(world, config, |world, number| {
+            // 6LoWPAN elides a link-local address that is derived from the MAC address.
+            let mut octets = [number; 16];
+            octets[..9].copy_from_slice(&[0xfe, 0x80, 0, 0, 0, 0, 0, 0, number ^ 2]);
+            let mut transport = ipv6_at(world, number, octets.into());
+            transport.set_send_timeout(Duration::from_secs(1));
+            transport
+        });
+    }
 }
 
 #[test]
@@ -235,8 +241,12 @@ fn ipv4(world: &mut World, number: u8) -> UdpTransport<'static> {
 }
 
 fn ipv6(world: &mut World, number: u8) -> UdpTransport<'static, SocketAddr> {
+    ipv6_at(world, number, Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, number.into()))
+}
+
+fn ipv6_at(world: &mut World, number: u8, ip: Ipv6Addr) -> UdpTransport<'static, SocketAddr> {
     let stack = world.stack(number);
-    let address = Ipv6Cidr::new(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, number.into()), 64);
+    let address = Ipv6Cidr::new(ip, 64);
     let config = StaticConfigV6 { address, gateway: None, dns_servers: Default::default() };
     stack.set_config_v4(ConfigV4::None);
     stack.set_config_v6(ConfigV6::Static(config));
