@@ -149,7 +149,7 @@ impl Driver {
         let mut quote = [0; MAX_QUOTE_LEN];
         let Ok(error) = system::next_icmp_error(&self.socket, &mut quote) else { return false };
         if let Some((len, to)) = error {
-            self.node.handle_quoted_port_unreachable(to, &quote[..len], now());
+            let _ = self.node.handle_port_unreachable(to, Some(&quote[..len]), now());
         }
         true
     }

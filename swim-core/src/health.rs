@@ -5,7 +5,6 @@
 //! single reconfiguration. A [`Monitor`] watches one member more closely than the cluster does.
 
 pub use crate::monitor::{Monitor, Phi};
-pub use crate::node::layers::{AckId, PingError};
 
 use crate::address::Address;
 use crate::member::{Member, NodeId, Status};
@@ -38,15 +37,16 @@ impl<A: Address, S: Storage> Node<A, S> {
         filter: impl Fn(&Member<'_, A>) -> bool,
     ) -> impl Iterator<Item = Member<'_, A>> {
         let selected = self.members().filter(&filter);
-        let healthy = HealthFilter::new(selected.map(|member| (member.id, self.health(&member))));
-        self.members().filter(move |member| {
-            filter(member) && healthy.includes(member.id, self.health(member))
-        })
+        let healthy = HealthFilter::new(selected.map(|member| (member.id, member.health())));
+        self.members()
+            .filter(move |member| filter(member) && healthy.includes(member.id, member.health()))
     }
+}
 
-    /// Classifies the health of a member for use with a [`HealthFilter`].
-    pub fn health(&self, member: &Member<'_, A>) -> MemberHealth {
-        MemberHealth::new(member.status, member.asleep, member.is_unstable(), member.withheld)
+impl<A> Member<'_, A> {
+    /// Classifies the member's health for use with a [`HealthFilter`].
+    pub fn health(&self) -> MemberHealth {
+        MemberHealth::new(self.status, self.asleep, self.is_unstable(), self.withheld)
     }
 }
 
@@ -68,8 +68,7 @@ pub enum MemberHealth {
 }
 
 impl MemberHealth {
-    /// Classifies a member. For a member in a node's table, use
-    /// [`Node::health`].
+    /// Classifies a member. For a member in a node's table, use [`Member::health`].
     ///
     /// A suspect whose death is [`withheld`](Member::withheld) counts as responsive, because
     /// the failure is probably in the local network.

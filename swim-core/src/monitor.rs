@@ -5,11 +5,10 @@ use core::fmt;
 use core::time::Duration;
 
 use crate::address::Address;
-use crate::error::InvalidInterval;
-use crate::layer::Layer;
+use crate::error::{InvalidInterval, PingError};
+use crate::layer::{AckId, Context, Layer};
 use crate::member::NodeId;
-use crate::node::layers::{AckId, PingError};
-use crate::node::{AcceptedPacket, Node};
+use crate::node::AcceptedPacket;
 use crate::storage::Storage;
 use crate::time::{CompactDuration, Instant};
 
@@ -187,112 +186,13 @@ impl Monitor {
     }
 
     /// Returns the time at which the next ping is due.
-    pub const fn poll_timeout(&self) -> Instant {
+    pub const fn next_ping_at(&self) -> Instant {
         self.next_ping_at
-    }
-
-    /// Queues a ping in `node` if one is due, and returns whether one was due.
-    ///
-    /// Call this after handling all queued datagrams, and drain the node's outputs afterward. A
-    /// [`Layered`](crate::Layered) calls this and the other input methods of its monitors itself.
-    pub fn handle_timeout<A: Address, S: Storage>(
-        &mut self,
-        node: &mut Node<A, S>,
-        now: Instant,
-    ) -> bool {
-        if now < self.next_ping_at {
-            return false;
-        }
-        // Reset the step after a restart, because the old process's pauses do not predict those of
-        // the new process.
-        if let Some(member) = node.member(self.id)
-            && member.generation != self.generation
-        {
-            self.generation = member.generation;
-            self.step = self.interval / PINGS_PER_INTERVAL;
-        }
-        let silence = self.observed_silence_micros(now);
-        let started_at = self.round.map_or(now, |round| round.started_at);
-        let mut delay = self.interval;
-        match node.ping(self.id, started_at, now) {
-            Ok(ack) => {
-                self.round =
-                    Some(PingsSinceLastAck { started_at, ack, silence, last_ping_at: Some(now) });
-                if !self.is_unavailable {
-                    let backoff = (silence / BACKOFF_DIVISOR).min(MAX_BACKOFF);
-                    delay = backoff.max(self.interval / PINGS_PER_INTERVAL);
-                }
-            }
-            Err(PingError::NoSuchMember) => {
-                self.round = None;
-                self.is_unavailable = true;
-            }
-            // Freeze φ, so that an application that is leaving gracefully does not conclude that
-            // its primary has failed.
-            Err(PingError::Inactive) => {
-                self.round = self.round.map(|round| PingsSinceLastAck {
-                    silence,
-                    last_ping_at: None,
-                    ..round
-                });
-            }
-        }
-        self.next_ping_at = now.saturating_add(CompactDuration::from_micros(delay.into()));
-        true
-    }
-
-    /// Handles a packet that the node has accepted. Returns whether it contained the ack that this
-    /// monitor was waiting for.
-    pub fn handle_packet(&mut self, received: &AcceptedPacket<'_>, now: Instant) -> bool {
-        received.ack_id().is_some_and(|ack| self.handle_ack(ack, now))
-    }
-
-    /// Like [`handle_packet`](Self::handle_packet), but takes only the ack's ID, for a driver that
-    /// cannot hold on to the packet.
-    pub fn handle_ack(&mut self, ack: AckId, now: Instant) -> bool {
-        if self.awaited_ack() != Some(ack) {
-            return false;
-        }
-        // Do not learn from an outage that ended in a death, because it says nothing about the
-        // delays of a healthy member.
-        if !self.is_unavailable {
-            self.update_phi_scale_and_rtt(self.observed_silence_micros(now));
-        }
-        self.round = None;
-        self.is_unavailable = false;
-        self.next_ping_at = now.saturating_add(CompactDuration::from_micros(self.interval.into()));
-        true
     }
 
     /// Returns the ID of the ack that would reset φ, or `None` if no ping is outstanding.
     pub fn awaited_ack(&self) -> Option<AckId> {
         self.round.map(|round| round.ack)
-    }
-
-    /// Handles a "port unreachable" error for `address`, and returns whether it started a probe. A
-    /// driver that passes these errors to the node must then also pass them to the monitor.
-    ///
-    /// Linux rate-limits these errors to a burst of six per peer, and then one per second. The
-    /// monitor's pings would use up the errors that the node's next probe needs, which would delay
-    /// the detection of a killed process by seconds. The first error therefore starts that probe
-    /// immediately. This method does not change φ.
-    pub fn handle_port_unreachable<A: Address, S: Storage>(
-        &mut self,
-        node: &mut Node<A, S>,
-        address: A,
-        now: Instant,
-    ) -> bool {
-        if self.round.is_none() || now < self.next_icmp_probe_at {
-            return false;
-        }
-        if node.member(self.id).and_then(|member| member.address) != Some(address) {
-            return false;
-        }
-        let is_started = node.probe_now(self.id, now);
-        if is_started {
-            self.next_icmp_probe_at = now.saturating_add(MIN_ICMP_PROBE_INTERVAL);
-        }
-        is_started
     }
 
     /// Returns how long the member has been silent while the local node was observing, in
@@ -325,16 +225,81 @@ impl Monitor {
 }
 
 impl<A: Address, S: Storage> Layer<A, S> for Monitor {
-    fn handle_packet(&mut self, _: &mut Node<A, S>, received: &AcceptedPacket<'_>, now: Instant) {
-        Self::handle_packet(self, received, now);
+    fn handle_timeout(&mut self, cx: &mut Context<'_, A, S>) {
+        let now = cx.now();
+        if now < self.next_ping_at {
+            return;
+        }
+        // Reset the step after a restart, because the old process's pauses do not predict those of
+        // the new process.
+        if let Some(member) = cx.member(self.id)
+            && member.generation != self.generation
+        {
+            self.generation = member.generation;
+            self.step = self.interval / PINGS_PER_INTERVAL;
+        }
+        let silence = self.observed_silence_micros(now);
+        let started_at = self.round.map_or(now, |round| round.started_at);
+        let mut delay = self.interval;
+        match cx.ping(self.id, started_at) {
+            Ok(ack) => {
+                self.round =
+                    Some(PingsSinceLastAck { started_at, ack, silence, last_ping_at: Some(now) });
+                if !self.is_unavailable {
+                    let backoff = (silence / BACKOFF_DIVISOR).min(MAX_BACKOFF);
+                    delay = backoff.max(self.interval / PINGS_PER_INTERVAL);
+                }
+            }
+            Err(PingError::NoSuchMember) => {
+                self.round = None;
+                self.is_unavailable = true;
+            }
+            // Freeze φ, so that an application that is leaving gracefully does not conclude that
+            // its primary has failed.
+            Err(PingError::Inactive) => {
+                self.round = self.round.map(|round| PingsSinceLastAck {
+                    silence,
+                    last_ping_at: None,
+                    ..round
+                });
+            }
+        }
+        self.next_ping_at = now.saturating_add(CompactDuration::from_micros(delay.into()));
     }
 
-    fn handle_timeout(&mut self, node: &mut Node<A, S>, now: Instant) {
-        Self::handle_timeout(self, node, now);
+    fn handle_packet(&mut self, cx: &mut Context<'_, A, S>, received: &AcceptedPacket<'_>) {
+        let now = cx.now();
+        let Some(ack) = received.ack_id() else { return };
+        if self.awaited_ack() != Some(ack) {
+            return;
+        }
+        // Do not learn from an outage that ended in a death, because it says nothing about the
+        // delays of a healthy member.
+        if !self.is_unavailable {
+            self.update_phi_scale_and_rtt(self.observed_silence_micros(now));
+        }
+        self.round = None;
+        self.is_unavailable = false;
+        self.next_ping_at = now.saturating_add(CompactDuration::from_micros(self.interval.into()));
     }
 
-    fn handle_port_unreachable(&mut self, node: &mut Node<A, S>, address: A, now: Instant) {
-        Self::handle_port_unreachable(self, node, address, now);
+    /// Probes the member if the error is for its address.
+    ///
+    /// Linux rate-limits these errors to a burst of six per peer, and then one per second. The
+    /// monitor's pings would use up the errors that the node's next probe needs, which would delay
+    /// the detection of a killed process by seconds. The first error therefore starts that probe
+    /// immediately. This method does not change φ.
+    fn handle_port_unreachable(&mut self, cx: &mut Context<'_, A, S>, address: A) {
+        let now = cx.now();
+        if self.round.is_none() || now < self.next_icmp_probe_at {
+            return;
+        }
+        if cx.member(self.id).and_then(|member| member.address) != Some(address) {
+            return;
+        }
+        if cx.probe_now(self.id).is_ok() {
+            self.next_icmp_probe_at = now.saturating_add(MIN_ICMP_PROBE_INTERVAL);
+        }
     }
 
     fn poll_timeout(&self) -> Option<Instant> {

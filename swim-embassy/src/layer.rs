@@ -7,13 +7,13 @@ use core::cell::RefCell;
 use core::fmt;
 
 use swim_protocol::health::{Monitor, Phi};
-use swim_protocol::layer::{Layer, WritePacket};
+use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Fixed;
 use swim_protocol::{AcceptedPacket, Address, Event, Instant, Ipv4Endpoint, Transmit};
 
 use crate::clock;
 use crate::handle::Swim;
-use crate::shared::{Node, SharedNodeState};
+use crate::shared::SharedNodeState;
 
 /// A handle to a [`Layer`] of your own, which runs on the node's transport and in its task.
 ///
@@ -39,8 +39,8 @@ use crate::shared::{Node, SharedNodeState};
 ///     let layer = RefCell::new(LoadReports::default());
 ///     let reports = LayerHandle::new(swim, &layer);
 ///     let application = async {
-///         reports.call(|reports, _node| reports.local_load = 7);
-///         let (from, load) = reports.wait_for(|reports, _node| reports.received.take()).await;
+///         reports.call(|reports, _cx| reports.local_load = 7);
+///         let (from, load) = reports.wait_for(|reports, _cx| reports.received.take()).await;
 ///         println!("{from} has the load {load}");
 ///     };
 ///     join(runner.run_with(reports), application).await;
@@ -69,15 +69,17 @@ impl<'d, L, const MEMBERS: usize, const METADATA: usize, A: Address>
         Self { shared: swim.shared, layer }
     }
 
-    /// Calls `command` with the layer and the node, and returns its result. Wakes the runner, so
-    /// that it sends what the command has queued. If the command needs the time, use
-    /// [`now`](crate::now).
+    /// Calls `command` with the layer and its context, and returns its result. Wakes the runner, so
+    /// that it sends what the command has queued.
     ///
     /// # Panics
     ///
-    /// Panics if `command` uses this handle again, or a method of [`Swim`] that changes the node.
-    pub fn call<R>(self, command: impl FnOnce(&mut L, &Node<MEMBERS, METADATA, A>) -> R) -> R {
-        let result = self.shared.with_node(|node| command(&mut self.layer.borrow_mut(), node));
+    /// Panics if `command` uses this handle again, or [`Swim`]. Read the node through the context.
+    pub fn call<R>(
+        self,
+        command: impl FnOnce(&mut L, &mut Context<'_, A, Fixed<MEMBERS, METADATA>>) -> R,
+    ) -> R {
+        let result = self.shared.with_context(|cx| command(&mut self.layer.borrow_mut(), cx));
         self.shared.wake_runner_and_waiters();
         result
     }
@@ -98,9 +100,14 @@ impl<'d, L, const MEMBERS: usize, const METADATA: usize, A: Address>
     /// output is lost in a `select` or with a timeout.
     pub async fn wait_for<R>(
         self,
-        mut poll: impl FnMut(&mut L, &Node<MEMBERS, METADATA, A>) -> Option<R>,
+        mut poll: impl FnMut(&mut L, &mut Context<'_, A, Fixed<MEMBERS, METADATA>>) -> Option<R>,
     ) -> R {
-        let output = self.shared.wait_for(|node| poll(&mut self.layer.borrow_mut(), node)).await;
+        let output = self
+            .shared
+            .poll_on_change(|| {
+                self.shared.with_context(|cx| poll(&mut self.layer.borrow_mut(), cx))
+            })
+            .await;
         self.shared.wake_runner_and_waiters();
         output
     }
@@ -184,27 +191,30 @@ where
 
     fn handle_packet(
         &mut self,
-        node: &mut Node<MEMBERS, METADATA, A>,
+        cx: &mut Context<'_, A, Fixed<MEMBERS, METADATA>>,
         received: &AcceptedPacket<'_>,
-        now: Instant,
     ) {
-        self.layer.borrow_mut().handle_packet(node, received, now);
+        self.layer.borrow_mut().handle_packet(cx, received);
     }
 
-    fn handle_event(&mut self, node: &Node<MEMBERS, METADATA, A>, event: &Event<A>) {
-        self.layer.borrow_mut().handle_event(node, event);
+    fn handle_event(
+        &mut self,
+        cx: &mut Context<'_, A, Fixed<MEMBERS, METADATA>>,
+        event: &Event<A>,
+    ) {
+        self.layer.borrow_mut().handle_event(cx, event);
     }
 
-    fn handle_timeout(&mut self, node: &mut Node<MEMBERS, METADATA, A>, now: Instant) {
-        self.layer.borrow_mut().handle_timeout(node, now);
+    fn handle_timeout(&mut self, cx: &mut Context<'_, A, Fixed<MEMBERS, METADATA>>) {
+        self.layer.borrow_mut().handle_timeout(cx);
     }
 
     fn poll_transmit(
         &mut self,
-        now: Instant,
-        write: &mut WritePacket<'_, A>,
+        cx: &mut Context<'_, A, Fixed<MEMBERS, METADATA>>,
+        buffer: &mut [u8],
     ) -> Option<Transmit<A>> {
-        self.layer.borrow_mut().poll_transmit(now, write)
+        self.layer.borrow_mut().poll_transmit(cx, buffer)
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
@@ -213,11 +223,10 @@ where
 
     fn flush(
         &mut self,
-        node: &Node<MEMBERS, METADATA, A>,
+        cx: &mut Context<'_, A, Fixed<MEMBERS, METADATA>>,
         requested_at: Instant,
-        now: Instant,
     ) -> Option<Instant> {
-        self.layer.borrow_mut().flush(node, requested_at, now)
+        self.layer.borrow_mut().flush(cx, requested_at)
     }
 }
 

@@ -56,9 +56,10 @@ use crate::table::SharedMemberTable;
 pub use crate::clock::Clock;
 #[cfg(feature = "extension")]
 pub use crate::runner::extension::{Closing, Extension};
-pub use crate::runner::layers::Context;
+#[cfg(feature = "extension")]
+pub use crate::runner::layers::ExtensionContext;
 pub use crate::sync::run_on_thread;
-pub use crate::table::Node;
+pub use crate::table::{Context, Node};
 
 /// A handle to a layer that runs in a member's task. Returned by
 /// [`Builder::add_layer`](crate::Builder::add_layer).
@@ -93,7 +94,8 @@ impl<L: Send + 'static> LayerHandle<L> {
     ) -> Result<T, Closed> {
         let slot = Arc::clone(&self.slot);
         let command = move |runner: &mut Runner| {
-            Ok(act(slot.lock().as_mut().ok_or(Closed)?, &mut runner.layers_and_context().1))
+            let (_, mut member) = runner.layers_and_context();
+            Ok(act(slot.lock().as_mut().ok_or(Closed)?, &mut member.layer_context()))
         };
         call_runner(&self.commands, command).await?
     }
@@ -151,6 +153,29 @@ impl<L: Send + 'static> LayerHandle<L> {
     }
 }
 
+#[cfg(feature = "extension")]
+impl<E: Extension> LayerHandle<E> {
+    /// Like [`call`](Self::call), but with the context that the hooks of an [`Extension`] get.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Closed`] if the member has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is not cancel safe. If the future is dropped, `act` may still run.
+    pub async fn call_extension<T: Send + 'static>(
+        &self,
+        act: impl FnOnce(&mut E, &mut ExtensionContext<'_>) -> T + Send + 'static,
+    ) -> Result<T, Closed> {
+        let slot = Arc::clone(&self.slot);
+        let command = move |runner: &mut Runner| {
+            Ok(act(slot.lock().as_mut().ok_or(Closed)?, &mut runner.context()))
+        };
+        call_runner(&self.commands, command).await?
+    }
+}
+
 impl<L> Clone for LayerHandle<L> {
     fn clone(&self) -> Self {
         Self {
@@ -171,8 +196,8 @@ impl<L> fmt::Debug for LayerHandle<L> {
 /// # Extensions
 #[cfg(feature = "extension")]
 impl Runner {
-    /// Returns the member as a layer sees it, for creating an [`Extension`] from the node.
-    pub fn context(&mut self) -> Context<'_> {
+    /// Returns the member as an [`Extension`] sees it, for creating one from the node.
+    pub fn context(&mut self) -> ExtensionContext<'_> {
         self.layers_and_context().1
     }
 

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::clock::Clock;
 use crate::error::{CallError, Closed, InvalidThreshold, MonitorError};
-use crate::table::Node;
+use crate::table::Context;
 
 /// The maximum number of [monitors](crate::Swim::monitor) that a member can run concurrently.
 pub const MAX_MONITORS: usize = 32;
@@ -160,33 +160,29 @@ impl Monitors {
         for sender in &self.0 {
             sender.send_if_modified(|monitor| {
                 // A monitor sets a new deadline at each ping and each ack, and at no other time.
-                let deadline = next_ping_at(monitor);
+                let deadline = monitor.next_ping_at();
                 input(monitor);
-                next_ping_at(monitor) != deadline
+                monitor.next_ping_at() != deadline
             });
         }
     }
 }
 
 impl Layer<SocketAddr, Growable> for Monitors {
-    fn handle_packet(&mut self, node: &mut Node, received: &AcceptedPacket<'_>, now: Instant) {
-        self.update(|monitor| monitor.handle_packet(node, received, now));
+    fn handle_packet(&mut self, cx: &mut Context<'_>, received: &AcceptedPacket<'_>) {
+        self.update(|monitor| monitor.handle_packet(cx, received));
     }
 
-    fn handle_timeout(&mut self, node: &mut Node, now: Instant) {
+    fn handle_timeout(&mut self, cx: &mut Context<'_>) {
         self.remove_unused();
-        self.update(|monitor| monitor.handle_timeout(node, now));
+        self.update(|monitor| monitor.handle_timeout(cx));
     }
 
-    fn handle_port_unreachable(&mut self, node: &mut Node, address: SocketAddr, now: Instant) {
-        self.update(|monitor| monitor.handle_port_unreachable(node, address, now));
+    fn handle_port_unreachable(&mut self, cx: &mut Context<'_>, address: SocketAddr) {
+        self.update(|monitor| monitor.handle_port_unreachable(cx, address));
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
-        self.0.iter().filter_map(|sender| next_ping_at(&sender.borrow())).min()
+        self.0.iter().map(|sender| sender.borrow().next_ping_at()).min()
     }
-}
-
-fn next_ping_at(monitor: &health::Monitor) -> Option<Instant> {
-    Layer::<SocketAddr, Growable>::poll_timeout(monitor)
 }

@@ -21,6 +21,9 @@ pub(crate) const PAGE_LEN: usize = 512;
 /// The protocol's state machine, as this crate runs it.
 pub type Node = swim_protocol::Node<SocketAddr, Growable>;
 
+/// The context that a member passes to its layers.
+pub type Context<'n> = swim_protocol::layer::Context<'n, SocketAddr, Growable>;
+
 /// The local node's view of the cluster: a copy of the member table. Only the runner writes to it.
 #[derive(Debug, Default)]
 pub(crate) struct SharedMemberTable {

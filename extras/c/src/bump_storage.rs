@@ -9,7 +9,7 @@ use swim_protocol::Node;
 use swim_protocol::storage::EmbeddedLimits as Capacities;
 #[cfg(not(target_os = "none"))]
 use swim_protocol::storage::ServerLimits as Capacities;
-use swim_protocol::storage::{Fixed, List, SortedIndex, Storage, WithLimits};
+use swim_protocol::storage::{Fixed, List, Sealed, SortedIndex, Storage, WithLimits};
 
 use crate::ffi_types::PeerAddress;
 
@@ -43,6 +43,8 @@ impl BumpStorage {
         Self { free: Cell::new(free), members }
     }
 }
+
+impl Sealed for BumpStorage {}
 
 impl Storage for BumpStorage {
     type List<T> = FixedCapacityList<T>;

@@ -186,13 +186,10 @@ pub unsafe extern "C" fn swim_node_handle_port_unreachable(
         // Validate the datagram that the ICMP error quotes, unless the pointer is NULL. An empty
         // quote must not skip validation, because an attacker can forge an ICMP error that quotes
         // nothing.
-        if quoted.is_null() {
-            node.handle_port_unreachable(address, now);
-        } else {
-            // SAFETY: the caller passes `size` readable bytes.
-            let quoted = unsafe { borrow_bytes(quoted, size) };
-            node.handle_quoted_port_unreachable(address, quoted, now);
-        }
+        // SAFETY: the caller passes `size` readable bytes.
+        let quoted = (!quoted.is_null()).then(|| unsafe { borrow_bytes(quoted, size) });
+        // The node counts an unverified error, which is not a fault of the caller.
+        let _ = node.handle_port_unreachable(address, quoted, now);
         Ok(())
     })
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use swim_tokio::Runner;
-use swim_tokio::layer::Context;
+use swim_tokio::layer::ExtensionContext;
 use swim_views::ViewsConfig;
 use tokio::sync::watch;
 
@@ -183,7 +183,10 @@ async fn extend(
 }
 
 /// Returns 64 random bits. A deterministic member derives them from its seed and from `purpose`.
-fn secret(member: &Context<'_>, purpose: &str) -> Result<u64, swim_tokio::error::StartError> {
+fn secret(
+    member: &ExtensionContext<'_>,
+    purpose: &str,
+) -> Result<u64, swim_tokio::error::StartError> {
     let Some(seed) = member.test_seed() else {
         return getrandom::u64()
             .map_err(|error| swim_tokio::error::StartError::NoRandomness(io::Error::other(error)));

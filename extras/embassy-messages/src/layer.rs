@@ -4,9 +4,9 @@ use core::cell::{Cell, RefCell};
 use core::mem::MaybeUninit;
 
 use swim_messages::{FixedMemory, Memory, Messages};
-use swim_protocol::layer::{Layer, WritePacket};
+use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Fixed;
-use swim_protocol::{AcceptedPacket, Address, Instant, Node, Transmit};
+use swim_protocol::{AcceptedPacket, Address, Instant, Transmit};
 
 use crate::Messenger;
 
@@ -46,11 +46,10 @@ impl<const MEMBERS: usize, const METADATA: usize, M: Memory, A: Address>
 
     fn handle_packet(
         &mut self,
-        node: &mut Node<A, Fixed<MEMBERS, METADATA>>,
+        cx: &mut Context<'_, A, Fixed<MEMBERS, METADATA>>,
         received: &AcceptedPacket<'_>,
-        now: Instant,
     ) {
-        self.layer.handle_packet(node, received, now);
+        self.layer.handle_packet(cx, received);
         // A confirmation or a request restarts the period in which a broadcast may be fetched.
         self.delay_sleep_for_broadcast();
         // Messages that are never received would fill the buffer, and this node would keep
@@ -60,16 +59,16 @@ impl<const MEMBERS: usize, const METADATA: usize, M: Memory, A: Address>
         }
     }
 
-    fn handle_timeout(&mut self, node: &mut Node<A, Fixed<MEMBERS, METADATA>>, now: Instant) {
-        self.layer.handle_timeout(node, now);
+    fn handle_timeout(&mut self, cx: &mut Context<'_, A, Fixed<MEMBERS, METADATA>>) {
+        self.layer.handle_timeout(cx);
     }
 
     fn poll_transmit(
         &mut self,
-        now: Instant,
-        write: &mut WritePacket<'_, A>,
+        cx: &mut Context<'_, A, Fixed<MEMBERS, METADATA>>,
+        buffer: &mut [u8],
     ) -> Option<Transmit<A>> {
-        self.layer.poll_transmit(now, write)
+        self.layer.poll_transmit(cx, buffer)
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
@@ -78,10 +77,9 @@ impl<const MEMBERS: usize, const METADATA: usize, M: Memory, A: Address>
 
     fn flush(
         &mut self,
-        node: &Node<A, Fixed<MEMBERS, METADATA>>,
+        cx: &mut Context<'_, A, Fixed<MEMBERS, METADATA>>,
         requested_at: Instant,
-        now: Instant,
     ) -> Option<Instant> {
-        self.layer.flush(node, requested_at, now)
+        self.layer.flush(cx, requested_at)
     }
 }

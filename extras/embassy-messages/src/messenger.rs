@@ -9,8 +9,9 @@ use swim_messages::{
     Body, Event, FixedMemory, Memory, Messages, MessagesConfig, NamedEvent, PayloadKind,
     QueryResponse, Receipt, Stats,
 };
+use swim_protocol::layer::Context;
 use swim_protocol::storage::Fixed;
-use swim_protocol::{Address, Ipv4Endpoint, Lifecycle, Member, Node, NodeId};
+use swim_protocol::{Address, Ipv4Endpoint, Lifecycle, Member, NodeId};
 
 use crate::layer::{MessageMemory, MessageResources};
 use crate::message::{IncomingQuery, Message};
@@ -59,7 +60,7 @@ impl<
         config: MessagesConfig,
     ) -> Self {
         let process = swim.with_node(|node| (node.id(), node.local().generation));
-        let secret = swim.with_node(|node| node.layer_secret());
+        let secret = swim.with_context(|cx| cx.secret());
         let MessageResources { messages, has_receiver } = resources;
         // Construct the layer in place, because every move would need stack space for all of it.
         let messages = &*messages.write(RefCell::new(Messages::new(
@@ -136,8 +137,8 @@ impl<
         response: impl AsRef<[u8]>,
     ) -> Result<(), swim_messages::SendError> {
         self.layer
-            .wait_for(|messages, node| {
-                match Self::enqueue_response(messages, node, query, response.as_ref()) {
+            .wait_for(|messages, cx| {
+                match Self::enqueue_response(messages, cx, query, response.as_ref()) {
                     Err(swim_messages::SendError::TooManyOpen) => None,
                     result => Some(result),
                 }
@@ -154,7 +155,7 @@ impl<
     pub async fn receive(self, buffer: &mut [u8; LEN]) -> Message<'_> {
         self.has_receiver.set(true);
         let received =
-            self.layer.wait_for(|messages, node| try_receive(messages, &node.local(), buffer));
+            self.layer.wait_for(|messages, cx| try_receive(messages, &cx.local(), buffer));
         match received.await {
             Received::Message { from, kind, is_direct, len } => {
                 let bytes = buffer.get(..len).unwrap_or_default();
@@ -176,8 +177,8 @@ impl<
         kind: PayloadKind,
         message: &[u8],
     ) -> Result<(), swim_messages::SendError> {
-        self.layer.call(|messages, node| {
-            if !node.is_active() {
+        self.layer.call(|messages, cx| {
+            if !cx.is_active() {
                 return Err(swim_messages::SendError::Leaving);
             }
             messages.broadcast_as(kind, message, now())
@@ -194,38 +195,32 @@ impl<
         name: &str,
         payload: &[u8],
     ) -> Result<Receipt, swim_messages::SendError> {
-        self.layer.call(|messages, node| {
-            if !node.is_active() {
+        self.layer.call(|messages, cx| {
+            if !cx.is_active() {
                 return Err(swim_messages::SendError::Leaving);
             }
             let len = name.len().saturating_add(payload.len());
             let mut buffer = [0; LOCAL];
             let encoded = NamedEvent { name, payload }.write(&mut buffer);
             let message = encoded_or_too_long::<LOCAL>(encoded, len)?;
-            messages.send_to(node, to, (PayloadKind::Event, message), SEND_TIMEOUT, now())
+            messages.send_to(cx, to, (PayloadKind::Event, message), SEND_TIMEOUT, now())
         })
     }
 
     fn enqueue_response(
         messages: &mut Messages<MessageMemory<LOGS, LEN, LOCAL>>,
-        node: &Node<A, Fixed<MEMBERS, METADATA>>,
+        cx: &Context<'_, A, Fixed<MEMBERS, METADATA>>,
         query: &IncomingQuery<'_>,
         payload: &[u8],
     ) -> Result<(), swim_messages::SendError> {
         // While a leave waits for the layer, responses are still flushed.
-        if node.lifecycle() != Lifecycle::Alive {
+        if cx.lifecycle() != Lifecycle::Alive {
             return Err(swim_messages::SendError::Leaving);
         }
         let mut buffer = [0; LOCAL];
         let encoded = QueryResponse { seq: query.seq, payload }.write(&mut buffer);
         let message = encoded_or_too_long::<LOCAL>(encoded, payload.len())?;
-        messages.send_to(
-            node,
-            query.from,
-            (PayloadKind::Response, message),
-            SEND_TIMEOUT,
-            now(),
-        )?;
+        messages.send_to(cx, query.from, (PayloadKind::Response, message), SEND_TIMEOUT, now())?;
         Ok(())
     }
 
@@ -233,8 +228,8 @@ impl<
     async fn wait_for_ack(self, receipt: Receipt) -> Result<(), SendError> {
         let _guard = CancelSendOnDrop { messages: self.messages, receipt };
         // If this task is polled late, an acknowledged message may also be reported as timed out.
-        let is_late = self.layer.wait_for(|messages, node| {
-            (!messages.is_unconfirmed(receipt)).then(|| receipt.is_expired(node, now()))
+        let is_late = self.layer.wait_for(|messages, cx| {
+            (!messages.is_unconfirmed(receipt)).then(|| receipt.is_expired(cx, now()))
         });
         if is_late.await { Err(SendError::TimedOut) } else { Ok(()) }
     }

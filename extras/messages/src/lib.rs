@@ -158,6 +158,7 @@ mod log_buffer;
 mod log_id;
 mod log_record;
 mod log_store;
+mod members;
 mod messages;
 mod outbox;
 mod peer_sessions;
@@ -176,6 +177,7 @@ pub use event::{Event, Receipt, SendError};
 pub use event_and_query_payloads::{Body, Filter, NamedEvent, QueryRequest, QueryResponse};
 pub use layer_kind::{CAPABILITY, LayerKind};
 pub use log_record::PayloadKind;
+pub use members::Members;
 pub use messages::Messages;
 #[cfg(feature = "alloc")]
 pub use query_tracker::{Queries, Query};
@@ -183,7 +185,7 @@ pub use stats::Stats;
 #[cfg(feature = "alloc")]
 pub use storage_backends::HeapMemory;
 pub use storage_backends::{FixedMemory, Memory};
-pub use swim_protocol::layer::{Members, Peer};
+pub use swim_protocol::layer::Peer;
 
 /// The smallest `max_datagram_len` with which this layer works. Membership alone needs less.
 pub const MIN_DATAGRAM_LEN: u16 = 127;

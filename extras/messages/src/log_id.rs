@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 use swim_protocol::NodeId;
-use swim_protocol::layer::Members;
 
+use crate::members::Members;
 use crate::storage_backends::Memory;
 
 /// The kind of data that a log holds. This table lists all differences between the kinds:

@@ -2,9 +2,9 @@
 
 use swim_messages::Event as MessagesEvent;
 use swim_protocol::internals::fnv1a;
-use swim_protocol::layer::{Layer, WritePacket};
+use swim_protocol::layer::Layer;
 use swim_protocol::{AcceptedPacket, Event, Instant, NodeId, Transmit};
-use swim_sim::{SimAddress, SimNode, SimStorage};
+use swim_sim::{SimAddress, SimContext, SimStorage};
 use swim_state::Replica;
 use swim_views::Views;
 
@@ -62,26 +62,26 @@ impl LayerStack {
 }
 
 impl Layer<SimAddress, SimStorage> for LayerStack {
-    fn handle_packet(&mut self, node: &mut SimNode, received: &AcceptedPacket<'_>, now: Instant) {
-        self.layers().handle_packet(node, received, now);
+    fn handle_packet(&mut self, cx: &mut SimContext<'_>, received: &AcceptedPacket<'_>) {
+        self.layers().handle_packet(cx, received);
     }
 
-    fn handle_event(&mut self, node: &SimNode, event: &Event<SimAddress>) {
-        self.layers().handle_event(node, event);
+    fn handle_event(&mut self, cx: &mut SimContext<'_>, event: &Event<SimAddress>) {
+        self.layers().handle_event(cx, event);
     }
 
-    fn handle_timeout(&mut self, node: &mut SimNode, now: Instant) {
-        self.layers().handle_timeout(node, now);
+    fn handle_timeout(&mut self, cx: &mut SimContext<'_>) {
+        self.layers().handle_timeout(cx);
     }
 
     fn poll_transmit(
         &mut self,
-        now: Instant,
-        write: &mut WritePacket<'_, SimAddress>,
+        cx: &mut SimContext<'_>,
+        buffer: &mut [u8],
     ) -> Option<Transmit<SimAddress>> {
         // A message is only acknowledged and advertised to peers after the application has read it.
         self.read_events();
-        let transmit = self.layers().poll_transmit(now, write)?;
+        let transmit = self.layers().poll_transmit(cx, buffer)?;
         self.bytes_sent += transmit.len as u64;
         Some(transmit)
     }
@@ -92,7 +92,7 @@ impl Layer<SimAddress, SimStorage> for LayerStack {
         layers.into_iter().filter_map(Layer::poll_timeout).min()
     }
 
-    fn flush(&mut self, node: &SimNode, requested_at: Instant, now: Instant) -> Option<Instant> {
-        self.layers().flush(node, requested_at, now)
+    fn flush(&mut self, cx: &mut SimContext<'_>, requested_at: Instant) -> Option<Instant> {
+        self.layers().flush(cx, requested_at)
     }
 }

@@ -2,7 +2,7 @@
 
 use swim_messages::SendError;
 use swim_protocol::{Instant, NodeId};
-use swim_sim::{Cluster, SimNode};
+use swim_sim::{Cluster, SimContext};
 
 use crate::application::with_machine;
 use crate::layer_stack::LayerStack;
@@ -48,7 +48,7 @@ pub trait Messaging {
     fn with_messaging_layer<R>(
         &mut self,
         node: usize,
-        change: impl FnOnce(&mut MessagingLayer, &SimNode, Instant) -> R,
+        change: impl FnOnce(&mut MessagingLayer, &SimContext<'_>, Instant) -> R,
     ) -> R;
 
     /// Removes and returns the message events that a node has reported since the last call,
@@ -67,13 +67,13 @@ impl Messaging for Cluster {
     fn with_messaging_layer<R>(
         &mut self,
         node: usize,
-        change: impl FnOnce(&mut MessagingLayer, &SimNode, Instant) -> R,
+        change: impl FnOnce(&mut MessagingLayer, &SimContext<'_>, Instant) -> R,
     ) -> R {
-        let result = self.with_layer(node, |stack: &mut LayerStack, node, now| {
+        let result = self.with_layer(node, |stack: &mut LayerStack, cx| {
             change(
                 stack.messages.as_mut().expect("the node must have a messaging layer"),
-                node,
-                now,
+                cx,
+                cx.now(),
             )
         });
         result.expect("the node must be running")

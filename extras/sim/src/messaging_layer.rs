@@ -6,11 +6,11 @@ use swim_messages::{
     Event, FixedMemory, HeapMemory, Members, Messages, PayloadKind, Queries, Receipt, SendError,
     Stats,
 };
-use swim_protocol::layer::{Layer, WritePacket};
+use swim_protocol::layer::Layer;
 use swim_protocol::storage::Storage;
 use swim_protocol::{AcceptedPacket, Instant, NodeId, Transmit};
 use swim_sim::storage::SimLimits;
-use swim_sim::{Host, SimAddress, SimNode, SimStorage};
+use swim_sim::{Host, SimAddress, SimContext, SimNode, SimStorage};
 
 use crate::application::MessagingConfigFn;
 
@@ -89,27 +89,27 @@ impl MessagingLayer {
 }
 
 impl Layer<SimAddress, SimStorage> for MessagingLayer {
-    fn handle_packet(&mut self, node: &mut SimNode, received: &AcceptedPacket<'_>, now: Instant) {
-        delegate!(self, it => it.handle_packet(node, received, now));
+    fn handle_packet(&mut self, cx: &mut SimContext<'_>, received: &AcceptedPacket<'_>) {
+        delegate!(self, it => it.handle_packet(cx, received));
     }
 
-    fn handle_timeout(&mut self, node: &mut SimNode, now: Instant) {
-        delegate!(self, it => Layer::handle_timeout(it, node, now));
+    fn handle_timeout(&mut self, cx: &mut SimContext<'_>) {
+        delegate!(self, it => Layer::handle_timeout(it, cx));
     }
 
     fn poll_transmit(
         &mut self,
-        now: Instant,
-        write: &mut WritePacket<'_, SimAddress>,
+        cx: &mut SimContext<'_>,
+        buffer: &mut [u8],
     ) -> Option<Transmit<SimAddress>> {
-        delegate!(self, it => Messages::poll_transmit(it, now, write))
+        delegate!(self, it => Messages::poll_transmit(it, cx, buffer))
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
         delegate!(self, it => Messages::poll_timeout(it))
     }
 
-    fn flush(&mut self, node: &SimNode, requested_at: Instant, now: Instant) -> Option<Instant> {
-        delegate!(self, it => it.flush(node, requested_at, now))
+    fn flush(&mut self, cx: &mut SimContext<'_>, requested_at: Instant) -> Option<Instant> {
+        delegate!(self, it => it.flush(cx, requested_at))
     }
 }

@@ -46,7 +46,8 @@ impl Replication for Cluster {
         node: usize,
         change: impl FnOnce(&mut Replica, Instant) -> R,
     ) -> R {
-        let result = self.with_layer(node, |stack: &mut LayerStack, _, now| {
+        let result = self.with_layer(node, |stack: &mut LayerStack, cx| {
+            let now = cx.now();
             change(stack.replica.as_mut().expect("the node must have a state layer"), now)
         });
         result.expect("the node must be running")

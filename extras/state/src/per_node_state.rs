@@ -7,8 +7,9 @@ use core::time::Duration;
 
 use swim_messages::{Event, HeapMemory, LayerKind, Members, Messages, MessagesConfig, Stats};
 use swim_protocol::driver::SeedCount;
-use swim_protocol::layer::PacketWriter;
-use swim_protocol::{AcceptedPacket, Instant, NodeId};
+use swim_protocol::layer::Context;
+use swim_protocol::storage::Storage;
+use swim_protocol::{AcceptedPacket, Address, Instant, NodeId, Transmit};
 
 use crate::bootstrap::{BootstrapTimer, ClusterSyncStatus};
 use crate::entry_map::{EntryMap, KeyChange};
@@ -195,12 +196,12 @@ impl State {
     /// [`Messages::poll_transmit`](swim_messages::Messages::poll_transmit). Send the packets of the
     /// node and of the messages layer first.
     #[must_use]
-    pub fn poll_transmit<T>(
+    pub fn poll_transmit<A: Address, S: Storage>(
         &mut self,
-        now: Instant,
-        write_packet: impl FnMut(NodeId, &mut dyn FnMut(&mut PacketWriter<'_>)) -> Option<T>,
-    ) -> Option<T> {
-        self.messages.poll_transmit(now, write_packet)
+        cx: &mut Context<'_, A, S>,
+        buffer: &mut [u8],
+    ) -> Option<Transmit<A>> {
+        self.messages.poll_transmit(cx, buffer)
     }
 
     /// Returns the next change to any member's entries. After every input, call this until it

@@ -58,6 +58,7 @@
 //! use core::time::Duration;
 //! use swim_protocol::storage::Growable;
 //! use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
+//! use swim_protocol::layer::Context;
 //! use swim_protocol::{Config, Identity, Instant, Layered};
 //! use swim_protocol::encryption::NonceParams;
 //! use swim_protocol::{Node, NodeId};
@@ -77,11 +78,13 @@
 //!     member.handle_timeout(now);
 //!     while let Some(state) = member.layers.poll_save() {
 //!         // Replace the file with `state` atomically, and sync it.
-//!         member.layers.handle_save_result(&member.node, true, now);
+//!         let cx = Context::new(&mut member.node, now);
+//!         member.layers.handle_save_result(&cx, true);
 //!     }
 //!     if member.layers.view().is_none() {
 //!         // A real application does this only when an operator asks for it.
-//!         member.layers.bootstrap(&member.node, BootstrapMode::First, unix_time, now)?;
+//!         let cx = Context::new(&mut member.node, now);
+//!         member.layers.bootstrap(&cx, BootstrapMode::First, unix_time)?;
 //!     }
 //! }
 //! # Ok::<(), Box<dyn std::error::Error>>(())

@@ -1,8 +1,8 @@
 //! The interface through which the views layer reads the node's member table.
 
-use swim_protocol::layer::Members;
+use swim_protocol::layer::Context;
 use swim_protocol::storage::Storage;
-use swim_protocol::{Address, Node, NodeId, Status};
+use swim_protocol::{Address, NodeId, Status};
 
 use crate::CAPABILITY;
 
@@ -26,7 +26,7 @@ pub(crate) trait MemberLookup {
     }
 }
 
-impl<A: Address, S: Storage> MemberLookup for Node<A, S> {
+impl<A: Address, S: Storage> MemberLookup for Context<'_, A, S> {
     fn status(&self, id: NodeId) -> Option<Status> {
         let member = self.member(id).filter(|member| member.capabilities & CAPABILITY != 0)?;
         Some(member.status)
@@ -41,6 +41,6 @@ impl<A: Address, S: Storage> MemberLookup for Node<A, S> {
     }
 
     fn next_live_member_after(&self, id: NodeId) -> Option<NodeId> {
-        Members::next_after(self, id, CAPABILITY)
+        self.next_after(id, CAPABILITY)
     }
 }

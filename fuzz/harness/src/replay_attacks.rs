@@ -6,7 +6,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
-use swim_protocol::layer::{APPLICATION_CAPABILITY, Layer};
+use swim_protocol::layer::{APPLICATION_CAPABILITY, Context, Layer};
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId, Transmit};
 
@@ -28,20 +28,14 @@ pub trait MessageCarrier {
     fn layer(&mut self) -> &mut dyn Layer<u16, Growable>;
 
     /// Sends `message` to the member `to`, or to all other members if `to` is `None`.
-    fn send(
-        &mut self,
-        node: &Node<u16, Growable>,
-        to: Option<NodeId>,
-        message: &[u8],
-        now: Instant,
-    );
+    fn send(&mut self, cx: &Context<'_, u16, Growable>, to: Option<NodeId>, message: &[u8]);
 
     /// Returns the next received message, of which only the first four bytes matter.
     fn poll_message(&mut self) -> Option<Vec<u8>>;
 }
 
-/// Creates the layer of a node that starts at the given time.
-type StartCarrier = fn(&Node<u16, Growable>, Instant) -> Box<dyn MessageCarrier>;
+/// Creates the layer of a node that is starting.
+type StartCarrier = fn(&Context<'_, u16, Growable>) -> Box<dyn MessageCarrier>;
 
 /// Fuzzes replay attacks. Members send messages and restart while the attacker replays captured
 /// packets. No member may deliver a duplicate, a message addressed to another member, or a
@@ -52,7 +46,11 @@ type StartCarrier = fn(&Node<u16, Growable>, Instant) -> Box<dyn MessageCarrier>
 ///
 /// Panics if an invariant is violated.
 pub fn fuzz_replay_attacks(bytes: &[u8]) {
-    fuzz_replay_attacks_on(APPLICATION_CAPABILITY, |_, now| Box::new(ReplayProbe::new(now)), bytes);
+    fuzz_replay_attacks_on(
+        APPLICATION_CAPABILITY,
+        |cx| Box::new(ReplayProbe::new(cx.now())),
+        bytes,
+    );
 }
 
 /// Like [`fuzz_replay_attacks`], but with the layer that `start_carrier` creates. Nodes start with
@@ -150,7 +148,7 @@ impl ReplayAttackCluster {
         node.set_keys(ring, EncryptionMode::Require, nonces, now).expect("there is no metadata");
         let seed = if index == 0 { 2 } else { 1 };
         node.join(seed, now).expect("the seed list is not full");
-        let messages = (self.start_carrier)(&node, now);
+        let messages = (self.start_carrier)(&Context::new(&mut node, now));
         Member { node, messages, started_at: now, delivered: BTreeSet::new() }
     }
 
@@ -187,7 +185,7 @@ impl ReplayAttackCluster {
     fn broadcast(&mut self, from: usize, len: usize) {
         let (now, message) = (self.now, self.new_message(None, len));
         let Member { node, messages, .. } = &mut self.members[from];
-        messages.send(node, None, &message, now);
+        messages.send(&Context::new(node, now), None, &message);
         self.deliver_until_idle(from);
     }
 
@@ -195,7 +193,7 @@ impl ReplayAttackCluster {
         let (now, message) = (self.now, self.new_message(Some(to), len));
         let id = self.members[to].node.id();
         let Member { node, messages, .. } = &mut self.members[from];
-        messages.send(node, Some(id), &message, now);
+        messages.send(&Context::new(node, now), Some(id), &message);
         self.deliver_until_idle(from);
     }
 

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use swim_protocol::layer::{APPLICATION_FRAME_KINDS, Layer, PacketNumber, WritePacket};
+use swim_protocol::layer::{APPLICATION_FRAME_KINDS, Context, Layer, PacketNumber};
 use swim_protocol::storage::Growable;
-use swim_protocol::{AcceptedPacket, Instant, Node, NodeId, Transmit};
+use swim_protocol::{AcceptedPacket, Instant, NodeId, Transmit};
 
 use super::replay_attacks::MessageCarrier;
 
@@ -38,16 +38,10 @@ impl MessageCarrier for ReplayProbe {
         self
     }
 
-    fn send(
-        &mut self,
-        node: &Node<u16, Growable>,
-        to: Option<NodeId>,
-        message: &[u8],
-        now: Instant,
-    ) {
+    fn send(&mut self, cx: &Context<'_, u16, Growable>, to: Option<NodeId>, message: &[u8]) {
         let start = *message.first_chunk().expect("the message has a number");
-        for member in node.members().filter(|member| to.is_none_or(|to| to == member.id)) {
-            self.outgoing.push_back((member.id, member.generation, now.as_micros(), start));
+        for member in cx.members().filter(|member| to.is_none_or(|to| to == member.id)) {
+            self.outgoing.push_back((member.id, member.generation, cx.now().as_micros(), start));
         }
     }
 
@@ -59,13 +53,12 @@ impl MessageCarrier for ReplayProbe {
 impl Layer<u16, Growable> for ReplayProbe {
     fn handle_packet(
         &mut self,
-        node: &mut Node<u16, Growable>,
+        cx: &mut Context<'_, u16, Growable>,
         received: &AcceptedPacket<'_>,
-        _: Instant,
     ) {
         for frame in received.frames() {
             let (to, generation, sent_at, message): Frame = frame.read().expect("a valid frame");
-            assert_eq!((to, generation), (node.id(), node.local().generation), "wrong recipient");
+            assert_eq!((to, generation), (cx.id(), cx.local().generation), "wrong recipient");
             // A process can draw the generation of an earlier one, and then gets its frames.
             if sent_at < self.started_at.as_micros() {
                 continue;
@@ -80,13 +73,14 @@ impl Layer<u16, Growable> for ReplayProbe {
 
     fn poll_transmit(
         &mut self,
-        _: Instant,
-        write: &mut WritePacket<'_, u16>,
+        cx: &mut Context<'_, u16, Growable>,
+        buffer: &mut [u8],
     ) -> Option<Transmit<u16>> {
         while let Some(frame @ (to, ..)) = self.outgoing.pop_front() {
-            let transmit = write(to, &mut |packet| _ = packet.write_frame(FRAME_KIND, &frame));
-            if transmit.is_some() {
-                return transmit;
+            let transmit =
+                cx.write_packet(to, buffer, |packet| packet.write_frame(FRAME_KIND, &frame));
+            if let Ok(transmit) = transmit {
+                return Some(transmit);
             }
         }
         None

@@ -4,7 +4,7 @@ use core::any::Any;
 
 use swim_protocol::Instant;
 use swim_protocol::internals::Rng;
-use swim_protocol::layer::Layer;
+use swim_protocol::layer::{Context, Layer};
 
 use super::cluster::Cluster;
 use super::drifting_clock::DriftingClock;
@@ -16,6 +16,9 @@ use super::storage::SimStorage;
 
 const WRONG_LAYER_TYPE: &str = "the node's layer must have the requested type";
 const WRONG_APPLICATION_TYPE: &str = "the cluster's application must have the requested type";
+
+/// The [`Context`] of a layer on a simulated node. Its time is the node's local time.
+pub type SimContext<'n> = Context<'n, SimAddress, SimStorage>;
 
 /// A [`Layer`] that can run on a simulated node. Every suitable layer implements this trait.
 pub trait SimLayer: Layer<SimAddress, SimStorage> + Any {}
@@ -118,15 +121,15 @@ impl Cluster {
         Some(layer.downcast_ref().expect(WRONG_LAYER_TYPE))
     }
 
-    /// Runs `command` with a node's layer, the node and its local time, and then polls their
+    /// Runs `command` with a node's layer and its context, and then polls their
     /// output. Returns `None` without running `command` if the process is down or frozen.
     pub fn with_layer<L: SimLayer, R>(
         &mut self,
         node: usize,
-        command: impl FnOnce(&mut L, &SimNode, Instant) -> R,
+        command: impl FnOnce(&mut L, &mut SimContext<'_>) -> R,
     ) -> Option<R> {
         self.with_layered_node(node, |layered, now| {
-            command(downcast_layer(&mut layered.layers), &layered.node, now)
+            command(downcast_layer(&mut layered.layers), &mut Context::new(&mut layered.node, now))
         })
     }
 
@@ -136,10 +139,13 @@ impl Cluster {
     pub fn with_layer_and_timers<L: SimLayer, R>(
         &mut self,
         node: usize,
-        command: impl FnOnce(&mut L, &SimNode, Instant) -> R,
+        command: impl FnOnce(&mut L, &mut SimContext<'_>) -> R,
     ) -> Option<R> {
         self.with_layered_node(node, |layered, now| {
-            let result = command(downcast_layer(&mut layered.layers), &layered.node, now);
+            let result = command(
+                downcast_layer(&mut layered.layers),
+                &mut Context::new(&mut layered.node, now),
+            );
             run_timers(layered, now);
             result
         })

@@ -3,6 +3,7 @@
 use core::time::Duration;
 
 use swim_protocol::health::{Monitor, Phi};
+use swim_protocol::layer::{Context, Layer};
 use swim_protocol::{AcceptedPacket, Instant};
 
 use super::cluster::Cluster;
@@ -76,22 +77,30 @@ pub(super) struct PhiMonitors(Vec<RecordedPhiMonitor>);
 
 impl PhiMonitors {
     pub fn deadline(&self) -> Option<Instant> {
-        self.0.iter().map(|log| log.monitor.poll_timeout()).min()
+        self.0.iter().map(|log| log.monitor.next_ping_at()).min()
     }
 
     /// Runs the timers of all monitors. `at` is the simulation time.
     pub fn handle_timeout(&mut self, node: &mut LayeredNode, now: Instant, at: Instant) {
         for log in &mut self.0 {
-            if log.monitor.handle_timeout(&mut node.node, now) {
+            if log.monitor.next_ping_at() <= now {
+                log.monitor.handle_timeout(&mut Context::new(&mut node.node, now));
                 log.threshold_reached_at.resize(round_phi_down(log.monitor.phi(now)), at);
             }
         }
     }
 
-    pub fn handle_packet(&mut self, received: &AcceptedPacket<'_>, now: Instant) {
+    pub fn handle_packet(
+        &mut self,
+        node: &mut LayeredNode,
+        received: &AcceptedPacket<'_>,
+        now: Instant,
+    ) {
         for log in &mut self.0 {
             let peak = log.monitor.phi(now);
-            if log.monitor.handle_packet(received, now) {
+            let awaited = log.monitor.awaited_ack();
+            log.monitor.handle_packet(&mut Context::new(&mut node.node, now), received);
+            if log.monitor.awaited_ack() != awaited {
                 log.peaks[round_phi_down(peak)] += 1;
                 log.threshold_reached_at.clear();
             }
@@ -105,7 +114,7 @@ impl PhiMonitors {
         now: Instant,
     ) {
         for log in &mut self.0 {
-            log.monitor.handle_port_unreachable(&mut node.node, at, now);
+            log.monitor.handle_port_unreachable(&mut Context::new(&mut node.node, now), at);
         }
     }
 }

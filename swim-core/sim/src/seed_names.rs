@@ -4,7 +4,7 @@ use core::net::Ipv4Addr;
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use swim_protocol::Instant;
+use swim_protocol::{Instant, Layered};
 
 use super::cluster::Cluster;
 use super::scenario::SimAddress;
@@ -68,7 +68,7 @@ impl Cluster {
     pub(super) fn resolve_names(&mut self, index: usize) {
         let process = &mut self.processes[index];
         let now = process.clock.to_local_time(self.now);
-        let Some(node) = &mut process.node else { return };
+        let Some(Layered { node, .. }) = &mut process.node else { return };
         while let Some(name) = node.poll_lookup() {
             self.dns.lookups += 1;
             let own = self.dns.overrides.get(&name).and_then(|nodes| nodes.get(&index));

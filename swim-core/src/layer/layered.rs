@@ -1,17 +1,16 @@
 //! [`Layered`], which combines a node and the protocols on top of it into one state machine.
 
 use core::borrow::BorrowMut;
-use core::marker::PhantomData;
-use core::ops::{Deref, DerefMut};
+use core::ops::Deref;
 
 use crate::address::Address;
-use crate::error::PacketError;
+use crate::error::{PacketError, UnverifiedQuote};
 use crate::event::Event;
-use crate::layer::{Layer, earliest_deadline};
+use crate::layer::{Context, Layer};
 use crate::node::packets::outbox::Transmit;
-use crate::node::{AcceptedPacket, Discovery, Lifecycle, Node};
+use crate::node::{AcceptedPacket, Lifecycle, Node};
 use crate::storage::Storage;
-use crate::time::Instant;
+use crate::time::{Instant, earliest_deadline};
 
 /// A [`Node`] combined with layers, such as [monitors](crate::health::Monitor) or a protocol of
 /// your own. It is driven through the same `handle_*` and `poll_*` methods as a bare node, and has
@@ -19,12 +18,11 @@ use crate::time::Instant;
 ///
 /// `L` is either a single [`Layer`] or a pair of layers, and pairs can be nested. Each layer has
 /// its own methods for commands and events; call them through [`layers`](Self::layers). The node's
-/// commands and getters are available through `Deref`. See `docs/embedding.md` in the repository
-/// for a complete program.
+/// getters are available through `Deref`, and its commands through [`node`](Self::node). See
+/// `docs/embedding.md` in the repository for a complete program.
 ///
 /// With the layers `(monitor, reports)`, for example, `member.layers.0.phi(now)` reads the
-/// monitor. A command that needs the node borrows it separately, as in
-/// `member.layers.1.report(&member.node, load)`.
+/// monitor. For a command that needs a [`Context`], pass `Context::new(&mut member.node, now)`.
 ///
 /// ```
 /// use swim_protocol::storage::Fixed;
@@ -42,19 +40,28 @@ use crate::time::Instant;
 /// A driver that stores the node and the layers separately can build a temporary `Layered` from
 /// references for each call, because it has no state of its own. `N` is then `&mut Node<A, S>`.
 #[derive(Debug)]
-pub struct Layered<A: Address, S: Storage, L, N = Node<A, S>> {
-    /// The underlying node.
+pub struct Layered<N, L> {
+    /// The underlying node, for commands such as [`join`](Node::join). Inputs and outputs must go
+    /// through the `Layered`, or the layers miss them.
     pub node: N,
     /// The layers that run on top of the node.
     pub layers: L,
-    storage: PhantomData<fn() -> (A, S)>,
 }
 
-impl<A: Address, S: Storage, L: Layer<A, S>, N: BorrowMut<Node<A, S>>> Layered<A, S, L, N> {
+/// A [`Node`] or a mutable reference to one, as held by a [`Layered`].
+pub trait BorrowNode: BorrowMut<Node<Self::Address, Self::Storage>> {
+    /// The node's address type.
+    type Address: Address;
+    /// The node's storage type.
+    type Storage: Storage;
+}
+
+impl<A: Address, N: BorrowNode<Address = A>, L: Layer<A, N::Storage>> Layered<N, L> {
     /// Combines a node with its layers, and announces their [capabilities](Layer::capabilities), so
     /// that other members send this node their packets.
     pub fn new(node: N, layers: L) -> Self {
-        let mut layered = Self { node, layers, storage: PhantomData };
+        let mut layered = Self { node, layers };
+        layered.node.borrow_mut().attach_layers();
         layered.announce_capabilities();
         layered
     }
@@ -73,7 +80,7 @@ impl<A: Address, S: Storage, L: Layer<A, S>, N: BorrowMut<Node<A, S>>> Layered<A
     ) -> Result<AcceptedPacket<'b>, PacketError> {
         let node = self.node.borrow_mut();
         let received = node.handle_datagram(from, datagram, now)?;
-        self.layers.handle_packet(node, &received, now);
+        self.layers.handle_packet(&mut Context::new(node, now), &received);
         Ok(received)
     }
 
@@ -81,16 +88,13 @@ impl<A: Address, S: Storage, L: Layer<A, S>, N: BorrowMut<Node<A, S>>> Layered<A
     pub fn handle_timeout(&mut self, now: Instant) {
         // The application may have enabled an optional layer since.
         self.announce_capabilities();
-        let pending = self.pending_leave();
-        if pending.is_some_and(|leave| leave.check_at <= now) {
-            self.leave(now);
-        }
+        self.flush_if_due(now);
         let node = self.node.borrow_mut();
-        node.handle_timeout(now);
+        node.run_timers_until(now);
         // Use the node's time, because `now` may be earlier than the latest packet and a layer's
         // clock must not go backward.
         let now = node.now();
-        self.layers.handle_timeout(node, now);
+        self.layers.handle_timeout(&mut Context::new(node, now));
     }
 
     /// Returns the next packet to send, like [`Node::poll_transmit`]. The node's packets come
@@ -98,10 +102,8 @@ impl<A: Address, S: Storage, L: Layer<A, S>, N: BorrowMut<Node<A, S>>> Layered<A
     #[must_use]
     pub fn poll_transmit(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Transmit<A>> {
         let node = self.node.borrow_mut();
-        node.poll_transmit(now, buffer).or_else(|| {
-            self.layers
-                .poll_transmit(now, &mut |to, fill| node.write_layer_packet(to, now, buffer, fill))
-        })
+        node.poll_transmit(now, buffer)
+            .or_else(|| self.layers.poll_transmit(&mut Context::new(node, now), buffer))
     }
 
     /// Returns the node's next event, like [`Node::poll_event`].
@@ -112,7 +114,8 @@ impl<A: Address, S: Storage, L: Layer<A, S>, N: BorrowMut<Node<A, S>>> Layered<A
     pub fn poll_event(&mut self) -> Option<Event<A>> {
         let node = self.node.borrow_mut();
         let event = node.poll_event()?;
-        self.layers.handle_event(node, &event);
+        let now = node.now();
+        self.layers.handle_event(&mut Context::new(node, now), &event);
         Some(event)
     }
 
@@ -120,34 +123,48 @@ impl<A: Address, S: Storage, L: Layer<A, S>, N: BorrowMut<Node<A, S>>> Layered<A
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         let node = self.node.borrow();
-        let leave_deadline = node.pending_leave().map(|leave| leave.check_at);
-        let discovery_deadline = node.discovery.as_ref().map(|it| it.poll_timeout(node));
-        let others = earliest_deadline(
-            earliest_deadline(self.layers.poll_timeout(), leave_deadline),
-            discovery_deadline.filter(|&deadline| deadline != Instant::MAX),
-        );
-        earliest_deadline(node.poll_timeout(), others.map(|deadline| deadline.max(node.now())))
+        let layers = self.layers.poll_timeout().map(|deadline| deadline.max(node.now()));
+        earliest_deadline(node.poll_timeout(), layers)
     }
 
-    /// Leaves the cluster like [`Node::leave`], but first flushes the layers' pending data, such as
-    /// a message that no other member has confirmed yet. Each layer limits how long its flush may
-    /// take. Metadata that has just changed gets one probe interval to spread. A sleeping node
-    /// spreads nothing, so [wake](Node::wake) it first.
+    /// Passes an ICMP error to [`Node::handle_port_unreachable`], and then to the layers. They also
+    /// get an unverified error, because it may be about one of their packets.
     ///
-    /// Keep driving the node until it reports [`Event::LeftCluster`]. [`Node::rejoin`] cancels the
-    /// leave.
-    pub fn leave(&mut self, now: Instant) {
+    /// # Errors
+    ///
+    /// See [`Node::handle_port_unreachable`].
+    pub fn handle_port_unreachable(
+        &mut self,
+        address: A,
+        quoted: Option<&[u8]>,
+        now: Instant,
+    ) -> Result<(), UnverifiedQuote> {
         let node = self.node.borrow_mut();
-        let requested_at = node.pending_leave().map_or(now, |leave| leave.requested_at);
+        let result = node.handle_port_unreachable(address, quoted, now);
+        self.layers.handle_port_unreachable(&mut Context::new(node, now), address);
+        result
+    }
+
+    /// Leaves the cluster once the layers have flushed. [`Node::leave`] on [`node`](Self::node) has
+    /// the same effect, starting with the next [`handle_timeout`](Self::handle_timeout).
+    pub fn leave(&mut self, now: Instant) {
+        self.node.borrow_mut().leave(now);
+        self.flush_if_due(now);
+    }
+
+    /// Begins a pending leave, unless the layers or new metadata need more time.
+    fn flush_if_due(&mut self, now: Instant) {
+        let node = self.node.borrow_mut();
+        let Some(leave) = node.due_leave(now) else { return };
         if node.lifecycle() == Lifecycle::Alive
             && let Some(check_at) = earliest_deadline(
-                self.layers.flush(node, requested_at, now),
-                node.flush_metadata(requested_at, now),
+                self.layers.flush(&mut Context::new(node, now), leave.requested_at),
+                node.flush_metadata(leave.requested_at, now),
             )
         {
-            return node.postpone_leave(requested_at, check_at);
+            return node.postpone_leave(leave.requested_at, check_at);
         }
-        node.leave(now);
+        node.begin_leave(now);
     }
 
     fn announce_capabilities(&mut self) {
@@ -160,71 +177,20 @@ impl<A: Address, S: Storage, L: Layer<A, S>, N: BorrowMut<Node<A, S>>> Layered<A
     }
 }
 
-/// # Optional inputs
-impl<A: Address, S: Storage, L: Layer<A, S>, N: BorrowMut<Node<A, S>>> Layered<A, S, L, N> {
-    /// Passes an ICMP error to [`Node::handle_port_unreachable`], and then to the layers.
-    pub fn handle_port_unreachable(&mut self, address: A, now: Instant) {
-        let node = self.node.borrow_mut();
-        node.handle_port_unreachable(address, now);
-        self.layers.handle_port_unreachable(node, address, now);
-    }
+impl<N: BorrowNode, L> Deref for Layered<N, L> {
+    type Target = Node<N::Address, N::Storage>;
 
-    /// Passes an ICMP error to [`Node::handle_quoted_port_unreachable`], and then to the layers.
-    /// Returns the result of the former.
-    pub fn handle_quoted_port_unreachable(
-        &mut self,
-        address: A,
-        quoted: &[u8],
-        now: Instant,
-    ) -> bool {
-        let node = self.node.borrow_mut();
-        let result = node.handle_quoted_port_unreachable(address, quoted, now);
-        self.layers.handle_port_unreachable(node, address, now);
-        result
-    }
-
-    /// Starts to look for a cluster by broadcast, as [`Discovery`] describes. From now on, pass
-    /// received broadcasts to [`handle_broadcast`](Self::handle_broadcast), and drain
-    /// [`poll_broadcast`](Self::poll_broadcast) together with the other outputs.
-    ///
-    /// A node that finds no cluster cannot tell whether it is the first. If a layer needs to know
-    /// that, the application must tell it.
-    pub fn start_discovery(&mut self, now: Instant) {
-        self.expect_seeds(true);
-        self.node.borrow_mut().discovery.get_or_insert(Discovery::new(now));
-    }
-
-    /// Handles a datagram that was received as a broadcast. Ignores it unless discovery has been
-    /// [started](Self::start_discovery).
-    pub fn handle_broadcast(&mut self, datagram: &[u8], now: Instant) {
-        let node = self.node.borrow_mut();
-        if let Some(mut discovery) = node.discovery.take() {
-            discovery.handle_datagram(node, datagram, now);
-            node.discovery = Some(discovery);
-        }
-    }
-
-    /// Writes the next datagram for the broadcast address into `buffer`, and returns its length.
-    #[must_use]
-    pub fn poll_broadcast(&mut self, now: Instant, buffer: &mut [u8]) -> Option<usize> {
-        let node = self.node.borrow_mut();
-        let mut discovery = node.discovery.take()?;
-        let len = discovery.poll_transmit(node, now, buffer);
-        node.discovery = Some(discovery);
-        len
-    }
-}
-
-impl<A: Address, S: Storage, L, N: BorrowMut<Node<A, S>>> Deref for Layered<A, S, L, N> {
-    type Target = Node<A, S>;
-
-    fn deref(&self) -> &Node<A, S> {
+    fn deref(&self) -> &Self::Target {
         self.node.borrow()
     }
 }
 
-impl<A: Address, S: Storage, L, N: BorrowMut<Node<A, S>>> DerefMut for Layered<A, S, L, N> {
-    fn deref_mut(&mut self) -> &mut Node<A, S> {
-        self.node.borrow_mut()
-    }
+impl<A: Address, S: Storage> BorrowNode for Node<A, S> {
+    type Address = A;
+    type Storage = S;
+}
+
+impl<A: Address, S: Storage> BorrowNode for &mut Node<A, S> {
+    type Address = A;
+    type Storage = S;
 }

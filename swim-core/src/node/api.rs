@@ -3,9 +3,9 @@
 use crate::address::{Address, as_advertised};
 use crate::config::Config;
 use crate::error::{
-    InitError, InvalidAddress, JoinError, MetadataTooLong, PacketError, RemoveError,
+    InitError, InvalidAddress, JoinError, MetadataTooLong, PacketError, ProbeError, RemoveError,
 };
-use crate::event::{AnnouncementOutcome, Event};
+use crate::event::Event;
 use crate::member::{Incarnation, Member, NodeId, Status};
 use crate::merge::MemberState;
 use crate::node::joining::admission::AddressCheck;
@@ -14,7 +14,7 @@ use crate::node::packets::outbox::Transmit;
 use crate::node::{AcceptedPacket, Identity, Lifecycle, Node, Setup};
 use crate::stats::Stats;
 use crate::storage::{Limits, Storage};
-use crate::time::Instant;
+use crate::time::{Instant, earliest_deadline};
 
 /// # Creating and driving a node
 impl<A: Address, S: Storage> Node<A, S> {
@@ -69,11 +69,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// be earlier than the time passed to other calls. Timers due after `now` wait for the next
     /// call, because the ack that they are waiting for may still be unread.
     pub fn handle_timeout(&mut self, now: Instant) {
-        let latest = self.advance_clock(now);
-        // While the timers run, rewind the clock to the time up to which packets have been read.
-        self.now = now;
-        self.run_due_timers();
-        self.now = latest;
+        // A node that has been taken out of its `Layered` has no layers left to wait for.
+        if self.due_leave(now).is_some() {
+            self.begin_leave(now);
+        }
+        self.run_timers_until(now);
     }
 
     /// Writes the next outgoing packet into `buffer`. Call this after every input until it returns
@@ -97,7 +97,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// running. The deadline is immediate while packets or events are waiting to be polled.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
-        self.next_deadline()
+        let flush_at = self.local.pending_leave.map(|leave| leave.check_at.max(self.now));
+        earliest_deadline(self.next_deadline(), flush_at)
     }
 }
 
@@ -164,16 +165,15 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Keep driving the node until it emits [`Event::LeftCluster`],
     /// which says whether a member has acknowledged the leave.
     ///
-    /// A leaving node sends no layer packets. Use [`Layered::leave`](crate::Layered::leave) to
-    /// flush the layers and recent metadata first.
+    /// In a [`Layered`](crate::Layered), the layers first [flush](crate::layer::Layer::flush) their
+    /// pending data, and metadata that has just changed gets one probe interval to spread. A
+    /// sleeping node spreads nothing, so [wake](Self::wake) it first.
     pub fn leave(&mut self, now: Instant) {
-        self.advance_clock(now);
-        self.local.pending_leave = None;
-        match self.lifecycle() {
-            Lifecycle::Alive => self.enter(Lifecycle::Leaving),
-            // The ID now belongs to another node, which is not leaving, so announce nothing.
-            Lifecycle::IdLost => self.finish_leave(AnnouncementOutcome::NoPeers),
-            Lifecycle::Leaving | Lifecycle::Left => {}
+        if self.local.has_layers && self.is_alive() {
+            let requested_at = self.local.pending_leave.map_or(now, |leave| leave.requested_at);
+            self.postpone_leave(requested_at, now);
+        } else {
+            self.begin_leave(now);
         }
     }
 
@@ -251,23 +251,26 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.detector.rtt_estimator.path_rtt(self.table.find_record(id)?).map(Into::into)
     }
 
-    /// Returns the member that most recently acked a probe from this node, and whose
-    /// [RTT](Self::rtt) was therefore updated last.
-    pub fn last_acked_member(&self) -> Option<NodeId> {
-        self.detector.last_acked
-    }
-
     /// Probes a member immediately. Call this when the application fails to reach the member, which
     /// often happens before the cluster notices. The usual probe rules apply, so a member that acks
     /// directly or through a relay stays alive.
     ///
-    /// Returns `false` without probing if the member is not live or is asleep, if this node has
-    /// left or is asleep, or if another unscheduled probe is still running. Each call sends the
-    /// member a ping, so rate-limit your calls.
-    pub fn probe_now(&mut self, id: NodeId, now: Instant) -> bool {
+    /// Each probe sends the member a ping, so rate-limit your calls.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`ProbeError`] if the target or this node is not a live, awake member, or if
+    /// another unscheduled probe is still running.
+    pub fn probe_now(&mut self, id: NodeId, now: Instant) -> Result<(), ProbeError> {
         self.advance_clock(now);
-        let may_probe = self.is_alive() && !self.sleep.is_asleep();
-        may_probe && id != self.id() && self.start_unscheduled_probe(id)
+        if !self.is_alive() || self.sleep.is_asleep() {
+            return Err(ProbeError::Inactive);
+        }
+        let target = self.table.find_record(id).ok_or(ProbeError::NoSuchMember)?;
+        if id == self.id() || !target.is_live() || target.is_asleep() {
+            return Err(ProbeError::NoSuchMember);
+        }
+        if self.start_unscheduled_probe(id) { Ok(()) } else { Err(ProbeError::Busy) }
     }
 
     /// Marks a dead member as permanently gone, like Serf's `force-leave`. All members then list it

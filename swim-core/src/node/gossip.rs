@@ -141,7 +141,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !is_only_gossip && !self.config.gossip_interval.is_zero() {
             let overhead_len = self.crypto.packets.overhead_len();
             let max_len = usize::from(SAFE_DATAGRAM_LEN).saturating_sub(overhead_len);
-            if writer.reserve(writer.capacity().saturating_sub(max_len)).is_none() {
+            if writer.reserve(writer.capacity().saturating_sub(max_len)).is_err() {
                 return;
             }
         }

@@ -91,6 +91,8 @@ pub(crate) struct DeferredLeave {
 pub(super) struct LocalNodeState {
     /// Only [`Node::enter`] changes this.
     lifecycle: Lifecycle,
+    /// Whether the node has been combined with layers, which flush before it leaves.
+    pub has_layers: bool,
     pub pending_leave: Option<DeferredLeave>,
     pub metadata_changed_at: Option<Instant>,
     pub announcement: Announcement,
@@ -109,6 +111,7 @@ impl LocalNodeState {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             lifecycle: Lifecycle::Alive,
+            has_layers: false,
             pending_leave: None,
             metadata_changed_at: None,
             announcement: Announcement::default(),

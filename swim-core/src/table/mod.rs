@@ -555,14 +555,14 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     }
 
     #[cfg(feature = "alloc")]
-    fn track_changed_member(&mut self, id: NodeId) {
+    pub(crate) fn track_changed_member(&mut self, id: NodeId) {
         if let Some(changed) = &mut self.changed {
             changed.push(id);
         }
     }
 
     #[cfg(not(feature = "alloc"))]
-    fn track_changed_member(&self, _: NodeId) {}
+    pub(crate) fn track_changed_member(&self, _: NodeId) {}
 
     fn row_indices_from_sort_key(&self, key: u64) -> impl Iterator<Item = RowId> {
         self.index.iter_from(key, |row| self.rows.sort_key(RowId(row))).map(RowId)

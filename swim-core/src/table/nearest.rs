@@ -19,7 +19,7 @@ const MEMBER_BITS: u32 = 40;
 const MEMBER_MASK: u64 = (1 << MEMBER_BITS) - 1;
 
 /// A position in the ring that orders members for forwarding; see
-/// [`Members`](crate::layer::Members).
+/// [`Context`](crate::layer::Context).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RingPosition(u64);
 

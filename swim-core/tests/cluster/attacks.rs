@@ -288,7 +288,9 @@ fn forged_port_unreachable_messages_evict_members_only_until_their_refutation() 
         absences.sample(&cluster, &[]);
         while cluster.now() < end {
             for node in (0..8).filter(|&node| node != VICTIM) {
-                cluster.with_node(node, |node, now| node.handle_port_unreachable(address, now));
+                cluster.with_node(node, |node, now| {
+                    _ = node.handle_port_unreachable(address, None, now)
+                });
             }
             cluster.run_for(period)?;
             absences.sample(&cluster, &[]);
@@ -382,9 +384,9 @@ fn a_port_unreachable_message_is_accepted_if_it_quotes_a_pending_ping() {
         let (ping, now) = ping(&mut node);
         let end = if is_encrypted { 50 } else { 20 };
         for forged in [&[][..], &[0; 64], &ping[..end - 20], &[&ping[..10], &[9; 54]].concat()] {
-            assert!(!node.handle_quoted_port_unreachable(MEMBER, forged, now));
+            assert!(node.handle_port_unreachable(MEMBER, Some(forged), now).is_err());
         }
-        assert!(node.handle_quoted_port_unreachable(MEMBER, &ping[..end], now));
+        assert!(node.handle_port_unreachable(MEMBER, Some(&ping[..end]), now).is_ok());
         assert_eq!(
             (node.stats().port_unreachable_received, node.stats().port_unreachable_unverified),
             (1, 4)
@@ -401,7 +403,7 @@ fn a_port_unreachable_message_with_any_other_quote_is_ignored() {
     let (_, now) = ping(&mut node);
     node.set_encryption_mode(EncryptionMode::Require).unwrap();
     let hint = elicit_key_hint(&mut node, now);
-    assert!(!node.handle_quoted_port_unreachable(MEMBER, &hint, now), "a hint");
+    assert!(node.handle_port_unreachable(MEMBER, Some(&hint), now).is_err(), "a hint");
     // The hint's plaintext is known, so the attacker can recover its keystream.
     let text = hint.len() - TAG_LEN - 2;
     for number in 0..1_000u32 {
@@ -411,7 +413,7 @@ fn a_port_unreachable_message_with_any_other_quote_is_ignored() {
         let known = ping.iter().zip(stream).map(|(byte, stream)| byte ^ stream);
         forged.extend(known.chain(number.to_be_bytes()));
         assert!(
-            !node.handle_quoted_port_unreachable(MEMBER, &forged, now),
+            node.handle_port_unreachable(MEMBER, Some(&forged), now).is_err(),
             "with a number that was guessed"
         );
     }
@@ -464,7 +466,7 @@ fn ten_thousand_forged_port_unreachable_messages_a_second_cause_no_death() -> Re
                 *hint = cluster.with_node(node, response_to_junk).flatten().unwrap();
             }
             let accepted = cluster.with_node(node, |member, now| {
-                member.handle_quoted_port_unreachable(victim, hint, now)
+                member.handle_port_unreachable(victim, Some(hint), now).is_ok()
             });
             assert_eq!(accepted, Some(false));
         }

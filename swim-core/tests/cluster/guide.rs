@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 use swim_protocol::{Event, NodeId, layer::Layer};
-use swim_sim::{SimAddress, SimNode, SimStorage, schedules};
+use swim_sim::{SimAddress, SimContext, SimStorage, schedules};
 use swim_test_support::random_cases; // test only
 
 /// The application: the peers to which a process sends requests.
@@ -13,7 +13,7 @@ use swim_test_support::random_cases; // test only
 struct Peers(BTreeSet<NodeId>);
 
 impl Layer<SimAddress, SimStorage> for Peers {
-    fn handle_event(&mut self, _: &SimNode, event: &Event<SimAddress>) {
+    fn handle_event(&mut self, _: &mut SimContext<'_>, event: &Event<SimAddress>) {
         match *event {
             Event::MemberJoined(id) => _ = self.0.insert(id),
             Event::MemberDead { id, .. } | Event::MemberForgotten(id) => _ = self.0.remove(&id),

@@ -118,7 +118,10 @@ fn a_return_from_isolation_causes_no_death_and_no_suspicion_of_others() -> Outco
         cluster.network.heal_partitions();
         cluster.run_for(100 * config.probe_interval)?;
         let node = cluster.node(0).unwrap();
-        cluster.expect("all have returned", !node.is_isolated() && node.withheld_count() == 0)?;
+        cluster.expect(
+            "all have returned",
+            !node.is_isolated() && node.members().all(|it| !it.withheld),
+        )?;
         cluster.expect("it reports no death", deaths(&cluster, 0) == 0)?;
         let is_suspicion = |event| matches!(event, Event::MemberSuspected(other) if other != id);
         cluster.expect("no other member is suspected", count(&cluster, 1, is_suspicion) == 0)?;
@@ -300,7 +303,8 @@ fn among_sleeping_members_the_first_silent_one_is_reported_and_later_ones_are_wi
     cluster.expect("the one member that should respond is dead", deaths(&cluster, 0) == 1)?;
     cluster.run_for(OUTAGE)?;
     let node = cluster.node(0).unwrap();
-    cluster.expect("the others are kept", deaths(&cluster, 0) == 1 && node.withheld_count() == 2)
+    let withheld = node.members().filter(|member| member.withheld).count();
+    cluster.expect("the others are kept", deaths(&cluster, 0) == 1 && withheld == 2)
 }
 
 // Convergence of all member tables after long partitions and after all nodes crash. The

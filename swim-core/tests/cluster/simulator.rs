@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use swim_experiments::{Error, ExperimentResult, SWIM_SIM};
-use swim_protocol::layer::{Layer, WritePacket};
+use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Storage;
 use swim_protocol::{Address, Event, Instant, Node, NodeId, Transmit};
 use swim_sim::{BurstLoss, Cluster, Failure, Link, Scenario, SimAddress, SimStorage, storage};
@@ -276,11 +276,11 @@ struct EventCounter {
 }
 
 impl<A: Address, S: Storage> Layer<A, S> for EventCounter {
-    fn handle_event(&mut self, _: &Node<A, S>, _: &Event<A>) {
+    fn handle_event(&mut self, _: &mut Context<'_, A, S>, _: &Event<A>) {
         self.events += 1;
     }
 
-    fn poll_transmit(&mut self, _: Instant, _: &mut WritePacket<'_, A>) -> Option<Transmit<A>> {
+    fn poll_transmit(&mut self, _: &mut Context<'_, A, S>, _: &mut [u8]) -> Option<Transmit<A>> {
         self.events_at_last_poll = self.events;
         None
     }

@@ -201,7 +201,7 @@ impl World {
     /// if the node accepts it.
     pub fn report_unreachable(&mut self, to: u16, address: u16, quoted: &[u8]) -> bool {
         let now = self.now;
-        let accepted = self.node(to).handle_quoted_port_unreachable(address, quoted, now);
+        let accepted = self.node(to).handle_port_unreachable(address, Some(quoted), now).is_ok();
         self.drain(to);
         accepted
     }

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use swim_protocol::error::PacketError;
+use swim_protocol::error::{FrameError, PacketError, SendError};
 use swim_protocol::health::{Monitor, Phi};
-use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Layer, WritePacket};
+use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Context, Layer};
 use swim_protocol::storage::{Fixed, Storage};
 use swim_protocol::wire::MIN_LAYER_KIND;
-use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId, Status, Transmit};
+use swim_protocol::{
+    Config, Identity, Instant, Layered, Lifecycle, Node, NodeId, Status, Transmit,
+};
 
 type Table = Fixed<32, 16>;
 type Device = Node<u16, Table>;
@@ -42,10 +44,12 @@ fn a_layer_exchanges_frames_with_members_that_announce_it() {
     assert_eq!(peer.capabilities, 0b100);
 
     let mut buffer = [0; 1_400];
-    let transmit = sender.write_layer_packet(receiver.id(), NOW, &mut buffer, |writer| {
-        assert!(writer.write_frame(MIN_LAYER_KIND, &7u32) && writer.write_frame(u8::MAX, &"eight"));
-        assert!(!writer.write_frame(MIN_LAYER_KIND - 1, &9u8), "a kind of the core");
-    });
+    let transmit =
+        Context::new(&mut sender, NOW).write_packet(receiver.id(), &mut buffer, |writer| {
+            assert_eq!(writer.write_frame(MIN_LAYER_KIND - 1, &9u8), Err(FrameError::ReservedKind));
+            writer.write_frame(MIN_LAYER_KIND, &7u32)?;
+            writer.write_frame(u8::MAX, &"eight")
+        });
     let transmit = transmit.unwrap();
     assert_eq!(transmit.to, 2);
     let received = receiver.handle_datagram(1, &mut buffer[..transmit.len], NOW).unwrap();
@@ -59,25 +63,29 @@ fn a_layer_exchanges_frames_with_members_that_announce_it() {
 fn a_layer_sends_only_to_live_members() {
     let [mut sender, mut receiver] = members();
     let mut buffer = [0; 1_400];
-    let fill =
-        |writer: &mut swim_protocol::wire::PacketWriter<'_>| assert!(writer.write_frame(40, &1u8));
+    let fill = |writer: &mut swim_protocol::wire::PacketWriter<'_>| writer.write_frame(40, &1u8);
     for id in [sender.id(), NodeId::new(99)] {
-        assert_eq!(sender.write_layer_packet(id, NOW, &mut buffer, fill), None);
+        assert_eq!(
+            Context::new(&mut sender, NOW).write_packet(id, &mut buffer, fill),
+            Err(SendError::NoSuchMember)
+        );
     }
     assert_eq!(
-        sender.write_layer_packet(receiver.id(), NOW, &mut buffer, |_| {}),
-        None,
-        "nothing written"
+        Context::new(&mut sender, NOW).write_packet(receiver.id(), &mut buffer, |_| Ok(())),
+        Err(SendError::Empty)
     );
-    assert!(sender.write_layer_packet(receiver.id(), NOW, &mut buffer, fill).is_some());
+    assert!(Context::new(&mut sender, NOW).write_packet(receiver.id(), &mut buffer, fill).is_ok());
     receiver.leave(NOW);
-    assert_eq!(receiver.write_layer_packet(sender.id(), NOW, &mut buffer, fill), None, "it leaves");
+    assert_eq!(
+        Context::new(&mut receiver, NOW).write_packet(sender.id(), &mut buffer, fill),
+        Err(SendError::NotAlive)
+    );
     while let Some(transmit) = receiver.poll_transmit(NOW, &mut buffer) {
         sender.handle_datagram(2, &mut buffer[..transmit.len], NOW).unwrap();
     }
     assert_eq!(
-        sender.write_layer_packet(receiver.id(), NOW, &mut buffer, fill),
-        None,
+        Context::new(&mut sender, NOW).write_packet(receiver.id(), &mut buffer, fill),
+        Err(SendError::NoSuchMember),
         "it has left"
     );
 }
@@ -100,18 +108,20 @@ impl<S: Storage> Layer<u16, S> for Outbox {
 
     fn poll_transmit(
         &mut self,
-        _: Instant,
-        write: &mut WritePacket<'_, u16>,
+        cx: &mut Context<'_, u16, S>,
+        buffer: &mut [u8],
     ) -> Option<Transmit<u16>> {
         let kind = *APPLICATION_FRAME_KINDS.start();
         let mut recipients = std::iter::from_fn(|| self.0.pop());
-        recipients.find_map(|to| write(to, &mut |packet| _ = packet.write_frame(kind, &7_u8)))
+        recipients.find_map(|to| {
+            cx.write_packet(to, buffer, |packet| packet.write_frame(kind, &7_u8)).ok()
+        })
     }
 }
 
 /// Drives members with the addresses 1, 2 and so on, as a hand-written loop would, for `duration`.
 fn drive<L: Layer<u16, Table>>(
-    members: &mut [Layered<u16, Table, L>],
+    members: &mut [Layered<Device, L>],
     start: Instant,
     duration: Duration,
 ) {
@@ -124,9 +134,6 @@ fn drive<L: Layer<u16, Table>>(
                 if let Some(to) = members.get_mut(usize::from(transmit.to) - 1) {
                     let _ = to.handle_datagram(from as u16 + 1, &mut buffer[..transmit.len], now);
                 }
-            }
-            while let Some(len) = members[from].poll_broadcast(now, &mut buffer) {
-                members.iter_mut().for_each(|to| to.handle_broadcast(&buffer[..len], now));
             }
         }
         now += Duration::from_millis(5);
@@ -152,21 +159,16 @@ fn adding_a_layer_announces_its_capability_even_after_the_join() {
 }
 
 #[test]
-fn one_object_drives_discovery_and_a_monitor() {
-    let mut members = [1, 2].map(|address: u16| {
-        let identity = Identity::new(NodeId::new(address.into()), address);
-        let node = Node::new(identity, Config::lan(), Fixed::new(), address.into(), NOW).unwrap();
-        let other = NodeId::new((3 - address).into());
-        let monitor = Monitor::new(other, Duration::from_millis(100), NOW).unwrap();
-        let mut member = Layered::new(node, monitor);
-        member.start_discovery(NOW);
-        member
+fn a_layered_node_drives_a_monitor() {
+    let mut members = members().map(|node| {
+        let other = NodeId::new(3 - node.id().number());
+        Layered::new(node, Monitor::new(other, Duration::from_millis(100), NOW).unwrap())
     });
     let crashed_at = NOW + Duration::from_secs(10);
     drive(&mut members, NOW, crashed_at - NOW);
     assert_eq!(members[0].live_count(), 2);
     assert!(members[0].layers.phi(crashed_at) < Phi::new(1));
-    assert!(members[0].poll_timeout() <= Some(members[0].layers.poll_timeout()));
+    assert!(members[0].poll_timeout() <= Some(members[0].layers.next_ping_at()));
 
     let silence = Duration::from_millis(500);
     drive(&mut members[..1], crashed_at, silence);
@@ -186,27 +188,21 @@ fn an_icmp_error_reaches_a_monitor_among_other_layers() {
     drive(&mut members[..1], killed_at, silence);
 
     let probes = members[0].stats().probes_unscheduled;
-    members[0].handle_port_unreachable(2, killed_at + silence);
+    let _ = members[0].handle_port_unreachable(2, None, killed_at + silence);
     assert_eq!(members[0].stats().probes_unscheduled, probes + 1);
 }
 
 #[test]
-fn the_deadline_of_a_layered_node_includes_discovery() {
-    let [node, _] = members();
-    let mut member = Layered::new(node, ());
-    drive(std::slice::from_mut(&mut member), NOW, Duration::from_millis(1));
-    assert!(member.poll_timeout() > Some(NOW));
-    member.start_discovery(NOW);
-    assert_eq!(member.poll_timeout(), Some(NOW));
-}
-
-#[test]
-fn discovery_outlives_a_temporary_layered_node() {
-    let identity = Identity::new(NodeId::new(1), 1);
-    let mut node = Device::new(identity, Config::lan(), Fixed::new(), 1, NOW).unwrap();
-    Layered::new(&mut node, ()).start_discovery(NOW);
-    assert!(Layered::new(&mut node, ()).poll_broadcast(NOW, &mut [0; 64]).is_some());
-    assert!(Layered::new(&mut node, ()).poll_broadcast(NOW, &mut [0; 64]).is_none());
+fn an_oversized_frame_fails_the_whole_packet() {
+    let [mut sender, receiver] = members();
+    let packets_sent = sender.stats().packets_sent;
+    let mut cx = Context::new(&mut sender, NOW);
+    let result = cx.write_packet(receiver.id(), &mut [0; 1_400], |writer| {
+        writer.write_frame(MIN_LAYER_KIND, &7_u8)?;
+        writer.write_frame(MIN_LAYER_KIND, &[0_u8; 1_400].as_slice())
+    });
+    assert_eq!(result, Err(SendError::Frame(FrameError::TooLong)));
+    assert_eq!(sender.stats().packets_sent, packets_sent);
 }
 
 #[test]
@@ -230,9 +226,10 @@ fn a_boxed_layer_announces_its_capability_and_sends() {
 fn a_layers_packet_is_rejected_by_another_member_and_by_a_restarted_recipient() {
     let [mut sender, mut receiver] = members();
     let mut packet = [0; 1_400];
-    let transmit = sender.write_layer_packet(receiver.id(), NOW, &mut packet, |writer| {
-        assert!(writer.write_frame(MIN_LAYER_KIND, &7u32));
-    });
+    let transmit =
+        Context::new(&mut sender, NOW).write_packet(receiver.id(), &mut packet, |writer| {
+            writer.write_frame(MIN_LAYER_KIND, &7u32)
+        });
     let packet = &packet[..transmit.unwrap().len];
 
     for id in [NodeId::new(3), receiver.id()] {
@@ -249,17 +246,22 @@ fn a_layers_packet_is_rejected_by_another_member_and_by_a_restarted_recipient() 
 struct SlowFlush;
 
 impl<S: Storage> Layer<u16, S> for SlowFlush {
-    fn flush(&mut self, _: &Node<u16, S>, requested_at: Instant, now: Instant) -> Option<Instant> {
+    fn flush(&mut self, cx: &mut Context<'_, u16, S>, requested_at: Instant) -> Option<Instant> {
         let done_at = requested_at + Duration::from_secs(1);
-        (now < done_at).then_some(done_at)
+        (cx.now() < done_at).then_some(done_at)
     }
 }
 
 #[test]
 fn a_leave_is_announced_only_after_the_layers_have_flushed() {
+    assert_leave_flushes(|member| member.leave(NOW));
+    assert_leave_flushes(|member| member.node.leave(NOW));
+}
+
+fn assert_leave_flushes(leave: fn(&mut Layered<Device, SlowFlush>)) {
     let mut members = members().map(|node| Layered::new(node, SlowFlush));
     let leaver = members[1].id();
-    members[1].leave(NOW);
+    leave(&mut members[1]);
 
     let almost = Duration::from_millis(995);
     drive(&mut members, NOW, almost);
@@ -268,4 +270,16 @@ fn a_leave_is_announced_only_after_the_layers_have_flushed() {
 
     drive(&mut members, NOW + almost, Duration::from_millis(100));
     assert_eq!(members[0].member(leaver).unwrap().status, Status::Left);
+}
+
+#[test]
+fn a_node_that_is_driven_without_its_layers_still_leaves() {
+    let mut members = members().map(|node| Layered::new(node, SlowFlush));
+    drive(&mut members, NOW, Duration::from_millis(1));
+    let [Layered { mut node, .. }, _] = members;
+    assert!(node.poll_timeout() > Some(NOW));
+    node.leave(NOW);
+    assert_eq!(node.poll_timeout(), Some(NOW));
+    node.handle_timeout(NOW);
+    assert_eq!(node.lifecycle(), Lifecycle::Leaving);
 }

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use swim_protocol::error::InvalidInterval;
-use swim_protocol::health::PingError;
+use swim_protocol::error::{InvalidInterval, PingError};
 use swim_protocol::health::{Monitor, Phi};
+use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{Header, Message, Update};
 use swim_protocol::{Identity, Instant, Node, Status};
@@ -95,7 +95,7 @@ fn a_stall_of_the_observer_counts_as_one_step_at_most() {
         pair.disconnect();
         pair.now = pair.now.saturating_add(stall);
         assert_eq!(pair.phi(), Phi::new(1));
-        pair.monitor.handle_timeout(&mut pair.observer, pair.now);
+        pair.fire_monitor();
         assert_eq!(pair.phi(), Phi::new(1));
         assert!(pair.forge(B, ack(pair.last_seq()), &[]));
         assert!(pair.monitor.timeout_for_phi(EIGHT) < 2 * INTERVAL + Duration::from_millis(1));
@@ -111,7 +111,9 @@ fn phi_is_frozen_while_the_observer_has_left_or_sleeps() {
         } else {
             pair.observer.sleep(Duration::from_secs(600), pair.now).unwrap();
         }
-        while pair.observer.ping(id(B), pair.now, pair.now) != Err(PingError::Inactive) {
+        while Context::new(&mut pair.observer, pair.now).ping(id(B), pair.now)
+            != Err(PingError::Inactive)
+        {
             pair.run(1);
         }
         pair.is_connected = false;
@@ -188,7 +190,7 @@ fn port_unreachable_starts_a_probe_at_most_once_per_second() {
 fn pings_do_not_fill_an_outbox_that_is_not_drained() {
     let mut pair = Pair::new();
     for _ in 0..100 {
-        pair.observer.ping(id(B), pair.now, pair.now).unwrap();
+        Context::new(&mut pair.observer, pair.now).ping(id(B), pair.now).unwrap();
     }
     let dropped = pair.observer.stats().outbox_full;
     assert!(dropped > 0);
@@ -241,7 +243,7 @@ fn the_ack_of_a_suspect_carries_its_refutation() {
         drain(&mut pair.observer, A, pair.now);
     }
     assert_eq!(pair.observer.member(id(B)).unwrap().status, Status::Suspect);
-    pair.observer.ping(id(B), pair.now, pair.now).unwrap();
+    Context::new(&mut pair.observer, pair.now).ping(id(B), pair.now).unwrap();
     pair.exchange();
     assert_eq!(pair.observer.member(id(B)).unwrap().status, Status::Alive);
 }
@@ -293,7 +295,7 @@ proptest! {
                     prop_assert!(pair.phi() <= before);
                 }
                 Input::Timeout => {
-                    if pair.monitor.handle_timeout(&mut pair.observer, pair.now) {
+                    if pair.fire_monitor() {
                         let sent = drain(&mut pair.observer, A, pair.now);
                         number = sent.iter().rev().find_map(Sent::ping).unwrap().seq;
                         let gap = last_ping_at.map(|at| pair.now.saturating_duration_since(at));
@@ -301,7 +303,7 @@ proptest! {
                         last_ping_at = Some(pair.now);
                     }
                     prop_assert_eq!(pair.phi(), before);
-                    prop_assert!(pair.monitor.poll_timeout() > pair.now);
+                    prop_assert!(pair.monitor.next_ping_at() > pair.now);
                 }
                 Input::Ack => {
                     let is_awaited = pair.monitor.awaited_ack().is_some();
@@ -388,7 +390,7 @@ impl Pair {
             self.now = self.now.saturating_add(Duration::from_millis(1));
             self.observer.handle_timeout(self.now);
             self.subject.handle_timeout(self.now);
-            self.monitor.handle_timeout(&mut self.observer, self.now);
+            self.fire_monitor();
             self.exchange();
         }
     }
@@ -419,11 +421,25 @@ impl Pair {
 
     fn receive(&mut self, from: u16, mut bytes: Vec<u8>) -> bool {
         let received = self.observer.handle_datagram(from, &mut bytes, self.now);
-        received.is_ok_and(|received| self.monitor.handle_packet(&received, self.now))
+        let Ok(received) = received else { return false };
+        let awaited = self.monitor.awaited_ack();
+        self.monitor.handle_packet(&mut Context::new(&mut self.observer, self.now), &received);
+        self.monitor.awaited_ack() != awaited
     }
 
+    /// Fires the monitor's timer. Returns whether a ping was due.
+    fn fire_monitor(&mut self) -> bool {
+        let is_due = self.monitor.next_ping_at() <= self.now;
+        self.monitor.handle_timeout(&mut Context::new(&mut self.observer, self.now));
+        is_due
+    }
+
+    /// Reports an ICMP error to the monitor. Returns whether it started a probe.
     fn port_unreachable(&mut self, address: u16) -> bool {
-        self.monitor.handle_port_unreachable(&mut self.observer, address, self.now)
+        let probes = self.observer.stats().probes_unscheduled;
+        let mut cx = Context::new(&mut self.observer, self.now);
+        self.monitor.handle_port_unreachable(&mut cx, address);
+        self.observer.stats().probes_unscheduled > probes
     }
 }
 

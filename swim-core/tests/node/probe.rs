@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_protocol::driver::ICMP_CAPABILITY;
-use swim_protocol::storage::{Fixed, MAX_RELAYS};
+use swim_protocol::internals::MAX_RELAYS;
+use swim_protocol::storage::Fixed;
 use swim_protocol::wire::{
     Ack, Digest, DigestComparison, Introduction, KnownTargetState, Message, Nack, NackReason, Ping,
 };

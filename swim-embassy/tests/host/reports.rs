@@ -3,12 +3,10 @@
 use std::collections::VecDeque;
 
 use swim_embassy::swim_protocol::layer::{
-    APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Layer, WritePacket,
+    APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Context, Layer,
 };
 use swim_embassy::swim_protocol::storage::Storage;
-use swim_embassy::swim_protocol::{
-    AcceptedPacket, Address, Event, Instant, Node, NodeId, Transmit,
-};
+use swim_embassy::swim_protocol::{AcceptedPacket, Address, Event, Instant, NodeId, Transmit};
 
 const REPORT: u8 = *APPLICATION_FRAME_KINDS.start();
 
@@ -41,37 +39,41 @@ impl<A: Address, S: Storage> Layer<A, S> for Reports {
         APPLICATION_CAPABILITY
     }
 
-    fn handle_packet(&mut self, _: &mut Node<A, S>, received: &AcceptedPacket<'_>, _: Instant) {
+    fn handle_packet(&mut self, _: &mut Context<'_, A, S>, received: &AcceptedPacket<'_>) {
         for frame in received.frames().filter(|frame| frame.kind == REPORT) {
             self.received.push_back((received.sender, frame.read().unwrap()));
         }
     }
 
-    fn handle_event(&mut self, _: &Node<A, S>, event: &Event<A>) {
+    fn handle_event(&mut self, _: &mut Context<'_, A, S>, event: &Event<A>) {
         self.awaits_poll = true;
         if let Event::MemberJoined(_) = event {
             self.joined.extend(event.member());
         }
     }
 
-    fn handle_timeout(&mut self, _: &mut Node<A, S>, now: Instant) {
-        self.held_until.take_if(|until| *until <= now);
+    fn handle_timeout(&mut self, cx: &mut Context<'_, A, S>) {
+        self.held_until.take_if(|until| *until <= cx.now());
     }
 
-    fn poll_transmit(&mut self, _: Instant, write: &mut WritePacket<'_, A>) -> Option<Transmit<A>> {
+    fn poll_transmit(
+        &mut self,
+        cx: &mut Context<'_, A, S>,
+        buffer: &mut [u8],
+    ) -> Option<Transmit<A>> {
         self.awaits_poll = false;
         if self.held_until.is_some() {
             return None;
         }
         let (to, value) = self.outgoing.take()?;
-        write(to, &mut |packet| _ = packet.write_frame(REPORT, &value))
+        cx.write_packet(to, buffer, |packet| packet.write_frame(REPORT, &value)).ok()
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
         self.held_until
     }
 
-    fn flush(&mut self, _: &Node<A, S>, _: Instant, now: Instant) -> Option<Instant> {
-        (!self.is_idle()).then(|| now + std::time::Duration::from_millis(100))
+    fn flush(&mut self, cx: &mut Context<'_, A, S>, _: Instant) -> Option<Instant> {
+        (!self.is_idle()).then(|| cx.now() + std::time::Duration::from_millis(100))
     }
 }

@@ -10,7 +10,7 @@ use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
 
 use super::Runner;
-use super::layers::{Context, Layers, SharedLayer};
+use super::layers::{ExtensionContext, Layers, SharedLayer};
 use crate::member::MemberInfo;
 
 /// A [`Layer`] that also takes part in the member's event loop, for example to write to a disk or
@@ -26,14 +26,14 @@ pub trait Extension: Layer<SocketAddr, Growable> + Send + 'static {
     }
 
     /// Called after each datagram, once its membership events have been published.
-    fn after_datagram(&mut self, member: &mut Context<'_>) {}
+    fn after_datagram(&mut self, member: &mut ExtensionContext<'_>) {}
 
     /// Called in each round of the event loop, once the waiting datagrams and the timers have been
     /// handled, and before the packets of the layers are sent.
-    fn before_send(&mut self, member: &mut Context<'_>) {}
+    fn before_send(&mut self, member: &mut ExtensionContext<'_>) {}
 
     /// Called at the end of each round, for work that must not delay the round's packets.
-    fn after_send(&mut self, member: &mut Context<'_>) {}
+    fn after_send(&mut self, member: &mut ExtensionContext<'_>) {}
 
     /// Called when a row of [`Swim::members`](crate::Swim::members) has changed or been removed,
     /// before any watch or event reports that. The last call marks the local member as dead when
@@ -52,7 +52,7 @@ pub trait Extension: Layer<SocketAddr, Growable> + Send + 'static {
 
     /// Finishes the extension's work. [`Swim::shutdown`](crate::Swim::shutdown) waits for this. If
     /// the runner is dropped instead, so is the extension, without a call to this method.
-    fn close<'a>(&'a mut self, member: &'a Context<'_>) -> Closing<'a> {
+    fn close<'a>(&'a mut self, member: &'a ExtensionContext<'_>) -> Closing<'a> {
         Box::pin(async {})
     }
 }
@@ -61,7 +61,10 @@ pub trait Extension: Layer<SocketAddr, Growable> + Send + 'static {
 pub type Closing<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
 impl Runner {
-    pub(super) fn call_extensions(&mut self, hook: fn(&mut dyn Extension, &mut Context<'_>)) {
+    pub(super) fn call_extensions(
+        &mut self,
+        hook: fn(&mut dyn Extension, &mut ExtensionContext<'_>),
+    ) {
         let (layers, mut member) = self.layers_and_context();
         for extension in &mut layers.extensions {
             hook(&mut **extension, &mut member);
@@ -85,15 +88,15 @@ impl<E: Extension> Extension for SharedLayer<E> {
         self.with(|extension| extension.poll_ready(context))
     }
 
-    fn after_datagram(&mut self, member: &mut Context<'_>) {
+    fn after_datagram(&mut self, member: &mut ExtensionContext<'_>) {
         self.with(|extension| extension.after_datagram(member));
     }
 
-    fn before_send(&mut self, member: &mut Context<'_>) {
+    fn before_send(&mut self, member: &mut ExtensionContext<'_>) {
         self.with(|extension| extension.before_send(member));
     }
 
-    fn after_send(&mut self, member: &mut Context<'_>) {
+    fn after_send(&mut self, member: &mut ExtensionContext<'_>) {
         self.with(|extension| extension.after_send(member));
     }
 
@@ -109,7 +112,7 @@ impl<E: Extension> Extension for SharedLayer<E> {
         self.with(E::rejoin);
     }
 
-    fn close<'a>(&'a mut self, member: &'a Context<'_>) -> Closing<'a> {
+    fn close<'a>(&'a mut self, member: &'a ExtensionContext<'_>) -> Closing<'a> {
         let extension = self.slot.lock().take().expect("an extension is closed only once");
         self.closing.insert(extension).close(member)
     }

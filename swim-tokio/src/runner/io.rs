@@ -66,7 +66,7 @@ impl Runner {
         self.read_join_responses();
         self.read_broadcasts();
         for (peer, quote) in errors {
-            self.layered().handle_quoted_port_unreachable(peer, &quote, read_until);
+            let _ = self.layered().handle_port_unreachable(peer, Some(&quote), read_until);
             self.flush_node_output();
         }
         read_until
@@ -393,9 +393,9 @@ mod tests {
             for error in errors {
                 let (peer, quote) = error.expect("port unreachable");
                 assert_eq!(peer, address);
-                runner.node.handle_quoted_port_unreachable(
+                let _ = runner.node.handle_port_unreachable(
                     address,
-                    quote.as_slice(),
+                    Some(quote.as_slice()),
                     runner.clock.now(),
                 );
             }

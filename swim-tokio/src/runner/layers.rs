@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use swim_protocol::driver::SavedPeers;
-use swim_protocol::layer::{Layer, WritePacket};
+use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
 use swim_protocol::{AcceptedPacket, Event, Instant, NodeId, Transmit};
 use tokio::sync::watch;
@@ -20,18 +20,25 @@ use crate::member::MemberInfo;
 use crate::monitor::Monitors;
 use crate::seeds::status::{SeedList, SeedStatus};
 use crate::sync::NonPoisoningMutex;
-use crate::table::Node;
+use crate::table::{Context, Node};
 
-/// A layer's access to the member that runs it.
+/// An extension's access to the member that runs it.
 #[derive(Debug)]
-pub struct Context<'r> {
+#[cfg_attr(not(feature = "extension"), allow(dead_code, unreachable_pub))]
+pub struct ExtensionContext<'r> {
     pub(crate) node: &'r mut Node,
     pub(crate) seeds: &'r SeedList,
     pub(crate) saved_peers: &'r mut SavedPeers<SocketAddr>,
     pub(crate) shared: &'r Shared,
 }
 
-impl Context<'_> {
+#[cfg_attr(not(feature = "extension"), allow(dead_code, unreachable_pub))]
+impl ExtensionContext<'_> {
+    /// Returns the context for a command to a layer.
+    pub fn layer_context(&mut self) -> Context<'_> {
+        Context::new(self.node, self.shared.clock.now())
+    }
+
     /// Returns the protocol's state machine.
     pub fn node(&self) -> &Node {
         self.node
@@ -113,47 +120,47 @@ impl Layer<SocketAddr, Growable> for Layers {
         self.iter().fold(0, |bits, layer| bits | layer.capabilities())
     }
 
-    fn handle_packet(&mut self, node: &mut Node, received: &AcceptedPacket<'_>, now: Instant) {
+    fn handle_packet(&mut self, cx: &mut Context<'_>, received: &AcceptedPacket<'_>) {
         for layer in self.iter_mut() {
-            layer.handle_packet(node, received, now);
+            layer.handle_packet(cx, received);
         }
     }
 
-    fn handle_event(&mut self, node: &Node, event: &Event<SocketAddr>) {
+    fn handle_event(&mut self, cx: &mut Context<'_>, event: &Event<SocketAddr>) {
         self.has_unpublished_events.send_if_modified(|flag| !std::mem::replace(flag, true));
         for layer in self.iter_mut() {
-            layer.handle_event(node, event);
+            layer.handle_event(cx, event);
         }
     }
 
-    fn handle_timeout(&mut self, node: &mut Node, now: Instant) {
+    fn handle_timeout(&mut self, cx: &mut Context<'_>) {
         for layer in self.iter_mut() {
-            layer.handle_timeout(node, now);
+            layer.handle_timeout(cx);
         }
     }
 
-    fn handle_port_unreachable(&mut self, node: &mut Node, address: SocketAddr, now: Instant) {
+    fn handle_port_unreachable(&mut self, cx: &mut Context<'_>, address: SocketAddr) {
         for layer in self.iter_mut() {
-            layer.handle_port_unreachable(node, address, now);
+            layer.handle_port_unreachable(cx, address);
         }
     }
 
     fn poll_transmit(
         &mut self,
-        now: Instant,
-        write: &mut WritePacket<'_, SocketAddr>,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
     ) -> Option<Transmit<SocketAddr>> {
-        self.iter_mut().find_map(|layer| layer.poll_transmit(now, write))
+        self.iter_mut().find_map(|layer| layer.poll_transmit(cx, buffer))
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
         self.iter().filter_map(|layer| layer.poll_timeout()).min()
     }
 
-    fn flush(&mut self, node: &Node, requested_at: Instant, now: Instant) -> Option<Instant> {
+    fn flush(&mut self, cx: &mut Context<'_>, requested_at: Instant) -> Option<Instant> {
         let mut check_times = Vec::new();
         for layer in self.iter_mut() {
-            check_times.extend(layer.flush(node, requested_at, now));
+            check_times.extend(layer.flush(cx, requested_at));
         }
         check_times.into_iter().min()
     }
@@ -193,35 +200,35 @@ impl<L: Layer<SocketAddr, Growable>> Layer<SocketAddr, Growable> for SharedLayer
         self.slot.lock().as_ref().map_or(0, L::capabilities)
     }
 
-    fn handle_packet(&mut self, node: &mut Node, received: &AcceptedPacket<'_>, now: Instant) {
-        self.with(|layer| layer.handle_packet(node, received, now));
+    fn handle_packet(&mut self, cx: &mut Context<'_>, received: &AcceptedPacket<'_>) {
+        self.with(|layer| layer.handle_packet(cx, received));
     }
 
-    fn handle_event(&mut self, node: &Node, event: &Event<SocketAddr>) {
-        self.with(|layer| layer.handle_event(node, event));
+    fn handle_event(&mut self, cx: &mut Context<'_>, event: &Event<SocketAddr>) {
+        self.with(|layer| layer.handle_event(cx, event));
     }
 
-    fn handle_timeout(&mut self, node: &mut Node, now: Instant) {
-        self.with(|layer| layer.handle_timeout(node, now));
+    fn handle_timeout(&mut self, cx: &mut Context<'_>) {
+        self.with(|layer| layer.handle_timeout(cx));
     }
 
-    fn handle_port_unreachable(&mut self, node: &mut Node, address: SocketAddr, now: Instant) {
-        self.with(|layer| layer.handle_port_unreachable(node, address, now));
+    fn handle_port_unreachable(&mut self, cx: &mut Context<'_>, address: SocketAddr) {
+        self.with(|layer| layer.handle_port_unreachable(cx, address));
     }
 
     fn poll_transmit(
         &mut self,
-        now: Instant,
-        write: &mut WritePacket<'_, SocketAddr>,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
     ) -> Option<Transmit<SocketAddr>> {
-        self.with(|layer| layer.poll_transmit(now, write))
+        self.with(|layer| layer.poll_transmit(cx, buffer))
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
         self.slot.lock().as_ref()?.poll_timeout()
     }
 
-    fn flush(&mut self, node: &Node, requested_at: Instant, now: Instant) -> Option<Instant> {
-        self.with(|layer| layer.flush(node, requested_at, now))
+    fn flush(&mut self, cx: &mut Context<'_>, requested_at: Instant) -> Option<Instant> {
+        self.with(|layer| layer.flush(cx, requested_at))
     }
 }

@@ -73,6 +73,7 @@ impl Runner {
         }
         while let Some(id) = self.node.poll_change() {
             self.copy_member_if_changed(id);
+            copy_rtt_to_shared_table(id, &self.node, &self.shared.table);
         }
         // This comes last, so that a task that it wakes finds all members in the table.
         self.update_expects_seeds();
@@ -89,9 +90,6 @@ impl Runner {
         let was_synchronized = self.local_state.borrow().is_synchronized;
         self.publish_local_state(was_synchronized && self.node.is_synchronized());
         self.copy_member_if_changed(self.node.id());
-        if let Some(id) = self.node.last_acked_member() {
-            copy_rtt_to_shared_table(id, &self.node, &self.shared.table);
-        }
     }
 
     fn publish_local_state(&self, is_synchronized: bool) {

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Layer, WritePacket};
+use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Context, Layer};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Instant, Node, NodeId, Transmit};
+use swim_protocol::{AcceptedPacket, Address, NodeId, Transmit};
 use swim_tokio::error::Closed;
-use swim_tokio::layer::{Context, Extension, LayerHandle};
+use swim_tokio::layer::{Extension, ExtensionContext, LayerHandle};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{MemberInfo, Status, Swim};
 use tokio::time::{sleep, timeout};
@@ -35,15 +35,19 @@ impl<A: Address, S: Storage> Layer<A, S> for Reports {
         APPLICATION_CAPABILITY
     }
 
-    fn handle_packet(&mut self, _: &mut Node<A, S>, packet: &AcceptedPacket<'_>, _: Instant) {
+    fn handle_packet(&mut self, _: &mut Context<'_, A, S>, packet: &AcceptedPacket<'_>) {
         for frame in packet.frames().filter(|frame| frame.kind == self.kind) {
             self.received.push_back((packet.sender, frame.read().unwrap()));
         }
     }
 
-    fn poll_transmit(&mut self, _: Instant, write: &mut WritePacket<'_, A>) -> Option<Transmit<A>> {
+    fn poll_transmit(
+        &mut self,
+        cx: &mut Context<'_, A, S>,
+        buffer: &mut [u8],
+    ) -> Option<Transmit<A>> {
         let (to, number) = self.outgoing.pop_front()?;
-        write(to, &mut |packet| _ = packet.write_frame(self.kind, &number))
+        cx.write_packet(to, buffer, |packet| packet.write_frame(self.kind, &number)).ok()
     }
 }
 
@@ -141,9 +145,7 @@ async fn a_layer_is_announced_without_raising_the_incarnation() {
     let (builder, reports) = builder.add_layer(Reports::new(REPORT));
     builder.start().await.unwrap();
     sleep(SETTLE).await;
-    let local = reports.call(|_, member| {
-        (member.node().incarnation().number(), member.node().local().capabilities)
-    });
+    let local = reports.call(|_, cx| (cx.incarnation().number(), cx.local().capabilities));
     assert_eq!(local.await, Ok((0, APPLICATION_CAPABILITY)));
 }
 
@@ -168,7 +170,7 @@ struct Gate {
 impl<A: Address, S: Storage> Layer<A, S> for Gate {}
 
 impl Extension for Gate {
-    fn after_datagram(&mut self, _: &mut Context<'_>) {
+    fn after_datagram(&mut self, _: &mut ExtensionContext<'_>) {
         self.datagrams += 1;
     }
 
@@ -219,7 +221,7 @@ async fn an_extension_sees_every_datagram_and_every_change_of_a_member() {
     let gate = runner.extend(Gate::default());
     tokio::spawn(runner.run());
     sleep(SETTLE).await;
-    let counts = gate.call(|gate, member| (gate.datagrams, member.node().stats().packets_received));
+    let counts = gate.call(|gate, cx| (gate.datagrams, cx.stats().packets_received));
     let (seen, received) = counts.await.unwrap();
     assert_eq!(seen as u64, received);
 

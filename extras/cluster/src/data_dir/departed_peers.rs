@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_protocol::{Instant, NodeId, Status};
-use swim_tokio::layer::Context;
+use swim_tokio::layer::ExtensionContext;
 
 use super::state_file::{SavedState, UNKNOWN_MEMBER_ID};
 use crate::shared::Node;
@@ -29,7 +29,7 @@ pub(super) struct DepartedPeers {
 }
 
 impl DepartedPeers {
-    pub(super) fn new(saved: SavedState, member: &Context<'_>) -> Self {
+    pub(super) fn new(saved: SavedState, member: &ExtensionContext<'_>) -> Self {
         let had_peers = saved.members().next().is_some();
         let SavedState { mut left, generations, local, .. } = saved;
         // After a restart of the whole cluster, another member may have this one's old address.
@@ -55,7 +55,7 @@ impl DepartedPeers {
     }
 
     /// Turns the members into ordinary saved peers, which are part of every later snapshot.
-    pub(super) fn contact_if_due(&mut self, member: &mut Context<'_>) {
+    pub(super) fn contact_if_due(&mut self, member: &mut ExtensionContext<'_>) {
         if self.deadline().is_some_and(|at| at <= member.now()) {
             member.add_saved_peers(std::mem::take(&mut self.left));
         }

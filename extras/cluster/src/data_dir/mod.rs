@@ -12,7 +12,7 @@ use std::{fs, io};
 
 use swim_protocol::{Event, Instant, NodeId};
 use swim_tokio::Snapshot;
-use swim_tokio::layer::{Context, run_on_thread};
+use swim_tokio::layer::{ExtensionContext, run_on_thread};
 use tokio::task::JoinSet;
 use tokio::time;
 
@@ -119,7 +119,7 @@ impl DataDirWriter {
     /// denied, which indicates a misconfiguration.
     pub(crate) async fn start(
         previous: PreviousRun,
-        member: &Context<'_>,
+        member: &ExtensionContext<'_>,
         shared: &Arc<Shared>,
         options: &Options,
     ) -> Result<Self, StartError> {
@@ -168,7 +168,7 @@ impl DataDirWriter {
     }
 
     /// Starts a write if one is due. Call this after every change to the node.
-    pub(crate) fn write_if_due(&mut self, member: &mut Context<'_>) {
+    pub(crate) fn write_if_due(&mut self, member: &mut ExtensionContext<'_>) {
         let now = self.shared.clock.now();
         self.departed.contact_if_due(member);
         self.is_dirty |= self.has_unsaved_changes(member.node());
@@ -180,7 +180,7 @@ impl DataDirWriter {
     }
 
     /// Writes the final state, waiting at most [`CLOSE_TIMEOUT`] for the disk.
-    pub(crate) async fn close(mut self, member: &Context<'_>) {
+    pub(crate) async fn close(mut self, member: &ExtensionContext<'_>) {
         let write_last = async {
             self.finish_running_write().await;
             if self.is_dirty || self.has_unsaved_changes(member.node()) {
@@ -206,7 +206,7 @@ impl DataDirWriter {
     }
 
     /// Starts writing the member's state in the background. Returns the number of peers saved.
-    fn start_write(&mut self, member: &Context<'_>) -> usize {
+    fn start_write(&mut self, member: &ExtensionContext<'_>) -> usize {
         let node = member.node();
         self.epoch = node.incarnation().epoch();
         self.local = self.local_state(node);

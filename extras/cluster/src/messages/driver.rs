@@ -9,10 +9,10 @@ use swim_messages::{
     Body, CAPABILITY, Event, Filter, HeapMemory, MessagesConfig, NamedEvent, PayloadKind,
     QueryRequest, QueryResponse, Receipt,
 };
-use swim_protocol::layer::{Layer, WritePacket};
+use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
 use swim_protocol::{AcceptedPacket, Instant, Lifecycle, Member, NodeId, Transmit};
-use swim_tokio::layer::{Context, Extension};
+use swim_tokio::layer::{Context, Extension, ExtensionContext};
 use tokio::sync::oneshot;
 
 use super::message::{self, Delivery, Message, SendError};
@@ -92,7 +92,7 @@ impl MessageDriver {
 
     /// Dispatches received messages to subscribers, and delivery confirmations and responses to the
     /// calls that are waiting for them.
-    fn dispatch_received(&mut self, member: &Context<'_>) {
+    fn dispatch_received(&mut self, member: &mut ExtensionContext<'_>) {
         let node = member.node();
         let sender = |id| message::or_placeholder(member.member(id), id, member.clock());
         while let Some(event) = self.messages.poll_event() {
@@ -122,11 +122,11 @@ impl MessageDriver {
                 _ => {}
             }
         }
-        self.retry_waiting_responses(node);
+        self.retry_waiting_responses(&member.layer_context());
     }
 
     /// Drops the waiting responses whose deadline has passed, and sends those that now fit.
-    fn retry_waiting_responses(&mut self, node: &Node) {
+    fn retry_waiting_responses(&mut self, cx: &Context<'_>) {
         let Some(deadline) = self.waiting.deadline() else { return };
         let now = self.shared.clock.now();
         if !self.waiting.has_freed_capacity && now < deadline {
@@ -143,7 +143,7 @@ impl MessageDriver {
                 self.drop_response(response, SendError::TooManyOpen);
             } else if blocked.contains(&to) {
                 self.wait_for_capacity(response);
-            } else if let Some(response) = self.try_respond(node, response, now) {
+            } else if let Some(response) = self.try_respond(cx, response, now) {
                 blocked.insert(to);
                 self.wait_for_capacity(response);
             }
@@ -152,30 +152,30 @@ impl MessageDriver {
 
     pub(super) fn broadcast(
         &mut self,
-        member: &Context<'_>,
+        cx: &Context<'_>,
         kind: PayloadKind,
         message: &[u8],
     ) -> Result<(), SendError> {
-        active_node(member)?;
-        self.messages.broadcast_as(kind, message, member.now()).map_err(SendError::from_layer_error)
+        check_active(cx)?;
+        self.messages.broadcast_as(kind, message, cx.now()).map_err(SendError::from_layer_error)
     }
 
     /// Queues the encoded response to a query. The returned channel does not wait for its delivery.
     pub(super) fn respond(
         &mut self,
-        member: &Context<'_>,
+        cx: &Context<'_>,
         to: NodeId,
         bytes: Vec<u8>,
     ) -> Result<Delivery, SendError> {
         // While a leave waits for the layers, responses are still flushed.
-        if member.node().lifecycle() != Lifecycle::Alive {
+        if cx.lifecycle() != Lifecycle::Alive {
             return Err(SendError::Leaving);
         }
-        let now = member.now();
+        let now = cx.now();
         let (caller, outcome) = oneshot::channel();
         let deadline = now + self.shared.messaging.timeout;
         let response = PendingResponse { to, bytes, deadline, caller: Some(caller) };
-        if let Some(response) = self.try_respond(member.node(), response, now) {
+        if let Some(response) = self.try_respond(cx, response, now) {
             self.wait_for_capacity(response);
         }
         Ok(outcome)
@@ -189,12 +189,13 @@ impl MessageDriver {
     /// channel early cancels the message.
     pub(super) fn send(
         &mut self,
-        member: &Context<'_>,
+        cx: &Context<'_>,
         to: NodeId,
         message: (PayloadKind, &[u8]),
         timeout: Duration,
     ) -> Result<Delivery, SendError> {
-        let receipt = self.enqueue(active_node(member)?, to, message, timeout, member.now())?;
+        check_active(cx)?;
+        let receipt = self.enqueue(cx, to, message, timeout, cx.now())?;
         let (sender, outcome) = oneshot::channel();
         self.unconfirmed.insert(receipt, sender);
         Ok(outcome)
@@ -203,13 +204,13 @@ impl MessageDriver {
     /// Sends the response to a query. Returns it if it does not fit in the send buffer.
     fn try_respond(
         &mut self,
-        node: &Node,
+        cx: &Context<'_>,
         response: PendingResponse,
         now: Instant,
     ) -> Option<PendingResponse> {
         let message = (PayloadKind::Response, &response.bytes[..]);
         let timeout = response.deadline.saturating_duration_since(now);
-        match self.enqueue(node, response.to, message, timeout, now) {
+        match self.enqueue(cx, response.to, message, timeout, now) {
             Err(SendError::TooManyOpen) => return Some(response),
             Err(error) if response.caller.is_none() => self.drop_response(response, error),
             result => notify_delivery_result(response.caller, result.map(drop)),
@@ -238,16 +239,16 @@ impl MessageDriver {
 
     fn enqueue(
         &mut self,
-        node: &Node,
+        cx: &Context<'_>,
         to: NodeId,
         message: (PayloadKind, &[u8]),
         timeout: Duration,
         now: Instant,
     ) -> Result<Receipt, SendError> {
-        let receipt = match self.messages.send_to(node, to, message, timeout, now) {
+        let receipt = match self.messages.send_to(cx, to, message, timeout, now) {
             Err(swim_messages::SendError::TooManyOpen) => {
                 self.cancel_abandoned_sends();
-                self.messages.send_to(node, to, message, timeout, now)
+                self.messages.send_to(cx, to, message, timeout, now)
             }
             sent => sent,
         };
@@ -268,34 +269,34 @@ impl MessageDriver {
     /// Sends a query to all other members that match `filter`.
     pub(super) fn query(
         &mut self,
-        member: &Context<'_>,
+        cx: &Context<'_>,
         seq: u32,
         filter: &str,
         message: &[u8],
     ) -> Result<Query, SendError> {
-        let node = active_node(member)?;
+        check_active(cx)?;
         let matches = |member: &Member<'_, SocketAddr>| {
             member.status.is_live() && Filter(filter).matches(member)
         };
-        let members = node.members().skip(1).filter(matches);
+        let members = cx.members().skip(1).filter(matches);
         let (supported, unsupported): (Vec<_>, Vec<_>) =
             members.partition(|member| member.capabilities & CAPABILITY != 0);
         let ids = |members: &[Member<'_, SocketAddr>]| members.iter().map(|it| it.id).collect();
         let timeout = self.shared.messaging.timeout;
         let query = Query::open(seq, ids(&supported), ids(&unsupported), timeout, &self.shared)?;
         if !supported.is_empty() {
-            self.broadcast(member, PayloadKind::Query, message)?;
+            self.broadcast(cx, PayloadKind::Query, message)?;
         }
         Ok(query)
     }
 }
 
 impl Extension for MessageDriver {
-    fn after_datagram(&mut self, member: &mut Context<'_>) {
+    fn after_datagram(&mut self, member: &mut ExtensionContext<'_>) {
         self.dispatch_received(member);
     }
 
-    fn before_send(&mut self, member: &mut Context<'_>) {
+    fn before_send(&mut self, member: &mut ExtensionContext<'_>) {
         self.dispatch_received(member);
     }
 }
@@ -307,11 +308,11 @@ impl Drop for MessageDriver {
 }
 
 impl Layer<SocketAddr, Growable> for MessageDriver {
-    fn handle_packet(&mut self, node: &mut Node, received: &AcceptedPacket<'_>, now: Instant) {
-        self.messages.handle_packet(node, received, now);
+    fn handle_packet(&mut self, cx: &mut Context<'_>, received: &AcceptedPacket<'_>) {
+        self.messages.handle_packet(cx, received);
     }
 
-    fn handle_event(&mut self, _: &Node, event: &swim_protocol::Event<SocketAddr>) {
+    fn handle_event(&mut self, _: &mut Context<'_>, event: &swim_protocol::Event<SocketAddr>) {
         use swim_protocol::Event::{IdLost, LeftCluster, MemberDead, MemberLeft, MemberRestarted};
 
         if let MemberDead { id, .. } | MemberLeft(id) | MemberRestarted(id) = event {
@@ -326,13 +327,14 @@ impl Layer<SocketAddr, Growable> for MessageDriver {
         }
     }
 
-    fn handle_timeout(&mut self, node: &mut Node, now: Instant) {
+    fn handle_timeout(&mut self, cx: &mut Context<'_>) {
+        let now = cx.now();
         let is_due = self.poll_timeout().is_some_and(|due| due <= now);
         if is_due {
             self.cancel_abandoned_sends();
         }
         // The layer also needs the calls for which it has no timer, to notice a suspension.
-        Layer::handle_timeout(&mut self.messages, node, now);
+        Layer::handle_timeout(&mut self.messages, cx);
         if is_due {
             self.shared.messaging.queries.lock().handle_timeout(&mut self.messages, now);
         }
@@ -340,10 +342,10 @@ impl Layer<SocketAddr, Growable> for MessageDriver {
 
     fn poll_transmit(
         &mut self,
-        now: Instant,
-        write: &mut WritePacket<'_, SocketAddr>,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
     ) -> Option<Transmit<SocketAddr>> {
-        self.messages.poll_transmit(now, write)
+        self.messages.poll_transmit(cx, buffer)
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
@@ -351,14 +353,14 @@ impl Layer<SocketAddr, Growable> for MessageDriver {
         [self.messages.poll_timeout(), queries, self.waiting.deadline()].into_iter().flatten().min()
     }
 
-    fn flush(&mut self, node: &Node, requested_at: Instant, now: Instant) -> Option<Instant> {
-        self.messages.flush(node, requested_at, now)
+    fn flush(&mut self, cx: &mut Context<'_>, requested_at: Instant) -> Option<Instant> {
+        self.messages.flush(cx, requested_at)
     }
 }
 
-/// Returns the node, unless other members would no longer accept its messages.
-fn active_node<'m>(member: &'m Context<'_>) -> Result<&'m Node, SendError> {
-    if member.node().is_active() { Ok(member.node()) } else { Err(SendError::Leaving) }
+/// Fails if other members would no longer accept this node's messages.
+fn check_active(cx: &Context<'_>) -> Result<(), SendError> {
+    if cx.is_active() { Ok(()) } else { Err(SendError::Leaving) }
 }
 
 fn notify_delivery_result(caller: Option<DeliveryNotifier>, outcome: Result<(), SendError>) {

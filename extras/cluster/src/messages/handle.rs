@@ -223,7 +223,7 @@ impl Cluster {
         let (seq, request) = self.encode_query(filter, name, payload.as_ref());
         let filter = filter.to_owned();
         let driver = self.shared.messaging.driver()?;
-        driver.call(move |driver, member| driver.query(member, seq, &filter, &request)).await?
+        driver.call(move |driver, cx| driver.query(cx, seq, &filter, &request)).await?
     }
 
     /// Subscribes to future messages from other members. Each subscriber gets its own copy of the
@@ -254,7 +254,7 @@ impl Cluster {
 
     async fn broadcast_as(&self, kind: PayloadKind, message: Vec<u8>) -> Result<(), SendError> {
         let driver = self.shared.messaging.driver()?;
-        driver.call(move |driver, member| driver.broadcast(member, kind, &message)).await?
+        driver.call(move |driver, cx| driver.broadcast(cx, kind, &message)).await?
     }
 
     /// Sends a message to one member, and waits for its acknowledgment.
@@ -266,8 +266,7 @@ impl Cluster {
         timeout: Duration,
     ) -> Result<(), SendError> {
         let driver = self.shared.messaging.driver()?;
-        let sent =
-            driver.call(move |driver, member| driver.send(member, to, (kind, &message), timeout));
+        let sent = driver.call(move |driver, cx| driver.send(cx, to, (kind, &message), timeout));
         let delivery = sent.await??;
         delivery.await.map_err(|_| SendError::Closed)?
     }
@@ -322,7 +321,7 @@ impl IncomingQuery {
         let (to, payload) = (self.from.id, response.as_ref());
         let response = QueryResponse { seq: self.seq, payload };
         let message = encode_message_body(payload.len(), |buffer| response.write(buffer));
-        let queued = self.driver.call(move |driver, member| driver.respond(member, to, message));
+        let queued = self.driver.call(move |driver, cx| driver.respond(cx, to, message));
         let delivery = queued.await??;
         delivery.await.map_err(|_| SendError::Closed)?
     }

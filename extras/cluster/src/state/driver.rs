@@ -6,17 +6,17 @@ use std::task::{self, Poll};
 use std::time::Duration;
 
 use swim_protocol::driver::SeedCount;
-use swim_protocol::layer::{Layer, WritePacket};
+use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
 use swim_protocol::{AcceptedPacket, Event, Instant, Lifecycle, NodeId, Transmit};
 use swim_state::{EntryUpdate, Replica, ReplicaEvent};
-use swim_tokio::layer::{Closing, Context, Extension};
+use swim_tokio::layer::{Closing, Context, Extension, ExtensionContext};
 use tokio::sync::watch;
 
 use super::entries::EntryError;
 use super::replica::SharedState;
 use crate::data_dir::DataDirWriter;
-use crate::shared::{MemberInfo, Node};
+use crate::shared::MemberInfo;
 
 /// How long a bootstrap waits for saved peers, which may be recovering from a network outage or a
 /// failure of all hosts. The wait has a limit, because a deployment may not start the other members
@@ -39,7 +39,7 @@ pub(crate) struct StateDriver {
 
 impl StateDriver {
     pub(crate) fn new(
-        member: &Context<'_>,
+        member: &ExtensionContext<'_>,
         table: Arc<SharedState>,
         notifier: watch::Sender<()>,
         data_writer: Option<DataDirWriter>,
@@ -78,8 +78,8 @@ impl StateDriver {
 
     /// Records that the application is waiting for synchronization, and returns whether this member
     /// is already synchronized.
-    pub(super) fn mark_sync_awaited(&mut self, member: &Context<'_>) -> Result<bool, EntryError> {
-        if member.node().id_holder().is_some_and(|it| it.is_staying() || it.is_unreachable) {
+    pub(super) fn mark_sync_awaited(&mut self, cx: &Context<'_>) -> Result<bool, EntryError> {
+        if cx.id_holder().is_some_and(|it| it.is_staying() || it.is_unreachable) {
             return Err(EntryError::IdLost);
         }
         self.is_synchronization_awaited = true;
@@ -88,8 +88,8 @@ impl StateDriver {
     }
 
     /// Bootstraps the cluster on an operator's command, without waiting for a synchronized member.
-    pub(super) fn force_bootstrap(&self, member: &Context<'_>) -> Result<(), EntryError> {
-        if member.node().lifecycle() == Lifecycle::IdLost {
+    pub(super) fn force_bootstrap(&self, cx: &Context<'_>) -> Result<(), EntryError> {
+        if cx.lifecycle() == Lifecycle::IdLost {
             return Err(EntryError::IdLost);
         }
         self.modify(Replica::bootstrap).ok_or(EntryError::Disabled)
@@ -97,18 +97,23 @@ impl StateDriver {
 
     /// Bootstraps a new cluster when due, based on which seeds have joined and which are still
     /// missing. The driver decides this, because it knows the saved peers.
-    fn bootstrap_if_due(&self, member: &Context<'_>) {
+    fn bootstrap_if_due(&self, member: &mut ExtensionContext<'_>) {
         let now = member.now();
         self.modify(|replica| {
             if replica.is_bootstrap_check_due(now) {
-                replica.try_bootstrap(member.node(), self.seeds_for_bootstrap(member, now), now);
+                let seeds = self.seeds_for_bootstrap(member, now);
+                replica.try_bootstrap(&member.layer_context(), seeds);
             }
         });
     }
 
     /// Counts the seeds. Returns `None` while this member is alone but may still find a cluster,
     /// through a later `join` call or a peer saved by its previous run.
-    fn seeds_for_bootstrap(&self, member: &Context<'_>, now: Instant) -> Option<SeedCount> {
+    fn seeds_for_bootstrap(
+        &self,
+        member: &ExtensionContext<'_>,
+        now: Instant,
+    ) -> Option<SeedCount> {
         let awaits_saved_peers = now < self.awaits_saved_peers_until;
         if member.node().is_alone() && (!self.is_synchronization_awaited || awaits_saved_peers) {
             return None;
@@ -145,7 +150,7 @@ impl Extension for StateDriver {
         self.data_writer.as_mut().map_or(Poll::Pending, |writer| writer.poll_write(context))
     }
 
-    fn after_send(&mut self, member: &mut Context<'_>) {
+    fn after_send(&mut self, member: &mut ExtensionContext<'_>) {
         self.bootstrap_if_due(member);
         if let Some(data_writer) = &mut self.data_writer {
             data_writer.write_if_due(member);
@@ -158,7 +163,7 @@ impl Extension for StateDriver {
         self.notifier.send_replace(());
     }
 
-    fn close<'a>(&'a mut self, member: &'a Context<'_>) -> Closing<'a> {
+    fn close<'a>(&'a mut self, member: &'a ExtensionContext<'_>) -> Closing<'a> {
         Box::pin(async {
             if let Some(data_writer) = self.data_writer.take() {
                 data_writer.close(member).await;
@@ -168,27 +173,27 @@ impl Extension for StateDriver {
 }
 
 impl Layer<SocketAddr, Growable> for StateDriver {
-    fn handle_packet(&mut self, node: &mut Node, received: &AcceptedPacket<'_>, now: Instant) {
-        self.modify(|replica| replica.handle_packet(node, received, now));
+    fn handle_packet(&mut self, cx: &mut Context<'_>, received: &AcceptedPacket<'_>) {
+        self.modify(|replica| replica.handle_packet(cx, received));
     }
 
-    fn handle_event(&mut self, node: &Node, event: &Event<SocketAddr>) {
-        self.modify(|replica| replica.handle_event(node, event));
+    fn handle_event(&mut self, cx: &mut Context<'_>, event: &Event<SocketAddr>) {
+        self.modify(|replica| replica.handle_event(cx, event));
         if let Some(data_writer) = &mut self.data_writer {
-            data_writer.handle_event(node, event);
+            data_writer.handle_event(cx, event);
         }
     }
 
-    fn handle_timeout(&mut self, node: &mut Node, now: Instant) {
-        self.modify(|replica| replica.handle_timeout(node, now));
+    fn handle_timeout(&mut self, cx: &mut Context<'_>) {
+        self.modify(|replica| replica.handle_timeout(cx));
     }
 
     fn poll_transmit(
         &mut self,
-        now: Instant,
-        write: &mut WritePacket<'_, SocketAddr>,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
     ) -> Option<Transmit<SocketAddr>> {
-        self.modify(|replica| Layer::<SocketAddr, Growable>::poll_transmit(replica, now, write))?
+        self.modify(|replica| replica.poll_transmit(cx, buffer))?
     }
 
     fn poll_timeout(&self) -> Option<Instant> {

@@ -61,7 +61,7 @@ impl Cluster {
     /// Returns [`EntryError::Disabled`] if entries are disabled, [`EntryError::IdLost`] if another
     /// process has this member's ID, or [`EntryError::Closed`] if this member has stopped.
     pub async fn bootstrap(&self) -> Result<(), EntryError> {
-        self.state_driver.call(|driver, member| driver.force_bootstrap(member)).await?
+        self.state_driver.call(|driver, cx| driver.force_bootstrap(cx)).await?
     }
 }
 
@@ -150,7 +150,7 @@ impl Entries {
         let changes: Vec<_> = changes.into_iter().map(owned).collect();
         self.0
             .state_driver
-            .call(move |driver, member| driver.update_entries(&changes, ttl, member.now()))
+            .call(move |driver, cx| driver.update_entries(&changes, ttl, cx.now()))
             .await?
     }
 
@@ -272,7 +272,7 @@ impl Entries {
         if self.0.shared.table.lock_replica().is_none() {
             return Err(EntryError::Disabled);
         }
-        while !self.0.state_driver.call(|driver, member| driver.mark_sync_awaited(member)).await?? {
+        while !self.0.state_driver.call(|driver, cx| driver.mark_sync_awaited(cx)).await?? {
             time::sleep(SYNC_POLL_INTERVAL).await;
         }
         Ok(())

@@ -8,7 +8,7 @@ use parking_lot::{Mutex, MutexGuard};
 use swim_protocol::NodeId;
 use swim_protocol::health::MemberHealth;
 use swim_state::{Limits, Replica, ReplicaConfig};
-use swim_tokio::layer::Context;
+use swim_tokio::layer::ExtensionContext;
 use tokio::sync::{broadcast, watch};
 
 use crate::options::Options;
@@ -37,7 +37,7 @@ pub(crate) struct SharedState {
 impl SharedState {
     pub(crate) fn new(
         options: &Options,
-        member: &Context<'_>,
+        member: &ExtensionContext<'_>,
         secret: u64,
         notifications: watch::Receiver<()>,
     ) -> Self {

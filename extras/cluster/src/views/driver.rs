@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::task::{self, Poll};
 use std::time::Duration;
 
-use swim_protocol::layer::{Layer, WritePacket};
+use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
 use swim_protocol::{AcceptedPacket, Instant, Transmit};
-use swim_tokio::layer::{Closing, Context, Extension, run_on_thread};
+use swim_tokio::layer::{Closing, Context, Extension, ExtensionContext, run_on_thread};
 use swim_tokio::net::JoinFailure;
 use swim_views::{BootstrapError, BootstrapMode, DiskStatus, Views};
 use tokio::sync::mpsc;
@@ -20,7 +20,6 @@ use tokio::time;
 use super::SharedViews;
 use super::voter_file::VoterFile;
 use crate::options::{Options, StartError};
-use crate::shared::Node;
 
 /// How long shutdown waits for a save in progress, which holds the lock on the voter file.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,7 +46,7 @@ impl ViewsDriver {
     /// disabled.
     pub(crate) async fn start(
         options: &Options,
-        member: &Context<'_>,
+        member: &ExtensionContext<'_>,
         secret: u64,
     ) -> Result<Option<Self>, StartError> {
         let Some(settings) = options.views else { return Ok(None) };
@@ -92,23 +91,28 @@ impl ViewsDriver {
     /// Creates the first view of a cluster, or replaces one that has lost its quorum.
     pub(crate) fn bootstrap(
         &self,
-        member: &Context<'_>,
+        member: &mut ExtensionContext<'_>,
         mode: BootstrapMode,
     ) -> Result<u64, BootstrapError> {
         let unix_time = member.clock().unix_time();
         let has_missing_seeds = has_missing_seeds(member);
-        self.shared.with_state(|state, now| {
-            state.layer.bootstrap_with_seeds(member.node(), has_missing_seeds, mode, unix_time, now)
+        self.shared.with_state(|state, _| {
+            state.layer.bootstrap_with_seeds(
+                &member.layer_context(),
+                has_missing_seeds,
+                mode,
+                unix_time,
+            )
         })
     }
 
-    fn refresh_leases_and_save_votes(&mut self, node: &Node) {
+    fn refresh_leases_and_save_votes(&mut self, cx: &Context<'_>) {
         let result = self.take_save_result();
         let has_saved = result.is_some();
         let mut state = self.shared.lock();
         let now = self.shared.clock.now();
         if let Some(result) = result {
-            state.layer.handle_save_result(node, result.is_ok(), now);
+            state.layer.handle_save_result(cx, result.is_ok());
             state.save_error = result.err().map(|error| error.to_string());
         }
         let has_changed = state.refresh_view_and_leases(now);
@@ -196,8 +200,8 @@ impl Extension for ViewsDriver {
         self.wakeups.poll_recv(context).map(drop)
     }
 
-    fn before_send(&mut self, member: &mut Context<'_>) {
-        self.refresh_leases_and_save_votes(member.node());
+    fn before_send(&mut self, member: &mut ExtensionContext<'_>) {
+        self.refresh_leases_and_save_votes(&member.layer_context());
     }
 
     /// Revokes all leases in preparation for a leave. Returns `true` if the node can leave now.
@@ -225,7 +229,7 @@ impl Extension for ViewsDriver {
 
     /// Closes the handles and waits for any save in progress, so that the member can be restarted
     /// immediately.
-    fn close<'a>(&'a mut self, _: &'a Context<'_>) -> Closing<'a> {
+    fn close<'a>(&'a mut self, _: &'a ExtensionContext<'_>) -> Closing<'a> {
         Box::pin(async {
             self.close_and_revoke_leases();
             if let Some(saving) = self.saving.take() {
@@ -237,39 +241,39 @@ impl Extension for ViewsDriver {
 }
 
 impl Layer<SocketAddr, Growable> for ViewsDriver {
-    fn handle_packet(&mut self, node: &mut Node, received: &AcceptedPacket<'_>, now: Instant) {
-        self.shared.lock().layer.handle_packet(node, received, now);
+    fn handle_packet(&mut self, cx: &mut Context<'_>, received: &AcceptedPacket<'_>) {
+        self.shared.lock().layer.handle_packet(cx, received);
     }
 
-    fn handle_event(&mut self, node: &Node, event: &swim_protocol::Event<SocketAddr>) {
-        self.shared.lock().layer.handle_event(node, event);
+    fn handle_event(&mut self, cx: &mut Context<'_>, event: &swim_protocol::Event<SocketAddr>) {
+        self.shared.lock().layer.handle_event(cx, event);
     }
 
-    fn handle_timeout(&mut self, node: &mut Node, now: Instant) {
-        self.shared.lock().layer.handle_timeout(node, now);
+    fn handle_timeout(&mut self, cx: &mut Context<'_>) {
+        self.shared.lock().layer.handle_timeout(cx);
     }
 
     fn poll_transmit(
         &mut self,
-        now: Instant,
-        write: &mut WritePacket<'_, SocketAddr>,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
     ) -> Option<Transmit<SocketAddr>> {
-        Layer::<SocketAddr, Growable>::poll_transmit(&mut self.shared.lock().layer, now, write)
+        self.shared.lock().layer.poll_transmit(cx, buffer)
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
         Layer::<SocketAddr, Growable>::poll_timeout(&self.shared.lock().layer)
     }
 
-    fn flush(&mut self, node: &Node, requested_at: Instant, now: Instant) -> Option<Instant> {
-        self.shared.lock().layer.flush(node, requested_at, now)
+    fn flush(&mut self, cx: &mut Context<'_>, requested_at: Instant) -> Option<Instant> {
+        self.shared.lock().layer.flush(cx, requested_at)
     }
 }
 
 /// Returns `true` if any seed is not a live member. Such a seed might belong to a cluster that
 /// already has a membership view. A name needs only one live member, because its other records
 /// may be stale.
-fn has_missing_seeds(member: &Context<'_>) -> bool {
+fn has_missing_seeds(member: &ExtensionContext<'_>) -> bool {
     let live = || member.node().members().filter(|it| it.status.is_live() && !it.withheld);
     member.seeds().any(|seed| {
         let is_live = live().any(|peer| {

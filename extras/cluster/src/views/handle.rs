@@ -140,7 +140,9 @@ impl Views {
 
         let deadline = time::Instant::now() + BOOTSTRAP_TIMEOUT;
         let number = loop {
-            match self.driver.call(move |views, member| views.bootstrap(member, purpose)).await? {
+            let attempt =
+                self.driver.call_extension(move |views, member| views.bootstrap(member, purpose));
+            match attempt.await? {
                 Err(PeersUnknown | Unconfirmed { .. } | DiskUnavailable)
                     if time::Instant::now() < deadline =>
                 {

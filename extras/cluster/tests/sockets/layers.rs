@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use swim_cluster::Cluster;
 use swim_cluster::messages::Message;
-use swim_protocol::layer::{APPLICATION_CAPABILITY, Layer};
+use swim_protocol::layer::{APPLICATION_CAPABILITY, Context, Layer};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Instant, Node, NodeId};
+use swim_protocol::{AcceptedPacket, Address, NodeId};
 use swim_tokio::testing::TestNetwork;
 use tokio::time::{sleep, timeout};
 
@@ -20,7 +20,7 @@ impl<A: Address, S: Storage> Layer<A, S> for LastSender {
         APPLICATION_CAPABILITY
     }
 
-    fn handle_packet(&mut self, _: &mut Node<A, S>, packet: &AcceptedPacket<'_>, _: Instant) {
+    fn handle_packet(&mut self, _: &mut Context<'_, A, S>, packet: &AcceptedPacket<'_>) {
         self.0 = Some(packet.sender);
     }
 }

@@ -11,6 +11,7 @@ use swim_messages::{
     CAPABILITY, Event, Filter, HeapMemory, Messages, MessagesConfig, NamedEvent, PayloadKind,
     QueryResponse,
 };
+use swim_protocol::layer::Context;
 use swim_protocol::storage::Fixed;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 
@@ -107,7 +108,7 @@ fn server(world: &mut World) -> Rc<RefCell<Peer>> {
         MessagesConfig::lan(),
         HeapMemory::default(),
         run,
-        node.layer_secret(),
+        Context::new(&mut node, now()).secret(),
         now(),
     );
     let peer = Rc::new(RefCell::new(Peer { node, messages, heard: Vec::new() }));
@@ -132,7 +133,7 @@ async fn serve(mut socket: demux::Socket<'static>, peer: Rc<RefCell<Peer>>) {
 impl Peer {
     fn handle(&mut self, from: SocketAddr, datagram: &mut [u8]) {
         let received = self.node.handle_datagram(from, datagram, now()).unwrap();
-        self.messages.handle_frames(&mut self.node, &received, now());
+        self.messages.handle_frames(&mut Context::new(&mut self.node, now()), &received, now());
     }
 
     /// Handles expired timers, and returns the datagrams to send.
@@ -140,7 +141,7 @@ impl Peer {
         let Self { node, messages, heard } = self;
         let (mut buffer, mut out) = ([0; 1_400], Vec::new());
         node.handle_timeout(now());
-        messages.handle_timeout(node, now());
+        messages.handle_timeout(&Context::new(node, now()), now());
         while node.poll_event().is_some() {}
         while let Some(event) = messages.poll_event() {
             heard.extend(note(&event));
@@ -151,8 +152,8 @@ impl Peer {
         while let Some(transmit) = node.poll_transmit(now(), &mut buffer) {
             keep(transmit.to, &buffer[..transmit.len]);
         }
-        while let Some(transmit) = messages
-            .poll_transmit(now(), |to, fill| node.write_layer_packet(to, now(), &mut buffer, fill))
+        while let Some(transmit) =
+            messages.poll_transmit(&mut Context::new(node, now()), &mut buffer)
         {
             keep(transmit.to, &buffer[..transmit.len]);
         }

@@ -9,12 +9,13 @@
 
 use core::mem;
 
-use swim_protocol::layer::{Members, RingPosition};
+use swim_protocol::layer::RingPosition;
 use swim_protocol::{Instant, NodeId};
 
 use crate::frame::FrameFlags;
 use crate::list::List;
 use crate::log_id::{LogId, LogKind};
+use crate::members::Members;
 use crate::outbox::UnencodedFrame;
 use crate::pending_announcement::{MAX_ATTEMPTS, PendingAnnouncement};
 use crate::stats::Counter;

@@ -2,7 +2,6 @@
 //! that announcements missed during a partition, under heavy packet loss, or because a burst
 //! overflowed the queues of an embedded target.
 
-use swim_protocol::layer::Members;
 use swim_protocol::{AcceptedPacket, CompactDuration, NodeId};
 
 use crate::frame::{
@@ -11,6 +10,7 @@ use crate::frame::{
 };
 use crate::log_id::mix_bits;
 use crate::log_store::LogDigestEntry;
+use crate::members::Members;
 use crate::outbox::{QueuedFrame, UnencodedFrame};
 use crate::rate_limit::RateLimiter;
 use crate::stats::Counter;
@@ -156,7 +156,7 @@ impl<M: Memory> Messages<M> {
             self.track_successor(members);
             self.compare_horizon(from, CompactDuration::from_secs(secs.into()));
         }
-        let is_verified = members.check_cookie(from, proof.0, self.now);
+        let is_verified = members.check_cookie(from, proof.0);
         let group = self.digest_limiters.get_mut(from.sort_key() as u32 as usize % LIMITER_GROUPS);
         if !group.is_some_and(|limiter| limiter.try_acquire(self.now)) {
             return;

@@ -2,7 +2,6 @@
 
 use core::ops::Range;
 use core::time::Duration;
-use swim_protocol::layer::Members;
 use swim_protocol::{Instant, NodeId};
 
 use crate::event::{Event, Receipt, SendError};
@@ -11,6 +10,7 @@ use crate::layer_kind::CAPABILITY;
 use crate::list::List;
 use crate::log_id::{LogId, LogKind};
 use crate::log_record::PayloadKind;
+use crate::members::Members;
 use crate::outbox::UnencodedFrame;
 use crate::storage_backends::Memory;
 

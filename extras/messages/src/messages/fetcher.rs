@@ -1,7 +1,6 @@
 //! The reader's side of log replication: requests missing bytes and handles the responses.
 
 use swim_protocol::NodeId;
-use swim_protocol::layer::Members;
 
 use crate::delivery_window::Recency;
 use crate::fetch_policy::{
@@ -11,6 +10,7 @@ use crate::fetch_table::{ByteRange, FetchSource, PendingPull};
 use crate::fetch_window;
 use crate::frame::{Data, FrameFlags, Have, PullRequestId, ResponseHeader};
 use crate::log_id::LogId;
+use crate::members::Members;
 use crate::outbox::UnencodedFrame;
 use crate::replicated_log::{Log, Stage};
 use crate::stats::Counter;

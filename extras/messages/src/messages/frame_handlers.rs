@@ -1,6 +1,6 @@
 //! Decodes received frames and dispatches them to their handlers.
 
-use swim_protocol::layer::{Frame, Members};
+use swim_protocol::layer::Frame;
 use swim_protocol::{AcceptedPacket, CompactDuration, Instant, NodeId};
 
 use crate::clock::{OwnerClock, Timestamp};
@@ -9,6 +9,7 @@ use crate::delivery_window::Recency;
 use crate::fetch_table::FetchSource;
 use crate::frame::{self, Confirm, Data, Digest, FrameFlags, Have, Pull, PullRequestId};
 use crate::log_id::{LogId, LogKind};
+use crate::members::Members;
 use crate::outbox::UnencodedFrame;
 use crate::replicated_log::Stage;
 use crate::stats::Counter;

@@ -1,9 +1,9 @@
 //! Implements [`Layer`] for [`Messages`], so that it can run in a
 //! [`Layered`](swim_protocol::Layered) node.
 
-use swim_protocol::layer::{Layer, WritePacket};
+use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Instant, Node, Transmit};
+use swim_protocol::{AcceptedPacket, Address, Instant, Transmit};
 
 use super::Messages;
 use crate::list::List;
@@ -18,30 +18,27 @@ impl<A: Address, S: Storage, M: Memory> Layer<A, S> for Messages<M> {
         self.config.layer.capability()
     }
 
-    fn handle_packet(
-        &mut self,
-        node: &mut Node<A, S>,
-        received: &AcceptedPacket<'_>,
-        now: Instant,
-    ) {
-        self.handle_frames(node, received, now);
+    fn handle_packet(&mut self, cx: &mut Context<'_, A, S>, received: &AcceptedPacket<'_>) {
+        let now = cx.now();
+        self.handle_frames(cx, received, now);
     }
 
-    fn handle_timeout(&mut self, node: &mut Node<A, S>, now: Instant) {
+    fn handle_timeout(&mut self, cx: &mut Context<'_, A, S>) {
+        let now = cx.now();
         if Self::poll_timeout(self).is_some_and(|due| due <= now) {
-            Self::handle_timeout(self, node, now);
+            Self::handle_timeout(self, cx, now);
         } else {
             self.now = now;
-            self.track_successor(node);
+            self.track_successor(cx);
         }
     }
 
     fn poll_transmit(
         &mut self,
-        now: Instant,
-        write: &mut WritePacket<'_, A>,
+        cx: &mut Context<'_, A, S>,
+        buffer: &mut [u8],
     ) -> Option<Transmit<A>> {
-        Self::poll_transmit(self, now, write)
+        Self::poll_transmit(self, cx, buffer)
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
@@ -51,14 +48,15 @@ impl<A: Address, S: Storage, M: Memory> Layer<A, S> for Messages<M> {
     /// Delays a graceful leave while a broadcast is unconfirmed or still being fetched, or while a
     /// direct message is unconfirmed. See [`linger`](crate::MessagesConfig::linger) for the time
     /// limits.
-    fn flush(&mut self, node: &Node<A, S>, requested_at: Instant, now: Instant) -> Option<Instant> {
+    fn flush(&mut self, cx: &mut Context<'_, A, S>, requested_at: Instant) -> Option<Instant> {
+        let now = cx.now();
         let linger = self.config.linger;
         let retry_at = now.saturating_add(self.config.retry_timeout);
         let max_wait = linger.saturating_mul(MAX_LINGER_FACTOR);
         let is_unconfirmed = self
             .broadcast_unconfirmed_since
             .is_some_and(|sent_at| now < sent_at.saturating_add(max_wait))
-            && self.ring_successor(node).is_some();
+            && self.ring_successor(cx).is_some();
         let broadcast_until = if is_unconfirmed { Some(retry_at) } else { self.linger_until() };
         let mut check_at =
             broadcast_until.unwrap_or(now).min(requested_at.saturating_add(max_wait));

@@ -1,6 +1,5 @@
 //! Decides which logs this node copies, and which frames it trusts with the owner's clock.
 
-use swim_protocol::layer::Members;
 use swim_protocol::{CompactDuration, NodeId};
 
 use crate::clock::{ClockReading, OwnerClock, Timestamp};
@@ -8,6 +7,7 @@ use crate::delivery_window::Recency;
 use crate::frame::PullRequestId;
 use crate::log_id::{LogId, LogKind};
 use crate::log_store::LOG_LIFETIME;
+use crate::members::Members;
 use crate::peer_sessions::MAX_PACKET_AGE;
 use crate::stats::Counter;
 use crate::storage_backends::Memory;

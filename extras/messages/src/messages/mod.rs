@@ -14,7 +14,6 @@ mod pull_responder;
 mod transmit;
 
 use core::fmt;
-use swim_protocol::layer::Members;
 use swim_protocol::{CompactDuration, Instant, NodeId};
 
 use crate::config::{ClampedConfig, MessagesConfig};
@@ -25,6 +24,7 @@ use crate::list::List;
 use crate::log_id::{LogId, WireLogId, mix_bits};
 use crate::log_record::{PayloadKind, RecordInfo};
 use crate::log_store::LogStore;
+use crate::members::Members;
 use crate::outbox::{Outbox, QueuedFrame, UnencodedFrame};
 use crate::peer_sessions::PeerSessions;
 use crate::pending_announcement::PendingAnnouncement;
@@ -105,7 +105,7 @@ impl<M: Memory> Messages<M> {
     /// `id` and `generation` must be those of the node: see
     /// [`Node::local`](swim_protocol::Node::local). `secret` must be 64 random bits, generated anew
     /// each time the process starts, such as
-    /// [`Node::layer_secret`](swim_protocol::Node::layer_secret). It identifies this process's
+    /// [`Context::secret`](swim_protocol::layer::Context::secret). It identifies this process's
     /// logs.
     // Inlining avoids a move, which would put a copy of the whole struct on a microcontroller's
     // stack.

@@ -1,7 +1,6 @@
 //! The parts that are specific to per-node state: publishing the local state, the initial sync of
 //! all other members' states, and the memory limits for those states.
 
-use swim_protocol::layer::Members;
 use swim_protocol::{CompactDuration, Instant, NodeId};
 
 use crate::event::SendError;
@@ -11,6 +10,7 @@ use crate::list::List;
 use crate::log_buffer::Buffer;
 use crate::log_id::{LogId, LogKind, mix_bits};
 use crate::log_record::PayloadKind;
+use crate::members::Members;
 use crate::outbox::UnencodedFrame;
 use crate::replicated_log::Log;
 use crate::storage_backends::Memory;

@@ -1,11 +1,11 @@
 //! Responds to pull requests for the bytes of a log.
 
-use swim_protocol::layer::Members;
 use swim_protocol::{CompactDuration, NodeId};
 
 use crate::fetch_window;
 use crate::frame::{FrameFlags, MissingRanges, Pull, PullRequestId, WantedBytes};
 use crate::log_id::{LogId, LogKind};
+use crate::members::Members;
 use crate::outbox::UnencodedFrame;
 use crate::storage_backends::Memory;
 
@@ -25,7 +25,7 @@ impl<M: Memory> Messages<M> {
         pull: &Pull,
     ) {
         let (from, log) = request;
-        if !members.check_cookie(from, pull.proof.0, self.now) {
+        if !members.check_cookie(from, pull.proof.0) {
             // The data is much larger than the request, so sending it to a spoofed address would
             // allow an amplification attack.
             return self.queue_frame(from, UnencodedFrame::Retry(pull.request_id));

@@ -2,8 +2,9 @@
 
 use postcard::ser_flavors::Size;
 use serde::Serialize;
-use swim_protocol::layer::PacketWriter;
-use swim_protocol::{Instant, NodeId};
+use swim_protocol::layer::{Context, PacketWriter};
+use swim_protocol::storage::Storage;
+use swim_protocol::{Address, NodeId, Transmit};
 
 use crate::fetch_table::{ByteRange, LogFetch, PendingPull};
 use crate::frame::{
@@ -41,20 +42,21 @@ impl<M: Memory> Messages<M> {
     /// Writes the next outgoing packet, or returns `None` if there is nothing to send. After the
     /// node has sent its own packets, call this method until it returns `None`.
     ///
-    /// The `write_packet` callback must pass the given recipient and frame writer to
-    /// [`Node::write_layer_packet`](swim_protocol::Node::write_layer_packet). If the callback
-    /// returns `None`, the frames for that recipient are dropped.
+    /// Frames for a recipient that the node cannot send to are dropped.
     #[must_use]
-    pub fn poll_transmit<T>(
+    pub fn poll_transmit<A: Address, S: Storage>(
         &mut self,
-        now: Instant,
-        mut write_packet: impl FnMut(NodeId, &mut dyn FnMut(&mut PacketWriter<'_>)) -> Option<T>,
-    ) -> Option<T> {
-        self.now = now;
+        cx: &mut Context<'_, A, S>,
+        buffer: &mut [u8],
+    ) -> Option<Transmit<A>> {
+        self.now = cx.now();
         while let Some(to) = self.outbox.next_recipient() {
-            let transmit = write_packet(to, &mut |writer| self.fill_packet(to, writer));
-            if transmit.is_some() {
-                return transmit;
+            let transmit = cx.write_packet(to, buffer, |writer| {
+                self.fill_packet(to, writer);
+                Ok(())
+            });
+            if let Ok(transmit) = transmit {
+                return Some(transmit);
             }
             // The node cannot send to this member. Drop the member's frames so that they do not
             // block the queue.
@@ -71,7 +73,7 @@ impl<M: Memory> Messages<M> {
             let max_len =
                 if content.carries_log_data() { usize::MAX } else { MAX_CONTROL_PACKET_LEN };
             let unused = writer.capacity().saturating_sub(max_len);
-            if (needs_own_packet && !writer.frames().is_empty()) || writer.reserve(unused).is_none()
+            if (needs_own_packet && !writer.frames().is_empty()) || writer.reserve(unused).is_err()
             {
                 return;
             }
@@ -288,7 +290,7 @@ impl<M: Memory> Messages<M> {
 
     /// Encodes a frame of this layer into the packet. Returns `false` if the frame does not fit.
     fn encode_frame(&self, writer: &mut PacketWriter<'_>, kind: u8, body: &impl Serialize) -> bool {
-        writer.write_frame(self.config.layer.frame_kind_to_wire(kind), body)
+        writer.write_frame(self.config.layer.frame_kind_to_wire(kind), body).is_ok()
     }
 }
 

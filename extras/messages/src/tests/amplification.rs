@@ -55,15 +55,15 @@ fn forged_requests_flood_no_address() {
         let all = |writer: &mut PacketWriter<'_>, request, count: usize| {
             for _ in 0..count {
                 match request {
-                    "bytes" => writer.write_frame(frame::PULL, &pull),
-                    "a beginning" => writer.write_frame(frame::PULL, &seek),
+                    "bytes" => writer.write_frame(frame::PULL, &pull).is_ok(),
+                    "a beginning" => writer.write_frame(frame::PULL, &seek).is_ok(),
                     "a comparison" => {
-                        writer.write_frame(frame::DIGEST, &digest)
-                            && writer.write_frame(frame::DIGEST, &unverified)
+                        writer.write_frame(frame::DIGEST, &digest).is_ok()
+                            && writer.write_frame(frame::DIGEST, &unverified).is_ok()
                     }
                     _ => {
-                        writer.write_frame(frame::DIGEST, &list)
-                            && writer.write_frame(frame::DIGEST, &divided)
+                        writer.write_frame(frame::DIGEST, &list).is_ok()
+                            && writer.write_frame(frame::DIGEST, &divided).is_ok()
                     }
                 };
             }
@@ -100,11 +100,14 @@ fn a_cookie_is_invalid_at_another_address() {
     let (mut cookie, mut buffer, now) = (0, [0; 1_400], cluster.now);
     let node = &mut cluster.members.get_mut(&1).unwrap().0;
     // Every packet to the attacker carries the cookie.
-    let _ = node.write_layer_packet(FAKE_ID, now, &mut buffer, |writer| cookie = writer.cookie());
-    assert!(cluster.members.get_mut(&1).unwrap().0.check_cookie(FAKE_ID, cookie, cluster.now));
+    let _ = Context::new(node, now).write_packet(FAKE_ID, &mut buffer, |writer| {
+        cookie = writer.cookie();
+        Ok(())
+    });
+    assert!(Context::new(node, now).check_cookie(FAKE_ID, cookie));
     cluster.add_fake_member(FAKE_ID, VICTIM, 2, 1);
     let amplification_factor = amplification_factor(&mut cluster, |writer| {
-        assert!(writer.write_frame(frame::PULL, &request(cookie)));
+        writer.write_frame(frame::PULL, &request(cookie)).unwrap();
     });
     assert!(amplification_factor <= 1, "{amplification_factor}");
 }

@@ -29,7 +29,7 @@ fn a_late_message_to_a_member_with_a_full_table_is_delivered_if_it_is_confirmed(
     let now = cluster.now;
     let (node, messages) = cluster.members.get_mut(&1).unwrap();
     let order = (PayloadKind::Message, b"order".as_slice());
-    messages.send_to(node, id(2), order, Duration::from_secs(10), now).unwrap();
+    messages.send_to(&Context::new(node, now), id(2), order, Duration::from_secs(10), now).unwrap();
     // All packets of member 1 are lost while others write.
     let away = cluster.members.remove(&1).unwrap();
     for n in 0..20u8 {
@@ -45,7 +45,11 @@ fn a_late_message_to_a_member_with_a_full_table_is_delivered_if_it_is_confirmed(
 fn fill(cluster: &mut TestCluster, from: u16, to: u16, message: &[u8]) -> Vec<Receipt> {
     let (node, messages) = cluster.members.get_mut(&from).unwrap();
     let (message, timeout) = ((PayloadKind::Query, message), Duration::from_secs(10));
-    let send = || messages.send_to(node, id(to), message, timeout, cluster.now).ok();
+    let send = || {
+        messages
+            .send_to(&Context::new(node, cluster.now), id(to), message, timeout, cluster.now)
+            .ok()
+    };
     std::iter::from_fn(send).collect()
 }
 
@@ -94,7 +98,9 @@ fn messages_around_canceled_ones_arrive_in_order() {
             let (node, messages) = cluster.members.get_mut(&1).unwrap();
             let (content, timeout) =
                 ((PayloadKind::Message, &message[..]), Duration::from_secs(60));
-            let receipt = messages.send_to(node, id(2), content, timeout, cluster.now).unwrap();
+            let receipt = messages
+                .send_to(&Context::new(node, cluster.now), id(2), content, timeout, cluster.now)
+                .unwrap();
             wanted.push((receipt, message));
             match random.next() % 8 {
                 0 if !cluster.paused.contains_key(&2) => cluster.pause(2),
@@ -148,7 +154,13 @@ fn a_message_can_be_cancelled_although_a_short_one_follows_it() {
     cluster.pause(2);
     let (node, messages) = cluster.members.get_mut(&1).unwrap();
     let long = (PayloadKind::Message, &[7; 5_000][..]);
-    let receipt = messages.send_to(node, id(2), long, Duration::from_secs(10), cluster.now);
+    let receipt = messages.send_to(
+        &Context::new(node, cluster.now),
+        id(2),
+        long,
+        Duration::from_secs(10),
+        cluster.now,
+    );
     cluster.pass(100);
     cluster.send(1, 2, b"short");
     cluster.pass(100);
@@ -168,7 +180,13 @@ fn a_message_can_be_cancelled_after_it_has_taken_the_place_of_a_shorter_one() {
     for len in 1_000..1_003 {
         let (node, messages) = cluster.members.get_mut(&1).unwrap();
         let message = (PayloadKind::Message, &vec![7; len][..]);
-        let receipt = messages.send_to(node, id(2), message, Duration::from_secs(10), cluster.now);
+        let receipt = messages.send_to(
+            &Context::new(node, cluster.now),
+            id(2),
+            message,
+            Duration::from_secs(10),
+            cluster.now,
+        );
         if let Some(previous) = previous.replace(receipt.unwrap()) {
             assert!(messages.cancel(previous), "{} bytes", len - 1);
         }
@@ -201,7 +219,7 @@ fn a_message_with_a_long_timeout_arrives_after_its_sender_was_suspended() {
     cluster.pause(1);
     let (node, messages) = cluster.members.get_mut(&1).unwrap();
     let (order, timeout) = ((PayloadKind::Message, &b"order"[..]), Duration::from_secs(600));
-    messages.send_to(node, id(2), order, timeout, cluster.now).unwrap();
+    messages.send_to(&Context::new(node, cluster.now), id(2), order, timeout, cluster.now).unwrap();
     cluster.send(3, 2, b"newer");
     cluster.pass(300_000);
     cluster.resume(1);

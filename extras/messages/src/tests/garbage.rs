@@ -16,7 +16,7 @@ fn frames_that_cannot_be_read_are_counted_and_change_nothing() {
     let mut cluster = TestCluster::new(false, 3);
     for kind in frame::HAVE..=frame::COMPLETE {
         let packet =
-            cluster.forge(id(3), 2, |writer| assert!(writer.write_frame(kind, &[0xffu8; 3])));
+            cluster.forge(id(3), 2, |writer| writer.write_frame(kind, &[0xffu8; 3]).unwrap());
         cluster.attack(2, &packet);
     }
     assert_eq!(cluster.members[&2].1.stats().malformed, 7);
@@ -34,7 +34,7 @@ fn bytes_that_were_not_requested_take_no_memory() {
         let (flags, clock, reply) = Default::default();
         let data = Data { log, flags, position, clock, reply, bytes: b"x" };
         let packet =
-            cluster.forge(id(3), 2, |writer| assert!(writer.write_frame(frame::DATA, &data)));
+            cluster.forge(id(3), 2, |writer| writer.write_frame(frame::DATA, &data).unwrap());
         cluster.attack(2, &packet);
         assert_eq!(cluster.members[&2].1.total_remote_bytes(), before);
     }
@@ -117,12 +117,12 @@ fn write_random_frame(rng: &mut Rng, layer: LayerKind, log: LogId, writer: &mut 
             let (last_write, preceding_write) = (Timestamp(more), Timestamp(number(rng)));
             let next = first.saturating_add(len);
             let extent = LogExtent { first, next, clock, last_write, preceding_write };
-            writer.write_frame(kind(frame::HAVE), &Have { log, flags, reply, extent })
+            writer.write_frame(kind(frame::HAVE), &Have { log, flags, reply, extent }).is_ok()
         }
         2 | 3 => {
             let bytes = &[time as u8; 60][..more as usize % 60];
             let data = Data { log, flags, position: first, clock, reply, bytes };
-            writer.write_frame(kind(frame::DATA), &data)
+            writer.write_frame(kind(frame::DATA), &data).is_ok()
         }
         4 => {
             let gaps = [(len as u32, more as u32), (more as u32, len as u32)].into_iter();
@@ -130,11 +130,13 @@ fn write_random_frame(rng: &mut Rng, layer: LayerKind, log: LogId, writer: &mut 
                 0 => WantedBytes::Initial { max_age_millis: time },
                 count => WantedBytes::Gaps { from: first, gaps: gaps.take(count - 1).collect() },
             };
-            writer.write_frame(kind(frame::PULL), &Pull { log, proof: cookie, request_id, wanted })
+            writer
+                .write_frame(kind(frame::PULL), &Pull { log, proof: cookie, request_id, wanted })
+                .is_ok()
         }
-        5 => writer.write_frame(kind(frame::CONFIRM), &Confirm { log, end: first }),
-        6 if rng.below(2) == 0 => writer.write_frame(kind(frame::COMPLETE), &cookie),
-        6 => writer.write_frame(kind(frame::RETRY), &reply),
+        5 => writer.write_frame(kind(frame::CONFIRM), &Confirm { log, end: first }).is_ok(),
+        6 if rng.below(2) == 0 => writer.write_frame(kind(frame::COMPLETE), &cookie).is_ok(),
+        6 => writer.write_frame(kind(frame::RETRY), &reply).is_ok(),
         _ => {
             let summary = match rng.below(3) {
                 0 => BucketSummary::List,
@@ -144,7 +146,7 @@ fn write_random_frame(rng: &mut Rng, layer: LayerKind, log: LogId, writer: &mut 
             let (bucket, horizon_secs) = (DigestBucket(len as u32), Some(time as u32));
             let scope = [DigestScope::All, DigestScope::Active][rng.below(2)];
             let digest = Digest { cookie, proof: cookie, bucket, scope, summary, horizon_secs };
-            writer.write_frame(kind(frame::DIGEST), &digest)
+            writer.write_frame(kind(frame::DIGEST), &digest).is_ok()
         }
     };
 }

@@ -102,7 +102,7 @@ fn a_broadcast_whose_sender_crashes_before_it_has_spread_is_reported_once() {
         let now = cluster.now;
         let (node, messages) = cluster.members.get_mut(&2).unwrap();
         messages.broadcast(&[7; 500_000], now).unwrap();
-        messages.handle_timeout(node, now);
+        messages.handle_timeout(&Context::new(node, now), now);
         cluster.settle(2);
         // The sender responds to the first request, and to no other.
         for Sent { from, to, mut bytes, .. } in cluster.paused.insert(2, Vec::new()).unwrap() {

@@ -13,14 +13,13 @@ use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
+use swim_protocol::layer::Context;
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{Header, PacketWriter, ReceiverBinding, Update};
 use swim_protocol::{Config, Identity, Incarnation, Instant, Node, NodeId, NodeInfo};
 
 use crate::log_id::{LogId, LogKind};
-use crate::{
-    CAPABILITY, Event, HeapMemory, LayerKind, Members, Messages, MessagesConfig, PayloadKind,
-};
+use crate::{CAPABILITY, Event, HeapMemory, LayerKind, Messages, MessagesConfig, PayloadKind};
 
 /// The attacker's address.
 const OUTSIDE: u16 = 99;
@@ -125,7 +124,13 @@ impl TestCluster {
         let run = (node.id(), node.local().generation);
         let memory = HeapMemory::default();
         let settings = MessagesConfig { layer: self.layer, ..MessagesConfig::lan() };
-        let messages = Messages::new(settings, memory, run, node.layer_secret(), self.now);
+        let messages = Messages::new(
+            settings,
+            memory,
+            run,
+            Context::new(&mut node, self.now).secret(),
+            self.now,
+        );
         if address > 1 {
             node.join(1, self.now).unwrap();
         }
@@ -142,7 +147,8 @@ impl TestCluster {
         let (node, messages) = self.members.get_mut(&address).unwrap();
         let run = (node.id(), node.local().generation);
         let config = MessagesConfig { layer: self.layer, ..config };
-        *messages = Messages::new(config, memory, run, node.layer_secret(), self.now);
+        *messages =
+            Messages::new(config, memory, run, Context::new(node, self.now).secret(), self.now);
     }
 
     /// Kills the process of a member.
@@ -170,7 +176,7 @@ impl TestCluster {
                 }
                 let (node, messages) = self.members.get_mut(&address).unwrap();
                 node.handle_timeout(self.now);
-                messages.handle_timeout(node, self.now);
+                messages.handle_timeout(&Context::new(node, self.now), self.now);
                 self.settle(address);
             }
         }
@@ -196,7 +202,7 @@ impl TestCluster {
         let Some((node, messages)) = self.members.get_mut(&to) else { return false };
         let received = node.handle_datagram(from, bytes, self.now);
         if let Ok(received) = &received {
-            messages.handle_frames(node, received, self.now);
+            messages.handle_frames(&mut Context::new(node, self.now), received, self.now);
         }
         received.is_ok()
     }
@@ -226,8 +232,7 @@ impl TestCluster {
         while let Some(transmit) = node.poll_transmit(now, &mut buffer) {
             post(transmit.to, &buffer[..transmit.len], false);
         }
-        while let Some(transmit) = messages
-            .poll_transmit(now, |to, fill| node.write_layer_packet(to, now, &mut buffer, fill))
+        while let Some(transmit) = messages.poll_transmit(&mut Context::new(node, now), &mut buffer)
         {
             post(transmit.to, &buffer[..transmit.len], true);
         }
@@ -286,7 +291,15 @@ impl TestCluster {
         let now = self.now;
         let (node, messages) = self.members.get_mut(&from).unwrap();
         let timeout = Duration::from_secs(10);
-        messages.send_to(node, id(to), (PayloadKind::Message, message), timeout, now).unwrap();
+        messages
+            .send_to(
+                &Context::new(node, now),
+                id(to),
+                (PayloadKind::Message, message),
+                timeout,
+                now,
+            )
+            .unwrap();
         self.settle(from);
     }
 

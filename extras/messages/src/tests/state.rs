@@ -56,11 +56,17 @@ fn a_restart_with_the_same_generation_replaces_the_state() {
 #[test]
 fn a_state_that_is_too_long_is_reported_once_and_disturbs_no_other() {
     let mut cluster = TestCluster::with(LayerKind::State, false, 4);
-    let (node, _) = cluster.members.remove(&2).unwrap();
+    let (mut node, _) = cluster.members.remove(&2).unwrap();
     let run = (node.id(), node.local().generation);
     let settings = MessagesConfig { layer: LayerKind::State, ..MessagesConfig::lan() };
     let memory = HeapMemory { max_log_len: 2_000, max_store: 4_000, ..HeapMemory::default() };
-    let messages = Messages::new(settings, memory, run, node.layer_secret(), cluster.now);
+    let messages = Messages::new(
+        settings,
+        memory,
+        run,
+        Context::new(&mut node, cluster.now).secret(),
+        cluster.now,
+    );
     cluster.members.insert(2, (node, messages));
     cluster.broadcast(1, &[1; 3_000]);
     cluster.broadcast(3, b"short");
@@ -101,15 +107,15 @@ fn a_complete_frame_ends_the_initial_sync_and_a_retry_does_not() {
     cluster.is_lost = |_| true;
     cluster.set_memory(2, HeapMemory::default());
     let retry =
-        cluster.forge(id(3), 2, |writer| assert!(writer.write_frame(53, &[0u8, 1, 2, 3, 4])));
+        cluster.forge(id(3), 2, |writer| writer.write_frame(53, &[0u8, 1, 2, 3, 4]).unwrap());
     assert!(cluster.attack(2, &retry));
     assert!(!cluster.members[&2].1.is_synchronized());
     let of_no_log =
-        cluster.forge(id(3), 2, |writer| assert!(writer.write_frame(54, &[1u8, 2, 3, 4, 0])));
+        cluster.forge(id(3), 2, |writer| writer.write_frame(54, &[1u8, 2, 3, 4, 0]).unwrap());
     assert!(cluster.attack(2, &of_no_log));
     assert!(!cluster.members[&2].1.is_synchronized());
     let complete =
-        cluster.forge(id(3), 2, |writer| assert!(writer.write_frame(54, &[1u8, 2, 3, 4, 1])));
+        cluster.forge(id(3), 2, |writer| writer.write_frame(54, &[1u8, 2, 3, 4, 1]).unwrap());
     assert!(cluster.attack(2, &complete));
     assert!(cluster.members[&2].1.is_synchronized());
     assert_eq!(cluster.members[&2].1.stats().malformed, 0);

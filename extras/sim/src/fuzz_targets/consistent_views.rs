@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use swim_fuzz_harness::FuzzInput;
 use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing, NonceParams};
+use swim_protocol::layer::Context;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
 use swim_views::{
@@ -160,9 +161,12 @@ impl ViewsCluster {
         frame.extend(body);
         let (mut buffer, id) = ([0; 1_400], self.nodes[to].id());
         let write = |writer: &mut swim_protocol::layer::PacketWriter<'_>| {
-            _ = writer.write_encoded_frames(&frame)
+            writer.write_encoded_frames(&frame);
+            Ok(())
         };
-        if let Some(sent) = self.nodes[from].write_layer_packet(id, self.now, &mut buffer, write) {
+        if let Ok(sent) =
+            Context::new(&mut self.nodes[from], self.now).write_packet(id, &mut buffer, write)
+        {
             let mut member = Layered::new(&mut self.nodes[to], &mut self.layers[to]);
             _ = member.handle_datagram(from as u16, &mut buffer[..sent.len], self.now);
         }
@@ -195,7 +199,8 @@ impl ViewsCluster {
         if is_durable {
             self.files[index] = Some(bytes);
         }
-        self.layers[index].handle_save_result(&self.nodes[index], is_durable, self.now);
+        let cx = Context::new(&mut self.nodes[index], self.now);
+        self.layers[index].handle_save_result(&cx, is_durable);
         true
     }
 

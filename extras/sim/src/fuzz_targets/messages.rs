@@ -8,6 +8,7 @@ use swim_messages::{
     CAPABILITY, Event, FixedMemory, HeapMemory, Memory, Messages, MessagesConfig, PayloadKind,
     Receipt,
 };
+use swim_protocol::layer::Context;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
 
@@ -208,9 +209,13 @@ impl<M: Memory> MessagingCluster<M> {
         message.resize(4 + len, 7);
         // A later message may time out before an earlier one.
         let timeout = Duration::from_millis([3_000, 100, 30_000][len % 3]);
-        if let Ok(receipt) =
-            messages.send_to(node, id, (PayloadKind::Response, &message), timeout, now)
-        {
+        if let Ok(receipt) = messages.send_to(
+            &Context::new(node, now),
+            id,
+            (PayloadKind::Response, &message),
+            timeout,
+            now,
+        ) {
             sent_to.insert(receipt, (to, *next_number));
             *next_number += 1;
         }
@@ -222,10 +227,15 @@ impl<M: Memory> MessagingCluster<M> {
         let (now, id) = (self.now, self.members[to].node.id());
         let mut buffer = [0; 1_400];
         let length = [body.len() as u8, kind];
-        let transmit = self.members[from].node.write_layer_packet(id, now, &mut buffer, |writer| {
-            writer.write_encoded_frames(&[&length, body].concat());
-        });
-        if let Some(transmit) = transmit {
+        let transmit = Context::new(&mut self.members[from].node, now).write_packet(
+            id,
+            &mut buffer,
+            |writer| {
+                writer.write_encoded_frames(&[&length, body].concat());
+                Ok(())
+            },
+        );
+        if let Ok(transmit) = transmit {
             let bytes = buffer[..transmit.len].to_vec();
             self.in_flight.push_back(InFlightPacket { sent_at: now, from, to, bytes });
         }

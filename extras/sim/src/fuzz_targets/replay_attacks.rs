@@ -4,9 +4,9 @@ use core::time::Duration;
 
 use swim_fuzz_harness::{MessageCarrier, fuzz_replay_attacks_on};
 use swim_messages::{CAPABILITY, Event, HeapMemory, Messages, MessagesConfig, PayloadKind};
-use swim_protocol::layer::Layer;
+use swim_protocol::NodeId;
+use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Growable;
-use swim_protocol::{Instant, Node, NodeId};
 
 const DIRECT_MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -19,10 +19,10 @@ pub fn fuzz_replay_attacks(bytes: &[u8]) {
     fuzz_replay_attacks_on(CAPABILITY, start_carrier, bytes);
 }
 
-fn start_carrier(node: &Node<u16, Growable>, now: Instant) -> Box<dyn MessageCarrier> {
-    let run = (node.id(), node.local().generation);
+fn start_carrier(cx: &Context<'_, u16, Growable>) -> Box<dyn MessageCarrier> {
+    let run = (cx.id(), cx.local().generation);
     let (config, memory) = (MessagesConfig::lan(), HeapMemory::default());
-    Box::new(Carrier(Messages::new(config, memory, run, node.layer_secret(), now)))
+    Box::new(Carrier(Messages::new(config, memory, run, cx.secret(), cx.now())))
 }
 
 struct Carrier(Messages<HeapMemory>);
@@ -32,18 +32,12 @@ impl MessageCarrier for Carrier {
         &mut self.0
     }
 
-    fn send(
-        &mut self,
-        node: &Node<u16, Growable>,
-        to: Option<NodeId>,
-        message: &[u8],
-        now: Instant,
-    ) {
+    fn send(&mut self, cx: &Context<'_, u16, Growable>, to: Option<NodeId>, message: &[u8]) {
         let payload = (PayloadKind::Message, message);
         // Sending fails if the log is full, or if the recipient is unknown or the sender itself.
         match to {
-            Some(to) => _ = self.0.send_to(node, to, payload, DIRECT_MESSAGE_TIMEOUT, now),
-            None => _ = self.0.broadcast(message, now),
+            Some(to) => _ = self.0.send_to(cx, to, payload, DIRECT_MESSAGE_TIMEOUT, cx.now()),
+            None => _ = self.0.broadcast(message, cx.now()),
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use swim_fuzz_harness::FuzzInput;
 use swim_messages::{HeapMemory, LayerKind, Messages, MessagesConfig};
-use swim_protocol::layer::MIN_LAYER_KIND;
+use swim_protocol::layer::{Context, MIN_LAYER_KIND};
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
 use swim_state::{EntryUpdate, Replica, ReplicaConfig, ReplicaEvent, encode_record};
@@ -62,10 +62,8 @@ type Entries = BTreeMap<(NodeId, Arc<str>), Arc<[u8]>>;
 
 /// A node combined with either the attacker's message layer or an honest member's replica.
 type LayeredMember<'c> = Layered<
-    u16,
-    Growable,
-    (Option<&'c mut Messages<HeapMemory>>, Option<&'c mut Replica>),
     &'c mut Node<u16, Growable>,
+    (Option<&'c mut Messages<HeapMemory>>, Option<&'c mut Replica>),
 >;
 
 struct StateCluster {
@@ -91,7 +89,7 @@ struct RecordedFrame {
 impl StateCluster {
     fn new() -> Self {
         let now = Instant::ZERO;
-        let nodes = [0, 1, 2].map(|address: u16| {
+        let mut nodes = [0, 1, 2].map(|address: u16| {
             let identity = Identity::new(NodeId::new(address.into()), address);
             let identity = identity.with_capabilities(Replica::CAPABILITY);
             let node = Node::new(identity, Config::lan(), Growable::new(8, 0), address.into(), now);
@@ -104,7 +102,7 @@ impl StateCluster {
         let settings = MessagesConfig::lan().with_layer(LayerKind::State);
         let run = (nodes[ATTACKER].id(), nodes[ATTACKER].local().generation);
         let attacker = Messages::new(settings, HeapMemory::default(), run, 2, now);
-        let replicas = [new_replica(&nodes[0], now), new_replica(&nodes[1], now)];
+        let replicas = [new_replica(&mut nodes[0], now), new_replica(&mut nodes[1], now)];
         Self { now, nodes, replicas, attacker, reported: Default::default(), recorded: Vec::new() }
     }
 
@@ -135,10 +133,15 @@ impl StateCluster {
         frame.extend(body);
         let id = self.nodes[to].id();
         let mut buffer = [0; 1_400];
-        let sent = self.nodes[ATTACKER].write_layer_packet(id, self.now, &mut buffer, |writer| {
-            writer.write_encoded_frames(&frame);
-        });
-        let Some(sent) = sent else { return };
+        let sent = Context::new(&mut self.nodes[ATTACKER], self.now).write_packet(
+            id,
+            &mut buffer,
+            |writer| {
+                writer.write_encoded_frames(&frame);
+                Ok(())
+            },
+        );
+        let Ok(sent) = sent else { return };
         self.deliver(ATTACKER, to, &mut buffer[..sent.len]);
     }
 
@@ -241,9 +244,10 @@ impl StateCluster {
     }
 }
 
-fn new_replica(node: &Node<u16, Growable>, now: Instant) -> Replica {
+fn new_replica(node: &mut Node<u16, Growable>, now: Instant) -> Replica {
     let config = ReplicaConfig::default();
-    let mut replica = Replica::new(node, config, node.layer_secret(), now);
+    let secret = Context::new(node, now).secret();
+    let mut replica = Replica::new(node, config, secret, now);
     replica.bootstrap();
     replica
 }

@@ -110,15 +110,13 @@ fn complete_disk_write(cluster: &mut Cluster, node: usize) {
     match fault {
         DiskFault::None => {
             with_machine(cluster, node, |machine, _| machine.views.commit_disk_write());
-            with_views(cluster, node, |views, node, now| views.handle_save_result(node, true, now));
+            with_views(cluster, node, |views, cx, _| views.handle_save_result(cx, true));
         }
         DiskFault::Failing => {
             with_machine(cluster, node, |machine, host| {
                 machine.views.interrupt_disk_write(host.rng)
             });
-            with_views(cluster, node, |views, node, now| {
-                views.handle_save_result(node, false, now)
-            });
+            with_views(cluster, node, |views, cx, _| views.handle_save_result(cx, false));
         }
         DiskFault::Hung => {
             with_machine(cluster, node, |machine, host| machine.views.postpone_disk_write(host));

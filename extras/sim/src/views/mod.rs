@@ -8,7 +8,7 @@ mod oracle;
 use core::time::Duration;
 
 use swim_protocol::Instant;
-use swim_sim::{Cluster, SimNode};
+use swim_sim::{Cluster, SimContext};
 use swim_views::{BootstrapError, BootstrapMode, Candidacy, Views, ViewsConfig};
 
 use crate::application::{LayerApplication, machine, with_machine};
@@ -127,7 +127,7 @@ impl ConsistentViews for Cluster {
         mode: BootstrapMode,
     ) -> Option<Result<u64, BootstrapError>> {
         let unix_time = START_UNIX_TIME + self.now().saturating_duration_since(Instant::ZERO);
-        with_views(self, node, |views, node, now| views.bootstrap(node, mode, unix_time, now))
+        with_views(self, node, |views, cx, _| views.bootstrap(cx, mode, unix_time))
     }
 
     fn campaign(&mut self, node: usize) {
@@ -211,10 +211,10 @@ fn release_leases(cluster: &mut Cluster, node: usize, candidacy: Option<Candidac
 fn with_views<R>(
     cluster: &mut Cluster,
     node: usize,
-    command: impl FnOnce(&mut Views, &SimNode, Instant) -> R,
+    command: impl FnOnce(&mut Views, &SimContext<'_>, Instant) -> R,
 ) -> Option<R> {
     // A command can make the layer's timer due immediately.
-    cluster.with_layer_and_timers(node, |stack: &mut LayerStack, node, now| {
-        command(stack.views.as_mut().expect("the node must have a views layer"), node, now)
+    cluster.with_layer_and_timers(node, |stack: &mut LayerStack, cx| {
+        command(stack.views.as_mut().expect("the node must have a views layer"), cx, cx.now())
     })
 }

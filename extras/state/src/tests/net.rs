@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swim_messages::LayerKind;
 use swim_protocol::internals::Rng;
+use swim_protocol::layer::Context;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 
@@ -94,7 +95,7 @@ impl Net {
         let storage = Growable::new(rows, 64);
         let mut node = Node::new(identity, self.config, storage, secret, self.now).unwrap();
         let run = (node.id(), node.local().generation);
-        let state = State::new(limits, run, node.layer_secret(), self.now);
+        let state = State::new(limits, run, Context::new(&mut node, self.now).secret(), self.now);
         for seed in seeds {
             node.join(*seed, self.now).unwrap();
         }
@@ -136,7 +137,7 @@ impl Net {
                 let (from, to, mut bytes) = flight.remove();
                 let Some((node, state)) = self.members.get_mut(&to) else { continue };
                 if let Ok(received) = node.handle_datagram(from, &mut bytes, now) {
-                    state.handle_frames(node, &received, now);
+                    state.handle_frames(&mut Context::new(node, now), &received, now);
                 }
                 self.poll(to);
                 deadlines.insert(to, self.deadline(to));
@@ -145,7 +146,7 @@ impl Net {
                 if deadline.is_some_and(|at| at <= now) {
                     let (node, state) = self.members.get_mut(&address).unwrap();
                     node.handle_timeout(now);
-                    state.handle_timeout(node, now);
+                    state.handle_timeout(&Context::new(node, now), now);
                     self.poll(address);
                     *deadline = self.deadline(address);
                 }
@@ -178,7 +179,7 @@ impl Net {
                 |seed: &&u16| node.member(id(**seed)).is_some_and(|it| it.status.is_live());
             let joined = seeds.iter().filter(is_live).count();
             let seeds = SeedCount { joined, missing: seeds.len() - joined, includes_self: false };
-            state.try_bootstrap(node, seeds, crate::BOOTSTRAP_DELAY, now);
+            state.try_bootstrap(&Context::new(node, now), seeds, crate::BOOTSTRAP_DELAY, now);
         }
         while node.poll_event().is_some() {}
         while let Some(change) = state.poll_change() {
@@ -193,9 +194,7 @@ impl Net {
             let (node, state) = self.members.get_mut(&address).unwrap();
             let sent = node.poll_transmit(now, &mut buffer).or_else(|| {
                 self.sent += 1;
-                state.poll_transmit(now, |to, fill| {
-                    node.write_layer_packet(to, now, &mut buffer, fill)
-                })
+                state.poll_transmit(&mut Context::new(node, now), &mut buffer)
             });
             let Some(sent) = sent else { return self.sent -= 1 };
             let is_cut = self.partitioned.contains(&address) != self.partitioned.contains(&sent.to);

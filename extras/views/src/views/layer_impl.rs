@@ -4,7 +4,7 @@
 use core::time::Duration;
 
 use swim_protocol::encryption::EncryptionMode;
-use swim_protocol::layer::{Layer, Members, WritePacket};
+use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Storage;
 use swim_protocol::{AcceptedPacket, Address, Instant, Lifecycle, Node, Transmit};
 
@@ -21,53 +21,54 @@ impl<A: Address, S: Storage> Layer<A, S> for Views {
         crate::CAPABILITY
     }
 
-    fn handle_packet(
-        &mut self,
-        node: &mut Node<A, S>,
-        received: &AcceptedPacket<'_>,
-        now: Instant,
-    ) {
-        self.track_id_loss(node, now);
+    fn handle_packet(&mut self, cx: &mut Context<'_, A, S>, received: &AcceptedPacket<'_>) {
+        let now = cx.now();
+        self.track_id_loss(cx, now);
         let Some(frame) = received.frames().find(|frame| frame.kind == FRAME_KIND) else { return };
         let is_authentic =
-            node.encryption_mode() == Some(EncryptionMode::Require) && received.sender != self.id;
+            cx.encryption_mode() == Some(EncryptionMode::Require) && received.sender != self.id;
         let (Ok(frame), true) = (frame.read::<Frame>(), is_authentic) else {
             self.stats.frames_rejected += 1;
             return;
         };
         self.advance_clock(now);
         let is_cookie_valid = match frame.body {
-            FrameBody::Fetch { cookie, .. } => node.check_cookie(received.sender, cookie, now),
+            FrameBody::Fetch { cookie, .. } => cx.check_cookie(received.sender, cookie),
             _ => false,
         };
-        self.handle_frame(node, received.sender, frame, is_cookie_valid);
-        self.drain_loopback(node);
+        self.handle_frame(cx, received.sender, frame, is_cookie_valid);
+        self.drain_loopback(cx);
     }
 
-    fn handle_timeout(&mut self, node: &mut Node<A, S>, now: Instant) {
+    fn handle_timeout(&mut self, cx: &mut Context<'_, A, S>) {
+        let now = cx.now();
         self.advance_clock(now);
-        self.track_id_loss(node, now);
-        if let Some(ring) = node.keys() {
+        self.track_id_loss(cx, now);
+        if let Some(ring) = cx.keys() {
             self.record_key_rotation(ring.primary_id());
         }
-        self.sync_with_node_lifecycle(
-            node.lifecycle() == Lifecycle::Alive && !node.is_leave_pending(),
-        );
+        self.sync_with_node_lifecycle(cx.is_active());
         if self.now >= self.tick_at {
-            self.tick(node);
+            self.tick(cx);
         }
     }
 
-    fn poll_transmit(&mut self, _: Instant, write: &mut WritePacket<'_, A>) -> Option<Transmit<A>> {
+    fn poll_transmit(
+        &mut self,
+        cx: &mut Context<'_, A, S>,
+        buffer: &mut [u8],
+    ) -> Option<Transmit<A>> {
         while let Some((to, mut frame)) = self.outbox.pop_front() {
-            let transmit = write(to, &mut |writer| {
+            let transmit = cx.write_packet(to, buffer, |writer| {
                 if let FrameBody::Hint { cookie } = &mut frame.body {
                     *cookie = writer.cookie();
                 }
-                self.stats.frames_dropped += u64::from(!writer.write_frame(FRAME_KIND, &frame));
+                writer
+                    .write_frame(FRAME_KIND, &frame)
+                    .inspect_err(|_| self.stats.frames_dropped += 1)
             });
-            if transmit.is_some() {
-                return transmit;
+            if let Ok(transmit) = transmit {
+                return Some(transmit);
             }
         }
         None
@@ -79,10 +80,11 @@ impl<A: Address, S: Storage> Layer<A, S> for Views {
 
     /// Waits up to ten seconds for the cluster to choose a view without the local node, so that a
     /// voter can hand over its vote. Does not wait if there is no quorum.
-    fn flush(&mut self, node: &Node<A, S>, requested_at: Instant, now: Instant) -> Option<Instant> {
+    fn flush(&mut self, cx: &mut Context<'_, A, S>, requested_at: Instant) -> Option<Instant> {
+        let now = cx.now();
         self.advance_clock(now);
         self.sync_with_node_lifecycle(false);
-        let is_over = self.has_left(node)
+        let is_over = self.has_left(cx)
             || !self.has_quorum(now)
             || now.saturating_duration_since(requested_at) >= MAX_LEAVE_WAIT;
         (!is_over).then(|| now.saturating_add(LEAVE_CHECK_INTERVAL))

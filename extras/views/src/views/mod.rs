@@ -17,6 +17,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use swim_protocol::encryption::{EncryptionMode, KeyId};
+use swim_protocol::layer::Context;
 use swim_protocol::storage::Storage;
 use swim_protocol::{Address, Instant, Label, Node, NodeId, Status};
 
@@ -259,13 +260,12 @@ impl Views {
     /// case.
     pub fn bootstrap<A: Address, S: Storage>(
         &mut self,
-        node: &Node<A, S>,
+        cx: &Context<'_, A, S>,
         purpose: BootstrapMode,
         unix_time: Duration,
-        now: Instant,
     ) -> Result<u64, BootstrapError> {
-        let has_missing_seeds = node.seed_count().missing > 0;
-        self.bootstrap_with_seeds(node, has_missing_seeds, purpose, unix_time, now)
+        let has_missing_seeds = cx.seed_count().missing > 0;
+        self.bootstrap_with_seeds(cx, has_missing_seeds, purpose, unix_time)
     }
 
     /// Like [`bootstrap`](Self::bootstrap), but for a driver that manages the seeds itself, for
@@ -278,15 +278,14 @@ impl Views {
     /// case.
     pub fn bootstrap_with_seeds<A: Address, S: Storage>(
         &mut self,
-        node: &Node<A, S>,
+        cx: &Context<'_, A, S>,
         has_missing_seeds: bool,
         purpose: BootstrapMode,
         unix_time: Duration,
-        now: Instant,
     ) -> Result<u64, BootstrapError> {
-        self.advance_clock(now);
-        self.check_bootstrap_allowed(node, purpose, has_missing_seeds)?;
-        Ok(self.create_bootstrap_view(node, unix_time))
+        self.advance_clock(cx.now());
+        self.check_bootstrap_allowed(cx, purpose, has_missing_seeds)?;
+        Ok(self.create_bootstrap_view(cx, unix_time))
     }
 
     /// Returns the latest view known to the local node, or `None` if it has not found one yet. The
@@ -338,11 +337,10 @@ impl Views {
     /// failure the member stops voting, asks to be replaced, and retries every second.
     pub fn handle_save_result<A: Address, S: Storage>(
         &mut self,
-        node: &Node<A, S>,
+        cx: &Context<'_, A, S>,
         is_durable: bool,
-        now: Instant,
     ) {
-        self.finish_save(node, is_durable, now);
+        self.finish_save(cx, is_durable, cx.now());
     }
 
     /// Returns whether the local node is able to save its votes.

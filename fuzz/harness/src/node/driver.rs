@@ -219,7 +219,7 @@ impl<'l, S: Storage> Driver<'l, S> {
                 self.receive(from, bytes);
             }
             Operation::PortUnreachable { address } => {
-                self.node.handle_port_unreachable(address, self.now);
+                let _ = self.node.handle_port_unreachable(address, None, self.now);
                 self.phi.handle_port_unreachable(&mut self.node, address, self.now);
                 self.finish_step(Input::PortUnreachable(address));
             }
@@ -337,7 +337,7 @@ impl<'l, S: Storage> Driver<'l, S> {
         let address = quoted.transmit.to;
         self.log(format_args!("from {address:?}: port unreachable"));
         let is_accepted =
-            self.node.handle_quoted_port_unreachable(address, &quoted.bytes, self.now);
+            self.node.handle_port_unreachable(address, Some(&quoted.bytes), self.now).is_ok();
         self.finish_step(Input::QuotedPortUnreachable {
             address,
             quoted: quoted.message,
@@ -376,7 +376,7 @@ impl<'l, S: Storage> Driver<'l, S> {
         }
         let input = match (outcome, &packet) {
             (Ok(accepted), Some(packet)) => {
-                self.phi.handle_packet(&accepted, packet, &self.requests, self.now);
+                self.phi.handle_packet(&mut self.node, &accepted, packet, &self.requests, self.now);
                 let is_reconnect_ack = after.reconnects_acked > before.reconnects_acked;
                 if is_merged || packet.update_count == 0 {
                     Input::Packet { from, packet, is_reconnect_ack }
@@ -448,7 +448,7 @@ impl<'l, S: Storage> Driver<'l, S> {
                 return Input::Remove(member.id());
             }
             Command::ProbeNow { member } => {
-                node.probe_now(member.id(), now);
+                let _ = node.probe_now(member.id(), now);
                 return Input::ProbeNow(member.id());
             }
             Command::SetMetadata { len } => node.set_metadata(&vec![len; len.into()], now).is_ok(),

@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use super::setup::Addr;
 use swim_protocol::health::{Monitor, Phi};
+use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::{Message, Packet};
 use swim_protocol::{AcceptedPacket, Instant, Lifecycle, Node, NodeId};
@@ -32,10 +33,12 @@ impl PhiMonitorChecker {
     pub fn handle_timeout<S: Storage>(&mut self, node: &mut Node<Addr, S>, now: Instant) {
         let Some(monitor) = &mut self.monitor else { return };
         let before = monitor.phi(now);
-        if !monitor.handle_timeout(node, now) {
+        let is_due = monitor.next_ping_at() <= now;
+        monitor.handle_timeout(&mut Context::new(node, now));
+        if !is_due {
             return;
         }
-        assert!(monitor.poll_timeout() > now || now == Instant::MAX, "{monitor:?} stays due");
+        assert!(monitor.next_ping_at() > now || now == Instant::MAX, "{monitor:?} stays due");
         let is_live = node.member(monitor.id()).is_some_and(|member| {
             member.id != node.id() && member.status.is_live() && !member.withheld && !member.asleep
         });
@@ -54,8 +57,9 @@ impl PhiMonitorChecker {
 
     /// Passes a packet to the monitor. Checks that φ changes only when the monitored member acks
     /// one of the node's pings, and that each ack counts once.
-    pub fn handle_packet(
+    pub fn handle_packet<S: Storage>(
         &mut self,
+        node: &mut Node<Addr, S>,
         received: &AcceptedPacket<'_>,
         packet: &Packet<'_, Addr>,
         requests: &RequestTracker,
@@ -63,14 +67,16 @@ impl PhiMonitorChecker {
     ) {
         let Some(monitor) = &mut self.monitor else { return };
         let before = monitor.phi(now);
-        if !monitor.handle_packet(received, now) {
+        let awaited = monitor.awaited_ack();
+        monitor.handle_packet(&mut Context::new(node, now), received);
+        if monitor.awaited_ack() == awaited {
             return assert_eq!(monitor.phi(now), before, "{packet:?} has changed φ");
         }
         let Some(Message::Ack(ack)) = packet.message else { panic!("{packet:?} is not an ack") };
         assert_eq!(packet.header.sender, monitor.id());
         assert!(requests.could_know_ping_seq(ack.seq, monitor.id()), "{packet:?} is forged");
         assert_eq!(monitor.phi(now), Phi::ZERO);
-        assert!(!monitor.handle_packet(received, now), "{packet:?} has counted twice");
+        assert_eq!(monitor.awaited_ack(), None, "{packet:?} could count twice");
     }
 
     /// Passes an ICMP error to the monitor. Checks that φ does not change, because ICMP errors can
@@ -83,7 +89,7 @@ impl PhiMonitorChecker {
     ) {
         let Some(monitor) = &mut self.monitor else { return };
         let before = monitor.phi(now);
-        monitor.handle_port_unreachable(node, address, now);
+        monitor.handle_port_unreachable(&mut Context::new(node, now), address);
         assert_eq!(monitor.phi(now), before);
     }
 }

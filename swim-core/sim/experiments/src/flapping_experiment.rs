@@ -252,7 +252,7 @@ impl FlappingExperiment {
 /// Returns the fraction of responsive members that `node` excludes from its list of healthy
 /// members.
 fn fraction_of_responsive_members_excluded(node: &Node<SimAddress, SimStorage>) -> f64 {
-    let responsive = node.members().filter(|member| node.health(member).is_responsive()).count();
+    let responsive = node.members().filter(|member| member.health().is_responsive()).count();
     let listed = node.healthy_members(|_| true).count();
     (responsive - listed) as f64 / responsive.max(1) as f64
 }

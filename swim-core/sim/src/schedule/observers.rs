@@ -142,7 +142,7 @@ fn check_exclusion_cap(node: &SimNode, filtered: NodeId) -> Result<(), Violation
     for skipped in [None, Some(filtered)] {
         let filter = |member: &Member<'_, SimAddress>| Some(member.id) != skipped;
         let members = node.members().filter(filter);
-        let responsive = members.filter(|member| node.health(member).is_responsive()).count();
+        let responsive = members.filter(|member| member.health().is_responsive()).count();
         let excluded = responsive - node.healthy_members(filter).count();
         require(rule::EXCLUSION_CAP, "at most a third is excluded", excluded <= responsive / 3)?;
     }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::address::{Address, MAX_ADDRESS_LEN};
 #[cfg(feature = "alloc")]
 use crate::config::LOST_PEER_TIMEOUT;
+use crate::error::LostPeerError;
 use crate::member::{Incarnation, NodeId, Status};
 use crate::node::Node;
 use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_LOST_PEERS, Storage};
@@ -133,7 +134,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// let identity = Identity::new(NodeId::new(7), 1);
     /// let mut node: SmallNode =
     ///     Node::new(identity, Config::radio(), Fixed::new(), 41, Instant::ZERO)?;
-    /// assert!(node.add_lost_peer(NodeId::new(8), 2, Instant::ZERO));
+    /// node.add_lost_peer(NodeId::new(8), 2, Instant::ZERO)?;
     /// let mut file = Vec::new();
     /// save(&node, &mut file)?;
     ///
@@ -154,29 +155,34 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Adds a member that is known from a previous run. The member is pinged soon, and then
     /// periodically until it acks, for up to 24 hours.
     ///
-    /// Returns `false` if the member is known to be alive or to have left, is this node itself, or
-    /// has a disallowed address. Also returns `false` if the list already holds
-    /// [`MAX_LOST_PEERS`](crate::storage::MAX_LOST_PEERS) entries. In that case, try again later,
-    /// at least while this node [is alone](Self::is_alone).
-    #[must_use = "false if the member was not added"]
-    pub fn add_lost_peer(&mut self, id: NodeId, address: A, now: Instant) -> bool {
+    /// # Errors
+    ///
+    /// Returns a [`LostPeerError`] if the member is not lost or not allowed, or the list is full.
+    pub fn add_lost_peer(
+        &mut self,
+        id: NodeId,
+        address: A,
+        now: Instant,
+    ) -> Result<(), LostPeerError> {
         let now = self.advance_clock(now);
         let row = self.table.find_record(id);
         let is_known = row.is_some_and(|row| row.is_live() || row.status() == Status::Left);
         if is_known || id == self.id() || address == self.address() {
-            return false;
+            return Err(LostPeerError::NotLost);
         }
         if !self.allowed.allows(&address) {
             self.stats.ignored_forbidden.inc();
-            return false;
+            return Err(LostPeerError::Forbidden);
         }
         let is_first = self.lost_peers.is_empty();
-        let added = self.lost_peers.add_saved_peer(id, address, now);
-        if added && is_first {
+        if !self.lost_peers.add_saved_peer(id, address, now) {
+            return Err(LostPeerError::Full);
+        }
+        if is_first {
             self.expect_peer_table();
             self.start_reconnect_burst();
         }
-        added
+        Ok(())
     }
 
     /// Adds as many peers from a previous run as fit in the lost peer list. Call this after every
@@ -197,7 +203,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 return;
             }
             let Some((id, address)) = saved_peers.waiting.pop_front() else { return };
-            let added = self.add_lost_peer(id, address, now);
+            let added = self.add_lost_peer(id, address, now).is_ok();
             if added && self.is_alone() {
                 saved_peers.waiting.push_back((id, address));
             }

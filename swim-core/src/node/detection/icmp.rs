@@ -6,7 +6,7 @@
 //!   up, so the process is merely paused, unless another program responds at the member's address.
 
 use crate::address::Address;
-use crate::error::PacketError;
+use crate::error::{PacketError, UnverifiedQuote};
 use crate::member::{Accuser, NodeId, RecordVersion, Status};
 use crate::merge::MemberState;
 use crate::node::Node;
@@ -24,6 +24,14 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Reports that the operating system returned "port unreachable" or "connection refused" for a
     /// packet to `address`. Do not report other errors.
     ///
+    /// ICMP errors are easy to forge, so pass the packet that the error quotes, or at least its
+    /// first [`MAX_QUOTE_LEN`] bytes, even if the quote is empty. Pass `None` only if the transport
+    /// has no quotes, because the error is then trusted.
+    ///
+    /// When a member does not ack, the node also pings a closed port on its host
+    /// ([`Address::closed_port`]). For that address, report any "destination unreachable" error
+    /// with its quote, but only if the host itself sent it, because it shows that the host is up.
+    ///
     /// A member is declared dead immediately if two packets from this node and the packets from two
     /// relays caused this error. Reports about an address that is not being probed are
     /// counted and otherwise ignored, as are all reports if
@@ -35,7 +43,50 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// `now` must be the time at which the driver read the error, even if it has read other packets
     /// since, because the error says nothing about a probe that started later.
-    pub fn handle_port_unreachable(&mut self, address: A, now: Instant) {
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UnverifiedQuote`] if `quoted` is not a ping from this node that awaits its ack.
+    // Inlined, so that firmware that passes no quotes does not link their parser.
+    #[inline]
+    pub fn handle_port_unreachable(
+        &mut self,
+        address: A,
+        quoted: Option<&[u8]>,
+        now: Instant,
+    ) -> Result<(), UnverifiedQuote> {
+        if let Some(quoted) = quoted {
+            let Some(seq) = self.outstanding_ping_seq(quoted) else {
+                self.stats.port_unreachable_unverified.inc();
+                return Err(UnverifiedQuote);
+            };
+            if self.is_host_ping_port(address, seq) {
+                if let Some(probe) = self.detector.prober.find_by_seq_mut(seq) {
+                    probe.host_responded = true;
+                }
+                return Ok(());
+            }
+        }
+        self.record_port_unreachable(address, now);
+        Ok(())
+    }
+
+    /// Returns the sequence number of a quoted ping, if this node still awaits its ack.
+    fn outstanding_ping_seq(&mut self, quoted: &[u8]) -> Option<u32> {
+        let mut beginning = [0; MAX_QUOTE_LEN];
+        for (byte, quoted) in beginning.iter_mut().zip(quoted) {
+            *byte = *quoted;
+        }
+        let seq = beginning
+            .get_mut(..quoted.len().min(MAX_QUOTE_LEN))
+            .and_then(|beginning| self.crypto.packets.decrypt_truncated_packet(beginning))
+            .and_then(Packet::<A>::quoted_ping_seq)?;
+        let is_outstanding = self.detector.prober.find_by_seq(seq).is_some()
+            || self.detector.relays.is_awaiting_ack(seq);
+        is_outstanding.then_some(seq)
+    }
+
+    fn record_port_unreachable(&mut self, address: A, now: Instant) {
         let read_at = now;
         self.advance_clock(now);
         // Do not use an untrusted error even as a hint. A forged error would end probe stages early
@@ -71,47 +122,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         if let Some(relay) = relay {
             self.start_unscheduled_probe(relay);
         }
-    }
-
-    /// Like [`handle_port_unreachable`](Self::handle_port_unreachable), but for an ICMP error that
-    /// quotes the original packet, or at least its first
-    /// [`MAX_QUOTE_LEN`](crate::driver::MAX_QUOTE_LEN) bytes.
-    ///
-    /// ICMP errors are easy to forge, so the error is accepted only if it quotes a ping from this
-    /// node that has not been acked yet. Returns whether the error was accepted.
-    ///
-    /// When a member does not ack, the node also pings a closed port on its host
-    /// ([`Address::closed_port`]). For that address, report any "destination unreachable" error,
-    /// but only if the host itself sent it, because the error is taken as evidence that the host is
-    /// up.
-    pub fn handle_quoted_port_unreachable(
-        &mut self,
-        address: A,
-        quoted: &[u8],
-        now: Instant,
-    ) -> bool {
-        let mut beginning = [0; MAX_QUOTE_LEN];
-        for (byte, quoted) in beginning.iter_mut().zip(quoted) {
-            *byte = *quoted;
-        }
-        let seq = beginning
-            .get_mut(..quoted.len().min(MAX_QUOTE_LEN))
-            .and_then(|beginning| self.crypto.packets.decrypt_truncated_packet(beginning))
-            .and_then(Packet::<A>::quoted_ping_seq);
-        let accepted = seq.is_some_and(|seq| {
-            self.detector.prober.find_by_seq(seq).is_some()
-                || self.detector.relays.is_awaiting_ack(seq)
-        });
-        match seq.filter(|_| accepted) {
-            Some(seq) if self.is_host_ping_port(address, seq) => {
-                if let Some(probe) = self.detector.prober.find_by_seq_mut(seq) {
-                    probe.host_responded = true;
-                }
-            }
-            Some(_) => self.handle_port_unreachable(address, now),
-            None => self.stats.port_unreachable_unverified.inc(),
-        }
-        accepted
     }
 
     /// Forwards a "port unreachable" error to the nodes that asked this node to ping `address`.

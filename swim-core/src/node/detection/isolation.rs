@@ -61,7 +61,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Returns the number of members whose death is [withheld](crate::Member::withheld).
-    pub fn withheld_count(&self) -> usize {
+    pub(in crate::node) fn withheld_count(&self) -> usize {
         self.table.withheld_death_count()
     }
 

@@ -67,7 +67,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// due. After a stall, all running probes are discarded.
     #[cold]
     pub(in crate::node) fn detect_stall(&mut self, now: Instant) {
-        let Some(due) = self.poll_timeout() else { return };
+        let Some(due) = self.next_deadline() else { return };
         let lateness = now.duration_since(due);
         let tolerated = self.config.scaled.min_stall.max(self.config.scaled.min_ack_timeout);
         if lateness <= tolerated || self.is_alone() || !self.is_alive() {

@@ -23,7 +23,6 @@ mod suspicion;
 pub(super) mod sweep;
 
 use crate::address::Address;
-use crate::member::NodeId;
 use crate::storage::Limits;
 use crate::time::{CompactDuration, Instant};
 
@@ -43,8 +42,6 @@ pub(crate) struct FailureDetector<A, L: Limits> {
     pub stall: StallTracker,
     /// Members that have acked recently.
     pub witnesses: ReachabilityWitnesses,
-    /// The member that most recently acked a probe, and so has the latest RTT sample.
-    pub last_acked: Option<NodeId>,
     /// When a live member last responded to a request, which is evidence that the local node is not
     /// isolated. Stalls and sleeps since then are added to this time.
     pub last_contact_at: Instant,
@@ -61,7 +58,6 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
             flaps: FlapDetector::default(),
             stall: StallTracker::new(now),
             witnesses: ReachabilityWitnesses::default(),
-            last_acked: None,
             last_contact_at: now,
             rtt_estimator: RttEstimator::new(limits),
         }

@@ -177,7 +177,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             // Witness rule: later probes pick a member that has acked recently as one of their
             // relays.
             self.detector.witnesses.record_response(target);
-            self.detector.last_acked = Some(target);
+            self.table.track_changed_member(target);
             self.follow_up_probe_ack(ack, context);
         }
         self.record_acked_probe(acked);

@@ -36,8 +36,7 @@ const OFFER_DELAY_DIVISOR: u32 = 2;
 /// member as usual. Each cluster keeps sending one request every four probe intervals, so clusters
 /// that formed at the same time eventually merge.
 ///
-/// In your own event loop, call [`Layered::start_discovery`](crate::Layered::start_discovery). A
-/// driver that uses this type directly passes received broadcasts to
+/// A driver runs this state machine beside the node. It passes received broadcasts to
 /// [`handle_datagram`](Self::handle_datagram), and sends the output of
 /// [`poll_transmit`](Self::poll_transmit) to the broadcast address. It also calls
 /// [`Node::expect_seeds`], because a lone node otherwise joins any cluster that pings its address.

@@ -44,6 +44,18 @@ pub(in crate::node) struct Linger {
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
+    /// Leaves without waiting for the layers.
+    pub(crate) fn begin_leave(&mut self, now: Instant) {
+        self.advance_clock(now);
+        self.local.pending_leave = None;
+        match self.lifecycle() {
+            Lifecycle::Alive => self.enter(Lifecycle::Leaving),
+            // The ID now belongs to another node, which is not leaving, so announce nothing.
+            Lifecycle::IdLost => self.finish_leave(AnnouncementOutcome::NoPeers),
+            Lifecycle::Leaving | Lifecycle::Left => {}
+        }
+    }
+
     /// Starts to announce the local record, which says that this node leaves or sleeps.
     pub(in crate::node) fn start_announcement(&mut self) {
         self.local.response_deadline = self.now.saturating_add(self.config.min_join_retry);

@@ -255,7 +255,9 @@ fn members_that_distrust_icmp_wait_for_a_paused_process_despite_forged_errors() 
             for node in (0..5).filter(|&node| node != VICTIM) {
                 for refused in 0..5 {
                     let address = cluster.address(refused);
-                    cluster.with_node(node, |node, now| node.handle_port_unreachable(address, now));
+                    cluster.with_node(node, |node, now| {
+                        _ = node.handle_port_unreachable(address, None, now)
+                    });
                 }
             }
             cluster.run_for(SECOND / 50)?;
@@ -339,12 +341,15 @@ fn a_host_response_counts_only_for_the_ping_that_it_quotes() {
     let number = forged.len() - 10;
     forged[number..].iter_mut().for_each(|byte| *byte ^= 0x55);
     for quote in [&[][..], &[0; 64], &forged] {
-        assert!(!observer.node.handle_quoted_port_unreachable(closed_port, quote, now));
+        assert!(observer.node.handle_port_unreachable(closed_port, Some(quote), now).is_err());
     }
-    assert!(observer.node.handle_quoted_port_unreachable(closed_port, &ping, now));
+    assert!(observer.node.handle_port_unreachable(closed_port, Some(&ping), now).is_ok());
     let gone = now.saturating_add(SECOND * 30);
     observer.run_until(gone);
-    assert!(!observer.node.handle_quoted_port_unreachable(closed_port, &ping, gone), "recorded");
+    assert!(
+        observer.node.handle_port_unreachable(closed_port, Some(&ping), gone).is_err(),
+        "recorded"
+    );
     let members = observer.node.members();
     assert!(members.filter(|member| member.status == Status::Suspect).all(|it| !it.paused));
 }
@@ -370,7 +375,7 @@ fn with_a_key_a_member_is_not_paused_if_its_address_echoes_the_ping() {
                 if to == member {
                     assert!(node.handle_datagram(returned_from, &mut packet, now).is_err());
                 } else {
-                    assert!(node.handle_quoted_port_unreachable(to, &packet, now));
+                    assert!(node.handle_port_unreachable(to, Some(&packet), now).is_ok());
                 }
             }
         }

@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, Once};
 use std::{panic, thread};
 
-use swim_protocol::layer::Layer;
-use swim_protocol::{AcceptedPacket, Instant};
+use swim_protocol::AcceptedPacket;
+use swim_protocol::layer::{Context, Layer};
 use swim_sim::{
-    Cluster, Failure, Name, Operation, Schedule, SimAddress, SimNode, SimStorage, test_rng_seeds,
+    Cluster, Failure, Name, Operation, Schedule, SimAddress, SimStorage, test_rng_seeds,
 };
 
 /// The arguments of `cargo test` that select the search.
@@ -136,8 +136,12 @@ fn saved_cases() -> PathBuf {
 struct PanicsWithFourMembers;
 
 impl Layer<SimAddress, SimStorage> for PanicsWithFourMembers {
-    fn handle_packet(&mut self, node: &mut SimNode, _: &AcceptedPacket<'_>, _: Instant) {
-        assert!(node.live_count() < 4, "too many members");
+    fn handle_packet(
+        &mut self,
+        cx: &mut Context<'_, SimAddress, SimStorage>,
+        _: &AcceptedPacket<'_>,
+    ) {
+        assert!(cx.live_count() < 4, "too many members");
     }
 }
 

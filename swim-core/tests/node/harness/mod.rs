@@ -16,7 +16,7 @@ use swim_protocol::driver::{AddressPredicate, SnapshotRecord};
 use swim_protocol::error::{
     InitError, JoinError, MetadataTooLong, PacketError, RemoveError, SleepError,
 };
-use swim_protocol::storage::MAX_OUTBOX_LEN;
+use swim_protocol::internals::MAX_OUTBOX_LEN;
 use swim_protocol::storage::{Fixed, Growable, ServerLimits, WithLimits};
 use swim_protocol::wire::{Header, Message, Update};
 use swim_protocol::{
@@ -129,7 +129,7 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
     }
 
     pub fn handle_port_unreachable(&mut self, address: u16, now: Instant) {
-        both!(self, handle_port_unreachable(address, now));
+        both!(self, handle_port_unreachable(address, None, now)).unwrap();
     }
 
     pub fn join(&mut self, seed: u16, now: Instant) -> Result<(), JoinError> {
@@ -212,7 +212,7 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
     }
 
     pub fn add_lost_peer(&mut self, member: u16, now: Instant) -> bool {
-        both!(self, add_lost_peer(id(member), member, now))
+        both!(self, add_lost_peer(id(member), member, now)).is_ok()
     }
 
     pub fn snapshot(&self) -> Vec<SnapshotRecord<u16>> {

@@ -55,7 +55,7 @@ fn call_input_methods(node: &mut SmallNode) {
     match black_box(0) {
         0 => drop(black_box(node.handle_datagram(opaque_address(), &mut datagram, now()))),
         1 => node.handle_timeout(now()),
-        _ => node.handle_port_unreachable(opaque_address(), now()),
+        _ => _ = node.handle_port_unreachable(opaque_address(), None, now()),
     }
 }
 

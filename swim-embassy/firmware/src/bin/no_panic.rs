@@ -9,6 +9,7 @@ use core::net::SocketAddr;
 
 // Provides the `critical-section` implementation.
 use cortex_m as _;
+use swim_protocol::layer::Context;
 use swim_protocol::Node;
 use swim_protocol::storage::Fixed;
 
@@ -30,8 +31,7 @@ fn main() -> ! {
         call! { node:
             handle_datagram(from, datagram, now)
             handle_timeout(now)
-            handle_port_unreachable(address, now)
-            handle_quoted_port_unreachable(address, quoted, now)
+            handle_port_unreachable(address, quoted, now)
             poll_transmit(now, buffer)
             poll_event()
             poll_timeout()
@@ -42,7 +42,6 @@ fn main() -> ! {
             rejoin(now)
             remove(id, now)
             probe_now(id, now)
-            ping(id, round, now)
             set_metadata(metadata, now)
             set_address(address, now)
             offer_address(address, source, now)
@@ -57,9 +56,10 @@ fn main() -> ! {
             set_encryption_mode(mode)
             set_salt(salt)
         }
-        black_box(node.write_layer_packet(any(), any(), any(), |writer| {
-            writer.write_frame(any(), &any::<&[u8]>());
-        }));
+        let mut cx = Context::new(node, any());
+        let _ = black_box(cx.ping(any(), any()));
+        let frame: &[u8] = any();
+        let _ = black_box(cx.write_packet(any(), any(), |it| it.write_frame(any(), &frame)));
         node.members().for_each(|member| _ = black_box(member));
     }
 }

@@ -12,7 +12,7 @@ use swim_extras_sim::{Layers, MessageEventKind, Messaging, MessagingConfigFn};
 use swim_messages::{HeapMemory, MessagesConfig, PayloadKind, SendError};
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_protocol::internals::Rng;
-use swim_protocol::{Instant, NodeId};
+use swim_protocol::{Instant, Lifecycle, NodeId};
 use swim_sim::{CheckLevel, Cluster, EpochSource, Link, Scenario, storage, test_rng_seeds};
 
 use model::{Model, RETENTION};
@@ -388,7 +388,9 @@ impl History {
 
     fn wait_synchronized(&mut self, node: usize) -> Result<bool, String> {
         for _ in 0..2_000 {
-            if self.cluster.node(node).is_some_and(|it| it.is_synchronized() && it.is_active()) {
+            if self.cluster.node(node).is_some_and(|it| {
+                it.is_synchronized() && it.lifecycle() == Lifecycle::Alive && !it.is_leave_pending()
+            }) {
                 return Ok(true);
             }
             self.wait(Duration::from_millis(1))?;

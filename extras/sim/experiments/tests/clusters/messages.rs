@@ -7,7 +7,7 @@ use swim_extras_sim::{
     DeliveryReport, DeliveryTracker, Layers, MessageEvent, MessageEventKind, Messaging,
     MessagingConfigFn,
 };
-use swim_messages::{HeapMemory, Members, MessagesConfig, PayloadKind, Queries, SendError};
+use swim_messages::{HeapMemory, MessagesConfig, PayloadKind, Queries, SendError};
 use swim_protocol::{Config, NodeId};
 use swim_sim::{CheckLevel, Cluster, Link, Scenario, storage};
 

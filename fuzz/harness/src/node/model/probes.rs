@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use swim_protocol::driver::ICMP_CAPABILITY;
 use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::error::PacketError;
-use swim_protocol::storage::MAX_PROBES;
+use swim_protocol::internals::MAX_PROBES;
 use swim_protocol::wire::{Header, Message, Nack, NackReason, PingRequest};
 use swim_protocol::{Address, NodeId, Status};
 

@@ -3,6 +3,7 @@
 use core::time::Duration;
 
 use swim_messages::{Event, FixedMemory, LayerKind, Messages, MessagesConfig};
+use swim_protocol::layer::Context;
 use swim_protocol::storage::{Fixed, Growable};
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 use swim_state::{EntryUpdate, Limits, State, StatePublisher, decode_record};
@@ -60,13 +61,13 @@ impl NodePair {
     fn exchange(&mut self) -> bool {
         let (mut buffer, now) = ([0; 1_400], self.now);
         let (node, state) = &mut self.server;
-        let sent = node.poll_transmit(now, &mut buffer).or_else(|| {
-            state.poll_transmit(now, |to, fill| node.write_layer_packet(to, now, &mut buffer, fill))
-        });
+        let sent = node
+            .poll_transmit(now, &mut buffer)
+            .or_else(|| state.poll_transmit(&mut Context::new(node, now), &mut buffer));
         if let Some(sent) = sent {
             let (node, messages) = &mut self.device;
             if let Ok(received) = node.handle_datagram(SERVER, &mut buffer[..sent.len], now) {
-                messages.handle_frames(node, &received, now);
+                messages.handle_frames(&mut Context::new(node, now), &received, now);
             }
         }
         let (node, messages) = &mut self.device;
@@ -79,14 +80,13 @@ impl NodePair {
                 _ => self.missed += 1,
             }
         }
-        let reply = node.poll_transmit(now, &mut buffer).or_else(|| {
-            messages
-                .poll_transmit(now, |to, fill| node.write_layer_packet(to, now, &mut buffer, fill))
-        });
+        let reply = node
+            .poll_transmit(now, &mut buffer)
+            .or_else(|| messages.poll_transmit(&mut Context::new(node, now), &mut buffer));
         if let Some(reply) = reply {
             let (node, state) = &mut self.server;
             if let Ok(received) = node.handle_datagram(DEVICE, &mut buffer[..reply.len], now) {
-                state.handle_frames(node, &received, now);
+                state.handle_frames(&mut Context::new(node, now), &received, now);
             }
         }
         sent.is_some() || reply.is_some()

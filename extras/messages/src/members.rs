@@ -1,0 +1,68 @@
+//! The interface through which this layer reads the node's member table.
+
+use core::time::Duration;
+
+use swim_protocol::layer::{Context, Peer, RingPosition};
+use swim_protocol::storage::Storage;
+use swim_protocol::{Address, Instant, Node, NodeId};
+
+/// A [`Context`] without its type parameters, so that the layer is compiled only once for all node
+/// types. Pass a reference to a context wherever a method takes `members`.
+pub trait Members {
+    /// See [`Context::peer`].
+    fn peer(&self, id: NodeId) -> Option<Peer>;
+    /// See [`Context::next_after`].
+    fn next_after(&self, id: NodeId, capability: u8) -> Option<NodeId>;
+    /// See [`Node::rtt`].
+    fn rtt(&self, id: NodeId) -> Option<Duration>;
+    /// See [`Context::stall_queueing_delay`].
+    fn stall_queueing_delay(&self, now: Instant) -> Duration;
+    /// See [`Context::is_complete`].
+    fn is_complete(&self) -> bool;
+    /// See [`Node::is_synchronized`].
+    fn is_synchronized(&self) -> bool;
+    /// See [`Context::check_cookie`].
+    fn check_cookie(&mut self, id: NodeId, cookie: u32) -> bool;
+    /// See [`Context::ring_position`].
+    fn ring_position(&self, id: NodeId) -> Option<RingPosition>;
+    /// See [`Context::next_in_ring`].
+    fn next_in_ring(&self, after: RingPosition, capability: u8) -> Option<(RingPosition, NodeId)>;
+}
+
+impl<A: Address, S: Storage> Members for Context<'_, A, S> {
+    fn peer(&self, id: NodeId) -> Option<Peer> {
+        Context::peer(self, id)
+    }
+
+    fn next_after(&self, id: NodeId, capability: u8) -> Option<NodeId> {
+        Context::next_after(self, id, capability)
+    }
+
+    fn rtt(&self, id: NodeId) -> Option<Duration> {
+        Node::rtt(self, id)
+    }
+
+    fn stall_queueing_delay(&self, now: Instant) -> Duration {
+        Context::stall_queueing_delay(self, now)
+    }
+
+    fn is_complete(&self) -> bool {
+        Context::is_complete(self)
+    }
+
+    fn is_synchronized(&self) -> bool {
+        Node::is_synchronized(self)
+    }
+
+    fn check_cookie(&mut self, id: NodeId, cookie: u32) -> bool {
+        Context::check_cookie(self, id, cookie)
+    }
+
+    fn ring_position(&self, id: NodeId) -> Option<RingPosition> {
+        Context::ring_position(self, id)
+    }
+
+    fn next_in_ring(&self, after: RingPosition, capability: u8) -> Option<(RingPosition, NodeId)> {
+        Context::next_in_ring(self, after, capability)
+    }
+}
