@@ -202,7 +202,7 @@ impl Monitor {
         let Some(last_ping_at) = round.last_ping_at else { return round.silence };
         // Stop counting when the next ping is overdue: the local node has stalled, and the ack may
         // be waiting in its socket.
-        let observed = now.min(self.next_ping_at).duration_since(last_ping_at);
+        let observed = now.min(self.next_ping_at).compact_since(last_ping_at);
         round.silence.saturating_add(saturating_micros(observed))
     }
 

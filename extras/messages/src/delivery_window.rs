@@ -46,9 +46,9 @@ impl DeliveryWindow {
     /// is waiting for it to arrive.
     pub(crate) fn recency(&self, kind: LogKind, age: Age, now: Instant) -> Recency {
         let horizon = if kind.is_direct() { self.direct_horizon } else { self.broadcast_horizon };
-        if kind.is_broadcast() && age.min > now.duration_since(self.started_at) {
+        if kind.is_broadcast() && age.min > now.compact_since(self.started_at) {
             Recency::BeforeStart
-        } else if horizon.is_some_and(|horizon| age.max >= now.duration_since(horizon)) {
+        } else if horizon.is_some_and(|horizon| age.max >= now.compact_since(horizon)) {
             Recency::BeforeHorizon
         } else {
             Recency::New
@@ -57,7 +57,7 @@ impl DeliveryWindow {
 
     /// Returns the age above which no broadcast is [`Recency::New`].
     pub(crate) fn max_broadcast_age(&self, now: Instant) -> CompactDuration {
-        now.duration_since(self.started_at.max(self.broadcast_horizon.unwrap_or(Instant::ZERO)))
+        now.compact_since(self.started_at.max(self.broadcast_horizon.unwrap_or(Instant::ZERO)))
     }
 
     /// Records that a log has been discarded whose newest record has this age.

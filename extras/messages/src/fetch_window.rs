@@ -83,7 +83,7 @@ impl FetchWindow {
     /// it (`is_source_limited`).
     pub(crate) fn on_response_complete(&mut self, is_source_limited: bool, now: Instant) {
         let Some(response_started_at) = self.response_started_at.take() else { return };
-        let [elapsed, target] = [now.duration_since(response_started_at), TARGET_TRANSFER_TIME]
+        let [elapsed, target] = [now.compact_since(response_started_at), TARGET_TRANSFER_TIME]
             .map(|time| time.as_micros());
         let fitting = u64::from(self.window).saturating_mul(target).checked_div(elapsed);
         let fitting = fitting.and_then(|len| u32::try_from(len).ok()).unwrap_or(u32::MAX);

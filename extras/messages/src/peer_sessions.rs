@@ -130,11 +130,11 @@ impl<M: Memory> PeerSessions<M> {
     /// rejects packets that old.
     pub(crate) fn clear_idle_replay_windows(&mut self, now: Instant) {
         for sender in self.senders.as_mut_slice() {
-            if now.duration_since(sender.latest_at) > MAX_PACKET_AGE {
+            if now.compact_since(sender.latest_at) > MAX_PACKET_AGE {
                 sender.seen.reset();
             }
         }
-        self.evictions.retain(|eviction| now.duration_since(eviction.at) <= MAX_PACKET_AGE);
+        self.evictions.retain(|eviction| now.compact_since(eviction.at) <= MAX_PACKET_AGE);
     }
 
     /// Returns a peer's first entry in the session table. A peer has one entry per encryption key,

@@ -22,7 +22,7 @@ impl RateLimiter {
     pub(crate) fn try_acquire(&mut self, now: Instant) -> bool {
         let full_at = self.full_at.max(now).saturating_add(self.refill_time(1));
         let allowed =
-            full_at.duration_since(now) <= self.refill_time(self.burst) && self.per_second > 0;
+            full_at.compact_since(now) <= self.refill_time(self.burst) && self.per_second > 0;
         if allowed {
             self.full_at = full_at;
         }

@@ -119,6 +119,8 @@ settings! {
     tombstone_timeout: DurationText,
     max_datagram_len: u16,
     key_hints_to_unknown_nodes: bool,
+    leave_timeout: DurationText,
+    sleep_margin: DurationText,
 }
 
 fn deserialize_field<'de, T: Deserialize<'de>, D: Deserializer<'de>>(

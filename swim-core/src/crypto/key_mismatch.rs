@@ -189,7 +189,7 @@ impl<A> KeyMismatchRateLimits<A> {
 }
 
 fn whole_seconds(now: Instant) -> u32 {
-    u32::try_from(now.duration_since(Instant::ZERO).as_secs()).unwrap_or(u32::MAX)
+    u32::try_from(now.compact_since(Instant::ZERO).as_secs()).unwrap_or(u32::MAX)
 }
 
 /// An event that is emitted at most once per [`EVENT_INTERVAL`].

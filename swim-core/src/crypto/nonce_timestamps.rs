@@ -150,7 +150,7 @@ impl NonceTimestamps {
 
     /// Returns the local wall-clock time or, if that is unknown, the time since startup.
     fn local_time(&self, now: Instant) -> CompactDuration {
-        CompactDuration::from_secs(self.seconds.into()).saturating_add(now.duration_since(self.at))
+        CompactDuration::from_secs(self.seconds.into()).saturating_add(now.compact_since(self.at))
     }
 
     /// Returns the shared time entry for `key`, creating it if necessary. Returns `None` if no slot

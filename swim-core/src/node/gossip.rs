@@ -98,7 +98,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                     return false;
                 }
                 let is_recent =
-                    row.status() == Status::Dead && now.duration_since(row.since) <= window;
+                    row.status() == Status::Dead && now.compact_since(row.since) <= window;
                 row.status().is_live() || is_recent
             });
         if let Some((row, _)) = successor {
@@ -218,7 +218,7 @@ impl GossipTimer {
         if now < self.next_tick_at {
             return 0;
         }
-        let late = now.duration_since(self.next_tick_at).as_micros();
+        let late = now.compact_since(self.next_tick_at).as_micros();
         let phase = late.checked_rem(interval.as_micros()).unwrap_or(0);
         self.next_tick_at =
             now.saturating_add(interval.saturating_sub(CompactDuration::from_micros(phase)));

@@ -582,7 +582,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     #[cold]
     fn remaining_sleep(&self, active: u32) -> CompactDuration {
         let awake_at = self.timers.deadline(active).unwrap_or(self.sleep_reference_time);
-        awake_at.duration_since(self.sleep_reference_time).max(MIN_REMAINING_SLEEP)
+        awake_at.compact_since(self.sleep_reference_time).max(MIN_REMAINING_SLEEP)
     }
 }
 

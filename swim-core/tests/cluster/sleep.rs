@@ -46,7 +46,7 @@ fn put_to_sleep(
     cluster.expect("it may sleep", took_it)?;
     let config = cluster.node(node).map_or(Config::lan(), Node::config);
     let start = cluster.now();
-    let asleep = cluster.run_until(config.leave_timeout() * 2, |cluster| {
+    let asleep = cluster.run_until(config.leave_timeout * 2, |cluster| {
         let heard = cluster.events().iter().rev().take_while(|heard| heard.at >= start);
         heard.into_iter().any(|heard| heard.node == node && matches!(heard.event, Event::Asleep(_)))
     })?;
@@ -179,7 +179,7 @@ fn a_member_that_oversleeps_is_suspected_and_returns() -> Outcome {
             )?;
             let dead = first_death_time(&cluster, 4, start);
             let (from, to) =
-                (due.saturating_add(config.sleep_margin()), due.saturating_add(MAX_DETECTION_TIME));
+                (due.saturating_add(config.sleep_margin), due.saturating_add(MAX_DETECTION_TIME));
             let in_time = dead.is_some_and(|at| from <= at && at <= to);
             cluster.expect("it is declared dead after its time, and soon", in_time)?;
             let back = cluster.run_until(seconds(60), Cluster::all_tables_agree)?;

@@ -225,12 +225,8 @@ fn every_setting_out_of_range_is_named_with_its_rule() {
             "must be from 1ms to max_join_retry",
             base.with_tuning(|tuning| tuning.min_join_retry = tuning.max_join_retry + tick),
         ),
-        (
-            "leave_timeout",
-            to_hour,
-            base.with_tuning(|tuning| tuning.leave_timeout = Duration::ZERO),
-        ),
-        ("leave_timeout", to_hour, base.with_tuning(|tuning| tuning.leave_timeout = hour + tick)),
+        ("leave_timeout", to_hour, base.with_leave_timeout(Duration::ZERO)),
+        ("leave_timeout", to_hour, base.with_leave_timeout(hour + tick)),
         ("max_datagram_len", length, base.with_max_datagram_len(63)),
         ("max_datagram_len", length, base.with_max_datagram_len(65_508)),
     ];
@@ -436,6 +432,8 @@ fn every_field_is_written_and_read_back() {
         .with_retransmit_multiplier(6)
         .with_reconnect_interval(seconds(120))
         .with_tombstone_timeout(seconds(86_400))
+        .with_leave_timeout(seconds(7))
+        .with_sleep_margin(seconds(3))
         .with_max_datagram_len(548)
         .with_key_hints_to_unknown_nodes(false);
     let expected = json!({
@@ -445,6 +443,7 @@ fn every_field_is_written_and_read_back() {
         "isolation_timeout": "never", "gossip_interval": "300ms", "gossip_nodes": 5,
         "retransmit_multiplier": 6, "reconnect_interval": "2m", "tombstone_timeout": "1d",
         "max_datagram_len": 548, "key_hints_to_unknown_nodes": false,
+        "leave_timeout": "7s", "sleep_margin": "3s",
     });
     assert_eq!(serde_json::to_value(changed).unwrap(), expected);
 

@@ -32,7 +32,7 @@ fn cluster_with_sleeper() -> (World, Instant) {
 
 /// Returns the time at which the margin after the sleep of `A` expires.
 fn margin_deadline(world: &World, until: Instant) -> Instant {
-    until.saturating_add(world.config.sleep_margin())
+    until.saturating_add(world.config.sleep_margin)
 }
 
 fn asleep(world: &World, node: u16, member: u16) -> Option<bool> {
@@ -120,7 +120,7 @@ fn a_sleep_is_accepted_up_to_the_receivers_maximum() {
     world.gossip(A, &[alive(C, 1).with_remaining_sleep(MAX_SLEEP * 2)]);
     assert_eq!((world.stats(A).sleeps_received, asleep(&world, A, C)), (1, Some(true)));
     let margin_deadline =
-        world.now.saturating_add(MAX_SLEEP).saturating_add(world.config.sleep_margin());
+        world.now.saturating_add(MAX_SLEEP).saturating_add(world.config.sleep_margin);
     world.run_to(margin_deadline.saturating_sub(Duration::from_millis(1)));
     assert_eq!(asleep(&world, A, C), Some(true));
     world.run(1_000);
@@ -183,7 +183,7 @@ fn a_node_that_is_alone_sleeps_at_once() {
     let began = world.now;
     world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("a sleep");
     let asleep_at = world.until(A, Event::Asleep(Acknowledged));
-    assert_eq!(asleep_at, began.saturating_add(world.config.leave_timeout()));
+    assert_eq!(asleep_at, began.saturating_add(world.config.leave_timeout));
 }
 
 #[test]
@@ -284,7 +284,7 @@ fn every_sleep_is_reported_to_the_application() {
 /// A node that learns of the sleep during the margin still receives the time at which it expires.
 #[test]
 fn a_late_sleeper_is_not_suspected_within_the_margin() {
-    let config = exact().with_tuning(|tuning| tuning.sleep_margin = SLEEP_TIME);
+    let config = exact().with_sleep_margin(SLEEP_TIME);
     let mut world = cluster(config, &[A, B, C, D, E]);
     world.run(2_000);
     world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("a sleep");

@@ -139,7 +139,7 @@ fn sleep_as_planned(cluster: &mut Cluster) -> NodeId {
     cluster.boards.push(true_to_its_word);
     cluster.wait_until_all_report(lost_id, "dead");
     let missed = lost_at.elapsed();
-    let due = SHORT_SLEEP + Config::local().sleep_margin();
+    let due = SHORT_SLEEP + Config::local().sleep_margin;
     assert!(due < missed && missed < due + MAX_MISSED, "{lost_id} was dead after {missed:?}");
     cluster.wait_until_agreed();
     assert_eq!(cluster.suspicion_count(id), suspected, "{id} slept as announced");

@@ -129,7 +129,7 @@ impl<M: Memory> Messages<M> {
             return MIN_INTERVAL;
         }
         if self.is_synchronized() {
-            let idle_secs = self.now.duration_since(self.timers.last_growth_at).as_secs();
+            let idle_secs = self.now.compact_since(self.timers.last_growth_at).as_secs();
             return CompactDuration::from_secs(idle_secs / IDLE_TIME_DIVISOR)
                 .clamp(MIN_INTERVAL, MAX_INTERVAL);
         }

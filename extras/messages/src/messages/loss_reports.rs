@@ -42,8 +42,8 @@ impl LossReports {
 
     /// Records that this node runs and has a live peer.
     pub(super) fn on_contact(&mut self, retention: CompactDuration, now: Instant) {
-        self.absence.take_if(|(_, end)| now.duration_since(*end) > ABSENCE_MEMORY);
-        if now.duration_since(self.contact_at) > MIN_ABSENCE {
+        self.absence.take_if(|(_, end)| now.compact_since(*end) > ABSENCE_MEMORY);
+        if now.compact_since(self.contact_at) > MIN_ABSENCE {
             // Peers stay live for a while after they have become unreachable.
             let start = self.contact_at.saturating_sub(retention.max(MIN_ABSENCE));
             self.absence = Some((self.absence.map_or(start, |(earlier, _)| earlier), now));
@@ -131,7 +131,7 @@ impl<M: Memory> Messages<M> {
     pub(super) fn compare_horizon(&mut self, peer: NodeId, horizon_age: CompactDuration) {
         let Some((start, _)) = self.losses.absence else { return };
         // A horizon after the end of the absence hides any that was within it.
-        if horizon_age <= self.now.duration_since(start.max(self.logs.window.started_at())) {
+        if horizon_age <= self.now.compact_since(start.max(self.logs.window.started_at())) {
             self.losses.absence = None;
             self.losses.report_unless_covered(peer, self.now, self.now);
         }

@@ -194,7 +194,7 @@ impl<M: Memory> InitialSyncProgress<M> {
 
     /// Returns how long this node has known other members.
     pub(super) fn time_since_first_peer(&self, now: Instant) -> CompactDuration {
-        now.duration_since(self.started_at)
+        now.compact_since(self.started_at)
     }
 }
 
@@ -293,7 +293,7 @@ impl<M: Memory> Messages<M> {
     /// look often. [`resume_initial_sync`](Self::resume_initial_sync) notices that peer.
     pub(super) fn has_waited_alone(&self) -> bool {
         self.initial_sync.peers == ClusterSyncStatus::None
-            && self.now.duration_since(self.logs.window.started_at()) > BUSY_WAIT_TIME
+            && self.now.compact_since(self.logs.window.started_at()) > BUSY_WAIT_TIME
     }
 
     /// Continues the initial sync at once if a node that has waited alone has found a peer.
@@ -333,7 +333,7 @@ impl<M: Memory> Messages<M> {
             ClusterSyncStatus::None => true,
             ClusterSyncStatus::Unknown => false,
             ClusterSyncStatus::Unsynchronized => {
-                now.duration_since(self.initial_sync.peers_stable_since) >= MIN_STABLE_PEERS_TIME
+                now.compact_since(self.initial_sync.peers_stable_since) >= MIN_STABLE_PEERS_TIME
             }
         }
     }
@@ -361,7 +361,7 @@ impl<M: Memory> Messages<M> {
     /// Returns `true` if a synchronized peer has responded recently or states are being fetched.
     fn is_synchronizing(&self, now: Instant) -> bool {
         let responded_at = self.initial_sync.synchronized_peer_at;
-        responded_at.is_some_and(|at| now.duration_since(at) < BOOTSTRAP_HOLDOFF)
+        responded_at.is_some_and(|at| now.compact_since(at) < BOOTSTRAP_HOLDOFF)
             || !self.fetches.is_empty()
     }
 
@@ -375,7 +375,7 @@ impl<M: Memory> Messages<M> {
         // The first member of a cluster may not have discovered the members that started at the
         // same time yet.
         let is_new = self.initial_sync.is_first_member
-            && self.now.duration_since(self.logs.window.started_at()) < FIRST_MEMBER_DELAY;
+            && self.now.compact_since(self.logs.window.started_at()) < FIRST_MEMBER_DELAY;
         let can_tell = self.initial_sync.is_done && !is_new && !self.initial_sync.lacks_capacity;
         match bucket {
             DigestBucket::NONE if can_tell => {

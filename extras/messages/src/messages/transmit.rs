@@ -283,7 +283,7 @@ impl<M: Memory> Messages<M> {
     ) -> bool {
         let (cookie, proof) = (Cookie(writer.cookie()), self.senders.cookie(to));
         let horizon = self.logs.window.broadcast_horizon();
-        let horizon_secs = horizon.map(|at| self.now.duration_since(at).as_secs() as u32);
+        let horizon_secs = horizon.map(|at| self.now.compact_since(at).as_secs() as u32);
         let digest = Digest { cookie, proof, bucket, scope, summary, horizon_secs };
         self.encode_frame(writer, frame::DIGEST, &digest)
     }

@@ -212,7 +212,7 @@ impl Cluster {
             Leave { member } => self.leave(member.0),
             LeaveAndExit { member } => {
                 self.leave(member.0);
-                let timeout = self.scenario.config.leave_timeout();
+                let timeout = self.scenario.config.leave_timeout;
                 self.run_until(timeout, |cluster| cluster.processes[member.0].has_left())?;
                 self.crash_host(member.0);
             }

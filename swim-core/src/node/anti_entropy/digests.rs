@@ -137,7 +137,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             (is_confirmed || !can_reconcile)
                 && !row.is_presumed_dead()
                 && !row.is_stale()
-                && now.duration_since(row.since) < window
+                && now.compact_since(row.since) < window
         });
         if is_requeued {
             self.enqueue(OutgoingPacket::gossip(to, peer));

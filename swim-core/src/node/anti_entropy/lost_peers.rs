@@ -194,7 +194,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     #[cfg(feature = "alloc")]
     pub fn add_saved_peers(&mut self, saved_peers: &mut SavedPeers<A>, now: Instant) {
         let now = self.advance_clock(now);
-        let age = now.duration_since(saved_peers.created_at);
+        let age = now.compact_since(saved_peers.created_at);
         if !self.is_alone() && age >= const { CompactDuration::from_std(LOST_PEER_TIMEOUT) } {
             saved_peers.waiting.clear();
         }
@@ -320,7 +320,7 @@ impl<A: Copy + PartialEq, L: Limits> LostPeers<A, L> {
     /// Removes peers that were lost at least `timeout` ago, and returns how many were removed.
     pub(super) fn expire(&mut self, timeout: CompactDuration, now: Instant) -> usize {
         let before = self.peers.len();
-        self.peers.retain(|peer| now.duration_since(peer.since) < timeout);
+        self.peers.retain(|peer| now.compact_since(peer.since) < timeout);
         before.saturating_sub(self.peers.len())
     }
 

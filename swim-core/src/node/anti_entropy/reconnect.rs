@@ -217,7 +217,7 @@ mod tests {
         let interval = CompactDuration::from_secs(10);
         let mut drawn = [CompactDuration::ZERO; 100].map(|_| {
             reconnect.schedule_next(interval, &mut rng, Instant::ZERO);
-            reconnect.next_at.duration_since(Instant::ZERO)
+            reconnect.next_at.compact_since(Instant::ZERO)
         });
         drawn.sort_unstable();
         assert!(drawn[0] >= interval.div_by(2) && drawn[0] < interval.saturating_mul(6).div_by(10));
@@ -237,7 +237,7 @@ mod tests {
         let mut attempts = 0;
         while now < Instant::from_secs(120) {
             reconnect.back_off(MIN_DELAY, MAX_DELAY, &mut rng, now);
-            let delay = reconnect.next_at.duration_since(now);
+            let delay = reconnect.next_at.compact_since(now);
             assert!(
                 delay >= CompactDuration::from_millis(50)
                     && delay < CompactDuration::from_millis(3_750)
@@ -252,7 +252,7 @@ mod tests {
         reconnect.schedule_next(CompactDuration::from_secs(10), &mut rng, now);
         reconnect.back_off(MIN_DELAY, MAX_DELAY, &mut rng, now);
         assert!(
-            reconnect.next_at.duration_since(now) < CompactDuration::from_millis(150),
+            reconnect.next_at.compact_since(now) < CompactDuration::from_millis(150),
             "starts again"
         );
     }

@@ -19,7 +19,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !self.is_alive() || self.sleep.is_asleep() {
             return;
         }
-        let absence = self.now.duration_since(self.local.present_at);
+        let absence = self.now.compact_since(self.local.present_at);
         self.local.present_at = self.now;
         let limit = self.silence_timeout().min(self.max_excused_sleep());
         // An idle node has an input in every probe interval.
@@ -31,7 +31,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Excuses an announced sleep, because a device that sleeps often cannot afford a sweep each
     /// time.
     pub(in crate::node) fn excuse_short_sleep(&mut self) {
-        if self.now.duration_since(self.local.present_at) <= self.max_excused_sleep() {
+        if self.now.compact_since(self.local.present_at) <= self.max_excused_sleep() {
             self.local.present_at = self.now;
         }
     }

@@ -246,12 +246,12 @@ impl<A: Copy + PartialEq, L: Limits> SyncScheduler<A, L> {
         // In-flight gossip hardly ever causes three consecutive digest mismatches.
         let recent_window = persistence_time.saturating_mul(RECENTLY_DIVERGED_FACTOR);
         let is_recently_diverged =
-            self.diverged_at.is_some_and(|at| now.duration_since(at) < recent_window);
+            self.diverged_at.is_some_and(|at| now.compact_since(at) < recent_window);
         let is_streak = if is_recently_diverged {
             self.mismatch_streak >= MIN_STREAK_IF_RECENTLY_DIVERGED
         } else {
             self.mismatch_streak >= MIN_MISMATCH_STREAK
-                && now.duration_since(self.streak_started_at) >= persistence_time
+                && now.compact_since(self.streak_started_at) >= persistence_time
         };
         self.mismatch.record_and_check_persistent(difference, persistence_time, now) || is_streak
     }
@@ -565,9 +565,9 @@ impl PersistentMismatchTracker {
         let retention = persistence_time.saturating_mul(RETENTION_FACTOR);
         match self.0 {
             Some(seen) if seen.difference.is_nearly_equal(difference) => {
-                now.duration_since(seen.since) >= persistence_time
+                now.compact_since(seen.since) >= persistence_time
             }
-            Some(seen) if now.duration_since(seen.since) < retention => false,
+            Some(seen) if now.compact_since(seen.since) < retention => false,
             _ => {
                 self.0 = Some(TrackedDifference { difference, since: now });
                 false

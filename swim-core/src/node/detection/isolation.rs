@@ -85,7 +85,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns whether no member has responded for so long that this node may be isolated.
     pub(super) fn has_lost_contact(&self) -> bool {
-        self.now.duration_since(self.detector.last_contact_at) > self.silence_timeout()
+        self.now.compact_since(self.detector.last_contact_at) > self.silence_timeout()
     }
 
     /// Returns how long this node can be out of contact before its table is in doubt.
@@ -238,7 +238,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn has_return_timeout_expired(&self, at: Instant) -> bool {
-        !self.is_isolated() && at.duration_since(self.isolation.since) >= self.return_timeout()
+        !self.is_isolated() && at.compact_since(self.isolation.since) >= self.return_timeout()
     }
 
     fn return_timeout(&self) -> CompactDuration {

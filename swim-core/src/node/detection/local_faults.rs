@@ -68,7 +68,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     #[cold]
     pub(in crate::node) fn detect_stall(&mut self, now: Instant) {
         let Some(due) = self.next_deadline() else { return };
-        let lateness = now.duration_since(due);
+        let lateness = now.compact_since(due);
         let tolerated = self.config.scaled.min_stall.max(self.config.scaled.min_ack_timeout);
         if lateness <= tolerated || self.is_alone() || !self.is_alive() {
             return;
@@ -91,7 +91,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn record_silent_relays(&mut self, silence: CompactDuration) {
         self.detector.health.worsen();
         // Relays are also silent if they are overloaded or behind a partition.
-        if self.now.duration_since(self.detector.last_contact_at) >= silence {
+        if self.now.compact_since(self.detector.last_contact_at) >= silence {
             self.detector.flaps.record_bad_local_probe();
         }
     }
@@ -166,8 +166,8 @@ impl StallTracker {
 
     /// Returns how long a packet read at `now` may have been queued because of a stall.
     pub(in crate::node) fn max_queueing_delay(self, now: Instant) -> CompactDuration {
-        let is_drained = now.duration_since(self.ended_at) >= BACKLOG_DRAIN_TIME;
-        if is_drained { CompactDuration::ZERO } else { self.ended_at.duration_since(self.began_at) }
+        let is_drained = now.compact_since(self.ended_at) >= BACKLOG_DRAIN_TIME;
+        if is_drained { CompactDuration::ZERO } else { self.ended_at.compact_since(self.began_at) }
     }
 
     /// Records the end of a sleep, during which no packets were queued.
@@ -178,7 +178,7 @@ impl StallTracker {
     /// Records a stall that lasted from `began_at` to `now`.
     fn record_stall(&mut self, began_at: Instant, now: Instant) {
         // Packets that arrived during the previous stall may still be unread.
-        if began_at.duration_since(self.ended_at) >= BACKLOG_DRAIN_TIME {
+        if began_at.compact_since(self.ended_at) >= BACKLOG_DRAIN_TIME {
             self.began_at = began_at;
         }
         self.ended_at = now;

@@ -401,7 +401,7 @@ impl Probe {
         self.stage = self.stage.saturating_add(1);
         if let Some(after) = self.sent_after.get_mut(usize::from(self.stage)) {
             *after =
-                u32::try_from(now.duration_since(self.started_at).as_micros()).unwrap_or(u32::MAX);
+                u32::try_from(now.compact_since(self.started_at).as_micros()).unwrap_or(u32::MAX);
         }
         self.step_at = Some(now.saturating_add(self.timeout));
         // Each ping has its own sequence number, which the ack echoes, so the RTT is measured
@@ -425,7 +425,7 @@ impl Probe {
             relays_requested: present.count() as u8,
             nacks: nacked.count() as u8,
             nackers,
-            silence: now.duration_since(self.started_at.saturating_add(first_stage)),
+            silence: now.compact_since(self.started_at.saturating_add(first_stage)),
             host_responded: self.is_target_paused(),
         }
     }
@@ -453,7 +453,7 @@ impl Probe {
     fn ack_source(&self, seq: u32, sender: NodeId, now: Instant) -> Option<AckSource> {
         let late_ack_window =
             self.timeout.saturating_mul(LATE_ACK_TIMEOUT_MULTIPLIER).max(MIN_LATE_ACK_WINDOW);
-        if !self.is_active() && now.duration_since(self.started_at) > late_ack_window {
+        if !self.is_active() && now.compact_since(self.started_at) > late_ack_window {
             return None;
         }
         if self.target.id == sender {
@@ -463,7 +463,7 @@ impl Probe {
             // Acks from a paused process are not RTT samples. Acks from a process that is merely
             // slow arrive before the probe ends, and do count as samples.
             let has_paused = self.was_postponed || (self.host_responded && !self.is_active());
-            return Some(AckSource::Target((!has_paused).then(|| now.duration_since(sent_at))));
+            return Some(AckSource::Target((!has_paused).then(|| now.compact_since(sent_at))));
         }
         self.has_used_relay(Accuser::from(sender)).then_some(AckSource::Relay)
     }

@@ -202,7 +202,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         // for a while, at the same incarnation. A later incarnation means that the member has
         // refuted the suspicion that this node knows about.
         let is_later = received.state.incarnation > member.incarnation;
-        let age = self.now.duration_since(member.since);
+        let age = self.now.compact_since(member.since);
         member.visible_status() != Status::Suspect
             || is_later
             || age < self.min_suspicion_before_death(member)

@@ -245,7 +245,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn is_older_than(&self, time: Instant, probe_intervals: u32) -> bool {
-        self.now.duration_since(time) > self.config.probe_interval.saturating_mul(probe_intervals)
+        self.now.compact_since(time) > self.config.probe_interval.saturating_mul(probe_intervals)
     }
 }
 

@@ -192,14 +192,12 @@ fn a_leave_is_complete_when_it_was_acked_and_gossiped_as_often_as_any_update() {
 #[test]
 fn a_leave_is_complete_after_the_timeout() {
     let leave_timeout = Duration::from_millis(300);
-    let mut world =
-        cluster(quiet().with_tuning(|tuning| tuning.leave_timeout = leave_timeout), &[A, B]);
+    let mut world = cluster(quiet().with_leave_timeout(leave_timeout), &[A, B]);
     world.act(A, |twin, now| twin.leave(now));
     let start = world.now;
     let departed = world.until(A, Event::LeftCluster(Acknowledged));
     assert!(departed.saturating_duration_since(start) <= leave_timeout);
-    let mut world =
-        cluster(passive().with_tuning(|tuning| tuning.leave_timeout = leave_timeout), &[A, B]);
+    let mut world = cluster(passive().with_leave_timeout(leave_timeout), &[A, B]);
     world.act(A, |twin, now| twin.leave(now));
     let start = world.now;
     assert_eq!(
@@ -495,7 +493,7 @@ fn an_announcement_finds_the_only_member_that_responds() {
 fn only_the_ack_of_a_member_that_passes_the_record_on_counts() {
     for announce in COMMANDS {
         let mut world = alone_with(passive(), &[B, C, D]);
-        let timeout_at = world.now.saturating_add(world.config.leave_timeout());
+        let timeout_at = world.now.saturating_add(world.config.leave_timeout);
         announce(&mut world);
         let seq = world.sent().iter().find_map(Sent::ping).unwrap().seq;
         let not_stored = Ack { introduction: Introduction::UnknownSender, ..Ack::new(seq) };

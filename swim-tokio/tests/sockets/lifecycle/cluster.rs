@@ -173,7 +173,7 @@ async fn a_member_sees_at_once_what_it_did_to_itself() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_member_that_said_it_would_sleep_is_not_suspected_until_it_is_due() {
-    let config = fast().with_tuning(|tuning| tuning.sleep_margin = Duration::from_millis(100));
+    let config = fast().with_sleep_margin(Duration::from_millis(100));
     let sleeper = Peer::start(builder("sleeper").config(config)).await;
     let friend = Peer::start(builder("friend").config(config)).await;
     sleeper.join(&friend).await;

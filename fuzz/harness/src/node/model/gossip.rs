@@ -184,7 +184,7 @@ impl Model {
         if sent.status == Status::Alive {
             assert!(!member.is_stale, "Stale rows: {id} is passed on");
             assert_eq!(sent.info, member.info, "Merge: the node info of {id} in gossip");
-            let margin = micros(self.config.sleep_margin());
+            let margin = micros(self.config.sleep_margin);
             let sleep_end = member.timer.filter(|_| member.state == State::Asleep);
             let sleep = sleep_end.map_or(0, |end| (end - margin - self.now).max(0));
             // The wire format rounds up to tenths of a second.

@@ -36,7 +36,7 @@ impl Model {
             is_running: true,
             last_key: LOCAL.id().sort_key(),
             retry_at: self.now + micros(self.config.probe_timeout) / 2,
-            timeout_at: self.now + micros(self.config.leave_timeout()),
+            timeout_at: self.now + micros(self.config.leave_timeout),
             linger_until: self.leave.linger_until,
             ..Leave::default()
         };

@@ -398,7 +398,7 @@ impl Model {
         match state {
             Alive | Swept | Asleep if record.sleep > 0 => {
                 member.enter(Asleep);
-                let margin = micros(self.config.sleep_margin());
+                let margin = micros(self.config.sleep_margin);
                 member.timer = Some(now + record.sleep.min(24 * 3_600 * SECOND) + margin);
                 self.cancel_probes(id);
             }

@@ -29,7 +29,7 @@ fn converged() -> Small {
 
 /// A digest with a different value each time, as while gossip is in transit.
 fn differ(sync: &mut Small, now: Instant) -> bool {
-    let sum = now.duration_since(Instant::ZERO).as_micros() as u32;
+    let sum = now.compact_since(Instant::ZERO).as_micros() as u32;
     recur(sync, sum.wrapping_mul(0x9e37_79b9), now)
 }
 

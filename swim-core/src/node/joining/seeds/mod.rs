@@ -609,7 +609,7 @@ impl<A> SeedAddress<A> {
     }
 
     fn is_unresponsive(&self, now: Instant) -> bool {
-        now.duration_since(self.silent_since) >= RESPONSE_TIMEOUT
+        now.compact_since(self.silent_since) >= RESPONSE_TIMEOUT
     }
 }
 

@@ -312,7 +312,7 @@ impl<A: Address> Seed<A> {
         }
         let mut is_silent = self.addresses().iter().any(|it| it.is_unresponsive(now));
         if let Target::Name(name) = &self.target {
-            is_silent |= now.duration_since(name.dropped_silent_since) >= RESPONSE_TIMEOUT;
+            is_silent |= now.compact_since(name.dropped_silent_since) >= RESPONSE_TIMEOUT;
         }
         let mut status = if is_silent { JoinStatus::NoResponse } else { JoinStatus::Pending };
         for response in self.addresses().iter().filter_map(|it| it.response) {
@@ -389,7 +389,7 @@ impl<A: Address> SeedName<A> {
             SeedState::Admitted(_) => min_retry,
         };
         let max_age = retry.saturating_mul(RETRIES_PER_LOOKUP);
-        self.last_lookup_at.is_some_and(|at| context.now.duration_since(at) < max_age)
+        self.last_lookup_at.is_some_and(|at| context.now.compact_since(at) < max_age)
     }
 
     /// Replaces the addresses. Those that the name already had keep their state.
