@@ -176,7 +176,7 @@ impl Driver {
             println!("{}", self.node.describe(event));
             self.has_left |= matches!(event, Event::LeftCluster(_));
         }
-        let silent_seeds: Vec<_> = self.node.unresponsive_seeds().collect();
+        let silent_seeds: Vec<_> = self.node.seeds().unresponsive().collect();
         for seed in silent_seeds.iter().filter(|seed| !self.silent_seeds.contains(seed)) {
             println!("seed {seed} is not responding; still trying");
         }

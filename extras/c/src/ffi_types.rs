@@ -3,7 +3,7 @@
 use core::net::{Ipv6Addr, SocketAddr, SocketAddrV6};
 
 use swim_protocol::limits::MAX_NAME_LEN;
-use swim_protocol::{AnnouncementOutcome, DeathCause, Warning, NodeId, Status};
+use swim_protocol::{AnnouncementOutcome, DeathCause, NodeId, Status, Warning};
 
 use crate::string_output;
 
@@ -134,11 +134,11 @@ fn event_kind(event: &swim_protocol::Event<PeerAddress>) -> u32 {
         Event::Isolated => 12,
         Event::IsolationEnded => 13,
         Event::DeclaredDead { .. } => 14,
-Event::JoinRejected { .. } => 15,
-Event::IdDefended { .. } => 16,
-Event::IdRegained { .. } => 17,
-Event::Asleep(_) => 18,
-Event::Warning(_) => 19,
+        Event::JoinRejected { .. } => 15,
+        Event::IdDefended { .. } => 16,
+        Event::IdRegained { .. } => 17,
+        Event::Asleep(_) => 18,
+        Event::Warning(_) => 19,
         _ => 0,
     }
 }
@@ -146,7 +146,9 @@ Event::Warning(_) => 19,
 /// Maps a death to its `enum swim_node_death_cause`, the end of a leave to its
 /// `enum swim_node_leave_cause`, a warning to its `enum swim_node_warning`, and the rest to 0.
 fn event_cause(event: &swim_protocol::Event<PeerAddress>) -> u32 {
-    if let swim_protocol::Event::Warning(warning) = event { return warning_code(warning); }
+    if let swim_protocol::Event::Warning(warning) = event {
+        return warning_code(warning);
+    }
     if let swim_protocol::Event::LeftCluster(outcome) = event {
         return match outcome {
             AnnouncementOutcome::Acknowledged => 5,
@@ -164,15 +166,18 @@ fn event_cause(event: &swim_protocol::Event<PeerAddress>) -> u32 {
     }
 }
 
-fn warning_code(warning: &Warning<PeerAddress>) -> u32 { match warning {
-Warning::SeedUnresponsive { .. } => 8,
-Warning::AddressUnreachable { .. } => 9,
-Warning::UnknownKey { .. } => 10,
-Warning::PacketsRejected { .. } => 11,
-Warning::CleartextRejected { .. } => 12,
-Warning::ClockBehind { .. } => 13,
-Warning::AllProbesFailing => 14,
-Warning::TableFull => 15,
-Warning::RecordTooLong(_) => 16,
-Warning::MembersMissing { .. } => 17,
-_ => 0, } }
+fn warning_code(warning: &Warning<PeerAddress>) -> u32 {
+    match warning {
+        Warning::SeedUnresponsive { .. } => 8,
+        Warning::AddressUnreachable { .. } => 9,
+        Warning::UnknownKey { .. } => 10,
+        Warning::PacketsRejected { .. } => 11,
+        Warning::CleartextRejected { .. } => 12,
+        Warning::ClockBehind { .. } => 13,
+        Warning::AllProbesFailing => 14,
+        Warning::TableFull => 15,
+        Warning::RecordTooLong(_) => 16,
+        Warning::MembersMissing { .. } => 17,
+        _ => 0,
+    }
+}

@@ -43,7 +43,7 @@ fn check_unsolicited_discovery(bytes: &[u8]) {
     let now = Instant::ZERO;
     let mut node = Node::new(identity, Config::lan(), Growable::new(2, 0), 1, now).expect("a node");
     Discovery::new(now).handle_datagram(&mut node, bytes, now);
-    assert_eq!(node.seed_count().missing, 0);
+    assert_eq!(node.seeds().count().missing, 0);
 }
 
 /// Checks that the public decoder prints one line for each frame, whatever text the packet holds.

@@ -40,7 +40,7 @@ fn check_restart_from_snapshot<A: Address>(mut bytes: &[u8], address: A) {
     let mut node = node.expect("a node starts with any snapshot");
     let known: BTreeSet<_> = members.iter().map(|(id, _)| *id).collect();
     let mut saved_peers = SavedPeers::new(members, 1, now);
-    (0..MAX_INPUTS).for_each(|_| node.add_saved_peers(&mut saved_peers, now));
+    (0..MAX_INPUTS).for_each(|_| node.seeds_mut().add_saved_peers(&mut saved_peers, now));
     let mut kept = node.snapshot();
     let local = kept.next().expect("the snapshot starts with the local node");
     check_round_trip(local);

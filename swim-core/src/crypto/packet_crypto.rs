@@ -36,9 +36,15 @@ pub struct PacketCrypto {
 }
 
 pub(crate) struct EncryptionState {
-    ring: KeyRing,
+    pub ring: KeyRing,
     pub encryption_mode: EncryptionMode,
     timestamps: NonceTimestamps,
+}
+
+impl EncryptionState {
+    pub(crate) const fn set_salt(&mut self, salt: u64) {
+        self.timestamps.set_salt(salt);
+    }
 }
 
 impl PacketCrypto {
@@ -63,6 +69,7 @@ impl PacketCrypto {
     }
 
     /// Returns the key ring mutably, or `None` if no keys are set.
+    #[cfg(feature = "internals")]
     pub fn key_ring_mut(&mut self) -> Option<&mut KeyRing> {
         self.keys.as_mut().map(|keys| &mut keys.ring)
     }
@@ -163,11 +170,6 @@ impl PacketCrypto {
         let (_, encrypted) = prefix.split_at_mut_checked(clear_len)?;
         key.decrypt_unauthenticated(&build_nonce(header.sender, &envelope), encrypted);
         EncryptionHeader::remove_from(prefix).map(|packet| &*packet)
-    }
-
-    /// Changes the nonce salt. Returns `false` and does nothing if no keys are set.
-    pub fn set_nonce_salt(&mut self, salt: u64) -> bool {
-        self.keys.as_mut().map(|keys| keys.timestamps.set_salt(salt)).is_some()
     }
 
     /// Returns the number of bytes that encryption adds to a packet, or 0 if packets are sent

@@ -10,6 +10,7 @@ use crate::member::{Incarnation, Member, NodeId, Status};
 use crate::merge::MemberState;
 use crate::node::joining::admission::AddressCheck;
 use crate::node::joining::advertised_address::{AddressPolicy, AddressSource};
+use crate::node::joining::seeds::{Seeds, SeedsMut};
 use crate::node::packets::outbox::Transmit;
 use crate::node::{AcceptedPacket, Identity, Lifecycle, Node, Setup};
 use crate::stats::Stats;
@@ -109,11 +110,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// The node retries indefinitely with exponential backoff until the seed responds, and then
     /// emits [`Event::JoinAccepted`]. It keeps the seed for as long as it runs, and
     /// contacts it again whenever no live member has that address, so that clusters with a common
-    /// seed merge. For host names, see `join_name` (feature `alloc`).
+    /// seed merge. For host names, see [`SeedsMut`].
     ///
     /// A seed is also *pinned*: a node with a [partial view](Self::has_partial_view) never evicts
     /// it. Join the members that the application depends on, such as its gateway, and call
-    /// [`cancel_join`](Self::cancel_join) to unpin one.
+    /// [`SeedsMut::remove`] to unpin one.
     ///
     /// # Errors
     ///
@@ -140,25 +141,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Removes a seed and stops sending join requests to it. Returns `false` if it was not a seed.
-    #[must_use = "false when it was not a seed"]
-    pub fn cancel_join(&mut self, seed: A) -> bool {
-        self.seeds.remove_address(seed)
+    /// Returns the state of this node's seeds.
+    pub const fn seeds(&self) -> Seeds<'_, A, S> {
+        Seeds { node: self }
     }
 
-    /// Tells this node whether it will get seeds later, for example from discovery.
-    ///
-    /// Until then, the node does not count as [synchronized](Self::is_synchronized).
-    pub fn expect_seeds(&mut self, are_expected: bool) {
-        self.seeds.are_expected = are_expected;
-    }
-
-    /// Returns the seed addresses that have not responded to a join request for 1.5 s. The node
-    /// keeps trying them. Log them, because a wrong address or a firewall causes no event.
-    pub fn unresponsive_seeds(&self) -> impl Iterator<Item = A> {
-        // A node that has left or lost its ID sends no join requests.
-        let is_alive = self.is_alive();
-        is_alive.then(|| self.seeds.unresponsive(self.now)).into_iter().flatten()
+    /// Returns a handle for removing seeds, and for joining through host names or saved peers.
+    pub const fn seeds_mut(&mut self) -> SeedsMut<'_, A, S> {
+        SeedsMut { node: self }
     }
 
     /// Leaves the cluster gracefully, so that the other members do not report this node as dead.
@@ -175,6 +165,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         } else {
             self.begin_leave(now);
         }
+    }
+
+    /// Returns whether a [`leave`](Self::leave) is still waiting for the layers to flush.
+    pub const fn is_leave_pending(&self) -> bool {
+        self.local.pending_leave.is_some()
     }
 
     /// Rejoins the cluster after leaving it. The node keeps its seeds and member table. Also

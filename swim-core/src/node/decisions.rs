@@ -121,6 +121,7 @@ pub enum Decision<A> {
     Dropped(u32),
 }
 
+/// # Explaining decisions
 #[cfg(feature = "alloc")]
 impl<A: Address, S: Storage> Node<A, S> {
     /// Starts recording decisions for [`poll_decision`](Self::poll_decision).

@@ -401,7 +401,7 @@ fn a_port_unreachable_message_with_any_other_quote_is_ignored() {
     set_keys(&mut node);
     introduce(&mut node);
     let (_, now) = ping(&mut node);
-    node.set_encryption_mode(EncryptionMode::Require).unwrap();
+    node.encryption_mut().unwrap().set_mode(EncryptionMode::Require).unwrap();
     let hint = elicit_key_hint(&mut node, now);
     assert!(node.handle_port_unreachable(MEMBER, Some(&hint), now).is_err(), "a hint");
     // The hint's plaintext is known, so the attacker can recover its keystream.

@@ -223,7 +223,10 @@ fn a_member_with_a_partial_view_retries_a_lost_seed_once_per_reconnect_interval(
 fn a_cancelled_seed_causes_no_merge() -> Outcome {
     let mut cluster = start_groups(scenario(1), Service::AllRecords, &[2, 2])?;
     for node in 0..4 {
-        assert_eq!(cluster.with_node(node, |node, _| node.cancel_join_name(NAME)), Some(true));
+        assert_eq!(
+            cluster.with_node(node, |node, _| node.seeds_mut().remove_name(NAME).is_ok()),
+            Some(true)
+        );
     }
     heal(&mut cluster, Service::AllRecords);
     assert_eq!(count_requests(&mut cluster)?, (0, 0));

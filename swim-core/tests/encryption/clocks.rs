@@ -22,7 +22,7 @@ fn the_first_node_that_encrypts_needs_no_clock() {
             .unwrap();
     }
     world.run(10);
-    assert_eq!(world.node(5).set_encryption_mode(EncryptionMode::Send), Ok(true));
+    assert_eq!(world.node(5).encryption_mut().unwrap().set_mode(EncryptionMode::Send), Ok(()));
     world.run(60);
     let stale: Vec<_> = (1..=5).map(|member| world.stats(member).rejected_stale).collect();
     let dead = world
@@ -56,7 +56,10 @@ fn a_cluster_with_different_clocks_changes_to_encryption_without_a_suspicion() {
             EncryptionMode::Accept,
         ] {
             for member in order {
-                assert_eq!(world.node(member).set_encryption_mode(encryption_mode), Ok(true));
+                assert_eq!(
+                    world.node(member).encryption_mut().unwrap().set_mode(encryption_mode),
+                    Ok(())
+                );
                 world.run(7);
             }
             world.run(60);

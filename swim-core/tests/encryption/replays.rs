@@ -133,7 +133,7 @@ fn a_device_rejects_replays_from_a_removed_key() {
     let mut world = World::encrypted(3);
     let old = world.recorded.last().unwrap().clone();
     for member in 1..=3 {
-        let keys = world.node(member).keys_mut().unwrap();
+        let keys = world.node(member).encryption_mut().unwrap().keys_mut();
         keys.add(key(2)).unwrap();
         keys.use_key(key(2).id()).unwrap();
     }
@@ -143,7 +143,7 @@ fn a_device_rejects_replays_from_a_removed_key() {
     world.run(10);
     world.expect_all_alive();
     assert_eq!(world.inject(4, old.from, &old.bytes), Ok(()), "it knows no time of that key");
-    world.node(4).keys_mut().unwrap().remove(key(1).id()).unwrap();
+    world.node(4).encryption_mut().unwrap().keys_mut().remove(key(1).id()).unwrap();
     let unknown = Err(PacketError::UnknownKey(key(1).id()));
     assert_eq!(world.inject(4, old.from, &old.bytes), unknown);
 }

@@ -72,7 +72,7 @@ fn an_offer_replaces_no_seed_of_the_application() {
     new.swim.start_discovery().unwrap();
     world.run_until(secs(60), || other[0].swim.live_count() == 7);
     world.run_for(secs(30));
-    assert!((1..=4).all(|seed| new.swim.cancel_join(endpoint(seed))));
+    assert!((1..=4).all(|seed| new.swim.cancel_join(endpoint(seed)).is_ok()));
 }
 
 /// The broadcast's source address represents the victim of a spoofing attack.

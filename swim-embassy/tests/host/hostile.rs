@@ -83,8 +83,8 @@ fn icmp_errors_from_a_seed_are_harmless() {
     world.run_for(secs(60));
     assert!(world.hub.datagrams.iter().any(|sent| sent.from == 3 && sent.to == OUTSIDER));
     assert_no_suspicions(&boards);
-    assert!(boards[2].swim.cancel_join(endpoint(OUTSIDER)));
-    assert!(!boards[2].swim.cancel_join(endpoint(OUTSIDER)));
+    assert!(boards[2].swim.cancel_join(endpoint(OUTSIDER)).is_ok());
+    assert!(boards[2].swim.cancel_join(endpoint(OUTSIDER)).is_err());
 }
 
 #[test]

@@ -122,7 +122,7 @@ impl StateDriver {
         Some(if member.seeds().next().is_none() {
             SeedCount::default()
         } else {
-            member.node().seed_count()
+            member.node().seeds().count()
         })
     }
 

@@ -161,7 +161,10 @@ fn a_replayed_request_gets_no_response_after_a_key_rotation() {
     cluster.kill(5);
     cluster.pass(5_000);
     let change = |cluster: &mut TestCluster, step: &dyn Fn(&mut KeyRing)| {
-        cluster.members.values_mut().for_each(|(node, _)| step(node.keys_mut().unwrap()));
+        cluster
+            .members
+            .values_mut()
+            .for_each(|(node, _)| step(node.encryption_mut().unwrap().keys_mut()));
         cluster.pass(1_000);
     };
     change(&mut cluster, &|ring| ring.add(Key::new([8; 32])).unwrap());

@@ -25,8 +25,8 @@ impl<A: Address, S: Storage> Layer<A, S> for Views {
         let now = cx.now();
         self.track_id_loss(cx, now);
         let Some(frame) = received.frames().find(|frame| frame.kind == FRAME_KIND) else { return };
-        let is_authentic =
-            cx.encryption_mode() == Some(EncryptionMode::Require) && received.sender != self.id;
+        let is_authentic = cx.encryption().map(|it| it.mode()) == Some(EncryptionMode::Require)
+            && received.sender != self.id;
         let (Ok(frame), true) = (frame.read::<Frame>(), is_authentic) else {
             self.stats.frames_rejected += 1;
             return;
@@ -44,7 +44,7 @@ impl<A: Address, S: Storage> Layer<A, S> for Views {
         let now = cx.now();
         self.advance_clock(now);
         self.track_id_loss(cx, now);
-        if let Some(ring) = cx.keys() {
+        if let Some(ring) = cx.encryption().map(|it| it.keys()) {
             self.record_key_rotation(ring.primary_id());
         }
         self.sync_with_node_lifecycle(cx.is_active());

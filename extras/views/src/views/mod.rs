@@ -222,7 +222,8 @@ impl Views {
         now: Instant,
     ) -> Result<Self, StartError> {
         let config = node.config();
-        let (Some(ring), Some(EncryptionMode::Require)) = (node.keys(), node.encryption_mode())
+        let Some((ring, EncryptionMode::Require)) =
+            node.encryption().map(|it| (it.keys(), it.mode()))
         else {
             return Err(StartError::EncryptionRequired);
         };
@@ -264,7 +265,7 @@ impl Views {
         purpose: BootstrapMode,
         unix_time: Duration,
     ) -> Result<u64, BootstrapError> {
-        let has_missing_seeds = cx.seed_count().missing > 0;
+        let has_missing_seeds = cx.seeds().count().missing > 0;
         self.bootstrap_with_seeds(cx, has_missing_seeds, purpose, unix_time)
     }
 

@@ -301,7 +301,7 @@ impl<'l, S: Storage> Driver<'l, S> {
     fn receive_spoofed(&mut self, packet: &Datagram) {
         let encoder = Encoder { listed: &listed_by(&self.node), recent: &RecentPackets::default() };
         let bytes = encoder.datagram(packet, packet.sender.id(), self.work as u32);
-        self.spoofed_len += bytes.len() + self.node.keys().map_or(0, |_| ENCRYPTION_OVERHEAD);
+        self.spoofed_len += bytes.len() + self.node.encryption().map_or(0, |_| ENCRYPTION_OVERHEAD);
         self.receive(VICTIM, &bytes);
     }
 
@@ -367,7 +367,7 @@ impl<'l, S: Storage> Driver<'l, S> {
             let len = datagram.len();
             let listed = self.node.member(packet.header.sender).and_then(|it| it.address);
             let inbound = InboundPacket { from, listed, len, is_encrypted, is_from_member, packet };
-            self.requests.record_received(&inbound, self.node.keys().is_some());
+            self.requests.record_received(&inbound, self.node.encryption().is_some());
             self.requests.check_ack_counters(packet, &before, &after);
             self.record_rivals(packet);
             if is_merged && after.refutations_deferred == before.refutations_deferred {
@@ -480,35 +480,43 @@ impl<'l, S: Storage> Driver<'l, S> {
         let (node, now) = (&mut self.node, self.now);
         match *command {
             SeedCommand::Join { seed } => _ = node.join(seed, now),
-            SeedCommand::CancelJoin { seed } => _ = node.cancel_join(seed),
-            SeedCommand::JoinName { name } => _ = node.join_name(&name.to_string(), now),
-            SeedCommand::CancelJoinName { name } => _ = node.cancel_join_name(&name.to_string()),
-            SeedCommand::Resolve { name, has_failed, ref addresses } => {
-                _ = node.poll_lookup();
-                node.handle_lookup(&name.to_string(), (!has_failed).then_some(addresses), now);
+            SeedCommand::CancelJoin { seed } => _ = node.seeds_mut().remove(seed),
+            SeedCommand::JoinName { name } => _ = node.seeds_mut().add_name(&name.to_string(), now),
+            SeedCommand::CancelJoinName { name } => {
+                _ = node.seeds_mut().remove_name(&name.to_string())
             }
-            SeedCommand::ExpectSeeds(are_expected) => node.expect_seeds(are_expected),
+            SeedCommand::Resolve { name, has_failed, ref addresses } => {
+                _ = node.seeds_mut().poll_lookup();
+                node.seeds_mut().handle_lookup(
+                    &name.to_string(),
+                    (!has_failed).then_some(addresses),
+                    now,
+                );
+            }
+            SeedCommand::ExpectSeeds(are_expected) => node.seeds_mut().set_expected(are_expected),
             SeedCommand::AddLostPeer { member, address } => {
-                _ = node.add_lost_peer(member.id(), address, now);
+                _ = node.seeds_mut().add_lost_peer(member.id(), address, now);
             }
             SeedCommand::LoadSavedPeers { count } => {
                 let peers = (1..count.into()).map(|number| (Addr(number).id(), Addr(number)));
                 self.saved_peers = SavedPeers::new(peers, count.into(), now);
-                node.add_saved_peers(&mut self.saved_peers, now);
+                node.seeds_mut().add_saved_peers(&mut self.saved_peers, now);
             }
-            SeedCommand::AddSavedPeers => node.add_saved_peers(&mut self.saved_peers, now),
+            SeedCommand::AddSavedPeers => {
+                node.seeds_mut().add_saved_peers(&mut self.saved_peers, now)
+            }
         }
     }
 
     fn change_keys(&mut self, command: KeyCommand) {
         let key = |index: u8| test_key(usize::from(index) % MAX_KEYS);
-        match (command, self.node.keys_mut()) {
-            (KeyCommand::SetMode(mode), _) => _ = self.node.set_encryption_mode(mode.into()),
-            (KeyCommand::SetSalt { salt }, _) => _ = self.node.set_salt(salt.into()),
-            (KeyCommand::Add { key: index }, Some(keys)) => _ = keys.add(key(index)),
-            (KeyCommand::Use { key: index }, Some(keys)) => _ = keys.use_key(key(index).id()),
-            (KeyCommand::Remove { key: index }, Some(keys)) => _ = keys.remove(key(index).id()),
-            (_, None) => {}
+        let Some(mut encryption) = self.node.encryption_mut() else { return };
+        match command {
+            KeyCommand::SetMode(mode) => _ = encryption.set_mode(mode.into()),
+            KeyCommand::SetSalt { salt } => encryption.set_salt(salt.into()),
+            KeyCommand::Add { key: index } => _ = encryption.keys_mut().add(key(index)),
+            KeyCommand::Use { key: index } => _ = encryption.keys_mut().use_key(key(index).id()),
+            KeyCommand::Remove { key: index } => _ = encryption.keys_mut().remove(key(index).id()),
         }
     }
 
@@ -612,7 +620,7 @@ impl<'l, S: Storage> Driver<'l, S> {
 
     /// Encrypts a packet if the node expects that, or else if `is_inverted` is set.
     fn encrypt_if_expected(&mut self, packet: Vec<u8>, is_inverted: bool) -> Vec<u8> {
-        let Some(mode) = self.node.encryption_mode() else { return packet };
+        let Some(mode) = self.node.encryption().map(|it| it.mode()) else { return packet };
         if (mode >= EncryptionMode::Send) == is_inverted {
             return packet;
         }

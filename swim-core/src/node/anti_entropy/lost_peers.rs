@@ -18,6 +18,7 @@ use crate::config::LOST_PEER_TIMEOUT;
 use crate::error::LostPeerError;
 use crate::member::{Incarnation, NodeId, Status};
 use crate::node::Node;
+use crate::node::joining::seeds::SeedsMut;
 use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_LOST_PEERS, Storage};
 use crate::table::RowChange;
 use crate::time::{CompactDuration, Instant};
@@ -25,7 +26,7 @@ use crate::time::{CompactDuration, Instant};
 /// Maximum length of a postcard-encoded [`SnapshotRecord`], in bytes.
 pub const MAX_SNAPSHOT_RECORD_LEN: usize = 11 + MAX_ADDRESS_LEN;
 
-/// The maximum number of saved peers that one call to [`Node::add_saved_peers`] processes. Later
+/// The maximum number of saved peers that one call to `SeedsMut::add_saved_peers` processes. Later
 /// calls process the rest.
 #[cfg(feature = "alloc")]
 const MAX_SAVED_PEERS_PER_CALL: usize = 64;
@@ -45,7 +46,7 @@ pub enum SnapshotRecord<A> {
         incarnation: Incarnation,
     },
     /// A member known to the node. Restore it with `SavedPeers` (feature `alloc`) or
-    /// [`Node::add_lost_peer`](crate::Node::add_lost_peer).
+    /// [`SeedsMut::add_lost_peer`].
     Member {
         /// The member's ID.
         id: NodeId,
@@ -57,7 +58,7 @@ pub enum SnapshotRecord<A> {
 /// A queue of members from a previous run that the node has not pinged yet.
 ///
 /// A node pings at most [`MAX_LOST_PEERS`](crate::storage::MAX_LOST_PEERS) lost peers at a time, so
-/// keep passing this list to [`Node::add_saved_peers`](crate::Node::add_saved_peers) until it is
+/// keep passing this list to [`SeedsMut::add_saved_peers`] until it is
 /// empty. Include the remaining members in every new snapshot. Otherwise they are lost if the node
 /// crashes before it has found its cluster.
 #[cfg(feature = "alloc")]
@@ -87,15 +88,77 @@ pub(crate) struct LostPeer<A> {
     tried_at: Option<Instant>,
 }
 
+/// # Peers from a previous run
+impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
+    /// Adds a member that is known from a previous run. The member is pinged soon, and then
+    /// periodically until it acks, for up to 24 hours.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`LostPeerError`] if the member is not lost or not allowed, or the list is full.
+    pub fn add_lost_peer(
+        &mut self,
+        id: NodeId,
+        address: A,
+        now: Instant,
+    ) -> Result<(), LostPeerError> {
+        let now = self.node.advance_clock(now);
+        let row = self.node.table.find_record(id);
+        let is_known = row.is_some_and(|row| row.is_live() || row.status() == Status::Left);
+        if is_known || id == self.node.id() || address == self.node.address() {
+            return Err(LostPeerError::NotLost);
+        }
+        if !self.node.allowed.allows(&address) {
+            self.node.stats.ignored_forbidden.inc();
+            return Err(LostPeerError::Forbidden);
+        }
+        let is_first = self.node.lost_peers.is_empty();
+        if !self.node.lost_peers.add_saved_peer(id, address, now) {
+            return Err(LostPeerError::Full);
+        }
+        if is_first {
+            self.node.expect_peer_table();
+            self.node.start_reconnect_burst();
+        }
+        Ok(())
+    }
+
+    /// Adds as many peers from a previous run as fit in the lost peer list. Call this after every
+    /// input; it costs nothing once `saved_peers` is empty.
+    ///
+    /// Peers that were added or found to be alive are removed from `saved_peers`. While this node
+    /// [is alone](Node::is_alone), added peers stay in `saved_peers` and are retried. All peers are
+    /// removed after 24 hours.
+    #[cfg(feature = "alloc")]
+    pub fn add_saved_peers(&mut self, saved_peers: &mut SavedPeers<A>, now: Instant) {
+        let now = self.node.advance_clock(now);
+        let age = now.compact_since(saved_peers.created_at);
+        if !self.node.is_alone() && age >= const { CompactDuration::from_std(LOST_PEER_TIMEOUT) } {
+            saved_peers.waiting.clear();
+        }
+        for _ in 0..saved_peers.len().min(MAX_SAVED_PEERS_PER_CALL) {
+            if !self.node.lost_peers.can_add_saved_peer() {
+                return;
+            }
+            let Some((id, address)) = saved_peers.waiting.pop_front() else { return };
+            let added = self.add_lost_peer(id, address, now).is_ok();
+            if added && self.node.is_alone() {
+                saved_peers.waiting.push_back((id, address));
+            }
+        }
+    }
+}
+
+/// # Saving state for a restart
 impl<A: Address, S: Storage> Node<A, S> {
     /// Returns the state to save for a restart, as small records that serde can encode. The local
     /// node comes first, then the live members, and then the lost peers. This method does not
     /// allocate, and one small buffer is enough to encode any number of members.
     ///
     /// After the restart, build the [`Identity`](crate::node::Identity) from the `Local` record and
-    /// pass each member to [`add_lost_peer`](Self::add_lost_peer). That takes only a few members at
-    /// a time, so with `alloc`, pass them all to `add_saved_peers` instead. If any of them is still
-    /// alive, the node needs no seed.
+    /// pass each member to [`add_lost_peer`](SeedsMut::add_lost_peer). That takes only a few
+    /// members at a time, so with `alloc`, pass them all to `add_saved_peers` instead. If any of
+    /// them is still alive, the node needs no seed.
     ///
     /// ```
     /// use swim_protocol::storage::Fixed;
@@ -124,7 +187,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///     while let Ok((record, rest)) = postcard::take_from_bytes(file) {
     ///         if let SnapshotRecord::Member { id, address } = record {
     ///             // Returns `false` if the list is full. Retry later while the node `is_alone`.
-    ///             let _ = node.add_lost_peer(id, address, now);
+    ///             let _ = node.seeds_mut().add_lost_peer(id, address, now);
     ///         }
     ///         file = rest;
     ///     }
@@ -134,7 +197,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// let identity = Identity::new(NodeId::new(7), 1);
     /// let mut node: SmallNode =
     ///     Node::new(identity, Config::radio(), Fixed::new(), 41, Instant::ZERO)?;
-    /// node.add_lost_peer(NodeId::new(8), 2, Instant::ZERO)?;
+    /// node.seeds_mut().add_lost_peer(NodeId::new(8), 2, Instant::ZERO)?;
     /// let mut file = Vec::new();
     /// save(&node, &mut file)?;
     ///
@@ -150,64 +213,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         let lost = self.lost_peers.iter().map(|peer| (peer.id, peer.address));
         let members = live.chain(lost).map(|(id, address)| SnapshotRecord::Member { id, address });
         core::iter::once(local).chain(members)
-    }
-
-    /// Adds a member that is known from a previous run. The member is pinged soon, and then
-    /// periodically until it acks, for up to 24 hours.
-    ///
-    /// # Errors
-    ///
-    /// Returns a [`LostPeerError`] if the member is not lost or not allowed, or the list is full.
-    pub fn add_lost_peer(
-        &mut self,
-        id: NodeId,
-        address: A,
-        now: Instant,
-    ) -> Result<(), LostPeerError> {
-        let now = self.advance_clock(now);
-        let row = self.table.find_record(id);
-        let is_known = row.is_some_and(|row| row.is_live() || row.status() == Status::Left);
-        if is_known || id == self.id() || address == self.address() {
-            return Err(LostPeerError::NotLost);
-        }
-        if !self.allowed.allows(&address) {
-            self.stats.ignored_forbidden.inc();
-            return Err(LostPeerError::Forbidden);
-        }
-        let is_first = self.lost_peers.is_empty();
-        if !self.lost_peers.add_saved_peer(id, address, now) {
-            return Err(LostPeerError::Full);
-        }
-        if is_first {
-            self.expect_peer_table();
-            self.start_reconnect_burst();
-        }
-        Ok(())
-    }
-
-    /// Adds as many peers from a previous run as fit in the lost peer list. Call this after every
-    /// input; it costs nothing once `saved_peers` is empty.
-    ///
-    /// Peers that were added or found to be alive are removed from `saved_peers`. While this node
-    /// [is alone](Self::is_alone), added peers stay in `saved_peers` and are retried. All peers are
-    /// removed after 24 hours.
-    #[cfg(feature = "alloc")]
-    pub fn add_saved_peers(&mut self, saved_peers: &mut SavedPeers<A>, now: Instant) {
-        let now = self.advance_clock(now);
-        let age = now.compact_since(saved_peers.created_at);
-        if !self.is_alone() && age >= const { CompactDuration::from_std(LOST_PEER_TIMEOUT) } {
-            saved_peers.waiting.clear();
-        }
-        for _ in 0..saved_peers.len().min(MAX_SAVED_PEERS_PER_CALL) {
-            if !self.lost_peers.can_add_saved_peer() {
-                return;
-            }
-            let Some((id, address)) = saved_peers.waiting.pop_front() else { return };
-            let added = self.add_lost_peer(id, address, now).is_ok();
-            if added && self.is_alone() {
-                saved_peers.waiting.push_back((id, address));
-            }
-        }
     }
 
     /// Updates the lost peer list: adds a member that has died, and removes a member that is alive

@@ -20,6 +20,7 @@ use crate::wire::{Message, NackReason, Packet, Ping, Update};
 /// recognize its own ping.
 pub const MAX_QUOTE_LEN: usize = 64;
 
+/// # ICMP errors
 impl<A: Address, S: Storage> Node<A, S> {
     /// Reports that the operating system returned "port unreachable" or "connection refused" for a
     /// packet to `address`. Do not report other errors.

@@ -47,6 +47,7 @@ pub(in crate::node) struct IsolationTracker {
     has_death_since_contact: bool,
 }
 
+/// # Isolation
 impl<A: Address, S: Storage> Node<A, S> {
     /// Returns whether this node has pinged all awake members, at least two, and none has responded
     /// for four times `pause_tolerance` (10 s on a LAN). Either they have all failed, or this node

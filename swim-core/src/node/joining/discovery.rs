@@ -39,8 +39,8 @@ const OFFER_DELAY_DIVISOR: u32 = 2;
 /// A driver runs this state machine beside the node. It passes received broadcasts to
 /// [`handle_datagram`](Self::handle_datagram), and sends the output of
 /// [`poll_transmit`](Self::poll_transmit) to the broadcast address. It also calls
-/// [`Node::expect_seeds`], because a lone node otherwise joins any cluster that pings its address.
-/// Never pass a broadcast to the [`Node`] itself.
+/// [`SeedsMut::set_expected`](crate::driver::SeedsMut::set_expected), because a lone node otherwise
+/// joins any cluster that pings its address. Never pass a broadcast to the [`Node`] itself.
 ///
 /// An offered address is used as a seed for a few seconds, so discovery needs one free slot in the
 /// node's seed list. Clusters that are larger than their member tables can take minutes to merge.
@@ -237,7 +237,7 @@ impl<A: Address> Discovery<A> {
         if let Some(seed) = self.seed.take()
             && node.seeds.find_by_address(seed).is_some_and(|it| it.is_discovered)
         {
-            let _ = node.cancel_join(seed);
+            let _ = node.seeds_mut().remove(seed);
         }
     }
 

@@ -67,6 +67,7 @@ struct Shortfall {
     is_reported: bool,
 }
 
+/// # Initial synchronization
 impl<A: Address, S: Storage> Node<A, S> {
     /// Returns whether this node has received the complete member list. A seed's response names
     /// only a few members, so wait for this before you query all members or assign keys to them.

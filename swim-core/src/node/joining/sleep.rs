@@ -30,6 +30,7 @@ pub(crate) struct SleepState {
     pub event: Option<AnnouncementOutcome>,
 }
 
+/// # Sleep
 impl<A: Address, S: Storage> Node<A, S> {
     /// Announces that this node will be silent for `duration`, so that it is not suspected.
     ///

@@ -30,6 +30,7 @@ const REMOVAL_REGOSSIP_FACTOR: u32 = 2;
 /// How much longer a tombstone is kept if the application has not yet polled its event.
 const TOMBSTONE_REAP_RETRY_DELAY: CompactDuration = CompactDuration::from_secs(1);
 
+/// # Address filter
 impl<A: Address, S: Storage> Node<A, S> {
     /// Restricts member addresses to those that `predicate` accepts. By default, all addresses are
     /// allowed.

@@ -156,8 +156,9 @@ impl Model {
         ];
         for step in steps {
             for node in 0..MEMBERS {
-                self.cluster
-                    .with_node(node, |it, _| assert_eq!(it.keys_mut().map(step), Some(true)));
+                self.cluster.with_node(node, |it, _| {
+                    assert_eq!(it.encryption_mut().map(|it| step(it.keys_mut())), Some(true))
+                });
                 self.expect_no_suspicion(SECOND / 2)?;
             }
         }
@@ -169,7 +170,7 @@ impl Model {
         let fits = !was_seed && self.seeds.len() < EmbeddedLimits::MAX_SEEDS;
         self.seeds.extend(fits.then_some(seed));
         self.cluster.with_node(0, |node, now| {
-            assert_eq!(node.cancel_join(address(seed)), was_seed);
+            assert_eq!(node.seeds_mut().remove(address(seed)).is_ok(), was_seed);
             assert!(was_seed || node.join(address(seed), now).is_ok() == fits);
         });
     }

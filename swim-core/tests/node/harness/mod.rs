@@ -67,10 +67,10 @@ pub fn passive() -> Config {
 
 /// Calls a method on both nodes of a twin and asserts that the results are equal.
 macro_rules! both {
-    ($twin:expr, $method:ident($($argument:expr),*)) => {{
-        let fixed = $twin.fixed.$method($($argument),*);
-        let growable = $twin.growable.$method($($argument),*);
-        assert_eq!(fixed, growable, "the storages differ in {}", stringify!($method));
+    ($twin:expr, $($call:tt)+) => {{
+        let fixed = $twin.fixed.$($call)+;
+        let growable = $twin.growable.$($call)+;
+        assert_eq!(fixed, growable, "the storages differ in {}", stringify!($($call)+));
         fixed
     }};
 }
@@ -137,11 +137,11 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
     }
 
     pub fn cancel_join(&mut self, seed: u16) -> bool {
-        both!(self, cancel_join(seed))
+        both!(self, seeds_mut().remove(seed)).is_ok()
     }
 
     pub fn expect_seeds(&mut self, are_expected: bool) {
-        both!(self, expect_seeds(are_expected));
+        both!(self, seeds_mut().set_expected(are_expected));
     }
 
     pub fn leave(&mut self, now: Instant) {
@@ -212,7 +212,7 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
     }
 
     pub fn add_lost_peer(&mut self, member: u16, now: Instant) -> bool {
-        both!(self, add_lost_peer(id(member), member, now)).is_ok()
+        both!(self, seeds_mut().add_lost_peer(id(member), member, now)).is_ok()
     }
 
     pub fn snapshot(&self) -> Vec<SnapshotRecord<u16>> {

@@ -60,7 +60,7 @@ impl Link {
         self.starts += 1;
         let storage = Growable::new(128, 0);
         let mut node = Node::new(identity, config, storage, self.starts.into(), self.now).unwrap();
-        node.expect_seeds(true);
+        node.seeds_mut().set_expected(true);
         let host = Host { node, discovery: Discovery::new(self.now), due: self.now };
         self.hosts.insert(identity.address, host);
     }
@@ -276,7 +276,7 @@ fn a_seed_of_the_application_is_not_cancelled() {
     link.node(1).join(VICTIM, Instant::ZERO).unwrap();
     link.forge_offer(VICTIM);
     link.run(30);
-    assert!(link.node(1).cancel_join(VICTIM), "it is still a seed");
+    assert!(link.node(1).seeds_mut().remove(VICTIM).is_ok(), "it is still a seed");
 }
 
 #[test]

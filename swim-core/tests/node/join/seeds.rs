@@ -40,7 +40,7 @@ impl Driver {
         let now = Instant::ZERO;
         let identity = Identity::new(id(LOCAL), LOCAL);
         let mut node = Node::new(identity, passive(), Fixed::new(), 1, now).unwrap();
-        node.join_name(NAME, now).unwrap();
+        node.seeds_mut().add_name(NAME, now).unwrap();
         Self {
             node,
             now,
@@ -55,10 +55,12 @@ impl Driver {
         let mut requests = Vec::new();
         while let Some(now) = self.node.poll_timeout().filter(|at| *at <= end) {
             self.node.handle_timeout(now);
-            while let Some(name) = self.node.poll_lookup() {
+            while let Some(name) = self.node.seeds_mut().poll_lookup() {
                 match &self.resolver {
-                    Resolver::Finds(records) => self.node.handle_lookup(&name, Some(records), now),
-                    Resolver::Fails => self.node.handle_lookup(&name, None, now),
+                    Resolver::Finds(records) => {
+                        self.node.seeds_mut().handle_lookup(&name, Some(records), now)
+                    }
+                    Resolver::Fails => self.node.seeds_mut().handle_lookup(&name, None, now),
                     Resolver::Hangs => {}
                 }
             }
@@ -118,7 +120,7 @@ fn a_name_uses_the_addresses_of_its_last_successful_lookup() {
         driver.resolver = resolver;
         assert_eq!(driver.contacted(40), [2, 3]);
     }
-    assert_eq!(driver.node.join_status(NAME), Some(JoinStatus::NoResponse));
+    assert_eq!(driver.node.seeds().status(NAME), Some(JoinStatus::NoResponse));
 }
 
 #[test]
@@ -148,7 +150,7 @@ fn revisits_go_to_the_addresses_that_are_not_members() {
     assert_eq!(driver.contacted(1), [3]);
     driver.events.retain(|event| matches!(event, Event::JoinAccepted { .. }));
     assert_eq!(driver.events, [Event::JoinAccepted { seed: 1, by: id(1) }]);
-    let count = driver.node.seed_count();
+    let count = driver.node.seeds().count();
     assert_eq!((count.joined, count.missing, count.includes_self), (2, 1, true));
 }
 
@@ -162,7 +164,7 @@ fn a_rejection_is_reported_once_and_is_final_when_all_addresses_have_responded()
         driver.receive(to, Message::JoinReject(JoinReject { seq, reason }));
         assert_eq!(driver.contacted(1), [1, 2]);
         assert_eq!(
-            driver.node.join_status(NAME),
+            driver.node.seeds().status(NAME),
             Some(JoinStatus::Rejected { reason, is_awaiting_others })
         );
     }
@@ -174,13 +176,13 @@ fn in_a_full_list_a_name_replaces_only_one_that_has_admitted_the_node() {
     let mut driver = Driver::new([1]);
     let request = driver.run(0)[0];
     for number in 1..MAX_SEED_NAMES {
-        driver.node.join_name(&number.to_string(), driver.now).unwrap();
+        driver.node.seeds_mut().add_name(&number.to_string(), driver.now).unwrap();
     }
-    assert_eq!(driver.node.join_name("last", driver.now), Err(JoinError::TooManySeeds));
-    assert_eq!(driver.node.join_name("1", driver.now), Ok(()));
+    assert_eq!(driver.node.seeds_mut().add_name("last", driver.now), Err(JoinError::TooManySeeds));
+    assert_eq!(driver.node.seeds_mut().add_name("1", driver.now), Ok(()));
     driver.admit(request);
-    assert_eq!(driver.node.join_name("last", driver.now), Ok(()));
-    assert_eq!(driver.node.join_status(NAME), None);
+    assert_eq!(driver.node.seeds_mut().add_name("last", driver.now), Ok(()));
+    assert_eq!(driver.node.seeds().status(NAME), None);
 }
 
 #[test]
@@ -189,7 +191,7 @@ fn a_name_whose_silent_records_keep_changing_stays_unresponsive() {
     for second in 1..30 {
         driver.resolver = Resolver::Finds(vec![second]);
         driver.run(1);
-        assert!(second < 3 || driver.node.join_status(NAME) == Some(JoinStatus::NoResponse));
+        assert!(second < 3 || driver.node.seeds().status(NAME) == Some(JoinStatus::NoResponse));
     }
 }
 
@@ -197,11 +199,11 @@ fn a_name_whose_silent_records_keep_changing_stays_unresponsive() {
 fn a_silent_seed_is_listed_as_unresponsive_while_the_node_needs_it() {
     let mut driver = Driver::new([1]);
     driver.run(1);
-    assert_eq!(driver.node.unresponsive_seeds().count(), 0);
+    assert_eq!(driver.node.seeds().unresponsive().count(), 0);
     driver.run(2);
-    assert_eq!(Vec::from_iter(driver.node.unresponsive_seeds()), [1]);
+    assert_eq!(Vec::from_iter(driver.node.seeds().unresponsive()), [1]);
     driver.node.leave(driver.now);
-    assert_eq!(driver.node.unresponsive_seeds().count(), 0);
+    assert_eq!(driver.node.seeds().unresponsive().count(), 0);
 }
 
 #[test]

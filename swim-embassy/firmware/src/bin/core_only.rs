@@ -70,14 +70,14 @@ fn call_poll_methods(node: &mut SmallNode) {
 fn call_command_methods(node: &mut SmallNode) {
     match black_box(0) {
         0 => drop(black_box(node.join(opaque_address(), now()))),
-        1 => drop(black_box(node.cancel_join(opaque_address()))),
+        1 => drop(black_box(node.seeds_mut().remove(opaque_address()))),
         2 => node.leave(now()),
         3 => node.rejoin(now()),
         4 => drop(black_box(node.set_metadata(black_box(&[]), now()))),
         5 => drop(black_box(node.set_address(opaque_address(), now()))),
         6 => drop(black_box(node.sleep(black_box(Duration::ZERO), now()))),
         7 => node.wake(now()),
-        _ => drop(black_box(node.add_lost_peer(opaque_id(), opaque_address(), now()))),
+        _ => drop(black_box(node.seeds_mut().add_lost_peer(opaque_id(), opaque_address(), now()))),
     }
 }
 
@@ -90,8 +90,9 @@ fn call_key_methods(node: &mut SmallNode) {
     let nonces = NonceParams { salt: black_box(1), seconds: black_box(0) };
     let mode = black_box(EncryptionMode::Require);
     _ = black_box(node.set_keys(KeyRing::new(key()), mode, nonces, now()));
-    _ = black_box(node.set_encryption_mode(black_box(EncryptionMode::Send)));
-    if let Some(keys) = node.keys_mut() {
+    if let Some(mut encryption) = node.encryption_mut() {
+        _ = black_box(encryption.set_mode(black_box(EncryptionMode::Send)));
+        let keys = encryption.keys_mut();
         _ = black_box((keys.add(key()), keys.use_key(key().id()), keys.remove(key().id())));
     }
 }

@@ -9,8 +9,8 @@ use core::net::SocketAddr;
 
 // Provides the `critical-section` implementation.
 use cortex_m as _;
-use swim_protocol::layer::Context;
 use swim_protocol::Node;
+use swim_protocol::layer::Context;
 use swim_protocol::storage::Fixed;
 
 type TestedNode = Node<SocketAddr, Fixed<32, 16>>;
@@ -36,8 +36,6 @@ fn main() -> ! {
             poll_event()
             poll_timeout()
             join(seed, now)
-            cancel_join(seed)
-            expect_seeds(are_expected)
             leave(now)
             rejoin(now)
             remove(id, now)
@@ -46,15 +44,25 @@ fn main() -> ! {
             set_address(address, now)
             offer_address(address, source, now)
             set_address_filter(predicate)
-            add_lost_peer(id, address, now)
             sleep(duration, now)
             wake(now)
         }
         #[cfg(feature = "crypto")]
         call! { node:
             set_keys(keys, mode, nonces, now)
-            set_encryption_mode(mode)
-            set_salt(salt)
+        }
+        #[cfg(feature = "crypto")]
+        if let Some(encryption) = &mut node.encryption_mut() {
+            call! { encryption:
+                set_mode(mode)
+                set_salt(salt)
+            }
+        }
+        let seeds = &mut node.seeds_mut();
+        call! { seeds:
+            remove(seed)
+            set_expected(are_expected)
+            add_lost_peer(id, address, now)
         }
         let mut cx = Context::new(node, any());
         let _ = black_box(cx.ping(any(), any()));

@@ -108,7 +108,7 @@ impl<'a> NodeView<'a> {
             local: node.local(),
             members: others.map(|it| (it, node.gossiped_status(it.id), node.rtt(it.id))).collect(),
             lifecycle: node.lifecycle(),
-            encryption: node.encryption_mode(),
+            encryption: node.encryption().map(|it| it.mode()),
             health: node.health_score(),
             is_isolated: node.is_isolated(),
             deadline: node.poll_timeout(),

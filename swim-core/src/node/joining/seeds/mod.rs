@@ -22,8 +22,10 @@ use core::slice;
 
 use crate::address::Address;
 use crate::config::{RECONNECT_INTERVAL_PER_MEMBER, ValidatedConfig};
+use crate::error::UnknownSeed;
 use crate::event::{Event, Warning};
 use crate::member::NodeId;
+use crate::node::Node;
 use crate::rng::Rng;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SEEDS, Storage};
 use crate::table::MemberTable;
@@ -47,8 +49,31 @@ const CLUSTER_REVISIT_INTERVAL: CompactDuration = CompactDuration::from_millis(2
 /// The cluster interval at which a node skips no attempt.
 const NO_CLUSTER_LIMIT: CompactDuration = CompactDuration::ZERO;
 
+/// The state of a node's seeds, from [`Node::seeds`].
+#[derive(Debug)]
+pub struct Seeds<'n, A: Address, S: Storage> {
+    pub(in crate::node) node: &'n Node<A, S>,
+}
+
+/// Changes how a node finds its cluster, beyond [`Node::join`]. Returned by [`Node::seeds_mut`].
+///
+/// ```
+/// # use swim_protocol::{Config, Identity, Instant, Node, NodeId, storage::Fixed};
+/// # let (identity, now) = (Identity::new(NodeId::new(1), 1_u16), Instant::ZERO);
+/// # let mut node = Node::new(identity, Config::lan(), Fixed::<8, 0>::new(), 41, now)?;
+/// node.join(2, now)?;
+/// // The seed has moved.
+/// node.seeds_mut().remove(2)?;
+/// node.join(3, now)?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+pub struct SeedsMut<'n, A: Address, S: Storage> {
+    pub(in crate::node) node: &'n mut Node<A, S>,
+}
+
 /// A node's seeds.
-pub(crate) struct Seeds<A, L: Limits> {
+pub(crate) struct SeedList<A, L: Limits> {
     addresses: L::List<Seed<A>, { EmbeddedLimits::MAX_SEEDS }, MAX_SEEDS>,
     #[cfg(feature = "alloc")]
     names: Vec<Seed<A>>,
@@ -151,7 +176,35 @@ enum RequestKind {
     Revisit,
 }
 
-impl<A: Address, L: Limits> Seeds<A, L> {
+impl<'n, A: Address, S: Storage> Seeds<'n, A, S> {
+    /// Returns the addresses that have not responded to a join request for 1.5 s, and that the node
+    /// keeps trying.
+    pub fn unresponsive(&self) -> impl Iterator<Item = A> + use<'n, A, S> {
+        let node = self.node;
+        // A node that has left or lost its ID sends no join requests.
+        node.is_alive().then(|| node.seeds.unresponsive(node.now)).into_iter().flatten()
+    }
+}
+
+/// # Addresses
+impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
+    /// Removes a seed that was passed to [`Node::join`], and stops sending join requests to it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UnknownSeed`] if the address is not a seed.
+    pub fn remove(&mut self, seed: A) -> Result<(), UnknownSeed> {
+        self.node.seeds.remove_address(seed).then_some(()).ok_or(UnknownSeed)
+    }
+
+    /// Tells the node whether it will get seeds later, for example from discovery. Until then, it
+    /// does not count as [synchronized](Node::is_synchronized).
+    pub fn set_expected(&mut self, are_expected: bool) {
+        self.node.seeds.are_expected = are_expected;
+    }
+}
+
+impl<A: Address, L: Limits> SeedList<A, L> {
     pub(crate) fn new(limits: &L) -> Self {
         Self {
             addresses: limits.new_short_list(),

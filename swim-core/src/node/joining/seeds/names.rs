@@ -13,13 +13,13 @@ use alloc::vec::Vec;
 use core::mem;
 
 use crate::address::Address;
-use crate::error::JoinError;
+use crate::error::{JoinError, UnknownSeed};
 use crate::member::NodeId;
+use crate::node::Lifecycle;
 use crate::node::joining::seeds::{
     CLUSTER_RETRY_INTERVAL, JoinResponse, RESPONSE_TIMEOUT, Seed, SeedAddress, SeedContext,
-    SeedState, Seeds, Target,
+    SeedList, SeedState, Seeds, SeedsMut, Target,
 };
-use crate::node::{Lifecycle, Node};
 use crate::rng::Rng;
 use crate::storage::{Limits, Storage};
 use crate::table::MemberTable;
@@ -27,7 +27,7 @@ use crate::time::Instant;
 use crate::wire::RejectReason;
 
 /// The maximum number of names that a node has as seeds. See
-/// [`Node::join_name`](crate::Node::join_name).
+/// [`SeedsMut::add_name`].
 pub const MAX_SEED_NAMES: usize = 64;
 
 /// If a name has more addresses, each lookup keeps a different random sample.
@@ -41,7 +41,7 @@ const MAX_REQUESTS_PER_ATTEMPT: usize = 8;
 /// to seven lookups per second for a seed that stays down.
 const RETRIES_PER_LOOKUP: u32 = 3;
 
-/// How far joining through a name has come. See [`Node::join_status`](crate::Node::join_status).
+/// How far joining through a name has come. See [`Seeds::status`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JoinStatus {
@@ -63,7 +63,7 @@ pub enum JoinStatus {
 }
 
 /// How many of a node's seeds are members of its cluster. See
-/// [`Node::seed_count`](crate::Node::seed_count).
+/// [`Seeds::count`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SeedCount {
     /// Seeds that are live members of this node's cluster.
@@ -93,10 +93,28 @@ pub(super) struct SeedName<A> {
     is_attempt_deferred: bool,
 }
 
-impl<A: Address, S: Storage> Node<A, S> {
-    /// Like [`join`](Self::join), but for a name whose addresses may change, such as a host name.
-    /// The node does not interpret `name`. It decides when to resolve it and which addresses to
-    /// contact, and the driver does the lookups:
+impl<A: Address, S: Storage> Seeds<'_, A, S> {
+    /// Returns how far joining through `name` has come, or `None` if it is not a seed.
+    pub fn status(&self, name: &str) -> Option<JoinStatus> {
+        Some(self.node.seeds.find_by_name(name)?.status(self.node.now))
+    }
+
+    /// Counts the seeds, in time proportional to the number of members.
+    ///
+    /// Each address of a name is a seed, but several addresses of one member count once. A name
+    /// that has not resolved counts as one missing seed. So do [expected](SeedsMut::set_expected)
+    /// ones, unless another seed is a member. [Discovered](crate::driver::Discovery) addresses do
+    /// not count.
+    pub fn count(&self) -> SeedCount {
+        self.node.seeds.count(&self.node.table)
+    }
+}
+
+/// # Host names
+impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
+    /// Like [`join`](crate::Node::join), but for a name whose addresses may change, such as a host
+    /// name. The node does not interpret `name`. It decides when to resolve it and which addresses
+    /// to contact, and the driver does the lookups:
     ///
     /// ```
     /// use std::net::{SocketAddr, ToSocketAddrs};
@@ -106,13 +124,13 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// let now = Instant::ZERO;
     /// let identity = Identity::new(NodeId::new(1), SocketAddr::from(([10, 0, 0, 1], 7946)));
     /// let mut node = Node::new(identity, Config::lan(), Fixed::<8, 0>::new(), 41, now)?;
-    /// node.join_name("localhost:7947", now)?;
+    /// node.seeds_mut().add_name("localhost:7947", now)?;
     ///
     /// node.handle_timeout(now);
-    /// while let Some(name) = node.poll_lookup() {
+    /// while let Some(name) = node.seeds_mut().poll_lookup() {
     ///     // This blocks, so a real event loop does it on another thread.
     ///     let found: Option<Vec<_>> = name.to_socket_addrs().ok().map(Iterator::collect);
-    ///     node.handle_lookup(&name, found.as_deref(), now);
+    ///     node.seeds_mut().handle_lookup(&name, found.as_deref(), now);
     /// }
     /// assert_eq!(node.poll_transmit(now, &mut [0; 1400]).map(|join| join.to.port()), Some(7947));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -123,70 +141,59 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns a [`JoinError`] if the node is not alive, or if it already has
     /// [`MAX_SEED_NAMES`](crate::limits::MAX_SEED_NAMES) names and none of them has admitted it.
     /// The node is unchanged.
-    pub fn join_name(&mut self, name: &str, now: Instant) -> Result<(), JoinError> {
-        let now = self.advance_clock(now);
-        if !self.is_alive() {
+    pub fn add_name(&mut self, name: &str, now: Instant) -> Result<(), JoinError> {
+        let now = self.node.advance_clock(now);
+        if !self.node.is_alive() {
             return Err(JoinError::NotAlive);
         }
-        let is_added = self.seeds.add_name(name, &mut self.rng, now);
+        let is_added = self.node.seeds.add_name(name, &mut self.node.rng, now);
         is_added.then_some(()).ok_or(JoinError::TooManySeeds)
     }
 
-    /// Stops resolving and contacting a name. Returns `false` if it was not a seed.
-    #[must_use = "false when it was not a seed"]
-    pub fn cancel_join_name(&mut self, name: &str) -> bool {
-        self.seeds.remove_name(name)
+    /// Stops resolving and contacting a name.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UnknownSeed`] if the name is not a seed.
+    pub fn remove_name(&mut self, name: &str) -> Result<(), UnknownSeed> {
+        self.node.seeds.remove_name(name).then_some(()).ok_or(UnknownSeed)
     }
 
-    /// Returns the next name to resolve. Call this after [`handle_timeout`](Self::handle_timeout)
-    /// until it returns `None`. Skip a name whose previous lookup is still running.
+    /// Returns the next name to resolve. Call this after
+    /// [`handle_timeout`](crate::Node::handle_timeout) until it returns `None`. Skip a name whose
+    /// previous lookup is still running.
     #[must_use]
     pub fn poll_lookup(&mut self) -> Option<String> {
-        self.seeds.pop_lookup()
+        self.node.seeds.pop_lookup()
     }
 
     /// Handles the result of a lookup: all addresses of `name`, including this node's own, in any
     /// order. Pass `None` if the lookup failed or found nothing, to keep the previous addresses.
     ///
-    /// The node ignores addresses that are not [allowed](Self::set_address_filter), and keeps a
-    /// random sample of 256 if there are more. Poll for packets afterward.
+    /// The node ignores addresses that are not [allowed](crate::Node::set_address_filter), and
+    /// keeps a random sample of 256 if there are more. Poll for packets afterward.
     pub fn handle_lookup(&mut self, name: &str, addresses: Option<&[A]>, now: Instant) {
-        self.advance_clock(now);
+        self.node.advance_clock(now);
         let found = addresses.map(|addresses| self.allowed_seed_addresses(addresses));
-        let may_send = matches!(self.lifecycle(), Lifecycle::Alive | Lifecycle::IdLost)
-            && !self.sleep.is_asleep();
-        let (seeds, mut context) = self.seeds_with_context();
+        let may_send = matches!(self.node.lifecycle(), Lifecycle::Alive | Lifecycle::IdLost)
+            && !self.node.sleep.is_asleep();
+        let (seeds, mut context) = self.node.seeds_with_context();
         seeds.handle_lookup(name, found, may_send, &mut context);
-        self.send_join_requests();
-    }
-
-    /// Returns how far joining through `name` has come, or `None` if it is not a seed.
-    pub fn join_status(&self, name: &str) -> Option<JoinStatus> {
-        Some(self.seeds.find_by_name(name)?.status(self.now))
-    }
-
-    /// Counts the seeds, in time proportional to the number of members.
-    ///
-    /// Each address of a name is a seed, but several addresses of one member count once. A name
-    /// that has not resolved counts as one missing seed. So do [expected](Self::expect_seeds) ones,
-    /// unless another seed is a member. [Discovered](crate::driver::Discovery) addresses do not
-    /// count.
-    pub fn seed_count(&self) -> SeedCount {
-        self.seeds.count(&self.table)
+        self.node.send_join_requests();
     }
 
     fn allowed_seed_addresses(&mut self, addresses: &[A]) -> Vec<SeedAddress<A>> {
         let mut allowed = Vec::new();
         for &address in addresses {
-            if address == self.address() || self.allowed.allows(&address) {
-                allowed.push(SeedAddress::new(address, self.random_seq()));
+            if address == self.node.address() || self.node.allowed.allows(&address) {
+                allowed.push(SeedAddress::new(address, self.node.random_seq()));
             }
         }
         allowed
     }
 }
 
-impl<A: Address, L: Limits> Seeds<A, L> {
+impl<A: Address, L: Limits> SeedList<A, L> {
     /// Like [`add_address`](Self::add_address), but for a name.
     fn add_name(&mut self, name: &str, rng: &mut Rng, now: Instant) -> bool {
         if !self.remove_name(name) && self.names.len() >= MAX_SEED_NAMES {
@@ -255,7 +262,7 @@ impl<A: Address, L: Limits> Seeds<A, L> {
         }
     }
 
-    /// See [`Node::seed_count`](crate::Node::seed_count).
+    /// See [`Seeds::count`].
     fn count<S: Storage>(&self, table: &MemberTable<A, S>) -> SeedCount {
         let members = self.live_members_by_address(table);
         let mut count = SeedCount { includes_self: self.includes_self, ..SeedCount::default() };
