@@ -75,7 +75,7 @@ static void start(swim_node *node, size_t size) {
 static void started(swim_node *node) {
     struct swim_node_address b = A;
     EXPECT(swim_node_join(node, NULL, 1), SWIM_NODE_INVALID_ARGUMENT);
-    EXPECT(swim_node_join(node, &A, 1), SWIM_NODE_INVALID_ADDRESS); /* its own address */
+    EXPECT(swim_node_join(node, &A, 1), 0); /* its own address */
     for (b.port = 1; b.port <= 8; b.port++) EXPECT(swim_node_join(node, &b, 1), 0);
     EXPECT(swim_node_join(node, &b, 1), SWIM_NODE_BUSY);
     b.port--;

@@ -116,20 +116,21 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// it. Join the members that the application depends on, such as its gateway, and call
     /// [`SeedsMut::remove`] to unpin one.
     ///
+    /// All members can share one list of seeds, because a node does not wait for its own address.
+    /// A node on `0.0.0.0` recognizes an address of its host when its request comes back to it.
+    ///
     /// # Errors
     ///
-    /// Returns a [`JoinError`] if the node is not alive, the seed is the node's own address or is
-    /// not allowed, or there are already [`MAX_SEEDS`](crate::storage::MAX_SEEDS) seeds. The node
-    /// is unchanged, except that `seed_count` records that this node is itself a seed. You can
-    /// therefore give all members the same seed list and ignore [`JoinError::LocalAddress`].
+    /// Returns a [`JoinError`] if the node is not alive, the seed is not allowed, or there are
+    /// already [`MAX_SEEDS`](crate::storage::MAX_SEEDS) seeds. The node is unchanged.
     pub fn join(&mut self, seed: A, now: Instant) -> Result<(), JoinError> {
         let now = self.advance_clock(now);
         if !self.is_alive() {
             return Err(JoinError::NotAlive);
         }
-        if seed == self.address() {
+        if self.is_own_address(seed) {
             self.seeds.includes_self = true;
-            return Err(JoinError::LocalAddress);
+            return Ok(());
         }
         if !self.allowed.allows(&seed) {
             return Err(JoinError::Forbidden);

@@ -232,8 +232,7 @@ fn unusable_addresses_are_rejected() {
     for seed in unusable {
         assert_eq!(board.swim.join(seed), Err(JoinError::UnusableAddress), "{seed}");
     }
-    let own = JoinError::Node(swim_protocol::error::JoinError::LocalAddress);
-    assert_eq!(board.swim.join(endpoint(1)), Err(own));
+    assert_eq!(board.swim.join(endpoint(1)), Ok(()), "its own address");
 }
 
 #[test]

@@ -220,7 +220,9 @@ impl<A: Address> Discovery<A> {
     /// Adds an offered address as a seed, unless that would interfere with the application's seeds.
     fn join_offered_seed<S: Storage>(&mut self, node: &mut Node<A, S>, address: A, now: Instant) {
         let seeds = &mut node.seeds;
-        if seeds.is_full() || seeds.find_by_address(address).is_some() || address == node.address()
+        if seeds.is_full()
+            || seeds.find_by_address(address).is_some()
+            || node.is_own_address(address)
         {
             return;
         }

@@ -124,11 +124,11 @@ fn a_seed_that_is_leaving_or_has_left_rejects_joins() {
 }
 
 #[test]
-fn the_local_address_and_too_many_seeds_are_rejected() {
+fn seeds_are_limited_and_the_local_address_takes_no_slot() {
     let mut world = world(passive());
     world.start(A);
     let own = world.act(A, |twin, now| twin.join(A, now));
-    assert_eq!(own, Err(JoinError::LocalAddress));
+    assert_eq!(own, Ok(()));
     for seed in 0..MAX_SEEDS as u16 {
         world.join(A, 100 + seed);
     }

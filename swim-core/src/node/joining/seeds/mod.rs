@@ -20,7 +20,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::slice;
 
-use crate::address::Address;
+use crate::address::{Address, Reach};
 use crate::config::{RECONNECT_INTERVAL_PER_MEMBER, ValidatedConfig};
 use crate::error::UnknownSeed;
 use crate::event::{Event, Warning};
@@ -114,6 +114,8 @@ pub(super) struct Seed<A> {
     silence_warning: SilenceWarning,
     /// Whether the seed came from an offer, which any host on the link can send.
     pub is_discovered: bool,
+    /// Whether the seed has turned out to be another address of the local node's socket.
+    is_local: bool,
 }
 
 enum Target<A> {
@@ -277,6 +279,20 @@ impl<A: Address, L: Limits> SeedList<A, L> {
             .any(|seed| seed.handle_response(seq, response, is_from_same_cluster, revisit_at))
     }
 
+    /// Handles a request of the local node that has come back from `from`. If that is also where it
+    /// was sent, the node stops waiting for the seed. It keeps contacting it, because a load
+    /// balancer with source NAT can look the same.
+    pub(crate) fn detect_own_address(&mut self, seq: u32, from: A) {
+        for seed in self.addresses.as_mut_slice() {
+            let [to] = seed.addresses() else { continue };
+            let is_same_port = from.with_host_of(to.address) == to.address;
+            // Packets to any loopback address come from 127.0.0.1.
+            let is_same_host =
+                to.address.with_host_of(from) == to.address || to.address.reach() == Reach::Host;
+            seed.is_local |= to.seq == seq && is_same_port && is_same_host;
+        }
+    }
+
     /// Resumes joining through the seeds that led to a member that has died or left.
     pub(crate) fn handle_departure(&mut self, id: NodeId, at: Instant) {
         for seed in self.iter_mut() {
@@ -328,7 +344,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
 
     /// Returns whether the node has seeds, or the application will add some.
     pub(super) fn has_or_expects_seeds(&self) -> bool {
-        self.are_expected || self.iter().next().is_some()
+        self.are_expected || self.iter().any(|seed| !seed.is_local)
     }
 
     /// Returns the seed that was added as `address`.
@@ -405,6 +421,7 @@ impl<A: Address> Seed<A> {
             deferred_sync: None,
             silence_warning: SilenceWarning::NotDue,
             is_discovered: false,
+            is_local: false,
         }
     }
 
@@ -479,6 +496,7 @@ impl<A: Address> Seed<A> {
         if let JoinResponse::Admitted { by } = response
             && (is_relevant || kind == RequestKind::Revisit)
         {
+            self.is_local = false;
             self.schedule.record_admission(by, revisit_at);
         }
         if is_relevant && is_changed {

@@ -268,6 +268,10 @@ impl<A: Address, L: Limits> SeedList<A, L> {
         let mut count = SeedCount { includes_self: self.includes_self, ..SeedCount::default() };
         let mut missing = BTreeSet::new();
         for seed in self.configured() {
+            if seed.is_local {
+                count.includes_self = true;
+                continue;
+            }
             if let Target::Name(name) = &seed.target {
                 count.includes_self |= name.includes_self;
                 count.missing = count.missing.saturating_add((!name.is_resolved).into());
