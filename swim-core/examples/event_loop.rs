@@ -1,8 +1,8 @@
 //! A cluster member in a hand-written event loop: one UDP socket and `mio`, with no async runtime.
 //!
 //! ```text
-//! cargo run -p swim-protocol --example event_loop -F alloc -- a 127.0.0.1:7001
-//! cargo run -p swim-protocol --example event_loop -F alloc -- b 127.0.0.1:7002 127.0.0.1:7001
+//! cargo run -p swim-protocol --example event_loop -F std -- a 127.0.0.1:7001
+//! cargo run -p swim-protocol --example event_loop -F std -- b 127.0.0.1:7002 127.0.0.1:7001
 //! ```
 //!
 //! The first command bootstraps a cluster, and the second joins it. For several hosts, bind to
@@ -12,16 +12,17 @@
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::net::SocketAddr;
+use std::time::Duration;
 use std::{env, fs, thread};
 
 use mio::net::UdpSocket;
 use mio::{Events, Interest, Poll, Token, Waker};
-use swim_protocol::driver::{AddressPredicate, ICMP_CAPABILITY, MAX_QUOTE_LEN};
-use swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
+use swim_protocol::driver::{ICMP_CAPABILITY, MAX_QUOTE_LEN};
+use swim_protocol::encryption::KeyRing;
+use swim_protocol::error::PacketError;
 use swim_protocol::storage::Growable;
-use swim_protocol::{Config, Event, Identity, Node, NodeId, TagsBuf};
+use swim_protocol::{Event, Node};
 
 use system::now;
 
@@ -37,8 +38,6 @@ struct Driver {
     node: Node<SocketAddr, Growable>,
     socket: UdpSocket,
     buffer: Vec<u8>,
-    /// The seeds whose silence has been reported.
-    silent_seeds: Vec<SocketAddr>,
     has_left: bool,
 }
 
@@ -57,13 +56,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     poll.registry().register(&mut socket, SOCKET, Interest::READABLE)?;
     spawn_leave_command_reader(Waker::new(poll.registry(), LEAVE)?);
     let mut ready = Events::with_capacity(2);
-    let mut driver = Driver {
-        node,
-        socket,
-        buffer: vec![0; 1 << 16],
-        silent_seeds: Vec::new(),
-        has_left: false,
-    };
+    let mut driver = Driver { node, socket, buffer: vec![0; 1 << 16], has_left: false };
     loop {
         // Read the socket first, so that a probe does not time out while its ack is still queued.
         let is_drained = driver.drain_socket();
@@ -88,33 +81,15 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 fn new_node(name: &str, socket: &UdpSocket) -> Result<Node<SocketAddr, Growable>, Box<dyn Error>> {
-    let address = socket.local_addr()?;
-    let tags = TagsBuf::<512>::new(name)?.with("loop", "mio")?;
     // Peers ask this node to confirm that a process has exited only if it can read ICMP errors.
     let reads_icmp = system::enable_icmp_errors(socket);
-    let seconds = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs().try_into()?;
-    let identity = Identity::new(NodeId::from_name(name), address)
-        // The wall clock orders this process after earlier ones with the same name.
-        .with_epoch(seconds)
-        .with_metadata(tags.as_bytes())
-        .with_capabilities(if reads_icmp { ICMP_CAPABILITY } else { 0 });
-    let secret = u128::from(getrandom::u64()?) << 64 | u128::from(getrandom::u64()?);
-    let mut node = Node::new(identity, Config::lan(), Growable::default(), secret, now())?;
+    let mut builder = Node::builder(name, socket.local_addr()?)
+        .tag("loop", "mio")
+        .capabilities(if reads_icmp { ICMP_CAPABILITY } else { 0 });
     if let Some(path) = env::var_os("SWIM_KEY_FILE") {
-        let keys = KeyRing::from_text(&fs::read_to_string(path)?)?;
-        let nonces = NonceParams { salt: getrandom::u64()?, seconds };
-        node.set_keys(keys, EncryptionMode::Require, nonces, now())?;
-    } else {
-        node.set_address_filter(AddressPredicate::from_fn(is_private));
+        builder = builder.keys(KeyRing::from_text(&fs::read_to_string(path)?)?);
     }
-    Ok(node)
-}
-
-fn is_private(address: &SocketAddr) -> bool {
-    match address.ip().to_canonical() {
-        IpAddr::V4(ip) => ip.is_loopback() || ip.is_private() || ip.is_link_local(),
-        IpAddr::V6(ip) => ip.is_loopback() || ip.is_unique_local() || ip.is_unicast_link_local(),
-    }
+    Ok(builder.build(now())?)
 }
 
 /// Spawns a thread that blocks on standard input and wakes the event loop when the user types
@@ -158,7 +133,9 @@ impl Driver {
     fn read_datagram(&mut self) -> bool {
         match self.socket.recv_from(&mut self.buffer) {
             Ok((len, from)) => {
-                if let Err(why) = self.node.handle_datagram(from, &mut self.buffer[..len], now()) {
+                if let Err(why) = self.node.handle_datagram(from, &mut self.buffer[..len], now())
+                    && why != PacketError::SentBySelf
+                {
                     eprintln!("packet from {from} rejected: {why}");
                 }
             }
@@ -176,11 +153,6 @@ impl Driver {
             println!("{}", self.node.describe(event));
             self.has_left |= matches!(event, Event::LeftCluster(_));
         }
-        let silent_seeds: Vec<_> = self.node.seeds().unresponsive().collect();
-        for seed in silent_seeds.iter().filter(|seed| !self.silent_seeds.contains(seed)) {
-            println!("seed {seed} is not responding; still trying");
-        }
-        self.silent_seeds = silent_seeds;
         while let Some(transmit) = self.node.poll_transmit(now(), &mut self.buffer) {
             let packet = &self.buffer[..transmit.len];
             // The first send may fail only to report an ICMP error for an earlier datagram. If the
@@ -270,14 +242,14 @@ mod system {
     use std::sync::LazyLock;
 
     use mio::net::UdpSocket;
-    use swim_protocol::Instant;
+    use swim_protocol::{Clock, Instant};
 
-    static START: LazyLock<std::time::Instant> = LazyLock::new(std::time::Instant::now);
+    static CLOCK: LazyLock<Clock> = LazyLock::new(Clock::start);
 
     /// Returns the current time. If the machine can be suspended, use a clock that keeps running
     /// during a suspend instead, such as `CLOCK_MONOTONIC` on macOS.
     pub fn now() -> Instant {
-        Instant::ZERO.saturating_add(START.elapsed())
+        CLOCK.now()
     }
 
     pub fn enable_icmp_errors(_socket: &UdpSocket) -> bool {

@@ -16,10 +16,13 @@ use crate::node::{AcceptedPacket, Identity, Lifecycle, Node, Setup};
 use crate::stats::Stats;
 use crate::storage::{Limits, Storage};
 use crate::time::{Instant, earliest_deadline};
+#[cfg(feature = "std")]
+use crate::{node::builder::Builder, storage::Growable};
 
 /// # Creating and driving a node
 impl<A: Address, S: Storage> Node<A, S> {
-    /// Creates a node, which forms a cluster of one until it [joins](Self::join) another.
+    /// Creates a node, which forms a cluster of one until it [joins](Self::join) another. With the
+    /// `std` feature, `Node::builder` supplies most of these arguments.
     ///
     /// `secret` must be 128 bits from a cryptographically secure random number generator, and must
     /// be fresh each time the process starts. All of the node's randomness is derived from it. An
@@ -100,6 +103,16 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub fn poll_timeout(&self) -> Option<Instant> {
         let flush_at = self.local.pending_leave.map(|leave| leave.check_at.max(self.now));
         earliest_deadline(self.next_deadline(), flush_at)
+    }
+}
+
+/// # Creating a node on an operating system
+#[cfg(feature = "std")]
+impl<A: Address> Node<A, Growable> {
+    /// Returns a [`Builder`] for a node whose socket is bound to `address`, which may be a wildcard
+    /// such as `0.0.0.0:7946`. `name` must be unique in the cluster.
+    pub fn builder(name: &str, address: A) -> Builder<A> {
+        Builder::new(name, address)
     }
 }
 

@@ -96,6 +96,7 @@ mod harness;
 
 mod address_types;
 mod api;
+mod builder;
 mod conflict;
 mod gossip;
 mod hostile;

@@ -4,13 +4,13 @@
 //! forgotten key does not open the cluster to the internet. That default follows the encryption
 //! mode at runtime.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use swim_protocol::driver::AddressPredicate;
+use swim_protocol::driver::{AddressPredicate, is_globally_routable};
 
 use super::normalize_address;
 use super::routes::host_ips;
@@ -21,20 +21,6 @@ pub(crate) const PUBLIC_ADDRESS_HINT: &str =
     "require encryption with a key, or list the allowed networks explicitly";
 /// The prefix length of IPv4-mapped IPv6 addresses (RFC 4291, section 2.5.5.2).
 const IPV4_MAPPED_BITS: u8 = 96;
-/// The ranges that are not globally routable, and for which `std` has no stable method.
-const OTHER_PRIVATE_V4: [Ipv4Net; 5] = [
-    Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 8), // this network (RFC 791)
-    Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 10), // shared address space (RFC 6598)
-    Ipv4Net::new_assert(Ipv4Addr::new(192, 0, 0, 0), 29), // service continuity (RFC 7335)
-    Ipv4Net::new_assert(Ipv4Addr::new(198, 18, 0, 0), 15), // benchmarking (RFC 2544)
-    Ipv4Net::new_assert(Ipv4Addr::new(240, 0, 0, 0), 4), // reserved, and broadcast (RFC 1112)
-];
-const OTHER_PRIVATE_V6: [Ipv6Net; 4] = [
-    ipv6_network(0x2001, 0x2, 48),   // benchmarking (RFC 5180)
-    ipv6_network(0x2001, 0xdb8, 32), // documentation (RFC 3849)
-    ipv6_network(0x3fff, 0, 20),     // documentation (RFC 9637)
-    ipv6_network(0xfec0, 0, 10),     // site-local (RFC 3879)
-];
 const SUBNET_PREFIX_LEN: u8 = 64;
 /// How long the list of local subnets is reused, so that a flood does not cause system calls.
 const SUBNETS_MAX_AGE: Duration = Duration::from_secs(1);
@@ -153,47 +139,6 @@ impl PrivateAddresses {
     }
 }
 
-/// Returns `false` for addresses that the internet does not route: loopback, private, link-local
-/// and unique local addresses, `100.64.0.0/10`, and reserved ranges. An IPv4-mapped address counts
-/// as IPv4.
-///
-/// Members that accept cleartext [drop packets](crate::Builder::allow) from routable addresses. A
-/// hand-written event loop gets nearly the same filter with:
-///
-/// ```
-/// use std::net::SocketAddr;
-/// use swim_tokio::net::is_globally_routable;
-/// use swim_tokio::swim_protocol::driver::AddressPredicate;
-///
-/// # fn restrict(node: &mut swim_tokio::layer::Node) {
-/// let is_private = |address: &SocketAddr| !is_globally_routable(address.ip());
-/// node.set_address_filter(AddressPredicate::from_fn(is_private));
-/// # }
-/// ```
-pub fn is_globally_routable(ip: IpAddr) -> bool {
-    let is_private = match ip.to_canonical() {
-        IpAddr::V4(ip) => {
-            ip.is_loopback()
-                || ip.is_private()
-                || ip.is_link_local()
-                || ip.is_documentation()
-                || OTHER_PRIVATE_V4.iter().any(|network| network.contains(&ip))
-        }
-        IpAddr::V6(ip) => {
-            ip.is_loopback()
-                || ip.is_unspecified()
-                || ip.is_unique_local()
-                || ip.is_unicast_link_local()
-                || OTHER_PRIVATE_V6.iter().any(|network| network.contains(&ip))
-        }
-    };
-    !is_private
-}
-
-const fn ipv6_network(first: u16, second: u16, prefix_len: u8) -> Ipv6Net {
-    Ipv6Net::new_assert(Ipv6Addr::new(first, second, 0, 0, 0, 0, 0, 0), prefix_len)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -230,25 +175,6 @@ mod tests {
 
     fn ip(text: &str) -> IpAddr {
         text.parse().unwrap()
-    }
-
-    #[test]
-    fn private_and_reserved_addresses_are_not_routable() {
-        let addresses = "127.0.0.2 10.1.2.3 172.31.255.255 192.168.0.1 169.254.0.1 100.64.0.0 \
-            100.127.255.255 198.19.0.1 203.0.113.9 240.0.0.1 255.255.255.255 ::1 fd00::1 fe80::1 \
-            fec0::1 2001:db8::1 ::ffff:10.0.0.1";
-        for text in addresses.split(' ') {
-            assert!(!is_globally_routable(ip(text)), "{text}");
-        }
-    }
-
-    #[test]
-    fn public_addresses_are_routable_in_any_notation() {
-        let addresses = "8.8.8.8 11.0.0.0 172.32.0.0 100.63.255.255 100.128.0.0 198.20.0.0 \
-            2606:4700::1 ::ffff:8.8.8.8 64:ff9b::808:808 2002:a00:1::1 2001::1";
-        for text in addresses.split_whitespace() {
-            assert!(is_globally_routable(ip(text)), "{text}");
-        }
     }
 
     #[test]

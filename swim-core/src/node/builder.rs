@@ -1,0 +1,161 @@
+//! Creates a node with what an operating system provides: randomness, the wall clock and a heap.
+//!
+//! They are read once, and passed to [`Node::new`]. The node itself stays deterministic.
+
+use std::io;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use crate::address::{Address, AddressPredicate};
+use crate::config::Config;
+#[cfg(feature = "crypto")]
+use crate::crypto::{EncryptionMode, KeyRing, NonceParams};
+#[cfg(feature = "crypto")]
+use crate::error::InitError;
+use crate::error::{BuildError, TagsError};
+use crate::member::NodeId;
+use crate::node::{Identity, Node};
+use crate::storage::Growable;
+use crate::tags::TagsBuf;
+use crate::time::Instant;
+
+/// The settings of a new node, from [`Node::builder`].
+///
+/// The node gets its ID from its name, a random secret, and the Unix time as its epoch. Without
+/// keys, it accepts no [public](Address::is_public) addresses.
+///
+/// ```
+/// use std::net::SocketAddr;
+/// use swim_protocol::{Clock, Config, Node};
+///
+/// let clock = Clock::start();
+/// let node = Node::builder("db-2", SocketAddr::from(([10, 0, 0, 2], 7946)))
+///     .tag("zone", "a")
+///     .config(Config::wan())
+///     .build(clock.now())?;
+/// assert_eq!(node.local().tag("zone"), Some("a"));
+/// # Ok::<(), swim_protocol::error::BuildError>(())
+/// ```
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Builder<A> {
+    address: A,
+    /// The name and the tags, or the first error in them.
+    tags: Result<TagsBuf, TagsError>,
+    config: Config,
+    storage: Growable,
+    capabilities: u8,
+    allows_public_addresses: bool,
+    #[cfg(feature = "crypto")]
+    keys: Option<KeyRing>,
+}
+
+impl<A: Address> Builder<A> {
+    pub(super) fn new(name: &str, address: A) -> Self {
+        Self {
+            address,
+            tags: TagsBuf::new(name),
+            config: Config::lan(),
+            storage: Growable::default(),
+            capabilities: 0,
+            allows_public_addresses: false,
+            #[cfg(feature = "crypto")]
+            keys: None,
+        }
+    }
+
+    /// Sets a tag, which all members see. The name and the tags share 512 bytes.
+    pub fn tag(self, key: &str, value: &str) -> Self {
+        Self { tags: self.tags.and_then(|tags| tags.with(key, value)), ..self }
+    }
+
+    /// Sets the configuration. Defaults to [`Config::lan`].
+    pub fn config(self, config: Config) -> Self {
+        Self { config, ..self }
+    }
+
+    /// Sets the limits of the member table. Defaults to [`Growable::default`].
+    pub fn storage(self, storage: Growable) -> Self {
+        Self { storage, ..self }
+    }
+
+    /// Sets [`Identity::capabilities`]. Defaults to none.
+    pub fn capabilities(self, capabilities: u8) -> Self {
+        Self { capabilities, ..self }
+    }
+
+    /// Requires encryption with `keys`, and therefore allows public addresses. For another
+    /// [`EncryptionMode`], call [`Node::set_keys`] instead.
+    #[cfg(feature = "crypto")]
+    pub fn keys(self, keys: KeyRing) -> Self {
+        Self { keys: Some(keys), allows_public_addresses: true, ..self }
+    }
+
+    /// Allows public addresses without keys. Any host that reaches the node can then add and accuse
+    /// members, so use a firewall or [your own filter](Node::set_address_filter).
+    pub fn allow_public_addresses(self) -> Self {
+        Self { allows_public_addresses: true, ..self }
+    }
+
+    /// Creates the node, which forms a cluster of one until it [joins](Node::join) another.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`BuildError`] if the name, a tag, a setting or the address is invalid, if the
+    /// address is public and that is not allowed, or if there is no source of randomness.
+    pub fn build(self, now: Instant) -> Result<Node<A, Growable>, BuildError> {
+        if self.address.is_public() && !self.allows_public_addresses {
+            return Err(BuildError::PublicAddress);
+        }
+        let tags = self.tags?;
+        let start_time = SystemTime::now();
+        let identity = Identity::new(NodeId::from_name(tags.as_tags().name()), self.address)
+            .with_metadata(tags.as_bytes())
+            .with_capabilities(self.capabilities)
+            .with_start_time(start_time);
+        let secret = u128::from_le_bytes(random_bytes().map_err(BuildError::NoRandomness)?);
+        let mut node = Node::new(identity, self.config, self.storage, secret, now)?;
+        if !self.allows_public_addresses {
+            node.set_address_filter(AddressPredicate::from_fn(|address: &A| !address.is_public()));
+        }
+        #[cfg(feature = "crypto")]
+        if let Some(keys) = self.keys {
+            let nonces = NonceParams::random(start_time).map_err(BuildError::NoRandomness)?;
+            node.set_keys(keys, EncryptionMode::Require, nonces, now)
+                .map_err(InitError::Datagram)?;
+        }
+        Ok(node)
+    }
+}
+
+impl<A> Identity<'_, A> {
+    /// Raises the [`epoch`](Self::epoch) to the Unix time of `time`, in seconds. A higher epoch,
+    /// such as one that follows a saved run, is kept.
+    #[must_use]
+    pub fn with_start_time(self, time: SystemTime) -> Self {
+        Self { epoch: self.epoch.max(unix_seconds(time)), ..self }
+    }
+}
+
+#[cfg(feature = "crypto")]
+impl NonceParams {
+    /// Returns parameters with a random salt. `time` is the current wall-clock time.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the operating system's random number generator fails.
+    pub fn random(time: SystemTime) -> io::Result<Self> {
+        Ok(Self { salt: u64::from_le_bytes(random_bytes()?), seconds: unix_seconds(time) })
+    }
+}
+
+fn random_bytes<const LEN: usize>() -> io::Result<[u8; LEN]> {
+    let mut bytes = [0; LEN];
+    getrandom::fill(&mut bytes).map_err(io::Error::other)?;
+    Ok(bytes)
+}
+
+/// Saturates, because a wrong clock must not keep a node from starting.
+fn unix_seconds(time: SystemTime) -> u32 {
+    let seconds = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    u32::try_from(seconds).unwrap_or(u32::MAX)
+}
