@@ -438,7 +438,7 @@ impl SocketState {
         };
         let hop = match self.last_sender {
             _ if !self.needs_arp => NextHop::PointToPoint,
-            Some(it) if it.ip == to.ip() && now.duration_since(it.at) < REPLY_WINDOW => {
+            Some(it) if it.ip == to.ip() && now.compact_since(it.at) < REPLY_WINDOW => {
                 NextHop::Mac(it.mac)
             }
             _ => NextHop::Neighbor(neighbor),
