@@ -78,8 +78,11 @@ impl StateDriver {
 
     /// Records that the application is waiting for synchronization, and returns whether this member
     /// is already synchronized.
-    pub(super) fn mark_sync_awaited(&mut self, cx: &Context<'_>) -> Result<bool, EntryError> {
-        if cx.id_holder().is_some_and(|it| it.is_staying() || it.is_unreachable) {
+    pub(super) fn mark_sync_awaited(
+        &mut self,
+        member: &mut ExtensionContext<'_>,
+    ) -> Result<bool, EntryError> {
+        if member.node().id_holder().is_some_and(|it| it.is_staying() || it.is_unreachable) {
             return Err(EntryError::IdLost);
         }
         self.is_synchronization_awaited = true;

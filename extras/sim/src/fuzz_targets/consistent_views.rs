@@ -41,12 +41,8 @@ pub fn fuzz_consistent_views(bytes: &[u8]) {
 
     cluster.advance_time(8);
     let unix_time = Duration::from_secs(1_800_000_000);
-    let created = cluster.layers[0].bootstrap(
-        &cluster.nodes[0],
-        BootstrapMode::Force,
-        unix_time,
-        cluster.now,
-    );
+    let cx = Context::new(&mut cluster.nodes[0], cluster.now);
+    let created = cluster.layers[0].bootstrap(&cx, BootstrapMode::Force, unix_time);
     created.expect("a member with a disk can bootstrap");
     for _ in 0..MAX_STEPS {
         if input.is_empty() {
