@@ -31,8 +31,8 @@ use crate::error::ParseError;
 use crate::member::{Incarnation, NodeId, Status};
 use crate::tags::Tags;
 use crate::wire::{
-    self, DigestComparison, Frame, Header, Introduction, KeyId, KnownTargetState, MIN_LAYER_KIND,
-    Message, OuterHeader, ReceiverBindingScope, SyncRangeEntry, Update, kind, split_frames,
+    self, DigestComparison, Frame, Header, Introduction, KeyId, KnownTargetState, Message,
+    OuterHeader, ReceiverBindingScope, SyncRangeEntry, Update, is_layer_kind, kind, split_frames,
 };
 
 /// Decodes the payload of a datagram. `A` is the cluster's address type, which is `SocketAddr` for
@@ -158,7 +158,9 @@ fn write_frame<A: Address>(f: &mut Formatter<'_>, frame: Frame<'_>) -> fmt::Resu
     match frame.kind {
         kind::PADDING => write!(f, "Padding len={}", frame.body.len()),
         kind::KEY_HINT => f.write_str("KeyHint"),
-        kind @ MIN_LAYER_KIND.. => write!(f, "Layer kind={kind} body={}", Hex(frame.body)),
+        kind if is_layer_kind(kind) => {
+            write!(f, "Layer kind={kind} body={}", Hex(frame.body))
+        }
         kind => write!(f, "Unknown kind={kind} body={}", Hex(frame.body)),
     }
 }
@@ -177,7 +179,7 @@ fn write_message<A: Address>(f: &mut Formatter<'_>, message: Message<A>) -> fmt:
                 f.write_str(" (asks for the receiver's record)")?;
             }
             match it.digest_result {
-                DigestComparison::NotCompared => Ok(()),
+                DigestComparison::NotCompared | DigestComparison::Other => Ok(()),
                 DigestComparison::Equal => f.write_str(" digest=equal"),
                 DigestComparison::Differs { digest, .. } => {
                     write!(f, " digest=differs members={}", digest.members)
@@ -252,7 +254,8 @@ fn write_update<A: Address>(f: &mut Formatter<'_>, update: Update<'_, A>) -> fmt
         write!(f, " remaining={:?}", core::time::Duration::from(asleep))?;
     }
     let Some(info) = info else { return Ok(()) };
-    write!(f, " address={:?} capabilities={:02x}", info.address, info.capabilities)?;
+    write!(f, " address={:?} level={}", info.address, info.level)?;
+    write!(f, " capabilities={:02x}", info.capabilities)?;
     // Names and tags are foreign text, so `Debug` escapes their control characters.
     match Tags::decode(info.metadata) {
         Some(tags) => {

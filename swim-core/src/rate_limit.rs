@@ -1,6 +1,9 @@
-//! A token bucket rate limiter.
+//! Rate limits: a token bucket for actions, and a throttle for events that packets can cause.
 
 use crate::time::{CompactDuration, Instant};
+
+/// Minimum interval between two identical events.
+pub(crate) const EVENT_INTERVAL: CompactDuration = CompactDuration::from_secs(10);
 
 /// A token bucket that limits how often an action may be performed, while allowing bursts.
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +36,35 @@ impl RateLimiter {
         let per_second = u64::from(self.per_second).max(1);
         let micros = u64::from(tokens).saturating_mul(CompactDuration::from_secs(1).as_micros());
         CompactDuration::from_micros(micros.checked_div(per_second).unwrap_or(0))
+    }
+}
+
+/// An event that is emitted at most once per [`EVENT_INTERVAL`].
+pub(crate) struct ThrottledEvent<T> {
+    quiet_until: Instant,
+    pending: Option<T>,
+}
+
+impl<T> ThrottledEvent<T> {
+    // A call would make the compiler build the enclosing structs on the stack.
+    #[inline(always)]
+    pub(crate) const fn new() -> Self {
+        Self { quiet_until: Instant::ZERO, pending: None }
+    }
+
+    pub(crate) fn record(&mut self, event: T, now: Instant) {
+        if now >= self.quiet_until {
+            self.pending = Some(event);
+            self.quiet_until = now.saturating_add(EVENT_INTERVAL);
+        }
+    }
+
+    pub(crate) const fn is_pending(&self) -> bool {
+        self.pending.is_some()
+    }
+
+    pub(crate) const fn take(&mut self) -> Option<T> {
+        self.pending.take()
     }
 }
 

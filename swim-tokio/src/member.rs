@@ -29,6 +29,8 @@ pub struct MemberInfo {
     pub incarnation: Incarnation,
     /// Identifies the member's current process. Each process draws a random generation.
     pub generation: u16,
+    /// The protocol level of the member's release, or 0 if unknown. See [`Member::level`].
+    pub level: u8,
     /// The metadata that the member announces: either its name and tags, or arbitrary bytes.
     pub metadata: Arc<[u8]>,
     /// Whether the member has announced that it will be silent for a while, and that time is not
@@ -115,6 +117,7 @@ impl MemberInfo {
             status: Status::Dead,
             incarnation: Incarnation::default(),
             generation: 0,
+            level: 0,
             metadata: [].into(),
             asleep: false,
             paused: false,
@@ -142,6 +145,7 @@ impl MemberInfo {
             status: member.status,
             incarnation: member.incarnation,
             generation: member.generation,
+            level: previous_info.map_or(member.level, |previous| previous.level),
             metadata: previous_info
                 .map_or_else(|| member.metadata.into(), |previous| Arc::clone(&previous.metadata)),
             asleep: member.asleep,
@@ -159,6 +163,7 @@ impl MemberInfo {
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.address == other.address
             && self.generation == other.generation
+            && self.level == other.level
             && self.metadata == other.metadata
             && self.status == other.status
             && self.asleep == other.asleep
@@ -176,7 +181,11 @@ impl MemberInfo {
     /// Returns `true` if this snapshot still matches the given row of the member table. Avoids
     /// copying the metadata.
     pub(crate) fn matches_table_row(&self, member: &Member<'_, SocketAddr>) -> bool {
-        let has_same_info = || self.address == member.address && *self.metadata == *member.metadata;
+        let has_same_info = || {
+            self.address == member.address
+                && self.level == member.level
+                && *self.metadata == *member.metadata
+        };
         self.status == member.status
             && self.incarnation == member.incarnation
             && self.generation == member.generation
@@ -193,14 +202,14 @@ impl MemberInfo {
 /// ```json
 /// {"id": "3309e4392f5ed9", "name": "db-1", "address": "10.0.0.1:7946", "status": "alive",
 ///  "incarnation": "1798700000.03c1.0", "tags": {"role": "db"}, "metadata": null,
-///  "asleep": false, "paused": false, "unstable": false, "withheld": false,
+///  "asleep": false, "paused": false, "unstable": false, "withheld": false, "level": 1,
 ///  "since_unix_ms": 1798700000120, "rtt_ms": 0.31}
 /// ```
 impl Serialize for MemberInfo {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let tags = self.tags();
         let since = self.since.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let mut fields = serializer.serialize_struct("MemberInfo", 13)?;
+        let mut fields = serializer.serialize_struct("MemberInfo", 14)?;
         fields.serialize_field("id", &self.id.to_string())?;
         fields.serialize_field("name", &self.name())?;
         fields.serialize_field("address", &self.address)?;
@@ -212,6 +221,7 @@ impl Serialize for MemberInfo {
         fields.serialize_field("paused", &self.paused)?;
         fields.serialize_field("unstable", &self.unstable)?;
         fields.serialize_field("withheld", &self.withheld)?;
+        fields.serialize_field("level", &self.level)?;
         fields.serialize_field("since_unix_ms", &(since.as_millis() as u64))?;
         fields.serialize_field("rtt_ms", &self.rtt.map(|rtt| rtt.as_micros() as f64 / 1e3))?;
         fields.end()

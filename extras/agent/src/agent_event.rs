@@ -249,6 +249,9 @@ pub struct MemberRecord {
     pub incarnation: u16,
     /// A number that changes each time the member's process restarts.
     pub generation: u16,
+    /// The protocol level of the member's release, or 0 if it is unknown.
+    #[serde(default)]
+    pub level: u8,
     /// Whether the member has announced that it is sleeping and will not respond for a while.
     pub asleep: bool,
     /// Whether the member's process appears to be paused: the member was suspected, but its host
@@ -298,6 +301,7 @@ mod tests {
             epoch: 9,
             incarnation: 2,
             generation: 7,
+            level: 1,
             asleep: false,
             paused: false,
             unstable: false,
@@ -311,7 +315,8 @@ mod tests {
         let report = TimestampedEvent { t_ms: 42, unix_ms: 1_000, event };
         let member = r#""id":"c0ffee","name":"db-1","address":"10.0.0.1:7946""#;
         let head = r#""t_ms":42,"unix_ms":1000,"event":"member_dead","cause":"exit""#;
-        let state = r#""epoch":9,"incarnation":2,"generation":7,"asleep":false,"paused":false"#;
+        let state =
+            r#""epoch":9,"incarnation":2,"generation":7,"level":1,"asleep":false,"paused":false"#;
         let expected = format!("{{{head},{member},{state}}}");
         assert_eq!(serde_json::to_string(&report).unwrap(), expected);
     }

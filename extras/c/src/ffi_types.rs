@@ -57,6 +57,7 @@ pub struct Member {
     address: Address,
     /// An `enum swim_node_status`, or 0 if only the ID is known or iteration has not started yet.
     status: u32,
+    level: u32,
     name: [u8; NAME_SIZE],
 }
 
@@ -68,10 +69,12 @@ impl Member {
             incarnation: 0,
             address: Address::default(),
             status: 0,
+            level: 0,
             name: [0; NAME_SIZE],
         };
         let Some(known) = known else { return member };
         member.incarnation = known.incarnation.to_bits();
+        member.level = known.level.into();
         member.address = known.address.map(Address::from_socket_addr).unwrap_or_default();
         member.status = match known.status {
             Status::Alive => 1,

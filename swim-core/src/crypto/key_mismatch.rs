@@ -3,6 +3,7 @@
 
 use crate::event::{Event, Warning};
 use crate::member::NodeId;
+use crate::rate_limit::{EVENT_INTERVAL, ThrottledEvent};
 use crate::time::{CompactDuration, Instant};
 use crate::wire::KeyId;
 
@@ -17,9 +18,6 @@ const MAX_HINTS_PER_BUCKET: u8 = 8;
 
 /// Number of rate limit buckets. The source address determines the bucket.
 const BUCKETS: usize = 32;
-
-/// Minimum interval between two identical events.
-const EVENT_INTERVAL: CompactDuration = CompactDuration::from_secs(10);
 
 /// Maximum number of unknown keys reported per [`EVENT_INTERVAL`]. Any further keys are not
 /// reported.
@@ -113,11 +111,10 @@ impl<A: Copy> KeyMismatchTracker<A> {
         if let Some((seconds, id)) = self.pending_clock_behind.take() {
             return Some(Event::Warning(Warning::ClockBehind { seconds, id }));
         }
-        if let Some((key_id, from)) = self.packets_rejected.pending_event.take() {
+        if let Some((key_id, from)) = self.packets_rejected.take() {
             return Some(Event::Warning(Warning::PacketsRejected { key_id, from }));
         }
         self.cleartext_rejected
-            .pending_event
             .take()
             .map(|from| Event::Warning(Warning::CleartextRejected { from }))
     }
@@ -126,8 +123,8 @@ impl<A: Copy> KeyMismatchTracker<A> {
         self.known.pending_event.is_some()
             || self.unknown.pending_event.is_some()
             || cfg!(feature = "crypto")
-                && (self.packets_rejected.pending_event.is_some()
-                    || self.cleartext_rejected.pending_event.is_some()
+                && (self.packets_rejected.is_pending()
+                    || self.cleartext_rejected.is_pending()
                     || self.pending_clock_behind.is_some())
     }
 }
@@ -190,27 +187,6 @@ impl<A> KeyMismatchRateLimits<A> {
 
 fn whole_seconds(now: Instant) -> u32 {
     u32::try_from(now.compact_since(Instant::ZERO).as_secs()).unwrap_or(u32::MAX)
-}
-
-/// An event that is emitted at most once per [`EVENT_INTERVAL`].
-pub(crate) struct ThrottledEvent<T> {
-    quiet_until: Instant,
-    pending_event: Option<T>,
-}
-
-impl<T> ThrottledEvent<T> {
-    // A call would make the compiler build the enclosing structs on the stack.
-    #[inline(always)]
-    const fn new() -> Self {
-        Self { quiet_until: Instant::ZERO, pending_event: None }
-    }
-
-    pub(crate) fn record(&mut self, event: T, now: Instant) {
-        if now >= self.quiet_until {
-            self.pending_event = Some(event);
-            self.quiet_until = now.saturating_add(EVENT_INTERVAL);
-        }
-    }
 }
 
 #[cfg(test)]

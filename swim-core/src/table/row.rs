@@ -26,6 +26,7 @@ pub(crate) struct MemberRecord<A> {
     /// The member's address. It is meaningless until a [`NodeInfo`] is known.
     pub(super) address: A,
     pub capabilities: u8,
+    level: u8,
     /// The smoothed round-trip time to the member, or `None` until the first measurement.
     pub rtt: Option<Rtt>,
     phase: Phase,
@@ -51,6 +52,7 @@ impl<A: Copy + PartialEq> MemberRecord<A> {
             info_incarnation: Incarnation::default(),
             address: placeholder,
             capabilities: 0,
+            level: 0,
             rtt: None,
             phase: Phase::Alive,
             flags: 0,
@@ -175,6 +177,7 @@ impl<A: Copy + PartialEq> MemberRecord<A> {
         self.info_incarnation = info.incarnation;
         self.address = info.address;
         self.capabilities = info.capabilities;
+        self.level = info.level;
         self.flags = HAS_INFO | if metadata_fits { 0 } else { METADATA_DROPPED };
     }
 
@@ -270,10 +273,10 @@ impl<'a, A: Copy + Ord> Row<'a, A> {
     /// Returns the stored [`NodeInfo`] without checking that it is known. Use this method for the
     /// local node, whose `NodeInfo` is always known.
     pub(crate) fn node_info_unchecked(&self) -> NodeInfo<'a, A> {
-        let MemberRecord { info_incarnation, capabilities, address, .. } = *self.record;
+        let MemberRecord { info_incarnation, capabilities, address, level, .. } = *self.record;
         let incarnation = info_incarnation;
         let metadata = self.metadata;
-        NodeInfo { incarnation, capabilities, address, metadata }
+        NodeInfo { incarnation, capabilities, address, metadata, level }
     }
 
     /// Returns the update that gossips this row: the [`NodeInfo`] if the member is alive, and only
@@ -342,6 +345,7 @@ impl<'a, A: Copy + Ord> Row<'a, A> {
             status: self.visible_status(),
             incarnation: self.incarnation,
             generation: self.generation(),
+            level: self.level,
             capabilities: self.record.capabilities,
             metadata: self.metadata,
             since: self.since,
@@ -419,6 +423,6 @@ mod tests {
 
     #[test]
     fn rows_are_small() {
-        assert!(size_of::<Option<MemberRecord<SocketAddrV4>>>() <= 56);
+        assert!(size_of::<Option<MemberRecord<SocketAddrV4>>>() <= 48);
     }
 }

@@ -76,9 +76,9 @@ impl RadioNetwork {
         self.devices.insert(address, device.expect("valid settings"));
     }
 
-    /// Starts a device with a name like `pump-12`, and with the ID that this name gives.
+    /// Starts a device with a name like `fan-12`, and with the ID that this name gives.
     fn start_named(&mut self, address: u16, link: FrameLimit, boots: u32) {
-        let name = format!("pump-{address}");
+        let name = format!("fan-{address}");
         let tags = TagsBuf::<16>::new(&name).expect("a short name");
         let identity = Identity::new(NodeId::from_name(&name), address)
             .with_metadata(tags.as_bytes())

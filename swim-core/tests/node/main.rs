@@ -14,7 +14,8 @@
 //! - 10 Awareness_Improved, 12 Awareness_OldProtocol:
 //!   `papers::nacks_keep_local_health_and_acks_improve_it`; every relay can nack
 //! - 11: -
-//! - 13 Wrong_VSN: left out: an Alive carries no versions, see 54
+//! - 13 Wrong_VSN: no level is wrong:
+//!   `upgrade::a_level_is_unchanged_in_table_copies_and_corrections`
 //! - 14 ProbeNode_Buddy: `papers::a_ping_carries_the_suspicion_and_its_ack_the_refutation`
 //! - 15 Ping: left out: there is no ping for applications yet
 //! - 16 HandlePing_WrongNode: `probe::a_ping_for_another_target_is_not_acked`
@@ -112,3 +113,4 @@ mod records;
 mod sleep;
 mod suspicion;
 mod sync;
+mod upgrade;

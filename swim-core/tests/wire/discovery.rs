@@ -1,4 +1,4 @@
-//! Tests the discovery datagrams against `WIRE.md`.
+//! Tests the discovery datagrams against their vectors.
 
 use std::net::SocketAddr;
 
@@ -16,7 +16,7 @@ fn node(number: u8) -> Node<SocketAddr, Growable> {
 
 #[test]
 fn requests_and_offers_are_as_specified() {
-    let vectors = vectors("### Discovery datagrams");
+    let vectors = vectors("discovery");
     let mut buffer = [0; 64];
 
     let mut discovery = Discovery::new(Instant::ZERO);

@@ -11,7 +11,7 @@ use swim_protocol::storage::Growable;
 use swim_protocol::wire::Packet;
 use swim_protocol::{Config, Identity, Instant, Label, Node, NodeId};
 
-use super::specification::{hex, table_rows, text_of, vectors, write_vector};
+use super::specification::{hex, section, vectors, write_vector};
 use super::split::{PERIOD_LEN, incarnation_len, varint_len};
 use super::vectors::v4;
 
@@ -105,24 +105,23 @@ fn node(byte: u8) -> Node<SocketAddr, Growable> {
 
 #[test]
 fn encrypted_vectors_match_the_specification() {
-    let golden = vectors("### Packets");
-    let rows = table_rows("### Encrypted packets");
+    let golden = vectors("packets");
+    let rows = section("encrypted");
     assert_eq!(rows.len(), 3);
     for row in rows {
-        let timestamp = u64::from_str_radix(row[1].trim_start_matches("0x"), 16).unwrap();
-        let bytes = encrypted(&golden[row[0]], timestamp);
+        let timestamp = u64::from_str_radix(row["timestamp"].trim_start_matches("0x"), 16).unwrap();
+        let bytes = encrypted(&golden[row["packet"]], timestamp);
         if std::env::var_os("SWIM_WRITE_VECTORS").is_some() {
-            write_vector(&format!("`{}` | {}", row[0], row[1]), &bytes);
+            write_vector(row["name"], &bytes);
             continue;
         }
-        assert_eq!(hex(&bytes), row[2], "{}", row[0]);
+        assert_eq!(hex(&bytes), row["bytes"], "{}", row["packet"]);
+        assert_eq!(format!("{:#x}", key_id()), row["key_id"]);
         assert!(node(0).handle_datagram(v4(), &mut bytes.clone(), Instant::ZERO).is_ok());
         let unknown = Err(PacketError::UnknownKey(KeyId(key_id())));
         assert_eq!(node(1).handle_datagram(v4(), &mut bytes.clone(), Instant::ZERO), unknown);
     }
     assert_eq!(Key::new(key()).id(), KeyId(key_id()));
-    let told = text_of("### Encrypted packets");
-    assert!(told.contains(&format!("{:#x}", key_id())), "the id is {:#x}", key_id());
 }
 
 #[test]

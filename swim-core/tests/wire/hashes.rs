@@ -6,8 +6,8 @@ use swim_protocol::wire::{
 };
 use swim_protocol::{Config, Identity, Incarnation, Instant, Label, Node, NodeId, Status};
 
-use super::draft::{Draft, OwnedUpdate, alive, at, radio_header, state};
-use super::specification::{hex, table_rows};
+use super::packet_builder::{OwnedUpdate, PacketBuilder, alive, at, radio_header, state};
+use super::specification::{hex, section};
 use super::split::HEADER_FIXED_LEN;
 
 /// An independent implementation of `mix` in the specification.
@@ -35,44 +35,47 @@ fn name_hash(name: &str) -> u64 {
 
 #[test]
 fn accusers_are_the_upper_half_of_the_sort_key() {
-    let rows = table_rows("### Sort key vectors");
+    let rows = section("sort_keys");
     assert!(rows.len() >= 4, "{rows:?}");
     for row in rows {
-        let id = row[0].parse().expect("an id");
-        assert_eq!(format!("{:016x}", mix(id)), row[1], "{id}");
+        let id = row["id"].parse().expect("an id");
+        assert_eq!(format!("{:#018x}", mix(id)), row["sort_key"], "{id}");
         let update = state::<u16>(NodeId::new(1), at(0), Status::Suspect, &[NodeId::new(id)]);
-        let bytes = Draft::new(radio_header()).with_updates(vec![update]).bytes();
-        assert_eq!(hex(&bytes[bytes.len() - 4..]), row[2], "{id}");
+        let bytes = PacketBuilder::new(radio_header()).with_updates(vec![update]).bytes();
+        assert_eq!(hex(&bytes[bytes.len() - 4..]), row["accuser_bytes"], "{id}");
         assert_eq!(bytes[bytes.len() - 4..], ((mix(id) >> 32) as u32).to_le_bytes());
     }
 }
 
 #[test]
 fn labels_of_bound_packets_are_those_of_the_specification() {
-    let rows = table_rows("### Bound label vectors");
+    let rows = section("masked_labels");
     assert!(rows.len() >= 3, "{rows:?}");
     for row in rows {
-        let [id, generation, label] = [0, 1, 2].map(|cell| row[cell].parse::<u64>().unwrap());
+        let [id, generation, label] =
+            ["id", "generation", "label"].map(|field| row[field].parse::<u64>().unwrap());
         let run = mix(mix(id) ^ generation) as u32;
-        assert_eq!(format!("{}", label as u32 ^ run), row[3]);
+        assert_eq!(format!("{}", label as u32 ^ run), row["bound"]);
         let bound = ReceiverBinding::new(NodeId::new(id), generation as u16)
             .xor_into_label(Label(label as u32));
-        assert_eq!(bound.0.to_string(), row[3]);
+        assert_eq!(bound.0.to_string(), row["bound"]);
+        let addressed = ReceiverBinding::for_any_generation(NodeId::new(id));
+        assert_eq!(addressed.xor_into_label(Label(label as u32)).0.to_string(), row["addressed"]);
     }
 }
 
 #[test]
 fn ids_and_labels_of_names_are_those_of_the_specification() {
-    let rows = table_rows("### Id and label vectors");
+    let rows = section("names");
     assert!(rows.len() >= 3, "{rows:?}");
     for row in rows {
-        let name = row[0].trim_matches('"');
-        assert_eq!(NodeId::from_name(name).to_string(), row[1], "{name}");
+        let name = row["name"];
+        assert_eq!(format!("0x{}", NodeId::from_name(name)), row["id"], "{name}");
         let id = name_hash(&name.to_ascii_lowercase()) >> 8;
         assert_eq!(NodeId::from_name(name).number(), id, "{name}");
         let header = Header { label: Label::new(name), ..radio_header() };
-        let bytes = Draft::<u16>::new(header).bytes();
-        assert_eq!(hex(&bytes[2..HEADER_FIXED_LEN]), row[2], "{name}");
+        let bytes = PacketBuilder::<u16>::new(header).bytes();
+        assert_eq!(hex(&bytes[2..HEADER_FIXED_LEN]), row["label_bytes"], "{name}");
         let label = if name.is_empty() { 0 } else { (name_hash(name) >> 24) as u32 | 1 };
         assert_eq!(bytes[2..HEADER_FIXED_LEN], label.to_le_bytes(), "{name}");
     }
@@ -80,27 +83,29 @@ fn ids_and_labels_of_names_are_those_of_the_specification() {
 
 #[test]
 fn ranges_are_those_of_the_specification() {
-    let rows = table_rows("### Range vectors");
+    let rows = section("ranges");
     assert!(rows.len() >= 4, "{rows:?}");
     for row in rows {
-        let range = SortKeyRange::new(row[0].parse().expect("a number")).expect("a range");
-        assert_eq!(range.depth().to_string(), row[1], "{range:?}");
-        assert_eq!(format!("{:016x}", range.first_key()), row[2], "{range:?}");
-        assert_eq!(format!("{:016x}", range.last_key()), row[3], "{range:?}");
+        let range = SortKeyRange::new(row["range"].parse().expect("a number")).expect("a range");
+        assert_eq!(range.depth().to_string(), row["depth"], "{range:?}");
+        assert_eq!(format!("{:#018x}", range.first_key()), row["first"], "{range:?}");
+        assert_eq!(format!("{:#018x}", range.last_key()), row["last"], "{range:?}");
     }
 }
 
 /// The digest of a node with these rows.
 #[test]
 fn row_hashes_are_those_of_the_specification() {
-    let rows = table_rows("### Row hash vectors");
+    let rows = section("row_hashes");
     assert!(rows.len() >= 4, "{rows:?}");
     for row in rows {
-        let id = NodeId::new(row[0].parse().expect("an id"));
-        let [generation, number] = [2, 3].map(|cell| row[cell].parse().expect("a number"));
-        let incarnation = Incarnation::new(row[1].parse().expect("an epoch"), generation, number);
-        assert_eq!(format!("{:016x}", row_hash(id, incarnation)), row[4], "{row:?}");
-        let known = [alive(id, incarnation, 77, b"whatever").with_capabilities(1)];
+        let id = NodeId::new(row["id"].parse().expect("an id"));
+        let [generation, number] =
+            ["generation", "number"].map(|field| row[field].parse().expect("a number"));
+        let incarnation =
+            Incarnation::new(row["epoch"].parse().expect("an epoch"), generation, number);
+        assert_eq!(format!("{:#018x}", row_hash(id, incarnation)), row["hash"], "{row:?}");
+        let known = [alive(id, incarnation, 77, b"whatever").with_capabilities(1).with_level(7)];
         check_digests(&known, row_hash(id, incarnation));
     }
 }
@@ -160,13 +165,14 @@ impl DigestRequester {
 
     /// Sends the updates from the address in the first record.
     fn send_updates(&mut self, updates: Vec<OwnedUpdate<u16>>) {
-        let mut bytes = Draft::new(self.header()).with_updates(updates).bytes();
+        let mut bytes = PacketBuilder::new(self.header()).with_updates(updates).bytes();
         self.node.handle_datagram(1, &mut bytes, Instant::ZERO).expect("a packet it takes");
     }
 
     fn ping(&mut self, seq: u32, digest: Digest) -> Ack {
         let ping = Ping { seq, target: self.target, known_state: None, digest: Some(digest) };
-        let responses = self.exchange(Draft::new(self.header()).with_message(Message::Ping(ping)));
+        let responses =
+            self.exchange(PacketBuilder::new(self.header()).with_message(Message::Ping(ping)));
         let mut acks = responses.iter().filter_map(|response| {
             match Packet::<u16>::parse(response).expect("a packet").message {
                 Some(Message::Ack(ack)) => Some(ack),
@@ -177,8 +183,8 @@ impl DigestRequester {
     }
 
     /// Sends this packet and returns all packets that the node sends in response.
-    fn exchange(&mut self, draft: Draft<u16>) -> Vec<Vec<u8>> {
-        let mut bytes = draft.bytes();
+    fn exchange(&mut self, builder: PacketBuilder<u16>) -> Vec<Vec<u8>> {
+        let mut bytes = builder.bytes();
         self.node.handle_datagram(1, &mut bytes, Instant::ZERO).expect("a packet it takes");
         let mut buffer = vec![0; 2_000];
         let mut packets = Vec::new();

@@ -20,7 +20,7 @@ fn a_join_request_shows_its_sender_with_name_and_tags() {
     };
     assert!(header.starts_with(&format!("from={} incarnation=7.", NodeId::from_name("db-1"))));
     assert!(join.starts_with("  Join seq="), "{join}");
-    let record = format!(r#"address={} capabilities=00 name="db-1" "role"="db""#, v4());
+    let record = format!(r#"address={} level=1 capabilities=00 name="db-1" "role"="db""#, v4());
     assert!(alive.starts_with("  Alive id=") && alive.ends_with(&record), "{alive}");
     assert!(padding.starts_with("  Padding len="), "{padding}");
 }
@@ -52,7 +52,7 @@ fn a_wrong_key_or_a_damaged_packet_is_an_error_that_changes_no_byte() {
 
 #[test]
 fn every_frame_of_the_test_vectors_has_a_name() {
-    let vectors = vectors("### Packets");
+    let vectors = vectors("packets");
     assert!(vectors.len() > 20);
     for (name, bytes) in vectors {
         let text = match name.starts_with("radio") {

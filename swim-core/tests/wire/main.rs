@@ -1,11 +1,11 @@
-//! Tests the wire format against its specification, using the vectors and sizes in `WIRE.md`.
-//! Random packets check general properties.
+//! Tests the wire format against the vectors in `vectors.json` and the sizes in `WIRE.md`. Random
+//! packets check general properties.
 
 mod discovery;
-mod draft;
 mod encrypted;
 mod hashes;
 mod inspect;
+mod packet_builder;
 mod random;
 mod released;
 mod sizes;

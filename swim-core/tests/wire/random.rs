@@ -15,9 +15,9 @@ use swim_protocol::wire::{
 };
 use swim_protocol::{Address, Incarnation, Label, MemberState, NodeId, Status};
 
-use super::draft::{
-    Draft, OwnedEntry, OwnedInfo, OwnedUpdate, accusers_of, differing, fingerprints, hashes,
-    header, reencoded, tenths_of, wanted,
+use super::packet_builder::{
+    OwnedEntry, OwnedInfo, OwnedUpdate, PacketBuilder, accusers_of, differing, fingerprints,
+    hashes, header, reencoded, tenths_of, wanted,
 };
 use super::split::{
     HEADER_FIXED_LEN, PERIOD_LEN, SplitPacket, longer_id_and_incarnation, longer_varints,
@@ -219,33 +219,34 @@ fn owned_update<A: Address>(
     // Sometimes long metadata, for lengths of two bytes.
     let metadata = prop_oneof![9 => vec(any::<u8>(), 0..24), 1 => vec(any::<u8>(), 100..400)];
     let asleep = prop_oneof![3 => Just(0), 1 => 1..1u32 << 28].prop_map(tenths_of);
-    let said = (any::<u8>(), address, metadata, asleep).prop_map(
-        |(capabilities, address, metadata, asleep)| OwnedInfo {
+    let info = (any::<u8>(), any::<u8>(), address, metadata, asleep).prop_map(
+        |(capabilities, level, address, metadata, asleep)| OwnedInfo {
+            level,
             capabilities,
             address,
             metadata,
             asleep,
         },
     );
-    (id(), incarnation(), status(), vec(id(), 0..7), said).prop_map(
-        |(id, incarnation, status, accusers, said)| {
+    (id(), incarnation(), status(), vec(id(), 0..7), info).prop_map(
+        |(id, incarnation, status, accusers, info)| {
             let mut state = MemberState::new(incarnation, status);
             if matches!(status, Status::Suspect | Status::Dead) {
                 state.accusers = accusers_of(&accusers);
             }
-            OwnedUpdate { id, state, said: (status == Status::Alive).then_some(said) }
+            OwnedUpdate { id, state, info: (status == Status::Alive).then_some(info) }
         },
     )
 }
 
-fn draft<A: Address + 'static>(
+fn builder<A: Address + 'static>(
     address: impl Strategy<Value = A> + Clone + 'static,
-) -> impl Strategy<Value = Draft<A>> {
+) -> impl Strategy<Value = PacketBuilder<A>> {
     let message = prop::option::weighted(0.8, message(address.clone()));
     (any_header(), message, vec(owned_entry(), 0..4), vec(owned_update(address), 0..6)).prop_map(
-        |(header, message, entries, updates)| Draft {
+        |(header, message, entries, updates)| PacketBuilder {
             message,
-            ..Draft::new(header).with_entries(entries).with_updates(updates)
+            ..PacketBuilder::new(header).with_entries(entries).with_updates(updates)
         },
     )
 }
@@ -263,16 +264,16 @@ fn unknown_kind() -> impl Strategy<Value = u8> {
     })
 }
 
-fn survives<A: Address>(draft: &Draft<A>) -> Result<(), TestCaseError> {
-    let bytes = draft.bytes();
-    prop_assert!(draft.is_read_from(&bytes), "{:?}", Packet::<A>::parse(&bytes));
+fn survives<A: Address>(builder: &PacketBuilder<A>) -> Result<(), TestCaseError> {
+    let bytes = builder.bytes();
+    prop_assert!(builder.is_read_from(&bytes), "{:?}", Packet::<A>::parse(&bytes));
     prop_assert_eq!(SplitPacket::new(&bytes).bytes(), bytes.clone());
     prop_assert_eq!(reencoded::<A>(&bytes), Ok(bytes));
     Ok(())
 }
 
-fn has_only_whole_prefixes<A: Address>(draft: &Draft<A>) -> Result<(), TestCaseError> {
-    let bytes = draft.bytes();
+fn has_only_whole_prefixes<A: Address>(builder: &PacketBuilder<A>) -> Result<(), TestCaseError> {
+    let bytes = builder.bytes();
     let boundaries = SplitPacket::new(&bytes).boundaries();
     for len in 0..=bytes.len() {
         let Ok(packet) = Packet::<A>::parse(&bytes[..len]) else {
@@ -280,24 +281,24 @@ fn has_only_whole_prefixes<A: Address>(draft: &Draft<A>) -> Result<(), TestCaseE
             continue;
         };
         prop_assert!(boundaries.contains(&len), "{} bytes truncate a frame", len);
-        prop_assert_eq!(packet.header, draft.header);
-        prop_assert!(packet.message.is_none() || packet.message == draft.message);
+        prop_assert_eq!(packet.header, builder.header);
+        prop_assert!(packet.message.is_none() || packet.message == builder.message);
         let updates: Vec<_> = packet.updates().collect();
-        prop_assert!(draft.updates().starts_with(&updates));
+        prop_assert!(builder.updates().starts_with(&updates));
         let entries: Vec<_> = packet.sync_entries().collect();
-        prop_assert!(draft.entries().starts_with(&entries));
+        prop_assert!(builder.entries().starts_with(&entries));
     }
     Ok(())
 }
 
 /// In every buffer, the written frames are the first ones, and complete.
-fn is_written_frame_by_frame<A: Address>(draft: &Draft<A>) -> Result<(), TestCaseError> {
-    let bytes = draft.bytes();
+fn is_written_frame_by_frame<A: Address>(builder: &PacketBuilder<A>) -> Result<(), TestCaseError> {
+    let bytes = builder.bytes();
     let boundaries = SplitPacket::new(&bytes).boundaries();
     for capacity in 0..=bytes.len() {
         let mut buffer = vec![0xa5; capacity];
         let fitting = boundaries.range(..=capacity).next_back().copied();
-        match draft.write(&mut buffer) {
+        match builder.write(&mut buffer) {
             None => prop_assert_eq!(fitting, None),
             Some((len, complete)) => {
                 prop_assert_eq!(Some(len), fitting);
@@ -329,8 +330,8 @@ proptest! {
 
     #[test]
     fn written_packets_are_read_back_unchanged(
-        internet in draft(socket_address()),
-        radio in draft(any::<u16>()),
+        internet in builder(socket_address()),
+        radio in builder(any::<u16>()),
     ) {
         survives(&internet)?;
         survives(&radio)?;
@@ -338,8 +339,8 @@ proptest! {
 
     #[test]
     fn a_truncated_packet_is_rejected_or_read_as_its_first_frames(
-        internet in draft(socket_address()),
-        radio in draft(any::<u16>()),
+        internet in builder(socket_address()),
+        radio in builder(any::<u16>()),
     ) {
         has_only_whole_prefixes(&internet)?;
         has_only_whole_prefixes(&radio)?;
@@ -347,8 +348,8 @@ proptest! {
 
     #[test]
     fn a_buffer_gets_only_complete_frames(
-        internet in draft(socket_address()),
-        radio in draft(any::<u16>()),
+        internet in builder(socket_address()),
+        radio in builder(any::<u16>()),
     ) {
         is_written_frame_by_frame(&internet)?;
         is_written_frame_by_frame(&radio)?;
@@ -366,7 +367,7 @@ proptest! {
         header in any_header(),
         frames in vec((known_kind(), vec(any::<u8>(), 0..40)), 0..6),
     ) {
-        let header = Draft::<u16>::new(header).bytes();
+        let header = PacketBuilder::<u16>::new(header).bytes();
         let bytes = SplitPacket { header, frames }.bytes();
         has_a_normal_form::<SocketAddr>(&bytes)?;
         has_a_normal_form::<u16>(&bytes)?;
@@ -374,10 +375,10 @@ proptest! {
 
     #[test]
     fn damaged_packets_are_parsed_or_rejected_without_a_panic(
-        draft in draft(socket_address()),
+        builder in builder(socket_address()),
         damage in vec((any::<Index>(), any::<u8>()), 1..4),
     ) {
-        let mut bytes = draft.bytes();
+        let mut bytes = builder.bytes();
         for (position, byte) in damage {
             let position = position.index(bytes.len());
             bytes[position] = byte;
@@ -388,28 +389,28 @@ proptest! {
 
     #[test]
     fn frames_of_unknown_kind_are_skipped(
-        draft in draft(socket_address()),
+        builder in builder(socket_address()),
         unknown in vec((any::<Index>(), unknown_kind(), vec(any::<u8>(), 0..200)), 1..4),
     ) {
-        let mut split = SplitPacket::new(&draft.bytes());
+        let mut split = SplitPacket::new(&builder.bytes());
         for (position, kind, body) in unknown {
             split.insert(position, kind, body);
         }
-        prop_assert!(draft.is_read_from(&split.bytes()));
-        prop_assert_eq!(reencoded::<SocketAddr>(&split.bytes()), Ok(draft.bytes()));
+        prop_assert!(builder.is_read_from(&split.bytes()));
+        prop_assert_eq!(reencoded::<SocketAddr>(&split.bytes()), Ok(builder.bytes()));
     }
 
     #[test]
     fn surplus_bytes_of_a_body_are_ignored(
-        draft in draft(socket_address()),
+        builder in builder(socket_address()),
         surplus in vec(vec(any::<u8>(), 0..130), 11),
     ) {
-        let mut split = SplitPacket::new(&draft.bytes());
+        let mut split = SplitPacket::new(&builder.bytes());
         for ((_, body), surplus) in split.frames.iter_mut().zip(surplus) {
             body.extend(surplus);
         }
-        prop_assert!(draft.is_read_from(&split.bytes()));
-        prop_assert_eq!(reencoded::<SocketAddr>(&split.bytes()), Ok(draft.bytes()));
+        prop_assert!(builder.is_read_from(&split.bytes()));
+        prop_assert_eq!(reencoded::<SocketAddr>(&split.bytes()), Ok(builder.bytes()));
     }
 
     #[test]
@@ -422,10 +423,10 @@ proptest! {
     ) {
         let ping = Message::Ping(Ping { seq, target, known_state: None, digest: None });
         let state = MemberState::new(incarnation, Status::Left);
-        let left = OwnedUpdate { id: gone, state, said: None };
-        let draft = Draft::<u16>::new(header).with_message(ping).with_updates(vec![left]);
-        let draft = draft.with_entries(vec![wanted(range, &[value])]);
-        let bytes = draft.bytes();
+        let left = OwnedUpdate { id: gone, state, info: None };
+        let builder = PacketBuilder::<u16>::new(header).with_message(ping).with_updates(vec![left]);
+        let builder = builder.with_entries(vec![wanted(range, &[value])]);
+        let bytes = builder.bytes();
         let mut split = SplitPacket::new(&bytes);
         let speaker_end = split.header.len() - PERIOD_LEN;
         let speaker = &split.header[HEADER_FIXED_LEN..speaker_end];
@@ -441,25 +442,26 @@ proptest! {
         for (frame, body) in split.frames.iter_mut().zip([asked, stated, told]) {
             frame.1 = body;
         }
-        prop_assert!(draft.is_read_from(&split.bytes()));
+        prop_assert!(builder.is_read_from(&split.bytes()));
         prop_assert_eq!(reencoded::<u16>(&split.bytes()), Ok(bytes));
     }
 
     #[test]
     fn a_packet_has_at_most_one_message_at_any_position(
-        draft in draft(socket_address()),
+        builder in builder(socket_address()),
         first in (any::<Index>(), message(socket_address())),
         second in (any::<Index>(), message(socket_address())),
     ) {
-        let header = draft.header;
-        let mut split = SplitPacket::new(&Draft { message: None, ..draft.clone() }.bytes());
+        let header = builder.header;
+        let mut split =
+            SplitPacket::new(&PacketBuilder { message: None, ..builder.clone() }.bytes());
         let mut insert = |(position, message)| {
-            let alone = Draft::new(header).with_message(message);
+            let alone = PacketBuilder::new(header).with_message(message);
             let (kind, body) = SplitPacket::new(&alone.bytes()).frames.remove(0);
             split.insert(position, kind, body);
             split.bytes()
         };
-        let one = Draft { message: Some(first.1), ..draft.clone() };
+        let one = PacketBuilder { message: Some(first.1), ..builder.clone() };
         let bytes = insert(first);
         prop_assert!(one.is_read_from(&bytes));
         prop_assert_eq!(reencoded::<SocketAddr>(&bytes), Ok(bytes));
@@ -470,16 +472,16 @@ proptest! {
     /// Padding can be at any position and have any content. It is written as zeros.
     #[test]
     fn padding_has_no_effect(
-        draft in draft(socket_address()),
+        builder in builder(socket_address()),
         padding in vec((any::<Index>(), vec(any::<u8>(), 0..200)), 1..4),
     ) {
-        let mut split = SplitPacket::new(&draft.bytes());
+        let mut split = SplitPacket::new(&builder.bytes());
         let mut zeros = split.clone();
         for (position, body) in padding {
             zeros.insert(position, PADDING_KIND, vec![0; body.len()]);
             split.insert(position, PADDING_KIND, body);
         }
-        prop_assert!(draft.is_read_from(&split.bytes()));
+        prop_assert!(builder.is_read_from(&split.bytes()));
         prop_assert_eq!(reencoded::<SocketAddr>(&split.bytes()), Ok(zeros.bytes()));
     }
 }
@@ -487,7 +489,7 @@ proptest! {
 /// A frame takes at least two bytes, and no frame takes exactly 130.
 #[test]
 fn a_padded_packet_has_the_requested_length_or_one_byte_less() {
-    let bare = Draft::<u16>::new(header()).bytes().len();
+    let bare = PacketBuilder::<u16>::new(header()).bytes().len();
     for capacity in bare..400 {
         for min_len in 0..300 {
             let mut buffer = vec![0xa5; capacity];

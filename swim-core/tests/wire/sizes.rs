@@ -13,9 +13,9 @@ use swim_protocol::wire::{
 };
 use swim_protocol::{Config, Identity, Incarnation, Instant, Node, NodeId, Status};
 
-use super::draft::{
-    Draft, EPOCH, LAST, OwnedEntry, OwnedUpdate, alive, differing, fingerprints, hashes, header,
-    longest_header, state, wanted,
+use super::packet_builder::{
+    EPOCH, LAST, OwnedEntry, OwnedUpdate, PacketBuilder, alive, differing, fingerprints, hashes,
+    header, longest_header, state, wanted,
 };
 use super::specification::table_rows;
 use super::vectors::v6;
@@ -39,20 +39,20 @@ const NARROWEST: u64 = u64::MAX;
 const ALL_PARTS: u64 = (1 << 33) - 1;
 
 /// The overhead of one frame.
-fn frame_len(draft: &Draft<SocketAddr>) -> usize {
-    draft.bytes().len() - Draft::<SocketAddr>::new(header()).bytes().len()
+fn frame_len(builder: &PacketBuilder<SocketAddr>) -> usize {
+    builder.bytes().len() - PacketBuilder::<SocketAddr>::new(header()).bytes().len()
 }
 
 fn message_len(message: Message<SocketAddr>) -> usize {
-    frame_len(&Draft::new(header()).with_message(message))
+    frame_len(&PacketBuilder::new(header()).with_message(message))
 }
 
-fn update_len(fact: OwnedUpdate<SocketAddr>) -> usize {
-    frame_len(&Draft::new(header()).with_updates(vec![fact]))
+fn update_len(update: OwnedUpdate<SocketAddr>) -> usize {
+    frame_len(&PacketBuilder::new(header()).with_updates(vec![update]))
 }
 
-fn entry_len(statement: OwnedEntry) -> usize {
-    frame_len(&Draft::new(header()).with_entries(vec![statement]))
+fn entry_len(entry: OwnedEntry) -> usize {
+    frame_len(&PacketBuilder::new(header()).with_entries(vec![entry]))
 }
 
 /// Sizes with a 56-bit ID of eight bytes, epochs of five, two bytes of members, ports of
@@ -91,7 +91,7 @@ fn probe_sizes() -> BTreeMap<&'static str, usize> {
     };
     let ping = |digest| message_len(Message::Ping(Ping { seq, target, known_state, digest }));
     let ack = |digest_result| message_len(Message::Ack(Ack { digest_result, ..Ack::new(seq) }));
-    let header_len = Draft::<SocketAddr>::new(header()).bytes().len();
+    let header_len = PacketBuilder::<SocketAddr>::new(header()).bytes().len();
     let with_digest = ping(Some(digest(10_000)));
     let differs = ack(DigestComparison::Differs { digest: digest(10_000), cookie: COOKIE });
     BTreeMap::from([
@@ -207,7 +207,7 @@ fn sizes_stay_within_the_budget() {
 }
 
 /// All values with their maximum length, without metadata.
-fn longest(datagram_len: u16) -> Vec<Draft<SocketAddr>> {
+fn longest(datagram_len: u16) -> Vec<PacketBuilder<SocketAddr>> {
     let (seq, cookie, members) = (SEQ, COOKIE, u32::MAX);
     let (target, incarnation) = (longest_header().sender, longest_header().incarnation);
     let known_state = Some(KnownTargetState { incarnation, status: Status::Suspect });
@@ -217,7 +217,7 @@ fn longest(datagram_len: u16) -> Vec<Draft<SocketAddr>> {
     let pull = Pull { seq, cookie, from: u64::MAX, last: u64::MAX, max_len: datagram_len };
     let accusers: Vec<_> = (0..MAX_ACCUSERS as u64).map(NodeId::new).collect();
     let row = || alive(target, LAST, v6(), b"").asleep((1 << 28) - 1);
-    let says = |message| Draft::new(longest_header()).with_message(message);
+    let says = |message| PacketBuilder::new(longest_header()).with_message(message);
     vec![
         says(Message::Ping(Ping { seq, target, known_state, digest: Some(digest(u32::MAX)) }))
             .with_updates(vec![row()]),
@@ -236,7 +236,7 @@ fn longest(datagram_len: u16) -> Vec<Draft<SocketAddr>> {
         says(longest_sync_reply(datagram_len)).with_updates(vec![row()]),
         says(Message::Cookie(Cookie { seq, cookie })),
         says(Message::Busy(Busy { seq })),
-        Draft::new(longest_header()).with_updates(vec![state(
+        PacketBuilder::new(longest_header()).with_updates(vec![state(
             target,
             LAST,
             Status::Suspect,
@@ -259,9 +259,9 @@ fn longest_sync_reply(max_len: u16) -> Message<SocketAddr> {
 fn the_largest_messages_fit_a_radio_frame() {
     // A receiver limit above the default needs more bytes.
     for max_len in [RADIO_DATAGRAM_LEN as u16, u16::MAX] {
-        for draft in longest(max_len) {
-            let len = draft.bytes().len();
-            assert!(len <= RADIO_DATAGRAM_LEN, "{len}: {draft:?}");
+        for builder in longest(max_len) {
+            let len = builder.bytes().len();
+            assert!(len <= RADIO_DATAGRAM_LEN, "{len}: {builder:?}");
         }
     }
 }
@@ -274,9 +274,10 @@ fn the_first_range_of_a_step_fits_a_radio_frame() {
         let values = vec![u32::MAX; count];
         let powers = &values[..1 << count.ilog2()];
         let deep = NARROWEST >> powers.len().ilog2();
-        for statement in [hashes(NARROWEST, &values), fingerprints(deep, powers)] {
-            let draft = Draft::new(longest_header()).with_message(longest_sync_reply(u16::MAX));
-            let len = draft.with_entries(vec![statement]).bytes().len();
+        for entry in [hashes(NARROWEST, &values), fingerprints(deep, powers)] {
+            let builder =
+                PacketBuilder::new(longest_header()).with_message(longest_sync_reply(u16::MAX));
+            let len = builder.with_entries(vec![entry]).bytes().len();
             assert!(len <= datagram_len, "{count} values: {len} of {datagram_len} bytes");
         }
     }
@@ -313,10 +314,14 @@ fn the_longest_metadata_fits_a_page_with_the_largest_messages() {
         let row = alive(id, LAST, v6(), metadata);
         let page = Message::Page(Page { seq: SEQ, next: u64::MAX });
         let max_len = max_datagram_len;
+        let sleeper = vec![row.clone().asleep(24 * 36_000)];
+        let longest = PacketBuilder::new(longest_header()).with_message(page).with_updates(sleeper);
+        assert!(longest.bytes().len() <= max_len.into(), "asleep for a day, {max_len} bytes");
         for message in [page, longest_sync(max_len), longest_sync_reply(max_len)] {
-            let draft =
-                Draft::new(longest_header()).with_message(message).with_updates(vec![row.clone()]);
-            let len = draft.bytes().len();
+            let builder = PacketBuilder::new(longest_header())
+                .with_message(message)
+                .with_updates(vec![row.clone()]);
+            let len = builder.bytes().len();
             assert!(len <= max_datagram_len.into(), "{len} of {max_datagram_len} bytes");
         }
     }

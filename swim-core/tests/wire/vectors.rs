@@ -7,16 +7,19 @@ use swim_protocol::wire::{
     Ack, Busy, Challenge, ChallengeResponse, Cookie, Digest, DigestComparison, HashHalf, Header,
     Holder, IdQuery, IdStatus, Introduction, Join, JoinReject, JoinRequired, KnownTargetState,
     Message, MonitorPing, Nack, NackReason, ObservedAddress, Packet, Page, ParseError, Ping,
-    PingRequest, Pull, RejectReason, Sync, SyncReply, TableCoverage, Welcome,
+    PingRequest, Pull, ReceiverBinding, ReceiverBindingScope, RejectReason, Sync, SyncReply,
+    TableCoverage, Welcome,
 };
-use swim_protocol::{Address, NodeId, Status};
+use swim_protocol::{Address, NodeId, Status, Tags};
 
-use super::draft::{
-    Draft, LAST, OwnedUpdate, alive, at, differing, fingerprints, hashes, header, radio_header,
-    reencoded, state, wanted,
-};
 use super::hashes::{mix, row_hash};
-use super::specification::{assigned_kinds, hex, vectors, write_vector};
+use super::packet_builder::{
+    LAST, OwnedUpdate, PacketBuilder, alive, at, differing, fingerprints, hashes, header,
+    radio_header, reencoded, state, wanted,
+};
+use super::specification::{
+    assigned_kinds, bytes_of_hex, hex, section, text_of, vectors, write_vector,
+};
 use super::split::SplitPacket;
 
 const SEQ: u32 = 0x0123_4567;
@@ -24,59 +27,60 @@ const RADIO_SEQ: u32 = 0x89ab_cdef;
 const NONCE: u32 = 0x7654_3210;
 const COOKIE: u32 = 0x6b5a_4932;
 
-type Named<A> = (&'static str, Draft<A>);
+type Named<A> = (&'static str, PacketBuilder<A>);
 
 #[test]
 fn golden_vectors_match_the_specification() {
-    let written = vectors("### Packets");
+    let written = vectors("packets");
     let mut names = BTreeSet::new();
-    let internet = [probe_drafts(), join_drafts(), anti_entropy_drafts(), update_drafts()];
-    for (name, draft) in internet.concat() {
+    let internet = [probe_packets(), join_packets(), anti_entropy_packets(), update_packets()];
+    for (name, builder) in internet.concat() {
         names.insert(name);
-        check_vector(name, &draft, written.get(name));
+        check_vector(name, &builder, written.get(name));
     }
-    for (name, draft) in radio_drafts() {
+    for (name, builder) in radio_packets() {
         names.insert(name);
-        check_vector(name, &draft, written.get(name));
+        check_vector(name, &builder, written.get(name));
     }
-    assert_eq!(names, written.keys().copied().collect(), "vectors of WIRE.md without a value here");
+    assert_eq!(names, written.keys().copied().collect(), "vectors without a value here");
 }
 
-fn check_vector<A: Address>(name: &str, draft: &Draft<A>, written: Option<&Vec<u8>>) {
-    let bytes = draft.bytes();
+fn check_vector<A: Address>(name: &str, builder: &PacketBuilder<A>, written: Option<&Vec<u8>>) {
+    let bytes = builder.bytes();
     if std::env::var_os("SWIM_WRITE_VECTORS").is_some() {
-        return write_vector(&format!("`{name}`"), &bytes);
+        return write_vector(name, &bytes);
     }
     assert_eq!(Some(hex(&bytes)), written.map(|bytes| hex(bytes)), "{name}");
-    assert!(draft.is_read_from(&bytes), "{name} is read as {:?}", Packet::<A>::parse(&bytes));
+    assert!(builder.is_read_from(&bytes), "{name} is read as {:?}", Packet::<A>::parse(&bytes));
     assert_eq!(reencoded::<A>(&bytes), Ok(bytes), "{name}");
 }
 
-fn probe_drafts() -> Vec<Named<SocketAddr>> {
+fn probe_packets() -> Vec<Named<SocketAddr>> {
     let seq = SEQ;
     let target = db_2();
     let ping =
-        |known_state, digest| draft_with(Message::Ping(Ping { seq, target, known_state, digest }));
+        |known_state, digest| packet_with(Message::Ping(Ping { seq, target, known_state, digest }));
     let ack = |introduction, digest_result| {
-        draft_with(Message::Ack(Ack { seq, introduction, digest_result }))
+        packet_with(Message::Ack(Ack { seq, introduction, digest_result }))
     };
-    let nack = |reason| draft_with(Message::Nack(Nack { seq, reason }));
+    let nack = |reason| packet_with(Message::Nack(Nack { seq, reason }));
     let asks = |address, known_state, nack_after_ms| {
         let request = PingRequest { seq, target, address, known_state, nack_after_ms };
-        draft_with(Message::PingRequest(request))
+        packet_with(Message::PingRequest(request))
     };
     let suspect = Some(KnownTargetState { incarnation: at(300), status: Status::Suspect });
     let alive_at_2 = Some(KnownTargetState { incarnation: at(2), status: Status::Alive });
     let differs = DigestComparison::Differs { digest: digest(&table()[..2]), cookie: COOKIE };
     vec![
-        ("empty", Draft::new(header())),
-        ("empty-period", Draft::new(Header { period: 0xfffe, ..header() })),
+        ("empty", PacketBuilder::new(header())),
+        ("empty-period", PacketBuilder::new(Header { period: 0xfffe, ..header() })),
         ("ping", ping(None, None)),
         ("ping-known-state", ping(suspect, None)),
         ("ping-digest", ping(alive_at_2, Some(digest(&table())))),
         ("ack", ack(Introduction::NotNeeded, DigestComparison::NotCompared)),
         ("ack-unknown-sender", ack(Introduction::UnknownSender, DigestComparison::NotCompared)),
         ("ack-equal", ack(Introduction::NotNeeded, DigestComparison::Equal)),
+        ("ack-other-result", ack(Introduction::NotNeeded, DigestComparison::Other)),
         ("ack-differs", ack(Introduction::NotNeeded, differs)),
         (
             "ack-with-gossip",
@@ -90,51 +94,55 @@ fn probe_drafts() -> Vec<Named<SocketAddr>> {
         ("nack", nack(NackReason::Timeout)),
         ("nack-port-unreachable", nack(NackReason::PortUnreachable)),
         ("nack-wrong-target", nack(NackReason::WrongTarget)),
-        ("monitor-ping", draft_with(Message::MonitorPing(MonitorPing { seq, target }))),
+        ("nack-other-reason", nack(NackReason::Other)),
+        ("monitor-ping", packet_with(Message::MonitorPing(MonitorPing { seq, target }))),
     ]
 }
 
-fn join_drafts() -> Vec<Named<SocketAddr>> {
+fn join_packets() -> Vec<Named<SocketAddr>> {
     let seq = SEQ;
-    let refuses = |reason| draft_with(Message::JoinReject(JoinReject { seq, reason }));
+    let refuses = |reason| packet_with(Message::JoinReject(JoinReject { seq, reason }));
     let join = Join { seq, nonce: NONCE };
-    let challenge = |holder| draft_with(Message::Challenge(Challenge { join, holder }));
+    let challenge = |holder| packet_with(Message::Challenge(Challenge { join, holder }));
     let response = Message::ChallengeResponse(ChallengeResponse { seq });
-    let status = |state| draft_with(Message::IdStatus(IdStatus { seq, state }));
+    let status = |state| packet_with(Message::IdStatus(IdStatus { seq, state }));
     let welcome = Welcome { seq, members: 1_000, cookie: COOKIE, table: TableCoverage::Complete };
+    let syncing = Welcome { table: TableCoverage::Syncing, ..welcome };
     vec![
-        ("join", draft_with(Message::Join(join)).with_updates(vec![local()]).padded(256)),
-        ("welcome", draft_with(Message::Welcome(welcome))),
+        ("join", packet_with(Message::Join(join)).with_updates(vec![local()]).padded(256)),
+        ("welcome", packet_with(Message::Welcome(welcome))),
+        ("welcome-syncing", packet_with(Message::Welcome(syncing))),
         ("join-reject-other-cluster", refuses(RejectReason::OtherCluster)),
         ("join-reject-leaving", refuses(RejectReason::Leaving)),
         ("join-reject-table-full", refuses(RejectReason::TableFull)),
         ("join-reject-other-reason", refuses(RejectReason::Other)),
-        ("join-required", draft_with(Message::JoinRequired(JoinRequired))),
+        ("join-required", packet_with(Message::JoinRequired(JoinRequired))),
         ("challenge", challenge(None)),
         ("challenge-holder", challenge(Some(Holder { incarnation: at(2), address: v4() }))),
-        ("challenge-response", draft_with(response).with_updates(vec![local()])),
+        ("challenge-response", packet_with(response).with_updates(vec![local()])),
         (
             "observed-address",
-            draft_with(Message::ObservedAddress(ObservedAddress { join, address: v4() })),
+            packet_with(Message::ObservedAddress(ObservedAddress { join, address: v4() })),
         ),
-        ("id-query", draft_with(Message::IdQuery(IdQuery { seq }))),
+        ("id-query", packet_with(Message::IdQuery(IdQuery { seq }))),
         ("id-status", status(Some(KnownTargetState { incarnation: at(2), status: Status::Left }))),
         ("id-status-unlisted", status(None)),
     ]
 }
 
-fn anti_entropy_drafts() -> Vec<Named<SocketAddr>> {
+fn anti_entropy_packets() -> Vec<Named<SocketAddr>> {
     let (seq, max_len) = (SEQ, 1_400);
     let from = 0x0123_4567_89ab_cdef;
     let pull =
-        |cookie, from, last| draft_with(Message::Pull(Pull { seq, cookie, from, last, max_len }));
-    let page = |next| draft_with(Message::Page(Page { seq, next }));
-    let sync = |cookie, step| draft_with(Message::Sync(Sync { seq, cookie, step, max_len }));
-    let reply = |step| draft_with(Message::SyncReply(SyncReply { seq, step, members: 3, max_len }));
+        |cookie, from, last| packet_with(Message::Pull(Pull { seq, cookie, from, last, max_len }));
+    let page = |next| packet_with(Message::Page(Page { seq, next }));
+    let sync = |cookie, step| packet_with(Message::Sync(Sync { seq, cookie, step, max_len }));
+    let reply =
+        |step| packet_with(Message::SyncReply(SyncReply { seq, step, members: 3, max_len }));
     let wanted_row = half(row_hash(db_2(), at(2)));
     let older = alive(db_2(), at(1), v4(), b"");
     let newer = alive(db_2(), at(2), v4(), b"");
-    let states = |statement| Draft::new(header()).with_entries(vec![statement]);
+    let states = |entry| PacketBuilder::new(header()).with_entries(vec![entry]);
     vec![
         ("pull", pull(0, 0, (1 << 62) - 1)),
         ("pull-cookie", pull(COOKIE, from, u64::MAX)),
@@ -153,8 +161,8 @@ fn anti_entropy_drafts() -> Vec<Named<SocketAddr>> {
         ),
         ("sync-rows", sync(COOKIE, 2).with_updates(vec![newer])),
         ("sync-reply-last", reply(3)),
-        ("cookie", draft_with(Message::Cookie(Cookie { seq, cookie: COOKIE }))),
-        ("busy", draft_with(Message::Busy(Busy { seq }))),
+        ("cookie", packet_with(Message::Cookie(Cookie { seq, cookie: COOKIE }))),
+        ("busy", packet_with(Message::Busy(Busy { seq }))),
         ("fingerprints", states(fingerprints(5, &[1, 0, 3, u32::MAX]))),
         ("fingerprint", states(fingerprints(1 << 20, &[0x0102_0304]))),
         ("fingerprint-narrowest", states(fingerprints(u64::MAX, &[0x0102_0304]))),
@@ -164,55 +172,62 @@ fn anti_entropy_drafts() -> Vec<Named<SocketAddr>> {
         ("differing", states(differing(300, 0b1_0001_0010))),
         ("differing-32", states(differing(5, (1 << 32) | (1 << 31) | 1))),
         ("differing-narrowest", states(differing(u64::MAX, 0b11))),
-        ("padding", Draft::new(header()).padded(30)),
+        ("padding", PacketBuilder::new(header()).padded(30)),
     ]
 }
 
-fn update_drafts() -> Vec<Named<SocketAddr>> {
-    let tells = |fact| Draft::new(header()).with_updates(vec![fact]);
+fn update_packets() -> Vec<Named<SocketAddr>> {
+    let gossip = |update| PacketBuilder::new(header()).with_updates(vec![update]);
     let accusers = accusers_of();
+    let capable = alive(db_2(), at(4), v4(), b"").with_capabilities(0x81);
+    let left = gossip(state(db_3(), at(128), Status::Left, &[]));
+    let member = ReceiverBinding::for_any_generation(db_2());
+    let process = ReceiverBinding::new(db_2(), 7);
     vec![
-        ("alive-v4", tells(local())),
-        ("alive-v6", tells(alive(db_2(), LAST, v6(), b""))),
-        ("alive-long", tells(alive(db_2(), at(0), v4(), &[0x61; 120]))),
-        ("alive-capable", tells(alive(db_2(), at(4), v4(), b"").with_capabilities(0x81))),
-        ("asleep", tells(alive(db_2(), at(5), v4(), b"").asleep(300))),
-        ("suspect", tells(state(db_2(), at(3), Status::Suspect, &accusers[..1]))),
-        ("suspect-2", tells(state(db_2(), at(3), Status::Suspect, &accusers[..2]))),
-        ("suspect-4", tells(state(db_2(), at(3), Status::Suspect, &accusers))),
-        ("paused", tells(state(db_2(), at(3), Status::Suspect, &accusers[..1]).paused())),
-        ("dead", tells(state(db_2(), at(3), Status::Dead, &[]))),
-        ("dead-2", tells(state(db_2(), at(3), Status::Dead, &accusers[..2]))),
-        ("left", tells(state(db_3(), at(128), Status::Left, &[]))),
+        ("alive-v4", gossip(local())),
+        ("alive-v6", gossip(alive(db_2(), LAST, v6(), b""))),
+        ("alive-long", gossip(alive(db_2(), at(0), v4(), &[0x61; 120]))),
+        ("alive-capable", gossip(capable.clone())),
+        ("alive-level", gossip(capable.with_level(200))),
+        ("asleep", gossip(alive(db_2(), at(5), v4(), b"").asleep(300))),
+        ("suspect", gossip(state(db_2(), at(3), Status::Suspect, &accusers[..1]))),
+        ("suspect-2", gossip(state(db_2(), at(3), Status::Suspect, &accusers[..2]))),
+        ("suspect-4", gossip(state(db_2(), at(3), Status::Suspect, &accusers))),
+        ("paused", gossip(state(db_2(), at(3), Status::Suspect, &accusers[..1]).paused())),
+        ("dead", gossip(state(db_2(), at(3), Status::Dead, &[]))),
+        ("dead-2", gossip(state(db_2(), at(3), Status::Dead, &accusers[..2]))),
+        ("left", left.clone()),
+        ("addressed", left.clone().bound(ReceiverBindingScope::Member, member)),
+        ("bound", left.bound(ReceiverBindingScope::Generation, process)),
     ]
 }
 
-fn radio_drafts() -> Vec<Named<u16>> {
+fn radio_packets() -> Vec<Named<u16>> {
     let seq = RADIO_SEQ;
     let target = NodeId::new(9);
-    let draft_with = |message| Draft::new(radio_header()).with_message(message);
-    let tells = |fact| Draft::new(radio_header()).with_updates(vec![fact]);
+    let packet_with = |message| PacketBuilder::new(radio_header()).with_message(message);
+    let gossip = |update| PacketBuilder::new(radio_header()).with_updates(vec![update]);
     let request =
         PingRequest { seq, target, address: 0x1234, known_state: None, nack_after_ms: 4_000 };
     let known_state = Some(KnownTargetState { incarnation: at(0), status: Status::Alive });
     let sync = Sync { seq, cookie: COOKIE, step: 2, max_len: 127 };
     vec![
-        ("radio-ping", draft_with(Message::Ping(Ping { seq, target, known_state, digest: None }))),
-        ("radio-ping-request", draft_with(Message::PingRequest(request))),
+        ("radio-ping", packet_with(Message::Ping(Ping { seq, target, known_state, digest: None }))),
+        ("radio-ping-request", packet_with(Message::PingRequest(request))),
         (
             "radio-sync",
-            draft_with(Message::Sync(sync)).with_entries(vec![
+            packet_with(Message::Sync(sync)).with_entries(vec![
                 wanted(4, &[0x0102_0304]),
                 fingerprints(5, &[0x0506_0708, 0x090a_0b0c]),
             ]),
         ),
-        ("radio-alive", tells(alive(target, at(1), 0x1234, b"t1"))),
-        ("radio-suspect", tells(state(target, at(1), Status::Suspect, &[NodeId::new(5)]))),
+        ("radio-alive", gossip(alive(target, at(1), 0x1234, b"t1"))),
+        ("radio-suspect", gossip(state(target, at(1), Status::Suspect, &[NodeId::new(5)]))),
     ]
 }
 
-fn draft_with(message: Message<SocketAddr>) -> Draft<SocketAddr> {
-    Draft::new(header()).with_message(message)
+fn packet_with(message: Message<SocketAddr>) -> PacketBuilder<SocketAddr> {
+    PacketBuilder::new(header()).with_message(message)
 }
 
 fn db_2() -> NodeId {
@@ -228,7 +243,7 @@ fn accusers_of() -> [NodeId; 4] {
 }
 
 fn local() -> OwnedUpdate<SocketAddr> {
-    alive(header().sender, header().incarnation, v4(), b"zone=a")
+    alive(header().sender, header().incarnation, v4(), b"\xa1\x04db-1\x04zone\x01a")
 }
 
 pub fn v4() -> SocketAddr {
@@ -265,7 +280,7 @@ fn every_message_body_can_be_extended_at_its_end() {
     // The body of a key hint is ignored.
     const KEY_HINT: u8 = 18;
     let mut grown = BTreeSet::from([PADDING, KEY_HINT]);
-    for (name, bytes) in vectors("### Packets") {
+    for (name, bytes) in vectors("packets") {
         let reencoded =
             if name.starts_with("radio") { reencoded::<u16> } else { reencoded::<SocketAddr> };
         for appended in [&[0][..], &[1; 4], &[0x7f, 0, 2, 0x80], &[u8::MAX; 140]] {
@@ -283,8 +298,11 @@ fn every_message_body_can_be_extended_at_its_end() {
 /// Future fields of an Alive also appear in an Asleep.
 #[test]
 fn the_alive_part_of_an_asleep_update_can_be_extended() {
-    let body = |fact| {
-        SplitPacket::new(&Draft::new(header()).with_updates(vec![fact]).bytes()).frames.remove(0).1
+    let body = |update| {
+        SplitPacket::new(&PacketBuilder::new(header()).with_updates(vec![update]).bytes())
+            .frames
+            .remove(0)
+            .1
     };
     let awake = body(local());
     assert!(body(local().asleep(300)).ends_with(&awake), "it stands last");
@@ -294,18 +312,9 @@ fn the_alive_part_of_an_asleep_update_can_be_extended() {
 /// rejected.
 #[test]
 fn packets_of_other_versions_are_handled_as_specified() {
-    let golden = vectors("### Packets");
-    let foreign = vectors("### Non-canonical and invalid packets");
+    let golden = vectors("packets");
     let body = |kind| Err(ParseError::InvalidBody { kind });
-    let outcomes: BTreeMap<&str, Result<&str, ParseError>> = BTreeMap::from([
-        ("unknown-kind", Ok("ping")),
-        ("unknown-flag", Ok("ping")),
-        ("surplus", Ok("suspect")),
-        ("empty-frames", Ok("left")),
-        ("padding-other", Ok("padding")),
-        ("accusers-unsorted", Ok("suspect-2")),
-        ("accusers-repeated", Ok("suspect-2")),
-        ("accusers-five", Ok("suspect-4")),
+    let mut errors = BTreeMap::from([
         ("version-2", Err(ParseError::UnsupportedVersion(2))),
         ("encrypted", Err(ParseError::Encrypted)),
         ("header-cut", Err(ParseError::TooShort)),
@@ -314,28 +323,21 @@ fn packets_of_other_versions_are_handled_as_specified() {
         ("frame-length-three-bytes", Err(ParseError::TruncatedFrame)),
         ("two-messages", Err(ParseError::MultipleMessages)),
         ("body-short", body(4)),
-        ("introduction-2", body(2)),
         ("number-too-large", body(1)),
         ("status-4", body(1)),
-        ("known-state-long", Ok("ping-known-state")),
         ("digest-missing", body(1)),
         ("digest-cut", body(1)),
-        ("digest-long", Ok("ping-digest")),
         ("digest-without-members", body(2)),
-        ("digest-result-3", body(2)),
-        ("asleep-no-longer", Ok("alive-capable")),
         ("asleep-cut", body(36)),
         ("period-cut", Err(ParseError::TooShort)),
-        ("nack-reason-3", body(4)),
-        ("reason-9", Ok("join-reject-other-reason")),
         ("accusers-cut", body(33)),
+        ("level-missing", body(32)),
         ("address-2", body(32)),
         ("id-too-large", body(35)),
         ("len-max-too-large", body(8)),
         ("len-max-missing", body(11)),
         ("range-0", body(25)),
         ("range-too-large", body(25)),
-        ("range-long", Ok("hashes-none")),
         ("fingerprints-none", body(24)),
         ("fingerprints-three", body(24)),
         ("fingerprints-64", body(24)),
@@ -344,8 +346,6 @@ fn packets_of_other_versions_are_handled_as_specified() {
         ("values-missing", body(25)),
         ("hashes-33", body(25)),
         ("wanted-33", body(26)),
-        ("entry-surplus", Ok("wanted")),
-        ("differing-long", Ok("differing")),
         ("differing-range-0", body(27)),
         ("differing-bits-0", body(27)),
         ("differing-bits-1", body(27)),
@@ -353,12 +353,41 @@ fn packets_of_other_versions_are_handled_as_specified() {
         ("differing-33", body(27)),
         ("differing-too-deep", body(27)),
     ]);
-    for (name, outcome) in &outcomes {
-        let bytes = foreign.get(name).unwrap_or_else(|| panic!("{name} is not in WIRE.md"));
-        let normal = reencoded::<SocketAddr>(bytes).map(|bytes| hex(&bytes));
-        assert_eq!(normal, outcome.map(|same| hex(&golden[same])), "{name}");
+    for vector in section("non_canonical") {
+        let name = vector["name"];
+        let expected = match vector.get("read_as") {
+            Some(canonical) => Ok(hex(&golden[canonical])),
+            None => errors.remove(name).expect(name),
+        };
+        let read = reencoded::<SocketAddr>(&bytes_of_hex(vector["bytes"]));
+        assert_eq!(read.map(|bytes| hex(&bytes)), expected, "{name}");
     }
-    assert!(outcomes.keys().eq(foreign.keys()), "vectors of WIRE.md without an outcome here");
+    assert!(errors.is_empty(), "errors without a vector: {errors:?}");
+}
+
+#[test]
+fn names_and_tags_are_read_as_specified() {
+    for vector in section("metadata") {
+        let metadata = bytes_of_hex(vector["bytes"]);
+        let tags = Tags::decode(&metadata);
+        assert_eq!(tags.map(Tags::name), vector.get("member").copied(), "{vector:?}");
+        let Some(tags) = tags else { continue };
+        let pairs: Vec<_> = tags.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        assert_eq!(pairs.join(" "), vector["tags"]);
+    }
+}
+
+#[test]
+fn the_annotated_examples_of_the_specification_are_vectors() {
+    let golden = vectors("packets");
+    assert_eq!(first_example("## Example exchange"), golden["ping-digest"]);
+    assert_eq!(first_example("## Test vectors"), golden["alive-v4"][header().encoded_len()..]);
+}
+
+fn first_example(heading: &str) -> Vec<u8> {
+    let block = text_of(heading).split("```").nth(1).expect("an example");
+    let lines = block.lines().filter_map(|line| line.split_once("  "));
+    lines.flat_map(|(bytes, _comment)| bytes_of_hex(bytes)).collect()
 }
 
 /// The initial corpus of the fuzzer. Inputs that it found are named by the hash of their content.
@@ -374,7 +403,7 @@ fn the_corpus_of_the_fuzzer_begins_with_the_vectors() {
             files.insert(name, hex(&std::fs::read(path).expect("a file")));
         }
     }
-    let sections = ["### Packets", "### Non-canonical and invalid packets"];
+    let sections = ["packets", "non_canonical"];
     let vectors = sections.into_iter().flat_map(vectors);
     let vectors = vectors.map(|(name, bytes)| (name.to_owned(), hex(&bytes)));
     assert_eq!(files, vectors.collect());

@@ -181,6 +181,7 @@ pub fn to_member_record(member: &MemberInfo) -> MemberRecord {
         epoch: member.incarnation.epoch(),
         incarnation: member.incarnation.number(),
         generation: member.generation,
+        level: member.level,
         asleep: member.asleep,
         paused: member.paused,
         unstable: member.unstable,

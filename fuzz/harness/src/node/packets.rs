@@ -150,6 +150,7 @@ pub(super) struct Record {
 enum Claim {
     Alive {
         moved_to: Option<Addr>,
+        /// Also the level, modulo 3.
         capabilities: Option<u8>,
         /// Both the length, modulo 21, and the content. The last value is too long for a radio.
         metadata: Option<u8>,
@@ -398,6 +399,7 @@ impl Encoder<'_> {
                 let metadata = metadata.map_or(vec![], |it| vec![it; len(it)]);
                 info.address = moved_to.unwrap_or(record.member);
                 info.capabilities = capabilities.unwrap_or(0);
+                info.level = capabilities.map_or(info.level, |bits| bits % 3);
                 writer.write_update(&Update::alive(id, NodeInfo { metadata: &metadata, ..info }));
                 return;
             }

@@ -49,7 +49,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         context: &PacketContext<'_, A>,
     ) {
         match ack.digest_result {
-            DigestComparison::NotCompared => {}
+            DigestComparison::NotCompared | DigestComparison::Other => {}
             DigestComparison::Equal => self.handle_digest_match(),
             DigestComparison::Differs { digest, cookie } => {
                 let Some(address) = self.follow_up_address(context) else { return };

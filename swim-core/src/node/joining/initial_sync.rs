@@ -292,7 +292,7 @@ fn member_count<A>(message: &Message<A>, listed: u32) -> Option<u32> {
         Message::Ack(ack) => match ack.digest_result {
             DigestComparison::Differs { digest, .. } => Some(digest.members),
             DigestComparison::Equal => Some(listed),
-            DigestComparison::NotCompared => None,
+            DigestComparison::NotCompared | DigestComparison::Other => None,
         },
         _ => None,
     }

@@ -434,12 +434,13 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         for &node in members {
             for &other in members.iter().filter(|&&other| other != node) {
                 let info = self.nodes[&other].local();
-                let Member { id, incarnation, capabilities, address, metadata, .. } = info;
+                let Member { id, incarnation, capabilities, level, address, metadata, .. } = info;
                 let metadata = metadata.to_vec();
                 let address = address.expect("a local address");
                 let info = NodeInfo {
                     metadata: &metadata,
                     capabilities,
+                    level,
                     ..NodeInfo::new(incarnation, address)
                 };
                 let header = self.header(UNKNOWN_NODE);

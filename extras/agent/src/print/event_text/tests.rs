@@ -13,6 +13,7 @@ fn a_member_line_has_name_address_event_and_tags() {
         epoch: 0,
         incarnation: 0,
         generation: 7,
+        level: 1,
         asleep: false,
         paused: false,
         unstable: false,

@@ -74,6 +74,7 @@ pub struct Member {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Info {
     pub incarnation: (u32, u16, u16),
+    pub level: u8,
     pub capabilities: u8,
     pub address: Addr,
     pub metadata: Vec<u8>,
@@ -108,6 +109,7 @@ impl From<&Update<'_, Addr>> for Record {
             has_host_response: update.state.accusers.has_host_response(),
             info: update.info.map(|info| Info {
                 incarnation: rank(info.incarnation),
+                level: info.level,
                 capabilities: info.capabilities,
                 address: info.address,
                 metadata: info.metadata.to_vec(),

@@ -488,8 +488,13 @@ impl Model {
             );
             assert_eq!(row.incarnation, member.incarnation, "Merge: the incarnation of {id}");
             assert_eq!(
-                row.address.map(|address| (row.capabilities, address, row.metadata)),
-                member.info.as_ref().map(|it| (it.capabilities, it.address, &it.metadata[..])),
+                row.address.map(|address| (row.level, row.capabilities, address, row.metadata)),
+                member.info.as_ref().map(|it| (
+                    it.level,
+                    it.capabilities,
+                    it.address,
+                    &it.metadata[..]
+                )),
                 "Merge: the node info of {id}"
             );
             let is_paused = state.visible() == Status::Suspect && member.has_host_response;

@@ -1,13 +1,14 @@
-//! Owned descriptions of packets, from which the tests encode them.
+//! Builds packets from owned parts, which tests can generate, encode and compare.
 
 use std::time::Duration;
 
 use swim_protocol::wire::{
-    HashList, Header, Message, Packet, PacketWriter, ParseError, SortKeyRange, SubrangeSet,
-    SyncRangeEntry, Update, reencode,
+    HashList, Header, Message, Packet, PacketWriter, ParseError, ReceiverBinding,
+    ReceiverBindingScope, SortKeyRange, SubrangeSet, SyncRangeEntry, Update, reencode,
 };
 use swim_protocol::{
-    Accuser, Accusers, Address, Incarnation, Label, MemberState, NodeId, NodeInfo, Status,
+    Accuser, Accusers, Address, Incarnation, Label, MemberState, NodeId, NodeInfo, PROTOCOL_LEVEL,
+    Status,
 };
 
 /// Longer than any packet of these tests.
@@ -26,13 +27,14 @@ pub const fn at(number: u16) -> Incarnation {
 
 /// An owned description of a packet.
 #[derive(Clone, Debug)]
-pub struct Draft<A> {
+pub struct PacketBuilder<A> {
     pub header: Header,
     pub message: Option<Message<A>>,
     pub entries: Vec<OwnedEntry>,
     pub updates: Vec<OwnedUpdate<A>>,
     /// Padded to this length, if it is shorter.
     pub min_len: usize,
+    pub bound_to: Option<ReceiverBindingScope>,
 }
 
 /// An entry that owns its values.
@@ -49,21 +51,29 @@ pub enum OwnedEntry {
 pub struct OwnedUpdate<A> {
     pub id: NodeId,
     pub state: MemberState,
-    pub said: Option<OwnedInfo<A>>,
+    pub info: Option<OwnedInfo<A>>,
 }
 
 /// The record that a member sends about itself.
 #[derive(Clone, Debug)]
 pub struct OwnedInfo<A> {
     pub capabilities: u8,
+    pub level: u8,
     pub address: A,
     pub metadata: Vec<u8>,
     pub asleep: Duration,
 }
 
-impl<A> Draft<A> {
+impl<A> PacketBuilder<A> {
     pub fn new(header: Header) -> Self {
-        Self { header, message: None, entries: Vec::new(), updates: Vec::new(), min_len: 0 }
+        Self {
+            header,
+            message: None,
+            entries: Vec::new(),
+            updates: Vec::new(),
+            min_len: 0,
+            bound_to: None,
+        }
     }
 
     pub fn with_message(self, message: Message<A>) -> Self {
@@ -78,12 +88,17 @@ impl<A> Draft<A> {
         Self { updates, ..self }
     }
 
+    pub fn bound(mut self, scope: ReceiverBindingScope, binding: ReceiverBinding) -> Self {
+        self.header.label = binding.xor_into_label(self.header.label);
+        Self { bound_to: Some(scope), ..self }
+    }
+
     pub fn padded(self, min_len: usize) -> Self {
         Self { min_len, ..self }
     }
 }
 
-impl<A: Address> Draft<A> {
+impl<A: Address> PacketBuilder<A> {
     pub fn updates(&self) -> Vec<Update<'_, A>> {
         self.updates.iter().map(OwnedUpdate::update).collect()
     }
@@ -103,6 +118,11 @@ impl<A: Address> Draft<A> {
     /// Writes as much as fits. Returns the length, and whether everything fit.
     pub fn write(&self, buffer: &mut [u8]) -> Option<(usize, bool)> {
         let mut writer = PacketWriter::new(buffer, &self.header)?;
+        match self.bound_to {
+            Some(ReceiverBindingScope::Generation) => writer = writer.bind_to_generation(0),
+            Some(ReceiverBindingScope::Member) => writer.bind_to_member(),
+            None => {}
+        }
         let complete = self.write_body(&mut writer);
         if self.min_len > 0 {
             writer.pad(self.min_len);
@@ -123,6 +143,7 @@ impl<A: Address> Draft<A> {
     pub fn is_read_from(&self, bytes: &[u8]) -> bool {
         Packet::<A>::parse(bytes).is_ok_and(|packet| {
             packet.header == self.header
+                && packet.bound_to == self.bound_to
                 && packet.message == self.message
                 && packet.sync_entries().eq(self.entries())
                 && packet.updates().eq(self.updates())
@@ -170,13 +191,13 @@ fn bytes_of(values: &[u32]) -> Vec<[u8; 4]> {
 
 impl<A: Address> OwnedUpdate<A> {
     fn update(&self) -> Update<'_, A> {
-        match &self.said {
+        match &self.info {
             None => Update::from_state(self.id, self.state),
-            Some(words) => {
-                let OwnedInfo { capabilities, address, .. } = *words;
-                let (incarnation, metadata) = (self.state.incarnation, &words.metadata);
-                let info = NodeInfo { incarnation, capabilities, address, metadata };
-                Update::alive(self.id, info).with_remaining_sleep(words.asleep)
+            Some(owned) => {
+                let OwnedInfo { capabilities, level, address, ref metadata, asleep } = *owned;
+                let incarnation = self.state.incarnation;
+                let info = NodeInfo { incarnation, capabilities, address, metadata, level };
+                Update::alive(self.id, info).with_remaining_sleep(asleep)
             }
         }
     }
@@ -191,15 +212,21 @@ impl<A> OwnedUpdate<A> {
 
     /// The same member, with these optional layers.
     pub fn with_capabilities(mut self, capabilities: u8) -> Self {
-        let words = self.said.as_mut().expect("an Alive");
-        words.capabilities = capabilities;
+        let info = self.info.as_mut().expect("an Alive");
+        info.capabilities = capabilities;
+        self
+    }
+
+    /// The same member, at this protocol level.
+    pub fn with_level(mut self, level: u8) -> Self {
+        self.info.as_mut().expect("an Alive").level = level;
         self
     }
 
     /// The same member, asleep for this many tenths of a second.
     pub fn asleep(mut self, tenths: u32) -> Self {
-        let words = self.said.as_mut().expect("an Alive");
-        words.asleep = tenths_of(tenths);
+        let info = self.info.as_mut().expect("an Alive");
+        info.asleep = tenths_of(tenths);
         self
     }
 }
@@ -212,8 +239,8 @@ pub fn alive<A>(
 ) -> OwnedUpdate<A> {
     let state = MemberState::new(incarnation, Status::Alive);
     let (metadata, asleep) = (metadata.to_vec(), Duration::ZERO);
-    let said = OwnedInfo { capabilities: 0, address, metadata, asleep };
-    OwnedUpdate { id, state, said: Some(said) }
+    let info = OwnedInfo { capabilities: 0, level: PROTOCOL_LEVEL, address, metadata, asleep };
+    OwnedUpdate { id, state, info: Some(info) }
 }
 
 pub fn state<A>(
@@ -223,7 +250,7 @@ pub fn state<A>(
     accusers: &[NodeId],
 ) -> OwnedUpdate<A> {
     let accusers = accusers_of(accusers);
-    OwnedUpdate { id, state: MemberState { incarnation, status, accusers }, said: None }
+    OwnedUpdate { id, state: MemberState { incarnation, status, accusers }, info: None }
 }
 
 pub fn tenths_of(tenths: u32) -> Duration {
