@@ -18,7 +18,12 @@ jobs:
       fail-fast: false
       matrix:
         steps:
-          [tests slow, results, format structure standalone lint, docs, systems msrv supply_chain, fuzz]
+          - tests slow conformance
+          - results
+          - format structure standalone lint
+          - docs
+          - systems msrv supply_chain
+          - fuzz
     runs-on: ubuntu-latest
     timeout-minutes: 45
     steps:
