@@ -14,8 +14,12 @@ macro_rules! counters {
         const COUNTERS: usize = [$(stringify!($field)),*].len();
 
         impl Stats {
-            /// The documentation of each counter, in iteration order.
-            pub const DOCS: [&'static str; COUNTERS] = [$(concat!($($doc),*)),*];
+            /// Returns the name, value and description of each counter. A description is one line
+            /// of plain text, such as the help text of a Prometheus metric.
+            pub fn described(self) -> impl Iterator<Item = (&'static str, u64, &'static str)> {
+                let help = [$(concat!($($doc),*).trim_ascii_start()),*];
+                self.into_iter().zip(help).map(|((name, value), help)| (name, value, help))
+            }
         }
 
         /// Iterates over the name and value of each counter.

@@ -158,7 +158,7 @@ impl KeyRing {
 }
 
 /// An error from modifying a [`KeyRing`]. The ring is left unchanged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Copy, PartialEq, Eq, Error)]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[non_exhaustive]
 pub enum KeyError {
@@ -176,9 +176,11 @@ pub enum KeyError {
     SameId(KeyId),
 }
 
+debug_as_display!(KeyError);
+
 /// An error from parsing a key file. Errors never quote the offending line, because even a mistyped
 /// key is secret.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Copy, PartialEq, Eq, Error)]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[non_exhaustive]
 pub enum KeyTextError {
@@ -210,6 +212,8 @@ pub enum KeyTextError {
     #[error("no key found")]
     NoKey,
 }
+
+debug_as_display!(KeyTextError);
 
 fn decode_key(encoded: &str, line: usize) -> Result<Key, KeyTextError> {
     let mut buffer = Zeroizing::new([0; MAX_DECODED_LEN]);

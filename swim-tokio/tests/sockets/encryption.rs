@@ -183,3 +183,9 @@ async fn the_salt_changes_after_each_wakeup() {
         assert!(salts.insert(envelope.salt), "{envelope:?}");
     }
 }
+
+#[test]
+fn main_prints_the_message_of_a_key_error() {
+    let error = KeyRing::from_text("not a key").unwrap_err();
+    assert_eq!(format!("{error:?}"), error.to_string());
+}

@@ -3,8 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use swim_cluster::Cluster;
-use swim_cluster::messages::MessageStats;
-use swim_tokio::diagnostics::{SocketStats, Stats};
 
 use crate::consul;
 use crate::control::extractors::ApiError;
@@ -14,7 +12,7 @@ use crate::daemon::stats::StatsRecorder;
 pub struct Counter {
     pub name: String,
     pub value: u64,
-    /// The counter's description, in Markdown.
+    /// The counter's description, in plain text.
     pub doc: &'static str,
 }
 
@@ -29,38 +27,42 @@ pub async fn collect_counters(
 ) -> Result<Vec<Counter>, ApiError> {
     let protocol = swim.diagnostics().stats().await?;
     let messages = swim.message_stats().await?;
-    let counter = |((name, value), doc): ((&str, u64), &'static str)| Counter {
+    let counter = |(name, value, doc): (&str, u64, &'static str)| Counter {
         name: name.to_owned(),
         value,
         doc,
     };
-    let protocol = protocol.into_iter().zip(Stats::DOCS).map(counter);
-    let sockets = swim.diagnostics().socket_stats().into_iter();
-    let sockets = sockets.zip(SocketStats::DOCS.iter().copied()).map(counter);
-    let messages = messages.iter().zip(MessageStats::DOCS.iter().copied()).map(counter);
+    let protocol = protocol.described().map(counter);
+    let sockets = swim.diagnostics().socket_stats().described().map(counter);
+    let messages = messages.described().map(counter);
     let messages = messages.map(|it| Counter { name: format!("messages_{}", it.name), ..it });
     let layers = swim.layer_stats();
     let false_positives = stats.false_positives();
     let others = [
         (
-            ("states_written", layers.states_written),
+            "states_written",
+            layers.states_written,
             "Successful writes of the state file after startup.",
         ),
-        (("data_errors", layers.data_errors), "Failed writes of the state file."),
+        ("data_errors", layers.data_errors, "Failed writes of the state file."),
         (
-            ("responses_dropped", layers.responses_dropped),
+            "responses_dropped",
+            layers.responses_dropped,
             "Responses to queries that did not fit in the send buffer and were never sent.",
         ),
         (
-            ("false_suspicions", false_positives.suspicions),
+            "false_suspicions",
+            false_positives.suspicions,
             "Suspicions seen by this agent that the suspected process itself refuted.",
         ),
         (
-            ("false_deaths", false_positives.deaths),
+            "false_deaths",
+            false_positives.deaths,
             "Deaths seen by this agent that the supposedly dead process itself refuted.",
         ),
         (
-            ("consul_queries_displaced", consul::QUERIES_DISPLACED.load(Ordering::Relaxed)),
+            "consul_queries_displaced",
+            consul::QUERIES_DISPLACED.load(Ordering::Relaxed),
             "Consul blocking queries that returned early because too many were waiting.",
         ),
     ];

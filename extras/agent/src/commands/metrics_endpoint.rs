@@ -37,7 +37,7 @@ pub async fn handle_metrics(State(agent): State<Agent>) -> Result<impl IntoRespo
     add_view_metrics(&mut metrics, &agent);
     for Counter { name, value, doc } in collect_counters(&agent.swim, &agent.stats).await? {
         let name = format!("swim_{}_total", move_unit_to_suffix(&name));
-        add_metric(&mut metrics, "counter", &name, &strip_markdown(doc), [("", value)]);
+        add_metric(&mut metrics, "counter", &name, doc, [("", value)]);
     }
     Ok(([(CONTENT_TYPE, PROMETHEUS_CONTENT_TYPE)], metrics))
 }
@@ -214,14 +214,6 @@ fn move_unit_to_suffix(name: &str) -> String {
     [words, units].concat().join("_")
 }
 
-/// Strips Markdown links and backticks from a doc comment.
-fn strip_markdown(doc: &str) -> String {
-    let mut parts = doc.trim().split("](");
-    let first = parts.next();
-    let after_links = parts.filter_map(|part| part.split_once(')')).map(|(_, text)| text);
-    first.into_iter().chain(after_links).collect::<String>().replace(['[', '`'], "")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -250,10 +242,8 @@ swim_build_info{version="1"} 1
     }
 
     #[test]
-    fn names_and_help_texts_follow_prometheus_conventions() {
+    fn names_follow_prometheus_conventions() {
         assert_eq!(move_unit_to_suffix("messages_bytes_sent"), "messages_sent_bytes");
         assert_eq!(move_unit_to_suffix("probes_acked"), "probes_acked");
-        assert_eq!(strip_markdown(" See [`a`](b::c), [`d`](e)."), "See a, d.");
-        assert_eq!(strip_markdown(" Packets (all)."), "Packets (all).");
     }
 }

@@ -359,8 +359,10 @@ impl Stream for Messages {
 pub struct MessageStats(pub(super) swim_messages::Stats);
 
 impl MessageStats {
-    /// A description of each counter, in the same order as [`iter`](Self::iter).
-    pub const DOCS: &[&str] = &swim_messages::Stats::DOCS;
+    /// Returns the name, value and plain-text description of each counter.
+    pub fn described(self) -> impl Iterator<Item = (&'static str, u64, &'static str)> {
+        self.0.described()
+    }
 
     /// Returns the name and value of each counter, such as `bytes_sent`.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {

@@ -1,6 +1,7 @@
 //! [`Watch`], a self-updating list of state entries or service instances.
 
 pub(crate) mod change_tracking;
+mod debouncer;
 pub(crate) mod derived_watch;
 
 use std::sync::{Arc, Weak};
@@ -8,11 +9,11 @@ use std::time::Duration;
 use std::{fmt, vec};
 
 use parking_lot::Mutex;
-use swim_protocol::health::ChangeDebouncer;
 use swim_tokio::Changes;
 use tokio::sync::watch::Receiver;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use self::debouncer::ChangeDebouncer;
 use crate::shared::Closed;
 
 /// The minimum delay between two polls for changes, as a multiple of the time that the previous

@@ -3,7 +3,6 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use swim_protocol::health::ChangeDebouncer;
 use swim_protocol::{Event, Instant};
 use swim_sim::{Failure, Link, NodeEvent};
 
@@ -38,6 +37,13 @@ pub struct BatchingExperiment {
     with_suspected: bool,
 }
 
+/// A batch is due after a quiet period, or a maximum delay after its first change.
+#[derive(Clone, Copy)]
+struct Batching {
+    quiet_period: Duration,
+    max_delay: Duration,
+}
+
 impl Experiment for BatchingExperiment {
     fn defaults(&self) -> ExperimentDefaults {
         ExperimentDefaults { nodes: 100, ..ExperimentDefaults::default() }
@@ -60,8 +66,8 @@ impl Experiment for BatchingExperiment {
             reports(batch).map(|times| times.len()).sum::<usize>() as f64
                 / changes.len().max(1) as f64
         };
-        let plain = ChangeDebouncer::new(SETTLE_TIME, SETTLE_TIME);
-        let batching = ChangeDebouncer::new(self.quiet_period, self.max_delay);
+        let plain = Batching { quiet_period: SETTLE_TIME, max_delay: SETTLE_TIME };
+        let batching = Batching { quiet_period: self.quiet_period, max_delay: self.max_delay };
         let last =
             reports(batching).flatten().max().map(|at| at.saturating_duration_since(crashed_at));
         Ok(testbed.finish_with_common_measurements(vec![
@@ -104,15 +110,16 @@ impl BatchingExperiment {
 }
 
 /// Returns the times at which a watch that uses `batch` would report the given `changes`.
-fn batched_report_times(mut batch: ChangeDebouncer, changes: &[Instant]) -> Vec<Instant> {
+fn batched_report_times(batch: Batching, changes: &[Instant]) -> Vec<Instant> {
     let mut reports = Vec::new();
+    let mut latest_report_at = Instant::ZERO;
     for &at in changes {
-        if let Some(due) = batch.poll_timeout().filter(|&due| due <= at) {
-            reports.push(due);
-            batch.clear();
+        // A change that comes before the last batch is due postpones that batch.
+        let is_batch_open = reports.pop_if(|due| *due > at).is_some();
+        if !is_batch_open {
+            latest_report_at = at.saturating_add(batch.max_delay);
         }
-        batch.record_change(at);
+        reports.push(at.saturating_add(batch.quiet_period).min(latest_report_at));
     }
-    reports.extend(batch.poll_timeout());
     reports
 }

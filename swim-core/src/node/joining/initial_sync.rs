@@ -141,7 +141,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Stops waiting, because a partial view never becomes complete.
+    /// Stops waiting, because a partial view never becomes complete, or the node starts alone.
     pub(in crate::node) fn skip_initial_sync(&mut self) {
         self.initial_sync = InitialSync::Complete;
     }

@@ -62,6 +62,41 @@ async fn a_restored_member_reports_that_no_peer_responds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_that_returns_alone_is_synchronized_on_request_and_still_finds_its_peers() {
+    const WAIT: Duration = Duration::from_secs(20);
+    const MARGIN: Duration = Duration::from_millis(5);
+    for seed in [None, Some("m0")] {
+        let network = TestNetwork::new(1);
+        let members = cluster(&network, 3).await;
+        let saved = members[1].snapshot().await.unwrap();
+        for member in &members {
+            member.shutdown().await;
+        }
+        let builder = network.builder("m1").join_all(seed).restore(saved);
+        let restarted = builder.start_alone_after(WAIT).start().await.unwrap();
+        assert!(timeout(WAIT - MARGIN, restarted.wait_synchronized()).await.is_err());
+        assert_eq!(timeout(2 * MARGIN, restarted.wait_synchronized()).await, Ok(Ok(())));
+        sleep(3 * WAIT).await;
+        assert!(restarted.is_synchronized());
+
+        let _late = network.builder("m2").start().await.unwrap();
+        sleep(3 * WAIT).await;
+        assert_eq!((restarted.live_count(), restarted.is_synchronized()), (2, true));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_fetching_the_list_does_not_start_alone() {
+    const DELAY: Duration = Duration::from_millis(100);
+    let network = TestNetwork::new(1);
+    let _members = cluster(&network, 20).await;
+    network.set_delay(DELAY..=DELAY);
+    let new = network.builder("new").join("m0").start_alone_after(3 * DELAY).start().await.unwrap();
+    new.wait_synchronized().await.unwrap();
+    assert_eq!(new.live_count(), 21);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_of_this_release_sets_a_later_epoch() {
     let saved =
         json!({"epoch": 4_000_000_000_u32, "peers": [{"id": "f", "address": "10.0.0.9:1"}]});

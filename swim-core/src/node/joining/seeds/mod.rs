@@ -25,7 +25,7 @@ use crate::config::{RECONNECT_INTERVAL_PER_MEMBER, ValidatedConfig};
 use crate::error::UnknownSeed;
 use crate::event::{Event, Warning};
 use crate::member::NodeId;
-use crate::node::Node;
+use crate::node::{Lifecycle, Node};
 use crate::rng::Rng;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SEEDS, Storage};
 use crate::table::MemberTable;
@@ -203,6 +203,17 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     /// does not count as [synchronized](Node::is_synchronized).
     pub fn set_expected(&mut self, are_expected: bool) {
         self.node.seeds.are_expected = are_expected;
+    }
+
+    /// Stops waiting for the member list, so that this node is synchronized as a cluster of one.
+    /// Does nothing unless the node is alive and knows no other live member.
+    ///
+    /// Call this when no seed or saved peer has admitted the node for a while. The node keeps
+    /// trying them. If they are only unreachable, there are two clusters until they meet.
+    pub fn start_alone(&mut self) {
+        if self.node.lifecycle() == Lifecycle::Alive && self.node.is_alone() {
+            self.node.skip_initial_sync();
+        }
     }
 }
 
