@@ -1,0 +1,192 @@
+//! A service to copy from: settings from TOML, a key, members as JSON, Prometheus metrics, saved
+//! peers, and a leave on SIGTERM or Ctrl-C.
+//!
+//! Write `a.toml`, and a file with its own name, addresses and state for each further member:
+//!
+//! ```toml
+//! name = "a"
+//! bind = "127.0.0.1:7001"
+//! http = "127.0.0.1:8001"
+//! seeds = ["127.0.0.1:7001", "127.0.0.1:7002"]
+//! key_file = "swim.key"
+//! state_file = "a.json"
+//!
+//! [swim] # optional: any field of `Config`
+//! pause_tolerance = "4s"
+//! ```
+//!
+//! ```sh
+//! (umask 077; head -c 32 /dev/urandom | base64 > swim.key)
+//! cargo run -p swim-tokio --example service a.toml
+//! curl 127.0.0.1:8001/members # or /metrics, or /ready
+//! ```
+
+use std::error::Error;
+use std::fmt::Write;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use swim_tokio::encryption::KeyRing;
+use swim_tokio::{Config, Snapshot, Swim};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::{self, JoinSet};
+use tokio::{signal, time};
+
+/// How long to look for the cluster before this member reports that it is ready on its own.
+const START_ALONE_AFTER: Duration = Duration::from_secs(30);
+/// The limit on concurrent HTTP connections. Further ones wait in the listen backlog.
+const MAX_CONNECTIONS: usize = 64;
+const MAX_REQUEST_LEN: u64 = 8_192;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause after a failed `accept`, which usually means that no file descriptor is left.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+type Result<T = ()> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
+
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Settings {
+    name: String,
+    bind: SocketAddr,
+    http: SocketAddr,
+    #[serde(default)]
+    seeds: Vec<String>,
+    key_file: PathBuf,
+    state_file: PathBuf,
+    #[serde(default)]
+    swim: Config,
+}
+
+#[tokio::main]
+async fn main() -> Result {
+    tracing_subscriber::fmt::init();
+    let path = std::env::args().nth(1).ok_or("usage: service SETTINGS.toml")?;
+    let settings: Settings = toml::from_str(&read(path.as_ref())?)
+        .map_err(|error| format!("invalid settings in {path}: {}", error.message()))?;
+    let listener = TcpListener::bind(settings.http)
+        .await
+        .map_err(|error| format!("cannot serve HTTP on {}: {error}", settings.http))?;
+    let swim = Swim::builder(&settings.name)
+        .bind(settings.bind)
+        .tag("http", &settings.http.to_string())
+        .config(settings.swim)
+        .keys(KeyRing::from_text(&read(&settings.key_file)?)?)
+        .join_all(settings.seeds)
+        .restore(load_peers(&settings.state_file))
+        .start_alone_after(START_ALONE_AFTER)
+        .start()
+        .await?;
+
+    tokio::spawn(serve(listener, swim.clone()));
+    tokio::select! {
+        result = save_peers(&swim, &settings.state_file) => result?,
+        // Another process keeps this member's name.
+        Err(error) = swim.wait_synchronized() => return Err(error.into()),
+        result = termination() => result?,
+    }
+    if let Err(error) = swim.leave().await {
+        tracing::warn!("{error}");
+    }
+    Ok(())
+}
+
+fn read(path: &Path) -> Result<String> {
+    Ok(fs::read_to_string(path)
+        .map_err(|error| format!("cannot read {}: {error}", path.display()))?)
+}
+
+/// Reads the state of the previous run. Without it, the member still has its seeds.
+fn load_peers(path: &Path) -> Snapshot {
+    read(path).and_then(|text| Ok(serde_json::from_str(&text)?)).unwrap_or_else(|error| {
+        tracing::info!("starting without saved peers: {error}");
+        Snapshot::default()
+    })
+}
+
+/// Saves the peers whenever they change. Returns only if the member has stopped.
+async fn save_peers(swim: &Swim, path: &Path) -> Result {
+    let mut members = swim.watch(|_| true).with_suspected();
+    loop {
+        members.changed().await?;
+        let json = serde_json::to_vec(&swim.snapshot().await?)?;
+        let target = path.to_owned();
+        if let Err(error) = task::spawn_blocking(move || replace_file(&target, &json)).await? {
+            tracing::warn!("cannot write {}: {error}", path.display());
+        }
+    }
+}
+
+/// Replaces a file atomically, so that a crash cannot leave half of it.
+fn replace_file(path: &Path, contents: &[u8]) -> io::Result<()> {
+    let temporary = path.with_extension("new");
+    let mut file = fs::File::create(&temporary)?;
+    io::Write::write_all(&mut file, contents)?;
+    file.sync_all()?;
+    fs::rename(temporary, path)
+}
+
+#[cfg(unix)]
+async fn termination() -> io::Result<()> {
+    let mut sigterm = signal::unix::signal(signal::unix::SignalKind::terminate())?;
+    tokio::select! {
+        _ = sigterm.recv() => Ok(()),
+        result = signal::ctrl_c() => result,
+    }
+}
+
+#[cfg(not(unix))]
+async fn termination() -> io::Result<()> {
+    signal::ctrl_c().await
+}
+
+/// A minimal HTTP server. In your service, add the routes of `respond` to your web framework.
+async fn serve(listener: TcpListener, swim: Swim) {
+    let mut connections = JoinSet::new();
+    loop {
+        if connections.len() >= MAX_CONNECTIONS {
+            connections.join_next().await;
+        }
+        let Ok((stream, _)) = listener.accept().await else {
+            time::sleep(ACCEPT_BACKOFF).await;
+            continue;
+        };
+        connections.spawn(time::timeout(REQUEST_TIMEOUT, respond(stream, swim.clone())));
+    }
+}
+
+async fn respond(mut stream: TcpStream, swim: Swim) -> Result {
+    let mut lines = BufReader::new(&mut stream).take(MAX_REQUEST_LEN).lines();
+    let request = lines.next_line().await?.unwrap_or_default();
+    // Closing a connection with unread headers would reset it.
+    while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
+
+    let is_ready = swim.is_synchronized() && !swim.is_isolated();
+    let (status, content_type, body) = match request.split(' ').nth(1).unwrap_or_default() {
+        "/members" => ("200 OK", "application/json", serde_json::to_string(&swim.members())?),
+        "/metrics" => ("200 OK", "text/plain; version=0.0.4", metrics(&swim).await?),
+        "/ready" if is_ready => ("200 OK", "text/plain", "ready\n".into()),
+        "/ready" => ("503 Service Unavailable", "text/plain", "not ready\n".into()),
+        _ => ("404 Not Found", "text/plain", "not found\n".into()),
+    };
+    let response = format!("HTTP/1.0 {status}\r\nContent-Type: {content_type}\r\n\r\n{body}");
+    Ok(stream.write_all(response.as_bytes()).await?)
+}
+
+/// Returns all counters and the cluster size in the text format of Prometheus.
+async fn metrics(swim: &Swim) -> Result<String> {
+    let protocol = swim.diagnostics().stats().await?;
+    let sockets = swim.diagnostics().socket_stats();
+    let mut text = String::new();
+    for (name, value, help) in protocol.described().chain(sockets.described()) {
+        writeln!(text, "# HELP swim_{name}_total {help}")?;
+        writeln!(text, "# TYPE swim_{name}_total counter")?;
+        writeln!(text, "swim_{name}_total {value}")?;
+    }
+    writeln!(text, "# HELP swim_live_members Members that are alive or suspect.")?;
+    writeln!(text, "# TYPE swim_live_members gauge")?;
+    writeln!(text, "swim_live_members {}", swim.live_count())?;
+    Ok(text)
+}
