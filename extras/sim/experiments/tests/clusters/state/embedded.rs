@@ -50,9 +50,9 @@ impl NodePair {
         while self.now < end {
             self.now = self.now.saturating_add(Duration::from_millis(10));
             self.server.0.handle_timeout(self.now);
-            self.server.1.handle_timeout(&self.server.0, self.now);
+            self.server.1.handle_timeout(&Context::new(&mut self.server.0, self.now), self.now);
             self.device.0.handle_timeout(self.now);
-            self.device.1.handle_timeout(&self.device.0, self.now);
+            self.device.1.handle_timeout(&Context::new(&mut self.device.0, self.now), self.now);
             while self.exchange() {}
         }
     }
