@@ -29,10 +29,10 @@ print_parts() {
             /^0x/ { counted = in_core = 0 }
             counted || !sub(/.*swim-core\/src\//, "") { next }
             !in_core { in_core = 1; bytes["other"] += 2 }
-            /^(members|merge|node\/swim\/(gossip|updates))/ { count("member table, gossip"); next }
-            /^(detector|node\/(swim|faults))/ { count("failure detection") }
-            /^(contacts|node\/joining)/ { count("joining") }
-            /^(sync|node\/table_sync)/ { count("anti-entropy") }
+            /^(table|merge|node\/(gossip|records|partial_view))/ { count("member table, gossip") }
+            /^node\/detection/ { count("failure detection") }
+            /^node\/joining/ { count("joining") }
+            /^node\/anti_entropy/ { count("anti-entropy") }
             /^node\/packets/ { count("packet handling") }
             /^wire/ { count("wire format") }
             END { for (part in bytes) printf "%8d  %s\n", bytes[part], part }' |

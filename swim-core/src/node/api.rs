@@ -149,10 +149,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return Err(JoinError::Forbidden);
         }
         let seq = self.random_seq();
-        match self.seeds.add_address(seed, seq, now) {
-            true => Ok(()),
-            false => Err(JoinError::TooManySeeds),
-        }
+        if self.seeds.add_address(seed, seq, now) { Ok(()) } else { Err(JoinError::TooManySeeds) }
     }
 
     /// Returns the state of this node's seeds.
@@ -334,7 +331,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub fn set_metadata(&mut self, metadata: &[u8], now: Instant) -> Result<(), MetadataTooLong> {
         self.advance_clock(now);
         let size = self.record_size(self.address(), self.crypto.packets.overhead_len());
-        size.check_metadata(metadata.len(), self.table.storage.max_metadata_len())?;
+        size.check_metadata(metadata.len(), self.table.max_metadata_len())?;
         self.table.set_local_metadata(metadata);
         self.local.metadata_changed_at = Some(self.now);
         self.raise_incarnation(self.incarnation());

@@ -110,8 +110,8 @@ pub enum Decision<A> {
         /// The reason for the rejection.
         reason: RejectReason,
     },
-    /// This node started an anti-entropy sync, because another member's digest differs from its
-    /// own.
+    /// This node started an anti-entropy sync, for example after a join or because another member's
+    /// digest differs from its own.
     SyncStarted {
         /// The address of the other member.
         with: A,
@@ -145,7 +145,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn log_decision(&mut self, decision: impl FnOnce(&Self) -> Decision<A>) {
         if self.is_recording_decisions() {
             let decision = decision(self);
-            self.decisions.iter_mut().for_each(|decisions| decisions.push(decision));
+            if let Some(decisions) = &mut self.decisions {
+                decisions.push(decision);
+            }
         }
     }
 }
@@ -170,8 +172,10 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns a member's current status, or `None` if decisions are not being recorded.
     pub(super) fn status_for_log(&self, member: NodeId) -> Option<Status> {
-        let row = self.is_recording_decisions().then(|| self.table.find_row(member))?;
-        row.map(|row| row.status())
+        if !self.is_recording_decisions() {
+            return None;
+        }
+        self.table.find_row(member).map(|row| row.status())
     }
 
     /// Records the status change caused by an update from the member `by`, if the status now
@@ -183,8 +187,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         by: NodeId,
     ) {
         let after = self.status_for_log(update.id);
-        if let Some((before, after)) = before.zip(after).filter(|(before, after)| before != after) {
-            let (member, state) = (update.id, &update.state);
+        if let Some((before, after)) = before.zip(after)
+            && before != after
+        {
+            let member = update.id;
+            let state = &update.state;
             let incarnation = state.incarnation;
             self.log_decision(|node| {
                 let accusers = node.accuser_ids(&state.accusers);
@@ -227,9 +234,10 @@ mod queue {
 
     impl<A> DecisionQueue<A> {
         pub(crate) fn push(&mut self, decision: Decision<A>) {
-            match self.queue.len() < MAX_QUEUED_DECISIONS && self.dropped == 0 {
-                true => self.queue.push_back(decision),
-                false => self.dropped = self.dropped.saturating_add(1),
+            if self.queue.len() < MAX_QUEUED_DECISIONS && self.dropped == 0 {
+                self.queue.push_back(decision);
+            } else {
+                self.dropped = self.dropped.saturating_add(1);
             }
         }
 

@@ -46,21 +46,6 @@ pub struct Identity<'a, A> {
     pub capabilities: u8,
 }
 
-impl<'a, A> Identity<'a, A> {
-    /// Creates an identity with no metadata, in epoch 0.
-    pub const fn new(id: NodeId, address: A) -> Self {
-        let address_source = AddressSource::Explicit;
-        Self { id, address, address_source, metadata: &[], epoch: 0, capabilities: 0 }
-    }
-
-    crate::setters::setters! {
-        with_metadata(metadata: &'a [u8]);
-        with_address_source(address_source: AddressSource);
-        with_epoch(epoch: u32);
-        with_capabilities(capabilities: u8);
-    }
-}
-
 /// The lifecycle state of the local node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
@@ -87,7 +72,7 @@ pub(crate) struct DeferredLeave {
     pub check_at: Instant,
 }
 
-/// The lifecycle state of the local node.
+/// The lifecycle of the local node, and the progress of its leave, sleep or absence.
 pub(super) struct LocalNodeState {
     /// Only [`Node::enter`] changes this.
     lifecycle: Lifecycle,
@@ -104,27 +89,6 @@ pub(super) struct LocalNodeState {
     pub leave_event: Option<AnnouncementOutcome>,
     /// The time of the latest input that this node handled as an awake member.
     pub present_at: Instant,
-}
-
-impl LocalNodeState {
-    /// Creates the state of a node that is alive.
-    pub(super) fn new(now: Instant) -> Self {
-        Self {
-            lifecycle: Lifecycle::Alive,
-            has_layers: false,
-            pending_leave: None,
-            metadata_changed_at: None,
-            announcement: Announcement::default(),
-            linger: Linger::default(),
-            response_deadline: now,
-            leave_event: None,
-            present_at: now,
-        }
-    }
-
-    pub(super) const fn lifecycle(&self) -> Lifecycle {
-        self.lifecycle
-    }
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
@@ -172,7 +136,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 self.detector.relays.clear();
                 self.stop_sweep();
                 self.end_isolation();
-                self.sync.sessions.is_converged = false;
+                self.sync.sessions.reset_convergence();
                 self.keep_members_as_lost_peers();
             }
             Lifecycle::Left => {}
@@ -183,5 +147,41 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn finish_leave(&mut self, outcome: AnnouncementOutcome) {
         self.enter(Lifecycle::Left);
         self.local.leave_event = Some(outcome);
+    }
+}
+
+impl<'a, A> Identity<'a, A> {
+    /// Creates an identity with no metadata, in epoch 0.
+    pub const fn new(id: NodeId, address: A) -> Self {
+        let address_source = AddressSource::Explicit;
+        Self { id, address, address_source, metadata: &[], epoch: 0, capabilities: 0 }
+    }
+
+    crate::setters::setters! {
+        with_metadata(metadata: &'a [u8]);
+        with_address_source(address_source: AddressSource);
+        with_epoch(epoch: u32);
+        with_capabilities(capabilities: u8);
+    }
+}
+
+impl LocalNodeState {
+    /// Creates the state of a node that is alive.
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            lifecycle: Lifecycle::Alive,
+            has_layers: false,
+            pending_leave: None,
+            metadata_changed_at: None,
+            announcement: Announcement::default(),
+            linger: Linger::default(),
+            response_deadline: now,
+            leave_event: None,
+            present_at: now,
+        }
+    }
+
+    pub(super) const fn lifecycle(&self) -> Lifecycle {
+        self.lifecycle
     }
 }

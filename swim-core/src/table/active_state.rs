@@ -1,10 +1,17 @@
-//! Extra per-member state, kept only while a member is suspect, dead or being gossiped about.
+//! Extra per-member state, kept only while a member is in flux.
+//!
+//! Most members are alive and have nothing to gossip or report. A growable table therefore takes
+//! active states from a pool, and `queues.rs` returns each one as soon as it is idle.
 
 use crate::merge::Accusers;
 use crate::storage::{List, RowIndex, Storage};
 use crate::table::RowId;
 use crate::table::event_queue::LastReportedState;
 use crate::table::list_positions::NONE;
+
+/// Maximum number of free states kept for reuse. A mass failure can allocate one state per member;
+/// that memory is released once no state is in use.
+const MAX_FREE_STATES: usize = 256;
 
 /// Extra state for a member whose status is in flux: it is suspect, dead, left or asleep, or has a
 /// change that has not yet been gossiped or reported to the application. A member without this
@@ -37,21 +44,6 @@ pub(crate) struct Evidence {
     pub was_restarted_after_stall: bool,
 }
 
-impl ActiveState {
-    fn new(reported: LastReportedState) -> Self {
-        Self { accusers: Accusers::NONE, reported, evidence: Evidence::default(), in_use: false }
-    }
-
-    /// Returns `true` if the state holds no information that would be lost by freeing it.
-    /// `reported` is what the application is assumed to know about the member once this state is
-    /// freed.
-    pub(crate) fn is_empty(&self, reported: LastReportedState) -> bool {
-        self.reported == reported
-            && self.accusers == Accusers::NONE
-            && self.evidence == Evidence::default()
-    }
-}
-
 /// Stores all active states by index. If the storage pools these states, indices come from a free
 /// list. Otherwise, each state has the same index as its member's table row.
 pub(super) struct ActiveStatePool<S: Storage> {
@@ -66,10 +58,6 @@ pub(super) struct ActiveStatePool<S: Storage> {
     free_head: u32,
     in_use: usize,
 }
-
-/// Maximum number of free states kept for reuse. A mass failure can allocate one state per member;
-/// that memory is released once no state is in use.
-const MAX_FREE_STATES: usize = 256;
 
 impl<S: Storage> ActiveStatePool<S> {
     pub(super) fn new(storage: &S) -> Self {
@@ -188,5 +176,20 @@ impl<S: Storage> ActiveStatePool<S> {
         if let Some(slot) = self.row_of_state.as_mut_slice().get_mut(active as usize) {
             *slot = S::RowIndex::new(value);
         }
+    }
+}
+
+impl ActiveState {
+    fn new(reported: LastReportedState) -> Self {
+        Self { accusers: Accusers::NONE, reported, evidence: Evidence::default(), in_use: false }
+    }
+
+    /// Returns `true` if the state holds no information that would be lost by freeing it.
+    /// `reported` is what the application is assumed to know about the member once this state is
+    /// freed.
+    pub(crate) fn is_empty(&self, reported: LastReportedState) -> bool {
+        self.reported == reported
+            && self.accusers == Accusers::NONE
+            && self.evidence == Evidence::default()
     }
 }

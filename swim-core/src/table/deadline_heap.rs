@@ -53,12 +53,12 @@ impl<S: Storage> DeadlineHeap<S> {
 
     /// Returns `true` if `active` has a deadline.
     pub(super) fn contains(&self, active: u32) -> bool {
-        self.positions.list_position_of_row(active).is_some()
+        self.positions.get(active).is_some()
     }
 
     /// Returns the deadline of `active`, if it has one.
     pub(super) fn deadline(&self, active: u32) -> Option<Instant> {
-        Some(self.heap.as_slice().get(self.positions.list_position_of_row(active)?)?.at)
+        Some(self.heap.as_slice().get(self.positions.get(active)?)?.at)
     }
 
     /// Sets or replaces the deadline of `active`, which is the active state of `row`.
@@ -76,7 +76,7 @@ impl<S: Storage> DeadlineHeap<S> {
 
     /// Removes the deadline of `active`, if it has one.
     pub(super) fn remove(&mut self, active: u32) {
-        let Some(position) = self.positions.list_position_of_row(active) else { return };
+        let Some(position) = self.positions.get(active) else { return };
         self.swap(position, self.heap.len().saturating_sub(1));
         self.heap.pop();
         self.positions.clear(active);
@@ -97,7 +97,7 @@ impl<S: Storage> DeadlineHeap<S> {
         self.heap.as_slice().iter().enumerate().map(|(position, timer)| {
             let active = timer.active.get();
             assert!(!self.expires_before(position, position.saturating_sub(1) / 2), "heap order");
-            assert_eq!(self.positions.list_position_of_row(active), Some(position));
+            assert_eq!(self.positions.get(active), Some(position));
             (active, self.row_for_timer(timer))
         })
     }

@@ -1,10 +1,16 @@
 //! Membership events, derived by comparing each row with what was last reported to the application.
+//!
+//! The queue holds members rather than events, so it cannot overflow, and changes that have not
+//! been polled coalesce. Rule in `PROTOCOL.md`: **Events**.
 
 use crate::event::Event;
 use crate::member::{NodeId, Status};
 use crate::storage::{List, RowIndex, Storage};
 use crate::table::Phase;
 use crate::table::list_positions::NONE;
+
+/// The link value of an active state that is not in the queue.
+const UNQUEUED: u32 = NONE - 1;
 
 /// What the application was last told about a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -15,6 +21,14 @@ pub(crate) struct LastReportedState {
     generation: u16,
     /// Whether the address, metadata or sleep state has changed since the last report.
     updated: bool,
+}
+
+/// A FIFO queue of the members that have events to report, identified by the index of their
+/// `ActiveState`. Each member is queued at most once.
+pub(super) struct PendingEventQueue<S: Storage> {
+    next: S::List<S::RowIndex>,
+    first: u32,
+    last: u32,
 }
 
 impl LastReportedState {
@@ -88,17 +102,6 @@ impl LastReportedState {
         self.updated = false;
     }
 }
-
-/// A FIFO queue of the members that have events to report, identified by the index of their
-/// `ActiveState`. Each member is queued at most once.
-pub(super) struct PendingEventQueue<S: Storage> {
-    next: S::List<S::RowIndex>,
-    first: u32,
-    last: u32,
-}
-
-/// The link value of an active state that is not in the queue.
-const UNQUEUED: u32 = NONE - 1;
 
 impl<S: Storage> PendingEventQueue<S> {
     pub(super) fn new(storage: &S) -> Self {

@@ -17,7 +17,7 @@ pub(super) struct GossipQueue<S: Storage> {
     /// update twice.
     sent_tail: u32,
     /// Number of queued states.
-    pub len: usize,
+    len: usize,
 }
 
 /// The linked-list pointers and transmission count of one active state.
@@ -27,17 +27,6 @@ pub(super) struct QueueLink<N> {
     prev: N,
     next: N,
     transmits: u8,
-}
-
-impl<N: RowIndex> QueueLink<N> {
-    fn new(prev: u32, next: u32, transmits: u8) -> Self {
-        Self { prev: N::new(prev), next: N::new(next), transmits }
-    }
-
-    /// Returns the link value of a state that is not queued.
-    fn unqueued() -> Self {
-        Self::new(NONE, NONE, u8::MAX)
-    }
 }
 
 impl<S: Storage> GossipQueue<S> {
@@ -55,6 +44,10 @@ impl<S: Storage> GossipQueue<S> {
     pub(super) fn release_memory(&mut self) {
         debug_assert_eq!(self.len, 0);
         self.links.reset();
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        self.len
     }
 
     /// Returns `true` if `active` is in the queue.
@@ -158,6 +151,17 @@ impl<S: Storage> GossipQueue<S> {
         if let Some(link) = self.links.as_mut_slice().get_mut(active as usize) {
             change(link);
         }
+    }
+}
+
+impl<N: RowIndex> QueueLink<N> {
+    fn new(prev: u32, next: u32, transmits: u8) -> Self {
+        Self { prev: N::new(prev), next: N::new(next), transmits }
+    }
+
+    /// Returns the link value of a state that is not queued.
+    fn unqueued() -> Self {
+        Self::new(NONE, NONE, u8::MAX)
     }
 }
 

@@ -35,7 +35,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         // Without a timer, a suspicion, a tombstone or a sleep would never end.
         let is_temporary = row.status() != Status::Alive || row.is_asleep();
         assert_eq!(
-            active.is_some_and(|it| self.timers.contains(it)),
+            active.is_some_and(|it| self.deadlines.contains(it)),
             is_temporary,
             "timer of a {:?} row",
             row.status()
@@ -52,7 +52,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
             }
             total = row.hash_if_live().map_or(total, |hash| total.with_row(hash));
         }
-        assert_eq!(self.range_index.total, total, "digest");
+        assert_eq!(self.range_index.total(), total, "digest");
     }
 
     fn assert_ring(&self) {
@@ -76,15 +76,15 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         // The limit ends the walk if a list has a cycle.
         let limit = len.saturating_add(1);
         let gossip = successors(self.gossip.first(), |&it| self.gossip.next_after(it));
-        assert_eq!(gossip.take(limit).count(), self.gossip.len, "gossip queue");
-        assert_eq!(states().filter(|&it| self.gossip.contains(it)).count(), self.gossip.len);
+        assert_eq!(gossip.take(limit).count(), self.gossip.len(), "gossip queue");
+        assert_eq!(states().filter(|&it| self.gossip.contains(it)).count(), self.gossip.len());
         let events = successors(self.events.first(), |&it| self.events.next_after(it));
         assert_eq!(
             events.take(limit).count(),
             states().filter(|&it| self.events.contains(it)).count(),
             "event queue"
         );
-        for (active, row) in self.timers.checked_entries() {
+        for (active, row) in self.deadlines.checked_entries() {
             assert_eq!(self.active_states.find_by_row(row), Some(active), "stale timer");
         }
     }

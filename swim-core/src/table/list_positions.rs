@@ -6,7 +6,7 @@ use crate::storage::{List, RowIndex, Storage};
 pub(super) const NONE: u32 = u32::MAX;
 
 /// Maps each row or active state to its position in a separately ordered list, such as the probe
-/// list or the timer heap.
+/// list or the deadline heap.
 pub(super) struct ListPositions<S: Storage> {
     positions: S::List<S::RowIndex>,
 }
@@ -26,22 +26,22 @@ impl<S: Storage> ListPositions<S> {
         self.positions.reset();
     }
 
-    /// Returns the position of `row`, or `None` if the row is not in the list.
-    pub(super) fn list_position_of_row(&self, row: u32) -> Option<usize> {
-        let position = self.positions.as_slice().get(row as usize)?.get();
+    /// Returns the position of `index`, or `None` if it is not in the list.
+    pub(super) fn get(&self, index: u32) -> Option<usize> {
+        let position = self.positions.as_slice().get(index as usize)?.get();
         (position != NONE).then_some(position as usize)
     }
 
-    /// Records that `row` is at `position`.
-    pub(super) fn set(&mut self, row: u32, position: usize) {
-        debug_assert!((row as usize) < self.positions.len());
-        if let Some(slot) = self.positions.as_mut_slice().get_mut(row as usize) {
+    /// Records that `index` is at `position`.
+    pub(super) fn set(&mut self, index: u32, position: usize) {
+        debug_assert!((index as usize) < self.positions.len());
+        if let Some(slot) = self.positions.as_mut_slice().get_mut(index as usize) {
             *slot = S::RowIndex::new(position as u32);
         }
     }
 
-    /// Records that `row` is not in the list.
-    pub(super) fn clear(&mut self, row: u32) {
-        self.set(row, NONE as usize);
+    /// Records that `index` is not in the list.
+    pub(super) fn clear(&mut self, index: u32) {
+        self.set(index, NONE as usize);
     }
 }

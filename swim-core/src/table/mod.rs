@@ -1,17 +1,16 @@
 //! The member table: one row per member, plus the queues and indexes that refer to those rows.
 //!
-//! Each piece of member state is stored only once, in the member's row. The gossip, event, probe
-//! and deadline queues hold only row indices, so a packet always carries the latest state. Handling
-//! a packet or a probe never scans the whole table.
+//! Each member has a 48-byte [`MemberRecord`]. A member in flux (suspect, dead, left, asleep, or
+//! with changes to gossip or report) also has an [`ActiveState`](active_state::ActiveState). A
+//! [`Row`] is a view of both and of the metadata, and a [`RowId`] is its index.
 //!
-//! Most members are alive and their state is fully propagated. Such a member costs only a 48-byte
-//! [`MemberRecord`] and its slots in the index and the probe list. A member in flux (suspect, dead,
-//! left, or with changes to gossip or report) also has an
-//! [`ActiveState`](active_state::ActiveState). The gossip, event and deadline queues contain only
-//! active states.
+//! State is stored only once, so a packet always carries the latest. The probe list holds row
+//! indices; the gossip, event and deadline queues hold indices of active states.
 //!
 //! Records of other members enter through [`MemberTable::apply_update`], which merges them and then
-//! brings the queues and indexes up to date.
+//! brings the queues and indexes up to date. A full table evicts a tombstone for a live member, and
+//! otherwise leaves the decision to the caller. `queues.rs`, `selection.rs` and `nearest.rs` hold
+//! further operations of the table.
 
 mod active_state;
 mod deadline_heap;
@@ -39,7 +38,6 @@ use core::cmp::Ordering;
 use crate::address::Address;
 use crate::member::{Incarnation, NodeId, Status, UNSTABLE_FLAG};
 use crate::merge::{Accusers, MemberState, NodeInfo, StateMergeAction};
-use crate::rng::Rng;
 use crate::storage::{Metadata, RowIndex, SortKeyIndex, Storage};
 use crate::time::{CompactDuration, Instant, Rtt};
 use crate::wire::Update;
@@ -63,35 +61,38 @@ const MAX_EVICTION_TRIES: usize = 8;
 /// sent for members that should already have woken up.
 const MIN_REMAINING_SLEEP: CompactDuration = CompactDuration::from_millis(100);
 
-/// The index of a row in the member table. It is valid until the row is removed, and may then be
-/// reused for another member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct RowId(pub u32);
-
 /// The member table, which holds all members known to the local node.
 pub(crate) struct MemberTable<A, S: Storage> {
-    pub storage: S,
+    storage: S,
     rows: RowStore<A, S>,
+    /// All rows, ordered by the sort key of their ID.
     index: S::Index,
     probe_list: ProbeList<S>,
+    /// The number and the hash sum of the live rows in each range of sort keys.
     range_index: RangeDigestIndex<S>,
+    /// The live peers that run a layer, ordered by [`RingPosition`].
     ring: S::Index,
     active_states: ActiveStatePool<S>,
     gossip: GossipQueue<S>,
     /// The position in the probe list of the most recent gossip target.
     gossip_cursor: usize,
-    timers: DeadlineHeap<S>,
+    deadlines: DeadlineHeap<S>,
     events: PendingEventQueue<S>,
     /// The number of dead members that are still shown to the application as suspects, because they
     /// were declared dead while the local node was isolated.
     withheld_death_count: usize,
     /// The instant from which outgoing gossip measures the time until a sleeping member wakes up.
-    pub sleep_reference_time: Instant,
+    sleep_reference_time: Instant,
     /// The IDs of members whose rows were changed or removed, or `None` unless an adapter has
     /// enabled change tracking.
     #[cfg(feature = "alloc")]
-    pub changed: Option<alloc::vec::Vec<NodeId>>,
+    changed: Option<alloc::vec::Vec<NodeId>>,
 }
+
+/// The index of a row in the member table. It is valid until the row is removed, and may then be
+/// reused for another member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RowId(pub u32);
 
 /// The result of applying an update to the member table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +117,7 @@ pub(crate) struct RowChange {
     /// The status after the update.
     pub after: Status,
     /// How the update was merged into the member's state.
-    pub state: StateMergeAction,
+    pub merge_action: StateMergeAction,
     /// The accusers before the update.
     pub accusers_before: Accusers,
     /// Whether the metadata was dropped because it exceeds this table's length limit.
@@ -154,7 +155,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
             // Use only 31 bits, so that adding a stride cannot overflow on a 32-bit target.
             gossip_cursor: (key >> 33) as usize,
             gossip: GossipQueue::new(&storage),
-            timers: DeadlineHeap::new(&storage),
+            deadlines: DeadlineHeap::new(&storage),
             events: PendingEventQueue::new(&storage),
             withheld_death_count: 0,
             sleep_reference_time: now,
@@ -167,89 +168,270 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Merges an update about another member into the table, and keeps all queues and indexes
     /// consistent.
     ///
-    /// `found` is the member's row, if it has one.
+    /// `row_index` is the member's row, if it has one.
     pub(crate) fn apply_update(
         &mut self,
-        found: Option<RowId>,
+        row_index: Option<RowId>,
         update: &Update<'_, A>,
         now: Instant,
     ) -> ApplyResult {
         debug_assert!(update.id != self.local_record().id);
-        debug_assert_eq!(found, self.find_row_index(update.id));
+        debug_assert_eq!(row_index, self.find_row_index(update.id));
         // For some members the table has only a tombstone, with no address.
-        let has_info =
-            found.and_then(|row| self.record(row)).is_some_and(|row| row.has_node_info());
+        let has_info = row_index
+            .and_then(|row_index| self.record(row_index))
+            .is_some_and(MemberRecord::has_node_info);
         if update.state.status == Status::Suspect && !has_info {
             return ApplyResult::UnknownMember;
         }
-        match found {
-            Some(row) => self.apply_to_row(row, update, now),
+        match row_index {
+            Some(row_index) => self.apply_to_row(row_index, update, now),
             None => self.apply_to_new_row(update, now),
         }
     }
 
+    /// Merges an update into its member's existing row.
+    fn apply_to_row(
+        &mut self,
+        row_index: RowId,
+        update: &Update<'_, A>,
+        now: Instant,
+    ) -> ApplyResult {
+        let Some(row) = self.row(row_index) else { return ApplyResult::Redundant };
+        if row.matches_alive_update(update) {
+            return ApplyResult::Redundant;
+        }
+        let merged = row.compute_merge(update);
+        if merged.state == StateMergeAction::Keep && !merged.info_replaced {
+            return ApplyResult::Redundant;
+        }
+        let before = row.status();
+        let accusers_before = *row.accusers();
+        let hash_before = row.hash_if_live();
+        let was_withheld = row.is_death_withheld();
+        let info = if merged.info_replaced { update.info.as_ref() } else { None };
+        if let Some(mut row) = self.row_mut(row_index) {
+            row.apply_merge(merged.state, &update.state, now);
+            if let Some(info) = info {
+                row.prepare_for_new_node_info(info, now);
+            }
+        }
+        let metadata_dropped = match info {
+            Some(info) => !self.set_node_info(row_index, info),
+            None => false,
+        };
+        let change = RowChange {
+            row: row_index,
+            before: Some(before),
+            after: self.rows.get(row_index).map_or(before, |record| record.status()),
+            merge_action: merged.state,
+            accusers_before,
+            metadata_dropped,
+            evicted: false,
+        };
+        self.update_withheld_death_count(row_index, was_withheld);
+        self.update_indexes(row_index, hash_before);
+        ApplyResult::Changed(change)
+    }
+
+    /// Adds a row for a previously unknown member, which may be live or already dead or left.
+    fn apply_to_new_row(&mut self, update: &Update<'_, A>, now: Instant) -> ApplyResult {
+        let is_live = update.state.status.is_live();
+        // The local address is a placeholder until the row has a `NodeInfo`.
+        let record = MemberRecord::new(update.id, self.local_address(), now);
+        let Some((row_index, evicted)) = self.insert(record, is_live) else {
+            return ApplyResult::TableFull;
+        };
+        // A new record starts as alive at the lowest incarnation, so no received state is older.
+        if let Some(mut row) = self.row_mut(row_index) {
+            row.set_state(&update.state);
+        }
+        let metadata_dropped = match &update.info {
+            Some(info) => !self.set_node_info(row_index, info),
+            None => false,
+        };
+        // The row is not in the range index yet, so it has no previous hash.
+        self.update_indexes(row_index, None);
+        ApplyResult::Changed(RowChange {
+            row: row_index,
+            before: None,
+            after: update.state.status,
+            merge_action: StateMergeAction::Replace,
+            accusers_before: Accusers::NONE,
+            metadata_dropped,
+            evicted,
+        })
+    }
+
+    /// Replaces the member's announced [`NodeInfo`]. Returns `false` if the metadata did not fit.
+    fn set_node_info(&mut self, row_index: RowId, info: &NodeInfo<'_, A>) -> bool {
+        let known = self.row(row_index).and_then(|row| row.node_info());
+        let is_unchanged = known.is_some_and(|known| known.cmp_content(info) == Ordering::Equal);
+        if self.rows.get(row_index).is_some_and(|record| record.address != info.address) {
+            self.remove_from_ring(row_index);
+        }
+        let metadata_fits =
+            self.rows.set_metadata(row_index, info.metadata, self.storage.max_metadata_len());
+        if let Some(row) = self.row_mut(row_index) {
+            row.record.set_node_info(info, metadata_fits);
+            if !is_unchanged {
+                row.active.reported.mark_update_pending();
+            }
+        }
+        metadata_fits
+    }
+
+    /// Stores a new record and adds it to the indexes. Returns the row index, and whether a
+    /// tombstone was evicted. A tombstone is evicted only if the new record is of a live member.
+    fn insert(&mut self, record: MemberRecord<A>, is_live: bool) -> Option<(RowId, bool)> {
+        let mut free_row = self.allocate_row();
+        let mut evicted = false;
+        if free_row.is_none() && is_live {
+            evicted = self.evict_tombstone();
+        }
+        if evicted {
+            free_row = self.allocate_row();
+        }
+        let row_index = free_row?;
+        let key = record.id.sort_key();
+        // `update_indexes` moves a live row out of the tombstones.
+        if !self.probe_list.insert_as_tombstone(row_index) {
+            self.rows.release(row_index);
+            return None;
+        }
+        self.rows.set(row_index, record);
+        self.index.insert(key, row_index.0, |row_index| self.rows.sort_key(RowId(row_index)));
+        self.grow_range_index();
+        Some((row_index, evicted))
+    }
+
+    /// Reuses a free row or appends one. Returns `None` if the table is full.
+    fn allocate_row(&mut self) -> Option<RowId> {
+        if let Some(row_index) = self.rows.take_free_row() {
+            return Some(row_index);
+        }
+        let row_index = self.rows.append_empty_row(self.storage.max_members())?;
+        if !self.probe_list.add_row_capacity() || !self.active_states.add_row_capacity() {
+            return None;
+        }
+        Some(row_index)
+    }
+
+    /// Removes an old tombstone to free a row. Returns `false` if no tombstone can be removed.
+    fn evict_tombstone(&mut self) -> bool {
+        // Skip the withheld deaths: they are usually the newest tombstones, which come first in the
+        // list.
+        let tombstones = self.probe_list.tombstones().iter().skip(self.withheld_death_count);
+        let tombstones = tombstones.map(RowId::load);
+        let reported = tombstones
+            .take(MAX_EVICTION_TRIES)
+            .filter(|&row_index| self.is_death_reported(row_index));
+        let oldest = reported.min_by_key(|&row_index| {
+            self.rows.get(row_index).map_or(Instant::ZERO, |record| record.since)
+        });
+        let Some(row_index) = oldest else { return false };
+        self.remove(row_index)
+    }
+
+    fn is_death_reported(&self, row_index: RowId) -> bool {
+        let active = self.active_states.find_by_row(row_index);
+        active.is_none_or(|active| !self.events.contains(active))
+            && self.rows.get(row_index).is_some_and(|record| !record.is_death_withheld())
+    }
+
+    /// Rebuilds the range index with more buckets if the table has outgrown it.
+    fn grow_range_index(&mut self) {
+        let row_count = self.probe_list.all().len().saturating_add(1);
+        if !self.range_index.double_buckets_if_needed(row_count) {
+            return;
+        }
+        let others = self.probe_list.live_rows().iter().map(RowId::load);
+        for row_index in core::iter::once(LOCAL).chain(others) {
+            let Some(record) = self.rows.get(row_index) else { continue };
+            self.range_index.update_row_hash(record.id.sort_key(), None, record.hash_if_live());
+        }
+    }
+
+    /// Updates the number of withheld deaths after a change to a row.
+    fn update_withheld_death_count(&mut self, row_index: RowId, was_withheld: bool) {
+        let is_withheld = self.rows.get(row_index).is_some_and(|record| record.is_death_withheld());
+        let count = self.withheld_death_count.saturating_add(is_withheld.into());
+        self.withheld_death_count = count.saturating_sub(was_withheld.into());
+    }
+
+    /// Updates the queues and indexes after a row has changed. `hash_before` is the row's previous
+    /// hash, or `None` if the row was not live.
+    fn update_indexes(&mut self, row_index: RowId, hash_before: Option<u64>) {
+        let Some(row) = self.row(row_index) else { return };
+        let id = row.id;
+        let hash = row.hash_if_live();
+        let has_event = row.has_pending_event();
+        self.probe_list.set_live(row_index, hash.is_some());
+        self.range_index.update_row_hash(id.sort_key(), hash_before, hash);
+        self.update_ring_membership(row_index);
+        self.track_changed_member(id);
+        if has_event && let Some(active) = self.ensure_active_state(row_index) {
+            self.events.push(active);
+        }
+        self.release_row_state_if_idle(row_index);
+    }
+
     /// Undoes a presumed death. Returns `None` and does nothing unless the member
     /// [can be revived](Row::can_be_revived).
-    pub(crate) fn revive(&mut self, row: RowId, now: Instant) -> Option<RowChange> {
-        let dead = self.row(row)?;
+    pub(crate) fn revive(&mut self, row_index: RowId, now: Instant) -> Option<RowChange> {
+        let dead = self.row(row_index)?;
         if !dead.can_be_revived() {
             return None;
         }
         let alive = MemberState::new(dead.incarnation, Status::Alive);
-        let state = StateMergeAction::Replace;
-        self.modify_local_only_state(row, &|member| member.apply_merge(state, &alive, now));
+        let merge_action = StateMergeAction::Replace;
+        self.modify_local_only_state(row_index, &|member| {
+            member.apply_merge(merge_action, &alive, now)
+        });
         Some(RowChange {
-            row,
+            row: row_index,
             before: Some(Status::Dead),
             after: Status::Alive,
-            state,
+            merge_action,
             accusers_before: Accusers::NONE,
             metadata_dropped: false,
             evicted: false,
         })
     }
 
-    /// Removes a row. Returns `false` and keeps the row if the member's death or departure has not
-    /// been reported to the application yet.
-    pub(crate) fn remove(&mut self, row: RowId) -> bool {
-        let Some(record) = self.record(row) else { return true };
+    /// Removes a row. Returns `false` for the local row, or while the row has a queued event.
+    pub(crate) fn remove(&mut self, row_index: RowId) -> bool {
+        let Some(record) = self.record(row_index) else { return true };
         let id = record.id;
         let key = record.id.sort_key();
         let hash = record.hash_if_live();
-        let active = self.active_states.find_by_row(row);
-        if row == LOCAL || active.is_some_and(|active| self.events.contains(active)) {
+        let active = self.active_states.find_by_row(row_index);
+        if row_index == LOCAL || active.is_some_and(|active| self.events.contains(active)) {
             return false;
         }
         self.withheld_death_count =
             self.withheld_death_count.saturating_sub(record.is_death_withheld().into());
         // Remove the index entry while the row still exists, because the index reads its keys from
         // the rows.
-        self.index.remove(key, |row| self.rows.sort_key(RowId(row)));
-        self.remove_from_ring(row);
+        self.index.remove(key, |row_index| self.rows.sort_key(RowId(row_index)));
+        self.remove_from_ring(row_index);
         self.range_index.update_row_hash(key, hash, None);
-        self.probe_list.remove(row);
-        self.rows.set_metadata(row, b"", 0);
+        self.probe_list.remove(row_index);
+        // Clear the metadata, or the next member in this row would inherit it.
+        self.rows.set_metadata(row_index, b"", 0);
         if let Some(active) = active {
             self.drop_active_state(active);
         }
-        self.rows.release(row);
+        self.rows.release(row_index);
         self.track_changed_member(id);
         true
     }
 
-    /// Returns the row of the local node.
-    pub(crate) fn local_row(&self) -> Row<'_, A> {
-        self.row_view(LOCAL, &self.rows.local)
-    }
-
-    /// Returns the record of the local node.
-    pub(crate) const fn local_record(&self) -> &MemberRecord<A> {
-        &self.rows.local
-    }
-
-    /// Returns the address of the local node.
-    pub(crate) const fn local_address(&self) -> A {
-        self.rows.local.address
+    /// Updates the RTT estimate of a member.
+    pub(crate) fn record_rtt(&mut self, row_index: RowId, sample: CompactDuration) {
+        if let Some(record) = self.rows.remote_record_mut(row_index) {
+            record.rtt = Some(Rtt::update_estimate(record.rtt, sample));
+        }
     }
 
     /// Sets the incarnation and status of the local node, and queues them for gossip.
@@ -291,20 +473,41 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         self.rows.local.address = address;
     }
 
-    /// Returns whether `row` is in use. Check this first for an index that was kept across a change
-    /// of the table.
-    pub(crate) fn contains(&self, row: RowId) -> bool {
-        self.rows.get(row).is_some()
+    /// Sets the time from which outgoing updates measure the remaining sleep of a member.
+    pub(crate) const fn set_sleep_reference_time(&mut self, time: Instant) {
+        self.sleep_reference_time = time;
     }
 
-    /// Returns the row at index `row`, which must be in use. Only a release build returns `None`.
-    pub(crate) fn row(&self, row: RowId) -> Option<Row<'_, A>> {
-        Some(self.row_view(row, self.record(row)?))
+    /// Returns the row of the local node.
+    pub(crate) fn local_row(&self) -> Row<'_, A> {
+        self.row_view(LOCAL, &self.rows.local)
+    }
+
+    /// Returns the record of the local node.
+    pub(crate) const fn local_record(&self) -> &MemberRecord<A> {
+        &self.rows.local
+    }
+
+    /// Returns the address of the local node.
+    pub(crate) const fn local_address(&self) -> A {
+        self.rows.local.address
+    }
+
+    /// Returns whether `row_index` is in use. Check this first for an index that was kept across a
+    /// change of the table.
+    pub(crate) fn contains(&self, row_index: RowId) -> bool {
+        self.rows.get(row_index).is_some()
+    }
+
+    /// Returns the row at `row_index`. A stale index panics in debug builds, and returns `None` in
+    /// release builds.
+    pub(crate) fn row(&self, row_index: RowId) -> Option<Row<'_, A>> {
+        Some(self.row_view(row_index, self.record(row_index)?))
     }
 
     /// Returns the row index of member `id`.
     pub(crate) fn find_row_index(&self, id: NodeId) -> Option<RowId> {
-        self.index.find(id.sort_key(), |row| self.rows.sort_key(RowId(row))).map(RowId)
+        self.index.find(id.sort_key(), |row_index| self.rows.sort_key(RowId(row_index))).map(RowId)
     }
 
     /// Returns the row of member `id`.
@@ -312,10 +515,11 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         self.row(self.find_row_index(id)?)
     }
 
-    /// Returns the record at index `row`. This is cheaper than building a whole [`row`](Self::row).
-    pub(crate) fn record(&self, row: RowId) -> Option<&MemberRecord<A>> {
-        debug_assert!(self.contains(row), "stale {row:?}");
-        self.rows.get(row)
+    /// Returns only the record, which is cheaper than a whole [`row`](Self::row). A stale index
+    /// panics in debug builds, and returns `None` in release builds.
+    pub(crate) fn record(&self, row_index: RowId) -> Option<&MemberRecord<A>> {
+        debug_assert!(self.contains(row_index), "stale {row_index:?}");
+        self.rows.get(row_index)
     }
 
     /// Returns the record of member `id`.
@@ -335,25 +539,45 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 
     /// Returns whether the member `id` is alive or suspect.
     pub(crate) fn is_live(&self, id: NodeId) -> bool {
-        self.find_record(id).is_some_and(|row| row.is_live())
-    }
-
-    /// Updates the RTT estimate of a member.
-    pub(crate) fn record_rtt(&mut self, row: RowId, sample: CompactDuration) {
-        if let Some(record) = self.rows.remote_record_mut(row) {
-            record.rtt = Some(Rtt::update_estimate(record.rtt, sample));
-        }
+        self.find_record(id).is_some_and(MemberRecord::is_live)
     }
 
     /// Returns all rows: first the local node, then the live members, then the tombstones.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Row<'_, A>> + Clone {
         let others = self.probe_list.all().iter().map(RowId::load);
-        core::iter::once(LOCAL).chain(others).filter_map(|row| self.row(row))
+        core::iter::once(LOCAL).chain(others).filter_map(|row_index| self.row(row_index))
+    }
+
+    /// Returns the rows of the live members other than the local node.
+    pub(crate) fn live_peers(&self) -> impl Iterator<Item = Row<'_, A>> {
+        self.iter().skip(1).filter(|row| row.is_live())
     }
 
     /// Returns the rows with a sort key of at least `key`, in ascending order.
     pub(crate) fn iter_from_sort_key(&self, key: u64) -> impl Iterator<Item = Row<'_, A>> {
-        self.row_indices_from_sort_key(key).filter_map(|row| self.row(row))
+        self.row_indices_from_sort_key(key).filter_map(|row_index| self.row(row_index))
+    }
+
+    fn row_indices_from_sort_key(&self, key: u64) -> impl Iterator<Item = RowId> {
+        self.index.iter_from(key, |row_index| self.rows.sort_key(RowId(row_index))).map(RowId)
+    }
+
+    fn row_view<'a>(&'a self, row_index: RowId, record: &'a MemberRecord<A>) -> Row<'a, A> {
+        let active_index = self.active_states.find_by_row(row_index);
+        let active = active_index.and_then(|active| self.active_states.get(active));
+        let remaining_sleep = match active_index {
+            Some(active_index) if record.is_asleep() => self.remaining_sleep(active_index),
+            _ => CompactDuration::ZERO,
+        };
+        Row { record, active, metadata: self.rows.metadata(row_index), remaining_sleep }
+    }
+
+    /// Returns the remaining sleep to announce in updates. A member that should already have woken
+    /// up still counts as asleep until the local node handles its deadline.
+    #[cold]
+    fn remaining_sleep(&self, active: u32) -> CompactDuration {
+        let awake_at = self.deadlines.deadline(active).unwrap_or(self.sleep_reference_time);
+        awake_at.compact_since(self.sleep_reference_time).max(MIN_REMAINING_SLEEP)
     }
 
     /// Returns the number of live (alive or suspect) members. The local node is always counted.
@@ -366,192 +590,34 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         self.probe_list.all().len() > self.probe_list.live_len()
     }
 
-    /// Returns the number of rows in the gossip queue.
-    pub(crate) fn gossip_queue_len(&self) -> usize {
-        self.gossip.len
-    }
-
     /// Returns the digest of all live rows in O(1) time. The local node is included while it is
     /// alive.
     pub(crate) fn live_members_digest(&self) -> RangeDigest {
-        self.range_index.total
+        self.range_index.total()
     }
 
-    /// Returns the next member to probe. Each member is probed once per rotation, and every
-    /// rotation uses a new random order.
-    pub(crate) fn next_probe_target(&mut self, rng: &mut Rng) -> Option<RowId> {
-        self.probe_list.next_probe_target(rng)
-    }
-
-    /// Returns the number of withheld deaths.
+    /// Returns the number of dead members that are still reported as suspects.
     pub(crate) fn withheld_death_count(&self) -> usize {
         self.withheld_death_count
     }
 
-    fn apply_to_row(
-        &mut self,
-        row_index: RowId,
-        update: &Update<'_, A>,
-        now: Instant,
-    ) -> ApplyResult {
-        let Some(row) = self.row(row_index) else { return ApplyResult::Redundant };
-        if row.matches_alive_update(update) {
-            return ApplyResult::Redundant;
-        }
-        let merged = row.compute_merge(update);
-        if merged.state == StateMergeAction::Keep && !merged.info_replaced {
-            return ApplyResult::Redundant;
-        }
-        let before = row.status();
-        let accusers_before = *row.accusers();
-        let hash_before = row.hash_if_live();
-        let was_withheld = row.is_death_withheld();
-        let info = update.info.as_ref().filter(|_| merged.info_replaced);
-        if let Some(mut row) = self.row_mut(row_index) {
-            row.apply_merge(merged.state, &update.state, now);
-            if let Some(info) = info {
-                row.prepare_for_new_node_info(info, now);
-            }
-        }
-        let metadata_dropped = info.is_some_and(|info| !self.set_node_info(row_index, info));
-        let change = RowChange {
-            row: row_index,
-            before: Some(before),
-            after: self.rows.get(row_index).map_or(before, |record| record.status()),
-            state: merged.state,
-            accusers_before,
-            metadata_dropped,
-            evicted: false,
-        };
-        self.count_withheld_death(row_index, was_withheld);
-        self.update_indexes(row_index, hash_before);
-        ApplyResult::Changed(change)
+    pub(crate) fn max_members(&self) -> usize {
+        self.storage.max_members()
     }
 
-    /// Adds a row for a previously unknown member, which may be live or already dead or left.
-    fn apply_to_new_row(&mut self, update: &Update<'_, A>, now: Instant) -> ApplyResult {
-        let live = update.state.status.is_live();
-        let fresh = MemberRecord::new(update.id, self.local_address(), now);
-        let Some((row, evicted)) = self.insert(fresh, live) else {
-            return ApplyResult::TableFull;
-        };
-        // A new record starts as alive at the lowest incarnation, so no received state is older.
-        if let Some(mut fresh) = self.row_mut(row) {
-            fresh.set_state(&update.state);
-        }
-        let metadata_dropped = update.info.is_some_and(|info| !self.set_node_info(row, &info));
-        // The row is not in the range index yet, so the previous hash does not matter.
-        self.update_indexes(row, None);
-        ApplyResult::Changed(RowChange {
-            row,
-            before: None,
-            after: update.state.status,
-            state: StateMergeAction::Replace,
-            accusers_before: Accusers::NONE,
-            metadata_dropped,
-            evicted,
-        })
+    pub(crate) fn max_metadata_len(&self) -> usize {
+        self.storage.max_metadata_len()
     }
 
-    /// Replaces the member's announced [`NodeInfo`]. Returns `false` if the metadata did not fit.
-    fn set_node_info(&mut self, row_index: RowId, info: &NodeInfo<'_, A>) -> bool {
-        let known = self.row(row_index).and_then(|row| row.node_info());
-        let same = known.is_some_and(|known| known.cmp_content(info) == Ordering::Equal);
-        if self.rows.get(row_index).is_some_and(|record| record.address != info.address) {
-            self.remove_from_ring(row_index);
-        }
-        let metadata_fits =
-            self.rows.set_metadata(row_index, info.metadata, self.storage.max_metadata_len());
-        if let Some(row) = self.row_mut(row_index) {
-            row.record.set_node_info(info, metadata_fits);
-            if !same {
-                row.active.reported.mark_update_pending();
-            }
-        }
-        metadata_fits
+    /// Starts to collect the IDs of members whose rows are changed or removed.
+    #[cfg(feature = "alloc")]
+    pub(crate) fn enable_change_tracking(&mut self) {
+        self.changed.get_or_insert_default();
     }
 
-    /// Stores a new record and adds it to the indexes. Returns the row index, and whether a
-    /// tombstone was evicted. A tombstone is evicted only if the new record is of a live member.
-    fn insert(&mut self, fresh: MemberRecord<A>, live: bool) -> Option<(RowId, bool)> {
-        let (row, evicted) = match self.allocate_row() {
-            Some(row) => (row, false),
-            None if live && self.evict_tombstone() => (self.allocate_row()?, true),
-            None => return None,
-        };
-        let key = fresh.id.sort_key();
-        if !self.probe_list.insert_as_tombstone(row) {
-            self.rows.release(row);
-            return None;
-        }
-        self.rows.set(row, fresh);
-        self.index.insert(key, row.0, |row| self.rows.sort_key(RowId(row)));
-        self.grow_range_index();
-        Some((row, evicted))
-    }
-
-    fn allocate_row(&mut self) -> Option<RowId> {
-        self.rows.take_free_row().or_else(|| {
-            let row = self.rows.append_empty_row(self.storage.max_members())?;
-            (self.probe_list.add_row_capacity() && self.active_states.add_row_capacity())
-                .then_some(row)
-        })
-    }
-
-    /// Removes an old tombstone to free a row. Returns `false` if no tombstone can be removed.
-    fn evict_tombstone(&mut self) -> bool {
-        // Skip the withheld deaths: they are usually the newest tombstones, which come first in the
-        // list.
-        let tombstones = self.probe_list.tombstones().iter().skip(self.withheld_death_count);
-        let tombstones = tombstones.map(RowId::load);
-        let reported =
-            tombstones.take(MAX_EVICTION_TRIES).filter(|&row| self.is_death_reported(row));
-        let oldest = reported
-            .min_by_key(|&row| self.rows.get(row).map_or(Instant::ZERO, |record| record.since));
-        oldest.is_some_and(|row| self.remove(row))
-    }
-
-    fn is_death_reported(&self, row: RowId) -> bool {
-        let active = self.active_states.find_by_row(row);
-        active.is_none_or(|active| !self.events.contains(active))
-            && self.rows.get(row).is_some_and(|record| !record.is_death_withheld())
-    }
-
-    /// Rebuilds the range index with more buckets if the table has outgrown it.
-    fn grow_range_index(&mut self) {
-        if !self.range_index.double_buckets_if_needed(self.probe_list.all().len().saturating_add(1))
-        {
-            return;
-        }
-        let others = self.probe_list.live_rows().iter().map(RowId::load);
-        for row in core::iter::once(LOCAL).chain(others) {
-            let Some(found) = self.rows.get(row) else { continue };
-            self.range_index.update_row_hash(found.id.sort_key(), None, found.hash_if_live());
-        }
-    }
-
-    /// Updates the number of withheld deaths after a change to a row.
-    fn count_withheld_death(&mut self, row: RowId, was_withheld: bool) {
-        let is_withheld = self.rows.get(row).is_some_and(|record| record.is_death_withheld());
-        let count = self.withheld_death_count.saturating_add(is_withheld.into());
-        self.withheld_death_count = count.saturating_sub(was_withheld.into());
-    }
-
-    /// Updates the queues and indexes after a row has changed. `hash_before` is the row's previous
-    /// hash, or `None` if the row was not live.
-    fn update_indexes(&mut self, index: RowId, hash_before: Option<u64>) {
-        let Some(row) = self.row(index) else { return };
-        let id = row.id;
-        let hash = row.hash_if_live();
-        let unreported = row.has_pending_event();
-        self.probe_list.set_live(index, hash.is_some());
-        self.range_index.update_row_hash(id.sort_key(), hash_before, hash);
-        self.update_ring_membership(index);
-        self.track_changed_member(id);
-        if unreported && let Some(active) = self.ensure_active_state(index) {
-            self.events.push(active);
-        }
-        self.release_row_state_if_idle(index);
+    #[cfg(feature = "alloc")]
+    pub(crate) fn pop_changed_member(&mut self) -> Option<NodeId> {
+        self.changed.as_mut()?.pop()
     }
 
     #[cfg(feature = "alloc")]
@@ -563,27 +629,6 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 
     #[cfg(not(feature = "alloc"))]
     pub(crate) fn track_changed_member(&self, _: NodeId) {}
-
-    fn row_indices_from_sort_key(&self, key: u64) -> impl Iterator<Item = RowId> {
-        self.index.iter_from(key, |row| self.rows.sort_key(RowId(row))).map(RowId)
-    }
-
-    fn row_view<'a>(&'a self, row: RowId, record: &'a MemberRecord<A>) -> Row<'a, A> {
-        let index = self.active_states.find_by_row(row);
-        let active = index.and_then(|active| self.active_states.get(active));
-        let sleeper = index.filter(|_| record.is_asleep());
-        let remaining_sleep =
-            sleeper.map_or(CompactDuration::ZERO, |active| self.remaining_sleep(active));
-        Row { record, active, metadata: self.rows.metadata(row), remaining_sleep }
-    }
-
-    /// Returns the remaining sleep to announce in updates. A member that should already have woken
-    /// up still counts as asleep until the local node handles its deadline.
-    #[cold]
-    fn remaining_sleep(&self, active: u32) -> CompactDuration {
-        let awake_at = self.timers.deadline(active).unwrap_or(self.sleep_reference_time);
-        awake_at.compact_since(self.sleep_reference_time).max(MIN_REMAINING_SLEEP)
-    }
 }
 
 impl RowId {
@@ -601,26 +646,24 @@ impl RowId {
 mod tests {
     use super::*;
     use crate::event::Event;
-    use crate::merge::MemberState;
-    use crate::storage::{Fixed, Growable};
-    use crate::wire::Update;
+    use crate::storage::Fixed;
 
     type Small = MemberTable<u16, Fixed<6, 4>>;
 
-    fn info(address: u16, incarnation: u32) -> NodeInfo<'static, u16> {
+    pub(super) fn info(address: u16, incarnation: u32) -> NodeInfo<'static, u16> {
         NodeInfo::new(Incarnation::new(incarnation, 0, 0), address)
     }
 
-    fn table() -> Small {
+    pub(super) fn table() -> Small {
         MemberTable::new(Fixed::new(), NodeId::new(0), &info(0, 0), Instant::ZERO)
     }
 
-    fn alive(table: &mut Small, id: u64) -> ApplyResult {
+    pub(super) fn alive(table: &mut Small, id: u64) -> ApplyResult {
         let update = Update::alive(NodeId::new(id), info(id as u16, 0));
         table.apply_update(table.find_row_index(update.id), &update, Instant::ZERO)
     }
 
-    fn end(table: &mut Small, id: u64, status: Status) -> ApplyResult {
+    fn apply_status(table: &mut Small, id: u64, status: Status) -> ApplyResult {
         let update = Update::from_state(
             NodeId::new(id),
             MemberState::new(Incarnation::new(0, 0, 0), status),
@@ -637,7 +680,7 @@ mod tests {
         let mut table = table();
         assert!((1..=5).all(|id| matches!(alive(&mut table, id), ApplyResult::Changed(_))));
         assert_eq!(alive(&mut table, 6), ApplyResult::TableFull);
-        end(&mut table, 3, Status::Dead);
+        apply_status(&mut table, 3, Status::Dead);
         assert_eq!(alive(&mut table, 6), ApplyResult::TableFull, "the death is not reported yet");
         drain(&mut table);
         assert!(matches!(
@@ -653,12 +696,12 @@ mod tests {
     #[test]
     fn the_death_of_an_unknown_member_is_kept_but_its_suspicion_is_not() {
         let mut table = table();
-        assert_eq!(end(&mut table, 7, Status::Suspect), ApplyResult::UnknownMember);
-        assert!(matches!(end(&mut table, 7, Status::Dead), ApplyResult::Changed(_)));
-        assert_eq!(end(&mut table, 7, Status::Suspect), ApplyResult::UnknownMember);
+        assert_eq!(apply_status(&mut table, 7, Status::Suspect), ApplyResult::UnknownMember);
+        assert!(matches!(apply_status(&mut table, 7, Status::Dead), ApplyResult::Changed(_)));
+        assert_eq!(apply_status(&mut table, 7, Status::Suspect), ApplyResult::UnknownMember);
         assert_eq!((table.live_count(), drain(&mut table)), (1, vec![]));
         alive(&mut table, 7);
-        assert_eq!(table.live_count(), 1, "the end is newer than the description");
+        assert_eq!(table.live_count(), 1, "the death takes precedence at the same incarnation");
     }
 
     #[test]
@@ -666,70 +709,12 @@ mod tests {
         let mut table = table();
         alive(&mut table, 1);
         alive(&mut table, 2);
-        end(&mut table, 1, Status::Suspect);
+        apply_status(&mut table, 1, Status::Suspect);
         let [one, two] = [1, 2].map(NodeId::new);
         assert_eq!(drain(&mut table), [Event::MemberJoined(one), Event::MemberJoined(two)]);
         assert!(!table.has_event());
-        end(&mut table, 1, Status::Left);
+        apply_status(&mut table, 1, Status::Left);
         assert_eq!(drain(&mut table), [Event::MemberLeft(one)]);
-    }
-
-    #[test]
-    fn pick_returns_distinct_rows_and_all_rows_of_a_small_table() {
-        let mut table = table();
-        let mut rng = Rng::new(2);
-        (1..=5).for_each(|id| assert_ne!(alive(&mut table, id), ApplyResult::TableFull));
-        for _ in 0..100 {
-            let mut picked =
-                table.pick_random::<8>(8, false, &mut rng, |row| row.id != NodeId::new(4));
-            picked.sort_unstable();
-            assert_eq!(picked.len(), 4);
-            assert!(picked.windows(2).all(|pair| pair[0] < pair[1]));
-        }
-        assert_eq!(table.pick_random::<2>(8, false, &mut rng, |_| true).len(), 2);
-    }
-
-    #[test]
-    fn gossip_reaches_all_rows_of_a_small_table_round_robin() {
-        let mut table = table();
-        let mut rng = Rng::new(2);
-        (1..=5).for_each(|id| assert_ne!(alive(&mut table, id), ApplyResult::TableFull));
-        for _ in 0..10 {
-            let turns = [0; 2].map(|_| table.pick_gossip_targets::<3>(3, &mut rng, |_| true));
-            let mut rows: Vec<RowId> = turns.into_iter().flatten().collect();
-            rows.sort_unstable();
-            rows.dedup();
-            assert_eq!(rows.len(), 5);
-        }
-    }
-
-    #[test]
-    fn pick_finds_live_rows_among_many_tombstones() {
-        let mut rng = Rng::new(3);
-        let storage = Growable::new(512, 0);
-        let mut table = MemberTable::new(storage, NodeId::new(0), &info(0, 0), Instant::ZERO);
-        for id in 1..=500u64 {
-            let update = Update::alive(NodeId::new(id), info(id as u16, 0));
-            table.apply_update(None, &update, Instant::ZERO);
-            if id > 5 {
-                let left = MemberState::new(Incarnation::new(0, 0, 0), Status::Left);
-                let found = table.find_row_index(NodeId::new(id));
-                table.apply_update(
-                    found,
-                    &Update::from_state(NodeId::new(id), left),
-                    Instant::ZERO,
-                );
-            }
-        }
-        for _ in 0..1_000 {
-            let picked = table.pick_random::<3>(3, true, &mut rng, |row| row.status().is_live());
-            assert!(!picked.is_empty());
-        }
-        let mut without_info = Update::from_state(NodeId::new(501), MemberState::default());
-        without_info.state.status = Status::Dead;
-        table.apply_update(None, &without_info, Instant::ZERO);
-        let dead = table.pick_random::<3>(3, true, &mut rng, |row| row.status() == Status::Dead);
-        assert!(dead.is_empty(), "its address is unknown");
     }
 
     #[test]
@@ -756,7 +741,10 @@ mod tests {
                     .all(|id| matches!(alive(&mut table, batch * 5 + id), ApplyResult::Changed(_)))
             );
             for id in 1..=5 {
-                assert_ne!(end(&mut table, batch * 5 + id, Status::Left), ApplyResult::Redundant);
+                assert_ne!(
+                    apply_status(&mut table, batch * 5 + id, Status::Left),
+                    ApplyResult::Redundant
+                );
             }
             drain(&mut table);
             for id in 1..=5 {

@@ -112,7 +112,8 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         }
         let Some(record) = self.rows.get(row) else { return };
         if !record.is_live() || !record.runs_any_layer() {
-            return self.remove_from_ring(row);
+            self.remove_from_ring(row);
+            return;
         }
         let key = record.ring_key();
         let rows = &self.rows;

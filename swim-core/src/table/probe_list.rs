@@ -1,4 +1,5 @@
-//! The randomized round-robin probe order, which is also used to pick random members.
+//! The list of all other members, from which random ones are picked. It also provides SWIM's
+//! shuffled probe order, for the periods in which the cluster-wide rotation names no target.
 
 use crate::rng::Rng;
 use crate::storage::{List, RowIndex, Storage};
@@ -61,12 +62,12 @@ impl<S: Storage> ProbeList<S> {
 
     /// Returns `true` if `row` is listed among the live members rather than the tombstones.
     pub(super) fn is_live(&self, row: RowId) -> bool {
-        self.positions.list_position_of_row(row.0).is_some_and(|position| position < self.live)
+        self.positions.get(row.0).is_some_and(|position| position < self.live)
     }
 
     /// Adds a row to the tombstone section. Returns `false` if the storage is full.
     pub(super) fn insert_as_tombstone(&mut self, row: RowId) -> bool {
-        debug_assert!(self.positions.list_position_of_row(row.0).is_none());
+        debug_assert!(self.positions.get(row.0).is_none());
         let last = self.order.len();
         if self.order.push(row.store()).is_err() {
             return false;
@@ -78,7 +79,7 @@ impl<S: Storage> ProbeList<S> {
     /// Removes a row.
     pub(super) fn remove(&mut self, row: RowId) {
         self.set_live(row, false);
-        let Some(position) = self.positions.list_position_of_row(row.0) else { return };
+        let Some(position) = self.positions.get(row.0) else { return };
         self.swap(position, self.order.len().saturating_sub(1));
         self.order.pop();
         self.positions.clear(row.0);
@@ -87,7 +88,7 @@ impl<S: Storage> ProbeList<S> {
     /// Moves a row into or out of the live sections. A row that becomes live is probed within the
     /// current rotation.
     pub(super) fn set_live(&mut self, row: RowId, live: bool) {
-        let Some(position) = self.positions.list_position_of_row(row.0) else { return };
+        let Some(position) = self.positions.get(row.0) else { return };
         match (position < self.live, live) {
             (false, true) => {
                 self.swap(position, self.live);
@@ -109,7 +110,7 @@ impl<S: Storage> ProbeList<S> {
 
     /// Postpones the next probe of a live row to the next rotation.
     pub(super) fn mark_probed(&mut self, row: RowId) {
-        let position = self.positions.list_position_of_row(row.0);
+        let position = self.positions.get(row.0);
         if let Some(position) = position.filter(|it| (self.cursor..self.live).contains(it)) {
             self.swap(position, self.cursor);
             self.cursor = self.cursor.saturating_add(1);
@@ -132,7 +133,7 @@ impl<S: Storage> ProbeList<S> {
     pub(super) fn assert_invariants(&self) {
         assert!(self.cursor <= self.live && self.live <= self.order.len());
         for (position, row) in self.all().iter().enumerate() {
-            assert_eq!(self.positions.list_position_of_row(row.get()), Some(position));
+            assert_eq!(self.positions.get(row.get()), Some(position));
         }
     }
 

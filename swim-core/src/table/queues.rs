@@ -1,4 +1,7 @@
 //! Member table operations on active states and on the gossip, event and deadline queues.
+//!
+//! Callers name a row, whereas the queues hold active states. These methods allocate a state when a
+//! row enters its first queue, and release it once it is in none and holds no information.
 
 use crate::address::Address;
 use crate::event::Event;
@@ -24,7 +27,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         if let Some(mut row) = self.row_mut(row) {
             change(&mut row);
         }
-        self.count_withheld_death(row, was_withheld);
+        self.update_withheld_death_count(row, was_withheld);
         self.update_indexes(row, hash_before);
     }
 
@@ -38,14 +41,14 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Sets the deadline of a row, replacing any previous deadline.
     pub(crate) fn set_deadline(&mut self, row: RowId, at: Instant) {
         if let Some(active) = self.ensure_active_state(row) {
-            self.timers.set(active, row, at);
+            self.deadlines.set(active, row, at);
         }
     }
 
     /// Removes the deadline of a row.
     pub(crate) fn clear_deadline(&mut self, row: RowId) {
         if let Some(active) = self.active_states.find_by_row(row) {
-            self.timers.remove(active);
+            self.deadlines.remove(active);
             self.release_row_state_if_idle(row);
         }
     }
@@ -66,12 +69,12 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 
     /// Returns the earliest deadline of any row, or [`Instant::MAX`] if no row has one.
     pub(crate) fn next_deadline(&self) -> Instant {
-        self.timers.next_deadline()
+        self.deadlines.next_deadline()
     }
 
     /// Removes the earliest expired deadline and returns its row.
     pub(crate) fn pop_expired_deadline(&mut self, now: Instant) -> Option<RowId> {
-        let row = self.timers.pop_expired(now)?;
+        let row = self.deadlines.pop_expired(now)?;
         self.release_row_state_if_idle(row);
         Some(row)
     }
@@ -115,6 +118,11 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Returns `true` if a row is in the gossip queue.
     pub(crate) fn is_queued_for_gossip(&self, row: RowId) -> bool {
         self.active_states.find_by_row(row).is_some_and(|active| self.gossip.contains(active))
+    }
+
+    /// Returns the number of rows in the gossip queue.
+    pub(crate) fn gossip_queue_len(&self) -> usize {
+        self.gossip.len()
     }
 
     /// Fills one packet with gossip by passing the queued rows to `write` in priority order.
@@ -190,7 +198,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         let mut has_capacity = true;
         for _ in active_before..self.active_states.len() {
             has_capacity &=
-                self.gossip.add_slot() && self.timers.add_slot() && self.events.add_slot();
+                self.gossip.add_slot() && self.deadlines.add_slot() && self.events.add_slot();
         }
         debug_assert!(has_capacity, "each queue has a slot for every row");
         has_capacity.then_some(active)
@@ -207,7 +215,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
             .is_none_or(|state| state.is_empty(record.last_reported()));
         let queued = self.gossip.contains(active)
             || self.events.contains(active)
-            || self.timers.contains(active);
+            || self.deadlines.contains(active);
         if is_empty && !queued {
             self.active_states.release(active);
             self.shrink_active_states();
@@ -218,7 +226,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     pub(super) fn drop_active_state(&mut self, active: u32) {
         debug_assert!(!self.events.contains(active));
         self.gossip.remove(active);
-        self.timers.remove(active);
+        self.deadlines.remove(active);
         self.active_states.release(active);
         self.shrink_active_states();
     }
@@ -229,7 +237,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         if self.active_states.should_release_memory() {
             self.active_states.release_memory();
             self.gossip.release_memory();
-            self.timers.release_memory();
+            self.deadlines.release_memory();
             self.events.release_memory();
         }
     }

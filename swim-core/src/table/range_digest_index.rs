@@ -13,7 +13,7 @@ const MAX_ROWS_PER_BUCKET: usize = 8;
 /// scans the rows, which is cheap because sort keys are evenly distributed.
 pub(super) struct RangeDigestIndex<S: Storage> {
     /// The digest of all live rows.
-    pub total: RangeDigest,
+    total: RangeDigest,
     /// The Fenwick tree of row counts. Element `i` holds the sum over the buckets
     /// `i + 1 - lowest_set_bit(i + 1) ..= i`.
     counts: S::AuxList<u32>,
@@ -30,30 +30,13 @@ pub(crate) struct RangeDigest {
     pub hash_sum: u64,
 }
 
-impl RangeDigest {
-    /// Returns the digest with one more row added, whose hash is `hash`.
-    #[must_use]
-    pub(crate) const fn with_row(self, hash: u64) -> Self {
-        Self { count: self.count.saturating_add(1), hash_sum: self.hash_sum.wrapping_add(hash) }
-    }
-
-    /// Returns the digest with the rows of `subset` removed. Those rows must all be included in
-    /// `self`.
-    #[must_use]
-    pub(crate) const fn without_subset(self, subset: Self) -> Self {
-        Self {
-            count: self.count.saturating_sub(subset.count),
-            hash_sum: self.hash_sum.wrapping_sub(subset.hash_sum),
-        }
-    }
-}
-
 impl<S: Storage> RangeDigestIndex<S> {
     /// Creates an index with one bucket, or with none if the storage has no capacity for buckets.
     pub(super) fn new(storage: &S) -> Self {
         let mut counts = storage.new_aux_list();
         let mut hashes = storage.new_aux_list();
-        let _ = (counts.push(0), hashes.push(0));
+        let _ = counts.push(0);
+        let _ = hashes.push(0);
         Self { total: RangeDigest::default(), counts, hashes }
     }
 
@@ -68,7 +51,8 @@ impl<S: Storage> RangeDigestIndex<S> {
         }
         for _ in 0..buckets {
             // Cannot fail: the capacity was checked above.
-            let _ = (self.counts.push(0), self.hashes.push(0));
+            let _ = self.counts.push(0);
+            let _ = self.hashes.push(0);
         }
         self.total = RangeDigest::default();
         self.counts.as_mut_slice().fill(0);
@@ -96,6 +80,11 @@ impl<S: Storage> RangeDigestIndex<S> {
             *sum = sum.wrapping_add(hashes);
             position = position.saturating_add(lowest_set_bit(position));
         }
+    }
+
+    /// Returns the digest of all live rows.
+    pub(super) const fn total(&self) -> RangeDigest {
+        self.total
     }
 
     /// Returns the first key of the bucket that contains `key`, and the digest of all live rows in
@@ -151,6 +140,24 @@ impl<S: Storage> RangeDigestIndex<S> {
     }
 }
 
+impl RangeDigest {
+    /// Returns the digest with one more row added, whose hash is `hash`.
+    #[must_use]
+    pub(crate) const fn with_row(self, hash: u64) -> Self {
+        Self { count: self.count.saturating_add(1), hash_sum: self.hash_sum.wrapping_add(hash) }
+    }
+
+    /// Returns the digest with the rows of `subset` removed. Those rows must all be included in
+    /// `self`.
+    #[must_use]
+    pub(crate) const fn without_subset(self, subset: Self) -> Self {
+        Self {
+            count: self.count.saturating_sub(subset.count),
+            hash_sum: self.hash_sum.wrapping_sub(subset.hash_sum),
+        }
+    }
+}
+
 const fn lowest_set_bit(position: usize) -> usize {
     position & position.wrapping_neg()
 }
@@ -191,7 +198,7 @@ mod tests {
             }
             let mut sorted = rows.clone();
             sorted.sort_unstable();
-            assert_eq!(range_index.total, range_digest(&sorted));
+            assert_eq!(range_index.total(), range_digest(&sorted));
             if let Some(&(key, _)) = rows.first() {
                 let rank = sorted.iter().position(|row| row.0 == key).unwrap();
                 let (first, before) = range_index.prefix_digest(key);

@@ -280,7 +280,7 @@ impl<'a, A: Copy + Ord> Row<'a, A> {
     }
 
     /// Returns the update that gossips this row: the [`NodeInfo`] if the member is alive, and only
-    /// the state otherwise. Returns `None` if the `NodeInfo` is needed but incomplete.
+    /// the state otherwise. Returns `None` if the `NodeInfo` is needed but incomplete or stale.
     pub(crate) fn gossip_update(&self) -> Option<Update<'a, A>> {
         match self.status() {
             Status::Alive => self.as_alive_update(),
@@ -307,7 +307,7 @@ impl<'a, A: Copy + Ord> Row<'a, A> {
     where
         A: Address,
     {
-        let info = self.as_alive_update().filter(|_| self.is_live());
+        let info = if self.is_live() { self.as_alive_update() } else { None };
         let state = Update::<A>::from_state(self.id, self.state());
         info.is_none_or(|info| writer.write_update(&info))
             && (self.status() == Status::Alive || writer.write_update(&state))

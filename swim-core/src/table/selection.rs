@@ -30,8 +30,8 @@ const MAX_BUCKET_SCAN: usize = 256;
 const MAX_RANGE_SCAN: usize = 256;
 
 impl<A: Address, S: Storage> MemberTable<A, S> {
-    /// Picks up to `N` distinct random members that are awake, have a known address, and satisfy
-    /// `filter`, and returns their row indices.
+    /// Picks up to `wanted` (at most `N`) distinct random members that are awake, have a known
+    /// address, and satisfy `filter`, and returns their row indices.
     ///
     /// If `tombstones` is `true`, dead and left members are candidates too, without lowering the
     /// chance that a live member is picked. A small table is searched exhaustively; in a large
@@ -48,9 +48,48 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         picked
     }
 
-    /// Returns up to `N` gossip targets, including tombstones, that are awake, have a known
-    /// address, and satisfy `filter`. A small table is served round-robin, so that no member misses
-    /// an update by chance.
+    /// Implements [`pick_random`](Self::pick_random). This function is not generic over `N` or the
+    /// filter, so it is compiled only once.
+    fn pick_random_into(
+        &self,
+        picked: &mut heapless::VecView<RowId>,
+        wanted: usize,
+        tombstones: bool,
+        rng: &mut Rng,
+        filter: &dyn Fn(&Row<'_, A>) -> bool,
+    ) {
+        let live = self.probe_list.live_rows();
+        let rows = if tombstones { self.probe_list.all() } else { live };
+        let mut consider = |row: Option<&S::RowIndex>| -> bool {
+            let Some(row) = row.map(RowId::load) else { return false };
+            let matches =
+                self.row(row).is_some_and(|found| found.is_awake_with_address() && filter(&found));
+            // Cannot fail: at most `wanted` rows are picked, and `wanted` is at most the capacity.
+            matches && picked.len() < wanted && !picked.contains(&row) && picked.push(row).is_ok()
+        };
+        let mut still_wanted = wanted;
+        if rows.len() > MAX_EXHAUSTIVE_ROWS {
+            for _ in 0..wanted.saturating_mul(MAX_DRAWS_PER_PICK) {
+                let drawn = consider(rows.get(rng.below(rows.len())))
+                    || (still_wanted > 0 && consider(live.get(rng.below(live.len()))));
+                still_wanted = still_wanted.saturating_sub(usize::from(drawn));
+            }
+        }
+        if still_wanted > 0 {
+            // Scan from a random position with a random stride, which visits every row of a small
+            // table.
+            let start = rng.below(rows.len());
+            let stride = coprime_stride(rows.len(), rng.next_u32() as usize);
+            for step in 0..rows.len().min(MAX_EXHAUSTIVE_ROWS) {
+                let position = start.wrapping_add(step.wrapping_mul(stride));
+                consider(rows.get(position.checked_rem(rows.len()).unwrap_or(0)));
+            }
+        }
+    }
+
+    /// Returns up to `wanted` (at most `N`) gossip targets, including tombstones, that are awake,
+    /// have a known address, and satisfy `filter`. A small table is served round-robin, so that no
+    /// member misses an update by chance.
     pub(crate) fn pick_gossip_targets<const N: usize>(
         &mut self,
         wanted: usize,
@@ -150,6 +189,12 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         self.live_rows_from_sort_key(first_key).nth(skipped).filter(|&row| row != LOCAL)
     }
 
+    /// Returns the next live member in a shuffled round-robin order, for a period in which the
+    /// cluster-wide rotation names no target.
+    pub(crate) fn next_probe_target(&mut self, rng: &mut Rng) -> Option<RowId> {
+        self.probe_list.next_probe_target(rng)
+    }
+
     /// Returns the record of the member that `accuser` identifies, if that member is in the table.
     pub(crate) fn member_by_accuser(&self, accuser: Accuser) -> Option<&MemberRecord<A>> {
         let first =
@@ -178,7 +223,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         let (_, before) = self.range_index.prefix_digest(range.first_key());
         let through = match range.last_key().checked_add(1) {
             Some(next) => self.range_index.prefix_digest(next).1,
-            None => self.range_index.total,
+            None => self.range_index.total(),
         };
         Some(through.without_subset(before))
     }
@@ -213,45 +258,6 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         true
     }
 
-    /// Implements [`pick_random`](Self::pick_random). This function is not generic over `N` or the
-    /// filter, so it is compiled only once.
-    fn pick_random_into(
-        &self,
-        picked: &mut heapless::VecView<RowId>,
-        wanted: usize,
-        tombstones: bool,
-        rng: &mut Rng,
-        filter: &dyn Fn(&Row<'_, A>) -> bool,
-    ) {
-        let live = self.probe_list.live_rows();
-        let rows = if tombstones { self.probe_list.all() } else { live };
-        let mut consider = |row: Option<&S::RowIndex>| -> bool {
-            let Some(row) = row.map(RowId::load) else { return false };
-            let matches =
-                self.row(row).is_some_and(|found| found.is_awake_with_address() && filter(&found));
-            // Cannot fail: at most `wanted` rows are picked, and `wanted` is at most the capacity.
-            matches && picked.len() < wanted && !picked.contains(&row) && picked.push(row).is_ok()
-        };
-        let mut still_wanted = wanted;
-        if rows.len() > MAX_EXHAUSTIVE_ROWS {
-            for _ in 0..wanted.saturating_mul(MAX_DRAWS_PER_PICK) {
-                let drawn = consider(rows.get(rng.below(rows.len())))
-                    || (still_wanted > 0 && consider(live.get(rng.below(live.len()))));
-                still_wanted = still_wanted.saturating_sub(usize::from(drawn));
-            }
-        }
-        if still_wanted > 0 {
-            // Scan from a random position with a random stride, which visits every row of a small
-            // table.
-            let start = rng.below(rows.len());
-            let stride = coprime_stride(rows.len(), rng.next_u32() as usize);
-            for step in 0..rows.len().min(MAX_EXHAUSTIVE_ROWS) {
-                let position = start.wrapping_add(step.wrapping_mul(stride));
-                consider(rows.get(position.checked_rem(rows.len()).unwrap_or(0)));
-            }
-        }
-    }
-
     /// Returns the live rows with a sort key of at least `key`, in ascending order. Visits at most
     /// [`MAX_BUCKET_SCAN`] rows, unless the range index is not divided into buckets.
     fn live_rows_from_sort_key(&self, key: u64) -> impl Iterator<Item = RowId> {
@@ -264,11 +270,88 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 }
 
 /// Returns a stride that is coprime to `len`, so that stepping by it visits all `len` positions
-/// before repeating any.
+/// before repeating any. That is guaranteed only up to [`MAX_EXHAUSTIVE_ROWS`].
 fn coprime_stride(len: usize, random: usize) -> usize {
     const STRIDES: [usize; 5] = [1, 37, 41, 43, 47];
+    if len <= 1 {
+        return 1;
+    }
     // Each stride is 1 or a prime above `MAX_EXHAUSTIVE_ROWS`, so it is coprime to every length up
     // to that limit.
     let index = random.checked_rem(STRIDES.len());
-    index.and_then(|index| STRIDES.get(index)).copied().filter(|_| len > 1).unwrap_or(1)
+    index.and_then(|index| STRIDES.get(index)).copied().unwrap_or(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::Incarnation;
+    use crate::merge::MemberState;
+    use crate::storage::Growable;
+    use crate::table::ApplyResult;
+    use crate::table::tests::{alive, info, table};
+    use crate::time::Instant;
+    use crate::wire::Update;
+
+    #[test]
+    fn pick_returns_distinct_rows_and_all_rows_of_a_small_table() {
+        let mut table = table();
+        let mut rng = Rng::new(2);
+        for id in 1..=5 {
+            assert_ne!(alive(&mut table, id), ApplyResult::TableFull);
+        }
+        for _ in 0..100 {
+            let mut picked =
+                table.pick_random::<8>(8, false, &mut rng, |row| row.id != NodeId::new(4));
+            picked.sort_unstable();
+            assert_eq!(picked.len(), 4);
+            assert!(picked.windows(2).all(|pair| pair[0] < pair[1]));
+        }
+        assert_eq!(table.pick_random::<2>(8, false, &mut rng, |_| true).len(), 2);
+    }
+
+    #[test]
+    fn gossip_reaches_all_rows_of_a_small_table_round_robin() {
+        let mut table = table();
+        let mut rng = Rng::new(2);
+        for id in 1..=5 {
+            assert_ne!(alive(&mut table, id), ApplyResult::TableFull);
+        }
+        for _ in 0..10 {
+            let turns = [0; 2].map(|_| table.pick_gossip_targets::<3>(3, &mut rng, |_| true));
+            let mut rows: Vec<RowId> = turns.into_iter().flatten().collect();
+            rows.sort_unstable();
+            rows.dedup();
+            assert_eq!(rows.len(), 5);
+        }
+    }
+
+    #[test]
+    fn pick_finds_live_rows_among_many_tombstones() {
+        let mut rng = Rng::new(3);
+        let storage = Growable::new(512, 0);
+        let mut table = MemberTable::new(storage, NodeId::new(0), &info(0, 0), Instant::ZERO);
+        for id in 1..=500u64 {
+            let update = Update::alive(NodeId::new(id), info(id as u16, 0));
+            table.apply_update(None, &update, Instant::ZERO);
+            if id > 5 {
+                let left = MemberState::new(Incarnation::new(0, 0, 0), Status::Left);
+                let found = table.find_row_index(NodeId::new(id));
+                table.apply_update(
+                    found,
+                    &Update::from_state(NodeId::new(id), left),
+                    Instant::ZERO,
+                );
+            }
+        }
+        for _ in 0..1_000 {
+            let picked = table.pick_random::<3>(3, true, &mut rng, |row| row.status().is_live());
+            assert!(!picked.is_empty());
+        }
+        let mut without_info = Update::from_state(NodeId::new(501), MemberState::default());
+        without_info.state.status = Status::Dead;
+        table.apply_update(None, &without_info, Instant::ZERO);
+        let dead = table.pick_random::<3>(3, true, &mut rng, |row| row.status() == Status::Dead);
+        assert!(dead.is_empty(), "its address is unknown");
+    }
 }

@@ -26,8 +26,8 @@ const TOMBSTONE_REGOSSIP_INTERVALS: u32 = 10;
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Returns the digest of the local table for the message with sequence number `seq`. Returns
-    /// `None` if this node stores only part of the cluster, because its table is then expected to
-    /// differ from all others.
+    /// `None` if anti-entropy is disabled, if this node is not alive, or if it has a partial view,
+    /// which is expected to differ from all others.
     pub(in crate::node) fn digest(&self, seq: u32) -> Option<Digest> {
         if !self.config.anti_entropy || !self.is_alive() || self.has_partial_view() {
             return None;
@@ -90,7 +90,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         );
         // If one table is much smaller, the node with the smaller table starts the sync immediately
         // and the other node waits.
-        let is_urgent = if self.sync.sessions.is_converged {
+        let is_urgent = if self.sync.sessions.is_converged() {
             is_table_much_smaller(ours.members, theirs.members)
                 && self.sync.sessions.may_pull_full_table()
         } else {
@@ -117,7 +117,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         // Before a seed has responded, the peer may be just as new, so check with others too.
         if self.initial_sync == InitialSync::NotStarted
             && !self.is_synchronized()
-            && !self.sync.sessions.is_converged
+            && !self.sync.sessions.is_converged()
         {
             self.sync.sessions.schedule_session(self.now);
         }

@@ -1,14 +1,19 @@
-//! Lost peers: the targets of reconnect pings that outlive their tombstones, and a restart.
+//! Lost peers: members that a node keeps pinging after their tombstones expire or after it
+//! restarts. `reconnect.rs` sends the pings.
 //!
 //! The two sides of a partition must find each other even after their tombstones have expired, for
 //! up to `LOST_PEER_TIMEOUT`. Each node therefore keeps a sample of the dead members, chosen by a
 //! hash of its own ID and the member's. The sample is uniform, differs between nodes and does not
 //! depend on the order of the deaths, so some node is likely to remember each member.
 //!
-//! A restarted node fills the same list from a snapshot of its previous run. These *saved peers*
-//! can outnumber the slots, so they take turns, and give way to members that die in this run.
+//! The same list holds *saved peers*, which are not known to have died. They come from the
+//! [`Node::snapshot`] of a previous run, or from the table of a node that has lost its ID. They can
+//! outnumber the slots, so they are added round-robin, and evicted first when a member dies.
 //!
 //! Rule in `PROTOCOL.md`: the targets of **Reconnect pings**.
+
+#[cfg(feature = "alloc")]
+use alloc::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
@@ -19,11 +24,14 @@ use crate::error::LostPeerError;
 use crate::member::{Incarnation, NodeId, Status};
 use crate::node::Node;
 use crate::node::joining::seeds::SeedsMut;
+#[cfg(feature = "alloc")]
+use crate::rng::Rng;
 use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_LOST_PEERS, Storage};
 use crate::table::RowChange;
 use crate::time::{CompactDuration, Instant};
 
-/// Maximum length of a postcard-encoded [`SnapshotRecord`], in bytes.
+/// Maximum length of a postcard-encoded [`SnapshotRecord`], in bytes: 1 for the variant, 10 for the
+/// ID, and the address.
 pub const MAX_SNAPSHOT_RECORD_LEN: usize = 11 + MAX_ADDRESS_LEN;
 
 /// The maximum number of saved peers that one call to `SeedsMut::add_saved_peers` processes. Later
@@ -31,8 +39,28 @@ pub const MAX_SNAPSHOT_RECORD_LEN: usize = 11 + MAX_ADDRESS_LEN;
 #[cfg(feature = "alloc")]
 const MAX_SAVED_PEERS_PER_CALL: usize = 64;
 
+/// A bounded list of dead members and saved peers, which the node `local` keeps pinging to heal
+/// partitions.
+pub(in crate::node) struct LostPeers<A, L: Limits> {
+    local: NodeId,
+    peers: L::List<LostPeer<A>, { EmbeddedLimits::MAX_LOST_PEERS }, MAX_LOST_PEERS>,
+}
+
+/// A member that has died, or a saved peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::node) struct LostPeer<A> {
+    pub id: NodeId,
+    pub address: A,
+    /// The incarnation at which the peer died, or `None` for a saved peer.
+    pub incarnation: Option<Incarnation>,
+    /// When the peer was lost.
+    lost_at: Instant,
+    /// When the peer was last pinged.
+    pinged_at: Option<Instant>,
+}
+
 /// One record of the state that a node needs after a restart. Each record fits in a small buffer.
-/// See [`Node::snapshot`](crate::Node::snapshot).
+/// See [`Node::snapshot`].
 ///
 /// Records have no checksum, so store a checksum alongside them. Always replace an old snapshot as
 /// a whole.
@@ -55,37 +83,112 @@ pub enum SnapshotRecord<A> {
     },
 }
 
-/// A queue of members from a previous run that the node has not pinged yet.
+/// A queue of members from a previous run that are waiting for a slot in the lost peer list.
 ///
-/// A node pings at most [`MAX_LOST_PEERS`](crate::storage::MAX_LOST_PEERS) lost peers at a time, so
-/// keep passing this list to [`SeedsMut::add_saved_peers`] until it is
-/// empty. Include the remaining members in every new snapshot. Otherwise they are lost if the node
-/// crashes before it has found its cluster.
+/// A node pings at most [`MAX_LOST_PEERS`] lost peers at a time, so keep passing this list to
+/// [`SeedsMut::add_saved_peers`] until it is empty. Include the remaining members in every new
+/// snapshot. Otherwise they are lost if the node crashes before it has found its cluster.
 #[cfg(feature = "alloc")]
 #[derive(Clone, Debug)]
 pub struct SavedPeers<A> {
-    waiting: alloc::collections::VecDeque<(NodeId, A)>,
+    waiting: VecDeque<(NodeId, A)>,
     created_at: Instant,
 }
 
-/// A bounded list of dead members and peers from the previous run, which the node `local` keeps
-/// pinging to heal partitions.
-pub(crate) struct LostPeers<A, L: Limits> {
-    local: NodeId,
-    peers: L::List<LostPeer<A>, { EmbeddedLimits::MAX_LOST_PEERS }, MAX_LOST_PEERS>,
-}
+/// # Saving state for a restart
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Updates the lost peer list: adds a member that has died, and removes a member that is alive
+    /// again or has left.
+    pub(in crate::node) fn update_lost_peers(&mut self, change: &RowChange) {
+        let Some(row) = self.table.record(change.row) else { return };
+        if change.after != Status::Dead {
+            self.lost_peers.remove(row.id, row.address());
+            return;
+        }
+        let Some(address) = row.address() else { return };
+        let incarnation = row.incarnation;
+        if !self.lost_peers.add_dead(row.id, address, incarnation, self.now) {
+            self.stats.lost_peers_full.inc();
+        }
+    }
 
-/// A member that has died, or that was known in the previous run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LostPeer<A> {
-    pub id: NodeId,
-    pub address: A,
-    /// The incarnation at which the peer died, or `None` for a peer from the previous run.
-    pub incarnation: Option<Incarnation>,
-    /// When the peer was lost.
-    since: Instant,
-    /// When the peer was last pinged.
-    tried_at: Option<Instant>,
+    /// Replaces the lost peers with live members, before this node forgets its table.
+    pub(in crate::node) fn keep_members_as_lost_peers(&mut self) {
+        if self.is_alone() {
+            return;
+        }
+        // Live members are more likely to respond than the dead ones in the list.
+        self.lost_peers.clear();
+        for row in self.table.live_peers() {
+            let Some(address) = row.address() else { continue };
+            if !self.lost_peers.add_saved_peer(row.id, address, self.now) {
+                return;
+            }
+        }
+    }
+
+    /// Returns the state to save for a restart, as small records that serde can encode. The local
+    /// node comes first, then the live members, and then the lost peers. This method does not
+    /// allocate, and one small buffer is enough to encode any number of members.
+    ///
+    /// After the restart, build the [`Identity`](crate::node::Identity) from the `Local` record and
+    /// pass each member to [`add_lost_peer`](SeedsMut::add_lost_peer). That takes only a few
+    /// members at a time, so with `alloc`, pass them all to `add_saved_peers` instead. If any of
+    /// them is still alive, the node needs no seed.
+    ///
+    /// ```
+    /// use swim_protocol::storage::Fixed;
+    /// use swim_protocol::{Config, Identity, Instant, Node, NodeId};
+    /// use swim_protocol::driver::{MAX_SNAPSHOT_RECORD_LEN, SnapshotRecord};
+    ///
+    /// type SmallNode = Node<u16, Fixed<32, 16>>;
+    ///
+    /// /// Appends the snapshot of a node to `file`.
+    /// fn save(node: &SmallNode, file: &mut Vec<u8>) -> Result<(), postcard::Error> {
+    ///     let mut buffer = [0; MAX_SNAPSHOT_RECORD_LEN];
+    ///     for record in node.snapshot() {
+    ///         file.extend_from_slice(postcard::to_slice(&record, &mut buffer)?);
+    ///     }
+    ///     Ok(())
+    /// }
+    ///
+    /// /// Creates a node from the snapshot of its last run.
+    /// fn restore(mut file: &[u8], address: u16, secret: u128, now: Instant) -> Option<SmallNode> {
+    ///     let (first, rest) = postcard::take_from_bytes(file).ok()?;
+    ///     let SnapshotRecord::<u16>::Local { id, incarnation } = first else { return None };
+    ///     let epoch = incarnation.epoch().saturating_add(1);
+    ///     let identity = Identity::new(id, address).with_epoch(epoch);
+    ///     let mut node = Node::new(identity, Config::radio(), Fixed::new(), secret, now).ok()?;
+    ///     file = rest;
+    ///     while let Ok((record, rest)) = postcard::take_from_bytes(file) {
+    ///         if let SnapshotRecord::Member { id, address } = record {
+    /// Fails if the list is full. Retry later while the node `is_alone`.
+    ///             let _ = node.seeds_mut().add_lost_peer(id, address, now);
+    ///         }
+    ///         file = rest;
+    ///     }
+    ///     Some(node)
+    /// }
+    ///
+    /// let identity = Identity::new(NodeId::new(7), 1);
+    /// let mut node: SmallNode =
+    ///     Node::new(identity, Config::radio(), Fixed::new(), 41, Instant::ZERO)?;
+    /// node.seeds_mut().add_lost_peer(NodeId::new(8), 2, Instant::ZERO)?;
+    /// let mut file = Vec::new();
+    /// save(&node, &mut file)?;
+    ///
+    /// let again = restore(&file, 1, 42, Instant::ZERO).expect("a valid snapshot");
+    /// assert_eq!((again.id(), again.incarnation().epoch()), (NodeId::new(7), 1));
+    /// assert_eq!(again.snapshot().count(), 2);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn snapshot(&self) -> impl Iterator<Item = SnapshotRecord<A>> {
+        let local = SnapshotRecord::Local { id: self.id(), incarnation: self.incarnation() };
+        let live = self.table.live_peers().filter_map(|row| Some((row.id, row.address()?)));
+        let lost = self.lost_peers.iter().map(|peer| (peer.id, peer.address));
+        let members = live.chain(lost).map(|(id, address)| SnapshotRecord::Member { id, address });
+        core::iter::once(local).chain(members)
+    }
 }
 
 /// # Peers from a previous run
@@ -126,9 +229,9 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     /// Adds as many peers from a previous run as fit in the lost peer list. Call this after every
     /// input; it costs nothing once `saved_peers` is empty.
     ///
-    /// Peers that were added or found to be alive are removed from `saved_peers`. While this node
+    /// Peers that were added or rejected are removed from `saved_peers`. While this node
     /// [is alone](Node::is_alone), added peers stay in `saved_peers` and are retried. All peers are
-    /// removed after 24 hours.
+    /// removed after 24 hours, unless this node is alone.
     #[cfg(feature = "alloc")]
     pub fn add_saved_peers(&mut self, saved_peers: &mut SavedPeers<A>, now: Instant) {
         let now = self.node.advance_clock(now);
@@ -149,98 +252,138 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     }
 }
 
-/// # Saving state for a restart
-impl<A: Address, S: Storage> Node<A, S> {
-    /// Returns the state to save for a restart, as small records that serde can encode. The local
-    /// node comes first, then the live members, and then the lost peers. This method does not
-    /// allocate, and one small buffer is enough to encode any number of members.
-    ///
-    /// After the restart, build the [`Identity`](crate::node::Identity) from the `Local` record and
-    /// pass each member to [`add_lost_peer`](SeedsMut::add_lost_peer). That takes only a few
-    /// members at a time, so with `alloc`, pass them all to `add_saved_peers` instead. If any of
-    /// them is still alive, the node needs no seed.
-    ///
-    /// ```
-    /// use swim_protocol::storage::Fixed;
-    /// use swim_protocol::{Config, Identity, Instant, Node, NodeId};
-    /// use swim_protocol::driver::{MAX_SNAPSHOT_RECORD_LEN, SnapshotRecord};
-    ///
-    /// type SmallNode = Node<u16, Fixed<32, 16>>;
-    ///
-    /// /// Appends the snapshot of a node to `file`.
-    /// fn save(node: &SmallNode, file: &mut Vec<u8>) -> Result<(), postcard::Error> {
-    ///     let mut buffer = [0; MAX_SNAPSHOT_RECORD_LEN];
-    ///     for record in node.snapshot() {
-    ///         file.extend_from_slice(postcard::to_slice(&record, &mut buffer)?);
-    ///     }
-    ///     Ok(())
-    /// }
-    ///
-    /// /// Creates a node from the snapshot of its last run.
-    /// fn restore(mut file: &[u8], address: u16, secret: u128, now: Instant) -> Option<SmallNode> {
-    ///     let (first, rest) = postcard::take_from_bytes(file).ok()?;
-    ///     let SnapshotRecord::<u16>::Local { id, incarnation } = first else { return None };
-    ///     let epoch = incarnation.epoch().saturating_add(1);
-    ///     let identity = Identity::new(id, address).with_epoch(epoch);
-    ///     let mut node = Node::new(identity, Config::radio(), Fixed::new(), secret, now).ok()?;
-    ///     file = rest;
-    ///     while let Ok((record, rest)) = postcard::take_from_bytes(file) {
-    ///         if let SnapshotRecord::Member { id, address } = record {
-    ///             // Returns `false` if the list is full. Retry later while the node `is_alone`.
-    ///             let _ = node.seeds_mut().add_lost_peer(id, address, now);
-    ///         }
-    ///         file = rest;
-    ///     }
-    ///     Some(node)
-    /// }
-    ///
-    /// let identity = Identity::new(NodeId::new(7), 1);
-    /// let mut node: SmallNode =
-    ///     Node::new(identity, Config::radio(), Fixed::new(), 41, Instant::ZERO)?;
-    /// node.seeds_mut().add_lost_peer(NodeId::new(8), 2, Instant::ZERO)?;
-    /// let mut file = Vec::new();
-    /// save(&node, &mut file)?;
-    ///
-    /// let again = restore(&file, 1, 42, Instant::ZERO).expect("a valid snapshot");
-    /// assert_eq!((again.id(), again.incarnation().epoch()), (NodeId::new(7), 1));
-    /// assert_eq!(again.snapshot().count(), 2);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn snapshot(&self) -> impl Iterator<Item = SnapshotRecord<A>> {
-        let local = SnapshotRecord::Local { id: self.id(), incarnation: self.incarnation() };
-        let live = self.table.iter().skip(1).filter(|row| row.is_live());
-        let live = live.filter_map(|row| Some((row.id, row.address()?)));
-        let lost = self.lost_peers.iter().map(|peer| (peer.id, peer.address));
-        let members = live.chain(lost).map(|(id, address)| SnapshotRecord::Member { id, address });
-        core::iter::once(local).chain(members)
+impl<A: Copy + PartialEq, L: Limits> LostPeers<A, L> {
+    /// Creates an empty list.
+    pub(in crate::node) fn new(local: NodeId, limits: &L) -> Self {
+        Self { local, peers: limits.new_short_list() }
     }
 
-    /// Updates the lost peer list: adds a member that has died, and removes a member that is alive
-    /// again or has left.
-    pub(in crate::node) fn update_lost_peers(&mut self, change: &RowChange) {
-        let Some(row) = self.table.record(change.row) else { return };
-        if change.after != Status::Dead {
-            return self.lost_peers.remove(row.id, row.address());
+    /// Adds a member that has died. Returns `false` if the list is full, in which case either this
+    /// member or an existing entry is dropped.
+    fn add_dead(&mut self, id: NodeId, address: A, incarnation: Incarnation, now: Instant) -> bool {
+        let peer = LostPeer { incarnation: Some(incarnation), ..LostPeer::new(id, address, now) };
+        if let Some(known) = self.find_mut(id) {
+            // A repeated death must not bring the next ping forward.
+            *known = LostPeer { pinged_at: known.pinged_at, ..peer };
+            return true;
         }
-        let Some(address) = row.address() else { return };
-        let incarnation = row.incarnation;
-        if !self.lost_peers.add_dead(row.id, address, incarnation, self.now) {
-            self.stats.lost_peers_full.inc();
+        let Err(peer) = self.peers.push(peer) else { return true };
+        let local = self.local;
+        // Drop the peer with the highest rank, which may be the new one.
+        let highest =
+            self.peers.as_mut_slice().iter_mut().max_by_key(|entry| entry.eviction_rank(local));
+        if let Some(entry) = highest
+            && entry.eviction_rank(local) > peer.eviction_rank(local)
+        {
+            *entry = peer;
         }
+        false
     }
 
-    /// Keeps some live members as lost peers, before this node forgets its table.
-    pub(in crate::node) fn keep_members_as_lost_peers(&mut self) {
-        if self.is_alone() {
-            return;
+    /// Adds a saved peer. If the list is full, the new peer replaces a saved peer that has already
+    /// been pinged. Returns `false` if no entry can be replaced.
+    fn add_saved_peer(&mut self, id: NodeId, address: A, now: Instant) -> bool {
+        if self.find_mut(id).is_some() {
+            return true;
         }
-        // Live members are more likely to respond than the dead ones in the list.
-        self.lost_peers.peers.reset();
-        for row in self.table.iter().skip(1).filter(|row| row.is_live()) {
-            let Some(address) = row.address() else { continue };
-            if !self.lost_peers.add_saved_peer(row.id, address, self.now) {
-                return;
-            }
+        let Err(peer) = self.peers.push(LostPeer::new(id, address, now)) else { return true };
+        let replaceable = self.iter().filter(|peer| peer.is_replaceable());
+        let Some(oldest) = replaceable.min_by_key(|peer| peer.pinged_at).map(|peer| peer.id) else {
+            return false;
+        };
+        // Append the new peer instead of reusing the slot. Peers that have never been pinged are
+        // pinged in list order, so a stream of new peers in one slot would starve those behind it.
+        self.peers.retain(|peer| peer.id != oldest);
+        self.peers.push(peer).is_ok()
+    }
+
+    /// Selects the peer that has waited longest, and marks it as pinged at `now`.
+    pub(super) fn next_ping_target(&mut self, now: Instant) -> Option<LostPeer<A>> {
+        let is_full = self.peers.is_full();
+        let target =
+            self.peers.as_mut_slice().iter_mut().min_by_key(|peer| peer.waiting_since(is_full))?;
+        target.pinged_at = Some(now);
+        Some(*target)
+    }
+
+    /// Removes a member that has returned or left, along with any lost peers that previously had
+    /// its `address`.
+    pub(super) fn remove(&mut self, id: NodeId, address: Option<A>) {
+        self.peers.retain(|peer| peer.id != id && Some(peer.address) != address);
+    }
+
+    /// Removes peers that were lost at least `timeout` ago, and returns how many were removed.
+    pub(super) fn expire(&mut self, timeout: CompactDuration, now: Instant) -> usize {
+        let before = self.peers.len();
+        self.peers.retain(|peer| now.compact_since(peer.lost_at) < timeout);
+        before.saturating_sub(self.peers.len())
+    }
+
+    fn clear(&mut self) {
+        self.peers.reset();
+    }
+
+    /// Returns the capacity of the list.
+    pub(super) fn max_len(&self) -> usize {
+        self.peers.max_len()
+    }
+
+    pub(in crate::node) fn is_empty(&self) -> bool {
+        self.peers.is_empty()
+    }
+
+    /// Iterates over all lost peers.
+    pub(in crate::node) fn iter(&self) -> impl Iterator<Item = &LostPeer<A>> {
+        self.peers.as_slice().iter()
+    }
+
+    /// Returns the incarnation at which a lost peer died, even if the member table no longer has
+    /// its row.
+    pub(in crate::node) fn incarnation_at_death(&self, id: NodeId) -> Option<Incarnation> {
+        self.iter().find(|peer| peer.id == id)?.incarnation
+    }
+
+    /// Returns whether [`add_saved_peer`](Self::add_saved_peer) can accept another peer.
+    #[cfg(any(feature = "alloc", test))]
+    fn can_add_saved_peer(&self) -> bool {
+        !self.peers.is_full() || self.peers.as_slice().iter().any(LostPeer::is_replaceable)
+    }
+
+    fn find_mut(&mut self, id: NodeId) -> Option<&mut LostPeer<A>> {
+        self.peers.as_mut_slice().iter_mut().find(|peer| peer.id == id)
+    }
+}
+
+impl<A> LostPeer<A> {
+    /// Creates an entry without an incarnation.
+    const fn new(id: NodeId, address: A, now: Instant) -> Self {
+        Self { id, address, incarnation: None, lost_at: now, pinged_at: None }
+    }
+
+    const fn is_saved(&self) -> bool {
+        self.incarnation.is_none()
+    }
+
+    /// Returns whether this is a saved peer that has been pinged, so that another may replace it.
+    fn is_replaceable(&self) -> bool {
+        self.is_saved() && self.pinged_at.is_some()
+    }
+
+    /// Orders the peers for eviction from the list of the node `local`. Saved peers rank highest.
+    fn eviction_rank(&self, local: NodeId) -> (bool, u64) {
+        let pair = NodeId::new(local.sort_key() ^ self.id.sort_key());
+        (self.is_saved(), pair.sort_key())
+    }
+
+    /// Returns the time at which this peer started waiting for a ping.
+    fn waiting_since(&self, is_list_full: bool) -> Instant {
+        match self.pinged_at {
+            // At the same instant, a peer that has been pinged goes behind one that has been added.
+            Some(at) => at.saturating_add(CompactDuration::from_millis(1)),
+            // Saved peers keep replacing each other in a full list. If they came first, they would
+            // starve the members that died in this run.
+            None if is_list_full && self.is_saved() => self.lost_at,
+            None => Instant::ZERO,
         }
     }
 }
@@ -249,15 +392,16 @@ impl<A: Address, S: Storage> Node<A, S> {
 impl<A: Copy> SavedPeers<A> {
     /// Creates an empty list.
     pub const fn none() -> Self {
-        Self { waiting: alloc::collections::VecDeque::new(), created_at: Instant::ZERO }
+        Self { waiting: VecDeque::new(), created_at: Instant::ZERO }
     }
 
     /// Creates a list from the members of a snapshot, shuffled using the random `seed`. Use a
     /// different seed on each node, so that nodes that restart together do not all ping the same
     /// members.
     pub fn new(members: impl IntoIterator<Item = (NodeId, A)>, seed: u64, now: Instant) -> Self {
-        let mut waiting: alloc::collections::VecDeque<_> = members.into_iter().collect();
-        let mut rng = crate::rng::Rng::new(seed);
+        let mut waiting: VecDeque<_> = members.into_iter().collect();
+        let mut rng = Rng::new(seed);
+        // A Fisher-Yates shuffle.
         for index in 0..waiting.len() {
             let offset = rng.below(waiting.len().saturating_sub(index));
             waiting.swap(index, index.saturating_add(offset));
@@ -281,140 +425,12 @@ impl<A: Copy> SavedPeers<A> {
     }
 }
 
-impl<A: Copy + PartialEq, L: Limits> LostPeers<A, L> {
-    /// Creates an empty list.
-    pub(crate) fn new(local: NodeId, limits: &L) -> Self {
-        Self { local, peers: limits.new_short_list() }
-    }
-
-    /// Returns the capacity of the list.
-    pub(super) fn max_len(&self) -> usize {
-        self.peers.max_len()
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.peers.is_empty()
-    }
-
-    /// Iterates over all lost peers.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &LostPeer<A>> {
-        self.peers.as_slice().iter()
-    }
-
-    /// Returns the incarnation at which a lost peer died, even if the member table no longer has
-    /// its row.
-    pub(crate) fn incarnation_at_death(&self, id: NodeId) -> Option<Incarnation> {
-        self.iter().find(|peer| peer.id == id)?.incarnation
-    }
-
-    /// Selects the peer that has waited longest, and marks it as pinged at `now`.
-    pub(super) fn next_ping_target(&mut self, now: Instant) -> Option<LostPeer<A>> {
-        let is_full = self.peers.is_full();
-        let target =
-            self.peers.as_mut_slice().iter_mut().min_by_key(|peer| peer.waiting_since(is_full))?;
-        target.tried_at = Some(now);
-        Some(*target)
-    }
-
-    /// Removes a member that has returned or left, along with any lost peers that previously had
-    /// its `address`.
-    pub(super) fn remove(&mut self, id: NodeId, address: Option<A>) {
-        self.peers.retain(|peer| peer.id != id && Some(peer.address) != address);
-    }
-
-    /// Removes peers that were lost at least `timeout` ago, and returns how many were removed.
-    pub(super) fn expire(&mut self, timeout: CompactDuration, now: Instant) -> usize {
-        let before = self.peers.len();
-        self.peers.retain(|peer| now.compact_since(peer.since) < timeout);
-        before.saturating_sub(self.peers.len())
-    }
-
-    /// Adds a member that has died. Returns `false` if the list is full, in which case either this
-    /// member or an existing entry is dropped.
-    fn add_dead(&mut self, id: NodeId, address: A, incarnation: Incarnation, now: Instant) -> bool {
-        let peer = LostPeer { incarnation: Some(incarnation), ..LostPeer::new(id, address, now) };
-        if let Some(known) = self.find(id) {
-            // A repeated death must not bring the next ping forward.
-            *known = LostPeer { tried_at: known.tried_at, ..peer };
-            return true;
-        }
-        let Err(peer) = self.peers.push(peer) else { return true };
-        let local = self.local;
-        // Drop the peer with the highest rank, which may be the new one.
-        let highest = self.peers.as_mut_slice().iter_mut().max_by_key(|entry| entry.rank(local));
-        if let Some(entry) = highest
-            && entry.rank(local) > peer.rank(local)
-        {
-            *entry = peer;
-        }
-        false
-    }
-
-    /// Returns whether [`add_saved_peer`](Self::add_saved_peer) can accept another peer.
-    #[cfg(any(feature = "alloc", test))]
-    fn can_add_saved_peer(&self) -> bool {
-        !self.peers.is_full() || self.peers.as_slice().iter().any(LostPeer::is_replaceable)
-    }
-
-    /// Adds a peer saved by the previous run. If the list is full, the new peer replaces a saved
-    /// peer that has already been pinged. Returns `false` if no entry can be replaced.
-    fn add_saved_peer(&mut self, id: NodeId, address: A, now: Instant) -> bool {
-        if self.find(id).is_some() {
-            return true;
-        }
-        let Err(peer) = self.peers.push(LostPeer::new(id, address, now)) else { return true };
-        let replaceable = self.iter().filter(|peer| peer.is_replaceable());
-        let Some(oldest) = replaceable.min_by_key(|peer| peer.tried_at).map(|peer| peer.id) else {
-            return false;
-        };
-        // Append the new peer instead of reusing the slot. Peers that have never been pinged are
-        // pinged in list order, so a stream of new peers in one slot would starve those behind it.
-        self.peers.retain(|peer| peer.id != oldest);
-        self.peers.push(peer).is_ok()
-    }
-
-    fn find(&mut self, id: NodeId) -> Option<&mut LostPeer<A>> {
-        self.peers.as_mut_slice().iter_mut().find(|peer| peer.id == id)
-    }
-}
-
-impl<A> LostPeer<A> {
-    /// Creates an entry without an incarnation.
-    const fn new(id: NodeId, address: A, now: Instant) -> Self {
-        Self { id, address, incarnation: None, since: now, tried_at: None }
-    }
-
-    /// Returns whether this peer is from the previous run and has already been pinged, so that
-    /// another peer from that run may replace it.
-    fn is_replaceable(&self) -> bool {
-        self.incarnation.is_none() && self.tried_at.is_some()
-    }
-
-    /// Orders the peers for eviction from the list of the node `local`. Saved peers rank highest.
-    fn rank(&self, local: NodeId) -> (bool, u64) {
-        let pair = NodeId::new(local.sort_key() ^ self.id.sort_key());
-        (self.incarnation.is_none(), pair.sort_key())
-    }
-
-    /// Returns since when this peer counts as waiting for a ping.
-    fn waiting_since(&self, is_list_full: bool) -> Instant {
-        match self.tried_at {
-            // At the same instant, a peer that has been pinged goes behind one that has been added.
-            Some(at) => at.saturating_add(CompactDuration::from_millis(1)),
-            // Saved peers keep replacing each other in a full list. If they came first, they would
-            // starve the members that died in this run.
-            None if is_list_full && self.incarnation.is_none() => self.since,
-            None => Instant::ZERO,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use core::net::{Ipv6Addr, SocketAddr};
 
     use super::*;
-    use crate::storage::{MAX_LOST_PEERS, ServerLimits};
+    use crate::storage::ServerLimits;
 
     const HOUR: CompactDuration = CompactDuration::from_secs(3_600);
 
@@ -432,10 +448,23 @@ mod tests {
         list.add_dead(NodeId::new(id), id as u16, Incarnation::new(0, 0, 3), at(id))
     }
 
+    fn add_saved(list: &mut LostPeers<u16, ServerLimits>, id: u64) -> bool {
+        list.add_saved_peer(NodeId::new(id), id as u16, at(id))
+    }
+
+    fn ping_next(list: &mut LostPeers<u16, ServerLimits>, second: u64) -> u64 {
+        list.next_ping_target(at(second)).unwrap().id.number()
+    }
+
     fn ids(list: &LostPeers<u16, ServerLimits>) -> Vec<u64> {
         let mut ids: Vec<u64> = list.iter().map(|peer| peer.id.number()).collect();
         ids.sort_unstable();
         ids
+    }
+
+    fn encoded(record: &Record) -> Vec<u8> {
+        let mut buffer = [0; MAX_SNAPSHOT_RECORD_LEN];
+        postcard::to_slice(record, &mut buffer).unwrap().to_vec()
     }
 
     #[test]
@@ -445,9 +474,13 @@ mod tests {
             let mut first = list(local);
             let mut second = list(local);
             assert_eq!((0..160).filter(|&id| die(&mut first, id)).count(), MAX_LOST_PEERS);
-            (0..160).rev().for_each(|id| _ = die(&mut second, id));
+            for id in (0..160).rev() {
+                die(&mut second, id);
+            }
             assert_eq!(ids(&first), ids(&second));
-            ids(&first).into_iter().for_each(|id| kept[id as usize] += 1);
+            for id in ids(&first) {
+                kept[id as usize] += 1;
+            }
         }
         // Each dead member is kept by a tenth of the nodes, within four standard deviations.
         assert!(kept.iter().all(|count| (60..140).contains(count)), "{kept:?}");
@@ -456,17 +489,17 @@ mod tests {
     #[test]
     fn peers_are_pinged_round_robin_and_new_ones_come_first() {
         let mut list = list(0);
-        (1..=3).for_each(|id| assert!(die(&mut list, id)));
-        let tried = |list: &mut LostPeers<u16, ServerLimits>, second| {
-            list.next_ping_target(at(second)).map(|peer| peer.id.number()).unwrap()
-        };
-        let mut order: Vec<u64> = (10..13).map(|second| tried(&mut list, second)).collect();
-        let again: Vec<u64> = (20..23).map(|second| tried(&mut list, second)).collect();
+        for id in 1..=3 {
+            assert!(die(&mut list, id));
+        }
+
+        let mut order: Vec<u64> = (10..13).map(|second| ping_next(&mut list, second)).collect();
+        let again: Vec<u64> = (20..23).map(|second| ping_next(&mut list, second)).collect();
         assert_eq!(order, again);
         order.sort_unstable();
         assert_eq!(order, [1, 2, 3]);
         assert!(list.add_saved_peer(NodeId::new(9), 9, at(30)));
-        assert_eq!((tried(&mut list, 31), tried(&mut list, 32)), (9, again[0]));
+        assert_eq!((ping_next(&mut list, 31), ping_next(&mut list, 32)), (9, again[0]));
     }
 
     /// A node that is alone cycles through its saved peers, and adds one whenever there is space.
@@ -510,15 +543,13 @@ mod tests {
     #[test]
     fn saved_peers_are_replaced_after_their_ping_and_by_dead_members_at_once() {
         let mut list = list(0);
-        let saved_peer = |list: &mut LostPeers<u16, ServerLimits>, id: u64| {
-            list.add_saved_peer(NodeId::new(id), id as u16, at(id))
-        };
+
         let all = 100..100 + MAX_LOST_PEERS as u64;
-        assert!(all.clone().all(|id| saved_peer(&mut list, id)));
-        assert!(!list.can_add_saved_peer() && !saved_peer(&mut list, 200), "none has been pinged");
-        assert!(saved_peer(&mut list, 100), "in the list already");
+        assert!(all.clone().all(|id| add_saved(&mut list, id)));
+        assert!(!list.can_add_saved_peer() && !add_saved(&mut list, 200), "none has been pinged");
+        assert!(add_saved(&mut list, 100), "in the list already");
         let tried = list.next_ping_target(at(300)).unwrap().id.number();
-        assert!(list.can_add_saved_peer() && saved_peer(&mut list, 200));
+        assert!(list.can_add_saved_peer() && add_saved(&mut list, 200));
         assert!(ids(&list).contains(&200) && !ids(&list).contains(&tried));
         assert!(!die(&mut list, 1), "one member is dropped");
         assert!(ids(&list).contains(&1) && list.iter().count() == MAX_LOST_PEERS);
@@ -533,7 +564,9 @@ mod tests {
     #[test]
     fn a_repeated_death_does_not_skip_the_queue() {
         let mut list = list(0);
-        (1..=2).for_each(|id| assert!(die(&mut list, id)));
+        for id in 1..=2 {
+            assert!(die(&mut list, id));
+        }
         for (second, expected) in (10..).zip([1, 2, 1, 2]) {
             assert!(die(&mut list, 1));
             assert_eq!(list.next_ping_target(at(second)).unwrap().id.number(), expected);
@@ -541,36 +574,34 @@ mod tests {
     }
 
     #[test]
-    fn a_saved_peer_that_dies_at_a_new_address_is_kept_like_any_dead_member() {
+    fn a_saved_peer_that_returns_and_then_dies_is_kept_like_any_dead_member() {
         let mut list = list(0);
         assert!(list.add_saved_peer(NodeId::new(1), 9, at(0)));
         list.remove(NodeId::new(1), Some(1));
         assert!(die(&mut list, 1));
+        assert_eq!(list.iter().map(|peer| peer.address).collect::<Vec<_>>(), [1]);
         assert_eq!([3_600, 3_601].map(|second| list.expire(HOUR, at(second))), [0, 1]);
     }
 
     #[test]
     fn members_that_return_or_are_lost_for_too_long_are_removed() {
         let mut list = list(0);
-        (1..=4).for_each(|id| assert!(die(&mut list, id)));
+        for id in 1..=4 {
+            assert!(die(&mut list, id));
+        }
         list.remove(NodeId::new(2), None);
         assert_eq!(list.expire(HOUR, at(3_603)), 2);
         assert_eq!(ids(&list), [4]);
         assert!(list.add_dead(NodeId::new(4), 5, Incarnation::new(0, 0, 7), at(4_000)));
         let peer = list.next_ping_target(at(4_001)).unwrap();
         let expected = (5, Some(Incarnation::new(0, 0, 7)), at(4_000));
-        assert_eq!((peer.address, peer.incarnation, peer.since), expected);
+        assert_eq!((peer.address, peer.incarnation, peer.lost_at), expected);
         assert_eq!(list.expire(HOUR, at(7_600)), 1);
         assert!(list.is_empty() && list.next_ping_target(at(7_600)).is_none());
     }
 
-    fn encoded(record: &Record) -> Vec<u8> {
-        let mut buffer = [0; MAX_SNAPSHOT_RECORD_LEN];
-        postcard::to_slice(record, &mut buffer).unwrap().to_vec()
-    }
-
     #[test]
-    fn the_longest_records_fit_and_read_back_equal() {
+    fn the_longest_snapshot_records_fit_and_read_back_equal() {
         let id = NodeId::new(u64::MAX);
         let address = SocketAddr::from((Ipv6Addr::from_bits(u128::MAX), u16::MAX));
         let local =
@@ -581,7 +612,7 @@ mod tests {
     }
 
     #[test]
-    fn records_need_no_separator() {
+    fn snapshot_records_need_no_separator() {
         let member = |id| Record::Member {
             id: NodeId::new(id),
             address: SocketAddr::from(([10, 0, 0, 1], 7_946)),

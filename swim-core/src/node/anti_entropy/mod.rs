@@ -39,8 +39,8 @@ use sync_schedule::{
 /// Burst size of the rate limit on responses to pull requests and reconciliations.
 const MAX_PAGES_BURST: u16 = 50;
 
-/// Maximum number of requests that a node answers in one member table reconciliation. This is half
-/// of the limit on packets in both directions.
+/// The most requests in one reconciliation, which is half of its packets. The responder does not
+/// count them, but scales its rate limit by this number.
 const MAX_RESPONDER_STEPS: u16 = MAX_STEPS as u16 / 2;
 
 /// How many times a pull request is sent to the same peer before trying another peer.
@@ -54,20 +54,6 @@ pub(super) struct AntiEntropy<A: Address, S: Storage> {
     page_limiter: RateLimiter,
     /// Rate-limits responses to the later steps of reconciliations.
     step_limiter: RateLimiter,
-}
-
-impl<A: Address, S: Storage> AntiEntropy<A, S> {
-    pub(super) fn new(config: &ValidatedConfig, storage: &S, now: Instant) -> Self {
-        Self {
-            sessions: SyncScheduler::new(now, config.min_sync_delay, &storage.limits()),
-            reply: ReplyBuilder::new(storage),
-            page_limiter: RateLimiter::new(config.max_pages_per_second, MAX_PAGES_BURST),
-            step_limiter: RateLimiter::new(
-                config.max_pages_per_second.saturating_mul(MAX_RESPONDER_STEPS),
-                MAX_PAGES_BURST.saturating_mul(MAX_RESPONDER_STEPS),
-            ),
-        }
-    }
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
@@ -102,7 +88,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         // A node whose table has already converged does not trust the peer's member count, so it
         // reconciles instead of pulling the whole table.
-        let may_pull = self.sync.sessions.may_pull_full_table() && !self.sync.sessions.is_converged;
+        let may_pull =
+            self.sync.sessions.may_pull_full_table() && !self.sync.sessions.is_converged();
         if may_pull && is_table_much_smaller(self.reported_live_count(), members) {
             self.start_table_pull(peer, members);
         } else {
@@ -119,7 +106,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             // More seeds may be waiting.
             self.sync.sessions.schedule_session(self.now);
             let receiver = Receiver::Any;
-            return self.reconcile_with(SyncPeer { address: seed, receiver, cookie: 0 });
+            self.reconcile_with(SyncPeer { address: seed, receiver, cookie: 0 });
+            return;
         }
         if self.config.anti_entropy
             && let Some(peer) = self.random_sync_peer()
@@ -207,7 +195,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         let Some(to) = self.accept_table_request(is_first, context) else {
-            return self.send_busy(seq, context);
+            self.send_busy(seq, context);
+            return;
         };
         self.stats.syncs_served.inc();
         self.sync.sessions.record_rows_from_inbound_sync(
@@ -251,7 +240,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         // that have left are ignored in this check, because digests do not cover them.
         if has_no_ranges && packet.updates().all(|it| it.state.status == Status::Left) {
             self.sync.sessions.record_digest_match(self.config.min_sync_delay);
-            return self.close_sync_session(seq);
+            self.close_sync_session(seq);
+            return;
         }
         if step == 1
             && is_table_much_smaller(self.reported_live_count(), members)
@@ -260,16 +250,19 @@ impl<A: Address, S: Storage> Node<A, S> {
             // Most rows are missing locally, so pull whole pages instead of searching for
             // differences.
             self.sync.sessions.remove(seq);
-            return self.start_table_pull(session.peer, members);
+            self.start_table_pull(session.peer, members);
+            return;
         }
         self.apply_sync_entries(seq, packet);
         // Rows without ranges are the sample of a peer that cannot reconcile. If some of them are
         // outdated, that peer is behind, and correcting them makes it pull.
         if has_no_ranges && self.sync.reply.is_empty() {
-            return self.fall_back_to_pull(seq, members);
+            self.fall_back_to_pull(seq, members);
+            return;
         }
         if self.sync.reply.is_empty() || step >= MAX_STEPS {
-            return self.close_sync_session(seq);
+            self.close_sync_session(seq);
+            return;
         }
         let step = step.saturating_add(1);
         self.sync.sessions.record_response(seq, self.sync_backoff().timeout, self.now);
@@ -359,9 +352,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn sync_backoff(&self) -> SyncBackoff {
-        let range = self.config.sync_timeout_range();
+        let bounds = self.config.sync_timeout_bounds();
         SyncBackoff {
-            timeout: self.detector.rtt_estimator.ack_timeout(None, range).timeout,
+            timeout: self.detector.rtt_estimator.ack_timeout(None, bounds).timeout,
             min_delay: self.config.min_sync_delay,
             max_delay: self.config.max_sync_delay,
         }
@@ -371,6 +364,20 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn random_sync_peer(&mut self) -> Option<SyncPeer<A>> {
         let live = self.table.pick_random::<1>(1, false, &mut self.rng, |_| true);
         to_sync_peer(self.table.record(*live.first()?)?)
+    }
+}
+
+impl<A: Address, S: Storage> AntiEntropy<A, S> {
+    pub(super) fn new(config: &ValidatedConfig, storage: &S, now: Instant) -> Self {
+        Self {
+            sessions: SyncScheduler::new(now, config.min_sync_delay, &storage.limits()),
+            reply: ReplyBuilder::new(storage),
+            page_limiter: RateLimiter::new(config.max_pages_per_second, MAX_PAGES_BURST),
+            step_limiter: RateLimiter::new(
+                config.max_pages_per_second.saturating_mul(MAX_RESPONDER_STEPS),
+                MAX_PAGES_BURST.saturating_mul(MAX_RESPONDER_STEPS),
+            ),
+        }
     }
 }
 

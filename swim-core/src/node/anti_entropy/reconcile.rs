@@ -537,7 +537,7 @@ impl<S: Storage> ReplyBuilder<S> {
 
     /// Returns the ranges that this packet only lists as differing: the incomplete ranges, and the
     /// ranges from `position` on that have not been described yet. If `rows_written` is `false`,
-    /// all ranges with rows to send are included too.
+    /// all ranges with rows to send or request are included too.
     fn deferred_ranges(
         &self,
         position: usize,
@@ -580,8 +580,8 @@ const fn max_hashes_per_entry(remaining: usize) -> usize {
 }
 
 /// Writes the updates for one row and returns whether they fit. Returns `None` if the row cannot be
-/// sent at all, because its metadata is incomplete or longer than a packet, or its death is only
-/// presumed.
+/// sent at all, because it is stale or has been removed, its metadata is incomplete or longer than
+/// a packet, or its death is only presumed.
 fn write_row<A: Address, S: Storage>(
     table: &MemberTable<A, S>,
     row_index: RowId,

@@ -32,7 +32,7 @@ pub(crate) struct ReconnectSchedule {
     next_at: Instant,
     /// Pings left in the current burst.
     burst_remaining: usize,
-    /// The current backoff delay of a node without live peers, or zero for any other node. Stored
+    /// The current backoff delay during a burst or without live peers, and otherwise zero. Stored
     /// in nanoseconds because the delay grows in small increments.
     delay_ns: u64,
     outstanding_seqs: heapless::Vec<u32, MAX_OUTSTANDING_PINGS, u8>,
@@ -40,7 +40,7 @@ pub(crate) struct ReconnectSchedule {
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Schedules a burst of reconnect attempts without waiting for the regular interval. Used when
-    /// this node has lost all other members.
+    /// this node is alone, or gets its first saved peer.
     pub(in crate::node) fn start_reconnect_burst(&mut self) {
         let soon = self.rng.duration_below(self.config.min_join_retry);
         let attempts = self.lost_peers.max_len();
@@ -91,7 +91,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             let max = self.config.max_join_retry;
             self.reconnect.back_off(min, max, &mut self.rng, self.now);
         } else {
-            let interval = self.config.scaled_reconnect_interval(self.table.live_count());
+            let interval = self.config.reconnect_interval_for(self.table.live_count());
             self.reconnect.schedule_next(interval, &mut self.rng, self.now);
         }
     }
@@ -168,9 +168,9 @@ impl ReconnectSchedule {
         self.next_at = now.saturating_add(rng.jittered(interval));
     }
 
-    /// Schedules the next ping of a node without live peers, using exponential backoff. The backoff
-    /// delay grows from `min` to `max`, the bounds of the join retry delay. Several pings are sent
-    /// within each backoff interval, because any of them may be lost.
+    /// Schedules the next ping of a burst or of a node without live peers, using exponential
+    /// backoff. The backoff delay grows from `min` to `max`, the bounds of the join retry delay.
+    /// Several pings are sent within each backoff interval, because any of them may be lost.
     fn back_off(
         &mut self,
         min: CompactDuration,

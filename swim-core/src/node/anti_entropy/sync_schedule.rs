@@ -2,7 +2,7 @@
 //!
 //! Tables differ briefly whenever gossip is in flight, so a *converged* node syncs only if a
 //! difference persists: if three digests in a row mismatch over at least two seconds, or if the
-//! same difference is seen again after two seconds.
+//! same difference is seen again after two seconds (on a LAN).
 //!
 //! A node that has just started, or has just received many rows, is *diverged*. It syncs at the
 //! first mismatch, and continues with other members at doubling delays, until several syncs in a
@@ -68,7 +68,7 @@ const FAILURE_DELAY_FACTOR: u32 = 20;
 pub(crate) struct SyncScheduler<A, L: Limits> {
     sessions: L::List<SyncSession<A>, { EmbeddedLimits::MAX_SYNC_SESSIONS }, MAX_SYNC_SESSIONS>,
     /// Whether the table is considered converged, because recent sessions brought few new rows.
-    pub is_converged: bool,
+    is_converged: bool,
     /// When the local node last started up or received many rows at once.
     diverged_at: Option<Instant>,
     mismatch_streak: u8,
@@ -137,7 +137,7 @@ pub(super) struct SyncBackoff {
 /// An action that the node must take for its sync sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SyncAction<A> {
-    /// Start a reconciliation with a random member.
+    /// Start a sync with a waiting seed or a random member.
     Start,
     /// Retransmit this session's request.
     Retransmit(SyncSession<A>),
@@ -428,6 +428,16 @@ impl<A: Copy + PartialEq, L: Limits> SyncScheduler<A, L> {
         self.sessions.reset();
         self.progress = SyncTotals::default();
         self.next_at = None;
+    }
+
+    /// Stops counting as converged, without scheduling a session.
+    pub(crate) const fn reset_convergence(&mut self) {
+        self.is_converged = false;
+    }
+
+    /// Returns `true` if recent sessions have brought few new rows.
+    pub(crate) const fn is_converged(&self) -> bool {
+        self.is_converged
     }
 
     /// Returns `true` if the local table agrees with the other members' tables, as far as the node

@@ -27,7 +27,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let width = u64::MAX.checked_div(slices as u64).unwrap_or(u64::MAX);
         // If this node has already converged, the members that it knows lack the same rows as it
         // does, so pull only from `peer`.
-        let wanted = if self.sync.sessions.is_converged { 0 } else { slices };
+        let wanted = if self.sync.sessions.is_converged() { 0 } else { slices };
         let others =
             self.table.pick_random::<MAX_SYNC_SESSIONS>(wanted, false, &mut self.rng, |row| {
                 row.address() != Some(peer.address)
@@ -62,13 +62,14 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.sync.sessions.record_response(page.seq, self.sync_backoff().timeout, self.now);
         let Some(session) = session else { return };
         if outcome == PageOutcome::More && !self.has_partial_view() {
-            return self.send_sync_request(session);
+            self.send_sync_request(session);
+            return;
         }
         self.close_sync_session(session.seq);
         // Pages omit dead members. If the pull yielded few new rows, reconcile with the same peer,
         // because it may be the only peer whose table differs.
         let may_differ =
-            self.sync.sessions.is_converged && !self.sync.sessions.may_pull_full_table();
+            self.sync.sessions.is_converged() && !self.sync.sessions.may_pull_full_table();
         if may_differ && !self.has_partial_view() && self.sync.reply.supports_reconciliation() {
             self.reconcile_with(session.peer);
         }
@@ -90,7 +91,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Continues a session as a pull, because its peer, which lists `members`, cannot reconcile.
     pub(super) fn fall_back_to_pull(&mut self, seq: u32, members: u32) {
         // A node that has not converged also syncs without any lasting difference.
-        if self.sync.sessions.is_converged {
+        if self.sync.sessions.is_converged() {
             self.sweep_for_missed_departures(members);
         }
         self.sync.sessions.record_response(seq, self.sync_backoff().timeout, self.now);
@@ -114,10 +115,12 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// `poll_transmit` encodes the packet.
     pub(in crate::node) fn handle_pull(&mut self, pull: Pull, context: &PacketContext<'_, A>) {
         if !self.crypto.secret.is_valid_cookie(pull.cookie, context.from, self.now) {
-            return self.send_cookie_challenge(pull.seq, context);
+            self.send_cookie_challenge(pull.seq, context);
+            return;
         }
         let Some(to) = self.accept_table_request(true, context) else {
-            return self.send_busy(pull.seq, context);
+            self.send_busy(pull.seq, context);
+            return;
         };
         self.stats.pages_sent.inc();
         let body = Body::TablePage(pull);

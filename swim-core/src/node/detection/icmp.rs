@@ -63,7 +63,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             };
             if self.is_host_ping_port(address, seq) {
                 if let Some(probe) = self.detector.prober.find_by_seq_mut(seq) {
-                    probe.host_responded = true;
+                    probe.record_host_response();
                 }
                 return Ok(());
             }
@@ -93,7 +93,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         // Do not use an untrusted error even as a hint. A forged error would end probe stages early
         // and exclude relays whose responses are needed to raise a suspicion (witness rule).
         if self.config.distrust_icmp {
-            return self.stats.port_unreachable_unverified.inc();
+            self.stats.port_unreachable_unverified.inc();
+            return;
         }
         if !self.is_alive() {
             return;
@@ -176,7 +177,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let Some(probe) = self.detector.prober.find_active_mut(target) else { return false };
         let Some(accusers) = probe.port_unreachable_accusers(local) else { return false };
         let may_still_ack = self.crypto.packets.requires_encryption()
-            && probe.defer_until_first_ack_timeout(self.now);
+            && probe.end_stage_at_first_ack_timeout(self.now);
         if may_still_ack || self.unchanged_target_record(target).is_none() {
             return false;
         }
@@ -249,7 +250,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let target =
             prober.find_active_probe_target(|target| self.table.is_at_address(target.id, from));
         if let Some(probe) = target.and_then(|target| prober.find_active_mut(target)) {
-            probe.is_address_reused = true;
+            probe.record_address_reuse();
         }
     }
 
@@ -268,7 +269,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         // An attacker who sees the ping can echo it, or make another member respond to it.
         if !self.config.distrust_icmp {
-            probe.is_address_reused = true;
+            probe.record_address_reuse();
         }
         true
     }

@@ -44,6 +44,7 @@ pub(in crate::node) struct IsolationTracker {
     withheld_since: Instant,
     /// The value of `is_isolated` that was last reported to the application.
     reported: bool,
+    /// Whether a member has died since the last contact. It still counts as one silent member.
     has_death_since_contact: bool,
 }
 

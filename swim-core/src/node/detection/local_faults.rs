@@ -1,12 +1,19 @@
-//! Local faults: how a node notices that it is slow itself, so that it does not blame its peers.
+//! Local faults: how a node detects that it is the slow one, so that it does not blame its peers.
 //!
-//! - **Stall detection**: when a process is suspended or starved of CPU, its timers fire late and
-//!   its packets are old. Neither says anything about other members, so it discards its probes.
-//! - **Local health** (Lifeguard section IV-A): stalls and probes without any response raise a
-//!   score that extends the node's timeouts.
-//! - **Flap damping**: a node that refutes repeatedly while its own probes are late or lost
-//!   announces in its record that it is *unstable*. Refutations alone are not evidence, because a
-//!   healthy node also refutes after a partition, or when a faulty member accuses it.
+//! Stalls and unanswered probes feed two scores. Local health extends this node's timeouts, and the
+//! unstable flag makes its peers wait longer.
+//!
+//! **Stall detection** ([`StallTracker`]): when a process is suspended or starved of CPU, its
+//! timers fire late and its packets are old. Neither says anything about other members, so the node
+//! discards its probes.
+//!
+//! **Local health** ([`LocalHealth`]; Lifeguard section IV-A): stalls and probes without any
+//! response raise the score, and acked probes lower it.
+//!
+//! **Flap damping** ([`FlapDetector`]): a node that refutes repeatedly while its own probes are
+//! late or lost announces in its record that it is *unstable*, until [`STABLE_AFTER_PROBES`] probes
+//! have gone well. Refutations alone are not evidence, because a healthy node also refutes after a
+//! partition, or when a faulty member accuses it.
 
 use crate::address::Address;
 use crate::member::Status;
@@ -16,9 +23,6 @@ use crate::node::detection::prober::{AckSource, MatchedProbeAck};
 use crate::storage::{Counter, Storage};
 use crate::time::{CompactDuration, Instant};
 
-/// The highest (worst) local health score.
-const MAX_HEALTH_SCORE: u8 = 8;
-
 /// Time after a stall within which the process is assumed to have read all the packets that queued
 /// up.
 const BACKLOG_DRAIN_TIME: CompactDuration = CompactDuration::from_secs(1);
@@ -26,21 +30,19 @@ const BACKLOG_DRAIN_TIME: CompactDuration = CompactDuration::from_secs(1);
 /// A stall is long enough to cause a suspicion if it lasts `pause_tolerance` divided by this value.
 const LONG_STALL_DIVISOR: u32 = 2;
 
+/// The highest (worst) local health score.
+const MAX_HEALTH_SCORE: u8 = 8;
+
 /// Number of good probes after which an unstable node becomes stable again.
 pub const STABLE_AFTER_PROBES: u8 = 60;
 
-/// One late or unanswered probe cancels out this many probes that were acked in time.
+/// One late or unanswered probe, or a short stall, cancels out this many probes that were acked in
+/// time.
 const BAD_PROBE_WEIGHT: u8 = 2;
 
-/// Limits the evidence of a local problem, so that four good probes clear the node of blame.
+/// Limits the evidence of a local problem, so that four good probes lower the score to
+/// [`BAD_PROBE_WEIGHT`], at which a refutation no longer counts.
 const MAX_LOCAL_PROBLEM_SCORE: u8 = 3 * BAD_PROBE_WEIGHT;
-
-/// A saturating local health score. Zero means healthy, and the higher the score, the more likely
-/// it is that the local node is the cause of failed probes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct LocalHealth {
-    score: u8,
-}
 
 /// The most recent stall.
 #[derive(Clone, Copy, Debug)]
@@ -50,11 +52,17 @@ pub(crate) struct StallTracker {
     ended_at: Instant,
 }
 
+/// A saturating local health score. Zero means healthy, and the higher the score, the more likely
+/// it is that the local node is the cause of failed probes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LocalHealth {
+    score: u8,
+}
+
 /// Decides whether the local node is unstable.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FlapDetector {
-    /// Number of probes that must still be acked in time before the local node's past refutations
-    /// are forgotten.
+    /// Good probes still needed before the detector resets and the node is stable.
     probes_needed: u8,
     has_refuted: bool,
     is_unstable: bool,
@@ -70,7 +78,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         let Some(due) = self.next_deadline() else { return };
         let lateness = now.compact_since(due);
         let tolerated = self.config.scaled.min_stall.max(self.config.scaled.min_ack_timeout);
-        if lateness <= tolerated || self.is_alone() || !self.is_alive() {
+        if lateness <= tolerated {
+            return;
+        }
+        // Without peers, or outside the cluster, the node runs no probes that a stall could fail.
+        if self.is_alone() || !self.is_alive() {
             return;
         }
         self.detector.stall.record_stall(self.now, now);
@@ -81,7 +93,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.detector.skip_pause(lateness);
         self.detector.health.worsen();
         if lateness < self.config.pause_tolerance.div_by(LONG_STALL_DIVISOR) {
-            self.detector.flaps.record_bad_local_probe();
+            self.detector.flaps.record_bad_probe();
         } else {
             self.detector.flaps.record_long_stall();
         }
@@ -92,28 +104,30 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.detector.health.worsen();
         // Relays are also silent if they are overloaded or behind a partition.
         if self.now.compact_since(self.detector.last_contact_at) >= silence {
-            self.detector.flaps.record_bad_local_probe();
+            self.detector.flaps.record_bad_probe();
         }
     }
 
     /// Counts an acked probe as evidence that this node is stable, or as evidence of instability if
-    /// the probe was slow or needed a retry.
+    /// the ack was slow or the first stage got no response.
     pub(super) fn record_acked_probe(&mut self, acked: MatchedProbeAck) {
         let limit = self.config.probe_timeout;
         let is_slow = matches!(acked.ack_source, AckSource::Target(Some(took)) if took > limit);
         if !is_slow && !acked.was_first_stage_silent {
-            return self.record_good_probe();
+            self.record_good_probe();
+            return;
         }
         // A late ack from an unstable member says nothing about this node's own health.
         if self.table.find_record(acked.target.id).is_some_and(|target| !target.is_unstable()) {
-            self.detector.flaps.record_bad_local_probe();
+            self.detector.flaps.record_bad_probe();
         }
     }
 
     /// Records a good probe, and announces that this node is stable again if enough probes have
     /// succeeded.
     pub(super) fn record_good_probe(&mut self) {
-        if self.detector.flaps.record_good_probe() && self.is_alive() {
+        let has_recovered = self.detector.flaps.record_good_probe();
+        if has_recovered && self.is_alive() {
             self.raise_incarnation(self.incarnation());
         }
     }
@@ -133,11 +147,37 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 }
 
-impl LocalHealth {
-    pub(in crate::node) const fn score(self) -> u8 {
-        self.score
+impl StallTracker {
+    pub(super) const fn new(now: Instant) -> Self {
+        Self { began_at: now, ended_at: now }
     }
 
+    /// Records a stall that lasted from `began_at` to `now`.
+    fn record_stall(&mut self, began_at: Instant, now: Instant) {
+        // Packets that arrived during the previous stall may still be unread.
+        if began_at.compact_since(self.ended_at) >= BACKLOG_DRAIN_TIME {
+            self.began_at = began_at;
+        }
+        self.ended_at = now;
+    }
+
+    /// Records the end of a sleep, during which no packets were queued.
+    pub(in crate::node) fn record_wake_up(&mut self, now: Instant) {
+        *self = Self::new(now);
+    }
+
+    pub(in crate::node) const fn ended_at(self) -> Instant {
+        self.ended_at
+    }
+
+    /// Returns how long a packet read at `now` may have been queued because of a stall.
+    pub(in crate::node) fn max_queueing_delay(self, now: Instant) -> CompactDuration {
+        let is_drained = now.compact_since(self.ended_at) >= BACKLOG_DRAIN_TIME;
+        if is_drained { CompactDuration::ZERO } else { self.ended_at.compact_since(self.began_at) }
+    }
+}
+
+impl LocalHealth {
     /// Lowers the score after a probe was acked.
     pub(super) const fn improve(&mut self) {
         self.score = self.score.saturating_sub(1);
@@ -153,62 +193,33 @@ impl LocalHealth {
     pub(super) fn scale_timeout(self, timeout: CompactDuration) -> CompactDuration {
         timeout.saturating_mul(u32::from(self.score / 2).saturating_add(1))
     }
-}
 
-impl StallTracker {
-    pub(super) const fn new(now: Instant) -> Self {
-        Self { began_at: now, ended_at: now }
-    }
-
-    pub(in crate::node) const fn ended_at(self) -> Instant {
-        self.ended_at
-    }
-
-    /// Returns how long a packet read at `now` may have been queued because of a stall.
-    pub(in crate::node) fn max_queueing_delay(self, now: Instant) -> CompactDuration {
-        let is_drained = now.compact_since(self.ended_at) >= BACKLOG_DRAIN_TIME;
-        if is_drained { CompactDuration::ZERO } else { self.ended_at.compact_since(self.began_at) }
-    }
-
-    /// Records the end of a sleep, during which no packets were queued.
-    pub(in crate::node) fn record_planned_pause(&mut self, now: Instant) {
-        *self = Self::new(now);
-    }
-
-    /// Records a stall that lasted from `began_at` to `now`.
-    fn record_stall(&mut self, began_at: Instant, now: Instant) {
-        // Packets that arrived during the previous stall may still be unread.
-        if began_at.compact_since(self.ended_at) >= BACKLOG_DRAIN_TIME {
-            self.began_at = began_at;
-        }
-        self.ended_at = now;
+    pub(in crate::node) const fn score(self) -> u8 {
+        self.score
     }
 }
 
 impl FlapDetector {
-    pub(in crate::node) fn is_unstable(self) -> bool {
-        self.is_unstable
-    }
-
     /// Records a probe that was acked in time. Returns whether the node has just become stable
     /// again.
-    pub(super) fn record_good_probe(&mut self) -> bool {
+    fn record_good_probe(&mut self) -> bool {
         self.local_problem_score = self.local_problem_score.saturating_sub(1);
         self.probes_needed = self.probes_needed.saturating_sub(1);
-        self.probes_needed == 0 && core::mem::take(self).is_unstable()
+        if self.probes_needed > 0 {
+            return false;
+        }
+        let was_unstable = self.is_unstable;
+        *self = Self::default();
+        was_unstable
     }
 
-    /// Records a probe that was acked late, or to which not even the relays responded.
-    fn record_bad_local_probe(&mut self) {
+    /// Records a probe that was acked late, or to which not even the relays responded, or a short
+    /// stall.
+    fn record_bad_probe(&mut self) {
         let needed = self.probes_needed.saturating_add(BAD_PROBE_WEIGHT);
         self.probes_needed = needed.min(STABLE_AFTER_PROBES);
         self.local_problem_score =
             self.local_problem_score.saturating_add(BAD_PROBE_WEIGHT).min(MAX_LOCAL_PROBLEM_SCORE);
-    }
-
-    /// Records that the recent bad probes were not the local node's fault after all.
-    fn clear_local_problems(&mut self) {
-        self.local_problem_score = 0;
     }
 
     /// Records that the local process stalled for long enough to be suspected, which restarts the
@@ -224,6 +235,7 @@ impl FlapDetector {
     fn record_refutation(&mut self) {
         // One bad probe is not enough, because a healing partition can cause both.
         if self.local_problem_score > BAD_PROBE_WEIGHT {
+            // Only a repeated refutation makes the node unstable.
             self.is_unstable = self.has_refuted;
             self.probes_needed = STABLE_AFTER_PROBES;
         }
@@ -231,18 +243,29 @@ impl FlapDetector {
         // probes have had time to fail. Without bad probes, the next good one forgets it.
         self.has_refuted = true;
     }
+
+    /// Records that the recent bad probes were not the local node's fault after all.
+    fn clear_local_problems(&mut self) {
+        self.local_problem_score = 0;
+    }
+
+    pub(in crate::node) fn is_unstable(self) -> bool {
+        self.is_unstable
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const AT: fn(u64) -> Instant = Instant::from_secs;
+    fn at(seconds: u64) -> Instant {
+        Instant::from_secs(seconds)
+    }
 
     fn unstable() -> FlapDetector {
         let mut flaps = FlapDetector::default();
-        flaps.record_bad_local_probe();
-        flaps.record_bad_local_probe();
+        flaps.record_bad_probe();
+        flaps.record_bad_probe();
         flaps.record_refutation();
         assert!(!flaps.is_unstable(), "one refutation is not enough");
         flaps.record_refutation();
@@ -255,19 +278,40 @@ mod tests {
     }
 
     #[test]
-    fn the_score_saturates_at_both_ends_and_every_two_points_extend_a_timeout_once() {
+    fn packets_may_have_waited_for_as_long_as_the_stall() {
+        let mut stall = StallTracker::new(Instant::ZERO);
+        stall.record_stall(at(5), at(9));
+        let max_queueing_delay = [9_000, 9_999, 10_000]
+            .map(|millis| stall.max_queueing_delay(Instant::from_millis(millis)));
+        assert_eq!(max_queueing_delay, [4, 4, 0].map(CompactDuration::from_secs));
+    }
+
+    #[test]
+    fn a_short_stall_does_not_hide_the_long_one_before_it() {
+        let mut stall = StallTracker::new(Instant::ZERO);
+        stall.record_stall(at(5), at(9));
+        stall.record_stall(at(9), at(10));
+        assert_eq!(stall.max_queueing_delay(at(10)), CompactDuration::from_secs(5));
+    }
+
+    #[test]
+    fn the_health_score_saturates_and_every_two_points_extend_a_timeout_once() {
         let mut health = LocalHealth::default();
         health.improve();
         assert_eq!(
             (health.score, health.scale_timeout(CompactDuration::from_secs(1)).as_secs()),
             (0, 1)
         );
-        (0..3).for_each(|_| health.worsen());
+        for _ in 0..3 {
+            health.worsen();
+        }
         assert_eq!(
             (health.score, health.scale_timeout(CompactDuration::from_secs(1)).as_secs()),
             (3, 2)
         );
-        (0..200).for_each(|_| health.worsen());
+        for _ in 0..200 {
+            health.worsen();
+        }
         assert_eq!(
             (health.score, health.scale_timeout(CompactDuration::from_secs(1)).as_secs()),
             (8, 5)
@@ -277,26 +321,11 @@ mod tests {
     }
 
     #[test]
-    fn packets_may_have_waited_for_as_long_as_the_stall() {
-        let mut stall = StallTracker::new(Instant::ZERO);
-        stall.record_stall(AT(5), AT(9));
-        let max_queueing_delay =
-            [9_000, 9_999, 10_000].map(|at| stall.max_queueing_delay(Instant::from_millis(at)));
-        assert_eq!(max_queueing_delay, [4, 4, 0].map(CompactDuration::from_secs));
-    }
-
-    #[test]
-    fn a_short_stall_does_not_hide_the_long_one_before_it() {
-        let mut stall = StallTracker::new(Instant::ZERO);
-        stall.record_stall(AT(5), AT(9));
-        stall.record_stall(AT(9), AT(10));
-        assert_eq!(stall.max_queueing_delay(AT(10)), CompactDuration::from_secs(5));
-    }
-
-    #[test]
     fn refutations_do_not_count_while_probes_go_well() {
         let mut flaps = FlapDetector::default();
-        (0..300).for_each(|_| flaps.record_refutation());
+        for _ in 0..300 {
+            flaps.record_refutation();
+        }
         assert!(!flaps.is_unstable());
         assert_eq!(probes_until_stable(flaps), None);
     }
@@ -309,8 +338,8 @@ mod tests {
             if is_followed_by_good_probe {
                 flaps.record_good_probe();
             }
-            flaps.record_bad_local_probe();
-            flaps.record_bad_local_probe();
+            flaps.record_bad_probe();
+            flaps.record_bad_probe();
             flaps.record_refutation();
             assert_eq!(flaps.is_unstable(), !is_followed_by_good_probe);
         }
@@ -320,8 +349,10 @@ mod tests {
     fn bad_probes_and_stalls_delay_the_recovery() {
         let mut flaps = unstable();
         assert_eq!(probes_until_stable(flaps), Some(STABLE_AFTER_PROBES));
-        (0..50).for_each(|_| assert!(!flaps.record_good_probe()));
-        flaps.record_bad_local_probe();
+        for _ in 0..50 {
+            assert!(!flaps.record_good_probe());
+        }
+        flaps.record_bad_probe();
         assert_eq!(probes_until_stable(flaps), Some(12));
         flaps.record_long_stall();
         assert_eq!(probes_until_stable(flaps), Some(STABLE_AFTER_PROBES));

@@ -30,11 +30,13 @@ use local_faults::{FlapDetector, LocalHealth, StallTracker};
 use prober::Prober;
 use relay::RelayedProbes;
 use relay_selection::ReachabilityWitnesses;
+use rotation::PeriodSynchronizer;
 use rtt::RttEstimator;
 
 /// The state of the failure detector. `A` is the address type.
 pub(crate) struct FailureDetector<A, L: Limits> {
     pub prober: Prober<L>,
+    pub period_sync: PeriodSynchronizer,
     pub relays: RelayedProbes<A, L>,
     /// The local health multiplier (Lifeguard).
     pub health: LocalHealth,
@@ -53,6 +55,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
     pub(super) fn new(limits: &L, first_probe_at: Instant, now: Instant) -> Self {
         Self {
             prober: Prober::new(first_probe_at, limits),
+            period_sync: PeriodSynchronizer::default(),
             relays: RelayedProbes::new(limits),
             health: LocalHealth::default(),
             flaps: FlapDetector::default(),

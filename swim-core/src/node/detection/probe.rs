@@ -29,8 +29,9 @@ use crate::wire::{
 const UNSTABLE_WAIT_MULTIPLIER: u32 = 2;
 
 impl<A: Address, S: Storage> Node<A, S> {
-    pub(in crate::node) fn step_probe(&mut self) {
-        // Any remaining steps run in the next call, which is due immediately.
+    pub(in crate::node) fn run_probe_timers(&mut self) {
+        // A stage sends its ping-reqs, a ping and a host ping. Any remaining steps run in the next
+        // call, which is due immediately.
         let max_packets = usize::from(self.config.indirect_probes).saturating_add(2);
         for _ in 0..=self.detector.prober.max_probes() {
             if !self.outbox.can_fit(max_packets) {
@@ -53,7 +54,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn start_probe(&mut self) {
         // A node that has not joined yet must not impose its own period number on the cluster.
         if !self.is_alone() {
-            self.detector.prober.period_sync.advance();
+            self.detector.period_sync.advance();
         }
         self.detector.prober.schedule_next(self.config.probe_interval, self.now);
         self.age_partial_view();
@@ -69,7 +70,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         };
         let seq = self.random_seq();
         if !self.detector.prober.add(self.new_probe(target, seq)) {
-            return self.stats.probes_skipped.inc();
+            self.stats.probes_skipped.inc();
+            return;
         }
         let seq = first_ping_seq(seq);
         let digest = self.digest(seq);
@@ -129,22 +131,23 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.detector.prober.postpone_probe_stage(seq, extra_wait, self.now) {
             // Ping again, because otherwise one lost packet would leave the target nothing to ack
             // during the extended wait.
-            return self.send_probe_ping(address, ping);
+            self.send_probe_ping(address, ping);
+            return;
         }
         let nack_after_ms = self.detector.nack_after_ms(&self.config);
         let request = PingRequest { seq, target, address, known_state, nack_after_ms };
         let wanted = self.config.indirect_probes.into();
         let relays = self.detector.select_relays(&request, wanted, &self.table, &mut self.rng);
         let wait = self.detector.stage_timeout(&row, &relays, &self.table, &self.config);
-        let has_host = row.accusers().has_host_response();
+        let is_host_up = row.accusers().has_host_response();
         let is_local_address = address == self.address();
         self.send_probe_ping(address, ping);
         let Some(probe) = self.detector.prober.find_by_seq_mut(seq) else { return };
-        probe.step_at = Some(self.now.saturating_add(wait));
+        probe.set_stage_deadline(self.now.saturating_add(wait));
         if is_local_address {
-            probe.is_address_reused = true;
-        } else if has_host {
-            probe.host_responded = true;
+            probe.record_address_reuse();
+        } else if is_host_up {
+            probe.record_host_response();
         } else if probe.needs_host_ping() {
             self.send_host_ping(address, target, seq);
         }
@@ -181,7 +184,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.follow_up_probe_ack(ack, context);
         }
         self.record_acked_probe(acked);
-        if acked.late {
+        if acked.is_late {
             self.stats.acks_late.inc();
         } else {
             self.stats.probes_acked.inc();
@@ -221,13 +224,15 @@ impl<A: Address, S: Storage> Node<A, S> {
         let Nack { seq, reason } = nack;
         if reason == NackReason::WrongTarget {
             let is_expected = self.handle_reply_from_reused_address(seq, sender, context.from);
-            return self.stats.acks_unexpected.inc_if(!is_expected);
+            self.stats.acks_unexpected.inc_if(!is_expected);
+            return;
         }
         let port_unreachable = reason == NackReason::PortUnreachable;
         let is_port_closed = port_unreachable && !self.config.distrust_icmp;
         let Some(target) = self.detector.prober.handle_nack(seq, sender, is_port_closed, self.now)
         else {
-            return self.stats.acks_unexpected.inc();
+            self.stats.acks_unexpected.inc();
+            return;
         };
         // A relay that trusts ICMP errors nacks immediately, so the probe may finish before the
         // target's host responds to this node. Treat the relay's ICMP error as evidence that the
@@ -236,7 +241,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             && self.config.distrust_icmp
             && let Some(probe) = self.detector.prober.find_by_seq_mut(seq)
         {
-            probe.host_responded = true;
+            probe.record_host_response();
         }
         self.stats.nacks_received.inc();
         self.record_contact(context);
@@ -262,16 +267,17 @@ impl<A: Address, S: Storage> Node<A, S> {
             relays: failure.relays_requested,
             nacks: failure.nacks,
             nacked_by: node.accuser_ids(&failure.nackers),
-            host_responded: failure.host_responded,
+            host_responded: failure.is_target_paused,
             suspects: may_suspect,
         });
         if !may_suspect {
             self.detector.witnesses.record_probe_without_response(self.now);
-            return self.stats.suspicions_withheld.inc();
+            self.stats.suspicions_withheld.inc();
+            return;
         }
         // Relays as accusers: their nacks count as confirmations.
         let mut accusers = Accusers::single(Accuser::from(self.id())).union(&failure.nackers);
-        if failure.host_responded {
+        if failure.is_target_paused {
             accusers.record_host_response();
         }
         let credit = self.detector.silence_credit(&failure, &self.config);

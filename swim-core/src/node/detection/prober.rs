@@ -5,28 +5,32 @@
 //! follow an unacked ping, and any ack ends the probe.
 //!
 //! ```text
-//! start      timeout           all nacked, or two timeouts
+//! start      timeout           all nacked, or stage timeout
 //! | ping ----| ping, k relays -| ping, k others -| ping, k others -| result
 //! ```
 //!
-//! Probes are cheap, whereas gossip about a suspect is expensive. In a cluster with 30% packet
-//! loss, using three stages instead of one reduces the number of suspicions by a factor of 30.
+//! Probes are cheap, whereas gossip about a suspect is expensive. `PROTOCOL.md` gives the effect of
+//! the extra stages under packet loss.
 //!
 //! A probe applies to one specific [record](RecordVersion) of its target. The result does not carry
 //! over to a later record, because the process may have restarted at a different address.
 //!
-//! A probe also collects the evidence from ICMP errors, on which `icmp.rs` acts. A **postponed
-//! probe** delays its stages, because its target is unstable and the target's host responds.
+//! One probe starts in each period. An *unscheduled probe* is an extra one, which starts on a hint
+//! that a member has failed.
+//!
+//! A probe collects the evidence from ICMP errors, on which `icmp.rs` acts. That includes the
+//! response to the *host ping*, which goes to a closed port and shows whether the host is up.
+//!
+//! A **postponed probe** delays its stages, because its target is unstable and the host responds.
 
 use crate::member::{Accuser, NodeId, RecordVersion};
 use crate::merge::{Accusers, MAX_ACCUSERS};
-use crate::node::detection::rotation::PeriodSynchronizer;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_PROBES};
 use crate::time::{CompactDuration, Instant};
 
 /// Number of stages in a probe. In each stage the target is pinged again directly, and new
 /// relays ping it twice.
-pub(crate) const STAGES: u8 = 3;
+pub(super) const STAGES: u8 = 3;
 
 /// Maximum number of relays that receive a ping-req during one probe, across all stages.
 pub const MAX_RELAYS_PER_PROBE: usize = 12;
@@ -36,6 +40,7 @@ const MAX_PINGS: usize = STAGES as usize + 1;
 
 /// Mask for the low bits of a sequence number, which hold the index of the ping within its probe.
 const PING_INDEX_MASK: u32 = 0b11;
+const _: () = assert!(MAX_PINGS <= PING_INDEX_MASK as usize + 1);
 
 /// Minimum time for which a late ack is still used as an RTT sample, measured from the start of the
 /// probe.
@@ -45,15 +50,18 @@ const MIN_LATE_ACK_WINDOW: CompactDuration = CompactDuration::from_secs(10);
 /// [`MIN_LATE_ACK_WINDOW`] applies.
 const LATE_ACK_TIMEOUT_MULTIPLIER: u32 = 14;
 
+/// Number of times that the local node must find the target's port unreachable. One error may be a
+/// restart.
+const MIN_LOCAL_UNREACHABLE_ERRORS: u8 = 2;
+
 /// Number of relays that, in addition to the local node, must find the target's port unreachable
 /// before the target is declared dead immediately.
 const MIN_UNREACHABLE_RELAYS: usize = 2;
 
-/// Tracks the probes in flight, the start time of the next probe, and the protocol period number.
+/// Tracks the active and recently failed probes, and the start time of the next probe.
 pub(crate) struct Prober<L: Limits> {
-    in_flight: L::List<Probe, { EmbeddedLimits::MAX_PROBES }, MAX_PROBES>,
-    next_at: Instant,
-    pub period_sync: PeriodSynchronizer,
+    probes: L::List<Probe, { EmbeddedLimits::MAX_PROBES }, MAX_PROBES>,
+    next_probe_at: Instant,
 }
 
 /// A probe of one member. The probe is kept after it fails, because late acks are still useful as
@@ -64,25 +72,30 @@ pub(super) struct Probe {
     seq: u32,
     pub target: RecordVersion,
     timeout: CompactDuration,
-    /// Number of rounds of indirect probes (ping-reqs) started so far. The number of direct pings
-    /// sent is `stage + 1`.
+    /// Number of stages started so far. The number of direct pings sent is `stage + 1`.
     stage: u8,
     started_at: Instant,
     /// When each ping was sent, in microseconds since the start of the probe.
-    sent_after: [u32; MAX_PINGS],
+    sent_after_micros: [u32; MAX_PINGS],
     /// When the current stage ends, or `None` once the probe has finished.
-    pub step_at: Option<Instant>,
+    stage_deadline: Option<Instant>,
     requests: heapless::Vec<RelayRequest, MAX_RELAYS_PER_PROBE, u8>,
-    /// Number of ICMP port unreachable errors that the local node has received for the target.
-    unreachable_count: u8,
-    /// Whether the target's host has responded to the host ping.
-    pub host_responded: bool,
-    /// Whether a different node or program has responded at the target's address.
-    pub is_address_reused: bool,
+    host: HostEvidence,
     /// Whether the probe was extended to wait for an unstable member.
     was_postponed: bool,
     /// Whether the probe was started outside the regular probe schedule.
     is_unscheduled: bool,
+}
+
+/// What a probe has learned from the target's host.
+#[derive(Debug, Default)]
+struct HostEvidence {
+    /// Whether the host is known to be up, usually from the host ping.
+    has_responded: bool,
+    /// Number of ICMP port unreachable errors that the local node has received for the target.
+    unreachable_count: u8,
+    /// Whether a different node or program has the target's address.
+    is_address_reused: bool,
 }
 
 /// A ping-req that was sent to a relay.
@@ -94,17 +107,17 @@ struct RelayRequest {
     reads_icmp: bool,
 }
 
+/// The outcome of a ping-req.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-/// What has become of a ping-req.
 enum RelayResponse {
     /// The relay has not responded yet.
-    None,
+    Pending,
     /// The relay received no ack from the target.
     Nack,
     /// The relay received an ICMP port unreachable error from the target's host.
-    Unreachable,
+    TargetUnreachable,
     /// The relay's own port is unreachable, so the relay cannot respond and is not counted.
-    Gone,
+    RelayUnreachable,
 }
 
 /// The prober's next action.
@@ -121,16 +134,16 @@ pub(super) enum ProbeAction {
 /// The details of a probe that received no ack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ProbeFailure {
-    /// Number of relays that were sent a ping-req.
+    /// Number of relays that were sent a ping-req, excluding those whose own port is unreachable.
     pub relays_requested: u8,
-    /// Number of relays that responded with a nack.
+    /// Number of relays that responded with a nack or with port unreachable.
     pub nacks: u8,
     /// The first relays that sent a nack.
     pub nackers: Accusers,
     /// How long the target has been silent since the first stage started.
     pub silence: CompactDuration,
-    /// Whether the target's host responded to the host ping.
-    pub host_responded: bool,
+    /// Whether the host responded and nothing indicates that the process exited.
+    pub is_target_paused: bool,
 }
 
 /// The source of an ack.
@@ -150,71 +163,68 @@ pub(crate) struct MatchedProbeAck {
     pub target: RecordVersion,
     pub ack_source: AckSource,
     /// Whether the ack arrived after the probe had already failed.
-    pub late: bool,
-    /// Whether the first round of indirect probes (ping-reqs) ended without an ack or a nack.
+    pub is_late: bool,
+    /// Whether the first stage had ended, and no relay had responded.
     pub was_first_stage_silent: bool,
 }
 
 impl<L: Limits> Prober<L> {
     /// Creates a prober whose first probe starts at `first_at`.
     pub(super) fn new(first_at: Instant, limits: &L) -> Self {
-        Self {
-            in_flight: limits.new_short_list(),
-            next_at: first_at,
-            period_sync: PeriodSynchronizer::default(),
-        }
+        Self { probes: limits.new_short_list(), next_probe_at: first_at }
     }
 
     /// Returns when the next action is due.
     pub(in crate::node) fn deadline(&self) -> Instant {
-        self.probes().filter_map(|probe| probe.step_at).fold(self.next_at, Ord::min)
+        self.probes().filter_map(|probe| probe.stage_deadline).fold(self.next_probe_at, Ord::min)
     }
 
     /// Returns whether the next protocol period is due to start.
     pub(super) fn is_period_over(&self, now: Instant) -> bool {
-        now >= self.next_at
+        now >= self.next_probe_at
     }
 
     /// Returns an action that is due at `now`, if any. Probes in flight are advanced before a new
     /// probe is started.
     pub(super) fn poll_action(&mut self, now: Instant) -> Option<ProbeAction> {
-        let mut probes = self.in_flight.as_mut_slice().iter_mut();
-        match probes.find(|probe| probe.step_at.is_some_and(|at| at <= now)) {
-            Some(probe) => Some(probe.poll_action(now)),
+        let mut probes = self.probes.as_mut_slice().iter_mut();
+        match probes.find(|probe| probe.stage_deadline.is_some_and(|at| at <= now)) {
+            Some(probe) => Some(probe.advance(now)),
             None => self.is_period_over(now).then_some(ProbeAction::Start),
         }
     }
 
     /// Schedules the next probe after `interval`.
     pub(in crate::node) fn schedule_next(&mut self, interval: CompactDuration, now: Instant) {
-        self.next_at = now.saturating_add(interval);
+        self.next_probe_at = now.saturating_add(interval);
     }
 
     /// Adds a probe. If the list is full, evicts a finished probe or, failing that, an unscheduled
     /// probe. Returns `false` if nothing can be evicted.
     pub(super) fn add(&mut self, probe: Probe) -> bool {
-        if self.in_flight.is_full() {
+        if self.probes.is_full() {
             // A finished probe is only kept in case a late ack provides an RTT sample.
             let finished = self.probes().position(|probe| !probe.is_active());
             let evicted = finished.or_else(|| self.probes().position(|probe| probe.is_unscheduled));
             if let Some(index) = evicted {
-                self.in_flight.remove(index);
+                self.probes.remove(index);
             }
         }
-        self.in_flight.push(probe).is_ok()
+        self.probes.push(probe).is_ok()
     }
 
     /// Adds a probe outside the regular schedule. Regular probes may evict it. Returns `false` if
     /// another unscheduled probe is active, or if the probe would take the last free slot.
     pub(super) fn add_unscheduled(&mut self, mut probe: Probe) -> bool {
         probe.is_unscheduled = true;
+        // The last slot is left for the next regular probe, which would evict this one.
         let has_capacity = self.active_probes().count().saturating_add(1) < self.max_probes();
         let is_only = self.active_probes().all(|probe| !probe.is_unscheduled);
         has_capacity && is_only && self.add(probe)
     }
 
     /// Makes a probe wait longer for an unstable target whose host has responded. Returns
-    /// whether the round of ping-reqs that had just started was postponed.
+    /// whether the stage that had just started was postponed.
     pub(super) fn postpone_probe_stage(
         &mut self,
         seq: u32,
@@ -230,13 +240,14 @@ impl<L: Limits> Prober<L> {
         // members.
         let postponed = self.active_probes().filter(|probe| probe.was_postponed);
         if postponed.filter(|probe| probe.target == target).count() > 1 {
-            self.in_flight.remove_first_matching(|probe| probe.matches_seq(seq));
+            self.probes.remove_first_matching(|probe| probe.matches_seq(seq));
         }
         true
     }
 
     /// Handles an ack by removing the probe that it matches. Returns `None` and does nothing if no
-    /// probe matches.
+    /// probe matches, if `sender` is neither its target nor one of its relays, or if the late ack
+    /// window has passed.
     pub(in crate::node) fn handle_ack(
         &mut self,
         seq: u32,
@@ -244,14 +255,14 @@ impl<L: Limits> Prober<L> {
         now: Instant,
     ) -> Option<MatchedProbeAck> {
         let index = self.probes().position(|probe| probe.matches_seq(seq))?;
-        let probe = self.in_flight.as_slice().get(index)?;
+        let probe = self.probes.as_slice().get(index)?;
         let acked = MatchedProbeAck {
             target: probe.target,
             ack_source: probe.ack_source(seq, sender, now)?,
-            late: !probe.is_active(),
+            is_late: !probe.is_active(),
             was_first_stage_silent: probe.was_first_stage_silent(),
         };
-        self.in_flight.remove(index)?;
+        self.probes.remove(index)?;
         Some(acked)
     }
 
@@ -264,9 +275,12 @@ impl<L: Limits> Prober<L> {
         port_unreachable: bool,
         now: Instant,
     ) -> Option<RecordVersion> {
-        let probe = self.find_by_seq_mut(seq).filter(|probe| probe.is_active())?;
+        let probe = self.find_by_seq_mut(seq)?;
+        if !probe.is_active() {
+            return None;
+        }
         let response =
-            if port_unreachable { RelayResponse::Unreachable } else { RelayResponse::Nack };
+            if port_unreachable { RelayResponse::TargetUnreachable } else { RelayResponse::Nack };
         let was_pending = probe.record_relay_response(Accuser::from(sender), response, now);
         was_pending.then_some(probe.target)
     }
@@ -294,21 +308,24 @@ impl<L: Limits> Prober<L> {
         relay: Accuser,
         now: Instant,
     ) -> Option<RecordVersion> {
-        self.active_probes_mut().find_map(|probe| {
-            probe.record_relay_response(relay, RelayResponse::Gone, now).then_some(probe.target)
-        })
+        for probe in self.active_probes_mut() {
+            if probe.record_relay_response(relay, RelayResponse::RelayUnreachable, now) {
+                return Some(probe.target);
+            }
+        }
+        None
     }
 
     /// Cancels all probes of `target` without a result, because its state has been learned from
     /// another source.
     pub(in crate::node) fn cancel_probes(&mut self, target: NodeId) {
-        while self.in_flight.remove_first_matching(|probe| probe.target.id == target).is_some() {}
+        while self.probes.remove_first_matching(|probe| probe.target.id == target).is_some() {}
     }
 
     /// Removes all probes, and returns how many were active.
     pub(in crate::node) fn clear(&mut self) -> usize {
         let active = self.active_probes().count();
-        self.in_flight.reset();
+        self.probes.reset();
         active
     }
 
@@ -319,15 +336,10 @@ impl<L: Limits> Prober<L> {
 
     /// Like [`find_by_seq`](Self::find_by_seq), but returns a mutable reference.
     pub(super) fn find_by_seq_mut(&mut self, seq: u32) -> Option<&mut Probe> {
-        self.in_flight.as_mut_slice().iter_mut().find(|probe| probe.matches_seq(seq))
+        self.probes.as_mut_slice().iter_mut().find(|probe| probe.matches_seq(seq))
     }
 
-    /// Iterates over the relays of all active probes that have not responded yet.
-    pub(super) fn pending_relays(&self) -> impl Iterator<Item = Accuser> {
-        self.active_probes().flat_map(Probe::pending_relays)
-    }
-
-    /// Returns the active probe of the member version `target` (ID and incarnation), if any.
+    /// Returns the active probe of `target`.
     pub(super) fn find_active_mut(&mut self, target: RecordVersion) -> Option<&mut Probe> {
         self.active_probes_mut().find(|probe| probe.target == target)
     }
@@ -340,13 +352,18 @@ impl<L: Limits> Prober<L> {
         self.active_probes().map(|probe| probe.target).find(|&target| predicate(target))
     }
 
+    /// Iterates over the relays whose response an active probe is waiting for.
+    pub(super) fn pending_relays(&self) -> impl Iterator<Item = Accuser> {
+        self.active_probes().flat_map(Probe::pending_relays)
+    }
+
     /// Returns the maximum number of probes in flight.
     pub(super) fn max_probes(&self) -> usize {
-        self.in_flight.max_len()
+        self.probes.max_len()
     }
 
     fn probes(&self) -> impl Iterator<Item = &Probe> + Clone {
-        self.in_flight.as_slice().iter()
+        self.probes.as_slice().iter()
     }
 
     fn active_probes(&self) -> impl Iterator<Item = &Probe> + Clone {
@@ -354,7 +371,7 @@ impl<L: Limits> Prober<L> {
     }
 
     fn active_probes_mut(&mut self) -> impl Iterator<Item = &mut Probe> {
-        self.in_flight.as_mut_slice().iter_mut().filter(|probe| probe.is_active())
+        self.probes.as_mut_slice().iter_mut().filter(|probe| probe.is_active())
     }
 }
 
@@ -371,81 +388,66 @@ impl Probe {
             timeout,
             stage: 0,
             started_at: now,
-            sent_after: [0; MAX_PINGS],
-            step_at: Some(now.saturating_add(timeout)),
+            sent_after_micros: [0; MAX_PINGS],
+            stage_deadline: Some(now.saturating_add(timeout)),
             requests: heapless::Vec::new(),
-            unreachable_count: 0,
-            host_responded: false,
-            is_address_reused: false,
+            host: HostEvidence::default(),
             was_postponed: false,
             is_unscheduled: false,
         }
     }
 
-    /// Returns whether the probe is still in progress.
-    const fn is_active(&self) -> bool {
-        self.step_at.is_some()
-    }
-
-    /// Returns whether the sequence number `seq` belongs to one of this probe's pings.
-    fn matches_seq(&self, seq: u32) -> bool {
-        self.seq == first_ping_seq(seq)
-    }
-
     /// Starts the next stage, or fails the probe if the last stage has ended.
-    fn poll_action(&mut self, now: Instant) -> ProbeAction {
+    fn advance(&mut self, now: Instant) -> ProbeAction {
         if self.stage >= STAGES {
-            self.step_at = None;
+            self.stage_deadline = None;
             return ProbeAction::Failed { target: self.target, failure: self.failure_report(now) };
         }
         self.stage = self.stage.saturating_add(1);
-        if let Some(after) = self.sent_after.get_mut(usize::from(self.stage)) {
+        if let Some(after) = self.sent_after_micros.get_mut(usize::from(self.stage)) {
             *after =
                 u32::try_from(now.compact_since(self.started_at).as_micros()).unwrap_or(u32::MAX);
         }
-        self.step_at = Some(now.saturating_add(self.timeout));
+        // The caller replaces this deadline once it has chosen the relays.
+        self.stage_deadline = Some(now.saturating_add(self.timeout));
         // Each ping has its own sequence number, which the ack echoes, so the RTT is measured
         // correctly even if later pings have been sent in the meantime.
         ProbeAction::NextStage { target: self.target, seq: self.seq | u32::from(self.stage) }
     }
 
-    fn failure_report(&self, now: Instant) -> ProbeFailure {
-        let present =
-            self.requests.iter().filter(|request| request.response != RelayResponse::Gone);
-        // A relay that reports port unreachable has responded, so the report counts as a nack.
-        let nacked = present.clone().filter(|request| request.response != RelayResponse::None);
-        let mut nackers = Accusers::NONE;
-        // Reserve one accuser slot for the local node.
-        let max_others = MAX_ACCUSERS.saturating_sub(1);
-        for request in nacked.clone().take(max_others) {
-            nackers.insert(request.relay);
-        }
-        let first_stage = CompactDuration::from_micros(self.sent_after[1].into());
-        ProbeFailure {
-            relays_requested: present.count() as u8,
-            nacks: nacked.count() as u8,
-            nackers,
-            silence: now.compact_since(self.started_at.saturating_add(first_stage)),
-            host_responded: self.is_target_paused(),
-        }
-    }
-
-    /// Returns whether the first round of indirect probes (ping-reqs) has ended, and no relay has
-    /// responded.
-    fn was_first_stage_silent(&self) -> bool {
-        self.stage > 1 && self.requests.iter().all(|it| it.response == RelayResponse::None)
-    }
-
-    pub(super) fn has_used_relay(&self, relay: Accuser) -> bool {
-        self.requests.iter().any(|request| request.relay == relay)
+    /// Sets when the stage that has just started times out.
+    pub(super) const fn set_stage_deadline(&mut self, deadline: Instant) {
+        self.stage_deadline = Some(deadline);
     }
 
     /// Records a ping-req sent to `relay`. Returns `false` if the probe has already used
     /// [`MAX_RELAYS_PER_PROBE`] relays.
     pub(super) fn record_relay_request(&mut self, relay: Accuser, reads_icmp: bool) -> bool {
         self.requests
-            .push(RelayRequest { relay, response: RelayResponse::None, reads_icmp })
+            .push(RelayRequest { relay, response: RelayResponse::Pending, reads_icmp })
             .is_ok()
+    }
+
+    /// Records the first response from `relay`. Returns `false` if no response from that relay is
+    /// outstanding. The stage ends as soon as all relays have responded.
+    fn record_relay_response(
+        &mut self,
+        relay: Accuser,
+        response: RelayResponse,
+        now: Instant,
+    ) -> bool {
+        let mut pending =
+            self.requests.iter_mut().filter(|request| request.response == RelayResponse::Pending);
+        let Some(request) = pending.find(|request| request.relay == relay) else {
+            return false;
+        };
+        request.response = response;
+        // No relay in this stage can still deliver an ack, so end the stage without waiting for its
+        // timeout.
+        if self.pending_relays().next().is_none() {
+            self.stage_deadline = Some(now);
+        }
+        true
     }
 
     /// Classifies an ack as direct or relayed. Returns `None` if `sender` is neither the target nor
@@ -457,44 +459,43 @@ impl Probe {
             return None;
         }
         if self.target.id == sender {
-            let sent_after = *self.sent_after.get((seq & PING_INDEX_MASK) as usize)?;
-            let sent_at =
-                self.started_at.saturating_add(CompactDuration::from_micros(sent_after.into()));
+            let sent_at = self.ping_sent_at(seq & PING_INDEX_MASK);
             // Acks from a paused process are not RTT samples. Acks from a process that is merely
             // slow arrive before the probe ends, and do count as samples.
-            let has_paused = self.was_postponed || (self.host_responded && !self.is_active());
+            let has_paused = self.was_postponed || (self.host.has_responded && !self.is_active());
             return Some(AckSource::Target((!has_paused).then(|| now.compact_since(sent_at))));
         }
         self.has_used_relay(Accuser::from(sender)).then_some(AckSource::Relay)
     }
 
-    /// Records the first response from `relay`. Returns `false` if no response from that relay is
-    /// outstanding. The stage ends as soon as all relays have responded.
-    fn record_relay_response(
-        &mut self,
-        relay: Accuser,
-        response: RelayResponse,
-        now: Instant,
-    ) -> bool {
-        let mut pending = self.requests.iter_mut().filter(|it| it.response == RelayResponse::None);
-        let Some(request) = pending.find(|it| it.relay == relay) else {
-            return false;
-        };
-        request.response = response;
-        // No relay in this stage can still deliver an ack, so end the stage without waiting for its
-        // timeout.
-        if self.pending_relays().next().is_none() {
-            self.step_at = Some(now);
+    fn failure_report(&self, now: Instant) -> ProbeFailure {
+        // A relay that reports port unreachable has responded, so the report counts as a nack.
+        let nacked =
+            self.reachable_relays().filter(|request| request.response != RelayResponse::Pending);
+        let mut nackers = Accusers::NONE;
+        // Reserve one accuser slot for the local node.
+        let max_others = MAX_ACCUSERS.saturating_sub(1);
+        for request in nacked.clone().take(max_others) {
+            nackers.insert(request.relay);
         }
-        true
+        let first_stage_at = self.ping_sent_at(1);
+        ProbeFailure {
+            relays_requested: self.reachable_relays().count() as u8,
+            nacks: nacked.count() as u8,
+            nackers,
+            silence: now.compact_since(first_stage_at),
+            is_target_paused: self.is_target_paused(),
+        }
     }
 
-    /// Iterates over the relays that have not responded yet.
-    fn pending_relays(&self) -> impl Iterator<Item = Accuser> {
-        self.requests
-            .iter()
-            .filter(|request| request.response == RelayResponse::None)
-            .map(|request| request.relay)
+    /// Records that the target's host is up.
+    pub(super) const fn record_host_response(&mut self) {
+        self.host.has_responded = true;
+    }
+
+    /// Records that a different node or program has the target's address.
+    pub(super) const fn record_address_reuse(&mut self) {
+        self.host.is_address_reused = true;
     }
 
     /// Handles an ICMP port unreachable error from the target's host. If the first stage has not
@@ -502,59 +503,24 @@ impl Probe {
     fn handle_port_unreachable(&mut self, now: Instant) {
         if self.stage == 0 {
             // Errors for other packets, or duplicates, must not add up before any relay is asked.
-            self.unreachable_count = 1;
-            self.step_at = Some(now);
+            self.host.unreachable_count = 1;
+            self.stage_deadline = Some(now);
         } else {
-            self.unreachable_count = self.unreachable_count.saturating_add(1);
+            self.host.unreachable_count = self.host.unreachable_count.saturating_add(1);
         }
-    }
-
-    /// Postpones the round of ping-reqs that has just started until `extra_wait` after the start of
-    /// the probe, if the target's process appears to be paused. Returns whether the stage was
-    /// postponed.
-    fn postpone_stage(&mut self, extra_wait: CompactDuration, now: Instant) -> bool {
-        let end = self.started_at.saturating_add(extra_wait);
-        if now >= end || !self.is_target_paused() {
-            return false;
-        }
-        self.stage = self.stage.saturating_sub(1);
-        self.step_at = Some(end);
-        // The host may crash during the wait, so the next stage pings the host again.
-        self.host_responded = false;
-        self.was_postponed = true;
-        // Only one unscheduled probe may run at a time. Clear the flag so that this probe does not
-        // block a new one while it waits.
-        self.is_unscheduled = false;
-        true
-    }
-
-    /// Returns whether the target's host is up and its process appears to be merely paused.
-    /// If the target's port is unreachable or belongs to another process, the target has exited
-    /// instead.
-    const fn is_target_paused(&self) -> bool {
-        self.host_responded && !self.is_address_reused && self.unreachable_count == 0
-    }
-
-    /// Returns whether the local node has received an ICMP port unreachable error for the target.
-    pub(super) const fn is_port_unreachable(&self) -> bool {
-        self.unreachable_count > 0
-    }
-
-    /// Returns whether to send the host ping in the current stage, which is only useful if the host
-    /// has not responded during this probe. Linux sends only about one ICMP error per second, and
-    /// errors for the target's own port are more informative.
-    pub(super) const fn needs_host_ping(&self) -> bool {
-        !self.host_responded && !self.is_address_reused && self.unreachable_count == 0
     }
 
     /// Returns the nodes that found the target's port unreachable, if there are enough of them to
     /// declare the target dead. This requires two errors at the local node (`local`), and
     /// confirmation from enough relays.
     pub(super) fn port_unreachable_accusers(&self, local: Accuser) -> Option<Accusers> {
-        if self.unreachable_count < 2 {
+        if self.host.unreachable_count < MIN_LOCAL_UNREACHABLE_ERRORS {
             return None;
         }
-        let found = self.requests.iter().filter(|it| it.response == RelayResponse::Unreachable);
+        let found = self
+            .requests
+            .iter()
+            .filter(|request| request.response == RelayResponse::TargetUnreachable);
         if found.clone().count() < self.min_unreachable_relays() {
             return None;
         }
@@ -568,25 +534,105 @@ impl Probe {
     /// Returns how many relays must find the port unreachable: two, or all relays that can receive
     /// ICMP errors if there are fewer.
     fn min_unreachable_relays(&self) -> usize {
-        let present =
-            self.requests.iter().filter(|request| request.response != RelayResponse::Gone);
-        let able = match present.clone().filter(|request| request.reads_icmp).count() {
+        let able = match self.reachable_relays().filter(|request| request.reads_icmp).count() {
             // The local node must not decide alone while a relay might still reach the target.
-            0 => present.count(),
+            0 => self.reachable_relays().count(),
             readers => readers,
         };
         able.min(MIN_UNREACHABLE_RELAYS)
     }
 
-    /// Makes the probe wait until its first ping times out. Returns `false` and does nothing if
-    /// that ping has already timed out.
-    pub(super) fn defer_until_first_ack_timeout(&mut self, now: Instant) -> bool {
+    /// Ends the stage when the first ping times out. Returns `false` and does nothing if that ping
+    /// has already timed out.
+    pub(super) fn end_stage_at_first_ack_timeout(&mut self, now: Instant) -> bool {
         let end = self.started_at.saturating_add(self.timeout);
         let is_in_time = now < end;
         if is_in_time {
-            self.step_at = Some(end);
+            self.stage_deadline = Some(end);
         }
         is_in_time
+    }
+
+    /// Postpones the stage that has just started until `extra_wait` after the start of the probe,
+    /// if the target's process appears to be paused. Returns whether the stage was postponed.
+    fn postpone_stage(&mut self, extra_wait: CompactDuration, now: Instant) -> bool {
+        let end = self.started_at.saturating_add(extra_wait);
+        if now >= end || !self.is_target_paused() {
+            return false;
+        }
+        // Undo the stage, so that it runs again after the wait.
+        self.stage = self.stage.saturating_sub(1);
+        self.stage_deadline = Some(end);
+        // The host may crash during the wait, so the next stage pings the host again.
+        self.host.has_responded = false;
+        self.was_postponed = true;
+        // Only one unscheduled probe may run at a time. Clear the flag so that this probe does not
+        // block a new one while it waits.
+        self.is_unscheduled = false;
+        true
+    }
+
+    pub(super) fn has_used_relay(&self, relay: Accuser) -> bool {
+        self.requests.iter().any(|request| request.relay == relay)
+    }
+
+    /// Returns whether to send the host ping in the current stage, which is only useful if the host
+    /// has not responded during this probe. Linux sends only about one ICMP error per second, and
+    /// errors for the target's own port are more informative.
+    pub(super) const fn needs_host_ping(&self) -> bool {
+        !self.host.has_responded && !self.host.may_have_exited()
+    }
+
+    /// Returns whether the local node has received an ICMP port unreachable error for the target.
+    pub(super) const fn is_port_unreachable(&self) -> bool {
+        self.host.unreachable_count > 0
+    }
+
+    /// Returns whether the target's host is up and its process appears to be merely paused.
+    const fn is_target_paused(&self) -> bool {
+        self.host.has_responded && !self.host.may_have_exited()
+    }
+
+    /// Returns whether the probe is still in progress.
+    const fn is_active(&self) -> bool {
+        self.stage_deadline.is_some()
+    }
+
+    /// Returns whether the sequence number `seq` belongs to one of this probe's pings.
+    fn matches_seq(&self, seq: u32) -> bool {
+        self.seq == first_ping_seq(seq)
+    }
+
+    /// Returns whether the first stage has ended, and no relay has responded.
+    fn was_first_stage_silent(&self) -> bool {
+        self.stage > 1
+            && self.requests.iter().all(|request| request.response == RelayResponse::Pending)
+    }
+
+    /// Iterates over the relays that have not responded yet.
+    fn pending_relays(&self) -> impl Iterator<Item = Accuser> {
+        self.requests
+            .iter()
+            .filter(|request| request.response == RelayResponse::Pending)
+            .map(|request| request.relay)
+    }
+
+    /// Iterates over the requests to relays whose own port has not been found unreachable.
+    fn reachable_relays(&self) -> impl Iterator<Item = &RelayRequest> + Clone {
+        self.requests.iter().filter(|request| request.response != RelayResponse::RelayUnreachable)
+    }
+
+    /// Returns when the ping of `stage` was sent, or the start of the probe if there was none.
+    fn ping_sent_at(&self, stage: u32) -> Instant {
+        let micros = self.sent_after_micros.get(stage as usize).copied().unwrap_or(0);
+        self.started_at.saturating_add(CompactDuration::from_micros(micros.into()))
+    }
+}
+
+impl HostEvidence {
+    /// Returns whether the target's port is closed or belongs to another process.
+    const fn may_have_exited(&self) -> bool {
+        self.is_address_reused || self.unreachable_count > 0
     }
 }
 
@@ -604,7 +650,7 @@ pub(super) const fn is_first_stage_seq(seq: u32) -> bool {
 mod tests {
     use super::*;
     use crate::member::Incarnation;
-    use crate::storage::{MAX_PROBES, ServerLimits};
+    use crate::storage::ServerLimits;
 
     const ID: NodeId = NodeId::new(1);
     const TARGET: RecordVersion = RecordVersion { id: ID, incarnation: Incarnation::new(0, 7, 3) };
@@ -645,7 +691,7 @@ mod tests {
             assert!(probe.record_relay_request(accuser(relay), true));
         }
         let timeouts = if relays.is_empty() { 1 } else { 2 };
-        prober.find_by_seq_mut(seq).unwrap().step_at =
+        prober.find_by_seq_mut(seq).unwrap().stage_deadline =
             Some(now.saturating_add(TIMEOUT.saturating_mul(timeouts)));
         seq
     }
@@ -668,21 +714,21 @@ mod tests {
             assert_eq!(prober.handle_nack(first, relay, false, at(401)), None, "once each");
         }
         stage(&mut prober, at(401), &[NodeId::new(5)]);
-        assert_eq!(prober.deadline(), at(801), "two timeouts, because one relay is silent");
+        assert_eq!(prober.poll_action(at(800)), None, "one relay is silent");
         stage(&mut prober, at(801), &[]);
-        assert_eq!(prober.deadline(), at(1_000), "one timeout without relays");
+        assert_eq!(prober.deadline(), at(1_000), "the next period starts before the stage ends");
         let found = expect_failure(&mut prober, at(1_001));
         assert_eq!((found.relays_requested, found.nacks, found.nackers.count()), (4, 3, 3));
     }
 
     #[test]
-    fn an_ack_from_the_target_or_a_relay_ends_it_once() {
+    fn an_ack_from_the_target_or_a_relay_ends_the_probe_once() {
         let mut prober = started();
         assert_eq!(prober.handle_ack(16, ID, at(1)), None, "another number");
         assert_eq!(prober.handle_ack(8, RELAYS[0], at(1)), None, "not asked yet");
         let acked = prober.handle_ack(8, ID, at(3)).unwrap();
         assert_eq!(acked.ack_source, AckSource::Target(Some(CompactDuration::from_millis(3))));
-        assert_eq!((acked.target.id, acked.late), (ID, false));
+        assert_eq!((acked.target.id, acked.is_late), (ID, false));
         assert_eq!(prober.handle_ack(8, ID, at(3)), None, "a duplicate");
         assert_eq!(prober.deadline(), at(1_000));
 
@@ -704,7 +750,7 @@ mod tests {
         assert_eq!(prober.find_active_probe_target(|_| true), None);
         let acked = prober.handle_ack(second, ID, at(1_000)).unwrap();
         assert_eq!(acked.ack_source, AckSource::Target(Some(CompactDuration::from_millis(800))));
-        assert!(acked.late);
+        assert!(acked.is_late);
 
         let mut prober = started();
         stage(&mut prober, at(200), &[]);
@@ -766,9 +812,9 @@ mod tests {
         let restarted = RecordVersion { incarnation: Incarnation::new(0, 8, 3), ..TARGET };
         assert!(prober.find_active_mut(restarted).is_none(), "another process");
         assert_eq!(prober.deadline(), at(401));
-        assert!(prober.find_active_mut(TARGET).unwrap().defer_until_first_ack_timeout(at(199)));
+        assert!(prober.find_active_mut(TARGET).unwrap().end_stage_at_first_ack_timeout(at(199)));
         assert_eq!(prober.deadline(), at(200), "instead of the end of the stage");
-        assert!(!prober.find_active_mut(TARGET).unwrap().defer_until_first_ack_timeout(at(200)));
+        assert!(!prober.find_active_mut(TARGET).unwrap().end_stage_at_first_ack_timeout(at(200)));
     }
 
     #[test]

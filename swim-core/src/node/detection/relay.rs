@@ -16,8 +16,8 @@ use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_RELAYS, Storage}
 use crate::time::{CompactDuration, Instant};
 use crate::wire::{Ack, KnownTargetState, Message, Nack, NackReason, Ping, PingRequest};
 
-/// Maximum number of probe intervals for which a requester may wait. Poor local health can stretch
-/// the requester's timeouts by up to this factor.
+/// Limits the nack delay that a requester can ask for, and so the time for which its request holds
+/// a slot, in probe intervals.
 const MAX_WAIT_FACTOR: u32 = 9;
 
 /// Keeps one requester from using all the capacity for relayed probes: it gets at most the capacity
@@ -39,7 +39,8 @@ pub(crate) struct RelayedProbe<A> {
     request_seq: u32,
     /// The target's state as known to the requester.
     known_state: Option<KnownTargetState>,
-    /// The maximum length of each ping to the target, and of each response to the requester.
+    /// The maximum length of each ping to the target, and of each response to the requester. It is
+    /// `u16::MAX` if the request came from a listed address.
     max_len: u16,
     /// Whether the requester is a member that cannot receive ICMP port unreachable errors.
     pub requester_lacks_icmp: bool,
@@ -74,9 +75,9 @@ pub(crate) struct RelayedProbes<A, L: Limits> {
 struct RelayEntry<A> {
     relay: RelayedProbe<A>,
     started_at: Instant,
-    /// When to ping again and when to send a nack. Each is [`Instant::MAX`] if the action is
-    /// disabled or already done.
+    /// When to ping again, or [`Instant::MAX`] if that is no longer due.
     retry_at: Instant,
+    /// When to send a nack, or [`Instant::MAX`] if none was requested or it has been sent.
     nack_at: Instant,
     /// The time after which an ack is no longer forwarded.
     expires_at: Instant,
@@ -97,7 +98,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         if self.sleep.is_asleep() {
-            return self.stats.relays_rejected.inc();
+            self.stats.relays_rejected.inc();
+            return;
         }
         let row = self.table.find_row(target);
         let is_asleep = row.is_some_and(|row| row.is_asleep());
@@ -106,17 +108,20 @@ impl<A: Address, S: Storage> Node<A, S> {
             && row.status() == Status::Left
             && known_state.is_some_and(|it| it.incarnation <= row.incarnation)
         {
-            return self.reply_with_record(target, context);
+            self.reply_with_record(target, context);
+            return;
         }
         // A sleeping target would not ack, and the resulting nack would count as an accusation.
         if is_asleep {
-            return self.reply_with_record(target, context);
+            self.reply_with_record(target, context);
+            return;
         }
         let corrected = self.correct_outdated_requester(&request, context);
         let address = corrected.unwrap_or(request.address);
         if !self.allowed.allows(&address) {
             self.stats.ignored_forbidden.inc();
-            return self.stats.relays_rejected.inc();
+            self.stats.relays_rejected.inc();
+            return;
         }
         self.start_relayed_probe(&request, address, context);
     }
@@ -163,7 +168,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         };
         if let Some(running) = self.detector.relays.find_duplicate(&relay) {
             self.stats.relays_duplicate.inc();
-            return self.send_relayed_ping(&running);
+            self.send_relayed_ping(&running);
+            return;
         }
         let timing = self.relay_timing(&relay, request.nack_after_ms);
         if self.detector.relays.add(relay, timing, self.now) {
@@ -223,8 +229,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         // The table may list that successor already, so only the packet shows the leave.
         if context.find_update(relay.target).is_some_and(|it| it.state.status == Status::Left) {
             let record = OutgoingPacket::updates(relay.requester).with_record(relay.target);
-            return self
-                .enqueue(OutgoingPacket { max_len: relay.max_len, ..record.without_gossip() });
+            self.enqueue(OutgoingPacket { max_len: relay.max_len, ..record.without_gossip() });
+            return;
         }
         self.reply_to_requester(relay, Message::Ack(Ack::new(relay.request_seq)));
     }
@@ -261,7 +267,7 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
 
     /// Returns the in-flight request of which `wanted` is a duplicate, if any.
     fn find_duplicate(&self, wanted: &RelayedProbe<A>) -> Option<RelayedProbe<A>> {
-        let mut relays = self.in_flight.as_slice().iter().map(|probe| probe.relay);
+        let mut relays = self.in_flight.as_slice().iter().map(|entry| entry.relay);
         relays.find(|relay| {
             relay.requester == wanted.requester
                 && relay.request_seq == wanted.request_seq
@@ -282,7 +288,7 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
         if used >= max_per_peer {
             return false;
         }
-        let probe = RelayEntry {
+        let entry = RelayEntry {
             relay,
             started_at: now,
             retry_at: now.saturating_add(retry_after),
@@ -293,12 +299,12 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
             },
             expires_at: now.saturating_add(lifetime.max(nack_after)),
         };
-        self.in_flight.push(probe).is_ok()
+        self.in_flight.push(entry).is_ok()
     }
 
     /// Returns whether a ping with sequence number `seq` is waiting for an ack.
     pub(super) fn is_awaiting_ack(&self, seq: u32) -> bool {
-        self.in_flight.as_slice().iter().any(|probe| probe.relay.seq == seq)
+        self.in_flight.as_slice().iter().any(|entry| entry.relay.seq == seq)
     }
 
     /// Handles an ack from a target by removing and returning the matching request.
@@ -309,7 +315,7 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
     ) -> Option<RelayedProbe<A>> {
         let mut relays = self.in_flight.as_slice().iter().map(|entry| &entry.relay);
         let found = relays.position(|relay| relay.seq == seq && relay.target == sender)?;
-        self.in_flight.swap_remove(found).map(|probe| probe.relay)
+        self.in_flight.swap_remove(found).map(|entry| entry.relay)
     }
 
     /// Removes and returns one request whose target is at `address`, after an ICMP port unreachable
@@ -324,24 +330,24 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
             .in_flight
             .as_slice()
             .iter()
-            .position(|probe| probe.relay.address == address && probe.started_at <= read_at)?;
-        self.in_flight.swap_remove(found).map(|probe| probe.relay)
+            .position(|entry| entry.relay.address == address && entry.started_at <= read_at)?;
+        self.in_flight.swap_remove(found).map(|entry| entry.relay)
     }
 
     /// Returns an action that is due at `now`. If no action is due, removes the expired requests.
     fn poll_action(&mut self, now: Instant) -> Option<RelayAction<A>> {
-        for probe in self.in_flight.as_mut_slice() {
-            if is_due(probe.nack_at, now) {
-                probe.nack_at = Instant::MAX;
-                probe.retry_at = Instant::MAX;
-                return Some(RelayAction::Nack(probe.relay));
+        for entry in self.in_flight.as_mut_slice() {
+            if is_due(entry.nack_at, now) {
+                entry.nack_at = Instant::MAX;
+                entry.retry_at = Instant::MAX;
+                return Some(RelayAction::Nack(entry.relay));
             }
-            if is_due(probe.retry_at, now) {
-                probe.retry_at = Instant::MAX;
-                return Some(RelayAction::PingAgain(probe.relay));
+            if is_due(entry.retry_at, now) {
+                entry.retry_at = Instant::MAX;
+                return Some(RelayAction::PingAgain(entry.relay));
             }
         }
-        self.in_flight.retain(|probe| probe.expires_at > now);
+        self.in_flight.retain(|entry| entry.expires_at > now);
         None
     }
 

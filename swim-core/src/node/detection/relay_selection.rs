@@ -7,6 +7,7 @@
 
 use crate::address::Address;
 use crate::config::MAX_INDIRECT_PROBES;
+use crate::event::{Event, Warning};
 use crate::member::{NodeId, Status};
 use crate::node::detection::FailureDetector;
 use crate::node::detection::prober::{Probe, is_first_stage_seq};
@@ -36,7 +37,7 @@ pub(crate) struct ReachabilityWitnesses {
     /// Number of consecutive probes to which neither the target nor any relay responded.
     silent_probes: u8,
     /// Whether an `AllProbesFailing` event is waiting to be polled.
-    pub has_pending_event: bool,
+    has_pending_event: bool,
     quiet_until: Instant,
 }
 
@@ -152,6 +153,15 @@ impl ReachabilityWitnesses {
             self.has_pending_event = true;
             self.quiet_until = now.saturating_add(EVENT_INTERVAL);
         }
+    }
+
+    pub(in crate::node) const fn has_event(&self) -> bool {
+        self.has_pending_event
+    }
+
+    pub(in crate::node) fn pop_event<A>(&mut self) -> Option<Event<A>> {
+        let is_pending = core::mem::take(&mut self.has_pending_event);
+        is_pending.then_some(Event::Warning(Warning::AllProbesFailing))
     }
 
     fn iter(&self) -> impl Iterator<Item = NodeId> {

@@ -24,7 +24,7 @@ use crate::table::{MemberTable, RowId};
 pub(crate) struct PeriodSynchronizer {
     /// The local node's current period, which is sent in packet headers. Zero before the first
     /// period.
-    pub current: u16,
+    current: u16,
     /// The latest period that this node or another one has started, or zero if none is known.
     latest: u16,
 }
@@ -40,7 +40,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
         table: &mut MemberTable<A, S>,
         rng: &mut Rng,
     ) -> Option<RowId> {
-        let offset = self.prober.period_sync.probe_target_offset(table.live_count());
+        let offset = self.period_sync.probe_target_offset(table.live_count());
         if !has_partial_view
             && let Some(offset) = offset
             && let Some(row) = table.nth_live_row_after_local(offset)
@@ -72,6 +72,10 @@ impl PeriodSynchronizer {
         };
         self.current = if self.latest == self.current { next } else { self.latest };
         self.latest = self.current;
+    }
+
+    pub(in crate::node) const fn current(self) -> u16 {
+        self.current
     }
 
     /// Returns how many positions ahead in the sorted member list each member finds its probe

@@ -104,7 +104,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
     /// Returns how long to wait for an ack from a member that may be much farther away than those
     /// measured so far.
     pub(super) fn any_member_ack_timeout(&self, config: &ValidatedConfig) -> CompactDuration {
-        let typical = self.rtt_estimator.ack_timeout(None, config.ack_timeout_range());
+        let typical = self.rtt_estimator.ack_timeout(None, config.ack_timeout_bounds());
         typical.timeout.max(config.probe_timeout)
     }
 
@@ -119,7 +119,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
         if suspect.rtt.is_some() { timeout } else { timeout.max(config.probe_timeout) }
     }
 
-    /// Returns how long one round of indirect probes (ping-reqs) waits for its relays to respond.
+    /// Returns how long one stage of a probe waits for its relays to respond.
     /// Each relay applies its own timeout to the target, and the relay's RTT to the target is
     /// assumed to be at most the RTT via the local node.
     pub(super) fn stage_timeout<S: Storage<Limits = L>>(
@@ -153,7 +153,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
         path_rtt: Option<CompactDuration>,
         config: &ValidatedConfig,
     ) -> AckTimeout {
-        let time = self.rtt_estimator.ack_timeout(path_rtt, config.ack_timeout_range());
+        let time = self.rtt_estimator.ack_timeout(path_rtt, config.ack_timeout_bounds());
         AckTimeout { timeout: self.health.scale_timeout(time.timeout), ..time }
     }
 }
@@ -164,14 +164,14 @@ impl AckTimeout {
     pub fn from_rtt(
         path_rtt: CompactDuration,
         local_delay: CompactDuration,
-        range: AdaptiveTimeoutBounds,
+        bounds: AdaptiveTimeoutBounds,
     ) -> Self {
         let typical = path_rtt.saturating_add(path_rtt.div_by(JITTER_DIVISOR));
         let slowness = local_delay.saturating_mul(TIMEOUT_RTT_MULTIPLIER);
         Self {
             path_rtt,
-            min_timeout: range.clamp(typical.saturating_add(range.min_jitter)),
-            timeout: range.clamp(typical.saturating_add(slowness.max(range.min_jitter))),
+            min_timeout: bounds.clamp(typical.saturating_add(bounds.min_jitter)),
+            timeout: bounds.clamp(typical.saturating_add(slowness.max(bounds.min_jitter))),
         }
     }
 }
@@ -223,7 +223,7 @@ impl<L: Limits> RttEstimator<L> {
         self.median = median(self.subnets.as_slice().iter().map(|subnet| subnet.rtt));
     }
 
-    /// Returns the ack timeout for a member with the given path RTT, clamped to `range`.
+    /// Returns the ack timeout for a member with the given path RTT, clamped to `bounds`.
     ///
     /// If the path RTT is unknown, the timeout is three times the sum of the median subnet RTT and
     /// the median local delay. An upper quantile would be a worse choice than the median, because a
@@ -232,20 +232,21 @@ impl<L: Limits> RttEstimator<L> {
     pub(in crate::node) fn ack_timeout(
         &self,
         path_rtt: Option<CompactDuration>,
-        range: AdaptiveTimeoutBounds,
+        bounds: AdaptiveTimeoutBounds,
     ) -> AckTimeout {
         // Fast settings must not undercut the jitter that this node has recently seen.
         let measured = self.local_delays.max().saturating_mul(2).min(PRESET_JITTER);
-        let range = AdaptiveTimeoutBounds { min_jitter: range.min_jitter.max(measured), ..range };
+        let bounds =
+            AdaptiveTimeoutBounds { min_jitter: bounds.min_jitter.max(measured), ..bounds };
         if let Some(path_rtt) = path_rtt {
-            return AckTimeout::from_rtt(path_rtt, self.local_delays.median(), range);
+            return AckTimeout::from_rtt(path_rtt, self.local_delays.median(), bounds);
         }
         let typical =
             self.median.map(|median| median.duration().saturating_add(self.local_delays.median()));
-        let timeout = typical.map_or(range.initial, |typical| {
-            range.clamp(typical.saturating_mul(TIMEOUT_RTT_MULTIPLIER).max(measured))
+        let timeout = typical.map_or(bounds.initial, |typical| {
+            bounds.clamp(typical.saturating_mul(TIMEOUT_RTT_MULTIPLIER).max(measured))
         });
-        AckTimeout { path_rtt: CompactDuration::ZERO, min_timeout: range.min, timeout }
+        AckTimeout { path_rtt: CompactDuration::ZERO, min_timeout: bounds.min, timeout }
     }
 }
 

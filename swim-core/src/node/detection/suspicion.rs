@@ -95,15 +95,15 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     pub(in crate::node) fn verification_start(&self, suspect: Row<'_, A>) -> Instant {
         let timeout = self.detector.suspicion_timeout(suspect, &self.table, &self.config);
-        let bounds = self.detector.suspicion_timeouts(&suspect, &self.config);
+        let timeouts = self.detector.suspicion_timeouts(&suspect, &self.config);
         let end = suspect.since.saturating_add(timeout);
-        end.saturating_sub(bounds.verification_duration(&self.config))
+        end.saturating_sub(timeouts.verification_duration(&self.config))
     }
 
     /// Sends one of the verification pings that a suspect gets before it is declared dead.
     pub(in crate::node) fn send_verification_ping(&mut self, row: RowId, is_last: bool) {
         let Some(suspect) = self.table.row(row) else { return };
-        let minimum = self.detector.suspicion_timeouts(&suspect, &self.config);
+        let timeouts = self.detector.suspicion_timeouts(&suspect, &self.config);
 
         if let Some(request) = self.ping_suspect(row) {
             self.stats.verification_pings.inc();
@@ -114,9 +114,9 @@ impl<A: Address, S: Storage> Node<A, S> {
 
         // After the last ping, allow time for its ack to arrive.
         let delay = if is_last {
-            minimum.ack_timeout
+            timeouts.ack_timeout
         } else {
-            minimum.verification_ping_interval(&self.config)
+            timeouts.verification_ping_interval(&self.config)
         };
         self.table.set_deadline(row, self.now.saturating_add(delay));
     }
@@ -229,11 +229,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns how long a member must have been suspect locally before a reported death is
     /// accepted.
     fn min_suspicion_before_death(&self, suspect: Row<'_, A>) -> CompactDuration {
-        let minimum = self.detector.suspicion_timeouts(&suspect, &self.config);
+        let timeouts = self.detector.suspicion_timeouts(&suspect, &self.config);
         if suspect.accusers().has_host_response() {
-            minimum.min_suspicion_time_if_paused(&self.config)
+            timeouts.min_suspicion_time_if_paused(&self.config)
         } else {
-            minimum.min_timeout.div_by(MIN_SUSPICION_DIVISOR)
+            timeouts.min_timeout.div_by(MIN_SUSPICION_DIVISOR)
         }
     }
 
@@ -311,7 +311,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
     }
 
     /// Returns the suspicion timeout, which shrinks as more accusers confirm the suspicion
-    /// (Lifeguard, section IV-B), unless the suspect is merely paused.
+    /// (Lifeguard, section IV-B). A paused suspect gets at least `paused_process_timeout`.
     fn suspicion_timeout<S: Storage<Limits = L>>(
         &self,
         suspect: Row<'_, A>,
@@ -320,19 +320,19 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
     ) -> CompactDuration {
         let members = table.live_count();
         // Once the suspect has acked, only the local node counts as an accuser.
-        let extended = suspect.evidence().has_suspect_acked;
+        let has_acked = suspect.evidence().has_suspect_acked;
         let has_paused = suspect.accusers().has_host_response();
         // Only accusers after the first count as confirmations.
         let others = suspect.accusers().count().saturating_sub(1);
         // If the cluster is too small to provide all confirmations, count the missing ones as
         // received.
         let impossible = CONFIRMATIONS.saturating_sub(members.saturating_sub(2));
-        let confirmations = if extended { 0 } else { others.saturating_add(impossible) };
-        let minimum = self.suspicion_timeouts(&suspect, config);
+        let confirmations = if has_acked { 0 } else { others.saturating_add(impossible) };
+        let timeouts = self.suspicion_timeouts(&suspect, config);
         let timeout = if has_paused {
-            minimum.timeout(confirmations).max(minimum.paused_process_timeout(config))
+            timeouts.timeout(confirmations).max(timeouts.paused_process_timeout(config))
         } else {
-            minimum.timeout(confirmations)
+            timeouts.timeout(confirmations)
         };
         // Non-accusers wait longer, so that an accuser declares the death if any accuser is still
         // alive.

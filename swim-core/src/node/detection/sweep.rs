@@ -120,7 +120,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         if sweep.cursor.is_none()
             && let Some(outcome) = sweep.finish_round()
         {
-            return self.finish_sweep(outcome, sweep.started_at);
+            self.finish_sweep(outcome, sweep.started_at);
+            return;
         }
         // A driver whose link is down may not drain the outbox. The pings are then dropped, because
         // the node learns of its isolation only when the sweep ends.
@@ -164,12 +165,16 @@ impl<A: Address, S: Storage> Node<A, S> {
         while packets.saturating_add(WITNESS_PINGS) <= self.max_sweep_batch_len() {
             let next = cursor
                 .and_then(|at| self.table.next_matching_peer(at, &|row| self.is_sweep_target(row)));
-            let Some((_, target)) = next else { return self.send_witness_pings(sweep) };
+            let Some((_, target)) = next else {
+                self.send_witness_pings(sweep);
+                return;
+            };
             packets = packets.saturating_add(self.send_sweep_ping(target, sweep));
             cursor = target.sort_key().checked_add(1);
         }
         if cursor.is_none() {
-            return self.send_witness_pings(sweep);
+            self.send_witness_pings(sweep);
+            return;
         }
         let delay = self.config.probe_interval.div_by(BATCHES_PER_PROBE_INTERVAL);
         sweep.record_batch(cursor, self.now.saturating_add(delay));

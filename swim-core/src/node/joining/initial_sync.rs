@@ -48,7 +48,7 @@ pub(in crate::node) enum InitialSync {
 pub(in crate::node) struct MissingMembers {
     shortfall: Option<Shortfall>,
     /// Whether the address filter has excluded a member, so that peers are expected to list more.
-    pub is_filtering: bool,
+    is_filtering: bool,
     unreported_count: Option<u32>,
     unreported_long_record: Option<NodeId>,
     next_long_record_report_at: Instant,
@@ -122,7 +122,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             InitialSync::Pending { members } => members,
             InitialSync::NotStarted | InitialSync::Complete => None,
         };
-        if self.has_partial_view() || welcome.members as usize > self.table.storage.max_members() {
+        if self.has_partial_view() || welcome.members as usize > self.table.max_members() {
             return self.skip_initial_sync();
         }
         let members = match welcome.table {
@@ -160,7 +160,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.lacks_members(has_expected_size) {
             return;
         }
-        if has_expected_size || self.sync.sessions.is_converged {
+        if has_expected_size || self.sync.sessions.is_converged() {
             self.initial_sync = InitialSync::Complete;
         }
     }
@@ -194,7 +194,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         shortfall.members = members;
         shortfall.confirmed_at = self.now;
-        if self.sync.sessions.is_converged || self.is_alone() {
+        if self.sync.sessions.is_converged() || self.is_alone() {
             shortfall.is_persistent =
                 self.is_older_than(shortfall.since, INTERVALS_BEFORE_PERSISTENT);
             if !shortfall.is_reported
@@ -211,7 +211,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// large cluster, the next probe between the two would take long.
     pub(in crate::node) fn ask_for_member_count(&mut self) {
         if let Some(Shortfall { peer, is_reported: false, .. }) = self.shortfall()
-            && self.sync.sessions.is_converged
+            && self.sync.sessions.is_converged()
             && let Some(to) = self.table.address_of(peer)
         {
             let seq = self.random_seq();
@@ -259,6 +259,11 @@ impl MissingMembers {
             unreported_long_record: None,
             next_long_record_report_at: Instant::ZERO,
         }
+    }
+
+    /// Records that the address filter has excluded a member.
+    pub(in crate::node) const fn record_filtered_member(&mut self) {
+        self.is_filtering = true;
     }
 
     /// Reports that the record of `member` fits in none of this node's datagrams.

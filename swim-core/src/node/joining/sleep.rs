@@ -13,7 +13,7 @@
 use crate::address::Address;
 use crate::config::MAX_SLEEP;
 use crate::error::SleepError;
-use crate::event::AnnouncementOutcome;
+use crate::event::{AnnouncementOutcome, Event};
 use crate::member::Status;
 use crate::node::Node;
 use crate::storage::{Counter, Storage};
@@ -26,15 +26,15 @@ pub(crate) struct SleepState {
     /// When the sleep ends, or `None` if the node is awake.
     until: Option<Instant>,
     is_announcing: bool,
-    /// The [`Event::Asleep`](crate::Event::Asleep) that is waiting to be polled.
-    pub event: Option<AnnouncementOutcome>,
+    /// The [`Event::Asleep`] that is waiting to be polled.
+    event: Option<AnnouncementOutcome>,
 }
 
 /// # Sleep
 impl<A: Address, S: Storage> Node<A, S> {
     /// Announces that this node will be silent for `duration`, so that it is not suspected.
     ///
-    /// The node emits [`Event::Asleep`](crate::Event::Asleep), with the announcement's outcome.
+    /// The node emits [`Event::Asleep`], with the announcement's outcome.
     /// From then on it still replies to packets but sends nothing else, and the driver may stop
     /// calling it. The node wakes on the first input after `duration`, including a call to
     /// [`handle_timeout`](Self::handle_timeout).
@@ -139,7 +139,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Restarts probes, suspicions and syncs, as after a stall.
     fn resume_after_sleep(&mut self) {
         self.cancel_all_probes();
-        self.detector.stall.record_planned_pause(self.now);
+        self.detector.stall.record_wake_up(self.now);
         self.excuse_short_sleep();
         self.detector.prober.schedule_next(self.config.probe_interval, self.now);
         self.sync_soon();
@@ -160,6 +160,14 @@ impl SleepState {
     /// Returns when the sleep ends, or [`Instant::MAX`] if the node is awake.
     pub(crate) fn deadline(&self) -> Instant {
         self.until.unwrap_or(Instant::MAX)
+    }
+
+    pub(in crate::node) const fn has_event(&self) -> bool {
+        self.event.is_some()
+    }
+
+    pub(in crate::node) fn pop_event<A>(&mut self) -> Option<Event<A>> {
+        self.event.take().map(Event::Asleep)
     }
 
     /// Ends or cancels the sleep. Returns whether the node was asleep or announcing a sleep.

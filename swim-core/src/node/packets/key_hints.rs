@@ -80,9 +80,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn classify_sender(&self, header: &Header, from: A) -> SenderTrustLevel {
         let row = self.table.find_record(header.sender);
         let is_at_address = row.is_some_and(|row| row.address() == Some(from));
-        match is_at_address || self.seeds.has_pending_request_to(from) {
-            true => SenderTrustLevel::Known,
-            false => SenderTrustLevel::Unknown,
+        if is_at_address || self.seeds.has_pending_request_to(from) {
+            SenderTrustLevel::Known
+        } else {
+            SenderTrustLevel::Unknown
         }
     }
 
@@ -99,7 +100,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_allowed =
             sender != SenderTrustLevel::Unknown || self.config.key_hints_to_unknown_nodes;
         let is_active = overhead_len > 0 && self.is_alive();
-        let Some(key) = key.filter(|_| is_allowed && is_active) else { return };
+        if !is_allowed || !is_active {
+            return;
+        }
+        let Some(key) = key else { return };
         let hint = OutgoingPacket::new_key_hint(packet.from, key);
         let header_len = self.header(&hint).encoded_len();
         let hint_len = header_len.saturating_add(KEY_HINT_FRAME_LEN).saturating_add(overhead_len);
@@ -116,7 +120,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Notifies the application if the other node uses a different key.
     pub(in crate::node) fn handle_key_hint(&mut self, context: &PacketContext<'_, A>) {
         let key = context.packet_number.map(|number| number.key);
-        if let Some(key) = key.filter(|_| key != self.crypto.packets.primary_key_id()) {
+        if key != self.crypto.packets.primary_key_id()
+            && let Some(key) = key
+        {
             self.crypto.mismatch.packets_rejected.record((key, context.from), self.now);
         }
     }
@@ -124,7 +130,5 @@ impl<A: Address, S: Storage> Node<A, S> {
 
 /// Returns whether `bytes` is a cleartext join request.
 pub(in crate::node) fn is_cleartext_join<A: Address>(bytes: &[u8]) -> bool {
-    let is_cleartext_join =
-        |packet: Packet<'_, A>| matches!(packet.message, Some(Message::Join(_)));
-    Packet::parse(bytes).is_ok_and(is_cleartext_join)
+    Packet::<A>::parse(bytes).is_ok_and(|packet| matches!(packet.message, Some(Message::Join(_))))
 }

@@ -4,11 +4,13 @@
 //! and is merged by the rules of `merge.rs`. A change is then gossiped, and advances the member's
 //! state machine (`table/phase.rs`), whose actions [`Node::step_member`] carries out.
 //!
-//! The rows of dead and left members stay as **tombstones** for `tombstone_timeout`, so that a
-//! delayed Alive cannot revive them.
+//! The rows of dead and left members stay as [`tombstones`]. A sender with outdated records gets
+//! [`corrections`].
 
+mod corrections;
 pub(crate) mod refutation;
 mod second_hand;
+mod tombstones;
 
 use crate::address::{Address, AddressPredicate};
 use crate::member::{Accuser, NodeId, Status};
@@ -21,14 +23,6 @@ use crate::storage::{Counter, Storage};
 use crate::table::{Action, ApplyResult, Facts, Input, Row, RowChange, RowId};
 use crate::time::CompactDuration;
 use crate::wire::Update;
-
-/// The delay before the forced removal of a member is gossiped a second time, as a multiple of the
-/// pause tolerance. A later repeat is unnecessary, because a member that was partitioned for longer
-/// gets suspected, and syncs its table when it refutes.
-const REMOVAL_REGOSSIP_FACTOR: u32 = 2;
-
-/// How much longer a tombstone is kept if the application has not yet polled its event.
-const TOMBSTONE_REAP_RETRY_DELAY: CompactDuration = CompactDuration::from_secs(1);
 
 /// # Address filter
 impl<A: Address, S: Storage> Node<A, S> {
@@ -190,7 +184,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 self.table.clear_deadline(change.row);
                 self.handle_member_sleep(&change, asleep);
             }
-            Status::Suspect if change.state == StateMergeAction::Replace => {
+            Status::Suspect if change.merge_action == StateMergeAction::Replace => {
                 self.step_member(change.row, Input::SuspicionStarted);
             }
             Status::Suspect => self.step_member(change.row, Input::EvidenceChanged),
@@ -237,51 +231,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.table.record(change.row).is_some_and(|row| row.is_stale()) {
             return false;
         }
-        let StateMergeAction::MergeAccusers(accusers) = change.state else { return true };
+        let StateMergeAction::MergeAccusers(accusers) = change.merge_action else { return true };
         let before = change.accusers_before;
         change.after == Status::Suspect
             && (accusers.count() > before.count()
                 || accusers.has_host_response() != before.has_host_response())
-    }
-
-    /// Handles a member that has died or left. Its row is kept as a tombstone for a while.
-    fn handle_death_or_leave(&mut self, change: &RowChange) {
-        let &RowChange { row, before, .. } = change;
-        // Digests do not cover tombstones, so anti-entropy would not repair a missed change from
-        // dead to left. The change is therefore gossiped a second time later.
-        let next = match (before, change.after) {
-            (Some(Status::Dead), Status::Left) => {
-                self.config.pause_tolerance.saturating_mul(REMOVAL_REGOSSIP_FACTOR)
-            }
-            _ => self.tombstone_timeout(),
-        };
-        self.table.set_deadline(row, self.now.saturating_add(next));
-        if before.is_some_and(Status::is_live) {
-            self.update_isolation_on_departure(change);
-        }
-        if let Some(ended) = self.table.record(row).map(|row| row.id) {
-            self.detector.prober.cancel_probes(ended);
-            self.seeds.handle_departure(ended, self.next_join_at());
-        }
-        if self.is_alone() {
-            // No member is left to tell this node about others, so rejoin through the seeds.
-            self.seeds.retry_all(self.next_join_at());
-            self.start_reconnect_burst();
-        }
-    }
-
-    /// Removes a tombstone if it has expired, and otherwise gossips it again.
-    fn expire_tombstone(&mut self, row: RowId) {
-        let Some(tombstone) = self.table.record(row) else { return };
-        let end = tombstone.since.saturating_add(self.tombstone_timeout());
-        if end > self.now {
-            self.table.queue_gossip(row);
-            self.table.set_deadline(row, end);
-        } else if self.table.remove(row) {
-            self.stats.reaped.inc();
-        } else {
-            self.table.set_deadline(row, self.now.saturating_add(TOMBSTONE_REAP_RETRY_DELAY));
-        }
     }
 
     /// Advances the phase of another member.

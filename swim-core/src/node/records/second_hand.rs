@@ -53,8 +53,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Returns whether an update about another member is plausible enough to merge, and counts it
-    /// in the statistics if not. `found` is the member's row index.
+    /// Returns whether an update about another member is plausible enough to merge. A member whose
+    /// record is in doubt is pinged instead. `found` is the member's row index.
     pub(super) fn check_plausibility(
         &mut self,
         update: &Update<'_, A>,
@@ -66,7 +66,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         if update.info.is_some_and(|info| !self.allowed.allows(&info.address)) {
             self.stats.ignored_forbidden.inc();
-            self.missing.is_filtering = true;
+            self.missing.record_filtered_member();
             return false;
         }
         if found.is_some() {

@@ -306,7 +306,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
                 members.insert(it.address, by);
             }
         }
-        let peers = table.iter().skip(1).filter(|row| row.is_live());
+        let peers = table.live_peers();
         members.extend(peers.filter_map(|row| Some((*addresses.get(&row.address()?)?, row.id))));
         members
     }

@@ -67,9 +67,10 @@ fn records(case: &Case, rng: &mut Rng) -> Vec<(Option<Record>, Option<Record>)> 
     }
     let pairs = ids.into_iter().enumerate().map(|(index, id)| {
         let record = record(id, chance(case.long, rng), rng);
-        match index >= 2 && chance(case.different, rng) {
-            true => differing(record, rng),
-            false => (Some(record.clone()), Some(record)),
+        if index >= 2 && chance(case.different, rng) {
+            differing(record, rng)
+        } else {
+            (Some(record.clone()), Some(record))
         }
     });
     let mut pairs: Vec<_> = pairs.collect();
