@@ -76,7 +76,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     ) {
         let Some(ours) = self.digest(seq) else { return };
         if ours == theirs {
-            return self.handle_digest_match();
+            self.handle_digest_match();
+            return;
         }
         self.stats.digest_mismatches.inc();
         if theirs.members > ours.members && !self.is_alone() {

@@ -123,7 +123,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             InitialSync::NotStarted | InitialSync::Complete => None,
         };
         if self.has_partial_view() || welcome.members as usize > self.table.max_members() {
-            return self.skip_initial_sync();
+            self.skip_initial_sync();
+            return;
         }
         let members = match welcome.table {
             TableCoverage::Complete => expected.max(Some(welcome.members)),
