@@ -168,7 +168,9 @@ fn a_rejection_is_reported_once_and_is_final_when_all_addresses_have_responded()
             Some(JoinStatus::Rejected { reason, is_awaiting_others })
         );
     }
-    assert_eq!(driver.events, [1, 2].map(|seed| Event::JoinRejected { seed, reason }));
+    let [first, second] = [1, 2].map(|seed| Event::JoinRejected { seed, reason });
+    let silence = Event::Warning(Warning::SeedUnresponsive { seed: 2 });
+    assert_eq!(driver.events, [first, silence, second]);
 }
 
 #[test]
