@@ -37,6 +37,7 @@ use tokio::{signal, time};
 
 /// How long to look for the cluster before this member reports that it is ready on its own.
 const START_ALONE_AFTER: Duration = Duration::from_secs(30);
+const NAME_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The limit on concurrent HTTP connections. Further ones wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 64;
 const MAX_REQUEST_LEN: u64 = 8_192;
@@ -65,13 +66,13 @@ async fn main() -> Result {
     tracing_subscriber::fmt::init();
     let path = std::env::args().nth(1).ok_or("usage: service SETTINGS.toml")?;
     let settings: Settings = toml::from_str(&read(path.as_ref())?)
-        .map_err(|error| format!("invalid settings in {path}: {}", error.message()))?;
+        .map_err(|error| format!("invalid settings in {path}: {error}"))?;
     let listener = TcpListener::bind(settings.http)
         .await
         .map_err(|error| format!("cannot serve HTTP on {}: {error}", settings.http))?;
     let swim = Swim::builder(&settings.name)
         .bind(settings.bind)
-        .tag("http", &settings.http.to_string())
+        .tag("http_port", &listener.local_addr()?.port().to_string())
         .config(settings.swim)
         .keys(KeyRing::from_text(&read(&settings.key_file)?)?)
         .join_all(settings.seeds)
@@ -83,14 +84,21 @@ async fn main() -> Result {
     tokio::spawn(serve(listener, swim.clone()));
     tokio::select! {
         result = save_peers(&swim, &settings.state_file) => result?,
-        // Another process keeps this member's name.
-        Err(error) = swim.wait_synchronized() => return Err(error.into()),
+        result = watch_name(&swim) => result?,
         result = termination() => result?,
     }
     if let Err(error) = swim.leave().await {
         tracing::warn!("{error}");
     }
     Ok(())
+}
+
+/// Returns an error when another process has taken this member's name, and keeps it.
+async fn watch_name(swim: &Swim) -> Result {
+    loop {
+        swim.wait_synchronized().await?;
+        time::sleep(NAME_CHECK_INTERVAL).await;
+    }
 }
 
 fn read(path: &Path) -> Result<String> {

@@ -20,7 +20,8 @@ use crate::table::Context;
 /// The maximum number of [monitors](crate::Swim::monitor) that a member can run concurrently.
 pub const MAX_MONITORS: usize = 32;
 
-/// A handle to the suspicion level φ of one member. Created by [`Swim::monitor`].
+/// A handle to the suspicion level φ of one member. Created by
+/// [`Swim::monitor`](crate::Swim::monitor).
 ///
 /// Clones read the same φ, but can wait for different thresholds. The monitor stops pinging when
 /// the last clone is dropped.

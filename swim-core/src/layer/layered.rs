@@ -109,7 +109,8 @@ impl<A: Address, N: BorrowNode<Address = A>, L: Layer<A, N::Storage>> Layered<N,
     /// Returns the node's next event, like [`Node::poll_event`].
     ///
     /// This method also delivers the event to the layers, so call it after every input even if the
-    /// application ignores events. A layer may queue packets in response, so poll those afterward.
+    /// application ignores events. A layer may queue packets in response, so call
+    /// [`poll_transmit`](Self::poll_transmit) afterward.
     #[must_use]
     pub fn poll_event(&mut self) -> Option<Event<A>> {
         let node = self.node.borrow_mut();
@@ -156,13 +157,13 @@ impl<A: Address, N: BorrowNode<Address = A>, L: Layer<A, N::Storage>> Layered<N,
     fn flush_if_due(&mut self, now: Instant) {
         let node = self.node.borrow_mut();
         let Some(leave) = node.due_leave(now) else { return };
-        if node.lifecycle() == Lifecycle::Alive
-            && let Some(check_at) = earliest_deadline(
-                self.layers.flush(&mut Context::new(node, now), leave.requested_at),
-                node.flush_metadata(leave.requested_at, now),
-            )
-        {
-            return node.postpone_leave(leave.requested_at, check_at);
+        if node.lifecycle() == Lifecycle::Alive {
+            let layers = self.layers.flush(&mut Context::new(node, now), leave.requested_at);
+            let metadata = node.flush_metadata(leave.requested_at, now);
+            if let Some(check_at) = earliest_deadline(layers, metadata) {
+                node.postpone_leave(leave.requested_at, check_at);
+                return;
+            }
         }
         node.begin_leave(now);
     }

@@ -72,6 +72,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// The driver must have read every packet that arrived before `now`. For that reason, `now` may
     /// be earlier than the time passed to other calls. Timers due after `now` wait for the next
     /// call, because the ack that they are waiting for may still be unread.
+    ///
+    /// With layers, call [`Layered::handle_timeout`](crate::Layered::handle_timeout) instead,
+    /// because this method begins a pending leave without them.
     pub fn handle_timeout(&mut self, now: Instant) {
         // A node that has been taken out of its `Layered` has no layers left to wait for.
         if self.due_leave(now).is_some() {

@@ -44,6 +44,7 @@ pub struct Builder<A> {
     config: Config,
     storage: Growable,
     capabilities: u8,
+    min_epoch: u32,
     allows_public_addresses: bool,
     #[cfg(feature = "crypto")]
     keys: Option<KeyRing>,
@@ -57,6 +58,7 @@ impl<A: Address> Builder<A> {
             config: Config::lan(),
             storage: Growable::default(),
             capabilities: 0,
+            min_epoch: 0,
             allows_public_addresses: false,
             #[cfg(feature = "crypto")]
             keys: None,
@@ -83,8 +85,16 @@ impl<A: Address> Builder<A> {
         Self { capabilities, ..self }
     }
 
-    /// Requires encryption with `keys`, and therefore allows public addresses. For another
-    /// [`EncryptionMode`], call [`Node::set_keys`] instead.
+    /// Sets a lower bound for the [epoch](Identity::epoch), in case the clock is behind. Pass one
+    /// more than the epoch that the previous run has saved.
+    pub fn min_epoch(self, min_epoch: u32) -> Self {
+        Self { min_epoch, ..self }
+    }
+
+    /// Requires encryption with `keys`, and therefore allows public addresses.
+    ///
+    /// The address filter is chosen once, and does not follow [`Node::set_keys`] or a change of the
+    /// [`EncryptionMode`]. Before the node accepts cleartext, [set one](Node::set_address_filter).
     #[cfg(feature = "crypto")]
     pub fn keys(self, keys: KeyRing) -> Self {
         Self { keys: Some(keys), allows_public_addresses: true, ..self }
@@ -111,6 +121,7 @@ impl<A: Address> Builder<A> {
         let identity = Identity::new(NodeId::from_name(tags.as_tags().name()), self.address)
             .with_metadata(tags.as_bytes())
             .with_capabilities(self.capabilities)
+            .with_epoch(self.min_epoch)
             .with_start_time(start_time);
         let secret = u128::from_le_bytes(random_bytes().map_err(BuildError::NoRandomness)?);
         let mut node = Node::new(identity, self.config, self.storage, secret, now)?;

@@ -68,16 +68,17 @@ fn same_statuses(one: &Cluster, other: &Cluster) -> bool {
     (0..one.len()).all(|node| statuses(one, node) == statuses(other, node))
 }
 
-/// Returns all events except those about unknown keys and rejected cleartext.
+/// Returns all events except those about unknown keys or versions, and rejected cleartext.
 fn member_events(cluster: &Cluster) -> Vec<NodeEvent> {
-    let is_about_keys = |heard: &&NodeEvent| {
+    let is_about_packets = |heard: &&NodeEvent| {
         matches!(
             heard.event,
             Event::Warning(Warning::UnknownKey { .. })
                 | Event::Warning(Warning::CleartextRejected { .. })
+                | Event::Warning(Warning::UnknownVersion { .. })
         )
     };
-    cluster.events().iter().filter(|heard| !is_about_keys(heard)).copied().collect()
+    cluster.events().iter().filter(|heard| !is_about_packets(heard)).copied().collect()
 }
 
 /// Runs the same seed twice, with and without the attack, and checks that no member can tell the

@@ -72,7 +72,7 @@ impl ExtensionContext<'_> {
 }
 
 /// All layers of a member, which act as one layer. Extensions come first, so that the application's
-/// packets cannot delay theirs.
+/// packets cannot delay theirs. Monitors come last.
 #[derive(Default)]
 pub(crate) struct Layers {
     pub monitors: Monitors,

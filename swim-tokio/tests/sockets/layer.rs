@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Context, Layer};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, NodeId, Transmit};
+use swim_protocol::{AcceptedPacket, Address, Instant, NodeId, Transmit};
 use swim_tokio::error::Closed;
 use swim_tokio::layer::{Extension, ExtensionContext, LayerHandle};
 use swim_tokio::testing::TestNetwork;
@@ -229,4 +229,25 @@ async fn an_extension_sees_every_datagram_and_every_change_of_a_member() {
     sleep(SETTLE).await;
     let expected = BTreeMap::from([(a.id(), Some(Status::Left)), (b.id(), Some(Status::Alive))]);
     assert_eq!(gate.call(|gate, _| gate.statuses.clone()).await, Ok(expected));
+}
+
+/// Needs [`SETTLE`] to flush, and asks to be polled every millisecond.
+struct SlowFlush;
+
+impl<A: Address, S: Storage> Layer<A, S> for SlowFlush {
+    fn flush(&mut self, cx: &mut Context<'_, A, S>, requested_at: Instant) -> Option<Instant> {
+        (cx.now() < requested_at + SETTLE).then(|| cx.now() + Duration::from_millis(1))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_pings_of_a_monitor_do_not_end_a_flush() {
+    let network = TestNetwork::new(1);
+    let (a, _) = start(&network, "a").await;
+    let (builder, _layer) = network.builder("b").join("a").add_layer(SlowFlush);
+    let b = builder.start().await.unwrap();
+    b.wait_synchronized().await.unwrap();
+    let _monitor = b.monitor(a.id(), Duration::from_millis(100)).await.unwrap();
+    assert!(timeout(SETTLE / 5, b.leave()).await.is_err());
+    assert_eq!(a.member(b.id()).unwrap().status, Status::Alive);
 }

@@ -37,6 +37,8 @@ const LONG_RECORD_REPORT_INTERVAL: CompactDuration = CompactDuration::from_secs(
 pub(in crate::node) enum InitialSync {
     /// Nothing shows yet that there are other members to fetch.
     NotStarted,
+    /// Like `NotStarted`, but the application has ended the wait for seeds and saved peers.
+    Alone,
     /// `members` is the cluster size, once a seed with a complete table has reported it.
     Pending {
         members: Option<u32>,
@@ -72,10 +74,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns whether this node has received the complete member list. A seed's response names
     /// only a few members, so wait for this before you query all members or assign keys to them.
     ///
-    /// The result is `false` from the first [`join`](Self::join) until the table has been synced,
-    /// which takes a few round trips after [`Event::JoinAccepted`](crate::Event::JoinAccepted). If
-    /// this node or its seed has a [partial view](Self::has_partial_view), the seed's response is
-    /// enough. A node without seeds or saved peers has nothing to wait for.
+    /// The result is `false` from the first [`join`](Self::join) of another node until the table
+    /// has been synced, which takes a few round trips after
+    /// [`Event::JoinAccepted`](crate::Event::JoinAccepted). If this node or its seed has a [partial
+    /// view](Self::has_partial_view), the seed's response is enough. A node without seeds or saved
+    /// peers has nothing to wait for.
     ///
     /// Nodes that reach only each other cannot tell a new cluster from an unreachable one. They
     /// count as synchronized once their tables have agreed for a second or two.
@@ -94,7 +97,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         match self.initial_sync {
             InitialSync::NotStarted => !self.seeds.has_or_expects_seeds(),
             InitialSync::Pending { .. } => false,
-            InitialSync::Complete => true,
+            InitialSync::Alone | InitialSync::Complete => true,
         }
     }
 
@@ -103,7 +106,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_joining = match self.initial_sync {
             InitialSync::NotStarted => self.seeds.is_awaiting_response(),
             InitialSync::Pending { .. } => true,
-            InitialSync::Complete => false,
+            InitialSync::Alone | InitialSync::Complete => false,
         };
         if self.has_partial_view() {
             TableCoverage::Partial
@@ -120,7 +123,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let expected = match self.initial_sync {
             InitialSync::Complete if !lacks_members => return,
             InitialSync::Pending { members } => members,
-            InitialSync::NotStarted | InitialSync::Complete => None,
+            InitialSync::NotStarted | InitialSync::Alone | InitialSync::Complete => None,
         };
         if self.has_partial_view() || welcome.members as usize > self.table.max_members() {
             self.skip_initial_sync();
@@ -137,12 +140,13 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Starts waiting for more members on a node that returns to its cluster without a join,
     /// through saved peers or as a restarted seed.
     pub(in crate::node) fn expect_peer_table(&mut self) {
-        if self.initial_sync == InitialSync::NotStarted {
+        let has_met_peer = self.initial_sync == InitialSync::Alone && !self.is_alone();
+        if self.initial_sync == InitialSync::NotStarted || has_met_peer {
             self.initial_sync = InitialSync::Pending { members: None };
         }
     }
 
-    /// Stops waiting, because a partial view never becomes complete, or the node starts alone.
+    /// Stops waiting, because a partial view never becomes complete.
     pub(in crate::node) fn skip_initial_sync(&mut self) {
         self.initial_sync = InitialSync::Complete;
     }

@@ -174,7 +174,17 @@ fn a_rejection_is_reported_once_and_is_final_when_all_addresses_have_responded()
 }
 
 #[test]
-fn in_a_full_list_a_name_replaces_only_one_that_has_admitted_the_node() {
+fn in_a_full_list_a_name_replaces_one_that_does_not_respond() {
+    let mut driver = Driver::new([1]);
+    driver.run(2);
+    for number in 0..MAX_SEED_NAMES {
+        driver.node.seeds_mut().add_name(&number.to_string(), driver.now).unwrap();
+    }
+    assert_eq!(driver.node.seeds().status(NAME), None);
+}
+
+#[test]
+fn in_a_full_list_a_name_replaces_one_that_has_admitted_the_node() {
     let mut driver = Driver::new([1]);
     let request = driver.run(0)[0];
     for number in 1..MAX_SEED_NAMES {

@@ -86,6 +86,37 @@ async fn a_member_that_returns_alone_is_synchronized_on_request_and_still_finds_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_whose_seed_crashes_before_the_sync_starts_alone() {
+    const DELAY: Duration = Duration::from_millis(100);
+    let network = TestNetwork::new(1);
+    let members = cluster(&network, 20).await;
+    network.set_delay(DELAY..=DELAY);
+    let new = network.builder("new").join("m0").start_alone_after(3 * DELAY).start().await.unwrap();
+    eventually("admitted", || new.live_count() > 1).await;
+    for member in &members {
+        member.shutdown().await;
+    }
+    assert!(!new.is_synchronized());
+    assert_eq!(timeout(Duration::from_secs(120), new.wait_synchronized()).await, Ok(Ok(())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_started_alone_waits_for_the_list_when_a_saved_peer_returns() {
+    const DELAY: Duration = Duration::from_millis(100);
+    let network = TestNetwork::new(1);
+    let members = cluster(&network, 20).await;
+    let saved = members[1].snapshot().await.unwrap();
+    network.set_delay(DELAY..=DELAY);
+    let builder = network.builder("new").restore(saved);
+    let new = builder.start_alone_after(DELAY).start().await.unwrap();
+    new.wait_synchronized().await.unwrap();
+    assert_eq!(new.live_count(), 1);
+    eventually("fetching the list", || !new.is_synchronized()).await;
+    new.wait_synchronized().await.unwrap();
+    assert_eq!(new.live_count(), 21);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_that_is_fetching_the_list_does_not_start_alone() {
     const DELAY: Duration = Duration::from_millis(100);
     let network = TestNetwork::new(1);

@@ -25,6 +25,7 @@ use crate::config::{RECONNECT_INTERVAL_PER_MEMBER, ValidatedConfig};
 use crate::error::UnknownSeed;
 use crate::event::{Event, Warning};
 use crate::member::NodeId;
+use crate::node::joining::initial_sync::InitialSync;
 use crate::node::{Lifecycle, Node};
 use crate::rng::Rng;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SEEDS, Storage};
@@ -196,6 +197,10 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     ///
     /// Returns [`UnknownSeed`] if the address is not a seed.
     pub fn remove(&mut self, seed: A) -> Result<(), UnknownSeed> {
+        if self.node.is_own_address(seed) && self.node.seeds.includes_self {
+            self.node.seeds.includes_self = false;
+            return Ok(());
+        }
         self.node.seeds.remove_address(seed).then_some(()).ok_or(UnknownSeed)
     }
 
@@ -212,7 +217,7 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     /// trying them. If they are only unreachable, there are two clusters until they meet.
     pub fn start_alone(&mut self) {
         if self.node.lifecycle() == Lifecycle::Alive && self.node.is_alone() {
-            self.node.skip_initial_sync();
+            self.node.initial_sync = InitialSync::Alone;
         }
     }
 }
@@ -296,10 +301,12 @@ impl<A: Address, L: Limits> SeedList<A, L> {
     pub(crate) fn detect_own_address(&mut self, seq: u32, from: A) {
         for seed in self.addresses.as_mut_slice() {
             let [to] = seed.addresses() else { continue };
-            let is_same_port = from.with_host_of(to.address) == to.address;
+            // An IPv4 address may be mapped into IPv6.
+            let canonical = to.address.with_host_of(to.address);
+            let is_same_port = from.with_host_of(canonical) == canonical;
             // Packets to any loopback address come from 127.0.0.1.
             let is_same_host =
-                to.address.with_host_of(from) == to.address || to.address.reach() == Reach::Host;
+                canonical.with_host_of(from) == canonical || canonical.reach() == Reach::Host;
             seed.is_local |= to.seq == seq && is_same_port && is_same_host;
         }
     }

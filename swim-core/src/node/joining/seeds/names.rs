@@ -139,8 +139,8 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     /// # Errors
     ///
     /// Returns a [`JoinError`] if the node is not alive, or if it already has
-    /// [`MAX_SEED_NAMES`](crate::limits::MAX_SEED_NAMES) names and none of them has admitted it.
-    /// The node is unchanged.
+    /// [`MAX_SEED_NAMES`](crate::limits::MAX_SEED_NAMES) names and can replace none of them. The
+    /// node is unchanged. It replaces the newest name that has admitted it or does not respond.
     pub fn add_name(&mut self, name: &str, now: Instant) -> Result<(), JoinError> {
         let now = self.node.advance_clock(now);
         if !self.node.is_alive() {
@@ -198,9 +198,9 @@ impl<A: Address, L: Limits> SeedList<A, L> {
     fn add_name(&mut self, name: &str, rng: &mut Rng, now: Instant) -> bool {
         if !self.remove_name(name) && self.names.len() >= MAX_SEED_NAMES {
             // The oldest names are usually those of the configuration.
-            let Some(index) =
-                self.names.iter().rposition(|seed| seed.schedule.state != SeedState::New)
-            else {
+            let Some(index) = self.names.iter().rposition(|seed| {
+                seed.schedule.state != SeedState::New || seed.status(now) == JoinStatus::NoResponse
+            }) else {
                 return false;
             };
             self.names.remove(index);
