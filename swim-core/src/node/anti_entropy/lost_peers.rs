@@ -162,7 +162,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///     file = rest;
     ///     while let Ok((record, rest)) = postcard::take_from_bytes(file) {
     ///         if let SnapshotRecord::Member { id, address } = record {
-    /// Fails if the list is full. Retry later while the node `is_alone`.
+    ///             // Fails if the list is full. Retry later while the node `is_alone`.
     ///             let _ = node.seeds_mut().add_lost_peer(id, address, now);
     ///         }
     ///         file = rest;
