@@ -9,11 +9,14 @@ use swim_protocol::internals::Rng;
 use super::bandwidth::{BandwidthLimit, BandwidthTracker, HEADERS_LEN};
 use super::burst_loss::{BurstLoss, BurstState};
 use super::link::Link;
+use super::rtt_matrix::RttMatrix;
 use super::uplink::Uplink;
 use super::wan::{Wan, WanTopology};
 
 /// Maximum delay of a late duplicate packet.
 const MAX_DUPLICATE_DELAY: Duration = Duration::from_secs(10);
+/// The number of addresses in a /24 subnet.
+const SUBNET_SIZE: u32 = 256;
 
 /// The outcome of sending one packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +75,8 @@ pub struct Network {
     node_faults: Vec<NodeFaults>,
     /// The latency model for each pair of nodes, if this is a wide area network.
     paths: Option<WanTopology>,
+    /// Measured latencies, which take precedence over `paths`.
+    rtt_matrix: Option<RttMatrix>,
     /// The bandwidth model, if bandwidth is limited.
     bandwidth: Option<BandwidthTracker>,
     /// The rate-limited uplinks, keyed by node index.
@@ -94,6 +99,7 @@ impl Network {
             groups: Vec::new(),
             node_faults: Vec::new(),
             paths: None,
+            rtt_matrix: None,
             bandwidth: None,
             uplinks: BTreeMap::new(),
             tunnels: Vec::new(),
@@ -105,6 +111,16 @@ impl Network {
     /// Returns this network with its nodes spread over the regions of `wan`, if one is given.
     pub(super) fn with_wan(self, wan: Option<Wan>, seed: u64) -> Self {
         Self { paths: wan.map(|wan| WanTopology::new(wan, seed)), ..self }
+    }
+
+    /// Takes the latencies from `matrix`, in which node `n` is host `n`. Call this again to replay
+    /// measurements that change over time.
+    ///
+    /// The matrix replaces the latency range of [`link`](Self::link), whose jitter and loss still
+    /// apply. The latency of a [link override](Self::set_link) is added. Each node that is added
+    /// after this call gets its own subnet, so that no RTT is estimated from another host's.
+    pub fn set_rtt_matrix(&mut self, matrix: RttMatrix) {
+        self.rtt_matrix = Some(matrix);
     }
 
     /// Overrides the link properties for packets from node `from` to node `to`.
@@ -251,7 +267,13 @@ impl Network {
     }
 
     fn link_between(&self, from: usize, to: usize) -> Link {
-        let mut link = self.links.get(&(from, to)).copied().unwrap_or(self.link);
+        let custom = self.links.get(&(from, to));
+        let mut link = custom.copied().unwrap_or(self.link);
+        if let Some(matrix) = &self.rtt_matrix {
+            let latency = matrix.latency(from, to);
+            link.min_latency = custom.map_or(latency, |custom| latency + custom.min_latency);
+            link.max_latency = custom.map_or(latency, |custom| latency + custom.max_latency);
+        }
         if let Some((node, latency)) = self.distant
             && (node == from || node == to)
         {
@@ -277,10 +299,12 @@ impl Network {
             && self.links.values().all(Link::is_lossless)
     }
 
-    /// Allocates an unused address in a node's subnet and returns its number. Returns `None` if the
-    /// network has no subnets, in which case any address will do.
-    pub(super) fn allocate_address(&mut self, node: usize) -> Option<u32> {
-        self.paths.as_mut().map(|paths| paths.allocate_address(node))
+    /// Returns the number of an unused address for a node, given the highest number in use.
+    pub(super) fn allocate_address(&mut self, node: usize, highest: u32) -> u32 {
+        if self.rtt_matrix.is_some() {
+            return highest.next_multiple_of(SUBNET_SIZE) + 1;
+        }
+        self.paths.as_mut().map_or(highest + 1, |paths| paths.allocate_address(node))
     }
 
     /// Sends a packet and returns its outcome. Lost packets also consume bandwidth.
@@ -365,8 +389,10 @@ impl Network {
 
     fn sample_latency(&mut self, from: usize, to: usize, link: &Link) -> Duration {
         match &self.paths {
-            Some(paths) => paths.sample_latency(from, to, &mut self.rng),
-            None => link.sample_latency(&mut self.rng),
+            Some(paths) if self.rtt_matrix.is_none() => {
+                paths.sample_latency(from, to, &mut self.rng)
+            }
+            _ => link.sample_latency(&mut self.rng),
         }
     }
 

@@ -1,18 +1,24 @@
 //! Command-line options common to all experiments.
 
+use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use swim_protocol::Config;
+use swim_sim::RttMatrix;
+
+/// The size of the smallest cluster in which a probe has a relay.
+const MIN_NODES: u32 = 3;
 
 // This struct has no doc comment, because clap would show it instead of the experiment's help text.
 #[derive(clap::Args)]
 #[command(next_help_heading = "Common options")]
 #[allow(missing_docs)]
 pub struct CommonOptions {
-    /// Number of nodes in the cluster. [default: 128 in most experiments]
+    /// Number of nodes in the cluster. [default: the hosts of --rtt-matrix, or 128 in most
+    /// experiments]
     #[arg(long, global = true, value_name = "N",
-        value_parser = clap::value_parser!(u32).range(3..=100_000))]
+        value_parser = clap::value_parser!(u32).range(i64::from(MIN_NODES)..=100_000))]
     nodes: Option<u32>,
 
     /// Number of runs, each with its own random seed. [default: 2 to 100, depending on the
@@ -29,6 +35,19 @@ pub struct CommonOptions {
     #[arg(long, global = true, value_name = "PERMILLE",
         value_parser = clap::value_parser!(u16).range(..=1000))]
     pub loss: Option<u16>,
+
+    /// Take all latencies from a square matrix of measured round-trip times.
+    ///
+    /// Each line has the RTTs from one host, separated by commas or whitespace. A packet takes half
+    /// of its sender's entry. An entry that is zero, negative, NaN or - is replaced by that of the
+    /// opposite direction, or else by the median. Nodes are assigned to hosts round-robin.
+    #[arg(long, global = true, value_name = "FILE")]
+    rtt_matrix: Option<PathBuf>,
+
+    /// Unit of the numbers in --rtt-matrix, such as 1us or 1s.
+    #[arg(long, global = true, value_name = "TIME", default_value = "1ms",
+        requires = "rtt_matrix", value_parser = parse_duration)]
+    rtt_unit: Duration,
 
     /// Configuration preset for all nodes. [default: lan in most experiments]
     #[arg(long, global = true, value_enum)]
@@ -101,8 +120,18 @@ pub enum Profile {
 
 impl CommonOptions {
     /// Returns the number of nodes in the cluster.
-    pub fn nodes(&self, defaults: &ExperimentDefaults) -> u64 {
-        self.nodes.unwrap_or(defaults.nodes).into()
+    pub fn nodes(&self, defaults: &ExperimentDefaults, matrix: Option<&RttMatrix>) -> u64 {
+        let hosts = matrix.map(|matrix| MIN_NODES.max(matrix.host_count() as u32));
+        self.nodes.or(hosts).unwrap_or(defaults.nodes).into()
+    }
+
+    /// Reads the RTT matrix, if one was given.
+    pub(crate) fn read_rtt_matrix(&self) -> Result<Option<RttMatrix>, String> {
+        let Some(path) = &self.rtt_matrix else { return Ok(None) };
+        let name = path.display();
+        let text =
+            fs::read_to_string(path).map_err(|error| format!("cannot read {name}: {error}"))?;
+        RttMatrix::parse(&text, self.rtt_unit).map(Some).map_err(|error| format!("{name}: {error}"))
     }
 
     /// Returns the node configuration: the selected preset with any overrides applied.

@@ -56,7 +56,7 @@ mod wait_for_convergence;
 
 use clap::Parser;
 use swim_protocol::Config;
-use swim_sim::Failure;
+use swim_sim::{Failure, RttMatrix};
 
 pub use check_results::CheckResultsCommand;
 pub use common_options::{CommonOptions, ExperimentDefaults, Profile, parse_duration};
@@ -106,6 +106,8 @@ pub struct Trial {
     pub nodes: usize,
     /// The packet loss, in permille.
     pub loss_permille: u16,
+    /// The measured latencies that replace those of the experiment, if any.
+    pub rtt_matrix: Option<RttMatrix>,
     /// The seed for all random number generators.
     pub seed: u64,
 }
@@ -129,6 +131,7 @@ Examples:
   swim-sim crash --nodes 8,32,128 --seeds 20 --plot crash.svg
   swim-sim pauses --pause 2s,3s,4s --pause-tolerance 1s,2.5s
   swim-sim views partition --duration 10m --nodes 50
+  swim-sim crash --rtt-matrix rtts.csv --profile lan,wan
   swim-sim check
 
 Exit status: 0 success, 1 a file could not be read or written, an invariant of the simulator was

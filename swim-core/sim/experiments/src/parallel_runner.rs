@@ -8,6 +8,7 @@ use std::{fs, thread};
 use clap::error::ErrorKind;
 use rayon::ThreadPoolBuilder;
 use rayon::prelude::*;
+use swim_sim::RttMatrix;
 
 use crate::common_options::CommonOptions;
 use crate::metric_aggregation::{Measurement, Metric, aggregate_metrics};
@@ -46,6 +47,7 @@ impl ExperimentResult {
 pub(crate) struct PlannedExperiment {
     pub task: Task,
     args: Vec<String>,
+    rtt_matrix: Option<RttMatrix>,
     /// The value of each option that was given several.
     pub settings: Vec<(String, String)>,
 }
@@ -74,19 +76,27 @@ pub(crate) fn expand_option_combinations(
     let planned = lines.into_iter().map(|(args, settings)| {
         let line = [&[program.name.to_owned()], &args[..]].concat();
         let task = (program.parse)(line).map_err(usage_error)?;
+        let mut rtt_matrix = None;
         if let Task::Experiment(experiment, options) = &task {
-            validate_options(experiment.as_ref(), options).map_err(invalid_value_error)?;
+            rtt_matrix = options.read_rtt_matrix().map_err(Error::Failed)?;
+            validate_options(experiment.as_ref(), options, rtt_matrix.as_ref())
+                .map_err(invalid_value_error)?;
         }
-        Ok(PlannedExperiment { task, args, settings })
+        Ok(PlannedExperiment { task, args, rtt_matrix, settings })
     });
     planned.collect()
 }
 
 /// Rejects inconsistent options before any experiment runs.
-fn validate_options(experiment: &dyn Experiment, options: &CommonOptions) -> Result<(), String> {
+fn validate_options(
+    experiment: &dyn Experiment,
+    options: &CommonOptions,
+    rtt_matrix: Option<&RttMatrix>,
+) -> Result<(), String> {
     let defaults = experiment.defaults();
     options.config(&defaults)?;
-    let (nodes, affected) = (options.nodes(&defaults), experiment.faulty_node_count() as u64);
+    let nodes = options.nodes(&defaults, rtt_matrix);
+    let affected = experiment.faulty_node_count() as u64;
     match affected < nodes {
         true => Ok(()),
         false => Err(format!(
@@ -122,13 +132,14 @@ fn run_experiment(
     index: usize,
     count: usize,
 ) -> Result<ExperimentResult, Error> {
-    let PlannedExperiment { task, args, mut settings } = planned;
+    let PlannedExperiment { task, args, rtt_matrix, mut settings } = planned;
     let Task::Experiment(experiment, options) = task else {
         return Err(invalid_value_error("not an experiment".into()));
     };
     let defaults = experiment.defaults();
     let config = options.config(&defaults).map_err(invalid_value_error)?;
-    let (nodes, runs) = (options.nodes(&defaults), options.seeds.unwrap_or(defaults.seeds));
+    let nodes = options.nodes(&defaults, rtt_matrix.as_ref());
+    let runs = options.seeds.unwrap_or(defaults.seeds);
     let loss_permille = options.loss.unwrap_or(defaults.loss_permille);
     for (option, value) in [("nodes", nodes), ("loss", loss_permille.into())] {
         if !settings.iter().any(|(known, _)| known == option) {
@@ -138,7 +149,8 @@ fn run_experiment(
     let (command, title) = (args.join(" "), format!("column {} of {count}", index + 1));
     let run = |run| {
         let seed = options.first_seed + run;
-        let trial = Trial { config, nodes: nodes as usize, loss_permille, seed };
+        let rtt_matrix = rtt_matrix.clone();
+        let trial = Trial { config, nodes: nodes as usize, loss_permille, rtt_matrix, seed };
         run_trial(experiment.as_ref(), &trial, &format!("{} {command}", program.name))
     };
     let measurements = run_in_parallel(runs, thread_count(nodes), &title, run)?;

@@ -76,8 +76,12 @@ impl Testbed {
 
     /// Creates a testbed without any nodes.
     pub fn empty(trial: &Trial, scenario: Scenario) -> Self {
+        let mut cluster = Cluster::new(scenario);
+        if let Some(matrix) = &trial.rtt_matrix {
+            cluster.network.set_rtt_matrix(matrix.clone());
+        }
         Self {
-            cluster: Cluster::new(scenario),
+            cluster,
             rng: Rng::new(trial.seed ^ RNG_STREAM),
             ids: HashMap::new(),
             is_faulty: Vec::new(),
