@@ -15,6 +15,7 @@ import http.client
 import importlib.util
 import itertools
 import json
+import math
 import os
 import random
 import re
@@ -136,12 +137,12 @@ class Api:
 
 
 class Agent(Api):
-    def __init__(self, fixture, name, port, seeds):
+    def __init__(self, fixture, name, port, seeds, options=()):
         super().__init__(next(PORTS))
         self.fixture = fixture
         self.command = [
             fixture.swim, 'agent', '--name', name, '--bind', f'127.0.0.1:{port}', '--no-control',
-            '--consul', self.address, '--data-dir', name, '--tag', f'role={name}',
+            '--consul', self.address, '--data-dir', name, '--tag', f'role={name}', *options,
             *(f'--join=127.0.0.1:{seed}' for seed in seeds if seed != port)]
         self.start()
 
@@ -488,6 +489,47 @@ def consul_command(fixture):
         assert reason in output, f'consul {line}: {output}'
 
 
+def consul_rtt(fixture):
+    """The agent `bare` has no coordinates, and would be the first by name."""
+    ports = {name: next(PORTS) for name in ['bare', 'one', 'two', 'three']}
+    bare, one, _, three = [
+        Agent(fixture, name, port, ports.values(), [] if name == 'bare' else ['--coordinates'])
+        for name, port in ports.items()]
+
+    def names(path):
+        return [it['Node'] for it in one.get(path) or []]
+
+    def rtt(agent, *nodes):
+        return run('consul', 'rtt', *nodes, CONSUL_HTTP_ADDR=agent.address)[1]
+    wait_for('coordinates', lambda: names('coordinate/nodes'), ['one', 'three', 'two'])
+    assert 'Estimated two <-> one rtt' in rtt(one, 'two')
+    estimate = rtt(one, 'two', 'three')
+    assert 0 < float(re.search(r'rtt: (\S+) ms', estimate)[1]) < 1000, estimate
+    assert 'Could not find a coordinate' in rtt(one, 'bare')
+    assert '--coordinates' in rtt(bare, 'one')
+    assert names('coordinate/node/TWO') == ['two']
+    assert call(one.port, 'GET', '/v1/coordinate/node/bare')[0] == 404
+    assert names('catalog/nodes?near=unknown') == sorted(ports)
+
+    # A blocking query returns with a new collection, which then serves all requests for 10 s.
+    before = one.get('coordinate/nodes')
+    entries = one.get(f'coordinate/nodes?index={2 ** 60}')
+    assert entries != before
+    places = {it['Node']: it['Coord'] for it in entries}
+    for origin, start in places.items():
+        others = sorted(
+            places.keys() - {origin},
+            key=lambda it: math.dist(start['Vec'], places[it]['Vec']) + places[it]['Height'])
+        if origin != 'one':  # which sorts by its measurements
+            assert names(f'catalog/nodes?near={origin}') == [origin, *others, 'bare']
+    time.sleep(2)
+    assert one.get('coordinate/nodes') == entries
+
+    three.process.kill()
+    wait_for('no coordinate of a dead agent', lambda: names('coordinate/nodes'), ['one', 'two'])
+    return estimate.strip()
+
+
 def py_consul(fixture):
     """Makes the same calls to Consul and to an agent, and compares the results."""
     import consul
@@ -677,6 +719,7 @@ def traefik_during_restarts(fixture):
 SCENARIOS = {
     nomad: ['nomad', 'pkill'],
     consul_command: ['consul'],
+    consul_rtt: ['consul'],
     vault: ['vault'],
     prometheus: ['prometheus'],
     victoria_metrics: ['victoria-metrics'],

@@ -15,6 +15,7 @@ import argparse
 import base64
 import http.server
 import json
+import math
 import os
 import socket
 import subprocess
@@ -116,9 +117,9 @@ def wait_for(what, condition):
 # database replica crashes.
 REPLICA_PORT = 15432
 CHECKED = {
-    'web-1': [],
-    'db-1': ['--service', 'db:5432 no-check tag=primary'],
-    'db-2': ['--service', f'db:{REPLICA_PORT} tag=replica'],
+    'web-1': ['--coordinates'],
+    'db-1': ['--service', 'db:5432 no-check tag=primary', '--coordinates'],
+    'db-2': ['--service', f'db:{REPLICA_PORT} tag=replica', '--coordinates'],
     'cache-1': ['--service', 'cache:11211 no-check'],
     'batch-1': ['--service', 'cache:11211 no-check'],
 }
@@ -233,7 +234,12 @@ def large_cluster():
                 'id': f'{service_name}:8080', 'meta': {HOSTILE[0]: HOSTILE[1]}, 'checks': [],
             })
     services.append({**services[-1], 'service': HOSTILE[0], 'failing': HOSTILE[0]})
-    return {'/v1/members': members, '/v1/services': services}
+    # The zones are the corners of a right triangle with sides of 60, 80 and 100 ms.
+    corners = [[0] * 8, [.03] * 4 + [0] * 4, [0] * 4 + [.04] * 4]
+    coordinates = [
+        {'name': name, 'coordinate': {'position': corners[number % 3]}}
+        for number, name in enumerate(names)]
+    return {'/v1/members': members, '/v1/services': services, '/v1/coordinates': coordinates}
 
 
 class Proxy(http.server.BaseHTTPRequestHandler):
@@ -288,6 +294,12 @@ def check_large_cluster(browser, swim, pictures):
     wait_for('how to get the history', lambda: '--http-token-file' in browser.text('#why'))
     time.sleep(5)  # two refreshes
     assert Proxy.forbidden == ['/v1/events'], Proxy.forbidden
+    wait_for('200 distinct spots', lambda: len(set(latency_spots(browser))) == 200)
+    a, b, c = latency_spots(browser)[:3]
+    bar = browser.run('document.querySelector("#latency .bar").getBBox().width')
+    ms_per_unit = float(browser.text('#latency > text').split()[0]) / bar
+    for side, ms in [((a, b), 60), ((a, c), 80), ((b, c), 100)]:
+        assert abs(math.dist(*side) * ms_per_unit - ms) < 5, (side, ms_per_unit)
     for view in ['', '#/service/orders', '#/member/node-001', '#/search/zone%3Db%20service-1']:
         browser.open(url + view)
         wait_for('members', lambda: '199 of 200' in browser.text('h1'))
@@ -314,6 +326,13 @@ def check_large_cluster(browser, swim, pictures):
 def encoded(name):
     """Encodes like JavaScript's encodeURIComponent."""
     return urllib.parse.quote(name, safe="!'()*-._~")
+
+
+def latency_spots(browser):
+    """Returns the position of each member on the latency map."""
+    spots = browser.run('[...document.querySelectorAll("#latency a")]'
+                        '.map(it => it.transform.baseVal[0].matrix).map(it => [it.e, it.f])')
+    return [tuple(spot) for spot in spots]
 
 
 def check_sizes(browser, name, pictures):
@@ -369,6 +388,8 @@ def check_ui(swim, pictures):
     for name, browser in [('light', light), ('dark', dark)]:
         browser.open(url)
         wait_for('the members', lambda: '4 of 5' in browser.text('h1'))
+        wait_for('the latency map', lambda: len(latency_spots(browser)) == 3)
+        assert 'cache-1' in browser.text('#latency-missing')
         check_sizes(browser, name, pictures)
     check_large_cluster(light, swim, pictures)
     print('web UI: checked a dead member, a failing service, shared URLs, search, '

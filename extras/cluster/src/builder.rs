@@ -12,6 +12,7 @@ use swim_tokio::layer::ExtensionContext;
 use swim_views::ViewsConfig;
 use tokio::sync::watch;
 
+use crate::coordinates::CoordinateDriver;
 use crate::data_dir::{DataDirWriter, PreviousRun};
 use crate::handle::Cluster;
 use crate::messages::{MIN_DATAGRAM_LEN, MessageDriver, SharedMessaging};
@@ -61,6 +62,13 @@ impl Builder {
     /// initial entries atomically.
     pub fn entry(mut self, key: &str, value: impl AsRef<[u8]>) -> Self {
         self.options.initial_entries.push((key.to_owned(), Some(value.as_ref().to_vec())));
+        self
+    }
+
+    /// Sets whether this member takes part in [network coordinates](crate::coordinates), which cost
+    /// it two more packets per probe interval. Default: disabled.
+    pub fn coordinates(mut self, enabled: bool) -> Self {
+        self.options.coordinates = enabled;
         self
     }
 
@@ -173,13 +181,14 @@ async fn extend(
             .map_err(StartError::Entry)?;
     }
 
-    // Views come first, so that large messages cannot delay a lease renewal.
+    // These come first, so that large messages cannot delay a lease renewal or an RTT sample.
     let views_driver = views.map(|views| runner.extend(views));
+    let coordinate_driver = options.coordinates.then(|| runner.extend(CoordinateDriver::default()));
     if let Some(messages) = messages {
         shared.messaging.driver.get_or_init(|| runner.extend(messages));
     }
     let state_driver = runner.extend(state);
-    Ok(Cluster { base, shared, state_driver, views_driver })
+    Ok(Cluster { base, shared, state_driver, views_driver, coordinate_driver })
 }
 
 /// Returns 64 random bits. A deterministic member derives them from its seed and from `purpose`.

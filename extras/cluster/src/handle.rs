@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use swim_tokio::layer::LayerHandle;
 
+use crate::coordinates::CoordinateDriver;
 use crate::disk::data_error::DataError;
 use crate::shared::Shared;
 use crate::state::StateDriver;
@@ -21,6 +22,7 @@ pub struct Cluster {
     pub(crate) shared: Arc<Shared>,
     pub(crate) state_driver: LayerHandle<StateDriver>,
     pub(crate) views_driver: Option<LayerHandle<ViewsDriver>>,
+    pub(crate) coordinate_driver: Option<LayerHandle<CoordinateDriver>>,
 }
 
 impl Deref for Cluster {

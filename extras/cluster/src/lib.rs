@@ -49,6 +49,10 @@
 //! A member list cannot decide which node is the leader, because both sides of a partition keep
 //! running. The [`views`] module provides consistent views, and leases with fencing tokens.
 //!
+//! # Network coordinates
+//!
+//! With [`coordinates`], a member estimates the round-trip time between any two members.
+//!
 //! # Leaving
 //!
 //! Before a [leave](swim_tokio::Swim::leave) begins, the member waits half a second for recent
@@ -102,6 +106,7 @@
 #![cfg_attr(not(test), warn(unreachable_pub))]
 
 mod builder;
+pub mod coordinates;
 mod data_dir;
 mod disk;
 mod handle;

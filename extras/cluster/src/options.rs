@@ -15,6 +15,7 @@ pub(crate) struct Options {
     pub entries: Option<EntryOptions>,
     pub initial_entries: Vec<(String, Option<Vec<u8>>)>,
     pub views: Option<swim_views::ViewsConfig>,
+    pub coordinates: bool,
     pub data_dir: Option<PathBuf>,
     pub data_interval: Duration,
 }
@@ -26,6 +27,7 @@ impl Default for Options {
             entries: Some(EntryOptions::default()),
             initial_entries: Vec::new(),
             views: None,
+            coordinates: false,
             data_dir: None,
             data_interval: Duration::from_secs(5),
         }
@@ -38,6 +40,7 @@ impl Options {
         self.messages.map_or(0, |_| swim_messages::CAPABILITY)
             | self.entries.map_or(0, |_| swim_state::Replica::CAPABILITY)
             | self.views.map_or(0, |_| swim_views::CAPABILITY)
+            | if self.coordinates { swim_coordinates::CAPABILITY } else { 0 }
     }
 }
 

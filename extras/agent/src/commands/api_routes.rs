@@ -9,8 +9,9 @@ use axum::{Json, Router};
 use serde::Serialize;
 
 use super::{
-    bootstrap, event, health_endpoints, info, join, keys, lead, leave, members, metrics_endpoint,
-    monitor, phi, query, remove, services, state, stats, tags, ui, views, why,
+    bootstrap, coordinates_endpoint, event, health_endpoints, info, join, keys, lead, leave,
+    members, metrics_endpoint, monitor, phi, query, remove, services, state, stats, tags, ui,
+    views, why,
 };
 use crate::cli_error::NO_KV_STORE;
 use crate::control::extractors::ApiError;
@@ -29,6 +30,10 @@ struct Route {
 const ROUTES: &[Route] = &[
     Route { request: "GET /v1", handler: || get(async || Json(ROUTES)) },
     Route { request: "GET /v1/members", handler: || get(members::handle_list_members) },
+    Route {
+        request: "GET /v1/coordinates",
+        handler: || get(coordinates_endpoint::handle_coordinates),
+    },
     Route { request: "GET /v1/info", handler: || get(info::handle_info) },
     Route { request: "GET /v1/why/{name}", handler: || get(why::handle_why) },
     Route { request: "GET /v1/phi/{name}", handler: || get(phi::handle_phi) },

@@ -6,6 +6,7 @@ pub mod agent;
 mod api_routes;
 mod bootstrap;
 pub mod completions_and_man;
+mod coordinates_endpoint;
 mod counters;
 mod event;
 mod health_endpoints;

@@ -1,23 +1,25 @@
 //! Consul's `/v1/catalog` and `/v1/health` endpoints, which support blocking queries.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::response::Response;
 use serde::Serialize;
 use swim_cluster::services::CheckStatus;
-use swim_tokio::NodeId;
+use swim_tokio::{DisplayName, NodeId};
 
 use super::ApiState;
 use super::catalog::{Catalog, CatalogInstance};
 use super::change_index::WatchTopic;
+use super::coordinate_api::current_coordinates;
 use super::json_types::{
     CheckJson, Node, NodeJson, ServiceJson, json_response, with_index_headers,
 };
 use super::request::{ConsulError, QueryParameters};
 use super::response_memory_limit::to_json_within_memory_limit;
-use crate::daemon::lock;
+use crate::daemon::{Coordinates, lock};
 
 /// A catalog or health endpoint. All of these endpoints support blocking queries.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +52,17 @@ struct CatalogQuery {
     /// The member tags that an instance's node must have, such as `role:db`.
     node_meta: BTreeSet<String>,
     only_passing: bool,
-    is_nearest_first: bool,
+    near: Option<Origin>,
+}
+
+/// The member by whose RTTs a list is sorted.
+#[derive(Clone, Debug)]
+enum Origin {
+    /// This agent, which measures its RTTs.
+    Agent,
+    /// Another member, with the coordinates at the start of the request. Collecting them after a
+    /// blocking query would delay the news of a failure.
+    Node(NodeId, Arc<Coordinates>),
 }
 
 #[derive(Serialize)]
@@ -81,15 +93,15 @@ pub async fn handle_request(
     name: &str,
     parameters: &QueryParameters,
 ) -> Result<Response, ConsulError> {
-    let query = CatalogQuery::new(api, endpoint, name, parameters)?;
+    let query = CatalogQuery::new(api, endpoint, name, parameters).await?;
     // RTTs change even when the catalog does not, so the version is computed without sorting by
     // distance.
-    let unsorted = CatalogQuery { is_nearest_first: false, ..query.clone() };
+    let unsorted = CatalogQuery { near: None, ..query.clone() };
     let respond = |catalog: &Catalog, topic_index| {
         let render = || unsorted.render_json(catalog, api);
         let mut response =
             lock(&api.cache).get_or_render(format!("{unsorted:?}"), topic_index, render)?;
-        if query.is_nearest_first {
+        if query.near.is_some() {
             response.body = query.render_json(catalog, api)?;
         }
         Ok(response)
@@ -99,7 +111,7 @@ pub async fn handle_request(
 }
 
 impl CatalogQuery {
-    fn new(
+    async fn new(
         api: &ApiState,
         endpoint: CatalogEndpoint,
         name: &str,
@@ -112,14 +124,14 @@ impl CatalogQuery {
             let reason = format!("invalid state {name:?}: use any, passing, warning or critical");
             return Err(ConsulError::bad_request(reason));
         }
-        let is_nearest_first = match parameters.get("near") {
-            None | Some("") => false,
+        let near = match parameters.get("near") {
+            None | Some("") => None,
             Some(near) if near == "_agent" || NodeId::from_name(near) == api.agent.swim.id() => {
-                true
+                Some(Origin::Agent)
             }
             Some(near) => {
-                let reason = "swim can only sort by distance from this agent; use near=_agent";
-                return Err(ConsulError::bad_request(format!("near={near}: {reason}")));
+                let _permit = api.try_acquire_read_permit()?;
+                Some(Origin::Node(DisplayName::parse_id(near), current_coordinates(api).await?))
             }
         };
         Ok(Self {
@@ -128,7 +140,7 @@ impl CatalogQuery {
             tags: parameters.get_all("tag").map(str::to_ascii_lowercase).collect(),
             node_meta: parameters.get_all("node-meta").map(str::to_owned).collect(),
             only_passing: parameters.get_bool("passing")?,
-            is_nearest_first,
+            near,
         })
     }
 
@@ -208,7 +220,7 @@ impl CatalogQuery {
                 let mut checks =
                     collect_checks(&self.matching_nodes(catalog, api), &Vec::from_iter(instances));
                 checks.retain(|check| self.name == "any" || self.name == check.status.as_str());
-                if self.is_nearest_first {
+                if self.near.is_some() {
                     checks.sort_by_cached_key(|check| self.rtt_sort_key(api, check.member));
                 }
                 to_json_within_memory_limit(&checks)
@@ -287,7 +299,10 @@ impl CatalogQuery {
     /// have `near`.
     fn rtt_sort_key(&self, api: &ApiState, member: NodeId) -> Duration {
         let swim = &api.agent.swim;
-        if !self.is_nearest_first || member == swim.id() {
+        if let Some(Origin::Node(origin, coordinates)) = &self.near {
+            return coordinates.rtt(*origin, member).unwrap_or(Duration::MAX);
+        }
+        if self.near.is_none() || member == swim.id() {
             return Duration::ZERO;
         }
         swim.member(member).and_then(|member| member.rtt).unwrap_or(Duration::MAX)

@@ -15,6 +15,7 @@ mod blocking_query_limit;
 mod catalog;
 mod catalog_api;
 mod change_index;
+mod coordinate_api;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzed;
 mod json_types;

@@ -12,7 +12,7 @@ use swim_cluster::services::CheckStatus::{Critical, Passing, Warning};
 use super::agent_api::{self, NonBlockingEndpoint, WriteEndpoint};
 use super::catalog_api::{self, CatalogEndpoint};
 use super::request::{ConsulError, QueryParameters};
-use super::{ApiState, access_control, response_memory_limit};
+use super::{ApiState, access_control, coordinate_api, response_memory_limit};
 use crate::cli_error::NO_KV_STORE;
 use crate::control::extractors::{ApiError, RawBody};
 
@@ -20,6 +20,7 @@ use crate::control::extractors::{ApiError, RawBody};
 #[derive(Clone, Copy)]
 enum Route {
     Catalog(CatalogEndpoint),
+    Coordinates,
     Read(NonBlockingEndpoint),
     Write(WriteEndpoint),
 }
@@ -43,6 +44,8 @@ const ROUTES: &[(&str, Route, &[&str])] = &[
     ("health/checks/", Route::Catalog(CatalogEndpoint::ServiceChecks), LIST_PARAMETERS),
     ("health/node/", Route::Catalog(CatalogEndpoint::NodeChecks), &[]),
     ("health/state/", Route::Catalog(CatalogEndpoint::ChecksWithStatus), LIST_PARAMETERS),
+    ("coordinate/nodes", Route::Coordinates, &[]),
+    ("coordinate/node/", Route::Coordinates, &[]),
     ("status/leader", Route::Read(NonBlockingEndpoint::Leader), &[]),
     ("status/peers", Route::Read(NonBlockingEndpoint::Peers), &[]),
     ("agent/self", Route::Read(NonBlockingEndpoint::Agent), &[]),
@@ -73,7 +76,7 @@ const UNSUPPORTED_ROUTES: &[(&[&str], &str)] = &[
         "has no service mesh",
     ),
     (&["query"], "has no prepared queries: use /v1/health/service/NAME?near=_agent"),
-    (&["coordinate"], "has no coordinates: use `swim rtt`, or near=_agent"),
+    (&["coordinate"], "has no WAN pool and no external coordinates: use /v1/coordinate/nodes"),
     (&["operator", "snapshot"], "has no servers and no Raft log"),
     (&["/ui"], "has its own web UI: use `swim ui`"),
     (&["event"], "has its own events: use `swim event`"),
@@ -137,6 +140,7 @@ async fn dispatch(
     parameters.validate(known, &api.datacenter)?;
     match route {
         Route::Catalog(list) => catalog_api::handle_request(api, list, name, &parameters).await,
+        Route::Coordinates => coordinate_api::handle_request(api, name, &parameters).await,
         Route::Read(endpoint) => {
             let _permit = api.try_acquire_read_permit()?;
             api.read_queue.throttle_expensive_request().await;

@@ -28,7 +28,8 @@ const PUBLIC_PATHS: [&str; 3] = ["/", "/healthz", "/readyz"];
 /// requests.
 const UI_PATH_PREFIX: &str = "/ui/";
 /// The read-only paths that all local users can access if no token is configured.
-const READABLE_PATHS: [&str; 4] = ["/metrics", "/v1/members", "/v1/services", "/v1/views"];
+const READABLE_PATHS: [&str; 5] =
+    ["/metrics", "/v1/coordinates", "/v1/members", "/v1/services", "/v1/views"];
 
 /// The access policy of one listener.
 #[derive(Clone)]

@@ -4,6 +4,7 @@
 mod advertise_address;
 mod background_writer;
 mod builtin_queries;
+mod coordinate_cache;
 pub mod dns;
 mod encryption_args;
 mod event_printer;
@@ -37,6 +38,7 @@ use tokio::sync::mpsc;
 use crate::client::bearer_token::ReloadableToken;
 pub use advertise_address::{AdvertiseAddress, refresh_advertised_address};
 pub use builtin_queries::{PING_QUERY, RTT_QUERY, Responder, UNKNOWN_QUERY_RESPONSE};
+pub use coordinate_cache::{CoordinateCache, Coordinates};
 pub use dns::DnsArgs;
 pub use encryption_args::EncryptionArgs;
 pub use event_printer::EventPrinter;
@@ -80,6 +82,8 @@ pub struct Agent {
     pub responder: Responder,
     pub monitors: PhiMonitors,
     pub campaigns: Campaigns,
+    /// `None` without `--coordinates`.
+    pub coordinates: Option<CoordinateCache>,
     /// Sending on this channel asks the agent to leave the cluster.
     pub leave: mpsc::Sender<()>,
     /// The TCP address of the control interface, if `--http` is set.

@@ -7,6 +7,7 @@ import {
   STATUS_COLORS, age, byId, colorOf, createElement, drawTable, escapeInvisible, fragmentFor, link,
   milliseconds, setText, statusOf, timeOf, updateChildren,
 } from './elements.js'
+import { drawLatencyMap } from './latency.js'
 import { drawMap } from './map.js'
 import { groupByService, isFailing, reasonsOf } from './services.js'
 
@@ -23,6 +24,8 @@ let members = []
 let services = []
 /** `null` if the agent runs without --views. */
 let consistentView = null
+/** `null` if the agent runs without --coordinates. */
+let coordinates = null
 /** Why the last refresh failed, or an empty string. */
 let failure = ''
 /** Why the agent is not ready, or an empty string. */
@@ -89,6 +92,7 @@ function draw() {
   drawDetail()
   drawServices()
   drawMap(members, services, view.kind === 'member' ? view.name : '')
+  drawLatencyMap(members, coordinates)
   drawMembers()
   drawLeaders()
 }
@@ -455,6 +459,17 @@ async function pollForever() {
   }
 }
 
+/** Has its own loop, because an unresponsive member delays the coordinates by seconds. */
+async function pollCoordinatesForever() {
+  for (;;) {
+    // A background tab must not keep the agent querying all members.
+    if (!document.hidden) {
+      coordinates = await getJson('v1/coordinates').catch(() => coordinates)
+    }
+    await wait(REFRESH_MS)
+  }
+}
+
 async function streamForever() {
   for (;;) {
     try {
@@ -469,4 +484,5 @@ async function streamForever() {
 
 readFragment()
 pollForever()
+pollCoordinatesForever()
 streamForever()

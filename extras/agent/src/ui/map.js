@@ -56,7 +56,7 @@ export function drawMap([local, ...all], services, current) {
   updateChildren('map', ...parts, ...scale)
 }
 
-function limitMembers(others) {
+export function limitMembers(others) {
   if (others.length <= MAX_SHOWN) {
     return others
   }
@@ -65,7 +65,7 @@ function limitMembers(others) {
   return [...notAlive, ...alive].slice(0, MAX_SHOWN)
 }
 
-function symbol(member, instances, size, hasName) {
+export function symbol(member, instances, size, hasName) {
   const states = instances.map(it => `, ${it.service} ${isFailing(it) ? 'unhealthy' : 'healthy'}`)
   const label = `${member.name}: ${statusOf(member)}${states.join('')}`
   const group = createSvg('a', {

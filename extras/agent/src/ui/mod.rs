@@ -15,10 +15,11 @@ const CSP: &str = "default-src 'none'; style-src 'self'; script-src 'self'; \
 
 const JAVASCRIPT_TYPE: &str = "text/javascript; charset=utf-8";
 /// The name, media type and contents of each asset that the UI loads.
-const ASSETS: [(&str, &str, &str); 5] = [
+const ASSETS: [(&str, &str, &str); 6] = [
     ("style.css", "text/css; charset=utf-8", include_str!("style.css")),
     ("app.js", JAVASCRIPT_TYPE, include_str!("app.js")),
     ("elements.js", JAVASCRIPT_TYPE, include_str!("elements.js")),
+    ("latency.js", JAVASCRIPT_TYPE, include_str!("latency.js")),
     ("map.js", JAVASCRIPT_TYPE, include_str!("map.js")),
     ("services.js", JAVASCRIPT_TYPE, include_str!("services.js")),
 ];

@@ -2,6 +2,7 @@
 
 mod common;
 
+mod coordinates;
 mod delivery;
 mod determinism;
 #[cfg(target_os = "linux")]

@@ -2,6 +2,7 @@
 //! output are those of [`swim_experiments`].
 
 mod broadcast_experiment;
+mod coordinates;
 mod partial_views;
 mod rapid_and_failover;
 mod seed_name;
@@ -16,7 +17,7 @@ pub const SWIM_EXTRAS_SIM: Program = Program {
     result_files: &["extras/sim/headline.csv", "extras/sim/RESULTS.md"],
 };
 
-/// Measure messages, replicated state and consistent views in simulated clusters.
+/// Measure messages, replicated state, coordinates and consistent views in simulated clusters.
 ///
 /// The common options, the output and the exit status are the same as those of `swim-sim`.
 #[derive(Parser)]
@@ -33,6 +34,7 @@ enum Command {
     SeedName(WithCommonOptions<seed_name::SeedNameWithEntries>),
     Rapid(WithCommonOptions<rapid_and_failover::RapidPaperExperiment>),
     Failover(WithCommonOptions<rapid_and_failover::FailoverExperiment>),
+    Coordinates(WithCommonOptions<coordinates::CoordinatesExperiment>),
     Check(CheckResultsCommand),
 }
 
@@ -44,6 +46,7 @@ impl Command {
             Self::SeedName(command) => command.into(),
             Self::Rapid(command) => command.into(),
             Self::Failover(command) => command.into(),
+            Self::Coordinates(command) => command.into(),
             Self::Check(command) => Task::Check(command),
         }
     }

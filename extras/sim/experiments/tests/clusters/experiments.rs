@@ -4,7 +4,8 @@ use swim_experiments::{Error, ExperimentResult};
 use swim_extras_experiments::SWIM_EXTRAS_SIM;
 
 /// A short-running command line for every experiment.
-const SHORT: [&str; 6] = [
+const SHORT: [&str; 7] = [
+    "coordinates --duration 10s",
     "seed-name --virtual-address",
     "partial-views --rows 4 --age 10s",
     "messages --event steady,partition",
@@ -64,6 +65,13 @@ fn devices_respond_to_a_server_that_they_do_not_list() {
             assert_eq!(column.metric_value(name), Some(1.0), "{line}: {name}");
         }
     }
+}
+
+#[test]
+fn coordinates_cost_less_than_200_bytes_per_second() {
+    let column = &run_experiment("coordinates --nodes 8 --seeds 1 --duration 1m")[0];
+    let bytes = column.metric_value("extra_bytes_per_node_and_second").unwrap();
+    assert!((150.0..200.0).contains(&bytes), "{bytes}");
 }
 
 #[test]

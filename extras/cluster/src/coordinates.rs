@@ -1,0 +1,184 @@
+//! Network coordinates, which estimate the round-trip time (RTT) between any two members.
+//!
+//! Each member with [`Builder::coordinates`](crate::Builder::coordinates) maintains its own
+//! [`Coordinate`]. Those of other members are fetched on demand, with one datagram each way.
+//! Estimates take a few minutes to settle after a cluster starts. For the RTT from this member,
+//! prefer [`Swim::rtt`](swim_tokio::Swim::rtt), which is measured.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+pub use swim_coordinates::Coordinate;
+use swim_coordinates::{CAPABILITY, Vivaldi};
+use swim_protocol::layer::Layer;
+use swim_protocol::storage::Growable;
+use swim_protocol::{AcceptedPacket, Instant, NodeId, Transmit};
+use swim_tokio::layer::{Context, Extension};
+use thiserror::Error;
+use tokio::time::{sleep, timeout};
+
+use crate::handle::Cluster;
+use crate::shared::{Closed, MemberInfo};
+
+/// How often a member is asked before it is left out of the result.
+const MAX_ATTEMPTS: usize = 4;
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Lookups are paced, so that the responses cannot crowd probes out of the socket's buffer.
+const BATCH_LEN: usize = 32;
+const BATCH_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The error returned when coordinates are not available.
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CoordinateError {
+    /// This member runs without coordinates.
+    #[error("coordinates are disabled; enable them with `Builder::coordinates`")]
+    Disabled,
+    /// The member is not live, runs without coordinates, has no sample yet, or did not respond.
+    #[error("no coordinate from member {0}; check that it is alive and has coordinates enabled")]
+    Unavailable(NodeId),
+    /// This member has stopped.
+    #[error(transparent)]
+    Closed(#[from] Closed),
+}
+
+/// Runs the layer and the lookups. Its collections have at most one entry per member.
+#[derive(Default)]
+pub(crate) struct CoordinateDriver {
+    layer: Vivaldi,
+    unsent_lookups: BTreeSet<NodeId>,
+    /// The latest response of each live member, and when it arrived.
+    responses: BTreeMap<NodeId, (Instant, Option<Coordinate>)>,
+}
+
+/// # Network coordinates
+impl Cluster {
+    /// Estimates the RTT between any two members. To compare many members, fetch their
+    /// [`coordinates`](Self::coordinates) once instead.
+    ///
+    /// ```no_run
+    /// # async fn run(cluster: swim_cluster::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+    /// let [web, db] = ["web-1", "db-1"].map(swim_tokio::NodeId::from_name);
+    /// println!("{:?}", cluster.estimate_rtt(web, db).await?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`CoordinateError`] if either coordinate cannot be fetched.
+    pub async fn estimate_rtt(&self, a: NodeId, b: NodeId) -> Result<Duration, CoordinateError> {
+        let coordinates = self.coordinates([a, b]).await?;
+        let get = |id| coordinates.get(&id).ok_or(CoordinateError::Unavailable(id));
+        let rtt = get(a)?.rtt_to(get(b)?);
+        Ok(if a == b { Duration::ZERO } else { rtt })
+    }
+
+    /// Fetches the current coordinates of `members`, and leaves out those that are
+    /// [unavailable](CoordinateError::Unavailable). Waits about 2 s if a live member does not
+    /// respond. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`CoordinateError::Disabled`] or [`CoordinateError::Closed`].
+    pub async fn coordinates(
+        &self,
+        members: impl IntoIterator<Item = NodeId>,
+    ) -> Result<BTreeMap<NodeId, Coordinate>, CoordinateError> {
+        let driver = self.coordinate_driver.as_ref().ok_or(CoordinateError::Disabled)?;
+        let members = Vec::from_iter(members);
+        let since = self.shared.clock.now();
+        let mut missing = members.clone();
+        for _ in 0..MAX_ATTEMPTS {
+            for batch in std::mem::take(&mut missing).chunks(BATCH_LEN) {
+                if !missing.is_empty() {
+                    sleep(BATCH_INTERVAL).await;
+                }
+                let batch = batch.to_vec();
+                missing.extend(driver.call(move |it, cx| it.look_up(cx, batch, since)).await?);
+            }
+            let all_responded = driver.wait_for(|it| {
+                while missing.pop_if(|id| it.has_responded(*id, since)).is_some() {}
+                missing.is_empty().then_some(())
+            });
+            if timeout(ATTEMPT_TIMEOUT, all_responded).await.is_ok() {
+                break;
+            }
+        }
+        let found = driver.call(move |it, cx| {
+            members.into_iter().filter_map(|id| Some((id, it.coordinate(cx, id, since)?))).collect()
+        });
+        Ok(found.await?)
+    }
+}
+
+impl CoordinateDriver {
+    /// Asks those of `members` that can respond and have not done so. Returns their IDs.
+    fn look_up(
+        &mut self,
+        cx: &Context<'_>,
+        mut members: Vec<NodeId>,
+        since: Instant,
+    ) -> Vec<NodeId> {
+        members.retain(|&id| can_respond(cx, id) && !self.has_responded(id, since));
+        self.unsent_lookups.extend(&members);
+        members
+    }
+
+    fn has_responded(&self, id: NodeId, since: Instant) -> bool {
+        self.responses.get(&id).is_some_and(|&(at, _)| at >= since)
+    }
+
+    fn coordinate(&self, cx: &Context<'_>, id: NodeId, since: Instant) -> Option<Coordinate> {
+        if id == cx.id() {
+            return self.layer.coordinate();
+        }
+        let &(at, coordinate) = self.responses.get(&id)?;
+        coordinate.filter(|_| at >= since)
+    }
+}
+
+impl Extension for CoordinateDriver {
+    fn member_changed(&mut self, id: NodeId, member: Option<&MemberInfo>) {
+        if !member.is_some_and(|it| it.status.is_live()) {
+            self.responses.remove(&id);
+        }
+    }
+}
+
+impl Layer<SocketAddr, Growable> for CoordinateDriver {
+    fn handle_packet(&mut self, cx: &mut Context<'_>, received: &AcceptedPacket<'_>) {
+        self.layer.handle_packet(cx, received);
+        if let Some((id, coordinate)) = self.layer.poll_response()
+            && can_respond(cx, id)
+        {
+            self.responses.insert(id, (cx.now(), coordinate));
+        }
+    }
+
+    fn handle_timeout(&mut self, cx: &mut Context<'_>) {
+        self.layer.handle_timeout(cx);
+    }
+
+    fn poll_transmit(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Option<Transmit<SocketAddr>> {
+        self.layer.poll_transmit(cx, buffer).or_else(|| {
+            std::iter::from_fn(|| self.unsent_lookups.pop_first())
+                .find_map(|id| self.layer.write_lookup(cx, id, buffer).ok())
+        })
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        Layer::<SocketAddr, Growable>::poll_timeout(&self.layer)
+    }
+}
+
+fn can_respond(cx: &Context<'_>, id: NodeId) -> bool {
+    id != cx.id()
+        && cx.peer(id).is_some_and(|it| it.is_live && it.capabilities & CAPABILITY != 0)
+        && cx.member(id).is_some_and(|it| !it.asleep)
+}
