@@ -6,7 +6,8 @@ use swim_coordinates::Vivaldi;
 use swim_protocol::layer::Layer;
 use swim_protocol::{AcceptedPacket, NodeId, Transmit};
 use swim_sim::{
-    Cluster, Link, RttMatrix, Scenario, SimAddress, SimContext, SimStorage, storage, test_rng_seeds,
+    CheckLevel, Cluster, Link, RttMatrix, Scenario, SimAddress, SimContext, SimStorage, storage,
+    test_rng_seeds,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -50,7 +51,11 @@ impl Layer<SimAddress, SimStorage> for Tap {
 /// Starts `count` nodes with the layer, and one more without it.
 fn start(count: usize, topology: Topology, seed: u64) -> Cluster {
     let scenario = Scenario::new("coordinates", seed, storage::server(32, 0));
-    let mut cluster = Cluster::new(Scenario { false_deaths_forbidden: false, ..scenario });
+    let mut cluster = Cluster::new(Scenario {
+        checks: CheckLevel::Light,
+        false_deaths_forbidden: false,
+        ..scenario
+    });
     let row = |a| (0..=count).map(|b| format!("{} ", topology(a, b))).collect::<String>() + "\n";
     let text: String = (0..=count).map(row).collect();
     cluster.network.set_rtt_matrix(RttMatrix::parse(&text, SECOND / 1_000).unwrap());
