@@ -187,13 +187,14 @@ mod tests {
     }
 
     #[test]
-    fn members_that_disagree_on_their_rtt_do_not_drift_away() {
+    fn a_displaced_pair_returns_even_if_its_members_disagree_on_their_rtt() {
         let mut pair = [Estimator::new(), Estimator::new()];
-        let [earlier, later] = [(); 2].map(|()| {
-            exchange(&mut pair, [100 * MS, 101 * MS], 50_000);
-            norm(pair[0].coordinate.position)
-        });
-        assert!(later < 1.1 * earlier, "from {earlier} s to {later} s");
+        for member in &mut pair {
+            member.coordinate.position = [1.0; DIMENSIONS];
+        }
+        exchange(&mut pair, [100 * MS, 101 * MS], 100_000);
+        let distance = norm(pair[0].coordinate.position);
+        assert!(distance < 0.2, "{distance} s from the origin");
     }
 
     #[test]
