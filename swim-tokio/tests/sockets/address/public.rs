@@ -49,6 +49,18 @@ async fn a_key_an_allow_list_or_a_custom_transport_lifts_the_restriction() {
 }
 
 #[tokio::test]
+async fn a_transport_over_ip_is_restricted_until_encryption_is_required() {
+    let inbox = Inbox::new();
+    let transport = Transport::new(inbox.clone(), |_, _| Ok(())).over_ip();
+    let member = builder("a").transport(transport).keys_with_mode(keys(), EncryptionMode::Send);
+    let swim = member.bind("10.0.0.1:7946").start().await.unwrap();
+    assert!(inbox.allows(swim.local_addr()));
+    assert!(!inbox.allows(PUBLIC));
+    swim.set_keys(keys(), EncryptionMode::Require).await.unwrap();
+    assert!(inbox.allows(PUBLIC));
+}
+
+#[tokio::test]
 async fn a_public_ip_address_as_a_seed_fails_the_start() {
     let error = builder("a").join(PUBLIC).build().await.unwrap_err();
     assert!(
