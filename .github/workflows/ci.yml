@@ -93,7 +93,7 @@ jobs:
           - extras/.ci/run long_consul
           - extras/.ci/run long_lead
           - extras/.ci/run long_soak
-          - extras/.ci/run benches raft transports
+          - extras/.ci/run benches raft transports tcp
           - extras/.ci/run platforms renode msrv_rest
           - extras/.ci/run packages dist
     runs-on: ubuntu-latest

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs six members over QUIC on loopback: pauses, a kill, restarts and a leave. Requires openssl.
 
-    extras/transports/tests/cluster.py target/debug/swim-quic
+    extras/transports/tests/cluster.py target/debug/examples/swim-quic
 """
 
 import os

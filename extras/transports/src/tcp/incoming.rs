@@ -1,0 +1,156 @@
+//! The connections on which this member receives.
+//!
+//! A full table evicts instead of refusing, so that outsiders cannot lock members out by holding
+//! connections. A client is a *stranger* until this member has connected to it in turn, and a flood
+//! of strangers displaces only other strangers once they fill a quarter of the table.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use swim_tokio::swim_protocol::limits::MAX_DATAGRAM_LEN;
+use tokio::net::TcpStream;
+use tokio::task;
+use tokio::time::{self, Instant};
+use tokio_util::bytes::Bytes;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::outgoing::Outgoing;
+use super::wire::{Frames, Hello};
+use super::{IDLE_TIMEOUT, Shared, Sockets};
+
+/// The pause after a failed accept. Without free file descriptors, a retry fails immediately.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Default)]
+pub(super) struct Incoming {
+    clients: HashMap<task::Id, Client>,
+}
+
+#[derive(Debug)]
+struct Client {
+    ip: IpAddr,
+    hello: Option<Hello>,
+    used_at: Instant,
+    _task: AbortOnDropHandle<()>,
+}
+
+/// Accepts connections until the task is aborted.
+pub(super) async fn accept_all(shared: Arc<Shared>) {
+    loop {
+        match accept(&shared).await {
+            // Let the new task read its packets before a flood can evict it.
+            Ok(()) => task::yield_now().await,
+            // The client has given up while it was in the accept queue.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(_) => {
+                shared.stats.lock().accept_errors += 1;
+                time::sleep(ACCEPT_BACKOFF).await;
+            }
+        }
+    }
+}
+
+async fn accept(shared: &Arc<Shared>) -> io::Result<()> {
+    let (stream, source) =
+        poll_fn(|cx| shared.with_sockets(|sockets| sockets.listener.poll_accept(cx))?).await?;
+    if !shared.inbox.allows(source) {
+        // The member counts and reports the attempt, as it does for a datagram.
+        shared.inbox.deliver(source, &[]);
+        return Ok(());
+    }
+    shared.with_sockets(|Sockets { incoming, outgoing, .. }| {
+        if incoming.clients.len() >= shared.settings.max_connections {
+            incoming.evict(outgoing);
+            shared.stats.lock().evictions += 1;
+        }
+        let ip = source.ip().to_canonical();
+        let task = tokio::spawn(serve(Arc::clone(shared), stream, ip));
+        let id = task.id();
+        let task = AbortOnDropHandle::new(task);
+        let used_at = Instant::now();
+        incoming.clients.insert(id, Client { ip, hello: None, used_at, _task: task });
+    })
+}
+
+async fn serve(shared: Arc<Shared>, stream: TcpStream, ip: IpAddr) {
+    let result = receive_all(&shared, stream, ip).await;
+    shared.record_end(result);
+    // A closed transport has no table.
+    let _ = shared.with_sockets(|sockets| sockets.incoming.clients.remove(&task::id()));
+}
+
+async fn receive_all(shared: &Shared, stream: TcpStream, ip: IpAddr) -> io::Result<()> {
+    let mut frames = Frames::new(stream)?;
+    let hello = shared.with_timeout(frames.read_hello()).await?;
+    let from = SocketAddr::new(ip, hello.port);
+    shared.with_sockets(|sockets| {
+        // This precedes the first packet, so that the reply does not go to the previous process.
+        if sockets.outgoing.instance_at(from).is_some_and(|known| known != hello.instance) {
+            sockets.outgoing.retire(from);
+        }
+    })?;
+    let mut ack = shared.hello.encode();
+    // The allow list follows the encryption mode, which can change.
+    while shared.inbox.allows(from) {
+        shared.with_sockets(|sockets| sockets.incoming.record_use(task::id(), hello))?;
+        shared.with_timeout(frames.write(ack)).await?;
+        // A live sender closes first, because only it knows that no packet is under way.
+        let packet = time::timeout(2 * IDLE_TIMEOUT, frames.read(MAX_DATAGRAM_LEN)).await??;
+        shared.inbox.deliver(from, &packet);
+        shared.stats.lock().packets_received += 1;
+        ack = Bytes::new();
+        // One fast client must not fill the inbox before the member can run.
+        task::yield_now().await;
+    }
+    Ok(())
+}
+
+impl Incoming {
+    /// Closes the connections that claim `address`, except those of the process that listens there.
+    pub(super) fn close_replaced(&mut self, address: SocketAddr, instance: u64) {
+        self.clients.retain(|_, client| {
+            client.claim().is_none_or(|(from, claimed)| from != address || claimed == instance)
+        });
+    }
+
+    /// Closes the least recently used connection of the IP address that has the most.
+    fn evict(&mut self, outgoing: &Outgoing) {
+        let (strangers, peers): (Vec<_>, Vec<_>) =
+            self.clients.iter().partition(|(_, client)| client.is_stranger(outgoing));
+        // Every peer starts as a stranger, so they need a share even in a large cluster.
+        let candidates = if strangers.len() > self.clients.len() / 4 { strangers } else { peers };
+        let mut counts = HashMap::<IpAddr, usize>::new();
+        for (_, client) in &candidates {
+            *counts.entry(client.ip).or_default() += 1;
+        }
+        let victim = candidates
+            .into_iter()
+            .max_by_key(|(_, client)| (counts.get(&client.ip), Reverse(client.used_at)));
+        if let Some((&id, _)) = victim {
+            self.clients.remove(&id);
+        }
+    }
+
+    fn record_use(&mut self, id: task::Id, hello: Hello) {
+        if let Some(client) = self.clients.get_mut(&id) {
+            client.hello = Some(hello);
+            client.used_at = Instant::now();
+        }
+    }
+}
+
+impl Client {
+    fn is_stranger(&self, outgoing: &Outgoing) -> bool {
+        self.claim().is_none_or(|(from, instance)| outgoing.instance_at(from) != Some(instance))
+    }
+
+    /// Returns the listening address and the instance number, according to the handshake.
+    fn claim(&self) -> Option<(SocketAddr, u64)> {
+        self.hello.map(|hello| (SocketAddr::new(self.ip, hello.port), hello.instance))
+    }
+}

@@ -1,0 +1,225 @@
+//! Datagrams over TCP, with one connection and one task for each peer and direction.
+//!
+//! A member sends packets only on connections that it has opened ([`outgoing`]), and receives them
+//! only on those that it has accepted ([`incoming`]). Simultaneous connects therefore need no
+//! tie-break, and nothing that a client claims can divert another member's packets.
+//!
+//! Both sides begin with a [`Hello`], whose random instance number reveals a restart. A client with
+//! a new number makes this member reconnect to the client's address. When the listener there
+//! confirms the number, the connections from the previous process are closed too.
+
+mod incoming;
+mod outgoing;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use swim_tokio::Builder;
+use swim_tokio::error::StartError;
+use swim_tokio::net::{Inbox, Transport};
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::time;
+use tokio_util::task::AbortOnDropHandle;
+
+use self::incoming::Incoming;
+use self::outgoing::Outgoing;
+use self::wire::Hello;
+
+/// When a sender closes an unused connection: before firewalls usually forget it.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The length of the kernel's accept queue. A whole cluster may connect to a seed at once.
+const BACKLOG: u32 = 1_024;
+
+/// The settings of a TCP transport. See [the crate documentation](crate) for an example.
+#[derive(Clone, Copy, Debug)]
+#[must_use = "the settings do nothing until `listen` is called"]
+pub struct Tcp {
+    address: SocketAddr,
+    max_connections: usize,
+    timeout: Duration,
+}
+
+/// A handle for reading the counters of a transport. It does not keep the transport open.
+#[derive(Clone, Debug)]
+pub struct TcpDiagnostics(Arc<Shared>);
+
+/// The counters of a TCP transport. They never decrease.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TcpStats {
+    /// Packets received on all connections.
+    pub packets_received: u64,
+    /// Packets that found a queue full, or were still queued after the timeout or an error.
+    pub packets_dropped: u64,
+    /// Failed attempts to connect to a peer.
+    pub connect_errors: u64,
+    /// Failed attempts to accept a connection, usually for lack of file descriptors.
+    pub accept_errors: u64,
+    /// Connections closed to stay within [`Tcp::max_connections`].
+    pub evictions: u64,
+    /// Connections and attempts abandoned because the peer was silent.
+    pub timeouts: u64,
+    /// Connections reset because of an invalid handshake or frame.
+    pub protocol_errors: u64,
+}
+
+/// Owned by the member. Dropping it closes the port at once, and aborts all tasks.
+struct Endpoint {
+    shared: Arc<Shared>,
+    _accept_task: AbortOnDropHandle<()>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    /// Has the port that was actually bound.
+    settings: Tcp,
+    hello: Hello,
+    inbox: Inbox,
+    /// `None` once the [`Endpoint`] has been dropped.
+    sockets: Mutex<Option<Sockets>>,
+    stats: Mutex<TcpStats>,
+}
+
+#[derive(Debug)]
+struct Sockets {
+    /// Not owned by its task, because an aborted task is dropped too late for an immediate rebind.
+    listener: TcpListener,
+    incoming: Incoming,
+    outgoing: Outgoing,
+}
+
+impl Tcp {
+    /// Returns the default settings for a member that listens on `address`, and connects from the
+    /// same IP address. Port 0 picks a free port.
+    ///
+    /// A wildcard such as `0.0.0.0` does not identify the member, so it starts only if you pass one
+    /// of the host's addresses to [`Builder::bind`] after [`listen`](Self::listen).
+    pub const fn new(address: SocketAddr) -> Self {
+        Self { address, max_connections: 256, timeout: Duration::from_secs(2) }
+    }
+
+    /// Sets the maximum number of connections in each direction, at least 1. Default: 256. Allow
+    /// for twice as many file descriptors, plus 32 for connections that are closing.
+    ///
+    /// A larger cluster still works, but its members reconnect more often.
+    pub fn max_connections(self, count: usize) -> Self {
+        Self { max_connections: count.max(1), ..self }
+    }
+
+    /// Sets how long to wait for a connection, a handshake or the acknowledgment of a packet, at
+    /// most 2 minutes. Default: 2 s.
+    ///
+    /// The timeout must exceed the longest RTT. It bounds how long TCP's retransmission backoff
+    /// delays traffic after a partition has healed.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout: timeout.min(IDLE_TIMEOUT), ..self }
+    }
+
+    /// Opens the port, and sets the [address](Builder::bind) and [transport](Builder::transport) of
+    /// `member`.
+    ///
+    /// The port and all connections close when the member stops or the builder is dropped. Queued
+    /// packets are then discarded, but a successful [`leave`](swim_tokio::Swim::leave) has already
+    /// been acknowledged by a peer.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StartError::PortInUse`] or [`StartError::Socket`] if the address cannot be bound,
+    /// and [`StartError::NoRandomness`] if the system's random number generator fails.
+    ///
+    /// # Panics
+    ///
+    /// Panics if called outside a tokio runtime with I/O enabled.
+    pub fn listen(self, member: Builder) -> Result<(Builder, TcpDiagnostics), StartError> {
+        let endpoint = Endpoint::open(self)?;
+        let shared = Arc::clone(&endpoint.shared);
+        let transport =
+            Transport::new(shared.inbox.clone(), move |packet, to| endpoint.send(packet, to));
+        let member = member.bind(shared.settings.address).transport(transport.over_ip());
+        Ok((member, TcpDiagnostics(shared)))
+    }
+}
+
+impl TcpDiagnostics {
+    /// Returns the current counters.
+    pub fn stats(&self) -> TcpStats {
+        let mut stats = *self.0.stats.lock();
+        stats.packets_dropped += self.0.inbox.dropped();
+        stats
+    }
+}
+
+impl Endpoint {
+    fn open(settings: Tcp) -> Result<Self, StartError> {
+        let instance =
+            getrandom::u64().map_err(|error| StartError::NoRandomness(io::Error::other(error)))?;
+        let mut address = settings.address;
+        address.set_ip(address.ip().to_canonical());
+        let (listener, address) = bind(address).map_err(|source| match source.kind() {
+            io::ErrorKind::AddrInUse => StartError::PortInUse { address },
+            _ => StartError::Socket { address, source },
+        })?;
+        let sockets =
+            Sockets { listener, incoming: Incoming::default(), outgoing: Outgoing::default() };
+        let shared = Arc::new(Shared {
+            settings: Tcp { address, ..settings },
+            hello: Hello { port: address.port(), instance },
+            inbox: Inbox::new(),
+            sockets: Mutex::new(Some(sockets)),
+            stats: Mutex::default(),
+        });
+        let task = tokio::spawn(incoming::accept_all(Arc::clone(&shared)));
+        Ok(Self { shared, _accept_task: AbortOnDropHandle::new(task) })
+    }
+
+    fn send(&self, packet: &[u8], to: SocketAddr) -> io::Result<()> {
+        self.shared.with_sockets(|sockets| sockets.outgoing.send(&self.shared, packet, to))?
+    }
+}
+
+impl Drop for Endpoint {
+    fn drop(&mut self) {
+        *self.shared.sockets.lock() = None;
+    }
+}
+
+impl Shared {
+    /// Fails if the transport has been closed.
+    fn with_sockets<T>(&self, act: impl FnOnce(&mut Sockets) -> T) -> io::Result<T> {
+        let mut sockets = self.sockets.lock();
+        Ok(act(sockets.as_mut().ok_or(io::ErrorKind::NotConnected)?))
+    }
+
+    async fn with_timeout<T>(&self, io: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        time::timeout(self.settings.timeout, io).await?
+    }
+
+    /// Counts the reason why a connection has ended.
+    fn record_end(&self, result: io::Result<()>) {
+        match result.map_err(|error| error.kind()) {
+            Err(io::ErrorKind::TimedOut) => self.stats.lock().timeouts += 1,
+            Err(io::ErrorKind::InvalidData) => self.stats.lock().protocol_errors += 1,
+            _ => {}
+        }
+    }
+}
+
+fn bind(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
+    let socket = new_socket(address)?;
+    // Connections of the previous process must not block the port. On Windows they do not, and the
+    // option would allow two listeners.
+    socket.set_reuseaddr(cfg!(unix))?;
+    socket.bind(address)?;
+    let bound = socket.local_addr()?;
+    Ok((socket.listen(BACKLOG)?, bound))
+}
+
+fn new_socket(address: SocketAddr) -> io::Result<TcpSocket> {
+    if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }
+}
