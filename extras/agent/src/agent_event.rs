@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
+use swim_cluster::messages::LamportTime;
 use swim_tokio::Status;
 use swim_tokio::encryption::EncryptionMode;
 
@@ -17,6 +18,24 @@ pub struct TimestampedEvent {
     pub unix_ms: u64,
     #[serde(flatten)]
     pub event: AgentEvent,
+}
+
+/// The Lamport time of a user event or query. A query that was not broadcast has the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MessageTime {
+    /// The counter alone, as in Serf.
+    pub ltime: u64,
+    /// The counter, sender and generation at fixed widths, so that the text sorts like the time.
+    pub order: String,
+}
+
+impl From<LamportTime> for MessageTime {
+    fn from(LamportTime { counter, sender, generation }: LamportTime) -> Self {
+        // Only digits sort the same way in every locale.
+        let order = format!("{counter:016}-{:020}-{generation:05}", sender.number());
+        Self { ltime: counter, order }
+    }
 }
 
 /// An event that an agent reports. In JSON, the `event` field holds the variant name in snake case.
@@ -196,9 +215,21 @@ pub enum AgentEvent {
         by: String,
     },
     /// Another member broadcast a user event.
-    UserEvent { name: String, payload: String, from: String },
+    UserEvent {
+        name: String,
+        payload: String,
+        from: String,
+        #[serde(flatten)]
+        time: MessageTime,
+    },
     /// Another member sent a query that is not one of the agent's built-in queries.
-    Query { name: String, payload: String, from: String },
+    Query {
+        name: String,
+        payload: String,
+        from: String,
+        #[serde(flatten)]
+        time: MessageTime,
+    },
     /// Messages from one or more members did not arrive, or were not read in time.
     MessagesLost { from: Option<String> },
     /// An event handler (`--on`) failed, or was killed because it timed out.

@@ -25,11 +25,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     loop {
         tokio::select! {
             Some(event) = events.next() => println!("* {event}"),
-            Some(message) = messages.next() => if let Message::Bytes { from, bytes } = message {
+            Some(message) = messages.next() => if let Message::Bytes { from, bytes, .. } = message {
                 println!("{}: {}", from.display_name(), String::from_utf8_lossy(&bytes));
             },
             line = lines.next_line() => match line? {
-                Some(line) => swim.broadcast(line).await?,
+                Some(line) => _ = swim.broadcast(line).await?,
                 None => return Ok(swim.leave().await?),
             },
         }

@@ -73,7 +73,7 @@ mod messenger;
 pub use layer::{MessageMemory, MessageResources};
 pub use message::{IncomingQuery, Message};
 pub use messenger::{Messenger, SEND_TIMEOUT, SendError};
-pub use swim_messages::{self, MessagesConfig};
+pub use swim_messages::{self, LamportTime, MessagesConfig};
 
 /// Compiles the example in this crate's README as a doctest.
 #[cfg(doctest)]

@@ -1,6 +1,6 @@
 //! The messages that a device receives.
 
-use swim_messages::{Body, NamedEvent, PayloadKind, QueryRequest};
+use swim_messages::{Body, LamportTime, NamedEvent, PayloadKind, QueryRequest};
 use swim_protocol::NodeId;
 
 /// A message from another member, or a notification that messages were lost.
@@ -14,6 +14,9 @@ pub enum Message<'b> {
         from: NodeId,
         /// The message body.
         bytes: &'b [u8],
+        /// The position in the order of all broadcasts. `None` only if a custom event loop sent the
+        /// bytes directly to this member.
+        time: Option<LamportTime>,
     },
     /// A named event that was sent to all members with
     /// [`broadcast_event`](crate::Messenger::broadcast_event).
@@ -24,6 +27,8 @@ pub enum Message<'b> {
         name: &'b str,
         /// Opaque application data.
         payload: &'b [u8],
+        /// The position in the order of all broadcasts.
+        time: LamportTime,
     },
     /// A named message that was sent only to this node with [`send`](crate::Messenger::send).
     Direct {
@@ -57,6 +62,8 @@ pub struct IncomingQuery<'b> {
     pub name: &'b str,
     /// Opaque application data.
     pub payload: &'b [u8],
+    /// The position in the order of all broadcasts, or `None` if the query is direct.
+    pub time: Option<LamportTime>,
     pub(crate) seq: u32,
 }
 
@@ -65,17 +72,19 @@ impl<'b> Message<'b> {
     pub(crate) fn decode(
         from: NodeId,
         kind: PayloadKind,
-        is_direct: bool,
+        time: Option<LamportTime>,
         bytes: &'b [u8],
     ) -> Option<Self> {
         Some(match Body::read(kind, bytes)? {
-            Body::Bytes(bytes) => Self::Bytes { from, bytes },
-            Body::Event(NamedEvent { name, payload }) if is_direct => {
+            Body::Bytes(bytes) => Self::Bytes { from, bytes, time },
+            Body::Event(NamedEvent { name, payload }) if time.is_none() => {
                 Self::Direct { from, name, payload }
             }
-            Body::Event(NamedEvent { name, payload }) => Self::Event { from, name, payload },
+            Body::Event(NamedEvent { name, payload }) => {
+                Self::Event { from, name, payload, time: time? }
+            }
             Body::Query(QueryRequest { seq, name, payload, .. }) => {
-                Self::Query(IncomingQuery { from, name, payload, seq })
+                Self::Query(IncomingQuery { from, name, payload, time, seq })
             }
             // A query response, or a message kind added by a newer release of the messaging layer.
             _ => return None,

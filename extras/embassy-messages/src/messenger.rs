@@ -6,8 +6,8 @@ use core::time::Duration;
 
 use swim_embassy::{LayerHandle, Swim, now};
 use swim_messages::{
-    Body, Event, FixedMemory, Memory, Messages, MessagesConfig, NamedEvent, PayloadKind,
-    QueryResponse, Receipt, Stats,
+    Body, Event, FixedMemory, LamportTime, Memory, Messages, MessagesConfig, NamedEvent,
+    PayloadKind, QueryResponse, Receipt, Stats,
 };
 use swim_protocol::layer::Context;
 use swim_protocol::storage::Fixed;
@@ -77,13 +77,13 @@ impl<
     /// Broadcasts `message` to all other members. Every member that stays alive receives it exactly
     /// once, and receives this node's broadcasts in the order they were sent. A member that is
     /// partitioned for too long, or lacks the memory, receives [`Message::Missed`] instead. The
-    /// method returns without waiting for delivery.
+    /// method returns the message's [`LamportTime`] without waiting for delivery.
     ///
     /// # Errors
     ///
     /// Returns an error if the message does not fit into `LOCAL` bytes, if too many messages were
     /// sent in the last 5 s, or if this node is leaving or has left.
-    pub fn broadcast(self, message: &[u8]) -> Result<(), swim_messages::SendError> {
+    pub fn broadcast(self, message: &[u8]) -> Result<LamportTime, swim_messages::SendError> {
         self.broadcast_as(PayloadKind::Message, message)
     }
 
@@ -97,12 +97,19 @@ impl<
         self,
         name: &str,
         payload: impl AsRef<[u8]>,
-    ) -> Result<(), swim_messages::SendError> {
+    ) -> Result<LamportTime, swim_messages::SendError> {
         let event = NamedEvent { name, payload: payload.as_ref() };
         let len = name.len().saturating_add(event.payload.len());
         let mut buffer = [0; LOCAL];
         let message = encoded_or_too_long::<LOCAL>(event.write(&mut buffer), len)?;
         self.broadcast_as(PayloadKind::Event, message)
+    }
+
+    /// Waits until this node has fetched the cluster's Lamport time, so that its next broadcast is
+    /// [ordered](swim_messages#ordering) after those from before it joined. The wait does not end
+    /// while the seeds are unreachable or the node has left. Cancel safe.
+    pub async fn wait_lamport_time(self) {
+        self.layer.wait_for(|messages, cx| messages.has_lamport_time(cx).then_some(())).await;
     }
 
     /// Sends a named message to one member and waits for its acknowledgment. Messages to the same
@@ -157,11 +164,14 @@ impl<
         let received =
             self.layer.wait_for(|messages, cx| try_receive(messages, &cx.local(), buffer));
         match received.await {
-            Received::Message { from, kind, is_direct, len } => {
+            Received::Message { from, kind, time, len } => {
                 let bytes = buffer.get(..len).unwrap_or_default();
                 // Decoding cannot fail, because `try_receive` has already parsed the message.
-                Message::decode(from, kind, is_direct, bytes)
-                    .unwrap_or(Message::Bytes { from, bytes })
+                Message::decode(from, kind, time, bytes).unwrap_or(Message::Bytes {
+                    from,
+                    bytes,
+                    time,
+                })
             }
             Received::Missed { from, bytes } => Message::Missed { from, bytes },
         }
@@ -176,15 +186,15 @@ impl<
         self,
         kind: PayloadKind,
         message: &[u8],
-    ) -> Result<(), swim_messages::SendError> {
-        self.layer.call(|messages, cx| {
+    ) -> Result<LamportTime, swim_messages::SendError> {
+        let time = self.layer.call(|messages, cx| {
             if !cx.is_active() {
                 return Err(swim_messages::SendError::Leaving);
             }
             messages.broadcast_as(kind, message, now())
         })?;
         self.delay_sleep_for_broadcast();
-        Ok(())
+        Ok(time)
     }
 
     /// Encodes and queues a named direct message. This function is not `async`, so that the
@@ -270,7 +280,7 @@ pub enum SendError {
 
 /// Describes what [`try_receive`] has copied into the buffer.
 enum Received {
-    Message { from: NodeId, kind: PayloadKind, is_direct: bool, len: usize },
+    Message { from: NodeId, kind: PayloadKind, time: Option<LamportTime>, len: usize },
     Missed { from: NodeId, bytes: Option<u64> },
 }
 
@@ -282,13 +292,13 @@ fn try_receive<M: Memory, A: Address>(
 ) -> Option<Received> {
     loop {
         match messages.poll_event()? {
-            Event::Message { from, kind, is_direct, bytes }
+            Event::Message { from, kind, time, bytes, .. }
                 if Body::read(kind, bytes).is_some_and(|body| body.is_for(local)) =>
             {
                 if let Some(destination) = buffer.get_mut(..bytes.len()) {
                     destination.copy_from_slice(bytes);
                 }
-                return Some(Received::Message { from, kind, is_direct, len: bytes.len() });
+                return Some(Received::Message { from, kind, time, len: bytes.len() });
             }
             Event::Missed { from, bytes } => return Some(Received::Missed { from, bytes }),
             // Other events can be skipped, because `wait_for_ack` checks for acknowledgments

@@ -14,6 +14,8 @@ pub(crate) const DIGEST: u8 = MIN_LAYER_KIND + 3;
 pub(crate) const CONFIRM: u8 = MIN_LAYER_KIND + 4;
 pub(crate) const RETRY: u8 = MIN_LAYER_KIND + 5;
 pub(crate) const COMPLETE: u8 = MIN_LAYER_KIND + 6;
+/// Only the messages layer sends Time, and only the state layer sends Complete.
+pub(crate) const TIME: u8 = COMPLETE;
 pub(crate) const POLL: u8 = MIN_LAYER_KIND + 7;
 
 /// The body of a Poll frame, which pays for a response with a [`Have`].
@@ -129,6 +131,17 @@ pub(crate) struct Complete {
     pub cookie: Cookie,
     /// Either [`DigestBucket::ALL`] or [`DigestBucket::NONE`].
     pub bucket: DigestBucket,
+}
+
+/// A frame that carries the sender's Lamport clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Time {
+    /// Has a fixed length, so that a response is no longer than its request and needs no cookie.
+    #[serde(with = "postcard::fixint::le")]
+    pub counter: u64,
+    pub is_request: bool,
+    /// Whether the sender has fetched the cluster's time.
+    pub is_fetched: bool,
 }
 
 /// A frame that acknowledges an announcement.

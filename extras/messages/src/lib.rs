@@ -30,6 +30,21 @@
 //! This assumes a new secret for each process, round trips below 8 s, clock rates that differ by
 //! less than 0.1 %, and clocks that keep running while a process is suspended.
 //!
+//! # Ordering
+//!
+//! Each broadcast has a [`LamportTime`], which is greater than that of every broadcast that its
+//! process has sent or delivered before. Delivery is not delayed or reordered for it. Direct
+//! messages carry no time.
+//!
+//! - **A joining member** fetches the time from a peer. Sending never waits for that, so check
+//!   [`Messages::has_lamport_time`] before a broadcast that must supersede earlier ones.
+//! - **During a partition**, each side counts by itself, so the side that sent more wins, not the
+//!   one that sent last. The greater time spreads once the sides have merged. A suspended member,
+//!   or one that restarts without seeds, is such a side.
+//! - **If all members restart**, the time starts again at 0, unless one of them
+//!   [restores](Messages::restore_lamport_clock) it. Times that an application has stored would
+//!   then supersede new broadcasts.
+//!
 //! # Example
 //!
 //! Combine the node and the messaging layer in a [`Layered`](swim_protocol::Layered), and drive the
@@ -152,6 +167,7 @@ mod fetch_policy;
 mod fetch_table;
 mod fetch_window;
 mod frame;
+mod lamport;
 mod layer_kind;
 mod list;
 mod log_buffer;
@@ -175,6 +191,7 @@ mod tests;
 pub use config::MessagesConfig;
 pub use event::{Event, Receipt, SendError};
 pub use event_and_query_payloads::{Body, Filter, NamedEvent, QueryRequest, QueryResponse};
+pub use lamport::LamportTime;
 pub use layer_kind::{CAPABILITY, LayerKind};
 pub use log_record::PayloadKind;
 pub use members::Members;

@@ -1,11 +1,11 @@
 //! The record format, which frames each message within a log.
 
-use serde::{Deserialize, Serialize};
-
 use crate::clock::Timestamp;
+use crate::lamport::MAX_COUNTER;
+use crate::log_id::LogKind;
 
 /// Maximum encoded length of a record header, in bytes.
-pub(crate) const MAX_HEADER_LEN: usize = 16;
+pub(crate) const MAX_HEADER_LEN: usize = 24;
 
 /// The type of a message's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,22 +52,39 @@ impl PayloadKind {
 }
 
 /// The header that precedes each message payload in a log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordHeader {
     kind: u8,
     pub timestamp: Timestamp,
     /// Length of the payload, in bytes.
     pub len: u32,
+    /// The Lamport counter, which only broadcasts have.
+    counter: Option<u64>,
 }
 
 impl RecordHeader {
-    pub(crate) fn new(kind: PayloadKind, timestamp: Timestamp, len: usize) -> Self {
-        Self { kind: kind.to_wire(), timestamp, len: u32::try_from(len).unwrap_or(u32::MAX) }
+    pub(crate) fn new(
+        kind: PayloadKind,
+        timestamp: Timestamp,
+        len: usize,
+        counter: Option<u64>,
+    ) -> Self {
+        Self {
+            kind: kind.to_wire(),
+            timestamp,
+            len: u32::try_from(len).unwrap_or(u32::MAX),
+            counter,
+        }
     }
 
     /// Encodes the header into `buffer` and returns the encoded bytes.
     pub(crate) fn write(self, buffer: &mut [u8; MAX_HEADER_LEN]) -> &[u8] {
-        postcard::to_slice(&self, buffer).map_or(&[], |written| &*written)
+        let common = (self.kind, self.timestamp, self.len);
+        let written = match self.counter {
+            Some(counter) => postcard::to_slice(&(common, counter), buffer),
+            None => postcard::to_slice(&common, buffer),
+        };
+        written.map_or(&[], |written| &*written)
     }
 }
 
@@ -77,6 +94,8 @@ pub(crate) struct RecordInfo {
     pub kind: PayloadKind,
     /// When the record was written, on the clock of the log's owner.
     pub timestamp: Timestamp,
+    /// The Lamport counter of a broadcast, and otherwise 0.
+    pub counter: u64,
     pub start: u64,
     /// The log position at which the payload starts.
     pub payload_start: u64,
@@ -86,12 +105,16 @@ pub(crate) struct RecordInfo {
 impl RecordInfo {
     /// Decodes the record header at the start of `bytes`, which are at position `start` in the log.
     /// Returns `None` if the header is incomplete or invalid.
-    pub(crate) fn read(bytes: &[u8], start: u64) -> Option<Self> {
-        let (RecordHeader { kind, timestamp, len }, rest) =
-            postcard::take_from_bytes(bytes).ok()?;
+    pub(crate) fn read(bytes: &[u8], start: u64, log: LogKind) -> Option<Self> {
+        let ((kind, timestamp, len), rest) =
+            postcard::take_from_bytes::<(u8, Timestamp, u32)>(bytes).ok()?;
+        let (counter, rest) =
+            if log.is_broadcast() { postcard::take_from_bytes(rest).ok()? } else { (0, rest) };
+        let counter = MAX_COUNTER.min(counter);
         let payload_start = start.saturating_add(bytes.len().saturating_sub(rest.len()) as u64);
         let end = payload_start.saturating_add(len.into());
-        Some(Self { kind: PayloadKind::from_wire(kind), timestamp, start, payload_start, end })
+        let kind = PayloadKind::from_wire(kind);
+        Some(Self { kind, timestamp, counter, start, payload_start, end })
     }
 
     /// Returns the length of the record including its header, in bytes.
@@ -109,8 +132,27 @@ mod tests {
     fn an_empty_message_is_only_a_header() {
         let (kind, timestamp) = (PayloadKind::Message, Timestamp(300));
         let bytes = [0x00, 0xac, 0x02, 0x00];
-        assert_eq!(RecordHeader::new(kind, timestamp, 0).write(&mut [0; MAX_HEADER_LEN]), bytes);
-        let record = RecordInfo { kind, timestamp, start: 0, payload_start: 4, end: 4 };
-        assert_eq!(RecordInfo::read(&bytes, 0), Some(record));
+        assert_eq!(
+            RecordHeader::new(kind, timestamp, 0, None).write(&mut [0; MAX_HEADER_LEN]),
+            bytes
+        );
+        let record = RecordInfo { kind, timestamp, counter: 0, start: 0, payload_start: 4, end: 4 };
+        assert_eq!(RecordInfo::read(&bytes, 0, LogKind::State), Some(record));
+        assert_eq!(RecordInfo::read(&bytes, 0, LogKind::Broadcast), None);
+
+        let bytes = [0x00, 0xac, 0x02, 0x00, 0x07];
+        let header = RecordHeader::new(kind, timestamp, 0, Some(7));
+        assert_eq!(header.write(&mut [0; MAX_HEADER_LEN]), bytes);
+        let record = RecordInfo { counter: 7, payload_start: 5, end: 5, ..record };
+        assert_eq!(RecordInfo::read(&bytes, 0, LogKind::Broadcast), Some(record));
+    }
+
+    #[test]
+    fn the_longest_header_fits_and_an_excessive_counter_is_clamped() {
+        let header =
+            RecordHeader::new(PayloadKind::Message, Timestamp(u64::MAX), usize::MAX, Some(1 << 55));
+        let record =
+            RecordInfo::read(header.write(&mut [0; MAX_HEADER_LEN]), 0, LogKind::Broadcast);
+        assert_eq!(record.unwrap().counter, MAX_COUNTER);
     }
 }

@@ -36,6 +36,8 @@ pub(crate) enum UnencodedFrame {
     Data { log: LogId, from: u64, until: u64, request_id: PullRequestId },
     /// A request for the direct messages that the peer could not send by itself.
     Poll,
+    /// The Lamport clock.
+    Time { is_request: bool },
     /// The checksum of all logs in a scope.
     Digest(DigestScope),
     /// A list of the logs in a bucket, or the checksums of its sub-buckets.

@@ -176,12 +176,13 @@ impl<B: Buffer + ?Sized> Log<B> {
     pub(crate) fn append(
         &mut self,
         (kind, message): (PayloadKind, &[u8]),
+        counter: Option<u64>,
         now: Instant,
         min_retention: Option<CompactDuration>,
     ) -> bool {
         let mut buffer = [0; MAX_HEADER_LEN];
         let timestamp = self.clock.reading(now).now;
-        let header = RecordHeader::new(kind, timestamp, message.len()).write(&mut buffer);
+        let header = RecordHeader::new(kind, timestamp, message.len(), counter).write(&mut buffer);
         let len = header.len().saturating_add(message.len());
         while self.len().saturating_add(len) > self.bytes.max_len() {
             let is_evictable = min_retention
@@ -343,7 +344,7 @@ impl<B: Buffer + ?Sized> Log<B> {
 
     /// Returns the record that starts at `position`, provided that at least its header is stored.
     fn record_at(&self, position: u64) -> Option<RecordInfo> {
-        RecordInfo::read(self.bytes_from(position), position)
+        RecordInfo::read(self.bytes_from(position), position, self.id.kind)
     }
 
     /// Discards the oldest record. Returns `false` if that record has not been delivered yet.
@@ -384,7 +385,7 @@ mod tests {
 
     type TestLog = Log<heapless::Vec<u8, 40, u16>>;
 
-    /// Returns a log that is read from `position`. Its records have 4 bytes of header from 2 s on.
+    /// Returns a log that is read from `position`. Its records have 5 bytes of header from 2 s on.
     fn log_at(position: u64) -> TestLog {
         let (owner, kind) = (NodeId::new(1), LogKind::Broadcast);
         let id = LogId { owner, generation: 1, instance: 1, kind };
@@ -395,37 +396,39 @@ mod tests {
     }
 
     fn append(log: &mut TestLog, message: &[u8], secs: u64) -> bool {
-        log.append((PayloadKind::Message, message), Instant::from_secs(secs), MIN_RETENTION)
+        log.append(
+            (PayloadKind::Message, message),
+            Some(1),
+            Instant::from_secs(secs),
+            MIN_RETENTION,
+        )
     }
 
     #[test]
     fn a_full_log_drops_only_messages_that_had_time_to_spread() {
         let mut log = log_at(0);
-        assert!(append(&mut log, &[1; 16], 2) && append(&mut log, &[2; 16], 2));
-        assert!(!append(&mut log, &[3; 16], 6), "the oldest is 4 s old");
-        assert!(append(&mut log, &[3; 16], 7));
+        assert!(append(&mut log, &[1; 15], 2) && append(&mut log, &[2; 15], 2));
+        assert!(!append(&mut log, &[3; 15], 6), "the oldest is 4 s old");
+        assert!(append(&mut log, &[3; 15], 7));
         assert_eq!((log.first_position(), log.next_position()), (20, 60));
-        assert!(!append(&mut log, &[4; 37], 99), "longer than the log");
+        assert!(!append(&mut log, &[4; 36], 99), "longer than the log");
     }
 
     #[test]
     fn chunks_are_read_as_whole_records_in_order() {
         let (mut owner, mut reader) = (log_at(0), log_at(0));
-        assert!(append(&mut owner, b"first", 2) && append(&mut owner, b"second", 3));
+        assert!(append(&mut owner, b"head", 2) && append(&mut owner, b"trail", 3));
         let bytes = owner.bytes_from(0).to_vec();
         assert!(reader.store_received(10, &bytes[10..]) && reader.read_next_record().is_none());
         assert!(reader.store_received(0, &bytes[..10]));
         reader.mark_received_up_to(14);
         let first = reader.read_next_record().unwrap();
-        assert_eq!(
-            (first.timestamp, reader.payload(&first)),
-            (Timestamp(200), Some(&b"first"[..]))
-        );
+        assert_eq!((first.timestamp, reader.payload(&first)), (Timestamp(200), Some(&b"head"[..])));
         assert_eq!(reader.read_next_record(), None);
         assert_eq!(reader.incomplete_record().map(|record| record.end), Some(19));
         reader.mark_received_up_to(19);
         let second = reader.read_next_record().unwrap();
-        assert_eq!(reader.payload(&second), Some(&b"second"[..]));
+        assert_eq!(reader.payload(&second), Some(&b"trail"[..]));
         assert_eq!(reader.bytes_from(9), &bytes[9..], "the reader passes it on");
     }
 
@@ -433,8 +436,8 @@ mod tests {
     fn a_message_longer_than_the_log_is_skipped_by_its_header() {
         let mut reader = log_at(100);
         let mut buffer = [0; MAX_HEADER_LEN];
-        let header =
-            RecordHeader::new(PayloadKind::Message, Timestamp(1), 1_000).write(&mut buffer);
+        let header = RecordHeader::new(PayloadKind::Message, Timestamp(1), 1_000, Some(1))
+            .write(&mut buffer);
         assert!(reader.store_received(100, header));
         reader.mark_received_up_to(100 + header.len() as u64);
         let skipped = reader.read_next_record().unwrap();
@@ -445,7 +448,7 @@ mod tests {
     #[test]
     fn the_position_of_an_age_is_the_first_younger_message() {
         let (mut log, now) = (log_at(0), Instant::from_secs(11));
-        assert!([2, 4, 6].into_iter().all(|secs| append(&mut log, b"abcd", secs)));
+        assert!([2, 4, 6].into_iter().all(|secs| append(&mut log, b"abc", secs)));
         let position = |secs| log.first_position_within_age(CompactDuration::from_secs(secs), now);
         assert_eq!([9, 8, 6, 4].map(position), [0, 8, 16, 24]);
         assert_eq!(log.advertised_extent(8, now).preceding_write, Timestamp(200));

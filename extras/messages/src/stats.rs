@@ -72,6 +72,8 @@ counters! {
         /// Events that were dropped because the driver did not poll them in time. Dropped reports
         /// of a loss are replaced by a single one.
         pub events_dropped,
+        /// Received Lamport times that were implausibly far ahead, and were adopted only in part.
+        pub lamport_jumps_limited,
     }
 }
 

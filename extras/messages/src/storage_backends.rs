@@ -44,9 +44,10 @@ pub(crate) type PendingList<M, T> = <M as Memory>::List<T, MAX_PENDING_EMBEDDED,
 /// Fixed-size storage for embedded targets, which needs no allocator.
 ///
 /// It holds `LOGS` remote logs of `LEN` bytes each, and two local logs of `LOCAL` bytes each: one
-/// for broadcasts and one for direct messages. Each message needs up to 8 bytes for its header in
-/// addition to its payload. `LOGS` should cover every process that broadcasts: once a log has been
-/// evicted, the node sometimes reports a loss that it cannot rule out.
+/// for broadcasts and one for direct messages. A direct message needs up to 8 bytes for its header
+/// in addition to its payload, and a broadcast up to 12. `LOGS` should cover every process that
+/// broadcasts: once a log has been evicted, the node sometimes reports a loss that it cannot rule
+/// out.
 ///
 /// Set `STATE` to `false` to save flash if you do not need per-node state.
 /// [`MessagesConfig::layer`](crate::MessagesConfig::layer) then has no effect.

@@ -86,7 +86,7 @@ impl DeliveryTracker {
         let number = self.messages.len() as u64 + self.rejected;
         let mut message = number.to_le_bytes().to_vec();
         message.resize(len.max(message.len()), number as u8);
-        let accepted = cluster.broadcast(origin, &message);
+        let accepted = cluster.broadcast(origin, &message).map(drop);
         if accepted.is_err() {
             self.rejected += 1;
             return accepted;

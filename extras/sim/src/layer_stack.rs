@@ -1,6 +1,6 @@
 //! The layers of one simulated process, combined into a single layer.
 
-use swim_messages::Event as MessagesEvent;
+use swim_messages::{Event as MessagesEvent, LamportTime};
 use swim_protocol::internals::fnv1a;
 use swim_protocol::layer::Layer;
 use swim_protocol::{AcceptedPacket, Event, Instant, NodeId, Transmit};
@@ -16,7 +16,7 @@ pub(crate) struct LayerStack {
     pub messages: Option<MessagingLayer>,
     pub replica: Option<Replica>,
     pub views: Option<Views>,
-    message_events: Vec<(NodeId, MessageEventKind)>,
+    message_events: Vec<(NodeId, MessageEventKind, Option<LamportTime>)>,
     bytes_sent: u64,
 }
 
@@ -32,7 +32,12 @@ impl LayerStack {
     /// Returns the events of the messaging layer since the last call, with the timestamp `at`.
     pub fn take_message_events(&mut self, at: Instant) -> impl Iterator<Item = MessageEvent> {
         self.read_events();
-        self.message_events.drain(..).map(move |(from, kind)| MessageEvent { at, from, kind })
+        self.message_events.drain(..).map(move |(from, kind, time)| MessageEvent {
+            at,
+            from,
+            kind,
+            time,
+        })
     }
 
     /// Returns the number of bytes sent since the last call.
@@ -44,7 +49,8 @@ impl LayerStack {
         while self.replica.as_mut().is_some_and(|replica| replica.poll_event().is_some()) {}
         let Some(messages) = &mut self.messages else { return };
         while let Some(event) = messages.poll_event() {
-            self.message_events.push(match event {
+            let time = if let MessagesEvent::Message { time, .. } = event { time } else { None };
+            let (from, kind) = match event {
                 MessagesEvent::Message { from, bytes, .. } => {
                     (from, MessageEventKind::Message(bytes.len(), fnv1a(bytes)))
                 }
@@ -52,7 +58,8 @@ impl LayerStack {
                 MessagesEvent::Delivered(receipt) => (receipt.to, MessageEventKind::Delivered),
                 MessagesEvent::TimedOut(receipt) => (receipt.to, MessageEventKind::TimedOut),
                 _ => continue,
-            });
+            };
+            self.message_events.push((from, kind, time));
         }
     }
 

@@ -1,6 +1,6 @@
 //! Access to the messaging layer of simulated nodes.
 
-use swim_messages::SendError;
+use swim_messages::{LamportTime, SendError};
 use swim_protocol::{Instant, NodeId};
 use swim_sim::{Cluster, SimContext};
 
@@ -18,6 +18,8 @@ pub struct MessageEvent {
     pub from: NodeId,
     /// The kind of event.
     pub kind: MessageEventKind,
+    /// The Lamport time of a received broadcast.
+    pub time: Option<LamportTime>,
 }
 
 /// The kinds of [`MessageEvent`].
@@ -42,7 +44,7 @@ pub trait Messaging {
     /// # Errors
     ///
     /// Returns a [`SendError`] if the node rejects the message.
-    fn broadcast(&mut self, node: usize, message: &[u8]) -> Result<(), SendError>;
+    fn broadcast(&mut self, node: usize, message: &[u8]) -> Result<LamportTime, SendError>;
 
     /// Runs `change` on a node's messaging layer, and then sends any resulting packets.
     fn with_messaging_layer<R>(
@@ -60,7 +62,7 @@ pub trait Messaging {
 }
 
 impl Messaging for Cluster {
-    fn broadcast(&mut self, node: usize, message: &[u8]) -> Result<(), SendError> {
+    fn broadcast(&mut self, node: usize, message: &[u8]) -> Result<LamportTime, SendError> {
         self.with_messaging_layer(node, |messages, _, now| messages.broadcast(message, now))
     }
 

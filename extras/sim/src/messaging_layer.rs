@@ -3,8 +3,8 @@
 use core::time::Duration;
 
 use swim_messages::{
-    Event, FixedMemory, HeapMemory, Members, Messages, PayloadKind, Queries, Receipt, SendError,
-    Stats,
+    Event, FixedMemory, HeapMemory, LamportTime, Members, Messages, PayloadKind, Queries, Receipt,
+    SendError, Stats,
 };
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Storage;
@@ -59,6 +59,11 @@ impl MessagingLayer {
         delegate!(self, it => queries.handle_timeout(it, now));
     }
 
+    /// Returns the Lamport clock, or `None` while the node is fetching the cluster's time.
+    pub fn fetched_time(&self, members: &dyn Members) -> Option<u64> {
+        delegate!(self, it => it.has_lamport_time(members).then(|| it.lamport_clock()))
+    }
+
     /// Returns the layer's counters.
     pub fn stats(&self) -> &Stats {
         delegate!(self, it => it.stats())
@@ -79,7 +84,11 @@ impl MessagingLayer {
         }
     }
 
-    pub(super) fn broadcast(&mut self, message: &[u8], now: Instant) -> Result<(), SendError> {
+    pub(super) fn broadcast(
+        &mut self,
+        message: &[u8],
+        now: Instant,
+    ) -> Result<LamportTime, SendError> {
         delegate!(self, it => it.broadcast(message, now))
     }
 

@@ -13,7 +13,8 @@ use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
 use super::AgentTarget;
-use super::event::check_name_len;
+use super::event::{check_name_len, wait_briefly_for_time};
+use crate::agent_event::MessageTime;
 use crate::cli_error::CliError;
 use crate::control::extractors::{ApiError, JsonBody};
 use crate::control::sse::{SseSender, sse_response};
@@ -183,9 +184,13 @@ pub async fn handle_query(
     let QueryRequest { name, payload, tags, timeout_ms } = request;
     check_name_len(&name)?;
     let timeout = timeout_ms.map_or(MAX_TIMEOUT, Duration::from_millis).min(MAX_TIMEOUT);
+    if !agent.handlers.uses_builtin_response(&name) {
+        wait_briefly_for_time(&agent.swim).await;
+    }
     let sent_at = Instant::now();
     let remote = agent.swim.query(&tags, &name, &payload).await?;
-    let local = query_local_agent(&agent, &tags, &name, payload.as_bytes()).await;
+    let time = remote.time().map(MessageTime::from).unwrap_or_default();
+    let local = query_local_agent(&agent, &tags, &name, payload.as_bytes(), time).await;
     Ok(sse_response(move |lines| forward_responses(remote, local, sent_at, timeout, lines)))
 }
 
@@ -201,6 +206,7 @@ async fn query_local_agent(
     filter: &str,
     name: &str,
     payload: &[u8],
+    time: MessageTime,
 ) -> Option<LocalQuery> {
     // A local response would make `swim ping` succeed on an isolated agent. The other two queries
     // are internal, and must not reach a handler.
@@ -216,7 +222,7 @@ async fn query_local_agent(
     if agent.handlers.uses_builtin_response(name) {
         requester.reply(agent.responder.respond(name, payload, member.id).await.into_bytes());
     } else {
-        agent.handlers.dispatch_query(&name.into(), &payload.into(), requester);
+        agent.handlers.dispatch_query(&name.into(), &payload.into(), time, requester);
     }
     Some(LocalQuery { member, response })
 }

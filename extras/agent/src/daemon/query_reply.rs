@@ -11,7 +11,7 @@ static RESPONSE_PERMITS: Semaphore = Semaphore::const_new(256);
 /// The recipient of the response to a query.
 pub enum Requester {
     /// Another member.
-    Remote(IncomingQuery),
+    Remote(Box<IncomingQuery>),
     /// A control client of this agent, such as `swim query`.
     Local(oneshot::Sender<Vec<u8>>),
 }
@@ -20,7 +20,7 @@ impl Requester {
     /// Sends the response without blocking.
     pub fn reply(self, response: Vec<u8>) {
         match self {
-            Self::Remote(query) => spawn_reply(query, ready(response)),
+            Self::Remote(query) => spawn_reply(*query, ready(response)),
             // Sending fails if the query has timed out.
             Self::Local(sender) => drop(sender.send(response)),
         }

@@ -200,8 +200,8 @@ fn format_message_event(event: &AgentEvent) -> Option<String> {
         format!("> {}  {description} {}{payload}", quote_if_needed(from), quote_if_needed(name))
     };
     Some(match event {
-        AgentEvent::UserEvent { name, payload, from } => line("event", name, payload, from),
-        AgentEvent::Query { name, payload, from } => line("query", name, payload, from),
+        AgentEvent::UserEvent { name, payload, from, .. } => line("event", name, payload, from),
+        AgentEvent::Query { name, payload, from, .. } => line("query", name, payload, from),
         AgentEvent::MessagesLost { from } => {
             let from = from.as_deref().map_or("other members".into(), quote_if_needed);
             format!("! messages from {from} were lost")

@@ -82,6 +82,7 @@ fn an_event_reaches_the_monitor_of_another_agent() {
         assert!(Instant::now() < deadline);
     };
     assert_eq!((&event["event"], &event["name"]), (&"user_event".into(), &"deploy".into()));
+    assert!(event["ltime"].as_u64() > Some(0) && event["order"].is_string(), "{event}");
     assert_eq!((&event["payload"], &event["from"]), (&"v2".into(), &"a".into()));
 
     machine.output(&["leave", "--agent", "b"]);

@@ -114,6 +114,41 @@ fn a_handler_for_entries_gets_those_with_its_prefix() {
     machine.wait_for_file("entries", "b shard/7 up\nb shard/71 \n");
 }
 
+#[test]
+fn the_lamport_time_survives_joins_restarts_and_crashes() {
+    let mut machine = Machine::new("lamport");
+    let directory = machine.runtime.join("data");
+    let saved = ["--data-dir", directory.to_str().unwrap()];
+    let handler = [("user", "echo $SERF_USER_LTIME >>$SERF_SELF_NAME.times")];
+    machine.start_with("a", &saved, &handler);
+    machine.output(&["event", "deploy", "--agent", "a"]);
+    machine.wait_for_file("a.times", "1\n");
+    machine.output(&["leave", "--agent", "a"]);
+    wait(&mut machine.agents[0]);
+
+    machine.start_with("a", &saved, &handler);
+    machine.output(&["event", "deploy", "--agent", "a"]);
+    machine.wait_for_file("a.times", "1\n2\n");
+    machine.kill(1);
+
+    let seed = machine.start_with("a", &saved, &handler);
+    machine.start_with("b", &["--join", &seed], &handler);
+    machine.output(&["event", "deploy", "--agent", "b"]);
+    machine.wait_for_file("a.times", "1\n2\n10002\n");
+    machine.wait_for_file("b.times", "10002\n");
+    machine.kill(2);
+
+    // The time that `c` fetches exceeds the reserve that it has saved at its start.
+    let seed = machine.start_with("a", &saved, &[("user", "true")]);
+    machine.start("c", &[saved[0], saved[1], "--join", &seed]);
+    let file = directory.join(format!("{}.state", swim_tokio::NodeId::from_name("c")));
+    let deadline = Instant::now() + TIMEOUT;
+    while !fs::read_to_string(&file).unwrap().contains(r#""lamport_clock":30001"#) {
+        assert!(Instant::now() < deadline, "the fetched time is not saved");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
 /// Linux refuses to start a process with a variable of 128 KiB.
 #[test]
 fn a_handler_runs_for_an_event_with_a_very_long_name() {

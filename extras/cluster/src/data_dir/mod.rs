@@ -32,6 +32,9 @@ const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// How long shutdown waits for the final write.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How far the saved Lamport clock is ahead of the real one, so that a crash does not set it back
+/// although broadcasts never wait for the disk. The file is rewritten when half of this is used.
+const LAMPORT_RESERVE: u64 = 10_000;
 
 /// The error message for a data directory that is used without a stable member ID.
 const NO_STABLE_ID: &str = "saving state requires a name or an id";
@@ -95,6 +98,8 @@ pub(crate) struct DataDirWriter {
     epoch: u32,
     /// The state of the local node as of the last write.
     local: SavedLocalState,
+    /// The Lamport clock as of the last write, without the reserve.
+    lamport_clock: u64,
     /// Whether there are changes that have not been written yet.
     is_dirty: bool,
     /// The earliest time at which the next regular write may start.
@@ -131,12 +136,14 @@ impl DataDirWriter {
         {
             replica.set_saved_members(state.members());
         }
+        *shared.messaging.lamport_clock.lock() = state.lamport_clock;
         let mut writer = Self {
             path,
             interval: options.data_interval,
             was_last_member: state.was_last_member(),
             epoch: member.node().incarnation().epoch(),
             local: state.local,
+            lamport_clock: state.lamport_clock,
             departed: DepartedPeers::new(state, member),
             is_dirty: false,
             next_write_at: member.now(),
@@ -145,7 +152,7 @@ impl DataDirWriter {
             running: JoinSet::new(),
             shared: Arc::clone(shared),
         };
-        writer.start_write(member);
+        writer.start_write(member, LAMPORT_RESERVE);
         match writer.wait_for_write().await {
             Some(Err(source)) if !has_file && source.kind() == io::ErrorKind::PermissionDenied => {
                 let directory = options.data_dir.clone().unwrap_or_default();
@@ -172,8 +179,14 @@ impl DataDirWriter {
         let now = self.shared.clock.now();
         self.departed.contact_if_due(member);
         self.is_dirty |= self.has_unsaved_changes(member.node());
+        let used = self.shared.messaging.lamport_clock.lock().abs_diff(self.lamport_clock);
+        if used >= LAMPORT_RESERVE / 2 && self.retry_delay.is_none() {
+            self.is_dirty = true;
+            self.next_write_at = now;
+        }
         if self.is_dirty && self.next_write_at <= now && self.running.is_empty() {
-            let members = u32::try_from(self.start_write(member)).unwrap_or(u32::MAX);
+            let members =
+                u32::try_from(self.start_write(member, LAMPORT_RESERVE)).unwrap_or(u32::MAX);
             let interval = self.interval + WRITE_INTERVAL_PER_MEMBER.saturating_mul(members);
             self.next_write_at = now + interval;
         }
@@ -183,10 +196,9 @@ impl DataDirWriter {
     pub(crate) async fn close(mut self, member: &ExtensionContext<'_>) {
         let write_last = async {
             self.finish_running_write().await;
-            if self.is_dirty || self.has_unsaved_changes(member.node()) {
-                self.start_write(member);
-                self.finish_running_write().await;
-            }
+            // The clock has stopped, so it needs no reserve.
+            self.start_write(member, 0);
+            self.finish_running_write().await;
         };
         if time::timeout(CLOSE_TIMEOUT, write_last).await.is_err() {
             self.handle_write_result(Err(io::ErrorKind::TimedOut.into()));
@@ -206,10 +218,11 @@ impl DataDirWriter {
     }
 
     /// Starts writing the member's state in the background. Returns the number of peers saved.
-    fn start_write(&mut self, member: &ExtensionContext<'_>) -> usize {
+    fn start_write(&mut self, member: &ExtensionContext<'_>, lamport_reserve: u64) -> usize {
         let node = member.node();
         self.epoch = node.incarnation().epoch();
         self.local = self.local_state(node);
+        self.lamport_clock = *self.shared.messaging.lamport_clock.lock();
         self.is_dirty = false;
         let live = node.members().skip(1).filter(|peer| peer.status.is_live());
         let state = SavedState {
@@ -217,6 +230,7 @@ impl DataDirWriter {
             local: self.local,
             left: self.departed.to_save(node),
             generations: live.map(|peer| (peer.id, peer.generation)).collect(),
+            lamport_clock: self.lamport_clock.saturating_add(lamport_reserve),
         };
         let count = state.members().count();
         let path = self.path.clone();

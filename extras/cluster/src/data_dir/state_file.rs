@@ -30,6 +30,8 @@ pub(super) struct SavedState {
     pub left: BTreeMap<NodeId, SocketAddr>,
     /// The [generation](swim_protocol::Member::generation) of each member that was alive.
     pub generations: BTreeMap<NodeId, u16>,
+    /// The value at which the next process starts its Lamport clock.
+    pub lamport_clock: u64,
 }
 
 /// The saved state of the local node.
@@ -135,6 +137,7 @@ mod tests {
             local: SavedLocalState { address: Some(address), was_synchronized: true },
             left: [(NodeId::new(u64::MAX), address)].into(),
             generations: [(NodeId::new(0xab), 65_535)].into(),
+            lamport_clock: 0,
         }
     }
 

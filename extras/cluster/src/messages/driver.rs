@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swim_messages::{
-    Body, CAPABILITY, Event, Filter, HeapMemory, MessagesConfig, NamedEvent, PayloadKind,
-    QueryRequest, QueryResponse, Receipt,
+    Body, CAPABILITY, Event, Filter, HeapMemory, LamportTime, MessagesConfig, NamedEvent,
+    PayloadKind, QueryRequest, QueryResponse, Receipt,
 };
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
 use swim_protocol::{AcceptedPacket, Instant, Lifecycle, Member, NodeId, Transmit};
 use swim_tokio::layer::{Context, Extension, ExtensionContext};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::message::{self, Delivery, Message, SendError};
 use super::query::{self, Query};
@@ -64,6 +64,8 @@ pub(crate) struct MessageDriver {
     /// Direct messages whose delivery has not been confirmed yet.
     unconfirmed: BTreeMap<Receipt, DeliveryNotifier>,
     waiting: WaitingResponses,
+    /// Wakes the calls that wait for the cluster's Lamport time.
+    time_fetch: watch::Sender<Result<(), SendError>>,
     shared: Arc<Shared>,
 }
 
@@ -82,10 +84,13 @@ impl MessageDriver {
             .with_max_store(options.max_remote_len);
         let run = (node.id(), node.local().generation);
         let now = shared.clock.now();
+        let mut messages = swim_messages::Messages::new(settings, memory, run, secret, now);
+        messages.restore_lamport_clock(*shared.messaging.lamport_clock.lock());
         Some(Self {
-            messages: swim_messages::Messages::new(settings, memory, run, secret, now),
+            messages,
             unconfirmed: BTreeMap::new(),
             waiting: WaitingResponses::default(),
+            time_fetch: watch::Sender::new(Ok(())),
             shared: Arc::clone(shared),
         })
     }
@@ -109,10 +114,10 @@ impl MessageDriver {
                 Event::Message { from, kind: PayloadKind::Response, bytes, .. } => {
                     handle_query_response(shared, sender(from), bytes);
                 }
-                Event::Message { from, kind, is_direct, bytes } => {
+                Event::Message { from, kind, time, bytes, .. } => {
                     shared.messaging.subscribers.publish(bytes.len(), || {
                         let body = Body::read(kind, bytes).filter(|it| it.is_for(&node.local()))?;
-                        to_owned_message(body, sender(from), is_direct, shared)
+                        to_owned_message(body, sender(from), time, shared)
                     });
                 }
                 Event::Missed { from, bytes } => shared
@@ -123,6 +128,22 @@ impl MessageDriver {
             }
         }
         self.retry_waiting_responses(&member.layer_context());
+        self.publish_lamport_clock(&member.layer_context());
+    }
+
+    fn publish_lamport_clock(&self, cx: &Context<'_>) {
+        *self.shared.messaging.lamport_clock.lock() = self.messages.lamport_clock();
+        if self.time_fetch.is_closed() {
+            return;
+        }
+        if !cx.is_active() || self.messages.has_lamport_time(cx) {
+            // Sending fails only if the callers have just cancelled.
+            let _ = self.time_fetch.send(check_active(cx));
+        }
+    }
+
+    pub(super) fn subscribe_to_time_fetch(&self) -> watch::Receiver<Result<(), SendError>> {
+        self.time_fetch.subscribe()
     }
 
     /// Drops the waiting responses whose deadline has passed, and sends those that now fit.
@@ -155,9 +176,11 @@ impl MessageDriver {
         cx: &Context<'_>,
         kind: PayloadKind,
         message: &[u8],
-    ) -> Result<(), SendError> {
+    ) -> Result<LamportTime, SendError> {
         check_active(cx)?;
-        self.messages.broadcast_as(kind, message, cx.now()).map_err(SendError::from_layer_error)
+        let sent = self.messages.broadcast_as(kind, message, cx.now());
+        self.publish_lamport_clock(cx);
+        sent.map_err(SendError::from_layer_error)
     }
 
     /// Queues the encoded response to a query. The returned channel does not wait for its delivery.
@@ -283,9 +306,10 @@ impl MessageDriver {
             members.partition(|member| member.capabilities & CAPABILITY != 0);
         let ids = |members: &[Member<'_, SocketAddr>]| members.iter().map(|it| it.id).collect();
         let timeout = self.shared.messaging.timeout;
-        let query = Query::open(seq, ids(&supported), ids(&unsupported), timeout, &self.shared)?;
+        let mut query =
+            Query::open(seq, ids(&supported), ids(&unsupported), timeout, &self.shared)?;
         if !supported.is_empty() {
-            self.broadcast(cx, PayloadKind::Query, message)?;
+            query.time = Some(self.broadcast(cx, PayloadKind::Query, message)?);
         }
         Ok(query)
     }
@@ -383,21 +407,23 @@ fn handle_query_response(shared: &Shared, from: MemberInfo, bytes: &[u8]) {
 fn to_owned_message(
     body: Body<'_>,
     from: MemberInfo,
-    is_direct: bool,
+    time: Option<LamportTime>,
     shared: &Shared,
 ) -> Option<Message> {
+    let is_direct = time.is_none();
     Some(match body {
-        Body::Bytes(bytes) => Message::Bytes { from, bytes: bytes.into() },
+        Body::Bytes(bytes) => Message::Bytes { from, bytes: bytes.into(), time },
         Body::Event(NamedEvent { name, payload }) if is_direct => {
             Message::Direct { from, name: name.into(), payload: payload.into() }
         }
         Body::Event(NamedEvent { name, payload }) => {
-            Message::Event { from, name: name.into(), payload: payload.into() }
+            Message::Event { from, name: name.into(), payload: payload.into(), time: time? }
         }
         Body::Query(QueryRequest { seq, name, payload, .. }) => {
             let (name, payload) = (name.into(), payload.into());
             let driver = shared.messaging.driver.get()?.clone();
-            let incoming = message::IncomingQuery { from, name, payload, is_direct, seq, driver };
+            let incoming =
+                message::IncomingQuery { from, name, payload, is_direct, time, seq, driver };
             Message::Query(incoming)
         }
         // Skip responses, and message kinds added by a later release of the layer.

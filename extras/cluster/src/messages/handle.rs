@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_core::Stream;
-use swim_messages::{Filter, NamedEvent, PayloadKind, QueryResponse};
+use swim_messages::{Filter, LamportTime, NamedEvent, PayloadKind, QueryResponse};
 use swim_protocol::NodeId;
 
 use super::message::{IncomingQuery, Message, SendError};
@@ -22,8 +22,8 @@ const ENCODING_OVERHEAD: usize = 40;
 /// # Messages
 impl Cluster {
     /// Sends bytes to all other members. Every running member receives the message once, and
-    /// receives this member's broadcasts in the order they were sent. This method returns without
-    /// waiting for delivery.
+    /// receives this member's broadcasts in the order they were sent. This method returns the
+    /// message's [`LamportTime`] without waiting for delivery.
     ///
     /// ```no_run
     /// # async fn run(swim: swim_cluster::Cluster) -> Result<(), Box<dyn std::error::Error>> {
@@ -48,7 +48,7 @@ impl Cluster {
     /// if too much was broadcast in the last 5 s. Both limits are set in
     /// [`MessageOptions`](crate::config::MessageOptions). Returns [`SendError::Leaving`] after a
     /// call to [`leave`](swim_tokio::Swim::leave).
-    pub async fn broadcast(&self, message: impl Into<Vec<u8>>) -> Result<(), SendError> {
+    pub async fn broadcast(&self, message: impl Into<Vec<u8>>) -> Result<LamportTime, SendError> {
         self.broadcast_as(PayloadKind::Message, message.into()).await
     }
 
@@ -70,8 +70,33 @@ impl Cluster {
         &self,
         name: &str,
         payload: impl AsRef<[u8]>,
-    ) -> Result<(), SendError> {
+    ) -> Result<LamportTime, SendError> {
         self.broadcast_as(PayloadKind::Event, encode_named_event(name, payload.as_ref())).await
+    }
+
+    /// Waits until this member has fetched the cluster's Lamport time, so that its next broadcast
+    /// is [ordered](swim_messages#ordering) after those from before it joined. A member without
+    /// messaging peers waits only for the member list. Cancel safe.
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn deploy(swim: swim_cluster::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+    /// // The wait does not end while the seeds are unreachable.
+    /// tokio::time::timeout(Duration::from_secs(5), swim.wait_lamport_time()).await??;
+    /// swim.broadcast_event("deploy", "v2").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SendError::Disabled`], [`SendError::Leaving`] or [`SendError::Closed`] if this
+    /// member cannot broadcast.
+    pub async fn wait_lamport_time(&self) -> Result<(), SendError> {
+        let driver = self.shared.messaging.driver()?;
+        let mut outcome = driver.call(|driver, _| driver.subscribe_to_time_fetch()).await?;
+        outcome.changed().await.map_err(|_| SendError::Closed)?;
+        *outcome.borrow()
     }
 
     /// Sends a named message to one other member, and waits until it has been delivered. The
@@ -237,7 +262,7 @@ impl Cluster {
     /// let mut messages = swim.messages();
     /// while let Some(message) = messages.next().await {
     ///     match message {
-    ///         Message::Bytes { from, bytes } => println!("{from}: {} bytes", bytes.len()),
+    ///         Message::Bytes { from, bytes, .. } => println!("{from}: {} bytes", bytes.len()),
     ///         Message::Query(query) if &*query.name == "version" => {
     ///             // Ignore the error if the sender has died, and keep serving other members.
     ///             let _ = query.reply("v2").await;
@@ -252,7 +277,11 @@ impl Cluster {
         Messages(self.shared.messaging.subscribers.subscribe())
     }
 
-    async fn broadcast_as(&self, kind: PayloadKind, message: Vec<u8>) -> Result<(), SendError> {
+    async fn broadcast_as(
+        &self,
+        kind: PayloadKind,
+        message: Vec<u8>,
+    ) -> Result<LamportTime, SendError> {
         let driver = self.shared.messaging.driver()?;
         driver.call(move |driver, cx| driver.broadcast(cx, kind, &message)).await?
     }

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use swim_messages::Queries;
+use swim_messages::{LamportTime, Queries};
 use swim_protocol::NodeId;
 use swim_tokio::layer::LayerHandle;
 use thiserror::Error;
@@ -33,6 +33,9 @@ pub enum Message {
         from: MemberInfo,
         /// The payload.
         bytes: Arc<[u8]>,
+        /// The position in the order of all broadcasts. `None` only if a custom event loop sent the
+        /// bytes directly to this member.
+        time: Option<LamportTime>,
     },
     /// A named event sent to all members with
     /// [`Cluster::broadcast_event`](crate::Cluster::broadcast_event).
@@ -43,6 +46,8 @@ pub enum Message {
         name: Arc<str>,
         /// The payload.
         payload: Arc<[u8]>,
+        /// The position in the order of all broadcasts.
+        time: LamportTime,
     },
     /// A named message sent only to this member with [`Cluster::send`](crate::Cluster::send).
     Direct {
@@ -85,6 +90,8 @@ pub struct IncomingQuery {
     pub payload: Arc<[u8]>,
     /// Whether the query was sent only to this member.
     pub is_direct: bool,
+    /// The position in the order of all broadcasts, or `None` if the query is direct.
+    pub time: Option<LamportTime>,
     pub(super) seq: u32,
     pub(super) driver: LayerHandle<MessageDriver>,
 }
@@ -167,6 +174,8 @@ pub(crate) struct SharedMessaging {
     pub queries: Mutex<Queries<Sender<Response>>>,
     /// Generates the sequence numbers of queries.
     pub rng: Mutex<fastrand::Rng>,
+    /// The Lamport clock, on its way from and to the data directory.
+    pub lamport_clock: Mutex<u64>,
 }
 
 impl SharedMessaging {
@@ -179,6 +188,7 @@ impl SharedMessaging {
             timeout: settings.timeout,
             queries: Mutex::default(),
             rng: Mutex::new(fastrand::Rng::with_seed(seed)),
+            lamport_clock: Mutex::default(),
         }
     }
 

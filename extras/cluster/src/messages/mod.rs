@@ -13,7 +13,7 @@ mod query;
 pub use handle::{MessageStats, Messages};
 pub use message::{IncomingQuery, Message, SendError};
 pub use query::{Query, Response};
-pub use swim_messages::MIN_DATAGRAM_LEN;
+pub use swim_messages::{LamportTime, MIN_DATAGRAM_LEN};
 
 pub(crate) use driver::MessageDriver;
 pub(crate) use message::SharedMessaging;

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_core::Stream;
+use swim_messages::LamportTime;
 use swim_protocol::NodeId;
 
 use super::message::{SendError, or_placeholder};
@@ -23,6 +24,7 @@ type OpenQuery = swim_messages::Query<Sender<Response>>;
 pub struct Query {
     responses: Receiver<Response>,
     seq: u32,
+    pub(super) time: Option<LamportTime>,
     unsupported: Vec<NodeId>,
     shared: Arc<Shared>,
 }
@@ -51,7 +53,7 @@ impl Query {
         let mut queries = shared.messaging.queries.lock();
         queries.check_capacity().map_err(SendError::from_layer_error)?;
         queries.open(seq, members, timeout, sender, shared.clock.now());
-        Ok(Self { responses, seq, unsupported, shared: Arc::clone(shared) })
+        Ok(Self { responses, seq, time: None, unsupported, shared: Arc::clone(shared) })
     }
 
     /// Waits for the next response. Returns `None` once every member has responded, died or left,
@@ -59,6 +61,11 @@ impl Query {
     /// safe.
     pub async fn next(&mut self) -> Option<Response> {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
+    }
+
+    /// Returns the query's Lamport time, or `None` if it had no recipients and was not sent.
+    pub fn time(&self) -> Option<LamportTime> {
+        self.time
     }
 
     /// Returns the live members that have not responded. A response is ignored if 16 MiB of unread

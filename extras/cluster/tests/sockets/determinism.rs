@@ -78,7 +78,7 @@ async fn a_broadcast_reaches_all_other_members() {
     members[0].broadcast("hello").await.unwrap();
     for mut messages in subscribers {
         let message = time::timeout(Duration::from_secs(5), messages.next()).await;
-        let Ok(Some(Message::Bytes { from, bytes })) = message else { panic!("{message:?}") };
+        let Ok(Some(Message::Bytes { from, bytes, .. })) = message else { panic!("{message:?}") };
         assert_eq!((from.name(), &*bytes), (Some("a"), &b"hello"[..]));
     }
 }

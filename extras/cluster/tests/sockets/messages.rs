@@ -40,7 +40,7 @@ async fn next(messages: &mut Messages) -> Message {
 /// The next message, which has to be bytes.
 async fn bytes(messages: &mut Messages) -> (Option<String>, Vec<u8>) {
     match next(messages).await {
-        Message::Bytes { from, bytes } => (from.name().map(str::to_owned), bytes.to_vec()),
+        Message::Bytes { from, bytes, .. } => (from.name().map(str::to_owned), bytes.to_vec()),
         other => panic!("{other:?}"),
     }
 }
@@ -79,8 +79,29 @@ async fn ten_members_get_all_messages_in_order() {
         }
     }
     peers[0].swim.broadcast_event("deploy", "v2").await.expect("capacity");
-    let Message::Event { from, name, payload } = next(&mut own).await else { panic!("an event") };
+    let Message::Event { from, name, payload, .. } = next(&mut own).await else {
+        panic!("an event")
+    };
     assert_eq!((from.id, &*name, &*payload), (peers[0].id(), "deploy", &b"v2"[..]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_member_that_waits_for_the_time_supersedes_earlier_events() {
+    let network = TestNetwork::new(1);
+    let a = Cluster::builder(network.builder("a")).start().await.expect("it starts");
+    a.wait_synchronized().await.expect("it runs");
+    assert_eq!(time::timeout(Duration::from_millis(1), a.wait_lamport_time()).await, Ok(Ok(())));
+    let first = a.broadcast_event("deploy", "v1").await.expect("capacity");
+    let mut messages = a.messages();
+    time::sleep(Duration::from_secs(1)).await;
+
+    let b = Cluster::builder(network.builder("b").join("a")).start().await.expect("it starts");
+    assert_eq!(completes("the time", b.wait_lamport_time()).await, Ok(()));
+    let second = b.broadcast_event("deploy", "v2").await.expect("capacity");
+    assert_eq!([first.counter, second.counter], [1, 2]);
+    assert!(matches!(next(&mut messages).await, Message::Event { time, .. } if time == second));
+    b.leave().await.expect("it leaves");
+    assert_eq!(b.wait_lamport_time().await, Err(SendError::Leaving));
 }
 
 /// Members forward messages while they receive others.

@@ -35,7 +35,7 @@ async fn a_broadcast_after_leave_is_rejected() {
     assert_eq!(members[1].send(members[0].id(), "goodbye", "").await, Err(SendError::Leaving));
     assert_eq!(members[1].query("", "version", "").await.err(), Some(SendError::Leaving));
     members[1].rejoin().await.unwrap();
-    assert_eq!(members[1].broadcast("hello").await, Ok(()));
+    assert_eq!(members[1].broadcast("hello").await.map(drop), Ok(()));
 }
 
 #[tokio::test(start_paused = true)]

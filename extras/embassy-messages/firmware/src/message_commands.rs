@@ -23,10 +23,10 @@ pub async fn print_incoming(messenger: Messenger) {
     let mut buffer = [0; 72];
     loop {
         match messenger.receive(&mut buffer).await {
-            Message::Bytes { from, bytes } => {
+            Message::Bytes { from, bytes, .. } => {
                 console_println!("message from={from} bytes={}", utf8_or_placeholder(bytes))
             }
-            Message::Event { from, name, payload } => {
+            Message::Event { from, name, payload, .. } => {
                 console_println!(
                     "message from={from} event={name} payload={}",
                     utf8_or_placeholder(payload)
@@ -51,8 +51,10 @@ pub async fn print_incoming(messenger: Messenger) {
 pub async fn execute(swim: Swim, messenger: Messenger, verb: &str, argument: &str) -> Option<()> {
     match verb {
         "help" => console_println!("{HELP}\n{}", console::HELP),
-        "broadcast" => print_send_result("sent", messenger.broadcast(argument.as_bytes())),
-        "event" => print_send_result("sent", messenger.broadcast_event(argument, "")),
+        "broadcast" => {
+            print_send_result("sent", messenger.broadcast(argument.as_bytes()).map(drop))
+        }
+        "event" => print_send_result("sent", messenger.broadcast_event(argument, "").map(drop)),
         "send" => {
             let id = u64::from_str_radix(argument, 16).ok()?;
             print_send_result("sent", messenger.send(NodeId::new(id), GREETING, "").await);

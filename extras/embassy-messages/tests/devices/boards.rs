@@ -179,7 +179,7 @@ fn start_server(
 async fn receive(mut messages: Messages, heard: Arc<Mutex<Vec<Heard>>>) {
     while let Some(message) = messages.next().await {
         let message = match message {
-            Message::Bytes { from, bytes } => (from.id, String::from_utf8_lossy(&bytes).into()),
+            Message::Bytes { from, bytes, .. } => (from.id, String::from_utf8_lossy(&bytes).into()),
             Message::Event { from, name, .. } | Message::Direct { from, name, .. } => {
                 (from.id, name.to_string())
             }

@@ -67,8 +67,8 @@ async fn listen<const MEMBERS: usize>(board: Talker<MEMBERS>) {
     let mut buffer = [0; 72];
     loop {
         let note = match messenger.receive(&mut buffer).await {
-            Message::Bytes { from, bytes } => (from, String::from_utf8_lossy(bytes).into()),
-            Message::Event { from, name, payload } => (from, format!("{name} {payload:?}")),
+            Message::Bytes { from, bytes, .. } => (from, String::from_utf8_lossy(bytes).into()),
+            Message::Event { from, name, payload, .. } => (from, format!("{name} {payload:?}")),
             Message::Direct { from, name, payload } => (from, format!("{name} {payload:?} alone")),
             Message::Missed { from, bytes } => (from, format!("missed {bytes:?}")),
             Message::Query(question) => {
@@ -331,13 +331,25 @@ fn forty_boards_with_twelve_rows_are_one_cluster() {
 }
 
 #[test]
+fn a_board_that_joins_partial_views_fetches_the_lamport_time() {
+    let mut world = World::new(5);
+    let boards: Vec<_> = (1..=10).map(|number| talker::<8>(&mut world, number)).collect();
+    world.run_for(secs(30));
+    let first = boards[9].messenger.broadcast(b"first").unwrap();
+    world.run_for(secs(10));
+    let late = talker::<8>(&mut world, 11).messenger;
+    world.run_until(secs(10), || embassy_futures::poll_once(late.wait_lamport_time()).is_ready());
+    assert!(late.broadcast(b"second").unwrap().counter > first.counter);
+}
+
+#[test]
 fn an_oversized_message_is_rejected_or_missed() {
     let mut world = World::new(5);
     let boards: Vec<_> = (1..=2).map(|number| talker::<32>(&mut world, number)).collect();
     world.run_until(secs(20), || boards.iter().all(|board| board.swim.live_count() == 2));
     let messenger = boards[0].messenger;
     let too_long = |len, max_len| Err(swim_messages::SendError::TooLong { len, max_len });
-    assert_eq!(messenger.broadcast(&[0; 300]), too_long(300, 248));
+    assert_eq!(messenger.broadcast(&[0; 300]), too_long(300, 244));
     assert_eq!(messenger.broadcast_event("valve", [0; 240]), too_long(245, 240));
     messenger.broadcast(&[0; 100]).unwrap();
     messenger.broadcast(b"short").unwrap();

@@ -17,6 +17,7 @@ use crate::stats::Counter;
 use crate::storage_backends::Memory;
 
 use super::Messages;
+use super::time_exchange::TimeExchange;
 
 /// Slows down anti-entropy in an idle cluster: the interval is the time since any log last grew,
 /// divided by this value.
@@ -103,6 +104,7 @@ impl<M: Memory> Messages<M> {
         let next = self.ring_successor(members);
         let Some(process) = next.and_then(|id| Some((id, members.peer(id)?.generation))) else {
             self.successor = SuccessorTracker::default();
+            self.time_exchange = TimeExchange::default();
             return;
         };
         self.losses.on_contact(self.config.retention, self.now);
@@ -114,6 +116,7 @@ impl<M: Memory> Messages<M> {
             self.successor =
                 SuccessorTracker { process: Some(process), digests_left: NEW_SUCCESSOR_DIGESTS };
             self.timers.anti_entropy_at = self.timers.anti_entropy_at.map(|at| at.min(soon));
+            self.forward_time_to_new_successor(members);
         }
     }
 

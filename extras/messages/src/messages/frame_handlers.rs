@@ -7,7 +7,8 @@ use crate::clock::{OwnerClock, Timestamp};
 use crate::config::MessagesConfig;
 use crate::delivery_window::Recency;
 use crate::fetch_table::FetchSource;
-use crate::frame::{self, Confirm, Data, Digest, FrameFlags, Have, Pull, PullRequestId};
+use crate::frame::{self, Confirm, Data, Digest, FrameFlags, Have, Pull, PullRequestId, Time};
+use crate::lamport::MAX_COUNTER;
 use crate::log_id::{LogId, LogKind};
 use crate::members::Members;
 use crate::outbox::UnencodedFrame;
@@ -85,6 +86,13 @@ impl<M: Memory> Messages<M> {
             }
             frame::RETRY => self.resend_with_new_cookie(members, from, frame.read().ok()?),
             frame::POLL => self.handle_poll(members, from),
+            frame::TIME if !self.is_state_layer() => {
+                let time = frame.read::<Time>().ok()?;
+                if time.counter > MAX_COUNTER {
+                    return None;
+                }
+                self.handle_time(members, from, time);
+            }
             frame::COMPLETE if M::STATE => {
                 self.handle_sync_complete(members, from, frame.read().ok()?)
             }

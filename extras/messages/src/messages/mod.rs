@@ -11,6 +11,7 @@ mod log_admission;
 mod loss_reports;
 mod node_state_logs;
 mod pull_responder;
+mod time_exchange;
 mod transmit;
 
 use core::fmt;
@@ -19,6 +20,7 @@ use swim_protocol::{CompactDuration, Instant, NodeId};
 use crate::config::{ClampedConfig, MessagesConfig};
 use crate::event::Event;
 use crate::fetch_table::FetchTable;
+use crate::lamport::{LamportClock, LamportTime};
 use crate::layer_kind::LayerKind;
 use crate::list::List;
 use crate::log_id::{LogId, WireLogId, mix_bits};
@@ -36,6 +38,7 @@ use anti_entropy::{DIGEST_LIMITERS, DigestRateLimiters, SuccessorTracker};
 use direct_message::UnconfirmedMessage;
 use loss_reports::LossReports;
 use node_state_logs::InitialSyncProgress;
+use time_exchange::TimeExchange;
 
 /// Upper bound of a retry timeout that is derived from measured response times.
 const MAX_RETRY_TIMEOUT: CompactDuration = CompactDuration::from_secs(1);
@@ -68,6 +71,8 @@ pub struct Messages<M: Memory> {
     broadcast_active_at: Option<Instant>,
     /// When the latest broadcast was sent, or `None` once a peer has confirmed its announcement.
     broadcast_unconfirmed_since: Option<Instant>,
+    lamport: LamportClock,
+    time_exchange: TimeExchange,
     outbox: Outbox<M>,
     /// Notifications that the application has not polled yet, oldest first.
     pending_events: PendingList<M, Event<'static>>,
@@ -135,6 +140,8 @@ impl<M: Memory> Messages<M> {
             direct_end: 0,
             broadcast_active_at: None,
             broadcast_unconfirmed_since: None,
+            lamport: LamportClock::default(),
+            time_exchange: TimeExchange::default(),
             outbox: Outbox::default(),
             pending_events: Default::default(),
             losses: LossReports::new(now),
@@ -160,9 +167,14 @@ impl<M: Memory> Messages<M> {
         let (id, record) = loop {
             if let Some(event) = self.pending_events.remove(0).or_else(|| self.losses.take_event())
             {
+                if matches!(event, Event::Missed { .. }) {
+                    // The lost broadcasts have advanced the clocks of other members.
+                    self.forward_time();
+                }
                 return Some(event);
             }
             let (id, record) = self.logs.read_next_record()?;
+            self.witness(record.counter);
             if id.is_state::<M>() || self.admit_record(id, &record) {
                 break (id, record);
             }
@@ -176,7 +188,9 @@ impl<M: Memory> Messages<M> {
         if !id.is_state::<M>() {
             self.stats.delivered.inc();
             let is_direct = kind.is_direct();
-            return Some(Event::Message { from, kind: record.kind, is_direct, bytes });
+            let time = LamportTime { counter: record.counter, sender: from, generation };
+            let time = kind.is_broadcast().then_some(time);
+            return Some(Event::Message { from, kind: record.kind, is_direct, time, bytes });
         }
         let is_latest = record.end == log.next_position() && self.fetches.get(id).is_none();
         // A compaction record contains no entries. It is reported anyway, because the application
@@ -205,7 +219,8 @@ impl<M: Memory> Messages<M> {
         let deadlines = announcements.map(|announcement| announcement.deadline).chain(sends);
         let fetch = self.fetches.earliest_due_fetch(self.is_at_fetch_limit());
         let fetch_at = fetch.map(|fetch| fetch.deadline.max(self.now));
-        let others = [fetch_at, announce_at, anti_entropy_at, expire_at];
+        let others =
+            [fetch_at, announce_at, anti_entropy_at, expire_at, self.time_exchange.poll_timeout()];
         deadlines.chain(others.into_iter().flatten()).min()
     }
 
@@ -222,6 +237,7 @@ impl<M: Memory> Messages<M> {
         }
         self.retransmit_announcements(members);
         self.retransmit_requests(members);
+        self.time_exchange.handle_timeout(now);
         if self.timers.anti_entropy_at.is_some_and(|at| at <= now) {
             self.run_anti_entropy(members);
         }

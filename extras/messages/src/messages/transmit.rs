@@ -4,7 +4,7 @@ use postcard::ser_flavors::Size;
 use serde::Serialize;
 use swim_protocol::layer::{Context, PacketWriter};
 use swim_protocol::storage::Storage;
-use swim_protocol::{Address, NodeId, Transmit};
+use swim_protocol::{Address, Lifecycle, NodeId, Transmit};
 
 use crate::fetch_table::{ByteRange, LogFetch, PendingPull};
 use crate::frame::{
@@ -20,6 +20,7 @@ use crate::stats::Counter;
 use crate::storage_backends::Memory;
 
 use super::Messages;
+use super::time_exchange::TimeExchange;
 
 /// The encoded size of a `Have` frame in a log below 32 GiB whose owner has run for less than ten
 /// years, in bytes: frame header 2, log ID 17, flags 1, response header 5, positions 10, clock 7,
@@ -50,6 +51,12 @@ impl<M: Memory> Messages<M> {
         buffer: &mut [u8],
     ) -> Option<Transmit<A>> {
         self.now = cx.now();
+        if matches!(cx.lifecycle(), Lifecycle::Left | Lifecycle::IdLost) {
+            // The cluster's time moves on, so it must be fetched again after a rejoin.
+            self.time_exchange = TimeExchange::default();
+        } else {
+            self.request_time(cx);
+        }
         while let Some(to) = self.outbox.next_recipient() {
             let transmit = cx.write_packet(to, buffer, |writer| {
                 self.fill_packet(to, writer);
@@ -131,6 +138,9 @@ impl<M: Memory> Messages<M> {
                 );
             }
             UnencodedFrame::Poll => self.encode_frame(writer, frame::POLL, &frame::POLL_PADDING),
+            UnencodedFrame::Time { is_request } => {
+                self.encode_frame(writer, frame::TIME, &self.time_frame(is_request))
+            }
             UnencodedFrame::Digest(scope) => {
                 let summary = BucketSummary::Checksum(self.checksum(scope));
                 self.write_digest(to, DigestBucket::ALL, scope, summary, writer)

@@ -6,7 +6,7 @@ use super::*;
 use crate::clock::{ClockReading, Timestamp};
 use crate::frame::{
     self, BucketSummary, Confirm, Cookie, Data, Digest, DigestBucket, DigestScope, FrameFlags,
-    Have, LogExtent, Pull, PullRequestId, ResponseHeader, WantedBytes,
+    Have, LogExtent, Pull, PullRequestId, ResponseHeader, Time, WantedBytes,
 };
 
 const MEMBERS: u16 = 4;
@@ -135,6 +135,14 @@ fn write_random_frame(rng: &mut Rng, layer: LayerKind, log: LogId, writer: &mut 
                 .is_ok()
         }
         5 => writer.write_frame(kind(frame::CONFIRM), &Confirm { log, end: first }).is_ok(),
+        6 if layer == LayerKind::Messages && rng.below(2) == 0 => {
+            let time = Time {
+                counter: time >> rng.below(16),
+                is_request: len % 2 == 0,
+                is_fetched: more % 2 == 0,
+            };
+            writer.write_frame(frame::TIME, &time).is_ok()
+        }
         6 if rng.below(2) == 0 => writer.write_frame(kind(frame::COMPLETE), &cookie).is_ok(),
         6 => writer.write_frame(kind(frame::RETRY), &reply).is_ok(),
         _ => {

@@ -5,6 +5,7 @@ mod confirmations;
 mod garbage;
 mod joining;
 mod losses;
+mod ordering;
 mod pauses;
 mod replays;
 mod state;
@@ -281,7 +282,7 @@ impl TestCluster {
         let now = self.now;
         let messages = &mut self.members.get_mut(&from).unwrap().1;
         match self.layer {
-            LayerKind::Messages => messages.broadcast(message, now).unwrap(),
+            LayerKind::Messages => drop(messages.broadcast(message, now).unwrap()),
             LayerKind::State => drop(messages.publish(message, now).unwrap()),
         }
         self.settle(from);

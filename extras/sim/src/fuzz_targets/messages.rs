@@ -80,6 +80,8 @@ struct Member<M: Memory> {
     /// The number of broadcasts that this member has sent.
     sent: u64,
     next_number: u32,
+    /// The greatest Lamport counter that this member has sent or delivered.
+    latest_counter: u64,
     /// The broadcasts that this member has received, by sender.
     broadcasts: BTreeMap<NodeId, ReceivedBroadcasts>,
     /// The recipient and number of each direct message that this member has sent.
@@ -122,6 +124,7 @@ impl<M: Memory> MessagingCluster<M> {
                 messages,
                 sent: 0,
                 next_number: 0,
+                latest_counter: 0,
                 broadcasts: BTreeMap::new(),
                 sent_to: BTreeMap::new(),
                 received: BTreeSet::new(),
@@ -183,7 +186,7 @@ impl<M: Memory> MessagingCluster<M> {
             }
             5 => self.advance_time(Duration::from_millis(input.read_u8().into())),
             6 if is_hostile => {
-                let (kind, len) = (40 + input.read_below(6) as u8, input.read_below(60));
+                let (kind, len) = (40 + input.read_below(8) as u8, input.read_below(60));
                 self.send_forged_frame(member, input.read_below(MEMBERS), (kind, input.take(len)));
             }
             6 => self.advance_time(Duration::from_secs(input.read_below(20) as u64)),
@@ -195,7 +198,9 @@ impl<M: Memory> MessagingCluster<M> {
         let (now, member) = (self.now, &mut self.members[index]);
         let mut message = member.next_number.to_le_bytes().to_vec();
         message.resize(4 + len, index as u8);
-        if member.messages.broadcast(&message, now).is_ok() {
+        if let Ok(time) = member.messages.broadcast(&message, now) {
+            assert!(self.is_hostile || time.counter > member.latest_counter, "{time:?} is old");
+            member.latest_counter = time.counter;
             member.next_number += 1;
             member.sent += 1;
         }
@@ -325,7 +330,8 @@ impl<M: Memory> Member<M> {
     fn drain_and_check_events(&mut self, is_hostile: bool) {
         while let Some(event) = self.messages.poll_event() {
             match event {
-                Event::Message { from, kind: PayloadKind::Message, bytes, .. } => {
+                Event::Message { from, kind: PayloadKind::Message, time, bytes, .. } => {
+                    self.latest_counter = self.latest_counter.max(time.map_or(0, |it| it.counter));
                     let broadcasts = self.broadcasts.entry(from).or_default();
                     broadcasts.count += 1;
                     let Some(number) = bytes.first_chunk() else { continue };

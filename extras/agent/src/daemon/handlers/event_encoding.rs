@@ -6,6 +6,7 @@ use swim_tokio::{DisplayName, MemberInfo, Tags};
 
 use super::event_filter::EventType;
 use super::query_response::PendingQueryResponse;
+use crate::agent_event::MessageTime;
 use crate::print::{local_agent_name, member_name};
 
 /// The maximum length of an environment variable's value, in bytes. Agents never send longer names,
@@ -30,13 +31,16 @@ pub enum HandlerEvent {
 pub struct UserEventOrQuery {
     pub name: Arc<str>,
     pub payload: Arc<[u8]>,
-    /// A timestamp that increases with every message.
-    pub time: u64,
+    pub time: MessageTime,
     /// The pending response for a query, or `None` for a user event.
     pub response: Option<Arc<PendingQueryResponse>>,
 }
 
 impl UserEventOrQuery {
+    pub fn new(name: &Arc<str>, payload: &Arc<[u8]>, time: MessageTime) -> Self {
+        Self { name: Arc::clone(name), payload: Arc::clone(payload), time, response: None }
+    }
+
     pub const fn event_type(&self) -> EventType {
         if self.response.is_some() { EventType::Query } else { EventType::User }
     }
@@ -98,8 +102,11 @@ impl HandlerEvent {
                     None => ["SERF_USER_EVENT", "SERF_USER_LTIME"],
                     Some(_) => ["SERF_QUERY_NAME", "SERF_QUERY_LTIME"],
                 };
-                let time = time.to_string();
-                variables.extend([env_var(name_variable, name), env_var(time_variable, &time)]);
+                variables.extend([
+                    env_var(name_variable, name),
+                    env_var(time_variable, &time.ltime.to_string()),
+                    env_var("SWIM_ORDER", &time.order),
+                ]);
             }
         }
         variables
@@ -153,6 +160,9 @@ fn shell_safe_name(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use swim_cluster::messages::LamportTime;
+    use swim_tokio::NodeId;
+
     use super::*;
 
     fn member() -> MemberInfo {
@@ -163,7 +173,8 @@ mod tests {
 
     fn user_event(name: &str, payload: &str) -> HandlerEvent {
         let (name, payload) = (name.into(), payload.as_bytes().into());
-        HandlerEvent::Message(UserEventOrQuery { name, payload, time: 7, response: None })
+        let time = LamportTime { counter: 7, sender: NodeId::new(20), generation: 3 };
+        HandlerEvent::Message(UserEventOrQuery::new(&name, &payload, time.into()))
     }
 
     #[test]
@@ -194,6 +205,7 @@ mod tests {
             ("SERF_TAG_ZONE_1", "a=b"),
             ("SERF_USER_EVENT", "deploy"),
             ("SERF_USER_LTIME", "7"),
+            ("SWIM_ORDER", "0000000000000007-00000000000000000020-00003"),
         ];
         let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(event.environment(&member()), expected);

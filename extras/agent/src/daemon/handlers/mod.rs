@@ -14,7 +14,6 @@ mod query_response;
 mod state_events;
 mod worker;
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -28,11 +27,10 @@ use tokio::time::timeout;
 
 use super::query_reply::Requester;
 use super::{EncryptionArgs, EventFeed, KEYS_QUERY, Responder, UNKNOWN_QUERY_RESPONSE, lock};
-use crate::agent_event::AgentEvent;
+use crate::agent_event::{AgentEvent, MessageTime};
 use crate::cli_error::CliError;
 use crate::duration::parse_up_to_hour;
 use crate::print::quote_if_needed;
-use crate::unix_time::now_unix_ms;
 pub use command_runner::{kill_all_commands, reap_orphans};
 pub use event_encoding::MAX_ENV_VAR_LEN;
 use event_encoding::{HandlerEvent, UserEventOrQuery, format_member_line};
@@ -108,8 +106,6 @@ pub struct Handlers {
     catalog: Catalog,
     feed: EventFeed,
     running: Arc<Mutex<Vec<RunningHandler>>>,
-    /// The timestamp of the most recent message.
-    last_timestamp: Arc<AtomicU64>,
     errors: mpsc::Sender<AgentEvent>,
     command_timeout: Arc<Mutex<Duration>>,
     workers: Arc<Mutex<JoinSet<()>>>,
@@ -129,7 +125,6 @@ impl Handlers {
             catalog: catalog.clone(),
             feed,
             running: Arc::default(),
-            last_timestamp: Arc::default(),
             errors,
             command_timeout: Arc::default(),
             workers: Arc::default(),
@@ -233,14 +228,20 @@ impl Handlers {
     }
 
     /// Dispatches a user event to the matching handlers.
-    pub fn dispatch_user_event(&self, name: &Arc<str>, payload: &Arc<[u8]>) {
-        self.dispatch_message(&self.message_with_ltime(name, payload));
+    pub fn dispatch_user_event(&self, name: &Arc<str>, payload: &Arc<[u8]>, time: MessageTime) {
+        self.dispatch_message(&UserEventOrQuery::new(name, payload, time));
     }
 
     /// Dispatches a query to the matching handlers. If no handler matches, responds with
     /// [`UNKNOWN_QUERY_RESPONSE`] so that the requester does not have to wait.
-    pub fn dispatch_query(&self, name: &Arc<str>, payload: &Arc<[u8]>, requester: Requester) {
-        let message = self.message_with_ltime(name, payload);
+    pub fn dispatch_query(
+        &self,
+        name: &Arc<str>,
+        payload: &Arc<[u8]>,
+        time: MessageTime,
+        requester: Requester,
+    ) {
+        let message = UserEventOrQuery::new(name, payload, time);
         let response = PendingQueryResponse::new(requester);
         if !self.dispatch_message(&UserEventOrQuery {
             response: Some(Arc::clone(&response)),
@@ -259,20 +260,6 @@ impl Handlers {
     /// Returns `true` if any handler subscribes to this query by name.
     fn handles_query_by_name(&self, name: &str) -> bool {
         lock(&self.running).iter().any(|running| running.handler.handles_query_by_name(name))
-    }
-
-    /// Creates a timestamped message. Serf uses a Lamport time, which scripts compare to find the
-    /// newer message. This agent uses Unix time in milliseconds, incremented if necessary so that
-    /// it always increases.
-    fn message_with_ltime(&self, name: &Arc<str>, payload: &Arc<[u8]>) -> UserEventOrQuery {
-        let time = now_unix_ms().max(self.last_timestamp.load(Ordering::Relaxed) + 1);
-        self.last_timestamp.store(time, Ordering::Relaxed);
-        UserEventOrQuery {
-            name: Arc::clone(name),
-            payload: Arc::clone(payload),
-            time,
-            response: None,
-        }
     }
 }
 

@@ -6,7 +6,7 @@ use std::future::{pending, ready};
 use swim_cluster::messages::{IncomingQuery, Message, Messages};
 use swim_tokio::NodeId;
 
-use crate::agent_event::AgentEvent;
+use crate::agent_event::{AgentEvent, MessageTime};
 use crate::daemon::query_reply::{Requester, spawn_reply};
 use crate::daemon::stats::{STATS_QUERY, StatsRecorder};
 use crate::daemon::{Agent, Handlers, Responder};
@@ -44,10 +44,11 @@ impl MessageDispatcher {
     /// sender.
     fn dispatch(&mut self, message: Message) -> Option<(AgentEvent, Option<NodeId>)> {
         Some(match message {
-            Message::Event { from, name, payload } => {
-                self.handlers.dispatch_user_event(&name, &payload);
+            Message::Event { from, name, payload, time } => {
+                let time = MessageTime::from(time);
+                self.handlers.dispatch_user_event(&name, &payload, time.clone());
                 let (name, payload) = (name.to_string(), payload_to_string(&payload));
-                (AgentEvent::UserEvent { name, payload, from: String::new() }, Some(from.id))
+                (AgentEvent::UserEvent { name, payload, from: String::new(), time }, Some(from.id))
             }
             Message::Query(query) if *query.name == *STATS_QUERY => {
                 let response = self.stats.respond_to(&query.payload);
@@ -61,9 +62,10 @@ impl MessageDispatcher {
             Message::Query(query) => {
                 let (name, payload) = (query.name.to_string(), payload_to_string(&query.payload));
                 let from = query.from.id;
-                let requester = Requester::Remote(query.clone());
-                self.handlers.dispatch_query(&query.name, &query.payload, requester);
-                (AgentEvent::Query { name, payload, from: String::new() }, Some(from))
+                let time = query.time.map(MessageTime::from).unwrap_or_default();
+                let requester = Requester::Remote(Box::new(query.clone()));
+                self.handlers.dispatch_query(&query.name, &query.payload, time.clone(), requester);
+                (AgentEvent::Query { name, payload, from: String::new(), time }, Some(from))
             }
             Message::Missed { from, .. } => {
                 (AgentEvent::MessagesLost { from: None }, Some(from.id))

@@ -181,7 +181,12 @@ fn seed_errors_and_refutations_are_one_line() {
 fn messages_from_other_members_cannot_control_the_terminal() {
     let event = |name: &str, payload: &str| {
         let (name, payload) = (name.to_owned(), payload.to_owned());
-        format_event(&AgentEvent::UserEvent { name, payload, from: "db-2".to_owned() })
+        format_event(&AgentEvent::UserEvent {
+            name,
+            payload,
+            from: "db-2".to_owned(),
+            time: Default::default(),
+        })
     };
     assert_eq!(event("deploy", "v2 now"), "> db-2  event deploy  v2 now");
     assert_eq!(event("ping", ""), "> db-2  event ping");

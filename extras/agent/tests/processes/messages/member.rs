@@ -80,7 +80,7 @@ async fn send(swim: Cluster, command: String) {
 
 /// Prints the sender, number and length of a message, when it was sent, and the current time.
 fn print(message: &Message) {
-    let Message::Bytes { from, bytes } = message else { return println!("{message:?}") };
+    let Message::Bytes { from, bytes, .. } = message else { return println!("{message:?}") };
     let field = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
     let (number, sent) = (field(0), field(8));
     assert!(content(number, bytes.len(), sent) == **bytes, "other bytes than were sent");

@@ -1,9 +1,11 @@
 //! Checks the delivery guarantee of `swim-messages` against a model, in random histories. Senders
 //! and readers restart, leave, are replaced, suspended and cut off, also at the same time.
+//! The same histories check the Lamport times.
 //!
 //! `SWIM_SEED=FIRST+COUNT cargo test --test clusters delivery::` searches other histories.
 
 mod model;
+mod order;
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -16,6 +18,7 @@ use swim_protocol::{Instant, Lifecycle, NodeId};
 use swim_sim::{CheckLevel, Cluster, EpochSource, Link, Scenario, storage, test_rng_seeds};
 
 use model::{Model, RETENTION};
+use order::Order;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The lengths of faults, in milliseconds. Ten minutes is also how long a tombstone is kept.
@@ -57,6 +60,7 @@ enum Memory {
 struct History {
     cluster: Cluster,
     model: Model,
+    order: Order,
     rng: Rng,
     memory: Memory,
     /// How many of [`FAULT_MILLIS`] this history uses. Without long faults, more of them overlap.
@@ -101,6 +105,7 @@ impl History {
         Self {
             cluster: Layers::default().with_messaging(config).cluster(scenario),
             model,
+            order: Order::default(),
             fault_lengths: [4, 5, 6, 7, 7, 8, 8, 9, 10][rng.below(9)],
             rng,
             memory,
@@ -127,6 +132,7 @@ impl History {
         self.end_faults()?;
         let members: Vec<_> = self.cluster.live_nodes().collect();
         self.wait(3 * RETENTION)?;
+        self.check_clocks_caught_up(&members)?;
         // An idle log that only one member has kept is found by anti-entropy alone, which asks one
         // random member a minute.
         for _ in 0..MAX_EXTRA_MINUTES {
@@ -141,7 +147,7 @@ impl History {
     fn random_operation(&mut self) -> Outcome {
         let Some(node) = self.random_member() else { return self.end_faults() };
         match self.rng.below(20) {
-            0..6 => self.broadcast(node),
+            0..6 => self.broadcast(node)?,
             6 | 7 => self.request_from_all(node)?,
             8..11 => self.restart(node)?,
             11 | 12 => self.run_job()?,
@@ -157,14 +163,27 @@ impl History {
 
 /// Messages.
 impl History {
-    fn broadcast(&mut self, node: usize) {
+    fn broadcast(&mut self, node: usize) -> Outcome {
         let max_len = if self.has_small_memory(node) { 100 } else { usize::MAX };
         let len = [8, 8, 50, 200, 5_000, 100_000][self.rng.below(6)].min(max_len);
         let message = self.model.new_message(len);
-        if self.cluster.broadcast(node, &message).is_ok() {
+        if let Ok(time) = self.cluster.broadcast(node, &message) {
             let number = self.model.record_broadcast(node, &message, self.cluster.now());
             self.narrate(format!("{node} broadcasts #{number}, {len} bytes"));
+            self.order.check_broadcast(node, &message, time)?;
         }
+        Ok(())
+    }
+
+    /// Checks that every member's next broadcast would supersede all that any of them has seen.
+    fn check_clocks_caught_up(&mut self, members: &[usize]) -> Outcome {
+        let latest = members.iter().map(|&node| self.order.seen_by(node)).max().unwrap_or(0);
+        for &node in members {
+            let clock = self.cluster.with_messaging_layer(node, |it, cx, _| it.fetched_time(cx));
+            let clock = clock.ok_or_else(|| format!("{node} has not fetched the time"))?;
+            self.order.check_clock(node, clock, latest)?;
+        }
+        Ok(())
     }
 
     /// Sends a request to every listed member. In a healthy cluster, all of them must respond.
@@ -214,6 +233,7 @@ impl History {
         self.end_faults()?;
         let members: Vec<_> = self.cluster.live_nodes().collect();
         self.wait(45 * SECOND)?;
+        self.check_clocks_caught_up(&members)?;
         if self.memory != Memory::Heap || self.cluster.network.link.loss_permille > 20 {
             return Ok(());
         }
@@ -226,6 +246,7 @@ impl History {
             if let MessageEventKind::Missed(bytes) = event.kind {
                 self.narrate(format!("  {node} misses {bytes:?} of {:?}", event.from));
             }
+            self.order.check_event(node, event)?;
             let response = self.model.record_event(node, event)?;
             if let Some(response) = response.filter(|_| self.cluster.is_responsive(node)) {
                 self.send(node, event.from, PayloadKind::Response, &response)?;
@@ -249,6 +270,7 @@ impl History {
     fn on_start(&mut self, node: usize, seed: Option<usize>) {
         let id = self.cluster.id(node);
         self.narrate(format!("{node} starts as {id:?} with seed {seed:?}"));
+        self.order.record_start(node);
         self.model.record_start(node, id, self.has_small_memory(node), self.cluster.now());
         if self.partitions.iter().any(|(group, _)| group.contains(&node)) {
             self.model.record_fault(node, self.calm_at, true);
@@ -283,7 +305,7 @@ impl History {
         self.cluster.restart(node);
         self.on_start(node, seed);
         if self.rng.below(4) == 0 {
-            self.broadcast(node);
+            self.broadcast(node)?;
         }
         if self.wait_synchronized(node)? { self.request_from_all(node) } else { Ok(()) }
     }
@@ -293,7 +315,7 @@ impl History {
         let id = self.cluster.random_id();
         let node = self.add_member(id);
         if self.wait_synchronized(node)? {
-            self.broadcast(node);
+            self.broadcast(node)?;
         }
         let millis = [0, 2, 50][self.rng.below(3)];
         self.wait(Duration::from_millis(millis))?;

@@ -241,6 +241,10 @@ fn messages_lost_in_a_long_partition_are_reported_to_the_byte() {
     };
     let mut cluster = cluster_with(20, 10, 7, small);
     let mut deliveries = DeliveryTracker::default();
+    // From here on, all Lamport counters take two bytes.
+    for _ in 0..128 {
+        cluster.broadcast(0, b"").unwrap();
+    }
     // Node 1 sends nothing before the partition, so no other node knows how much of its log is
     // missing.
     deliveries.broadcast(&mut cluster, 0, 256).unwrap();
@@ -256,7 +260,7 @@ fn messages_lost_in_a_long_partition_are_reported_to_the_byte() {
     cluster.run_for(secs(60)).unwrap();
     let delivered = deliveries.collect_report(&mut cluster);
     assert!(delivered.missing > 0, "the partition was too short for this test");
-    assert_eq!(delivered.missed_bytes, delivered.missing * 261);
+    assert_eq!(delivered.missed_bytes, delivered.missing * 263);
     assert_eq!(delivered.missed_unknown, 10);
     assert_eq!([delivered.duplicates, delivered.out_of_order], [0; 2]);
 }
