@@ -241,7 +241,7 @@ impl<A: Address, S: Storage> Layer<A, S> for Monitor {
         let silence = self.observed_silence_micros(now);
         let started_at = self.round.map_or(now, |round| round.started_at);
         let mut delay = self.interval;
-        match cx.ping(self.id, started_at) {
+        match cx.ping_untimed(self.id, started_at) {
             Ok(ack) => {
                 self.round =
                     Some(PingsSinceLastAck { started_at, ack, silence, last_ping_at: Some(now) });

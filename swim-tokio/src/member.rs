@@ -50,8 +50,8 @@ pub struct MemberInfo {
     pub withheld: bool,
     /// When the local node first observed the current `status`, by its own wall clock.
     pub since: SystemTime,
-    /// The estimated round-trip time, or `None` until the member has acked a probe from the local
-    /// node. [`Swim::rtt`](crate::Swim::rtt) can give an estimate before then.
+    /// The measured round-trip time, or `None` until the member has acked a ping at its current
+    /// address. [`Swim::rtt`](crate::Swim::rtt) can give an estimate before then.
     pub rtt: Option<Duration>,
 }
 
@@ -136,7 +136,6 @@ impl MemberInfo {
         now: SystemTime,
     ) -> Self {
         let same_status = previous.filter(|previous| previous.status == member.status);
-        let same_generation = previous.filter(|previous| previous.generation == member.generation);
         // A tombstone may have no address or metadata, so keep the ones that were known before.
         let previous_info = previous.filter(|_| member.address.is_none());
         Self {
@@ -153,7 +152,7 @@ impl MemberInfo {
             unstable: member.is_unstable(),
             withheld: member.withheld,
             since: same_status.map_or(now, |previous| previous.since),
-            rtt: same_generation.and_then(|previous| previous.rtt),
+            rtt: member.rtt,
         }
     }
 

@@ -240,7 +240,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.table.live_count() == 1
     }
 
-    /// Returns the typical round-trip time to a member, as measured by this node's probes. Until
+    /// Returns the typical round-trip time to a member, which is normally [`Member::rtt`]. Until
     /// the member itself has been measured, this is the estimate for its [subnet](Address::subnet).
     /// Returns `None` if neither has been measured or the member is unknown.
     ///

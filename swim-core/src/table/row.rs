@@ -352,6 +352,7 @@ impl<'a, A: Copy + Ord> Row<'a, A> {
             asleep: self.is_asleep(),
             paused: self.visible_status() == Status::Suspect && self.accusers().has_host_response(),
             withheld: self.is_death_withheld(),
+            rtt: self.rtt.map(|rtt| rtt.duration().into()),
         }
     }
 }

@@ -313,6 +313,18 @@ fn run(line: &str) -> Result<String, Error> {
 }
 
 #[test]
+fn an_rtt_matrix_sets_the_cluster_size_and_the_latencies() {
+    let path = std::env::temp_dir().join(format!("swim-rtts-{}", std::process::id()));
+    std::fs::write(&path, "1 1 1 1\n".repeat(4)).unwrap();
+    let line = format!("spread --seeds 1 --rtt-matrix {} --rtt-unit 1ms,400ms", path.display());
+    let columns = run_experiment(&line);
+    assert!(columns[0].settings.contains(&("nodes".into(), "4".into())));
+    assert!(columns[0].metrics[0].estimate.value < columns[1].metrics[0].estimate.value);
+    std::fs::remove_file(&path).unwrap();
+    assert!(matches!(run(&line), Err(Error::Failed(reason)) if reason.contains("swim-rtts")));
+}
+
+#[test]
 fn the_command_of_a_column_computes_the_same_column() {
     for experiment in SHORT {
         for column in run_experiment(&format!("{experiment} --nodes 8 --seeds 2 --first-seed 5")) {

@@ -324,6 +324,53 @@ proptest! {
     }
 }
 
+#[test]
+fn only_the_first_ack_of_a_requested_ping_is_an_rtt_sample() {
+    let mut pair = Pair::new();
+    assert_eq!(pair.measured_rtt(), None, "the pings of a monitor are not timed");
+    let seq = pair.request_ping(pair.now);
+    pair.run(10);
+    pair.forge(C, ack(seq), &[]);
+    pair.forge(B, ack(seq ^ 1), &[]);
+    for _ in 0..2 {
+        pair.run(30);
+        pair.forge(B, ack(seq), &[]);
+        assert_eq!(pair.measured_rtt(), Some(Duration::from_millis(40)));
+    }
+    pair.forge(C, None, &[alive(C, 0)]);
+    assert!(pair.observer.member(id(C)).is_some());
+    assert_eq!(pair.observer.rtt(id(C)), None, "the subnet has no estimate");
+}
+
+#[test]
+fn an_ambiguous_ack_is_not_an_rtt_sample() {
+    for cause in ["retransmission", "stall", "pause", "new record", "eviction"] {
+        let mut pair = Pair::new();
+        let round = pair.now;
+        let seq = pair.request_ping(round);
+        pair.run(10);
+        match cause {
+            "retransmission" => assert_eq!(pair.request_ping(round), seq),
+            "stall" => {
+                // A stall is noticed by a timer that fires late.
+                pair.observer.probe_now(id(B), pair.now).unwrap();
+                pair.now = pair.now.saturating_add(Duration::from_secs(2));
+            }
+            "pause" => pair.run(3_000),
+            "new record" => _ = pair.forge(C, None, &[alive(B, 9)]),
+            _ => {
+                for _ in 0..128 {
+                    pair.run(1);
+                    pair.request_ping(pair.now);
+                }
+                assert_eq!(pair.observer.stats().pings_untimed, 1);
+            }
+        }
+        pair.forge(B, ack(seq), &[]);
+        assert_eq!(pair.measured_rtt(), None, "{cause}");
+    }
+}
+
 /// Two nodes, where `A` monitors `B`. They probe once per hour, and packets arrive instantly.
 struct Pair {
     observer: TestNode,
@@ -361,6 +408,18 @@ impl Pair {
     /// Returns the delay that raises φ by one.
     fn step(&self) -> Duration {
         self.monitor.timeout_for_phi(Phi::new(1)) - self.monitor.timeout_for_phi(Phi::ZERO)
+    }
+
+    fn measured_rtt(&self) -> Option<Duration> {
+        self.observer.member(id(B)).unwrap().rtt
+    }
+
+    /// Starts dropping all packets, pings `B`, and returns the sequence number.
+    fn request_ping(&mut self, round: Instant) -> u32 {
+        self.is_connected = false;
+        Context::new(&mut self.observer, self.now).ping(id(B), round).unwrap();
+        self.exchange();
+        self.last_seq()
     }
 
     fn last_seq(&self) -> u32 {

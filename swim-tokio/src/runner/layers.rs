@@ -18,6 +18,7 @@ use super::publish::Shared;
 use crate::clock::Clock;
 use crate::member::MemberInfo;
 use crate::monitor::Monitors;
+use crate::nearest::RttMeasurements;
 use crate::seeds::status::{SeedList, SeedStatus};
 use crate::sync::NonPoisoningMutex;
 use crate::table::{Context, Node};
@@ -76,6 +77,7 @@ impl ExtensionContext<'_> {
 #[derive(Default)]
 pub(crate) struct Layers {
     pub monitors: Monitors,
+    pub rtts: RttMeasurements,
     pub extensions: Vec<Box<dyn Extension>>,
     plain: Vec<Box<dyn Layer<SocketAddr, Growable> + Send>>,
     /// Whether the layers have seen events that the handles' member table may not show yet. It is
@@ -105,13 +107,13 @@ impl Layers {
     fn iter(&self) -> impl Iterator<Item = &dyn Layer<SocketAddr, Growable>> {
         let extensions = self.extensions.iter().map(|layer| &**layer as &dyn Layer<_, _>);
         let plain = self.plain.iter().map(|layer| &**layer as _);
-        extensions.chain(plain).chain([&self.monitors as _])
+        extensions.chain(plain).chain([&self.monitors as _, &self.rtts as _])
     }
 
     fn iter_mut(&mut self) -> impl Iterator<Item = &mut dyn Layer<SocketAddr, Growable>> {
         let extensions = self.extensions.iter_mut().map(|it| &mut **it as &mut dyn Layer<_, _>);
         let plain = self.plain.iter_mut().map(|layer| &mut **layer as _);
-        extensions.chain(plain).chain([&mut self.monitors as _])
+        extensions.chain(plain).chain([&mut self.monitors as _, &mut self.rtts as _])
     }
 }
 

@@ -191,7 +191,7 @@ impl Runner {
 /// Updates a member's RTT in the table that `Swim` handles read. Watches are not notified, because
 /// they do not report RTT changes.
 fn copy_rtt_to_shared_table(id: NodeId, node: &Node, table: &SharedMemberTable) {
-    let rtt = node.rtt(id);
+    let rtt = node.member(id).and_then(|member| member.rtt);
     let is_known = |known: &MemberInfo| known.rtt == rtt;
     if !table.read_members().get(&id).is_none_or(is_known)
         && let Some(known) = table.write_members().get_mut(&id)

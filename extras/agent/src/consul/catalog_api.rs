@@ -263,6 +263,7 @@ impl CatalogQuery {
                 instances.push(instance);
             }
         }
+        api.agent.rtt_requests.add(instances.iter().map(|instance| instance.node.member));
         instances.sort_by_cached_key(|CatalogInstance { node, service, .. }| {
             (self.rtt_sort_key(api, node.member), &node.name, &service.id)
         });

@@ -13,6 +13,7 @@ use serde_json::Value;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, QCLASS, Question, RCODE, TYPE};
 
+use crate::consul::Api;
 use crate::launch::{TIMEOUT, free_address, json_lines, wait_until};
 use crate::machine::{Machine, receive};
 
@@ -266,4 +267,28 @@ fn the_web_ui_only_shows_what_its_user_may_see() {
     assert!(machine.failure(&add, 1).contains("this path needs a token"));
     let rebound = ["host: attacker.example", "sec-fetch-site: same-origin"];
     assert!(get("/v1/services", &rebound).starts_with("HTTP/1.1 403"));
+}
+
+#[test]
+fn a_lookup_measures_the_rtt_to_the_instances() {
+    let mut machine = Machine::new("lookup-rtt");
+    let (dns, api) = (free_address(), free_address());
+    let listeners = ["--dns", &dns.to_string(), "--consul", &api.to_string()];
+    let seed = machine.start("a", &[&listeners[..], &["--probe-interval", "1h"]].concat());
+    for name in ["web", "db"] {
+        machine.start(name, &["--join", &seed, "--service", &format!("{name}:1 no-check")]);
+    }
+    wait_until(|| {
+        query_dns(dns, "web.service.swim.internal", TYPE::A);
+        has_rtt(&machine, "web")
+    });
+    wait_until(|| {
+        Api(api).call("GET health/service/db", "");
+        has_rtt(&machine, "db")
+    });
+}
+
+fn has_rtt(machine: &Machine, name: &str) -> bool {
+    let members = json_lines(&machine.output(&["members", "--json", "--agent", "a"]));
+    members.iter().any(|member| member["name"] == name && member["rtt_us"].is_number())
 }

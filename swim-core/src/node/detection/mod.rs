@@ -17,6 +17,7 @@ mod probe;
 pub(crate) mod prober;
 mod relay;
 mod relay_selection;
+mod requested_pings;
 mod rotation;
 pub(crate) mod rtt;
 mod suspicion;
@@ -30,6 +31,7 @@ use local_faults::{FlapDetector, LocalHealth, StallTracker};
 use prober::Prober;
 use relay::RelayedProbes;
 use relay_selection::ReachabilityWitnesses;
+use requested_pings::RequestedPings;
 use rotation::PeriodSynchronizer;
 use rtt::RttEstimator;
 
@@ -48,6 +50,7 @@ pub(crate) struct FailureDetector<A, L: Limits> {
     /// isolated. Stalls and sleeps since then are added to this time.
     pub last_contact_at: Instant,
     pub rtt_estimator: RttEstimator<L>,
+    pub requested_pings: RequestedPings<L>,
 }
 
 impl<A: Address, L: Limits> FailureDetector<A, L> {
@@ -63,6 +66,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
             witnesses: ReachabilityWitnesses::default(),
             last_contact_at: now,
             rtt_estimator: RttEstimator::new(limits),
+            requested_pings: RequestedPings::new(limits),
         }
     }
 

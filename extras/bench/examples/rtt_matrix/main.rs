@@ -1,0 +1,76 @@
+//! Runs swim and foca on measured internet latencies, in virtual time.
+//!
+//! ```sh
+//! cargo run --release -p swim-bench --features rtt-matrix --example rtt_matrix -- \
+//!     swim-lan ms PlanetLab/PlanetLabData_{1..4}
+//! ```
+//!
+//! The files are [`RttMatrix`] texts, such as those of
+//! <https://github.com/uofa-rzhu3/NetLatency-Data>. The same arguments give the same results.
+
+mod detection;
+mod foca_member;
+mod nearest;
+mod network;
+mod swim_member;
+
+use std::error::Error;
+use std::process::ExitCode;
+use std::time::Duration;
+use std::{env, fs};
+
+use swim_protocol::Config;
+use swim_sim::RttMatrix;
+
+use foca_member::FocaMember;
+use network::Network;
+
+const USAGE: &str = "usage: rtt_matrix swim-lan|swim-wan|foca-lan|foca-wan|nearest ms|s FILE...";
+/// Enough for the seeds, the hosts that crash, and some observers.
+const MIN_HOSTS: usize = 20;
+
+fn main() -> ExitCode {
+    let args: Vec<_> = env::args().skip(1).collect();
+    if let Err(error) = run(&args) {
+        eprintln!("{error}");
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}
+
+fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
+    let [benchmark, unit, paths @ ..] = args else { return Err(USAGE.into()) };
+    let unit = match unit.as_str() {
+        "ms" => Duration::from_millis(1),
+        "s" => Duration::from_secs(1),
+        _ => return Err(USAGE.into()),
+    };
+    let network = read_network(paths, unit)?;
+    let size = u32::try_from(network.host_count())?.try_into()?;
+    match benchmark.as_str() {
+        "swim-lan" => detection::run(network, |it| swim_member::start(it, Config::lan())),
+        "swim-wan" => detection::run(network, |it| swim_member::start(it, Config::wan())),
+        "foca-lan" => {
+            detection::run(network, |it| FocaMember::new(it, foca::Config::new_lan(size)))
+        }
+        "foca-wan" => {
+            detection::run(network, |it| FocaMember::new(it, foca::Config::new_wan(size)))
+        }
+        "nearest" => nearest::run(network)?,
+        _ => return Err(USAGE.into()),
+    }
+    Ok(())
+}
+
+fn read_network(paths: &[String], unit: Duration) -> Result<Network, String> {
+    let mut slices = Vec::new();
+    for path in paths {
+        let text = fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
+        slices.push(RttMatrix::parse(&text, unit).map_err(|error| format!("{path}: {error}"))?);
+    }
+    let hosts = slices.first().ok_or(USAGE)?.host_count();
+    if hosts < MIN_HOSTS || slices.iter().any(|slice| slice.host_count() != hosts) {
+        return Err(format!("all matrices must have the same size, of at least {MIN_HOSTS} hosts"));
+    }
+    Ok(Network::new(slices))
+}
