@@ -204,8 +204,8 @@ impl Runner {
     /// Adds an extension to this member, and returns a handle to it. Extensions are called in the
     /// order in which they were added, and before the layers from the builder.
     ///
-    /// The node exists by now, so a new [capability](Layer::capabilities) raises its incarnation.
-    /// To announce it from the first packet, pass the extension's bits to
+    /// The node exists by now, so a new [capability](swim_protocol::layer::Layer::capabilities)
+    /// raises its incarnation. To announce it from the first packet, pass the extension's bits to
     /// [`Builder::capabilities`](crate::Builder::capabilities) instead.
     pub fn extend<E: Extension>(&mut self, mut extension: E) -> LayerHandle<E> {
         for member in self.shared.table.members() {
