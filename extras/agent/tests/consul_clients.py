@@ -525,6 +525,12 @@ def consul_rtt(fixture):
     time.sleep(2)
     assert one.get('coordinate/nodes') == entries
 
+    # A member that is silent during a collection keeps its coordinate.
+    time.sleep(4)
+    three.process.send_signal(signal.SIGSTOP)
+    wait_for('a new collection', lambda: one.get('coordinate/nodes') != entries, True)
+    assert 'three' in names('coordinate/nodes')
+
     three.process.kill()
     wait_for('no coordinate of a dead agent', lambda: names('coordinate/nodes'), ['one', 'two'])
     return estimate.strip()

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-pub use swim_coordinates::Coordinate;
-use swim_coordinates::{CAPABILITY, Vivaldi};
+use swim_coordinates::Vivaldi;
+pub use swim_coordinates::{CAPABILITY, Coordinate};
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
 use swim_protocol::{AcceptedPacket, Instant, NodeId, Transmit};
@@ -70,9 +70,9 @@ impl Cluster {
     /// Returns a [`CoordinateError`] if either coordinate cannot be fetched.
     pub async fn estimate_rtt(&self, a: NodeId, b: NodeId) -> Result<Duration, CoordinateError> {
         let coordinates = self.coordinates([a, b]).await?;
-        let get = |id| coordinates.get(&id).ok_or(CoordinateError::Unavailable(id));
-        let rtt = get(a)?.rtt_to(get(b)?);
-        Ok(if a == b { Duration::ZERO } else { rtt })
+        let from = coordinates.get(&a).ok_or(CoordinateError::Unavailable(a))?;
+        let to = coordinates.get(&b).ok_or(CoordinateError::Unavailable(b))?;
+        Ok(if a == b { Duration::ZERO } else { from.rtt_to(to) })
     }
 
     /// Fetches the current coordinates of `members`, and leaves out those that are
@@ -135,7 +135,7 @@ impl CoordinateDriver {
             return self.layer.coordinate();
         }
         let &(at, coordinate) = self.responses.get(&id)?;
-        coordinate.filter(|_| at >= since)
+        if at >= since { coordinate } else { None }
     }
 }
 

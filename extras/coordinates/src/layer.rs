@@ -208,9 +208,11 @@ impl Vivaldi {
         peer: NodeId,
         response: &Body,
     ) {
-        let matches = |it: &PendingSample| it.peer == peer && it.nonce == response.nonce;
-        let Some(index) = self.pending.iter().position(matches) else { return };
-        let rtt = cx.now().saturating_duration_since(self.pending.remove(index).sent_at);
+        let found =
+            self.pending.iter().position(|it| it.peer == peer && it.nonce == response.nonce);
+        let Some(index) = found else { return };
+        let sample = self.pending.remove(index);
+        let rtt = cx.now().saturating_duration_since(sample.sent_at);
         if rtt > MAX_RTT || !cx.stall_queueing_delay(cx.now()).is_zero() {
             self.stats.samples_lost += 1;
             return;

@@ -24,7 +24,8 @@
 //! - **The longer tolerance for paused processes.** Only
 //!   [`pause_tolerance`](swim_tokio::Config::pause_tolerance) applies, 2.5 s instead of 10 s.
 //! - **Latency.** A ping between members that are not connected takes three round trips, which also
-//!   inflates measured RTTs. A lost segment delays the later packets to the same peer.
+//!   inflates measured RTTs, so `nearest` and coordinates can misjudge distances. A lost segment
+//!   delays the later packets to the same peer.
 //! - **Discovery by broadcast**, and following a change of the host's address.
 //!
 //! # Security

@@ -126,6 +126,9 @@ impl CatalogQuery {
         }
         let near = match parameters.get("near") {
             None | Some("") => None,
+            Some("_ip") => {
+                return Err(ConsulError::bad_request("near=_ip is not supported: use near=_agent"));
+            }
             Some(near) if near == "_agent" || NodeId::from_name(near) == api.agent.swim.id() => {
                 Some(Origin::Agent)
             }

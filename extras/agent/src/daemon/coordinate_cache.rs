@@ -1,25 +1,29 @@
 //! Collects the network coordinates of all members when a client needs them, and caches them.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use swim_cluster::Cluster;
-use swim_cluster::coordinates::Coordinate;
+use swim_cluster::coordinates::{CAPABILITY, Coordinate};
 use swim_tokio::NodeId;
-use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{Instant, timeout};
 
+use super::lock;
 use crate::unix_time::now_unix_ms;
 
 /// The minimum time between two collections.
 const TTL: Duration = Duration::from_secs(10);
+/// How long a client waits for a collection, which one silent member delays by seconds.
+const MAX_REFRESH_WAIT: Duration = Duration::from_millis(500);
 
 /// The latest collection. Clones share it.
 #[derive(Clone)]
 pub struct CoordinateCache {
     swim: Cluster,
     /// Locked during a collection, so that concurrent clients share its result.
+    collecting: Arc<tokio::sync::Mutex<()>>,
     latest: Arc<Mutex<Option<Arc<Coordinates>>>>,
 }
 
@@ -33,29 +37,46 @@ pub struct Coordinates {
 
 impl CoordinateCache {
     pub fn new(swim: Cluster) -> Self {
-        Self { swim, latest: Arc::default() }
+        Self { swim, collecting: Arc::default(), latest: Arc::default() }
     }
 
-    /// Returns the coordinates, after collecting them if they have expired. Returns `None` if the
-    /// agent is shutting down.
+    /// Returns the coordinates, after collecting them if they have expired. If that is slow,
+    /// returns the expired ones. Returns `None` if the agent is shutting down.
     pub async fn get(&self) -> Option<Arc<Coordinates>> {
-        let mut latest = Arc::clone(&self.latest).lock_owned().await;
-        if latest.as_ref().is_some_and(|it| Instant::now() < it.expires_at) {
-            return latest.clone();
+        let Some(previous) = self.latest() else { return self.refresh().await };
+        timeout(MAX_REFRESH_WAIT, self.refresh()).await.unwrap_or(Some(previous))
+    }
+
+    async fn refresh(&self) -> Option<Arc<Coordinates>> {
+        let collecting = Arc::clone(&self.collecting).lock_owned().await;
+        if self.latest().is_none_or(|it| it.expires_at <= Instant::now()) {
+            // The task outlives a client that disconnects, which could otherwise bypass the TTL.
+            tokio::spawn(self.clone().collect(collecting)).await.ok()?;
         }
-        let swim = self.swim.clone();
-        // The task outlives a client that disconnects, which could otherwise bypass the TTL.
-        let collection = tokio::spawn(async move {
-            let members: Vec<_> = swim.members().iter().map(|it| it.id).collect();
-            let by_member = swim.coordinates(members).await.ok()?;
-            *latest = Some(Arc::new(Coordinates {
-                by_member,
-                collected_unix_ms: now_unix_ms(),
-                expires_at: Instant::now() + TTL,
-            }));
-            latest.clone()
-        });
-        collection.await.ok()?
+        self.latest()
+    }
+
+    async fn collect(self, _collecting: OwnedMutexGuard<()>) {
+        let members = self.swim.members();
+        let ids: Vec<_> = members.iter().map(|it| it.id).collect();
+        let Ok(mut by_member) = self.swim.coordinates(ids).await else { return };
+        // A member that is paused has not moved.
+        let previous = self.latest();
+        for member in members {
+            let has_layer = member.status.is_live() && member.capabilities & CAPABILITY != 0;
+            if has_layer && let Some(known) = previous.as_ref().and_then(|it| it.get(member.id)) {
+                by_member.entry(member.id).or_insert(*known);
+            }
+        }
+        *lock(&self.latest) = Some(Arc::new(Coordinates {
+            by_member,
+            collected_unix_ms: now_unix_ms(),
+            expires_at: Instant::now() + TTL,
+        }));
+    }
+
+    fn latest(&self) -> Option<Arc<Coordinates>> {
+        lock(&self.latest).clone()
     }
 }
 

@@ -16,6 +16,9 @@ use super::lock;
 
 /// The pause between two batches, each of which may copy the member table.
 const BATCH_INTERVAL: Duration = Duration::from_millis(500);
+/// `Swim::nearest` measures 64 members per call, and 256 in ten seconds.
+const CHUNK_LEN: usize = 64;
+const CHUNK_INTERVAL: Duration = Duration::from_millis(2_500);
 
 /// The members that were looked up since the last batch. Each is listed once, so the size of the
 /// cluster bounds the set.
@@ -45,8 +48,11 @@ impl RttRequests {
             let mut batch = mem::take(&mut *lock(&self.members));
             batch.remove(&swim.id());
             batch.retain(|&id| swim.member(id).is_some_and(|member| member.rtt.is_none()));
-            if !batch.is_empty() {
-                let Ok(_) = swim.nearest(1, |it| batch.contains(&it.id)).await else { return };
+            for chunk in Vec::from_iter(batch).chunks(CHUNK_LEN) {
+                let Ok(_) = swim.nearest(1, |it| chunk.contains(&it.id)).await else { return };
+                if chunk.len() == CHUNK_LEN {
+                    tokio::time::sleep(CHUNK_INTERVAL).await;
+                }
             }
             tokio::time::sleep(BATCH_INTERVAL).await;
         }

@@ -74,7 +74,7 @@ impl<M: Memory> Messages<M> {
             || (members.is_synchronized() && self.ring_successor(members).is_none())
     }
 
-    /// Queues the Time requests that are due.
+    /// Queues a Time request if one is due.
     pub(super) fn request_time(&mut self, members: &dyn Members) {
         let exchange = self.time_exchange;
         if self.is_state_layer() || exchange.is_idle() || exchange.retry_at.is_some() {
@@ -103,7 +103,8 @@ impl<M: Memory> Messages<M> {
             self.queue_frame(from, UnencodedFrame::Time { is_request: false });
         }
         let was_behind = self.lamport.get() < time.counter;
-        if self.witness(time.counter) && !self.time_exchange.is_fetched {
+        let has_caught_up = self.witness(time.counter);
+        if has_caught_up && !self.time_exchange.is_fetched {
             self.advance_time_fetch(members, from, time);
         }
         if was_behind {
