@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_coordinates::Vivaldi;
-pub use swim_coordinates::{CAPABILITY, Coordinate};
+pub use swim_coordinates::Coordinate;
+use swim_coordinates::{CAPABILITY, Vivaldi};
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
 use swim_protocol::{AcceptedPacket, Instant, NodeId, Transmit};

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use swim_cluster::Cluster;
-use swim_cluster::coordinates::{CAPABILITY, Coordinate};
+use swim_cluster::coordinates::Coordinate;
 use swim_tokio::NodeId;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, timeout};
@@ -30,9 +30,15 @@ pub struct CoordinateCache {
 /// The result of one collection.
 #[derive(Debug)]
 pub struct Coordinates {
-    by_member: BTreeMap<NodeId, Coordinate>,
+    by_member: BTreeMap<NodeId, Entry>,
     pub collected_unix_ms: u64,
     pub expires_at: Instant,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    coordinate: Coordinate,
+    generation: u16,
 }
 
 impl CoordinateCache {
@@ -59,13 +65,18 @@ impl CoordinateCache {
     async fn collect(self, _collecting: OwnedMutexGuard<()>) {
         let members = self.swim.members();
         let ids: Vec<_> = members.iter().map(|it| it.id).collect();
-        let Ok(mut by_member) = self.swim.coordinates(ids).await else { return };
-        // A member that is paused has not moved.
+        let Ok(responses) = self.swim.coordinates(ids).await else { return };
         let previous = self.latest();
-        for member in members {
-            let has_layer = member.status.is_live() && member.capabilities & CAPABILITY != 0;
-            if has_layer && let Some(known) = previous.as_ref().and_then(|it| it.get(member.id)) {
-                by_member.entry(member.id).or_insert(*known);
+        let mut by_member = BTreeMap::new();
+        for member in members.iter().filter(|it| it.status.is_live()) {
+            if let Some(&coordinate) = responses.get(&member.id) {
+                by_member.insert(member.id, Entry { coordinate, generation: member.generation });
+            } else if let Some(known) =
+                previous.as_ref().and_then(|it| it.by_member.get(&member.id))
+                && known.generation == member.generation
+            {
+                // A process that is only paused has not moved.
+                by_member.insert(member.id, *known);
             }
         }
         *lock(&self.latest) = Some(Arc::new(Coordinates {
@@ -82,7 +93,7 @@ impl CoordinateCache {
 
 impl Coordinates {
     pub fn get(&self, member: NodeId) -> Option<&Coordinate> {
-        self.by_member.get(&member)
+        self.by_member.get(&member).map(|entry| &entry.coordinate)
     }
 
     /// Estimates the RTT between two members. Returns `None` if that needs a missing coordinate.
