@@ -140,7 +140,7 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address>
     ///     let controller = LayerHandle::new(swim, &layer);
     ///     let watchdog = async {
     ///         loop {
-    ///             controller.above(Phi::new(8)).await; // also while the controller is unknown
+    ///             controller.above(Phi::new(8)).await; // also until its first ack
     ///             println!("stopping the pump");
     ///             controller.below(Phi::new(1)).await;
     ///             println!("the controller responds");

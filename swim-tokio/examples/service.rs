@@ -20,11 +20,18 @@
 //! cargo run -p swim-tokio --example service a.toml
 //! curl 127.0.0.1:8001/members # or /metrics, or /ready
 //! ```
+//!
+//! A copy needs these dependencies besides `swim-tokio`:
+//!
+//! ```sh
+//! cargo add serde serde_json tokio toml tracing tracing-subscriber -F serde/derive,tokio/full
+//! ```
 
 use std::error::Error;
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -62,11 +69,21 @@ struct Settings {
 }
 
 #[tokio::main]
-async fn main() -> Result {
+async fn main() -> ExitCode {
     tracing_subscriber::fmt::init();
+    if let Err(error) = run().await {
+        eprintln!("error: {error}");
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}
+
+async fn run() -> Result {
     let path = std::env::args().nth(1).ok_or("usage: service SETTINGS.toml")?;
     let settings: Settings = toml::from_str(&read(path.as_ref())?)
         .map_err(|error| format!("invalid settings in {path}: {error}"))?;
+    let keys = KeyRing::from_text(&read(&settings.key_file)?)
+        .map_err(|error| format!("invalid keys in {}: {error}", settings.key_file.display()))?;
     let listener = TcpListener::bind(settings.http)
         .await
         .map_err(|error| format!("cannot serve HTTP on {}: {error}", settings.http))?;
@@ -74,7 +91,7 @@ async fn main() -> Result {
         .bind(settings.bind)
         .tag("http_port", &listener.local_addr()?.port().to_string())
         .config(settings.swim)
-        .keys(KeyRing::from_text(&read(&settings.key_file)?)?)
+        .keys(keys)
         .join_all(settings.seeds)
         .restore(load_peers(&settings.state_file))
         .start_alone_after(START_ALONE_AFTER)

@@ -129,7 +129,7 @@ pub trait Layer<A: Address, S: Storage> {
     }
 
     /// Returns the time at which [`handle_timeout`](Self::handle_timeout) should be called next, if
-    /// any.
+    /// any. To start a periodic timer, return [`Instant::ZERO`] until the first call.
     fn poll_timeout(&self) -> Option<Instant> {
         None
     }

@@ -78,7 +78,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// has been synced, which takes a few round trips after
     /// [`Event::JoinAccepted`](crate::Event::JoinAccepted). If this node or its seed has a [partial
     /// view](Self::has_partial_view), the seed's response is enough. A node without seeds or saved
-    /// peers has nothing to wait for.
+    /// peers has nothing to wait for. If no seed responds,
+    /// [`start_alone`](crate::driver::SeedsMut::start_alone) ends the wait.
     ///
     /// Nodes that reach only each other cannot tell a new cluster from an unreachable one. They
     /// count as synchronized once their tables have agreed for a second or two.
