@@ -28,7 +28,9 @@ fn the_fuzz_corpus_passes_and_increments_every_node_counter() {
     let names = swim_protocol::Stats::<u64>::default().into_iter().map(|(name, _)| name);
     let zero: Vec<_> = names.filter(|name| !raised.contains(name)).collect();
     // All addresses in these targets are reachable. Only IPv4-only devices see unreachable ones.
-    assert_eq!(zero, ["ignored_unreachable"], "regenerate the corpus: see CONTRIBUTING.md");
+    // No target calls `Context::ping`, because the model does not predict its RTT samples.
+    let expected = ["ignored_unreachable", "pings_untimed"];
+    assert_eq!(zero, expected, "regenerate the corpus: see CONTRIBUTING.md");
 }
 
 /// Detects a model that stops before it has predicted anything.
