@@ -61,7 +61,7 @@ impl Outgoing {
         to: SocketAddr,
     ) -> io::Result<()> {
         if self.peers.get(&to).is_none_or(|peer| peer.queue.is_closed()) {
-            self.make_room(shared);
+            self.evict_if_full(shared);
         }
         let peer = self.peers.entry(to).or_insert_with(|| Peer::spawn(shared, to));
         peer.used_at = Instant::now();
@@ -89,7 +89,7 @@ impl Outgoing {
         self.closing.push_back(peer.task);
     }
 
-    fn make_room(&mut self, shared: &Shared) {
+    fn evict_if_full(&mut self, shared: &Shared) {
         self.peers.retain(|_, peer| !peer.queue.is_closed());
         if self.peers.len() >= shared.settings.max_connections
             && let Some((&address, _)) = self.peers.iter().min_by_key(|(_, peer)| peer.used_at)
