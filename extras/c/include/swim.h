@@ -241,7 +241,8 @@ enum swim_node_warning {
     SWIM_NODE_CAUSE_ALL_PROBES_FAILING,    /* neither targets nor relays respond */
     SWIM_NODE_CAUSE_TABLE_FULL,            /* the cluster has outgrown the member table */
     SWIM_NODE_CAUSE_RECORD_TOO_LONG,       /* the record of `member` exceeds a datagram */
-    SWIM_NODE_CAUSE_MEMBERS_MISSING        /* a peer lists members that this node cannot get */
+    SWIM_NODE_CAUSE_MEMBERS_MISSING,       /* a peer lists members that this node cannot get */
+    SWIM_NODE_CAUSE_UNKNOWN_VERSION        /* a peer uses another version of the wire format */
 };
 
 struct swim_node_event {

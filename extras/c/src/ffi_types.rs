@@ -181,6 +181,7 @@ fn warning_code(warning: &Warning<PeerAddress>) -> u32 {
         Warning::TableFull => 15,
         Warning::RecordTooLong(_) => 16,
         Warning::MembersMissing { .. } => 17,
+        Warning::UnknownVersion { .. } => 18,
         _ => 0,
     }
 }

@@ -153,7 +153,7 @@ static void keys_and_labels_keep_other_nodes_out(void) {
     run(10);
     EXPECT(known_to(0), 2);
     EXPECT(nodes[2].events[SWIM_NODE_WARNING] > 0, true);
-    EXPECT(nodes[3].events[SWIM_NODE_WARNING] > 0, true);
+    EXPECT(nodes[3].events[SWIM_NODE_JOIN_REJECTED] > 0, true);
 }
 
 static void events_have_the_numbers_of_the_header(void) {
