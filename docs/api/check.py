@@ -17,7 +17,9 @@ DIRECTORY = Path(__file__).resolve().parent
 LIBRARIES = ["swim_protocol", "swim_tokio", "swim_embassy"]
 # The crates whose types may appear in the public API of `swim-tokio`. Exposing any other crate
 # would make upgrading it a breaking change. `futures_core` has the `Stream` trait.
-ALLOWED = {"alloc", "core", "std", "tokio", "swim_tokio", "swim_protocol", "futures_core"}
+ALLOWED = {"alloc", "core", "std", "tokio", "swim_tokio", "swim_protocol", "futures_core", "ipnet"}
+# Exposed on purpose, so that an allow list needs no parser of its own.
+ALLOWED_TYPES = {"IpNet"}
 # Blanket implementations come last on a page, and are the same for all types.
 BLANKET = '<h2 id="blanket-implementations"'
 SIGNATURE = r'<pre class="rust item-decl">(.*?)</pre>|<h([34]) class="code-header">(.*?)</h\2>'
@@ -89,7 +91,7 @@ def foreign_types(signatures):
         if re.search(r"pub (async |const )?fn |pub struct ", plain(signature)):
             rest = plain(re.sub(r"<a [^>]*>.*?</a>", "", signature))
             crates |= set(re.findall(r"\b[A-Z][a-z]\w+\b(?! =)", rest)) - local_types
-        for name in sorted(crates - ALLOWED):
+        for name in sorted(crates - ALLOWED - ALLOWED_TYPES):
             problems.append(f"{item} exposes the foreign {name}: {plain(signature)}\n")
     return problems
 
