@@ -1,4 +1,4 @@
-//! Gossip: when queued updates are sent, and to whom. `table/gossip_queue.rs` decides their order.
+//! Gossip: when and where queued updates are sent. `table/gossip_queue.rs` decides their order.
 //!
 //! - **Piggybacking** (SWIM section 4.1): updates fill the free space of outgoing packets.
 //! - **Gossip rounds** (memberlist): while updates are queued, each tick of a timer sends them to a

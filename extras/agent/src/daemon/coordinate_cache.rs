@@ -47,7 +47,7 @@ impl CoordinateCache {
     }
 
     /// Returns the coordinates, after collecting them if they have expired. If that is slow,
-    /// returns the expired ones. Returns `None` if the agent is shutting down.
+    /// returns the expired ones. Returns `None` if the agent stops before it has any.
     pub async fn get(&self) -> Option<Arc<Coordinates>> {
         let Some(previous) = self.latest() else { return self.refresh().await };
         timeout(MAX_REFRESH_WAIT, self.refresh()).await.unwrap_or(Some(previous))

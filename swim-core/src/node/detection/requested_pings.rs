@@ -1,7 +1,7 @@
 //! Measures the RTT of the pings that layers [request](crate::layer::Context::ping).
 //!
 //! A sample updates only the estimate for its member. The estimates for subnets and the local delay
-//! set the timeouts of other members, so they must not depend on whom a layer pings, or how often.
+//! set the timeouts of other members, so they must not depend on a layer's targets or its rate.
 
 use crate::address::Address;
 use crate::member::{NodeId, RecordVersion};
