@@ -17,7 +17,7 @@ RUSTFLAGS=-Cinstrument-coverage cargo build --target-dir target --profile covera
 # Discard the profiles that build scripts have written.
 rm -rf "$WORK/profiles"
 for corpus in fuzz/corpus/*/; do
-    "$REPLAY" "$(basename "$corpus")" "$corpus"*
+    "$REPLAY" "$(basename "$corpus")" "$corpus"saved/*
 done
 "$llvm/llvm-profdata" merge -sparse -o "$WORK/corpus.profdata" "$WORK"/profiles/*.profraw
 

@@ -18,17 +18,17 @@ main() {
 # Ignores hit counts, which would keep thousands of files. If the result exceeds the limits, the
 # largest inputs are preferred, because they cover the most.
 minimize() {
-    local target=$1 all minimal files bytes=0
+    local target=$1 saved=corpus/$1/saved all minimal files bytes=0
     all=$(mktemp -d) minimal=$(mktemp -d)
     cp -r "corpus/$target/." "$all/"
     [ ! -d "$FUZZ_KEEP/corpus/$target" ] || cp -r "$FUZZ_KEEP/corpus/$target/." "$all/"
     cargo_fuzz run "$target" "$minimal" "$all" -- -merge=1 -set_cover_merge=1 -use_counters=0
-    find "corpus/$target" -type f -regextype egrep -regex '.*/[0-9a-f]{40}' -delete
-    files=$(find "corpus/$target" -type f | wc -l)
+    find "$saved" -type f -regextype egrep -regex '.*/[0-9a-f]{40}' -delete
+    files=$(find "$saved" -type f | wc -l)
     while read -r size path; do
         [ $((files + 1)) -le "$MAX_FILES" ] || break
         [ $((bytes + size)) -le "$MAX_BYTES" ] || continue
-        cp "$path" "corpus/$target/"
+        cp "$path" "$saved/"
         files=$((files + 1)) bytes=$((bytes + size))
     done < <(find "$minimal" -type f -printf '%s %p\n' | sort -rn)
     rm -r "$all" "$minimal"

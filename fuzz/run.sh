@@ -48,7 +48,7 @@ fuzz() {
         -print_final_stats=1)
     mkdir -p "$corpus" "$found"
     [ ! -f "dict/$target" ] || options+=("-dict=dict/$target")
-    cargo_fuzz run "$target" "$corpus" "corpus/$target" -- "${options[@]}" \
+    cargo_fuzz run "$target" "$corpus" "corpus/$target/saved" -- "${options[@]}" \
         >"$FUZZ_KEEP/$target.log" 2>&1 || status=$?
     summary "$target" "$found" "$status"
 }

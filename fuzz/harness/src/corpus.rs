@@ -4,9 +4,9 @@ use std::fs;
 use std::panic::catch_unwind;
 use std::path::Path;
 
-/// Runs every file in the corpus of `target`.
+/// Runs every file in the checked-in corpus of `target`.
 pub fn replay_corpus<T>(fuzz_directory: &Path, target: &str, run: fn(&[u8]) -> T) -> Vec<T> {
-    let directory = fuzz_directory.join("corpus").join(target);
+    let directory = fuzz_directory.join("corpus").join(target).join("saved");
     let entries = fs::read_dir(&directory).unwrap_or_else(|error| panic!("{directory:?}: {error}"));
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
     assert!(!paths.is_empty(), "{target} has no corpus");

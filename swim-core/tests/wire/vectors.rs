@@ -393,7 +393,7 @@ fn first_example(heading: &str) -> Vec<u8> {
 /// The initial corpus of the fuzzer. Inputs that it found are named by the hash of their content.
 #[test]
 fn the_corpus_of_the_fuzzer_begins_with_the_vectors() {
-    let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fuzz/corpus/decode");
+    let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fuzz/corpus/decode/saved");
     let mut files = BTreeMap::new();
     for entry in std::fs::read_dir(corpus).expect("the corpus") {
         let path = entry.expect("an entry").path();

@@ -437,7 +437,7 @@ mod tests {
 
     #[test]
     fn the_fuzz_corpus_passes() {
-        let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz/corpus/registration");
+        let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz/corpus/registration/saved");
         for file in std::fs::read_dir(corpus).unwrap() {
             fuzzed::check(&std::fs::read(file.unwrap().path()).unwrap());
         }

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     fn corpus() -> Vec<Vec<u8>> {
-        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz/corpus/dns");
+        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz/corpus/dns/saved");
         let files = std::fs::read_dir(directory).unwrap();
         files.map(|file| std::fs::read(file.unwrap().path()).unwrap()).collect()
     }
