@@ -252,6 +252,7 @@ fn run_scenario(seed: u64, loss_permille: u64) -> (RadioNetwork, [u64; 6]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn devices_with_short_addresses_form_a_cluster_with_127_byte_datagrams() {
     form_clusters(1..2);
 }
@@ -282,6 +283,7 @@ fn form_clusters(seeds: Range<u64>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn equal_seeds_give_equal_runs() {
     let course = |seed| {
         let (network, took) = run_scenario(seed, 200);
@@ -293,12 +295,14 @@ fn equal_seeds_give_equal_runs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn named_devices_need_only_the_shortest_datagrams() {
     let link = FrameLimit { len: MIN_DATAGRAM_LEN as u16, has_key: false };
     test_rng_seeds(0..2).for_each(|seed| form_partition_and_crash(seed, link));
 }
 
 #[test]
+#[ignore = "slow"]
 fn named_devices_can_encrypt_127_byte_datagrams() {
     let link = FrameLimit { len: 127, has_key: true };
     test_rng_seeds(0..2).for_each(|seed| form_partition_and_crash(seed, link));

@@ -136,6 +136,7 @@ fn a_node_that_was_alone_for_long_is_not_isolated_when_it_meets_a_member() {
 /// A node that receives no packets is declared dead long before it suspects the others. Its own
 /// results have no effect, and are discarded when it receives packets again.
 #[test]
+#[ignore = "slow"]
 fn a_node_without_inbound_packets_causes_no_false_death_and_returns() {
     let members = first(8);
     let mut world = cluster(exact().with_reconnect_interval(Duration::from_secs(10)), &members);

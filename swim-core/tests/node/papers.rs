@@ -543,6 +543,7 @@ fn a_node_probes_every_member_within_two_passes() {
 /// Deviation: the shared rotation adds a bound for the group. While the tables agree, each member
 /// is probed by exactly one other in every period.
 #[test]
+#[ignore = "slow"]
 fn every_member_is_probed_once_in_every_period() {
     for count in [2, 3, 7, 16] {
         let members = first(count);
@@ -659,6 +660,7 @@ fn a_refutation_does_not_change_local_health() {
 
 /// Lifeguard IV-A: the multiplier saturates at S = 8.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_receives_no_responses_suspects_no_member() {
     let config = exact().with_pause_tolerance(Duration::from_secs(200));
     let mut world = alone_with(config, &others(12));

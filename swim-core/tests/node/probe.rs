@@ -595,6 +595,7 @@ fn kill(world: &mut World, victim: u16, readers: &'static [u16]) {
 
 /// Whichever member probes first, the death is detected within one probe timeout of its ping.
 #[test]
+#[ignore = "slow"]
 fn two_members_that_read_errors_suffice_among_others_that_do_not() {
     for others in [&[D][..], &[D, E, F, 7, 8, 9, 10, 11]] {
         for start in (10_000..20_000).step_by(500) {

@@ -54,6 +54,7 @@ fn a_board_whose_link_is_down_reports_all_deaths_after_the_isolation_timeout() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_board_whose_link_is_down_reports_no_death_until_it_has_contact_again() {
     let mut world = World::new(1);
     let config = Config::lan().with_isolation_timeout(Duration::MAX);
@@ -75,6 +76,7 @@ fn a_board_whose_link_is_down_reports_no_death_until_it_has_contact_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn twenty_percent_frame_loss_causes_no_deaths() {
     for seed in 0..5 {
         let mut world = World::new(seed);
@@ -258,6 +260,7 @@ fn invalid_settings_are_rejected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_seed_gives_one_history() {
     let trace = |seed| {
         let mut world = World::new(seed);

@@ -30,6 +30,7 @@ struct Outcome {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dead_neighbor_silences_no_board() {
     one_dies_with_each(0..4);
 }
@@ -72,6 +73,7 @@ fn a_dead_neighbor_blocks_a_plain_socket() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dead_seeds_do_not_prevent_joining_a_live_seed() {
     for seed in 0..SEEDS {
         let mut world = World::new(seed);

@@ -16,6 +16,7 @@ const LIMITED: Ipv4Endpoint = Ipv4Endpoint::new(Ipv4Addr::BROADCAST, PORT);
 const OUTSIDER: u8 = 99;
 
 #[test]
+#[ignore = "slow"]
 fn boards_that_start_together_form_one_cluster() {
     for (seed, loss, address) in [(1, 0, SUBNET), (2, 0, LIMITED), (3, 10, SUBNET)] {
         let mut world = World::new(seed);

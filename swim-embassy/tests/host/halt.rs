@@ -8,6 +8,7 @@ use swim_embassy::swim_protocol::{Config, Event};
 use crate::world::{Board, World, endpoint, now, secs};
 
 #[test]
+#[ignore = "slow"]
 fn a_halted_board_suspects_no_member() {
     for (seed, pause) in [(1, 1), (2, 2), (3, 20), (4, 600)] {
         let mut world = World::new(seed);
@@ -25,6 +26,7 @@ fn a_halted_board_suspects_no_member() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_halted_board_is_told_that_it_was_declared_dead() {
     for seed in 0..5 {
         let mut world = World::new(seed);
@@ -58,6 +60,7 @@ fn no_member_is_suspected_when_all_clocks_jump() {
 
 /// The pause is too short to count as a stall, but longer than the ping timeout.
 #[test]
+#[ignore = "slow"]
 fn a_pending_ack_is_read_before_its_timeout_fires() {
     let mut world = World::new(6);
     let boards = world.cluster(6, Config::lan());

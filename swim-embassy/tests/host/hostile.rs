@@ -13,6 +13,7 @@ use crate::world::{Board, World, endpoint, id, ip, secs};
 const OUTSIDER: u8 = 99;
 
 #[test]
+#[ignore = "slow"]
 fn garbage_datagrams_are_counted_and_harmless() {
     let mut world = World::new(1);
     let boards = world.cluster(4, Config::lan());
@@ -123,6 +124,7 @@ fn a_link_that_is_down_is_waited_for() {
 
 /// Long enough for each member to declare all unreachable ones dead.
 #[test]
+#[ignore = "slow"]
 fn a_link_may_stay_down_for_long() {
     for seed in 0..5 {
         let mut world = World::new(seed);

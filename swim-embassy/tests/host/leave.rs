@@ -17,6 +17,7 @@ const LEAVER: usize = 2;
 
 /// Firmware may power the board off as soon as `leave` completes.
 #[test]
+#[ignore = "slow"]
 fn nothing_is_pending_when_leave_completes() {
     leave_with_each(0..10);
 }

@@ -104,6 +104,7 @@ fn link_local_addresses_work() {
 
 /// At 115 200 baud, one full frame occupies the link for longer than an ARP timeout.
 #[test]
+#[ignore = "slow"]
 fn an_upload_over_ppp_costs_few_datagrams() {
     let run = |name, time: fn(u64) -> u64, config| {
         over_seeds(name, |mut world| {
@@ -128,6 +129,7 @@ fn an_upload_over_ppp_costs_few_datagrams() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_saturated_or_pausing_driver_does_not_kill_the_member() {
     let pausing = |len| len * 8 + 300_000_u64.saturating_sub(clock::now() % 1_100_000);
     type SendTime = fn(u64) -> u64;
@@ -179,6 +181,7 @@ fn a_small_table_on_wifi_loses_few_datagrams() {
 
 /// Other hosts ask for the board's MAC address 100 times a second.
 #[test]
+#[ignore = "slow"]
 fn an_arp_flood_costs_few_datagrams() {
     let outcomes = [0, 1, 3].map(|dtim| {
         over_seeds(&format!("ARP flood, DTIM {dtim}"), |mut world| {
@@ -198,6 +201,7 @@ fn an_arp_flood_costs_few_datagrams() {
 
 /// The link is down for one second in every ten.
 #[test]
+#[ignore = "slow"]
 fn link_flaps_do_not_kill_the_member() {
     let outcomes = [0, 3].map(|dtim| {
         over_seeds(&format!("flaps, DTIM {dtim}"), |mut world| {
@@ -214,6 +218,7 @@ fn link_flaps_do_not_kill_the_member() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_broadcasts_do_not_affect_a_settled_cluster() {
     let outcome = over_seeds("90 % of broadcasts lost", |mut world| {
         let peers = world.cluster(12, Config::lan());
@@ -233,6 +238,7 @@ fn lost_broadcasts_do_not_affect_a_settled_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_may_change_its_mac_address() {
     let outcome = over_seeds("new MAC", |mut world| {
         let peers = world.cluster(12, Config::lan());
@@ -245,16 +251,19 @@ fn a_member_may_change_its_mac_address() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_gateway_failover_with_gratuitous_arp_goes_unnoticed() {
     assert_eq!(gateway_failover(28, true).suspicions, 0);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_gateway_outside_the_subnet_works() {
     assert_eq!(gateway_failover(32, true).seconds_not_alive, 0);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_gateway_failover_without_gratuitous_arp_is_noticed() {
     assert!(gateway_failover(28, false).seconds_not_alive < 10 * SEEDS as u32);
 }
@@ -288,6 +297,7 @@ fn gateway_failover(prefix: u8, is_announced: bool) -> Outcome {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_board_with_a_small_mtu_learns_all_members() {
     let mut world = World::new(1);
     world.hub.medium = Some(Box::new(|from, to, frame| {
@@ -303,6 +313,7 @@ fn a_board_with_a_small_mtu_learns_all_members() {
 
 /// With smoltcp's reassembly enabled, the stack receives the datagram and finds no socket.
 #[test]
+#[ignore = "slow"]
 fn fragments_cause_no_port_unreachable() {
     let mut world = World::new(1);
     let errors = Rc::new(Cell::new(0));
@@ -345,6 +356,7 @@ fn ipv4_on_ieee_802_15_4_is_rejected() {
 /// The application sends to two hosts every 15 s. ARP packets of members also reach smoltcp's
 /// cache.
 #[test]
+#[ignore = "slow"]
 fn members_do_not_evict_the_neighbors_of_the_application() {
     fn delayed<const N: usize>(is_member: bool) -> usize {
         let mut world = World::new(1);

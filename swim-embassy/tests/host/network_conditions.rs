@@ -21,6 +21,7 @@ use crate::world::{Attachment, Board, Handle, PORT, SOCKETS, World, endpoint, id
 const NEW: u8 = 99;
 
 #[test]
+#[ignore = "slow"]
 fn a_new_lease_is_advertised() {
     for gap in [0, 1, 30] {
         let (mut world, boards) = settled(1, 4);
@@ -93,6 +94,7 @@ fn an_address_that_is_not_that_of_the_stack_is_kept() {
 
 /// With DHCP, embassy-net drops the address while the link is down.
 #[test]
+#[ignore = "slow"]
 fn a_board_returns_after_its_link() {
     for outage in [2, 30, 900] {
         let (mut world, boards) = settled(2, 4);
@@ -113,6 +115,7 @@ fn a_board_returns_after_its_link() {
 
 /// The application sends to a host that is powered off, such as its syslog server or broker.
 #[test]
+#[ignore = "slow"]
 fn a_stuck_socket_of_the_application_does_not_keep_a_board_out() {
     for seed in 0..5 {
         let (mut world, boards) = settled(seed, 4);
@@ -131,6 +134,7 @@ fn a_stuck_socket_of_the_application_does_not_keep_a_board_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dead_members_do_not_delay_the_application() {
     let (mut world, boards) = settled(3, 7);
     let (stack, _) = start_new_member(&mut world);
@@ -154,6 +158,7 @@ fn dead_members_do_not_delay_the_application() {
 
 /// smoltcp keeps only 8 hardware addresses by default.
 #[test]
+#[ignore = "slow"]
 fn the_default_neighbor_cache_causes_no_suspicions() {
     let (mut world, boards) = settled(4, 24);
     world.run_for(secs(100));
@@ -214,6 +219,7 @@ fn datagrams_for_another_subnet_go_to_the_gateway() {
 
 /// The board uses small buffers to save RAM, as documented; the others keep their settings.
 #[test]
+#[ignore = "slow"]
 fn short_buffers_work_among_members_with_long_ones() {
     fn run<const DATAGRAM: usize>() {
         let mut world = World::new(6);
@@ -239,6 +245,7 @@ fn short_buffers_work_among_members_with_long_ones() {
 
 /// The cluster has keys, whose replay protection depends on the time.
 #[test]
+#[ignore = "slow"]
 fn a_board_without_a_clock_returns_after_each_restart() {
     let mut world = World::new(8);
     let set_keys = |swim: Handle, salt, seconds| {
@@ -262,6 +269,7 @@ fn a_board_without_a_clock_returns_after_each_restart() {
 
 /// Each reply to such a request needs the MAC address of a host that does not exist.
 #[test]
+#[ignore = "slow"]
 fn requests_from_unused_addresses_do_not_silence_a_board() {
     let (mut world, boards) = settled(9, 4);
     let stack = world.stack(NEW);

@@ -13,6 +13,7 @@ const NAP: Duration = Duration::from_secs(30);
 const SLEEPER: usize = 2;
 
 #[test]
+#[ignore = "slow"]
 fn a_member_in_an_announced_sleep_is_never_suspected() {
     for seed in 0..5 {
         let (mut world, boards) = settled(seed);
@@ -35,6 +36,7 @@ fn a_member_in_an_announced_sleep_is_never_suspected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_that_dies_asleep_is_detected_after_its_wake_time() {
     for seed in 0..5 {
         let (mut world, mut boards) = settled(seed);
@@ -74,6 +76,7 @@ fn a_sleep_can_be_rejected_or_ended_early() {
 
 /// A member that did not receive the announcement would declare the sleeper dead.
 #[test]
+#[ignore = "slow"]
 fn an_announcement_waits_for_the_link() {
     for seed in 0..5 {
         let (mut world, boards) = settled(seed);

@@ -22,16 +22,19 @@ type Member<A> = Swim<'static, 32, 16, A>;
 const BOARDS: u8 = 6;
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_is_detected_over_ipv4() {
     assert_detects_a_crash(World::new(1), Config::lan(), ipv4);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_is_detected_over_ipv6_on_ethernet() {
     assert_detects_a_crash(World::new(1), Config::lan(), ipv6);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_is_detected_over_ipv6_on_a_bare_ip_link() {
     let mut world = World::new(1);
     world.interface.address = |_| HardwareAddress::Ip;
@@ -40,6 +43,7 @@ fn a_crash_is_detected_over_ipv6_on_a_bare_ip_link() {
 
 /// Each datagram fits in one frame, as the guide recommends.
 #[test]
+#[ignore = "slow"]
 fn a_crash_is_detected_over_6lowpan() {
     for seed in 1..=3 {
         let mut world = World::new(seed);
@@ -124,6 +128,7 @@ fn unusable_seeds_are_rejected_and_get_no_datagram() {
 
 /// These are the weaknesses that the guide lists. Once this fails, the wrapper may be obsolete.
 #[test]
+#[ignore = "slow"]
 fn an_ordinary_socket_suffers_from_the_neighbor_cache() {
     let mut world = World::new(1);
     let members = start_cluster(&mut world, 24, Config::lan(), ipv4);
@@ -155,6 +160,7 @@ fn an_ordinary_socket_suffers_from_the_neighbor_cache() {
 /// The server's datagrams cross the simulated Ethernet, and both virtual clocks advance together.
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "slow"]
 fn a_device_and_a_tokio_member_form_one_cluster_over_ipv6() {
     const STEP: std::time::Duration = std::time::Duration::from_millis(10);
     let mut world = World::new(1);

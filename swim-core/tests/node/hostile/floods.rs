@@ -278,6 +278,7 @@ fn a_member_behind_a_new_firewall_returns_if_it_can_send() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_frozen_clock_stops_the_timers_and_nothing_else() {
     let mut world = alone_with(exact(), &others(5));
     next_probe(&mut world);

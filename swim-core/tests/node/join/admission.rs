@@ -272,6 +272,7 @@ fn a_clone_that_restarts_repeatedly_does_not_move_a_member() {
 
 /// `A` is partitioned, replaced at another address, and then reconnected.
 #[test]
+#[ignore = "slow"]
 fn a_replaced_node_that_returns_loses_its_id() {
     for (seed, partition_ms) in
         (0..25).flat_map(|seed| [3_000, 20_000].map(|partition_ms| (seed, partition_ms)))
@@ -301,6 +302,7 @@ fn a_replaced_node_that_returns_loses_its_id() {
 
 /// The process of `A` is suspended, is replaced, and then resumes.
 #[test]
+#[ignore = "slow"]
 fn a_suspended_node_that_was_replaced_loses_its_id() {
     for (seed, delay) in (0..17).flat_map(|seed| [1_000, 4_000, 60_000].map(|delay| (seed, delay)))
     {

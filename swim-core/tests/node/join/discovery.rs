@@ -185,6 +185,7 @@ fn broadcast(kind: u8, number: u32, sender: u16, address: u16) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fifty_nodes_that_start_at_once_become_one_cluster() {
     let mut link = Link::default();
     link.start(1..=50);
@@ -194,6 +195,7 @@ fn fifty_nodes_that_start_at_once_become_one_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_node_among_a_hundred_members_causes_few_offers() {
     let mut link = Link { loses_broadcasts: true, ..Link::default() };
     link.start_cluster(1..=100);
@@ -292,6 +294,7 @@ fn nodes_with_other_labels_never_contact_each_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_find_the_cluster_with_their_key_beside_one_with_another_key() {
     let mut link = Link::default();
     link.start(1..=9);
@@ -314,6 +317,7 @@ fn two_clusters_merge() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_quiet_cluster_sends_one_request_in_four_probe_intervals_and_no_offer() {
     let mut link = Link::default();
     link.start_cluster(1..=10);

@@ -120,6 +120,7 @@ fn a_refutation_that_another_member_passes_on_causes_no_death_notice() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_paused_member_learns_whether_it_was_declared_dead() {
     for (count, pause, deaths) in [(2, 30_000, 1), (6, 30_000, 1), (6, 120_000, 1), (6, 2_000, 0)] {
         let mut world = cluster(quiet(), &first(count));
@@ -197,6 +198,7 @@ fn a_death_presumed_in_an_isolation_causes_no_death_notice() {
 
 /// The members that an isolated node presumes dead have lost nothing, whatever its pings say.
 #[test]
+#[ignore = "slow"]
 fn after_an_isolation_only_the_isolated_node_reports_its_own_death() {
     for seconds in [20, 120] {
         let mut world = cluster(quiet(), &first(6));

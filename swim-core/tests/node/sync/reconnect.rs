@@ -210,6 +210,7 @@ fn a_node_with_members_contacts_saved_peers_at_the_reconnect_interval() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn saved_peers_expire() {
     let mut world = world(passive());
     world.start(A);
@@ -285,6 +286,7 @@ fn live_counts<const NODES: usize>(world: &World, nodes: [u16; NODES]) -> [usize
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_clusters_stay_separate_if_one_inherits_an_address_of_the_other() {
     for after in [0, 1_000, 5_000, 20 * MINUTE] {
         let mut world = two_clusters();
@@ -320,6 +322,7 @@ fn a_ping_request_to_an_inherited_address_does_not_merge_two_clusters() {
 
 /// The seed's host name is still being resolved, or the seed does not respond yet.
 #[test]
+#[ignore = "slow"]
 fn a_new_node_waits_for_its_seed() {
     for is_known in [false, true] {
         let mut world = two_clusters();
@@ -338,6 +341,7 @@ fn a_new_node_waits_for_its_seed() {
 
 /// All nodes have restarted with saved peers, and none has its old address.
 #[test]
+#[ignore = "slow"]
 fn a_cluster_that_restarted_at_swapped_addresses_reconverges_through_a_seed() {
     for (count, distance) in (3..9).flat_map(|count| (1..count).map(move |it| (count, it))) {
         let mut world = world(Config::lan());

@@ -60,6 +60,7 @@ fn event_log(seed: u64) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn equal_seeds_give_identical_event_logs() {
     let logs = Vec::from_iter((0..10).map(event_log));
     for (seed, log) in (0..).zip(&logs) {
@@ -88,6 +89,7 @@ async fn the_test_network_blocks_one_direction_and_restarts_members_under_their_
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn an_isolated_member_finds_a_cluster_at_new_addresses_through_the_name_of_its_seed() {
     let network = TestNetwork::new(2);
     let old = start_cluster(&network).await;

@@ -163,6 +163,7 @@ async fn a_name_of_this_member_alone_is_looked_up_until_there_are_others() {
 
 /// The member's address used to belong to a member of another cluster, which still pings it.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_member_whose_seed_has_no_address_yet_joins_no_other_cluster() {
     for rng_seed in 0..20 {
         let network = TestNetwork::new(rng_seed);

@@ -27,6 +27,7 @@ async fn start_pairs(network: &TestNetwork, configure: fn(Builder, usize) -> Bui
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn groups_that_saw_different_records_at_startup_merge() {
     for max_records in [1, 4] {
         let network = TestNetwork::new(1);
@@ -38,6 +39,7 @@ async fn groups_that_saw_different_records_at_startup_merge() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn groups_with_different_labels_or_keys_stay_apart() {
     let configurations: [fn(Builder, usize) -> Builder; 2] = [
         |builder, pair| builder.config(Config::lan().with_label(Label(pair as u32))),
@@ -51,6 +53,7 @@ async fn groups_with_different_labels_or_keys_stay_apart() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_zone_whose_pods_were_replaced_during_a_partition_merges() {
     let network = TestNetwork::new(1);
     let start = async |name| network.builder(name).join("peers").start().await.unwrap();

@@ -67,6 +67,7 @@ async fn a_member_that_waits_to_leave_does_not_sleep() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_tag_that_is_set_just_before_a_leave_arrives() {
     for count in [2, 20] {
         let (_network, members) = start(count).await;

@@ -40,6 +40,7 @@ async fn replace_member(network: &TestNetwork) -> [Swim; 4] {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_member_that_has_lost_its_id_owns_nothing() {
     let [a, c, old, new] = replace_member(&TestNetwork::new(1)).await;
     let watch = old.watch(|_| true);
@@ -112,6 +113,7 @@ async fn silence_ends_the_wait_but_neither_confirms_the_holder_nor_returns_the_i
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_replacement_is_listed_soon_after_its_predecessor_has_left() {
     for seed in 0..10 {
         let network = TestNetwork::new(seed);

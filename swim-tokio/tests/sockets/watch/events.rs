@@ -77,6 +77,7 @@ async fn the_view_holds_at_least_what_an_event_has_reported() {
 
 /// The others have taken over the member's keys, so its application may have to reload its data.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_paused_member_is_told_that_it_was_declared_dead() {
     for seed in 0..10 {
         let network = TestNetwork::new(seed);

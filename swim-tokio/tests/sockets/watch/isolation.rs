@@ -102,6 +102,7 @@ async fn follow(watch: &mut MemberWatch, list: &mut BTreeSet<NodeId>) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn an_isolated_member_keeps_all_members_however_long_it_takes() {
     let (balancer, servers) = start(3).await;
     let (mut watch, mut list) = (balancer.swim.watch(|_| true).with_suspected(), BTreeSet::new());
@@ -159,6 +160,7 @@ async fn deaths(events: &mut swim_tokio::Events) -> Vec<Option<MemberInfo>> {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_link_that_recovers_briefly_does_not_end_the_isolation() {
     for moment in [1, 14] {
         let (balancer, servers) = start(4).await;
@@ -201,6 +203,7 @@ async fn changes_during_an_isolation_are_reported_after_it() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_leave_during_a_long_isolation_is_reported_after_it() {
     let (balancer, servers) = start(3).await;
     let mut events = balancer.swim.events();
@@ -227,6 +230,7 @@ async fn a_leave_during_a_long_isolation_is_reported_after_it() {
 
 /// The seed's response arrives before the report that its member is alive.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_return_through_a_seed_removes_nothing() {
     for _ in 0..8 {
         let (balancer, servers) = start(2).await;

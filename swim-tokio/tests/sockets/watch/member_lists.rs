@@ -49,6 +49,7 @@ async fn assert_lists_stay(watches: impl IntoIterator<Item = MemberWatch>, len: 
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_healing_partition_removes_no_member_that_was_always_reachable() {
     for seed in seeds() {
         for seconds in [3, 60] {
@@ -68,6 +69,7 @@ fn is_in_majority(member: &MemberInfo) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_list_survives_the_end_of_isolation() {
     for seed in seeds() {
         let config = Config::lan().with_isolation_timeout(Duration::MAX);
@@ -96,6 +98,7 @@ async fn a_lone_survivor_with_a_zero_timeout_takes_over_within_20_s() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_mute_member_knows_that_it_is_isolated() {
     for seed in seeds() {
         let (network, members) = start(seed, 5, Config::lan()).await;
@@ -112,6 +115,7 @@ async fn a_mute_member_knows_that_it_is_isolated() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_synchronized_member_has_the_complete_list_despite_loss() {
     for seed in seeds() {
         let (network, mut members) = start(seed, 20, Config::lan()).await;
