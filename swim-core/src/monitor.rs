@@ -1,5 +1,5 @@
-//! A φ-accrual failure detector for a single member. Decision 50 in `docs/decisions` explains the
-//! choice of model.
+//! A φ-accrual failure detector for a single member. `docs/decisions/failure-detection.md` explains
+//! the choice of model.
 
 use core::fmt;
 use core::time::Duration;

@@ -147,7 +147,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return None;
         }
         // An outsider can get the cookie of any address into an encrypted request, by forwarding it
-        // to the requester. It cannot change the requester's record (decision 9).
+        // to the requester. It cannot change the requester's record.
         let to = if context.is_encrypted() && !self.is_from_listed_address(context) {
             self.sender_row(context)?.address()?
         } else {

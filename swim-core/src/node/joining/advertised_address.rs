@@ -1,4 +1,4 @@
-//! Decides which address a node advertises (decision 11).
+//! Decides which address a node advertises.
 //!
 //! The driver supplies a *local* address, of which the one with the strongest source counts. While
 //! peers cannot reach it, the node tries the addresses that they observe.

@@ -1,4 +1,4 @@
-//! The announcement of a leave or a sleep (decision 58).
+//! The announcement of a leave or a sleep.
 //!
 //! The node is about to fall silent, so nothing would repair lost gossip. It therefore also sends
 //! its record in pings, until a member acks that will pass the record on.

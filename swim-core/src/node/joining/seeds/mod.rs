@@ -1,8 +1,8 @@
-//! The seed policy: which seed is contacted when (decision 54).
+//! The seed policy: which seed is contacted when.
 //!
 //! A [`Seed`] is an address or a name. Its [`Schedule`] decides when to make an *attempt*, which
 //! sends one join request each to some of its addresses. Some requests come from a new source port,
-//! to escape a stale NAT flow (decision 40). A seed that has admitted the node is still
+//! to escape a stale NAT flow. A seed that has admitted the node is still
 //! *revisited*, because it may also lead to a separate cluster.
 //!
 //! All members usually have the same seeds. When a timer expires, a member therefore makes its
