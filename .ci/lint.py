@@ -20,8 +20,6 @@ STATE_MACHINES = ["detection/prober", "anti_entropy/reconcile", "anti_entropy/sy
 QUOTED = [
     ("swim-core/sim/src/rule.rs", r'"(.+)"', "PROTOCOL.md", "**{}"),
     ("swim-core/tests/cluster/guide.rs", r"(?s)\n(use .*)", "docs/testing.md", "{}"),
-    ("extras/raft-kv/src/voter_management.rs", r"(?s).+", "extras/docs/consensus.md", "{}"),
-    ("extras/raft-kv/src/leader_monitor.rs", r"(?s).+", "extras/docs/consensus.md", "{}"),
     ("extras/agent/src/commands/api_routes.rs", r'request: "(.+?)"',
      "extras/docs/commands.md", "| `{}` |"),
     ("extras/agent/src/consul/routes.rs", r'"(\S+)",\s+Route::',

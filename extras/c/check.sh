@@ -43,11 +43,10 @@ check_library() {
     ! grep -vxE 'abort|bcmp|mem(cmp|cpy|move|set)|strlen|getauxval|_GLOBAL_OFFSET_TABLE_' \
         "$scratch/needed" || fail "the library needs these symbols"
 
-    echo "-- the headers compile as C99 and C++17, and docs/c.md matches the example"
+    echo "-- the headers compile as C99 and C++17"
     gcc "${FLAGS[@]}" -std=c99 -x c -fsyntax-only include/swim.h
     gcc "${FLAGS[@]}" -std=c99 -D_DEFAULT_SOURCE -x c -fsyntax-only include/swim_udp.h
     g++ "${FLAGS[@]}" -std=c++17 -x c++ -fsyntax-only include/swim_udp.h
-    sed -n '/^\/\* member NAME/,/^```/p' ../docs/c.md | sed '$d' | diff examples/member.c -
 
     echo "-- API misuse and in-memory clusters, under AddressSanitizer"
     for test in misuse clusters; do

@@ -7,7 +7,7 @@ Agents are killed, restarted, paused, partitioned and stopped. Traffic must agre
 within 10 %, the dissemination time of each death with the logs within its stated uncertainty, and
 the false positives with the logs exactly. Every third agent has a wall clock that is off by up to
 hours, and a monotonic clock with another origin. With --promtool, the metrics and the alert rules
-in extras/docs/stats.md are checked too. The test takes about two minutes.
+in extras/docs/monitoring.md are checked too. The test takes about two minutes.
 
 Requires root, `ip`, `nft`, `unshare` and libfaketime, which needs a dynamically linked `swim`.
 """
@@ -38,7 +38,7 @@ ETH_P_IP = 0x0800
 SO_RCVBUFFORCE = 33
 SOL_PACKET = 263
 PACKET_STATISTICS = 6
-GUIDE = os.path.join(os.path.dirname(os.path.abspath(__file__)), '../../docs/stats.md')
+GUIDE = os.path.join(os.path.dirname(os.path.abspath(__file__)), '../../docs/monitoring.md')
 
 
 class Agent:

@@ -3,7 +3,7 @@
 //! A lease needs grants from a majority, and any two majorities intersect. If a majority has
 //! granted a member nothing for some time, all of that member's leases are at least that old. A
 //! successor subtracts that age from its wait, and a member whose leases have expired is removed
-//! even if it is alive. Decision 56 has the full argument.
+//! even if it is alive. `extras/docs/decisions/layers.md` has the full argument.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
