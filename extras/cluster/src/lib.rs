@@ -145,8 +145,6 @@ mod guides {
     struct ConsensusGuide;
     #[doc = include_str!("../../docs/state.md")]
     struct StateGuide;
-    #[doc = include_str!("../../docs/discovery.md")]
-    struct DiscoveryGuide;
     #[cfg(unix)]
     #[doc = include_str!("../../docs/layers.md")]
     struct LayersGuide;

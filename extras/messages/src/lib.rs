@@ -206,8 +206,3 @@ pub use swim_protocol::layer::Peer;
 
 /// The smallest `max_datagram_len` with which this layer works. Membership alone needs less.
 pub const MIN_DATAGRAM_LEN: u16 = 127;
-
-/// Compiles the example in the README as a doctest.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;

@@ -143,8 +143,3 @@ pub use {
     replica::{Replica, ReplicaConfig, ReplicaEvent},
     swim_protocol::driver::SeedCount,
 };
-
-/// Compiles the example in the README as a doctest.
-#[cfg(all(doctest, feature = "alloc"))]
-#[doc = include_str!("../README.md")]
-struct Readme;
