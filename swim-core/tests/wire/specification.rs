@@ -27,14 +27,11 @@ pub fn text_of(heading: &str) -> &'static str {
     section.split_once("\n#").map_or(section, |(section, _)| section)
 }
 
-/// The frame kinds with a name.
+/// The frame kinds that have a heading, such as "Ping (1)".
 pub fn assigned_kinds() -> BTreeSet<u8> {
-    let rows = text_of("### Kinds").lines().map(|line| line.split('|').map(str::trim));
-    let named = rows.filter_map(|mut cells| {
-        let kind = cells.nth(1)?.parse().ok()?;
-        cells.next().filter(|name| !name.is_empty()).map(|_| kind)
-    });
-    named.collect()
+    let headings = SPECIFICATION.lines().filter(|line| line.starts_with("### "));
+    let parts = headings.flat_map(|heading| heading.split(['(', ')']));
+    parts.filter_map(|part| part.parse().ok()).collect()
 }
 
 /// Returns one section of `vectors.json`.

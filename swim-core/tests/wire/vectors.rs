@@ -380,7 +380,7 @@ fn names_and_tags_are_read_as_specified() {
 #[test]
 fn the_annotated_examples_of_the_specification_are_vectors() {
     let golden = vectors("packets");
-    assert_eq!(first_example("## Example exchange"), golden["ping-digest"]);
+    assert_eq!(first_example("## Example packet"), golden["ping-digest"]);
     assert_eq!(first_example("## Test vectors"), golden["alive-v4"][header().encoded_len()..]);
 }
 
