@@ -26,8 +26,8 @@ const CRASHES: usize = 10;
 /// The devices have the limits of a microcontroller. Without a fault, the experiment measures an
 /// idle minute and ten crashes. With a fault, it measures the recovery.
 ///
-/// Members are connected if a chain of table rows leads from each to every other. A member's
-/// neighbors are the devices that list it.
+/// Members are connected if a chain of table rows leads from each to every other. Those outside the
+/// largest connected group are cut off. A member's neighbors are the devices that list it.
 #[derive(clap::Args)]
 pub struct PartialViewsExperiment {
     /// Capacity of each device's member table, including its own row.
@@ -192,6 +192,11 @@ impl Fleet {
             connected_after = (connected == survivors).then(|| connected_after.unwrap_or(elapsed));
             if elapsed == DEADLINE {
                 self.record_share("connected after 30 s", connected, survivors);
+            }
+            // A share would round one survivor among thousands away.
+            if elapsed == MINUTE {
+                let cut_off = (survivors - connected) as f64;
+                self.measurements.push(Measurement::mean("cut off after 60 s", cut_off));
             }
         }
         self.testbed.stop_measuring_traffic();
