@@ -23,7 +23,7 @@ pub const MAX_METADATA_LEN: usize = 16;
 /// No sockets are needed: SWIM does not use one, and the IP address is static.
 const MAX_SOCKETS: usize = 0;
 /// The configuration is validated at compile time.
-const CONFIG: ValidatedConfig = match Config::local().validate() {
+const CONFIG: ValidatedConfig = match Config::lan().validate() {
     Ok(config) => config,
     Err(_) => panic!("invalid settings"),
 };

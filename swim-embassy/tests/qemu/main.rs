@@ -66,7 +66,11 @@ fn kill_a_board(cluster: &mut Cluster) -> NodeId {
     let id = killed.id();
     cluster.watch_gaps();
     killed.kill();
+    let killed_at = Instant::now();
     cluster.wait_until_all_report(id, "dead");
+    let elapsed = killed_at.elapsed();
+    let limit = Config::lan().paused_process_timeout + cluster.lan.gaps().pause();
+    assert!(elapsed < limit, "a power loss took as long to detect as a hung process: {elapsed:?}");
     assert_gaps(cluster);
     id
 }
@@ -139,7 +143,7 @@ fn sleep_as_planned(cluster: &mut Cluster) -> NodeId {
     cluster.boards.push(true_to_its_word);
     cluster.wait_until_all_report(lost_id, "dead");
     let missed = lost_at.elapsed();
-    let due = SHORT_SLEEP + Config::local().sleep_margin;
+    let due = SHORT_SLEEP + Config::lan().sleep_margin;
     assert!(due < missed && missed < due + MAX_MISSED, "{lost_id} was dead after {missed:?}");
     cluster.wait_until_agreed();
     assert_eq!(cluster.suspicion_count(id), suspected, "{id} slept as announced");

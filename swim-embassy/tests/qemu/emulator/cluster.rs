@@ -60,8 +60,9 @@ impl Cluster {
         let start_server = |(number, &name)| {
             let seeds = [at(FIRST_SERVER)];
             let seeds = if number == 0 { &[] } else { &seeds[..] };
-            // Loopback responds for a board that has lost power, which would make it look paused.
-            let config = Config::local();
+            // A board without power does not respond to host pings. Here the kernel would respond
+            // for it, because its address is on loopback, and it would look like a paused process.
+            let config = Config::lan().with_host_pings(false);
             let address = at(FIRST_SERVER + number);
             let swim = start_member(&runtime, name, address, config);
             Server::join(&runtime, name, address, swim, seeds)
