@@ -4,6 +4,8 @@
 #![no_std]
 #![no_main]
 
+#[path = "../../shared/button.rs"]
+mod button;
 #[path = "../../shared/saved_epoch.rs"]
 mod saved_epoch;
 
@@ -12,6 +14,7 @@ use embassy_futures::yield_now;
 use embassy_net::{Ipv4Address, StackResources};
 use embassy_time::{Duration, Timer};
 use esp_hal::clock::CpuClock;
+use esp_hal::gpio::{Input, InputConfig, Pull};
 use esp_hal::rng::Rng;
 use esp_hal::timer::timg::TimerGroup;
 use esp_println::println;
@@ -89,6 +92,8 @@ async fn main(spawner: Spawner) {
     }
     spawner.spawn(run_swim_node(runner).expect("it runs once"));
     spawner.spawn(save_epochs(swim, saved_epoch).expect("it runs once"));
+    let pin = Input::new(chip.GPIO9, InputConfig::default().with_pull(Pull::Up));
+    spawner.spawn(leave_on_press(swim, pin).expect("it runs once"));
     swim.join(SEED).expect("a valid seed");
     print_events(swim).await
 }
@@ -157,6 +162,13 @@ async fn save_epochs(
     loop {
         saved.save(swim.wait_epoch_above(saved.epoch()).await);
     }
+}
+
+/// Leaves the cluster when the BOOT button is pressed. The board joins again after a reset.
+#[embassy_executor::task]
+async fn leave_on_press(swim: Swim<'static, 32, 32>, pin: Input<'static>) {
+    button::wait_for_press(|| pin.is_low()).await;
+    swim.leave().await;
 }
 
 #[panic_handler]

@@ -1,9 +1,11 @@
-//! Joins a Raspberry Pi Pico W to a cluster over Wi-Fi. The LED is on while at least one other
-//! member is alive. See README.md for instructions.
+//! Joins a Raspberry Pi Pico W to a cluster over Wi-Fi. The LED is on while the board is a member
+//! and at least one other member is alive. See README.md for instructions.
 
 #![no_std]
 #![no_main]
 
+#[path = "../../shared/button.rs"]
+mod button;
 #[path = "../../shared/saved_epoch.rs"]
 mod saved_epoch;
 
@@ -12,15 +14,17 @@ use cyw43_pio::{DEFAULT_CLOCK_DIVIDER, PioSpi};
 use embassy_executor::Spawner;
 use embassy_futures::select::select;
 use embassy_net::{Ipv4Address, Stack, StackResources};
+use embassy_rp::bootsel::is_bootsel_pressed;
 use embassy_rp::clocks::RoscRng;
 use embassy_rp::flash::{self, Flash};
 use embassy_rp::gpio::{Level, Output};
-use embassy_rp::peripherals::{DMA_CH0, FLASH, PIO0};
+use embassy_rp::peripherals::{BOOTSEL, DMA_CH0, FLASH, PIO0};
 use embassy_rp::pio::{self, Pio};
-use embassy_rp::{bind_interrupts, dma};
+use embassy_rp::{Peri, bind_interrupts, dma};
 use embassy_time::{Duration, Timer};
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
+use swim_embassy::swim_protocol::Lifecycle;
 use swim_embassy::{Builder, Ipv4Endpoint, Resources, Swim};
 
 use saved_epoch::SavedEpoch;
@@ -90,11 +94,13 @@ async fn main(spawner: Spawner) {
     let (swim, runner) = builder.start(MEMBERS.take(), socket).await.expect("valid settings");
     spawner.spawn(run_swim_node(runner).expect("it runs once"));
     spawner.spawn(save_epochs(swim, saved_epoch).expect("it runs once"));
+    spawner.spawn(leave_on_press(swim, chip.BOOTSEL).expect("it runs once"));
     swim.join(SEED).expect("a valid seed");
 
     let mut events = swim.events().expect("the first subscriber");
     loop {
-        control.gpio_set(0, swim.live_count() > 1).await;
+        let has_left = swim.lifecycle() == Lifecycle::Left;
+        control.gpio_set(0, !has_left && swim.live_count() > 1).await;
         // An error only means that events were missed. The member table is still up to date.
         select(events.next(), stack.wait_link_down()).await;
         if !stack.is_link_up() {
@@ -142,6 +148,13 @@ async fn save_epochs(swim: Swim<'static, 32, 32>, mut saved: SavedEpoch<Storage>
     loop {
         saved.save(swim.wait_epoch_above(saved.epoch()).await);
     }
+}
+
+/// Leaves the cluster when the BOOTSEL button is pressed. The board joins again after a reset.
+#[embassy_executor::task]
+async fn leave_on_press(swim: Swim<'static, 32, 32>, mut pin: Peri<'static, BOOTSEL>) {
+    button::wait_for_press(|| is_bootsel_pressed(pin.reborrow())).await;
+    swim.leave().await;
 }
 
 #[panic_handler]

@@ -4,6 +4,8 @@
 #![no_std]
 #![no_main]
 
+#[path = "../../shared/button.rs"]
+mod button;
 #[path = "../../shared/saved_epoch.rs"]
 mod saved_epoch;
 
@@ -14,6 +16,7 @@ use embassy_futures::yield_now;
 use embassy_net::{Ipv4Address, StackResources};
 use embassy_stm32::eth::{self, Ethernet, GenericPhy, PacketQueue, Sma};
 use embassy_stm32::flash::{self, Flash};
+use embassy_stm32::gpio::{Input, Pull};
 use embassy_stm32::mode::Blocking;
 use embassy_stm32::peripherals::{ETH, ETH_SMA, RNG};
 use embassy_stm32::rng::{self, Rng};
@@ -100,6 +103,8 @@ async fn main(spawner: Spawner) {
     }
     spawner.spawn(run_swim_node(runner).expect("it runs once"));
     spawner.spawn(save_epochs(swim, saved_epoch).expect("it runs once"));
+    let pin = Input::new(chip.PA0, Pull::Down);
+    spawner.spawn(leave_on_press(swim, pin).expect("it runs once"));
     swim.join(SEED).expect("a valid seed");
     print_events(swim, &mut console).await
 }
@@ -174,6 +179,13 @@ async fn save_epochs(
     loop {
         saved.save(swim.wait_epoch_above(saved.epoch()).await);
     }
+}
+
+/// Leaves the cluster when the button on PA0 is pressed. The board joins again after a reset.
+#[embassy_executor::task]
+async fn leave_on_press(swim: Swim<'static, 32, 32>, pin: Input<'static>) {
+    button::wait_for_press(|| pin.is_high()).await;
+    swim.leave().await;
 }
 
 #[panic_handler]
