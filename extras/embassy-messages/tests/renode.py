@@ -4,8 +4,8 @@
 renode.py --renode PREFIX --swim PATH --firmware PATH [--key-file PATH]
 
 The device must join, stay a member when DHCP assigns another address, report an agent that was
-killed, and be declared dead when the emulator is stopped. If the firmware was built with SWIM_KEYS,
-pass the same keys with --key-file.
+killed, leave when its button is pressed, rejoin after a reset, and be declared dead when the
+emulator is stopped. If the firmware was built with SWIM_KEYS, pass the same keys with --key-file.
 
 PREFIX is a conda environment with the package renode-cli from conda-forge. Requires root, `ip` and
 `unshare`. Everything runs in a private network namespace.
@@ -174,6 +174,13 @@ start
     return start('renode', command, env=environment, stdin=subprocess.PIPE)
 
 
+def send_to_renode(*commands):
+    console = processes['renode'].stdin
+    for command in commands:
+        console.write(f'{command}\n'.encode())
+    console.flush()
+
+
 def serial_output():
     path = Path('serial.log')
     return path.read_text(errors='replace') if path.exists() else ''
@@ -261,6 +268,15 @@ def run_scenario():
     starts = serial_output().count('waiting for DHCP')
     if starts != 1:
         fail(f'the device has started {starts} times')
+
+    send_to_renode('gpioPortA OnGPIO 0 true')
+    expect_status(survivors, 'left', SECOND_ADDRESS)
+    expect('the device reports that it has left', lambda: 'this node left' in serial_output())
+
+    # Without a new seed, the model's random number generator would repeat the first run's secret.
+    send_to_renode('pause', 'emulation SetSeed 1', 'machine Reset',
+                   'cpu VectorTableOffset 0x08000000', 'start')
+    expect_status(survivors, 'alive', SECOND_ADDRESS)
 
     kill('renode')
     expect_status(survivors, 'dead', SECOND_ADDRESS)
