@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::env;
 use std::error::Error;
+use std::hash::{BuildHasher, RandomState};
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -50,7 +51,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let socket = UdpSocket::bind(address)?;
     let mut buffer = vec![0; config.max_packet_size.get()];
     let start = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_secs();
-    let random = SmallRng::seed_from_u64(start ^ u64::from(address.port()));
+    let random = SmallRng::seed_from_u64(RandomState::new().hash_one(address));
     let mut foca = Foca::new(MemberIdentity { address, start }, config, random, PostcardCodec);
     let mut runtime = AccumulatingRuntime::new();
     let mut timers = BinaryHeap::new();
