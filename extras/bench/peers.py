@@ -3,11 +3,10 @@
 
 Runs one cluster of each on this machine, with default settings and without encryption. Each member
 has its own network namespace, attached to its cluster's bridge. In each round, the same fault hits
-the same member of every cluster at the same time. The output is a Markdown table.
+the same member of every cluster at the same time. The output is a table for docs/comparison.md,
+from which `chart.py` draws the chart.
 
-Requires root, `ip`, `unshare`, `consul`, and `serf` (the Debian package).
-`--plot FILE.svg` also draws the detection times, and requires matplotlib. `--only swim`
-measures one cluster; the plot then takes the other figures from the table in README.md.
+Requires root, `ip`, `unshare`, `consul` (from conda-forge), and `serf` (the Debian package).
 """
 import argparse
 import itertools
@@ -63,6 +62,7 @@ LINES = {
     foca: ('^up ', '^down '),
     chitchat: ('^up ', '^down '),
 }
+NAMES = {swim: 'swim', consul: 'Consul', serf: 'Serf', foca: 'foca', chitchat: 'chitchat'}
 SETTINGS = {
     swim: 'small program, defaults',
     consul: f'agent, defaults, {SERVERS} servers',
@@ -237,7 +237,6 @@ def compare():
         rotation = itertools.cycle([start(chitchat, number) for number in range(1, 11)])
         time.sleep(LEARN)
     loads, numbers = [], itertools.cycle(range(arguments.members))
-    totals = {}
     for name, fault in FAULTS.items():
         found = {kind: [] for kind in clusters}
         for _ in range(arguments.rounds):
@@ -251,47 +250,18 @@ def compare():
             for kind, value in inject_fault(clusters, next(numbers), fault).items():
                 found[kind].append(value)
                 print(f'{name}: {kind.__name__} {max(value):.2f}', file=sys.stderr)
-        totals[name] = {kind: [max(times) for times in rounds] for kind, rounds in found.items()}
-        rows[f'{name}: all others know after, s'] = list(map(summarize, totals[name].values()))
+        rows[f'{name}: all others know after, s'] = [
+            summarize([max(times) for times in rounds]) for rounds in found.values()]
         rows[f'{name}: from the first to the last, ms'] = [
             summarize([(max(times) - min(times)) * 1000 for times in rounds])
             for rounds in found.values()]
     print(f'{arguments.members} members, {arguments.rounds} rounds, median (range). '
           f'Load average on {os.cpu_count()} CPUs: {summarize(loads)}.\n')
-    print_row('', [f'{kind.__name__} {version(kind)}' for kind in clusters])
+    print_row('', [f'{NAMES[kind]} {version(kind)}' for kind in clusters])
     print_row('---', ['---'] * len(clusters))
     print_row('settings', [SETTINGS[kind] for kind in clusters])
     for name, cells in rows.items():
         print_row(name, cells)
-    if arguments.plot:
-        plot(totals)
-
-
-def published_medians(fault):
-    """Returns the detection times that README.md gives for a fault, in the order of `LINES`."""
-    with open(f'{ROOT}/README.md') as readme:
-        row = re.search(rf'^\| {fault}: .* after \|.*', readme.read(), re.M)[0]
-    return [float(seconds) for seconds in re.findall(r'([0-9.]+) s ', row)]
-
-
-def plot(totals):
-    """Draws the medians on an opaque background, which is also readable on a dark page."""
-    import matplotlib.pyplot as pyplot
-    names = ['swim', 'Consul', 'Serf', 'foca', 'chitchat']
-    figure, panels = pyplot.subplots(
-        1, len(totals), figsize=(7.5, 2), sharex=True, sharey=True, layout='constrained')
-    for panel, (fault, clusters) in zip(panels, totals.items()):
-        medians = [statistics.median(clusters[kind]) if kind in clusters else published
-                   for kind, published in zip(LINES, published_medians(fault))]
-        bars = panel.barh(names, medians, color=['#0072b2'] + ['#a0a8b0'] * (len(names) - 1))
-        panel.bar_label(bars, fmt='%.1f', padding=3)
-        panel.set_title(fault, fontsize=11)
-        panel.margins(x=0.2)
-        panel.spines[['top', 'right']].set_visible(False)
-    panels[0].invert_yaxis()
-    figure.supxlabel(f'time until all others report the death (s), {arguments.members} members',
-                     fontsize=10)
-    figure.savefig(arguments.plot, facecolor='white', metadata={'Date': None})
 
 
 def print_row(name, cells):
@@ -304,7 +274,6 @@ parser.add_argument('--rounds', type=int, default=10)
 parser.add_argument('--only', choices=[kind.__name__ for kind in LINES])
 parser.add_argument('--consul', default='consul')
 parser.add_argument('--serf', default='serf')
-parser.add_argument('--plot', metavar='FILE')
 arguments = parser.parse_args()
 if os.getpid() != 1:
     features = 'swim' if arguments.only == 'swim' else 'swim,chitchat'

@@ -17,6 +17,7 @@ mod layers;
 mod lost_ids;
 mod member_lists;
 mod messages;
+mod readme;
 mod restarts_and_leaves;
 mod saved;
 mod services;
