@@ -11,6 +11,7 @@ import sys
 from pathlib import Path
 
 MAX_COLUMNS = 100
+MAX_README_CODE_COLUMNS = 80
 MAX_CORE_DEPENDENCIES = 10
 # The modules in each of these directories form layers: their imports have no cycle.
 LAYERED = ["swim-core/src", "swim-tokio/src", "extras/agent/src", "extras/agent/src/commands"]
@@ -20,6 +21,7 @@ STATE_MACHINES = ["detection/prober", "anti_entropy/reconcile", "anti_entropy/sy
 QUOTED = [
     ("swim-core/sim/src/rule.rs", r'"(.+)"', "PROTOCOL.md", "**{}"),
     ("swim-core/tests/cluster/guide.rs", r"(?s)\n(use .*)", "docs/testing.md", "{}"),
+    ("extras/cluster/tests/sockets/readme.rs", r"(?s)async fn greet.*?\n}", "README.md", "{}"),
     ("extras/agent/src/commands/api_routes.rs", r'request: "(.+?)"',
      "extras/docs/commands.md", "| `{}` |"),
     ("extras/agent/src/consul/routes.rs", r'"(\S+)",\s+Route::',
@@ -31,8 +33,8 @@ QUOTED = [
 
 def main():
     os.chdir(Path(__file__).resolve().parent.parent)
-    checks = [style, layering, state_machines, core_dependencies, independence_from_extras,
-              fuzz_targets, named_files, named_tests, quotations]
+    checks = [style, readme_code, layering, state_machines, core_dependencies,
+              independence_from_extras, fuzz_targets, named_files, named_tests, quotations]
     problems = [problem for check in checks for problem in check()]
     sys.exit("\n".join(problems) or None)
 
@@ -45,6 +47,17 @@ def style():
         for number, line in enumerate(text.splitlines(), 1):
             if len(line) > MAX_COLUMNS:
                 yield f"{path}:{number}: is wider than {MAX_COLUMNS} columns"
+
+
+def readme_code():
+    """Wider code blocks scroll sideways on GitHub and crates.io."""
+    for path, text in files("*README.md"):
+        is_code = False
+        for number, line in enumerate(text.splitlines(), 1):
+            if line.lstrip().startswith("```"):
+                is_code = not is_code
+            elif is_code and len(line) > MAX_README_CODE_COLUMNS:
+                yield f"{path}:{number}: code is wider than {MAX_README_CODE_COLUMNS} columns"
 
 
 def layering():
