@@ -20,6 +20,7 @@ STATE_MACHINES = ["detection/prober", "anti_entropy/reconcile", "anti_entropy/sy
 # (source, pattern, document, format): the document has each match of the pattern, in that format.
 QUOTED = [
     ("swim-core/sim/src/rule.rs", r'"(.+)"', "PROTOCOL.md", "**{}"),
+    ("swim-core/sim/src/exemption.rs", r'"(.+)"', "PROTOCOL.md", "| {} |"),
     ("swim-core/tests/cluster/guide.rs", r"(?s)\n(use .*)", "docs/testing.md", "{}"),
     ("extras/cluster/tests/sockets/readme.rs", r"(?s)async fn greet.*?\n}", "README.md", "{}"),
     ("extras/agent/src/commands/api_routes.rs", r'request: "(.+?)"',

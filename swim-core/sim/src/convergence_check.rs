@@ -1,11 +1,13 @@
 //! The convergence check at the end of a fault schedule: once all faults stop, the member tables
-//! must converge without intervention.
+//! of the nodes that know of each other (`contacts.rs`) must converge without intervention.
 
 use core::time::Duration;
 
-use swim_protocol::driver::SnapshotRecord;
+use swim_protocol::Instant;
+use swim_protocol::storage::MAX_LOST_PEERS;
 
 use super::cluster::Cluster;
+use super::exemption::Exemption;
 use super::failure::Failure;
 use super::link::Link;
 use super::list_oracle::RECOVERY_TIME;
@@ -21,7 +23,16 @@ const MAX_RESUME_TIME: Duration = Duration::from_secs(3_600);
 /// Maximum time that a packet delayed by a fault takes to arrive.
 const MAX_PACKET_DELAY: Duration = Duration::from_secs(1);
 /// How often cluster-wide conditions are checked.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the member tables must stay equal to count as settled.
+const MIN_STABLE_TIME: Duration = Duration::from_secs(3);
+
+/// The times from which the limit for convergence counts.
+struct Wait {
+    started_at: Instant,
+    /// When only reconnect pings could last connect some members that know of each other.
+    searched_at: Instant,
+}
 
 impl Cluster {
     /// Runs until the nodes that are joining have formed a cluster, and every promise about their
@@ -46,19 +57,21 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Returns a [`Failure`] if the tables still differ after 120 s or if an
-    /// invariant is violated. Both cases indicate a bug in the protocol core.
+    /// Returns a [`Failure`] if the tables do not converge in the time that `PROTOCOL.md` allows,
+    /// or if an invariant is violated. Both cases indicate a bug in the protocol core.
     pub fn heal_and_converge(&mut self) -> Result<(), Failure> {
         let outer_rule = self.checked_rule.replace(rule::TABLES_CONVERGE);
         self.clear_all_faults()?;
         if self.scenario.false_deaths_forbidden {
             self.oracle.forbid_new_false_deaths();
         }
-        let start = self.now;
+        let mut wait = self.start_wait();
         while !self.all_tables_agree() || !self.is_connected() {
-            self.join_disconnected_groups();
-            let is_in_time = self.now.saturating_duration_since(start) < MAX_CONVERGENCE_TIME;
-            self.expect("all member tables are equal in time", is_in_time)?;
+            let groups = self.groups(Self::must_know);
+            self.check_time_limit(&mut wait, &groups)?;
+            if groups.len() > 1 && self.grants(Exemption::Strangers) && self.introduce(&groups) {
+                wait = self.start_wait();
+            }
             self.run_for(POLL_INTERVAL)?;
         }
         self.checked_rule = outer_rule;
@@ -84,6 +97,63 @@ impl Cluster {
         Ok(())
     }
 
+    /// Ends all faults but a light loss, and runs until the members that know of each other agree.
+    /// No node is given a seed, whose sync could repair what the protocol would not have.
+    pub(super) fn check_settling(&mut self, loss_permille: u16) -> Result<(), Failure> {
+        self.checked_rule = Some(rule::TABLES_CONVERGE);
+        self.clear_all_faults()?;
+        self.network.link.loss_permille = loss_permille;
+        let mut wait = self.start_wait();
+        let mut differed_at = self.now;
+        while self.time_since(differed_at) < MIN_STABLE_TIME {
+            let groups = self.groups(Self::must_know);
+            if !groups.iter().all(|group| self.lists_exactly_itself(group)) {
+                differed_at = self.now;
+                self.check_time_limit(&mut wait, &groups)?;
+            }
+            self.run_for(POLL_INTERVAL)?;
+        }
+        self.settling_time = Some(differed_at.saturating_duration_since(wait.started_at));
+        Ok(())
+    }
+
+    fn start_wait(&self) -> Wait {
+        Wait { started_at: self.now, searched_at: self.now }
+    }
+
+    /// Checks that tables may still differ.
+    fn check_time_limit(&mut self, wait: &mut Wait, groups: &[Vec<usize>]) -> Result<(), Failure> {
+        if groups.iter().any(|group| group.len() > 1) {
+            self.covered_rules.insert(rule::TABLES_CONVERGE);
+        }
+        if self.groups(Self::is_in_touch).len() > groups.len() {
+            wait.searched_at = self.now;
+            let is_in_time = self.time_since(wait.started_at) < self.max_search_time();
+            self.expect("a lost peer is found in time", is_in_time)?;
+        }
+        let limit = MAX_CONVERGENCE_TIME;
+        let is_in_time = self.time_since(wait.started_at) < limit
+            || (self.time_since(wait.searched_at) < limit && self.grants(Exemption::Search));
+        self.expect("all member tables are equal in time", is_in_time)
+    }
+
+    /// Once its tombstones have expired, a node pings its lost peers in turn, with 50 % jitter.
+    fn max_search_time(&self) -> Duration {
+        let config = &self.scenario.config;
+        config.tombstone_timeout + config.reconnect_interval * MAX_LOST_PEERS as u32 * 3 / 2
+    }
+
+    /// Returns whether all members of a group have the same live rows: one for each of them.
+    fn lists_exactly_itself(&self, group: &[usize]) -> bool {
+        let rows = self.live_members_seen_by(group[0]);
+        rows.len() == group.len()
+            && group.iter().all(|&node| {
+                let process = (self.id(node), Some(self.address(node)));
+                rows.iter().any(|row| (row.id, row.address) == process)
+                    && self.live_members_seen_by(node) == rows
+            })
+    }
+
     /// Returns whether a chain of table rows leads from each member to every other. Partial views
     /// can be correct without that, and then a member may be in no table.
     fn is_connected(&self) -> bool {
@@ -92,7 +162,7 @@ impl Cluster {
     }
 
     /// Ends all faults, and runs until no node is frozen or asleep.
-    pub(super) fn clear_all_faults(&mut self) -> Result<(), Failure> {
+    fn clear_all_faults(&mut self) -> Result<(), Failure> {
         self.narrate("all faults end".to_owned());
         self.network.heal_partitions();
         self.network.link = Link::lan();
@@ -108,40 +178,28 @@ impl Cluster {
         })
     }
 
-    /// Finds the members that are not connected to the first member by any chain of known
-    /// addresses, and introduces one of them to the first member.
-    fn join_disconnected_groups(&mut self) {
-        let first = self.live_nodes().next().expect("a member is running");
-        let Some(&other) = self.unreached_from(first).first() else { return };
+    /// Returns whether no process is frozen and no member table lists a member as asleep.
+    fn are_all_nodes_awake(&self) -> bool {
+        self.processes.iter().all(|process| {
+            let mut members = process.node.iter().flat_map(|node| node.members());
+            !process.is_frozen() && !members.any(|member| member.asleep)
+        })
+    }
+
+    /// Connects the first two groups with a seed. Returns whether a node has accepted one.
+    fn introduce(&mut self, groups: &[Vec<usize>]) -> bool {
+        let [first, other] = [groups[0][0], groups[1][0]];
         // The seed list of either may be full.
         for (node, seed) in [(other, first), (first, other)] {
             if self.join(node, seed) {
-                let (node, seed) = (Name(node), Name(seed));
-                return self.narrate(format!("an operator lets {node} join through {seed}"));
+                self.narrate(format!(
+                    "an operator lets {} join through {}",
+                    Name(node),
+                    Name(seed)
+                ));
+                return true;
             }
         }
-    }
-
-    /// Returns the members to which no chain of known addresses leads from `first`.
-    fn unreached_from(&self, first: usize) -> Vec<usize> {
-        let mut unreached: Vec<usize> = self.live_nodes().filter(|&it| it != first).collect();
-        let mut reached = vec![first];
-        while let Some(node) = reached.pop() {
-            reached.extend(unreached.extract_if(.., |&mut other| {
-                self.knows_address(node, other) || self.knows_address(other, node)
-            }));
-        }
-        unreached
-    }
-
-    /// Returns whether `node` knows the address of `other`, from its member table, a peer that it
-    /// is trying to reconnect to, its snapshot, or its seeds.
-    fn knows_address(&self, node: usize, other: usize) -> bool {
-        let (id, address) = (self.id(other), self.address(other));
-        let process = &self.processes[node];
-        let mut snapshot = process.node.iter().flat_map(|node| node.snapshot());
-        process.seeds.contains(&address)
-            || process.saved_peers.iter().any(|saved| saved == (id, address))
-            || snapshot.any(|record| record == SnapshotRecord::Member { id, address })
+        false
     }
 }

@@ -89,7 +89,7 @@ pub struct Scenario {
     #[doc(hidden)]
     pub checks: CheckLevel,
     /// Whether a false death fails the run. The check is suspended from the first packet loss,
-    /// freeze or partition until [the faults are cleared](super::Cluster::heal_and_converge).
+    /// freeze, move or partition until [the faults are cleared](super::Cluster::heal_and_converge).
     /// False deaths are always counted. Default: `true`.
     #[doc(hidden)]
     pub false_deaths_forbidden: bool,

@@ -1,34 +1,23 @@
 //! The checks that follow the operations of a schedule. Most take minutes of virtual time, so each
 //! schedule has only some of them.
 
-use core::mem::replace;
 use core::time::Duration;
 use std::collections::BTreeSet;
 
 use arbitrary::{Arbitrary, Unstructured};
 use serde::{Deserialize, Serialize};
 
-use super::connected_groups::ConnectedGroups;
 use super::liveness::Trial;
 use crate::cluster::Cluster;
-use crate::convergence_check::{MAX_CONVERGENCE_TIME, POLL_INTERVAL};
+use crate::convergence_check::MAX_CONVERGENCE_TIME;
+use crate::exemption::Exemption;
 use crate::failure::Failure;
 use crate::rule;
-use crate::scenario::SimNode;
-
-/// How long the member tables of a connected group may differ.
-const MAX_SETTLING_TIME: Duration = Duration::from_secs(30);
-/// Maximum time for the cluster to rediscover a restarted node that does not know any members. The
-/// limit is generous because the cluster may be trying to reconnect to many other dead members too.
-const MAX_REDISCOVERY_TIME: Duration = Duration::from_secs(300);
-/// How long the member tables must stay equal to count as settled.
-const MIN_STABLE_TIME: Duration = Duration::from_secs(3);
 
 /// A check that follows the operations of a schedule. They run in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Arbitrary, Serialize, Deserialize)]
 pub enum FinalCheck {
-    /// Members that can find each other have equal tables within 30 s, before any is given a seed.
-    /// While a member is isolated, they have the 120 s of the guarantee.
+    /// Members that know of each other come to agree before any is given a seed.
     Settling {
         /// The loss that remains when the other faults have ended.
         #[arbitrary(with = light_loss)]
@@ -69,47 +58,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// The time limit restarts when two groups discover each other, when a node reclaims its ID,
-    /// and when an isolation ends, because the missing members then have time to return.
-    fn check_settling(&mut self, loss_permille: u16) -> Result<(), Failure> {
-        self.checked_rule = Some(rule::TABLES_CONVERGE);
-        self.clear_all_faults()?;
-        self.network.link.loss_permille = loss_permille;
-        let mut groups = ConnectedGroups::from_cluster(self);
-        let mut grouped_at = self.now;
-        let mut start = self.now;
-        let mut differed_at = self.now;
-        let mut isolated = self.count_nodes(SimNode::is_isolated);
-        loop {
-            let isolated_before = replace(&mut isolated, self.count_nodes(SimNode::is_isolated));
-            if groups.update(self) {
-                grouped_at = self.now;
-                start = self.now;
-            } else if isolated < isolated_before {
-                start = self.now;
-            }
-            let elapsed = self.now.saturating_duration_since(start);
-            if !groups.tables_agree(self) {
-                differed_at = self.now;
-                // An isolated node pings one lost peer at a time, until it finds one that runs.
-                let limit = if isolated > 0 { MAX_CONVERGENCE_TIME } else { MAX_SETTLING_TIME };
-                self.expect("connected members agree in time", elapsed < limit)?;
-            }
-            let is_stable = self.now.saturating_duration_since(differed_at) >= MIN_STABLE_TIME;
-            if is_stable && !groups.has_pending_reconnect(self) {
-                return Ok(());
-            }
-            // No isolation restarts this limit, or one that keeps recurring would never fail.
-            let searched = self.now.saturating_duration_since(grouped_at);
-            self.expect("a lost peer is found in time", searched < MAX_REDISCOVERY_TIME)?;
-            self.run_for(POLL_INTERVAL)?;
-        }
-    }
-
-    fn count_nodes(&self, filter: fn(&SimNode) -> bool) -> usize {
-        (0..self.len()).filter(|&node| self.node(node).is_some_and(filter)).count()
-    }
-
     /// Checks that all temporary state expires, and that only probes and reconnect pings go on.
     fn check_quiescence(&mut self) -> Result<(), Failure> {
         // A node that reclaims its ID meanwhile may have no working seed left.
@@ -120,8 +68,7 @@ impl Cluster {
         self.checked_rule = Some(rule::TABLES_CONVERGE);
         self.expect("all agree on every field", self.all_see_the_truth())?;
         let count = self.live_nodes().count();
-        // A sole survivor cannot tell that the others are gone.
-        if count > 1 {
+        if count > 1 || !self.grants(Exemption::SoleSurvivor) {
             for node in self.live_nodes().filter_map(|node| self.node(node)) {
                 let has_expired = node.members().count() == count;
                 self.expect_rule(rule::TOMBSTONES, "tombstones expire", has_expired)?;

@@ -13,7 +13,7 @@ use swim_protocol::internals::Rng;
 
 use super::Operation::{self, *};
 use super::final_checks::light_loss;
-use super::{FinalCheck, Machines, Schedule, Setup, Start, operation};
+use super::{FinalCheck, Machines, Schedule, Setup, Start, Trial, operation};
 use crate::name::Name;
 
 /// XORed into the seed, so that a schedule and its cluster use different random streams.
@@ -95,14 +95,7 @@ impl Generator {
     fn final_checks(&mut self, schedule: &Schedule) -> BTreeSet<FinalCheck> {
         let mut checks = BTreeSet::new();
         let is_small = schedule.setup.members <= MAX_SMALL_CLUSTER;
-        let checks_settling = if is_small {
-            schedule.setup.start == Start::Apart || self.one_in(3)
-        } else {
-            // Two isolated survivors ping their many lost peers in turn. To find each other, they
-            // may need the 120 s that the guarantee allows.
-            !schedule.operations.iter().any(|operation| matches!(operation, CrashAllBut { .. }))
-        };
-        if checks_settling {
+        if !is_small || schedule.setup.start == Start::Apart || self.one_in(3) {
             checks.insert(FinalCheck::Settling { loss_permille: self.draw(light_loss) });
         }
         if is_small && self.one_in(16) {
@@ -114,6 +107,12 @@ impl Generator {
         }
         if self.one_in(20) {
             checks.insert(FinalCheck::Determinism);
+        }
+        if is_small && self.one_in(4) {
+            // Three guarantees need an otherwise healthy cluster, which only a trial provides.
+            let fault = self.pick(&[Trial::BrokenLink, Trial::ShortOutage, Trial::ShortPause]);
+            let trials = [Trial::Idling, fault, Trial::Crash, Trial::Leave];
+            checks.extend(trials.map(FinalCheck::Liveness));
         }
         checks
     }
@@ -131,6 +130,9 @@ impl Generator {
             }
         } else {
             operations.extend(self.swarm(if is_small { 20 } else { 10 }));
+        }
+        if is_small && setup.members > 2 && self.one_in(3) {
+            operations.extend(self.isolation());
         }
         // One member gets a seed on every island, which must merge them.
         let member = self.any();
@@ -213,6 +215,13 @@ impl Generator {
             Wait { millis: 500 + self.rng.below(max) as u16 }
         });
         [fault].into_iter().chain(meanwhile).chain([duration, end, recovery]).collect()
+    }
+
+    /// Cuts one member off for longer than it may take to notice, as few random faults do.
+    fn isolation(&mut self) -> [Operation; 2] {
+        let member = self.any();
+        let fault = if self.one_in(3) { Mute { member } } else { Partition { side: vec![member] } };
+        [fault, Wait { millis: 27_000 + self.rng.below(20_000) as u16 }]
     }
 
     fn wait(&mut self) -> Operation {

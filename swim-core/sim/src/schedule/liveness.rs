@@ -1,11 +1,9 @@
 //! Liveness and accuracy checks: after any fault schedule, a cluster must behave like a new one.
 //!
 //! The oracle checks safety (nothing bad happens), whereas these checks cover liveness (something
-//! good happens in time). Their time limits are derived from the configuration and from the timers
-//! in `PROTOCOL.md`.
+//! good happens in time). `PROTOCOL.md` states their time limits under "Recovery".
 
 use core::time::Duration;
-use std::collections::BTreeSet;
 
 use arbitrary::Arbitrary;
 use serde::{Deserialize, Serialize};
@@ -14,6 +12,7 @@ use swim_protocol::{Config, Event, Lifecycle, Node, Stats, Status, Warning};
 
 use crate::cluster::Cluster;
 use crate::convergence_check::MAX_CONVERGENCE_TIME;
+use crate::exemption::Exemption;
 use crate::failure::Failure;
 use crate::rule;
 use crate::run_report::NodeEvent;
@@ -127,6 +126,7 @@ impl GuaranteeChecker<'_> {
         };
         self.cluster.narrate(format!("the trial {trial:?} begins"));
         self.cluster.checked_rule = Some(rule);
+        self.cluster.covered_rules.insert(rule);
         check(self)
     }
 
@@ -161,7 +161,7 @@ impl GuaranteeChecker<'_> {
         // After a repair, anti-entropy keeps verifying the tables for a while, with exponential
         // backoff. Jitter can extend the last delay by half, and the last session takes time too.
         self.cluster.run_for(2 * self.config.tuning_values().max_sync_delay)?;
-        self.settle_and_forbid_deaths()
+        self.settle()
     }
 
     /// Checks that an idle member sends one ping and one ack per probe interval (SWIM, section
@@ -178,14 +178,8 @@ impl GuaranteeChecker<'_> {
         self.cluster.expect("bounded message load: an idle member only probes", is_bounded)?;
         let is_regular = probes.abs_diff(periods) <= members;
         self.cluster.expect("each member completes one probe in each period", is_regular)?;
-        // The first response of a seed that has returned is followed by a sync.
-        let joins = self
-            .cluster
-            .events()
-            .iter()
-            .filter(|it| matches!(it.event, Event::JoinAccepted { .. }));
         let is_idle = after.repairs == before.repairs
-            && after.syncs <= before.syncs + joins.count() as u64
+            && after.syncs == before.syncs
             && cluster_events(self.cluster).next().is_none();
         self.cluster.expect("an idle cluster repairs nothing and has no events", is_idle)
     }
@@ -211,7 +205,7 @@ impl GuaranteeChecker<'_> {
         let transmits = (self.stat_totals().updates_sent - before.updates_sent) / members;
         let is_logarithmic = (members.ilog2().into()..=MAX_TRANSMITS.into()).contains(&transmits);
         self.cluster.expect("an update is retransmitted, but not forever", is_logarithmic)?;
-        self.settle_and_forbid_deaths()
+        self.settle()
     }
 
     /// Checks that indirect probes succeed when the direct path is broken (SWIM, section 3.1).
@@ -228,7 +222,7 @@ impl GuaranteeChecker<'_> {
         let is_hidden = after.probes_failed == before.probes_failed
             && cluster_events(self.cluster).next().is_none();
         self.cluster.expect("accuracy: a broken link fails no probe", is_hidden)?;
-        self.settle_and_forbid_deaths()
+        self.settle()
     }
 
     /// Checks that a suspect refutes in time (SWIM, section 4.2), and that a member with a local
@@ -261,7 +255,7 @@ impl GuaranteeChecker<'_> {
         self.cluster.expect("accuracy: no death, and no other suspect", is_accurate)?;
         self.cluster
             .expect("a suspect refutes the suspicion", are_tables_up_to_date(self.cluster))?;
-        self.settle_and_forbid_deaths()
+        self.settle()
     }
 
     /// Checks strong completeness, with lower and upper bounds on the detection time (SWIM, section
@@ -297,8 +291,12 @@ impl GuaranteeChecker<'_> {
         // periods (SWIM, section 4.3). The limit also allows time for that probe to fail.
         let limit = self.duration_of_probe_intervals(2 * self.members.len() as u32)
             + 2 * self.config.pause_tolerance;
-        self.cluster
-            .expect_within(limit, expectation, |cluster| cluster_events(cluster).next().is_some())
+        self.cluster.expect_within(limit, expectation, |cluster| {
+            cluster
+                .events()
+                .iter()
+                .any(|it| matches!(it.event, Event::MemberSuspected(_) | Event::MemberDead { .. }))
+        })
     }
 
     /// Restarts a member at incarnation 0, and checks that it refutes its own death and rejoins.
@@ -308,7 +306,7 @@ impl GuaranteeChecker<'_> {
         self.cluster.join(member, seed);
         let limit = self.duration_of_probe_intervals(1) + self.max_gossip_time();
         self.cluster.expect_within(limit, "a restarted member is back", are_tables_up_to_date)?;
-        self.settle_and_forbid_deaths()
+        self.settle()
     }
 
     /// Checks that the two sides of a partition declare each other dead, and then merge again
@@ -331,7 +329,7 @@ impl GuaranteeChecker<'_> {
         let limit = 3 * self.config.reconnect_interval + self.max_suspicion_time();
         self.cluster.expect_within(limit, "a partition heals by itself", are_tables_up_to_date)?;
         self.cluster.run_for(self.duration_of_probe_intervals(OBSERVED_PERIODS))?;
-        self.settle_and_forbid_deaths()
+        self.settle()
     }
 
     /// Checks that a member that leaves gracefully is never reported as dead, even after its
@@ -388,20 +386,14 @@ impl GuaranteeChecker<'_> {
         })
     }
 
-    /// Prepares for the next check by waiting until all members are alive in every table. From then
-    /// on, any death is a violation.
-    fn settle_and_forbid_deaths(&mut self) -> Result<(), Failure> {
+    /// Prepares for the next check by waiting until all members are alive in every table.
+    fn settle(&mut self) -> Result<(), Failure> {
         self.cluster.expect_within(
             self.max_gossip_time(),
             "all members are alive",
             are_tables_up_to_date,
         )?;
         self.cluster.take_events();
-        for &member in &self.members {
-            let process = &self.cluster.processes[member];
-            let Some(node) = &process.node else { continue };
-            self.cluster.oracle.forbid_death(process.id_index, node.incarnation());
-        }
         Ok(())
     }
 
@@ -459,15 +451,11 @@ struct StatTotals {
     syncs: u64,
 }
 
-/// Returns the events since the last check, except for two that can follow an earlier fault at any
-/// time: a clock that jumped can drift past the warning threshold, and a seed that was down
-/// responds only to the next retry. The latter happens once for each seed of a node.
+/// Returns the events since the last check.
 fn cluster_events(cluster: &Cluster) -> impl Iterator<Item = &NodeEvent> {
-    let mut admissions = BTreeSet::new();
-    cluster.events().iter().filter(move |it| match it.event {
-        Event::Warning(Warning::ClockBehind { .. }) => false,
-        Event::JoinAccepted { seed, .. } => !admissions.insert((it.node, seed)),
-        _ => true,
+    cluster.events().iter().filter(|it| {
+        !matches!(it.event, Event::Warning(Warning::ClockBehind { .. }))
+            || !cluster.grants(Exemption::ClockWarning)
     })
 }
 

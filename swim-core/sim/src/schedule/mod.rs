@@ -1,6 +1,5 @@
 //! Schedules: a whole test case as data. A schedule runs once, with every check that applies to it.
 
-mod connected_groups;
 mod event_sequence;
 mod final_checks;
 mod generator;
@@ -20,7 +19,9 @@ use arbitrary::{Arbitrary, Unstructured};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
+use crate::exemption::Exemption;
 use crate::failure::Failure;
+use crate::scenario::Scenario;
 
 pub use final_checks::FinalCheck;
 pub use liveness::Trial;
@@ -121,12 +122,8 @@ impl Schedule {
     }
 
     fn run_once(&self, test: &str, install: &dyn Fn(&mut Cluster)) -> Result<Cluster, Failure> {
-        let mut scenario = self.setup.scenario("");
-        if !self.setup.can_converge(self.id_count()) {
-            // Not every member learns of a new address.
-            scenario.false_deaths_forbidden = false;
-            scenario.checks_lists = false;
-        }
+        // The list oracle alone decides which deaths are wrong.
+        let scenario = Scenario { false_deaths_forbidden: false, ..self.setup.scenario("") };
         let mut cluster = Cluster::new(scenario);
         cluster.observers = Some(Observers::default());
         cluster.replay_command = Some(format!("{REPLAY_VARIABLE}='{self:?}' cargo test {test}"));
@@ -138,13 +135,16 @@ impl Schedule {
     }
 
     fn play(&self, cluster: &mut Cluster) -> Result<(), Failure> {
+        let is_exempt =
+            !self.setup.can_converge(self.id_count()) && cluster.grants(Exemption::SmallTable);
+        cluster.scenario.checks_lists = !is_exempt;
         self.setup.add_members(cluster)?;
         for operation in &self.operations {
             cluster.apply(operation)?;
         }
         if self.id_count() <= self.setup.rows.into() {
             cluster.converge_and_check(&self.final_checks)?;
-        } else if self.setup.can_converge(self.id_count()) {
+        } else if !is_exempt {
             // The final checks need tables with a row for every member.
             cluster.heal_and_converge()?;
         }

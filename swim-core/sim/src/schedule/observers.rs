@@ -9,6 +9,7 @@ use swim_protocol::{Event, Instant, Member, NodeId};
 
 use super::event_sequence::EventImpliedState;
 use crate::cluster::Cluster;
+use crate::exemption::Exemption;
 use crate::network::entry_or_default;
 use crate::oracle::Violation;
 use crate::rule;
@@ -95,30 +96,38 @@ impl Cluster {
     ) -> Result<(), Violation> {
         let rate = MAX_BYTES_PER_SECOND * self.oracle.id_count().div_ceil(7) as u64;
         let [earlier, latest] = observed.backlogs;
-        let budget =
-            rate * elapsed.as_millis() as u64 / 1_000 + BACKLOG_FACTOR * earlier.max(latest);
+        let budget = rate * elapsed.as_millis() as u64 / 1_000;
+        let allowance = BACKLOG_FACTOR * earlier.max(latest);
         let sent = self.node_traffic(index).bytes_out - observed.sent;
         observed.sent += sent;
         observed.backlogs = [latest, self.unread_bytes(index)];
-        require(rule::COST_IS_BOUNDED, "the send rate is bounded", sent <= budget)
+        let is_bounded =
+            sent <= budget || (sent <= budget + allowance && self.grants(Exemption::Backlog));
+        require(rule::COST_IS_BOUNDED, "the send rate is bounded", is_bounded)
     }
 
     fn check_table_of(&self, index: usize, observed: &Observed) -> Result<(), Violation> {
         let Some(node) = self.node(index) else { return Ok(()) };
-        check_events_add_up(node, &observed.reported)?;
+        check_events_add_up(self, node, &observed.reported)?;
         check_memory(node, self.processes[index].max_rows)?;
         check_exclusion_cap(node, self.id(0))
     }
 }
 
 fn check_events_add_up(
+    cluster: &Cluster,
     node: &SimNode,
     reported: &BTreeMap<NodeId, EventImpliedState>,
 ) -> Result<(), Violation> {
     let listed = node.members().map(|member| member.id);
     for id in listed.chain(reported.keys().copied()).filter(|&id| id != node.id()) {
         let state = reported.get(&id).copied().unwrap_or_default();
-        if !state.matches_status(node.member(id).map(|member| member.status)) {
+        let status = node.member(id).map(|member| member.status);
+        let is_unreported =
+            status.is_some_and(|it| !it.is_live() && state != EventImpliedState::Gone(it));
+        if !state.matches_status(status)
+            || (is_unreported && !cluster.grants(Exemption::SilentTombstone))
+        {
             let expected = "the events end in the status that a query returns";
             return Err(Violation::WrongEvents { id, expected });
         }

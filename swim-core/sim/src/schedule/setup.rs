@@ -15,9 +15,8 @@ use crate::name::Name;
 use crate::scenario::{CheckLevel, EpochSource, Scenario};
 use crate::storage;
 
-/// In larger clusters, member lists are not followed during faults, and packets are only sampled.
-/// These checks are quadratic, and `PROTOCOL.md` states its time limits for small clusters.
-const MAX_FOLLOWED_MEMBERS: u8 = 29;
+/// In larger clusters, packets and rows are only sampled, to save time.
+const MAX_FULLY_CHECKED_MEMBERS: u8 = 29;
 /// Partial views with fewer rows need not stay connected, so their tables do not converge.
 const MIN_PARTIAL_ROWS: u8 = 12;
 const SERVER_METADATA_LEN: usize = 16;
@@ -141,15 +140,15 @@ impl Setup {
             Preset::LanFast => (Config::lan_fast(), self.max_delay_millis.min(50)),
             Preset::Local => (Config::local(), self.max_delay_millis),
         };
-        let is_followed = self.members <= MAX_FOLLOWED_MEMBERS;
+        let is_small = self.members <= MAX_FULLY_CHECKED_MEMBERS;
         Scenario {
             config: preset.with_tombstone_timeout(Config::local().tombstone_timeout),
             keys: self.is_encrypted.then_some(one_key),
             epochs: self.epochs,
             link: Link::lan().with_reordering(Duration::from_millis(max_delay_millis.into())),
             max_drift_ppm: self.max_drift_ppm.into(),
-            checks: if is_followed { CheckLevel::Full } else { CheckLevel::Light },
-            checks_lists: is_followed,
+            checks: if is_small { CheckLevel::Full } else { CheckLevel::Light },
+            checks_lists: true,
             ..Scenario::new(name, self.seed, storage)
         }
     }

@@ -3,6 +3,8 @@
 //! ```sh
 //! SWIM_SEED=0..30000 cargo test --test cluster for_any_schedule -- --nocapture
 //! ```
+//!
+//! With `SWIM_REVOKE="Shared ID"`, it finds the schedules that need this exemption.
 
 use std::cell::Cell;
 use std::fs;
@@ -16,7 +18,8 @@ use std::{panic, thread};
 use swim_protocol::AcceptedPacket;
 use swim_protocol::layer::{Context, Layer};
 use swim_sim::{
-    Cluster, Failure, Name, Operation, Schedule, SimAddress, SimStorage, test_rng_seeds,
+    Cluster, Coverage, Exemption, Failure, Name, Operation, Schedule, SimAddress, SimStorage,
+    test_rng_seeds,
 };
 
 /// The arguments of `cargo test` that select the search.
@@ -25,6 +28,10 @@ const SEARCH: &str = "--test cluster for_any_schedule";
 const BATCH_LEN: u64 = 1_000;
 /// Shrinking takes a hundred runs, so further failures are only listed.
 const MAX_SHRUNK: usize = 10;
+/// A search of at least one batch must check each guarantee in this share of its schedules.
+const MIN_CHECKED_PERCENT: usize = 10;
+/// How many seeds the saved schedule of an exemption gets to need it.
+const MAX_EXEMPTION_SEEDS: u64 = 300;
 
 /// All seeds run, so that a long search shows how many cases fail.
 #[test]
@@ -37,24 +44,32 @@ fn the_guarantees_hold_for_any_schedule() {
     }
     let seeds = test_rng_seeds(0..500);
     let failed = Mutex::new(Vec::new());
+    let coverage = Mutex::new(Coverage::default());
     for first in seeds.clone().step_by(BATCH_LEN as usize) {
         let batch = first..seeds.end.min(first + BATCH_LEN);
-        in_parallel(batch.clone(), |seed| try_seed(seed, &failed));
+        in_parallel(batch.clone(), |seed| match run(&Schedule::from_seed(seed)) {
+            Ok(cluster) => coverage.lock().unwrap().add(&cluster),
+            Err(failure) => report(seed, &failure, &failed),
+        });
         println!("seeds {}..{}: {} failed", seeds.start, batch.end, failed.lock().unwrap().len());
     }
+    let coverage = coverage.into_inner().unwrap();
+    print!("{coverage}");
     let failed = failed.into_inner().unwrap();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+    if seeds.end - seeds.start >= BATCH_LEN {
+        let rare = coverage.guarantees_below(MIN_CHECKED_PERCENT);
+        assert!(rare.is_empty(), "too few schedules check these guarantees: {rare:?}");
+    }
 }
 
-fn try_seed(seed: u64, failed: &Mutex<Vec<u64>>) {
-    let schedule = Schedule::from_seed(seed);
-    let Err(failure) = run(&schedule) else { return };
+fn report(seed: u64, failure: &Failure, failed: &Mutex<Vec<u64>>) {
     println!("seed {seed} fails {}", failure.to_string().lines().next().unwrap());
     let mut failed = failed.lock().unwrap();
     failed.push(seed);
     if failed.len() <= MAX_SHRUNK {
         drop(failed);
-        let (schedule, failure) = shrink(schedule, &failure);
+        let (schedule, failure) = shrink(Schedule::from_seed(seed), failure);
         let name = format!("seed_{seed}.ron");
         println!("\nseed {seed}, shrunk and saved as {name}: {failure}");
         fs::write(saved_cases().join(name), format!("{schedule:#?}\n")).unwrap();
@@ -62,7 +77,15 @@ fn try_seed(seed: u64, failed: &Mutex<Vec<u64>>) {
 }
 
 fn run(schedule: &Schedule) -> Result<Cluster, Failure> {
-    schedule.run_in_test(SEARCH, &|_| {})
+    let Ok(name) = std::env::var("SWIM_REVOKE") else {
+        return schedule.run_in_test(SEARCH, &|_| {});
+    };
+    let found = Exemption::ALL.iter().find(|(_, known)| *known == name);
+    run_without(found.expect("SWIM_REVOKE names an exemption").0, schedule)
+}
+
+fn run_without(exemption: Exemption, schedule: &Schedule) -> Result<Cluster, Failure> {
+    schedule.run_in_test(SEARCH, &|cluster| cluster.revoke(exemption))
 }
 
 /// Returns a simple schedule that breaks the same rule, and its failure.
@@ -126,6 +149,31 @@ fn the_schedules_that_once_failed_pass() {
         }
     }
     assert!(failed.is_empty(), "these schedules fail: {failed:#?}");
+}
+
+#[test]
+fn each_exemption_has_a_schedule_that_needs_it() {
+    let mut unneeded = Vec::new();
+    for &(exemption, name) in Exemption::ALL {
+        let file = format!("../exemptions/{}.ron", name.to_lowercase().replace(' ', "_"));
+        let text = fs::read_to_string(saved_cases().join(&file)).expect(&file);
+        if !needs(text.parse().expect(&file), exemption) {
+            unneeded.push(name);
+        }
+    }
+    assert!(unneeded.is_empty(), "remove these, or find new cases with SWIM_REVOKE: {unneeded:?}");
+}
+
+/// Also tries the following seeds, because most changes to the core shift its random choices.
+fn needs(mut schedule: Schedule, exemption: Exemption) -> bool {
+    for _ in 0..MAX_EXEMPTION_SEEDS {
+        if run_without(exemption, &schedule).is_err() {
+            run(&schedule).unwrap();
+            return true;
+        }
+        schedule.setup.seed += 1;
+    }
+    false
 }
 
 fn saved_cases() -> PathBuf {

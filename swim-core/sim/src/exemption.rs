@@ -1,0 +1,61 @@
+//! The exemptions from the guarantees, which `PROTOCOL.md` states under the same names.
+//!
+//! An oracle that is about to overlook something asks [`Cluster::grants`] first. A test can
+//! therefore revoke one exemption, and show that its saved schedule fails without it.
+
+use super::cluster::Cluster;
+
+/// Defines the variants, their list and their names together, so that a test cannot miss one.
+macro_rules! exemptions {
+    ($($variant:ident = $name:literal,)+) => {
+        /// A situation in which a guarantee does not hold.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Exemption {
+            $(#[doc = $name] $variant,)+
+        }
+
+        impl Exemption {
+            /// Every exemption, with its name in `PROTOCOL.md`.
+            pub const ALL: &[(Self, &str)] = &[$((Self::$variant, $name),)+];
+        }
+    };
+}
+
+exemptions! {
+    SharedId = "Shared ID",
+    SmallTable = "Small table",
+    SilentTombstone = "Silent tombstone",
+    UnorderedRestart = "Unordered restart",
+    SimultaneousMoves = "Simultaneous moves",
+    MissedMove = "Missed move",
+    Eviction = "Eviction",
+    Flapping = "Flapping",
+    BrokenLinks = "Broken links",
+    NewPeer = "New peer",
+    ReturnTime = "Return time",
+    EarlyDeath = "Early death",
+    EarlierIsolation = "Earlier isolation",
+    SimultaneousDeath = "Simultaneous death",
+    DeathAfterLeave = "Death after a leave",
+    UninformedRelays = "Uninformed relays",
+    LeaveInIsolation = "Leave in an isolation",
+    Strangers = "Strangers",
+    Search = "Search",
+    TooManyLostPeers = "Too many lost peers",
+    SupersededPeer = "Superseded peer",
+    SoleSurvivor = "Sole survivor",
+    Backlog = "Backlog",
+    ClockWarning = "Clock warning",
+}
+
+impl Cluster {
+    /// Makes the oracles check the guarantees without this exemption.
+    #[doc(hidden)]
+    pub fn revoke(&mut self, exemption: Exemption) {
+        self.revoked = Some(exemption);
+    }
+
+    pub(super) fn grants(&self, exemption: Exemption) -> bool {
+        self.revoked != Some(exemption)
+    }
+}

@@ -1,0 +1,147 @@
+//! Checks the guarantee "Isolation is noticed".
+//!
+//! The network decides whether a node is cut off. Its peers are those that it lists from then on,
+//! and they keep counting when it declares them dead, because that is what a node does that fails
+//! to notice its isolation.
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+
+use swim_protocol::{DeathCause, Event, Instant, NodeId};
+
+use super::cluster::Cluster;
+use super::exemption::Exemption;
+use super::list_oracle::MAX_DETECTION_TIME;
+use super::oracle::Violation;
+use super::rule;
+use super::scenario::SimAddress;
+
+/// A single silent peer is declared dead as usual.
+const MIN_SILENT_PEERS: usize = 2;
+
+/// What the oracle has observed of one process.
+#[derive(Debug, Default)]
+pub(super) struct IsolationHistory {
+    /// The awake peers of a node that is cut off, and since when each has been one.
+    silent_peers: BTreeMap<NodeId, Instant>,
+    /// When the node last became isolated, by its own clock.
+    isolated_at: Instant,
+    /// When the isolation began whose timeout is running, by the same clock.
+    withheld_since: Instant,
+    /// Whether deaths were still withheld at the last event outside an isolation.
+    has_withheld_deaths: bool,
+    /// The members that were last reported as left.
+    reported_left: BTreeSet<NodeId>,
+}
+
+impl IsolationHistory {
+    pub fn remove_peer(&mut self, id: NodeId) {
+        self.silent_peers.remove(&id);
+    }
+}
+
+impl Cluster {
+    /// Checks that a node that has been cut off for long enough is isolated.
+    pub(super) fn check_isolation_is_noticed(&mut self, observer: usize) -> Result<(), Violation> {
+        let cut_off_for = self.time_without_peers(observer);
+        let process = &mut self.processes[observer];
+        let Some(node) = &process.node else { return Ok(()) };
+        let silent_peers = &mut process.isolation.silent_peers;
+        if cut_off_for.is_zero() {
+            silent_peers.clear();
+            return Ok(());
+        }
+        for peer in node.members().filter(|it| it.id != node.id() && it.status.is_live()) {
+            if peer.asleep {
+                silent_peers.remove(&peer.id);
+            } else {
+                silent_peers.entry(peer.id).or_insert(self.now);
+            }
+        }
+        let silences = silent_peers.values().map(|&at| self.now.saturating_duration_since(at));
+        let overdue = silences.filter(|&silence| silence.min(cut_off_for) >= MAX_DETECTION_TIME);
+        if overdue.count() < MIN_SILENT_PEERS {
+            return Ok(());
+        }
+        let rule = rule::ISOLATION_IS_NOTICED;
+        self.covered_rules.insert(rule);
+        if node.is_isolated() {
+            return Ok(());
+        }
+        Err(Violation::Broken { rule, expected: "a node without responses is isolated" })
+    }
+
+    /// Checks that an isolated node reports no death before its isolation timeout.
+    pub(super) fn check_isolation_after_event(
+        &mut self,
+        observer: usize,
+        event: &Event<SimAddress>,
+    ) -> Result<(), Violation> {
+        self.update_isolation_history(observer, event);
+        let Event::MemberDead { id, cause } = *event else { return Ok(()) };
+        if self.is_death_before_lost_contact(observer, id) && self.grants(Exemption::EarlyDeath) {
+            self.processes[observer].isolation.remove_peer(id);
+        }
+        if self.may_report_death(observer, id, cause) {
+            return Ok(());
+        }
+        Err(Violation::DeathInIsolation(id))
+    }
+
+    fn update_isolation_history(&mut self, observer: usize, event: &Event<SimAddress>) {
+        let now = self.local_time(observer);
+        let process = &mut self.processes[observer];
+        let Some(node) = &process.node else { return };
+        let history = &mut process.isolation;
+        match *event {
+            Event::MemberJoined(id) => _ = history.reported_left.remove(&id),
+            Event::MemberLeft(id) => {
+                history.reported_left.insert(id);
+                history.remove_peer(id);
+            }
+            Event::MemberForgotten(id) => history.remove_peer(id),
+            Event::Isolated => {
+                history.isolated_at = now;
+                if !history.has_withheld_deaths {
+                    history.withheld_since = now;
+                }
+                history.has_withheld_deaths = true;
+            }
+            _ => {}
+        }
+        if history.has_withheld_deaths && !node.is_isolated() {
+            history.has_withheld_deaths = node.members().any(|member| member.withheld);
+        }
+    }
+
+    fn is_death_before_lost_contact(&self, observer: usize, id: NodeId) -> bool {
+        let since = self.processes[observer].isolation.silent_peers.get(&id);
+        since.is_some_and(|&at| {
+            self.time_since(at).min(self.time_without_peers(observer)) < self.lost_contact_time()
+        })
+    }
+
+    fn lost_contact_time(&self) -> Duration {
+        4 * self.scenario.config.pause_tolerance.max(self.scenario.config.probe_interval)
+    }
+
+    fn may_report_death(&self, observer: usize, id: NodeId, cause: DeathCause) -> bool {
+        let Some(node) = self.node(observer) else { return true };
+        let history = &self.processes[observer].isolation;
+        let now = self.local_time(observer);
+        let timeout = node.config().isolation_timeout;
+        if !node.is_isolated() || now >= history.isolated_at.saturating_add(timeout) {
+            return true;
+        }
+        let exemption = if history.reported_left.contains(&id) {
+            Exemption::DeathAfterLeave
+        } else if cause != DeathCause::Isolation && now == history.isolated_at {
+            Exemption::SimultaneousDeath
+        } else if now >= history.withheld_since.saturating_add(timeout) {
+            Exemption::EarlierIsolation
+        } else {
+            return false;
+        };
+        self.grants(exemption)
+    }
+}
