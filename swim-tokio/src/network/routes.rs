@@ -9,6 +9,9 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use swim_protocol::Instant;
+use swim_protocol::layer::AckId;
+
 use super::allow::IpAllowList;
 use super::normalize_address;
 use crate::sync::NonPoisoningMutex;
@@ -123,9 +126,24 @@ pub(crate) struct ReachabilityCache {
     interface: AtomicU32,
     /// Maps the advertised address of a member to the source address of its packets, if their IP
     /// versions differ.
-    observed_source: NonPoisoningMutex<BTreeMap<SocketAddr, SocketAddr>>,
+    observed_source: NonPoisoningMutex<BTreeMap<SocketAddr, ObservedSource>>,
     /// The error of the latest send to each address, if that send failed.
     send_errors: NonPoisoningMutex<BTreeMap<SocketAddr, io::ErrorKind>>,
+}
+
+#[derive(Debug)]
+struct ObservedSource {
+    address: SocketAddr,
+    check: Option<SourceCheck>,
+}
+
+/// A ping that tests whether a member still responds from its observed source.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SourceCheck {
+    /// `None` once the ack has arrived.
+    pub pending_ack: Option<AckId>,
+    /// Until then, other sources are ignored, which also limits the rate of the pings.
+    pub ends_at: Instant,
 }
 
 impl ReachabilityCache {
@@ -159,15 +177,32 @@ impl ReachabilityCache {
 
     /// Records that a member that advertises `advertised` sent a packet from `from`. If the IP
     /// versions differ, the member is dual-stack, and this host may be able to reach only `from`.
-    pub(crate) fn record_observed_source(&self, advertised: SocketAddr, from: SocketAddr) {
+    ///
+    /// The packet may be a replay, so a known source is only replaced once it has failed a check,
+    /// as in QUIC (RFC 9000, section 9.3.3). `ack` is the ack in the packet. `start_check` pings
+    /// the member, or returns `None` if the member is not expected to respond.
+    pub(crate) fn record_observed_source(
+        &self,
+        advertised: SocketAddr,
+        from: SocketAddr,
+        ack: Option<AckId>,
+        now: Instant,
+        start_check: impl FnOnce() -> Option<SourceCheck>,
+    ) {
         if advertised.is_ipv4() == from.is_ipv4() {
             return;
         }
         let mut observed = self.observed_source.lock();
+        let known = observed.entry(advertised).or_insert(ObservedSource::new(from));
         // A join request may come from a temporary port, which must not replace the usual one.
-        let is_usual = |source: &SocketAddr| source.port() == advertised.port();
-        if is_usual(&from) || !observed.get(&advertised).is_some_and(is_usual) {
-            observed.insert(advertised, from);
+        let mut usual = from;
+        usual.set_port(advertised.port());
+        if from == known.address {
+            known.record_ack(ack);
+        } else if from == usual && from.ip() == known.address.ip() {
+            *known = ObservedSource::new(from);
+        } else if known.address != usual {
+            known.replace_if_unresponsive(from, now, start_check);
         }
         if observed.len() > MAX_OBSERVED_SOURCES {
             observed.pop_first();
@@ -177,14 +212,14 @@ impl ReachabilityCache {
     /// Returns the source address observed for a member, as a fallback if this host cannot send to
     /// the advertised address.
     pub(crate) fn observed_source(&self, advertised: SocketAddr) -> Option<SocketAddr> {
-        self.observed_source.lock().get(&advertised).copied()
+        self.observed_source.lock().get(&advertised).map(|source| source.address)
     }
 
     /// Maps an [observed](Self::observed_source) source address back to the address that the member
     /// advertises. Other addresses are returned unchanged.
     pub(crate) fn advertised_address_for(&self, address: SocketAddr) -> SocketAddr {
         let observed = self.observed_source.lock();
-        let advertised = observed.iter().find(|(_, from)| **from == address);
+        let advertised = observed.iter().find(|(_, source)| source.address == address);
         advertised.map_or(address, |(advertised, _)| *advertised)
     }
 
@@ -203,6 +238,36 @@ impl ReachabilityCache {
     /// Returns the error of the latest send to `to`, or `None` if no failure is recorded.
     pub(crate) fn last_send_error(&self, to: SocketAddr) -> Option<io::ErrorKind> {
         self.send_errors.lock().get(&to).copied()
+    }
+}
+
+impl ObservedSource {
+    fn new(address: SocketAddr) -> Self {
+        Self { address, check: None }
+    }
+
+    fn record_ack(&mut self, ack: Option<AckId>) {
+        if let Some(check) = &mut self.check
+            && check.pending_ack == ack
+        {
+            check.pending_ack = None;
+        }
+    }
+
+    fn replace_if_unresponsive(
+        &mut self,
+        other: SocketAddr,
+        now: Instant,
+        start_check: impl FnOnce() -> Option<SourceCheck>,
+    ) {
+        match self.check {
+            Some(check) if now < check.ends_at => {}
+            Some(check) if check.pending_ack.is_some() => *self = Self::new(other),
+            _ => match start_check() {
+                Some(check) => self.check = Some(check),
+                None => *self = Self::new(other),
+            },
+        }
     }
 }
 
@@ -283,17 +348,33 @@ mod tests {
         let routes = ReachabilityCache::default();
         let (v4, v6, other) =
             (address("10.0.0.1:7"), address("[fd00::1]:7"), address("10.0.0.2:7"));
-        routes.record_observed_source(v4, v6);
-        routes.record_observed_source(other, v4);
+        routes.record_observed_source(v4, v6, None, Instant::ZERO, || None);
+        routes.record_observed_source(other, v4, None, Instant::ZERO, || None);
         assert_eq!((routes.observed_source(v4), routes.observed_source(other)), (Some(v6), None));
         assert_eq!(
             (routes.advertised_address_for(v6), routes.advertised_address_for(other)),
             (v4, other)
         );
         for port in 1..=MAX_OBSERVED_SOURCES as u16 {
-            routes.record_observed_source(SocketAddr::new(other.ip(), port), v6);
+            routes.record_observed_source(
+                SocketAddr::new(other.ip(), port),
+                v6,
+                None,
+                Instant::ZERO,
+                || None,
+            );
         }
         assert_eq!(routes.observed_source.lock().len(), MAX_OBSERVED_SOURCES);
+    }
+
+    #[test]
+    fn the_advertised_port_is_preferred_to_a_temporary_one() {
+        let routes = ReachabilityCache::default();
+        let [v6, usual, temporary] = ["[fd00::1]:7", "10.0.0.1:7", "10.0.0.1:8"].map(address);
+        for (from, expected) in [(temporary, temporary), (usual, usual), (temporary, usual)] {
+            routes.record_observed_source(v6, from, None, Instant::ZERO, || panic!("no check"));
+            assert_eq!(routes.observed_source(v6), Some(expected));
+        }
     }
 
     #[test]

@@ -114,34 +114,38 @@ impl DatagramSocket {
         to: SocketAddr,
         counters: &NonPoisoningMutex<SocketStats>,
     ) -> bool {
-        let mut address = self.to_os_address(to);
+        let mut result = self.send_with_retries(packet, to);
+        // Congestion and a flood of ICMP errors do not mean that this host has no route.
+        if let Err(error) = result
+            && !matches!(error, io::ErrorKind::WouldBlock | io::ErrorKind::ConnectionRefused)
+            && let Some(observed) = self.routes.observed_source(to)
+        {
+            result = self.send_with_retries(packet, observed);
+        }
+        if result == Err(io::ErrorKind::WouldBlock) {
+            counters.lock().datagrams_dropped += 1;
+            return false;
+        }
+        if result.is_ok() || !self.is_secondary {
+            self.routes.record_send_result(to, result);
+        }
+        if result.is_err() {
+            counters.lock().send_errors += 1;
+        }
+        true
+    }
+
+    fn send_with_retries(&self, packet: &[u8], to: SocketAddr) -> Result<(), io::ErrorKind> {
+        let address = self.to_os_address(to);
         let mut failure = io::ErrorKind::Other;
         for _ in 0..MAX_SEND_ATTEMPTS {
-            match self.try_io(Interest::WRITABLE, |std_socket| std_socket.send_to(packet, address))
-            {
-                Ok(_) => {
-                    self.routes.record_send_result(to, Ok(()));
-                    return true;
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    counters.lock().datagrams_dropped += 1;
-                    return false;
-                }
-                // The error is often a "port unreachable" for an earlier datagram, in which case
-                // the current datagram was not sent. Any other error means that this host has no
-                // route to the address.
-                Err(error) => {
-                    failure = error.kind();
-                    let observed = self.routes.observed_source(to);
-                    address = observed.map_or(address, |observed| self.to_os_address(observed));
-                }
+            match self.try_io(Interest::WRITABLE, |socket| socket.send_to(packet, address)) {
+                Ok(_) => return Ok(()),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(error.kind()),
+                Err(error) => failure = error.kind(),
             }
         }
-        if !self.is_secondary {
-            self.routes.record_send_result(to, Err(failure));
-        }
-        counters.lock().send_errors += 1;
-        true
+        Err(failure)
     }
 
     fn new(std_socket: std::net::UdpSocket) -> io::Result<Self> {
@@ -268,6 +272,9 @@ impl EphemeralJoinSocket {
 mod tests {
     use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6};
 
+    #[cfg(target_os = "linux")]
+    use swim_protocol::Instant;
+
     use super::*;
 
     fn address(text: &str) -> SocketAddr {
@@ -390,6 +397,27 @@ mod tests {
                 assert_eq!(wait_for_errors(&datagrams, 1).await, [unreachable(v6)], "{bind}");
             }
         }
+        assert_eq!(counters.lock().send_errors, 0);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_pending_icmp_error_does_not_divert_a_datagram_to_the_observed_source() {
+        let counters = NonPoisoningMutex::<SocketStats>::default();
+        let datagrams = DatagramSocket::open(address("127.0.0.1:0")).unwrap();
+        let peer = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let to = peer.local_addr().unwrap();
+        // An IPv4 socket cannot send there, so a diverted datagram would count as an error.
+        datagrams.routes.record_observed_source(
+            to,
+            address("[::1]:7"),
+            None,
+            Instant::ZERO,
+            || None,
+        );
+        send_to_closed_port(&datagrams, Ipv4Addr::LOCALHOST.into(), &counters);
+        datagrams.readable().await.unwrap();
+        datagrams.try_send(PING, to, &counters);
         assert_eq!(counters.lock().send_errors, 0);
     }
 

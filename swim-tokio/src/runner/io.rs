@@ -8,13 +8,15 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_protocol::driver::{AddressSource, Discovery};
-use swim_protocol::{Instant, Layered, Transmit};
+use swim_protocol::{AcceptedPacket, Instant, Layered, Transmit};
 use tokio::task;
 
 use super::Runner;
 use super::extension::Extension;
 use crate::events::Update;
+use crate::network::routes::{ReachabilityCache, SourceCheck};
 use crate::network::{DatagramInfo, PortUnreachable, SocketOrTransport};
+use crate::table::{Context, Node};
 
 /// The number of datagrams to read before yielding to other tasks.
 const BATCH_LEN: usize = 128;
@@ -156,11 +158,7 @@ impl Runner {
         let accepted =
             Layered::new(&mut self.node, &mut self.layers).handle_datagram(from, datagram, now);
         if let Ok(received) = &accepted {
-            // The sender may not be listed yet, but its challenge needs a route.
-            let listed = || self.node.member(received.sender)?.address;
-            if let Some(advertised) = received.advertised_address().or_else(listed) {
-                self.shared.local.routes.record_observed_source(advertised, from);
-            }
+            record_source(&mut self.node, &self.shared.local.routes, received, from, now);
             if was_alone {
                 self.offer_route([from], AddressSource::Route);
             }
@@ -231,6 +229,25 @@ impl Runner {
     }
 }
 
+/// Offers the source of a packet as the fallback route to its sender.
+fn record_source(
+    node: &mut Node,
+    routes: &ReachabilityCache,
+    received: &AcceptedPacket<'_>,
+    from: SocketAddr,
+    now: Instant,
+) {
+    // The sender may not be listed yet, but its challenge needs a route.
+    let advertised =
+        received.advertised_address().or_else(|| node.member(received.sender)?.address);
+    let Some(advertised) = advertised else { return };
+    routes.record_observed_source(advertised, from, received.ack_id(), now, || {
+        let ack = Context::new(node, now).ping(received.sender, now).ok()?;
+        let ends_at = now.saturating_add(node.config().probe_timeout);
+        Some(SourceCheck { pending_ack: Some(ack), ends_at })
+    });
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::time;
@@ -252,6 +269,41 @@ mod tests {
         assert_eq!(runner.node.stats().rejected_malformed, 0);
         for from in [public(1), public(3)] {
             assert_eq!(events.next().await, Some(Update::PublicPacketDropped { from }));
+        }
+    }
+
+    /// Only Linux has several loopback addresses by default.
+    #[cfg(target_os = "linux")]
+    #[tokio::test(start_paused = true)]
+    async fn a_fallback_route_moves_only_if_it_has_stopped_working() {
+        use swim_protocol::encryption::{Key, KeyRing};
+
+        let member = |name| crate::Swim::builder(name).keys(KeyRing::new(Key::new([7; 32])));
+        let (_, mut seed) = member("seed").bind("127.0.0.1:0").build().await.unwrap();
+        let peer = member("peer").bind("127.0.0.2:0").advertise("[fd00::2]:0".parse().unwrap());
+        let (handle, mut peer) = peer.build().await.unwrap();
+        let genuine = handle.local_addr();
+        let outsider = SocketAddr::from(([127, 0, 0, 9], genuine.port()));
+        peer.node.join(seed.node.address(), peer.clock.now()).unwrap();
+        peer.fire_timers(peer.clock.now());
+        let mut join = [0; 1_400];
+        let len = seed.channel.try_recv(&mut join).unwrap().len;
+
+        // Each step replays the request: its source, the route after it, and whether the peer runs.
+        let moved = SocketAddr::from(([127, 0, 0, 3], genuine.port()));
+        let admission = [(outsider, outsider, true), (genuine, genuine, true)];
+        let attack = [(outsider, genuine, true); 6];
+        let change = [(moved, genuine, false), (genuine, genuine, false), (moved, moved, false)];
+        for (from, expected, is_running) in [&admission[..], &attack, &change].concat() {
+            seed.recv_buffer[..len].copy_from_slice(&join[..len]);
+            seed.handle_datagram(DatagramInfo { len, from, is_broadcast: false });
+            let route = seed.shared.local.routes.observed_source(handle.advertised_addr());
+            assert_eq!(route, Some(expected), "after a packet from {from}");
+            if is_running {
+                peer.receive_all().await;
+                seed.receive_all().await;
+            }
+            time::advance(seed.node.config().probe_timeout * 2 / 3).await;
         }
     }
 
