@@ -81,8 +81,8 @@ pub enum StartError {
     /// The system's random number generator failed.
     #[error("the system's random number generator failed")]
     NoRandomness(#[source] io::Error),
-    /// The protocol configuration has a value that is out of range.
-    #[error("invalid protocol configuration")]
+    /// The protocol configuration, the metadata or the advertised address is invalid.
+    #[error(transparent)]
     Node(#[from] InitError),
 }
 

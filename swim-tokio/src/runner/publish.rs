@@ -231,6 +231,7 @@ mod tests {
 
     use super::*;
     use crate::Builder;
+    use crate::runner::commands::call_runner;
 
     /// Makes `node` receive a packet in which member 1 reports itself alive at `incarnation`.
     fn introduce(node: &mut Node, incarnation: u16) {
@@ -242,6 +243,17 @@ mod tests {
         assert!(writer.write_update(&Update::alive(id, NodeInfo::new(incarnation, address))));
         let len = writer.finish();
         node.handle_datagram(address, &mut packet[..len], Instant::ZERO).unwrap();
+    }
+
+    /// On another thread, the caller can resume before the runner takes its next step.
+    #[tokio::test]
+    async fn a_command_publishes_other_members_before_it_replies() {
+        let (swim, mut runner) = Builder::default().bind("127.0.0.1:0").build().await.unwrap();
+        let commands = runner.command_sender.clone();
+        let call = call_runner(&commands, |runner| introduce(&mut runner.node, 0));
+        let execute = async { runner.commands.recv().await.unwrap()(&mut runner) };
+        assert_eq!(tokio::join!(call, execute).0, Ok(()));
+        assert!(swim.member(NodeId::new(1)).is_some());
     }
 
     #[tokio::test]

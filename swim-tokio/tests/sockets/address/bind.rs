@@ -46,6 +46,12 @@ async fn an_invalid_config_starts_no_member_and_releases_the_port() {
 }
 
 #[tokio::test]
+async fn long_metadata_is_not_blamed_on_the_config() {
+    let error = builder("long").metadata(vec![0; 600]).build().await.expect_err("too long");
+    assert!(error.to_string().contains("metadata"), "{error}");
+}
+
+#[tokio::test]
 async fn a_member_bound_to_all_addresses_advertises_one_of_them() {
     let bind = "0.0.0.0:0";
     let peer = Peer::start(builder("everywhere").bind(bind)).await;
