@@ -54,6 +54,21 @@ fn a_board_whose_link_is_down_reports_all_deaths_after_the_isolation_timeout() {
 }
 
 #[test]
+fn a_link_outage_is_not_taken_for_a_stall_with_fast_settings() {
+    for preset in [Config::lan(), Config::lan_fast(), Config::wan(), Config::radio()] {
+        let config = preset
+            .with_probe_interval(Duration::from_millis(200))
+            .with_pause_tolerance(Duration::from_millis(500));
+        let mut world = World::new(1);
+        let swim = world.cluster(3, config)[0].swim;
+        world.run_for(secs(3));
+        world.hub.set_link(1, false);
+        world.run_until(secs(10), || swim.is_isolated());
+        assert_eq!(swim.stats().stalls, 0);
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_board_whose_link_is_down_reports_no_death_until_it_has_contact_again() {
     let mut world = World::new(1);
