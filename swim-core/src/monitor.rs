@@ -311,8 +311,7 @@ impl<A: Address, S: Storage> Layer<A, S> for Monitor {
 ///
 /// A healthy member reaches a given φ on about one ping in 10<sup>φ</sup>. The customary threshold
 /// is 8.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Phi(u32);
 
 impl Phi {
@@ -341,6 +340,19 @@ impl Phi {
 impl fmt::Display for Phi {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{:02}", self.0 / 100, self.0 % 100)
+    }
+}
+
+impl fmt::Debug for Phi {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Phi({self})")
+    }
+}
+
+#[cfg(feature = "defmt")]
+impl defmt::Format for Phi {
+    fn format(&self, f: defmt::Formatter<'_>) {
+        defmt::write!(f, "Phi({=u32}.{=u32:02})", self.0 / 100, self.0 % 100);
     }
 }
 

@@ -36,7 +36,7 @@ pub trait Transport {
     /// Sends a datagram, and completes when the link has transmitted or accepted it.
     ///
     /// The runner never cancels this future, and neither receives nor runs timers meanwhile. Do not
-    /// wait for a destination that may be dead.
+    /// wait for a destination that may be dead. On a [slow link](crate#stalls), queue the datagram.
     ///
     /// # Errors
     ///

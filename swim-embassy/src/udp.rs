@@ -52,6 +52,9 @@ impl<'d> UdpTransport<'d, SocketAddr> {
     ///
     /// All members and seeds need IPv6 addresses. Datagrams to IPv4 addresses are dropped.
     ///
+    /// Public addresses are not filtered, so a device with a global address needs encryption keys
+    /// or a firewall. Otherwise, any host can join it, or use it to amplify traffic at a victim.
+    ///
     /// # Errors
     ///
     /// Returns a [`BindError`] if the socket is already bound.

@@ -32,8 +32,11 @@ impl defmt::Format for KeyId {
     }
 }
 
-/// The packet number of an encrypted packet. A sender never reuses a packet number with the same
-/// key, and its packet numbers keep increasing, even across restarts.
+/// The packet number of an encrypted packet. The numbers of one process increase with each packet
+/// that it sends with the same key.
+///
+/// A restarted process can repeat the numbers of its predecessor, or use lower ones, until it has
+/// learned the cluster's time and the next second has begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PacketNumber {
     /// The ID of the key that encrypted the packet.

@@ -26,6 +26,7 @@ fn phi_rises_by_one_for_each_quarter_interval_and_an_ack_resets_it() {
     assert_eq!(pair.phi(), Phi::ZERO);
     pair.run(110);
     assert_eq!(pair.phi(), Phi::from_hundredths(440));
+    assert_eq!(format!("{0} {0:?}", pair.phi()), "4.40 Phi(4.40)");
     pair.run(90);
     assert_eq!(pair.phi(), EIGHT);
     assert_eq!(pair.monitor.timeout_for_phi(EIGHT), 2 * INTERVAL);

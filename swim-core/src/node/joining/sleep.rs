@@ -39,6 +39,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// calling it. The node wakes on the first input after `duration`, including a call to
     /// [`handle_timeout`](Self::handle_timeout).
     ///
+    /// Layers are not paused. They can send packets for as long as the driver polls them.
+    ///
     /// The other members resume probing this node [`sleep_margin`](crate::Config::sleep_margin)
     /// after the sleep ends. Call this method again to announce a new duration.
     ///

@@ -117,6 +117,7 @@ fn a_seed_that_is_leaving_or_has_left_rejects_joins() {
         world.run(0);
         let refused = Event::JoinRejected { seed: A, reason: RejectReason::Leaving };
         assert!(world.events(C).contains(&refused));
+        assert_eq!(refused.to_string(), format!("the seed at {A} is leaving the cluster"));
         world.run(6_000);
         assert!(world.act(C, |twin, _| twin.cancel_join(A)));
         assert_eq!(world.node(A).lifecycle(), Lifecycle::Left);
