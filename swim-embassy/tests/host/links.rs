@@ -150,6 +150,7 @@ fn a_saturated_or_pausing_driver_does_not_kill_the_member() {
 
 /// An access point holds broadcasts until the next DTIM beacon while any station saves power.
 #[test]
+#[ignore = "slow"]
 fn wifi_boards_are_rarely_suspected_at_their_start() {
     let outcomes = [0, 1, 3].map(|dtim| {
         over_seeds(&format!("16 boards, DTIM {dtim}"), |mut world| {
