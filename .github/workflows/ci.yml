@@ -78,6 +78,7 @@ jobs:
         steps:
           - .ci/run long_clusters
           - .ci/run long_properties
+          - .ci/run mutants
           - .ci/run long_fuzz
           - .ci/run long_sockets
           - .ci/run long_results

@@ -300,7 +300,8 @@ proptest! {
             let member = node.member(NodeId::new(id)).expect("a known member");
             let status = node.gossiped_status(member.id).expect("not presumed dead");
             let first = (Incarnation::new(epoch, 0, 0), Status::Alive);
-            prop_assert_eq!((member.incarnation, status), latest.unwrap_or(first));
+            let expected = latest.unwrap_or(first);
+            prop_assert_eq!((member.incarnation, status), expected, "records only move forward");
         }
     }
 

@@ -1,0 +1,210 @@
+#!/usr/bin/env python3
+"""Shows that the tests of each guarantee in PROTOCOL.md fail if its mechanism is broken.
+
+    .ci/mutants.py            builds a mutated copy of the repository, and runs the tests
+    .ci/mutants.py --check    only checks that the mutants apply, and cover every named test
+
+The copy has all mutants at once, so that one build is enough. `SWIM_MUTANT` selects one of them at
+run time.
+"""
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+ROOT = Path(__file__).resolve().parent.parent
+# The copy has its own target directory, so that no other build can pick up a mutant.
+COPY = ROOT / "target/mutants"
+SCHEDULES = "the_guarantees_hold_for_any_schedule"
+# How many schedules a mutant may survive.
+SEEDS = 3000
+WITHOUT_SCHEDULES = {9}
+TIMEOUT_SECONDS = 900
+
+SWITCH = """
+fn is_mutant(number: usize) -> bool {
+    extern crate std;
+    static SELECTED: std::sync::OnceLock<Option<usize>> = std::sync::OnceLock::new();
+    *SELECTED.get_or_init(|| std::env::var("SWIM_MUTANT").ok()?.parse().ok()) == Some(number)
+}
+"""
+
+
+class Mutant(NamedTuple):
+    guarantee: int
+    bug: str
+    # (file in swim-core/src, text that occurs once, code to insert after it). In the code, `MUTANT`
+    # says whether this mutant is selected.
+    insertions: list
+    # The test that must fail, and a part of its message. A schedule names the guarantee.
+    test: str = SCHEDULES
+    message: str = 'This breaks "{guarantee}"'
+
+
+OLD_STATUS_WINS = [
+    ("merge.rs", "Ordering::Greater => StateMergeAction::Replace,",
+     "Ordering::Less if MUTANT && received.incarnation == known.incarnation"
+     " => StateMergeAction::Replace,"),
+]
+MUTANTS = [
+    Mutant(1, "an earlier status wins the merge", OLD_STATUS_WINS),
+    Mutant(1, "an earlier status wins the merge", OLD_STATUS_WINS,
+           "the_latest_update_about_a_member_wins", "records only move forward"),
+    Mutant(2, "a recovery has no event", [
+        ("table/event_queue.rs", "(Status::Suspect, Status::Alive)", "if !MUTANT"),
+    ]),
+    Mutant(3, "every report of a death is believed", [
+        ("node/records/mod.rs", "self.should_downgrade_death(update)", "&& !MUTANT"),
+    ]),
+    Mutant(4, "a suspect has no time to refute", [
+        ("node/detection/suspicion.rs", "config.pause_tolerance.saturating_add(ack.path_rtt)",
+         ".div_by(if MUTANT { 8 } else { 1 })"),
+    ]),
+    Mutant(5, "an isolated node withholds deaths for twice its timeout", [
+        ("node/detection/isolation.rs",
+         "withheld_since.saturating_add(self.config.isolation_timeout",
+         ".saturating_mul(if MUTANT { 2 } else { 1 })"),
+    ]),
+    Mutant(6, "a node never isolates", [
+        ("node/detection/isolation.rs", "fn are_enough_members_silent(&self) -> bool {",
+         "if MUTANT { return false; }"),
+    ]),
+    Mutant(6, "an isolated node withholds deaths for half its timeout", [
+        ("node/detection/isolation.rs",
+         "withheld_since.saturating_add(self.config.isolation_timeout",
+         ".div_by(if MUTANT { 2 } else { 1 })"),
+    ]),
+    Mutant(7, "a leave is merged as a death", [
+        ("node/records/mod.rs", "let before = self.status_for_log(update.id);",
+         "if MUTANT && update.state.status == Status::Left {"
+         " update.state.status = Status::Dead; }"),
+    ]),
+    Mutant(8, "a node neither remembers nor pings dead members", [
+        ("node/anti_entropy/lost_peers.rs", "if change.after != Status::Dead", "|| MUTANT"),
+        ("node/anti_entropy/reconnect.rs", "row.status() == Status::Dead", "&& !MUTANT"),
+    ]),
+    Mutant(8, "a seed is not revisited", [
+        ("node/joining/seeds/mod.rs",
+         "let is_revisit = self.schedule.request_kind() == RequestKind::Revisit;",
+         "if MUTANT && is_revisit { return; }"),
+    ], "members_with_the_same_seed_become_one_cluster_after_any_history", "expected: one cluster"),
+    Mutant(9, "a node is synchronized as soon as it is admitted", [
+        ("node/joining/initial_sync.rs", "InitialSync::Pending { .. } => false", "|| MUTANT"),
+    ], "a_synchronized_node_lists_all_members", "expected: a synchronized node lists all members"),
+    Mutant(10, "an idle node keeps sweeping", [
+        ("node/detection/isolation.rs", "|| self.is_return_overdue(self.now)", "|| MUTANT"),
+    ]),
+    Mutant(10, "a full table takes another row", [
+        ("table/mod.rs", "append_empty_row(self.storage.max_members()", "+ usize::from(MUTANT)"),
+        ("storage/growable.rs", "items: Vec::new(), max_len: self.max_members",
+         "+ usize::from(MUTANT)"),
+    ], "a_node_keeps_its_invariants_for_any_input", "rows, but its capacity is"),
+]
+
+
+def main():
+    if sys.argv[1:] not in ([], ["--check"]):
+        sys.exit(__doc__)
+    guarantees = read_guarantees()
+    sources = mutated_sources()
+    if sys.argv[1:]:
+        return
+    update_copy(sources)
+    commands = build_tests()
+    survivors = 0
+    for number, mutant in enumerate(MUTANTS):
+        message = mutant.message.format(guarantee=guarantees[mutant.guarantee])
+        failure = find_failure(commands[mutant.test], number, message)
+        survivors += failure is None
+        print(f"{mutant.guarantee:2}. {mutant.bug}: {failure or 'SURVIVED'}", flush=True)
+    if survivors:
+        sys.exit(f"{survivors} mutants did not fail with the message of their guarantee")
+
+
+def read_guarantees():
+    """Maps each number to its name. Fails unless the mutants have exactly the named tests."""
+    section = (ROOT / "PROTOCOL.md").read_text().split("\n## Guarantees\n")[1]
+    names, named_tests = {}, set()
+    for digits, name, text in re.findall(r"(?m)^(\d+)\. \*\*(.+?)\.\*\*(.*(?:\n .*)*)", section):
+        number = int(digits)
+        names[number] = name
+        named_tests |= {(number, test) for test in re.findall(r"Test:\s+`(\w+)`", text)}
+        if number not in WITHOUT_SCHEDULES:
+            named_tests.add((number, SCHEDULES))
+    if difference := named_tests ^ {(mutant.guarantee, mutant.test) for mutant in MUTANTS}:
+        sys.exit(f".ci/mutants.py and PROTOCOL.md disagree about {sorted(difference)}")
+    return names
+
+
+def mutated_sources():
+    """Maps the path of each file that differs in the copy to its text."""
+    library = "swim-core/src/lib.rs"
+    sources = {library: (ROOT / library).read_text() + SWITCH}
+    for number, mutant in enumerate(MUTANTS):
+        for file, anchor, code in mutant.insertions:
+            path = f"swim-core/src/{file}"
+            text = sources.get(path) or (ROOT / path).read_text()
+            if text.count(anchor) != 1:
+                sys.exit(f"{path}: .ci/mutants.py expects this exactly once: {anchor}")
+            inserted = code.replace("MUTANT", f"crate::is_mutant({number})")
+            sources[path] = text.replace(anchor, f"{anchor} {inserted}")
+    return sources
+
+
+def update_copy(sources):
+    """Writes only the files that differ, so that a second run need not build again."""
+    # The last run has saved the failures of its mutants.
+    shutil.rmtree(COPY / "proptest-regressions", ignore_errors=True)
+    for path in output("git", "ls-files", ".", ":!extras", ":!fuzz/corpus", cwd=ROOT):
+        content = sources[path].encode() if path in sources else (ROOT / path).read_bytes()
+        copy = COPY / path
+        if not copy.exists() or copy.read_bytes() != content:
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            copy.write_bytes(content)
+
+
+def build_tests():
+    """Maps the name of each test function to the command that runs it."""
+    commands = {}
+    for line in output("cargo", "test", "--workspace", "--test=cluster", "--test=targets",
+                       "--no-run", "--target-dir=target",
+                       "--message-format=json-render-diagnostics", cwd=COPY):
+        artifact = json.loads(line)
+        if artifact.get("executable") and artifact["profile"]["test"]:
+            for listed in output(artifact["executable"], "--list", "--format=terse", cwd=COPY):
+                test = listed.removesuffix(": test")
+                commands[test.split("::")[-1]] = [artifact["executable"], "--exact", test]
+    return commands
+
+
+def find_failure(command, number, message):
+    """Says which test or schedule fails with `message`, and passes without the mutant."""
+    test = MUTANTS[number].test
+    # Schedules run one at a time, because a search would go on and shrink ten failures.
+    for seed in range(SEEDS if test == SCHEDULES else 1):
+        result = run_test(command, SWIM_MUTANT=str(number), SWIM_SEED=str(seed))
+        if result.returncode != 0 and message in result.stdout:
+            control = run_test(command, SWIM_SEED=str(seed))
+            if control.returncode != 0:
+                sys.exit(f"{control.stdout}\n{test} also fails without a mutant")
+            schedule = re.search(r"seed \d+ fails.*", result.stdout)
+            return schedule[0] if schedule else f"{test} fails"
+    return None
+
+
+def run_test(command, **variables):
+    return subprocess.run([*command, "--include-ignored"], cwd=COPY, env=os.environ | variables,
+                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+                          timeout=TIMEOUT_SECONDS)
+
+
+def output(*command, cwd):
+    return subprocess.check_output(command, cwd=cwd, text=True).splitlines()
+
+
+if __name__ == "__main__":
+    main()
