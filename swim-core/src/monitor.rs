@@ -84,7 +84,7 @@ const MIN_ICMP_PROBE_INTERVAL: CompactDuration = CompactDuration::from_secs(1);
 ///   member responds again. It is also [`Phi::MAX`] for the local node's own ID. The monitor
 ///   follows an ID across restarts and address changes.
 /// - φ is frozen while the local node is stalled or asleep, or after it has left, because the node
-///   cannot observe the member then.
+///   cannot observe the member then. To a node that has lost its ID, all members are unknown.
 /// - The monitor notices that either node has left or is asleep, or that the member is dead, only
 ///   when the next ping is due, which can be a full interval later.
 /// - Until the first ack arrives, the round-trip time is assumed to be one second.
@@ -250,18 +250,18 @@ impl<A: Address, S: Storage> Layer<A, S> for Monitor {
                     delay = backoff.max(self.interval / PINGS_PER_INTERVAL);
                 }
             }
-            Err(PingError::NoSuchMember) => {
-                self.round = None;
-                self.is_unavailable = true;
-            }
             // Freeze φ, so that an application that is leaving gracefully does not conclude that
             // its primary has failed.
-            Err(PingError::Inactive) => {
+            Err(PingError::Inactive) if cx.member(self.id).is_some() => {
                 self.round = self.round.map(|round| PingsSinceLastAck {
                     silence,
                     last_ping_at: None,
                     ..round
                 });
+            }
+            Err(PingError::Inactive | PingError::NoSuchMember) => {
+                self.round = None;
+                self.is_unavailable = true;
             }
         }
         self.next_ping_at = now.saturating_add(CompactDuration::from_micros(delay.into()));

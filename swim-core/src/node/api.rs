@@ -189,6 +189,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Rejoins the cluster after leaving it. The node keeps its seeds and member table. Also
     /// cancels a [pending](Self::is_leave_pending) leave.
     ///
+    /// That table is outdated, so the node is not [synchronized](Self::is_synchronized) until it
+    /// has synced again, as after a restart with saved peers.
+    ///
     /// A node that has [lost its ID](Lifecycle::IdLost) rejoins by itself, unless it reaches no
     /// member. If you call this method earlier, it loses the ID again to a holder that responds.
     pub fn rejoin(&mut self, now: Instant) {
@@ -283,9 +286,12 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Marks a dead member as permanently gone, like Serf's `force-leave`. All members then list it
-    /// as left and stop trying to reconnect to it. If its process is in fact running, it refutes
+    /// as left and stop sending it reconnect pings. If its process is in fact running, it refutes
     /// the removal. A [withheld](crate::Member::withheld) member counts as dead. Removing the
     /// last member that an [isolated](Self::is_isolated) node has lost ends the isolation.
+    ///
+    /// A node that has the member's address as a seed keeps sending join requests to it, until you
+    /// call [`SeedsMut::remove`] on that node.
     ///
     /// # Errors
     ///
@@ -298,7 +304,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         let left = MemberState::new(member.incarnation, Status::Left);
         self.merge_state(id, left, true);
-        self.end_isolation_if_all_removed();
         Ok(())
     }
 }

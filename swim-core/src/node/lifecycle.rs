@@ -12,7 +12,7 @@ use crate::node::joining::initial_sync::InitialSync;
 use crate::node::joining::leave::{Announcement, Linger};
 use crate::node::records::refutation::OwnDeaths;
 use crate::storage::{List, Storage};
-use crate::time::Instant;
+use crate::time::{CompactDuration, Instant};
 
 /// The information that a node announces about itself to the other members.
 ///
@@ -89,6 +89,8 @@ pub(super) struct LocalNodeState {
     pub leave_event: Option<AnnouncementOutcome>,
     /// The time of the latest input that this node handled as an awake member.
     pub present_at: Instant,
+    /// How long this node has slept in total since it last marked its rows as stale.
+    pub slept: CompactDuration,
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
@@ -116,8 +118,8 @@ impl<A: Address, S: Storage> Node<A, S> {
                 self.detector.last_contact_at = now;
                 self.detector.prober.schedule_next(self.config.probe_interval, now);
                 self.detector.relays.clear();
+                self.restart_initial_sync();
                 if self.is_alone() && !self.lost_peers.is_empty() {
-                    self.expect_peer_table();
                     self.start_reconnect_burst();
                 }
                 self.announce_local_record();
@@ -136,7 +138,6 @@ impl<A: Address, S: Storage> Node<A, S> {
                 self.detector.relays.clear();
                 self.stop_sweep();
                 self.end_isolation();
-                self.sync.sessions.reset_convergence();
                 self.keep_members_as_lost_peers();
             }
             Lifecycle::Left => {}
@@ -178,6 +179,7 @@ impl LocalNodeState {
             response_deadline: now,
             leave_event: None,
             present_at: now,
+            slept: CompactDuration::ZERO,
         }
     }
 

@@ -266,12 +266,14 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Replaces the member's announced [`NodeInfo`]. Returns `false` if the metadata did not fit.
     fn set_node_info(&mut self, row_index: RowId, info: &NodeInfo<'_, A>) -> bool {
         let known = self.row(row_index).and_then(|row| row.node_info());
-        let is_unchanged = known.is_some_and(|known| known.cmp_content(info) == Ordering::Equal);
+        let max_len = self.storage.max_metadata_len();
+        let metadata = if info.metadata.len() <= max_len { info.metadata } else { &[] };
+        let stored = NodeInfo { metadata, ..*info };
+        let is_unchanged = known.is_some_and(|known| known.cmp_content(&stored) == Ordering::Equal);
         if self.rows.get(row_index).is_some_and(|record| record.address != info.address) {
             self.remove_from_ring(row_index);
         }
-        let metadata_fits =
-            self.rows.set_metadata(row_index, info.metadata, self.storage.max_metadata_len());
+        let metadata_fits = self.rows.set_metadata(row_index, info.metadata, max_len);
         if let Some(row) = self.row_mut(row_index) {
             row.record.set_node_info(info, metadata_fits);
             if !is_unchanged {
@@ -578,6 +580,13 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     fn remaining_sleep(&self, active: u32) -> CompactDuration {
         let awake_at = self.deadlines.deadline(active).unwrap_or(self.sleep_reference_time);
         awake_at.compact_since(self.sleep_reference_time).max(MIN_REMAINING_SLEEP)
+    }
+
+    /// Returns whether a member sleeps beyond `now`, even if expired deadlines are still unhandled.
+    pub(crate) fn is_asleep_at(&self, row: RowId, now: Instant) -> bool {
+        let deadline =
+            self.active_states.find_by_row(row).and_then(|it| self.deadlines.deadline(it));
+        deadline > Some(now) && self.record(row).is_some_and(MemberRecord::is_asleep)
     }
 
     /// Returns the number of live (alive or suspect) members. The local node is always counted.

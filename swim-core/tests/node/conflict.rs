@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use swim_protocol::health::{Monitor, Phi};
+use swim_protocol::storage::Growable;
 use swim_protocol::wire::{
     IdQuery, IdStatus, KnownTargetState, Message, Page, TableCoverage, Welcome,
 };
-use swim_protocol::{Config, Event, Identity, Lifecycle, Status};
+use swim_protocol::{Config, Event, Identity, Instant, Layered, Lifecycle, Status};
 
 use crate::harness::*;
 
@@ -400,4 +402,43 @@ fn a_duplicate_is_resolved_even_if_the_metadata_of_the_holder_is_longer_than_a_j
     world.join(51, C);
     world.run(30_000);
     assert_eq!(world.node(51).lifecycle(), Lifecycle::IdLost);
+}
+
+/// Returns a node that has lost its ID after `prepare`, and that monitors its former peer `B`.
+fn layered_loser(prepare: fn(&mut TestNode)) -> Layered<TestNode, Monitor> {
+    let now = Instant::ZERO;
+    let storage = Growable::new(8, 0);
+    let node = TestNode::new(Identity::new(id(A), A), passive(), storage, 1, now).unwrap();
+    let mut node = Layered::new(node, Monitor::new(id(B), Duration::from_secs(1), now).unwrap());
+    let header = |sender| world(passive()).header(sender);
+    let mut gossip = forge(&header(B), None, &[alive(B, 0), successor(A, WINNER)]);
+    node.handle_datagram(B, &mut gossip, now).unwrap();
+    node.handle_timeout(now);
+    let mut buffer = [0; 1_400];
+    let mut query = None;
+    while let Some(sent) = node.poll_transmit(now, &mut buffer) {
+        let sent = Sent { at: now, from: A, to: sent.to, bytes: buffer[..sent.len].to_vec() };
+        query = query.or(sent.id_query());
+    }
+    prepare(&mut node.node);
+    let mut response = forge(&header(A), id_status(query.unwrap(), Some(Status::Alive)), &[]);
+    node.handle_datagram(WINNER, &mut response, now).unwrap();
+    while node.poll_event().is_some() {}
+    assert!(node.is_alone());
+    node
+}
+
+/// Otherwise, regaining the ID would cancel the leave.
+#[test]
+fn losing_the_id_completes_a_pending_leave() {
+    let node = layered_loser(|node| node.leave(Instant::ZERO));
+    assert_eq!((node.lifecycle(), node.is_leave_pending()), (Lifecycle::Left, false));
+}
+
+#[test]
+fn a_member_that_the_loser_has_forgotten_has_the_highest_phi() {
+    let mut node = layered_loser(|_| {});
+    let now = node.layers.next_ping_at();
+    node.handle_timeout(now);
+    assert_eq!(node.layers.phi(now), Phi::MAX);
 }

@@ -190,3 +190,18 @@ fn a_reported_exit_does_not_reveal_a_withheld_death() {
         world.until(A, death(B, DeathCause::Isolation));
     }
 }
+
+#[test]
+fn an_isolation_ends_when_all_lost_members_have_left() {
+    for has_refuted in [false, true] {
+        let mut world = alone_with(exact(), &[B, C]);
+        world.until(A, Event::Isolated);
+        if has_refuted {
+            world.gossip_from(C, A, &[alive(C, 1)]);
+        }
+        world.gossip_from(B, A, &[left(B, 0)]);
+        assert!(world.node(A).is_isolated());
+        world.gossip_from(C, A, &[left(C, 1)]);
+        assert!(world.events(A).contains(&Event::IsolationEnded));
+    }
+}

@@ -223,6 +223,18 @@ fn metadata_too_long_for_the_table_is_dropped_and_not_forwarded() {
 }
 
 #[test]
+fn dropped_metadata_is_an_update_only_if_it_replaces_stored_metadata() {
+    let mut world: World<16, 4> = World::empty(passive());
+    world.start(A);
+    world.gossip(A, &[alive_with(B, 1, b"fits")]);
+    world.events(A);
+    world.gossip(A, &[alive_with(B, 2, b"too long")]);
+    assert_eq!(world.events(A), [Event::MemberUpdated(id(B))]);
+    world.gossip(A, &[alive_with(B, 3, b"too long")]);
+    assert_eq!(world.events(A), []);
+}
+
+#[test]
 fn tombstones_expire() {
     let mut world = alone_with(quiet(), &[B, C]);
     world.add_stub(B);

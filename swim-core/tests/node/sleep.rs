@@ -325,3 +325,29 @@ fn a_sleeping_node_does_not_act_as_a_relay() {
     assert!(!world.sent().iter().any(|sent| sent.to == C));
     assert_eq!((world.stats(A).relays, world.stats(A).relays_rejected), (0, 40));
 }
+
+/// Lets `A` sleep, and then stay awake for a tenth of a probe interval.
+fn run_duty_cycle(world: &mut World) {
+    world.act(A, |twin, now| twin.sleep(SLEEP_TIME, now)).expect("a sleep");
+    world.run(SLEEP_TIME.as_millis() as u64 + 100);
+}
+
+#[test]
+fn a_node_that_wakes_only_briefly_probes_each_time() {
+    let mut world = cluster(exact(), &[A, B, C, D, E]);
+    for cycle in 1..=3 {
+        run_duty_cycle(&mut world);
+        assert!(world.stats(A).probes >= cycle);
+    }
+    assert_eq!(world.stats(A).sweeps, 0);
+}
+
+/// No probe has time to fail, and the stubs say nothing about other members.
+#[test]
+fn a_node_that_wakes_only_briefly_detects_a_crash() {
+    let mut world = alone_with(exact(), &[B, C, D, E, F]);
+    [B, C, D, E].into_iter().for_each(|member| world.add_stub(member));
+    (0..25).for_each(|_| run_duty_cycle(&mut world));
+    assert_eq!((world.status(A, F), world.node(A).live_count()), (Some(Status::Dead), 5));
+    assert_eq!(world.stats(A).sweeps, 2);
+}

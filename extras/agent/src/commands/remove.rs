@@ -17,9 +17,9 @@ use crate::print::quote_if_needed;
 
 /// Declare that a member that has died or left will not return.
 ///
-/// All members then list it as left and stop trying to reach it, and it no longer blocks key
-/// rotation. A live member cannot be removed; make it leave instead. If the member is in fact
-/// running, it rejoins automatically, unless the keys have been rotated in the meantime.
+/// All members then list it as left and stop trying to reach it, except as a seed, and it no longer
+/// blocks key rotation. A live member cannot be removed; make it leave instead. If the member is in
+/// fact running, it rejoins automatically, unless the keys have been rotated in the meantime.
 #[derive(clap::Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[command(after_help = "\

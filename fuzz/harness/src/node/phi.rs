@@ -48,6 +48,8 @@ impl PhiMonitorChecker {
             // The monitor forgets the pauses of the previous process, so the same silence counts
             // for more.
             assert!(after >= before, "{monitor:?}");
+        } else if node.member(monitor.id()).is_none() {
+            assert_eq!(after, Phi::MAX, "{monitor:?}");
         } else if is_live || node.lifecycle() != Lifecycle::Alive {
             assert_eq!(after, before, "{monitor:?}");
         } else {

@@ -309,6 +309,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             _ => {
                 self.sync.sessions.record_failure();
                 self.close_sync_session(busy.seq);
+                self.record_sync_declined();
             }
         }
     }

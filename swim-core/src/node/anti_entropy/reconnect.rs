@@ -50,7 +50,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns when the next reconnect attempt is due, or [`Instant::MAX`] if there is no node to
     /// reconnect to.
     pub(in crate::node) fn reconnect_deadline(&self) -> Instant {
-        let is_enabled = !self.config.reconnect_interval.is_zero();
+        // Saved peers may be the only way into the cluster, so they are tried like seeds.
+        let is_joining = self.is_alone() && !self.is_synchronized();
+        let is_enabled = is_joining || !self.config.reconnect_interval.is_zero();
         let has_target = self.table.has_tombstones() || !self.lost_peers.is_empty();
         if is_enabled && has_target { self.reconnect.next_at } else { Instant::MAX }
     }

@@ -2,7 +2,7 @@
 //!
 //! Members can die or leave during an absence. Their rows would then revive them at every node that
 //! lacks the tombstone, because it has expired or the node has joined since. So a node that returns
-//! marks all its rows as *stale*, and does not pass a row on until the member responds or a peer's
+//! marks its rows as *stale*, and does not pass a row on until the member responds or a peer's
 //! table lists it. An absence goes unnoticed if the driver's clock stops, as in a system suspend.
 //!
 //! Rule in `PROTOCOL.md`: **Stale rows**.
@@ -14,7 +14,7 @@ use crate::storage::Storage;
 use crate::time::CompactDuration;
 
 impl<A: Address, S: Storage> Node<A, S> {
-    /// Marks all rows as stale if this node has just returned from a long absence.
+    /// Marks the rows as stale if this node has just returned from a long absence.
     pub(in crate::node) fn detect_return(&mut self) {
         if !self.is_alive() || self.sleep.is_asleep() {
             return;
@@ -28,11 +28,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Excuses an announced sleep, because a device that sleeps often cannot afford a sweep each
-    /// time.
-    pub(in crate::node) fn excuse_short_sleep(&mut self) {
-        if self.now.compact_since(self.local.present_at) <= self.max_excused_sleep() {
-            self.local.present_at = self.now;
+    /// Counts the sleep that has just ended. A device that sleeps often cannot afford a sweep each
+    /// time, but needs one eventually, because its probes may never have time to fail.
+    pub(in crate::node) fn add_up_sleep(&mut self) {
+        let sleep = self.now.compact_since(self.local.present_at);
+        self.local.present_at = self.now;
+        self.local.slept = self.local.slept.saturating_add(sleep);
+        if self.local.slept > self.max_excused_sleep() {
+            self.mark_rows_stale();
         }
     }
 
@@ -49,8 +52,12 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn mark_rows_stale(&mut self) {
+        self.local.slept = CompactDuration::ZERO;
         self.for_each_peer(&|row| row.has_node_info(), &mut |node, row| {
-            node.table.set_stale(row, true);
+            // A sleeper cannot confirm its row, and is not expected to respond yet.
+            if !node.table.is_asleep_at(row, node.now) {
+                node.table.set_stale(row, true);
+            }
         });
         // Anti-entropy may not confirm the rows, because it leaves equal tables alone.
         self.start_sweep();

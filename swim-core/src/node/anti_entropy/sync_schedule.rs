@@ -428,11 +428,7 @@ impl<A: Copy + PartialEq, L: Limits> SyncScheduler<A, L> {
         self.sessions.reset();
         self.progress = SyncTotals::default();
         self.next_at = None;
-    }
-
-    /// Stops counting as converged, without scheduling a session.
-    pub(crate) const fn reset_convergence(&mut self) {
-        self.is_converged = false;
+        self.consecutive_failures = 0;
     }
 
     /// Returns `true` if recent sessions have brought few new rows.
@@ -444,6 +440,11 @@ impl<A: Copy + PartialEq, L: Limits> SyncScheduler<A, L> {
     /// can tell.
     pub(crate) fn is_in_sync(&self) -> bool {
         self.is_converged && self.mismatch_streak < MIN_MISMATCH_STREAK
+    }
+
+    /// Returns `true` if so many sessions in a row have failed that they are no longer retried.
+    pub(crate) const fn has_given_up(&self) -> bool {
+        self.consecutive_failures > MAX_CONSECUTIVE_FAILURES
     }
 
     /// Returns `true` if a session is running.
@@ -506,11 +507,7 @@ impl<A: Copy + PartialEq, L: Limits> SyncScheduler<A, L> {
         self.not_before = now.saturating_add(rng.jittered(self.backoff));
         // Retry a failed session even if the node has converged, because the difference that
         // triggered the session still exists.
-        let should_continue = if failed {
-            self.consecutive_failures <= MAX_CONSECUTIVE_FAILURES
-        } else {
-            !self.is_converged
-        };
+        let should_continue = if failed { !self.has_given_up() } else { !self.is_converged };
         if should_continue || self.next_at.is_some() {
             self.next_at = Some(self.not_before);
         }

@@ -56,8 +56,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// An isolated node keeps its member list for
     /// [`isolation_timeout`](crate::Config::isolation_timeout), and then reports the members as
-    /// dead. It stays isolated until a member responds, or until you have [removed](Self::remove)
-    /// all of them. [`Event::Isolated`] and [`Event::IsolationEnded`] report each change.
+    /// dead. It stays isolated until a member responds, or until all of them have left or been
+    /// [removed](Self::remove). [`Event::Isolated`] and [`Event::IsolationEnded`] report each
+    /// change.
     pub fn is_isolated(&self) -> bool {
         self.isolation.is_isolated
     }
@@ -181,8 +182,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Ends the isolation once there is no member left to be isolated from.
-    pub(in crate::node) fn end_isolation_if_all_removed(&mut self) {
-        if self.table.next_matching_peer(0, &|row| row.is_presumed_dead()).is_none() {
+    pub(in crate::node) fn end_isolation_if_all_left(&mut self) {
+        if self.is_isolated()
+            && !self.has_awake_peer()
+            && self.table.next_matching_peer(0, &|row| row.is_presumed_dead()).is_none()
+        {
             self.end_isolation();
         }
     }

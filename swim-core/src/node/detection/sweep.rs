@@ -253,6 +253,10 @@ impl Sweeper {
         self.running.map_or(Instant::MAX, |sweep| sweep.deadline)
     }
 
+    pub(in crate::node) const fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
     /// Returns whether a sweep is running in whose first round no member has acked.
     pub(super) fn lacks_witness(&self) -> bool {
         self.running.is_some_and(|sweep| sweep.witness.is_none())

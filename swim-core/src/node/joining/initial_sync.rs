@@ -89,8 +89,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// node's address filter has excluded a member, because peers are then expected to list more.
     ///
     /// Check the result after each datagram. It becomes `false` again only if this node
-    /// [loses its ID](crate::Lifecycle::IdLost), or if a seed or the first peer to make contact
-    /// knows members that this node does not. It says nothing about [isolation](Self::is_isolated).
+    /// [rejoins](Self::rejoin) or [loses its ID](crate::Lifecycle::IdLost), or if a seed or the
+    /// first peer to make contact knows members that this node does not. It says nothing about
+    /// [isolation](Self::is_isolated).
     pub fn is_synchronized(&self) -> bool {
         if self.has_lost_id() {
             return false;
@@ -102,16 +103,21 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Returns what a welcome from this node says about its table.
+    /// Returns what a welcome from this node says about its table. A new node with no seed but
+    /// itself counts as a founder even while it waits, or every new cluster would start slowly.
     pub(super) fn table_coverage(&self) -> TableCoverage {
         let is_joining = match self.initial_sync {
-            InitialSync::NotStarted => self.seeds.is_awaiting_response(),
+            InitialSync::NotStarted => self.seeds.may_lead_to_peers(),
             InitialSync::Pending { .. } => true,
             InitialSync::Alone | InitialSync::Complete => false,
         };
+        let may_have_missed_gossip = self.sleep.is_asleep()
+            || self.sweeper.is_running()
+            || self.is_isolated()
+            || self.withheld_count() > 0;
         if self.has_partial_view() {
             TableCoverage::Partial
-        } else if is_joining || self.is_isolated() || self.withheld_count() > 0 {
+        } else if is_joining || may_have_missed_gossip {
             TableCoverage::Syncing
         } else {
             TableCoverage::Complete
@@ -144,6 +150,25 @@ impl<A: Address, S: Storage> Node<A, S> {
         let has_met_peer = self.initial_sync == InitialSync::Alone && !self.is_alone();
         if self.initial_sync == InitialSync::NotStarted || has_met_peer {
             self.initial_sync = InitialSync::Pending { members: None };
+        }
+    }
+
+    /// Starts over as after a restart with saved peers, because only members get gossip.
+    pub(in crate::node) fn restart_initial_sync(&mut self) {
+        if !self.has_partial_view() {
+            self.initial_sync = InitialSync::NotStarted;
+        }
+        self.sync_soon();
+        if self.has_awake_peer() || (self.is_alone() && !self.lost_peers.is_empty()) {
+            self.expect_peer_table();
+        }
+    }
+
+    /// Stops waiting if the members keep declining syncs, as they do if all have partial views.
+    pub(in crate::node) fn record_sync_declined(&mut self) {
+        let is_size_unknown = self.initial_sync == InitialSync::Pending { members: None };
+        if is_size_unknown && self.sync.sessions.has_given_up() && self.shortfall().is_none() {
+            self.skip_initial_sync();
         }
     }
 

@@ -169,7 +169,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.now < self.local.linger.for_leavers {
             return false;
         }
-        if self.has_recipient() {
+        if self.has_awake_peer() {
             return is_acked && !self.table.is_queued_for_gossip(LOCAL);
         }
         // This comes second, or devices that sleep often would keep each other awake.
@@ -191,7 +191,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn announcement_outcome(&self) -> AnnouncementOutcome {
         if self.local.announcement.is_acked {
             AnnouncementOutcome::Acknowledged
-        } else if self.has_recipient() || self.is_isolated() {
+        } else if self.has_awake_peer() || self.is_isolated() {
             // An isolated node only presumes that its peers are gone.
             AnnouncementOutcome::Unacknowledged
         } else {
@@ -199,7 +199,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    fn has_recipient(&self) -> bool {
+    pub(in crate::node) fn has_awake_peer(&self) -> bool {
         self.table.count_matching_live_peers(1, &is_recipient) > 0
     }
 }

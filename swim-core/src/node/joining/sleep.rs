@@ -44,6 +44,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// The other members resume probing this node [`sleep_margin`](crate::Config::sleep_margin)
     /// after the sleep ends. Call this method again to announce a new duration.
     ///
+    /// This node detects failures only while it is awake. If it wakes briefly, it can list a dead
+    /// member for half of [`tombstone_timeout`](crate::Config::tombstone_timeout), plus the cycles
+    /// that a sweep and a suspicion need.
+    ///
     /// # Errors
     ///
     /// Returns a [`SleepError`] if `duration` is zero or exceeds [`MAX_SLEEP`], or if this node is
@@ -138,12 +142,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Restarts probes, suspicions and syncs, as after a stall.
+    /// Restarts probes, suspicions and syncs, as after a stall. An overdue probe starts at once.
     fn resume_after_sleep(&mut self) {
         self.cancel_all_probes();
         self.detector.stall.record_wake_up(self.now);
-        self.excuse_short_sleep();
-        self.detector.prober.schedule_next(self.config.probe_interval, self.now);
+        self.add_up_sleep();
         self.sync_soon();
     }
 }

@@ -35,6 +35,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         if before.is_some_and(Status::is_live) {
             self.update_isolation_on_departure(change);
         }
+        if change.after == Status::Left {
+            self.end_isolation_if_all_left();
+        }
         if let Some(ended) = self.table.record(row).map(|row| row.id) {
             self.detector.prober.cancel_probes(ended);
             self.seeds.handle_departure(ended, self.next_join_at());

@@ -3,5 +3,6 @@
 mod admission;
 mod advertised_address;
 mod discovery;
+mod initial_sync;
 mod lifecycle;
 mod seeds;

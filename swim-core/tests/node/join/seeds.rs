@@ -9,7 +9,7 @@ use swim_protocol::storage::Fixed;
 use swim_protocol::wire::{Header, JoinReject, Message, Packet, TableCoverage, Welcome};
 use swim_protocol::{Config, Event, Identity, Instant, Node, RejectReason, Warning};
 
-use crate::harness::{alive, at, forge, id, passive};
+use crate::harness::{alive, at, forge, id, join, passive};
 
 const LOCAL: u16 = 999;
 const NAME: &str = "peers";
@@ -226,5 +226,38 @@ fn a_silent_seed_causes_one_warning() {
     for seconds in [2, 300] {
         driver.run(seconds);
         assert_eq!(driver.events, [Event::Warning(Warning::SeedUnresponsive { seed: 1 })]);
+    }
+}
+
+#[test]
+fn a_rejection_expires_when_the_seed_falls_silent() {
+    let mut driver = Driver::new([1]);
+    let Request { to, seq, .. } = driver.run(0)[0];
+    driver.receive(to, Message::JoinReject(JoinReject { seq, reason: RejectReason::Leaving }));
+    driver.run(20);
+    assert!(matches!(driver.node.seeds().status(NAME), Some(JoinStatus::Rejected { .. })));
+    driver.run(20);
+    assert_eq!(driver.node.seeds().status(NAME), Some(JoinStatus::NoResponse));
+}
+
+#[test]
+fn a_new_node_claims_a_complete_table_only_if_its_seed_is_itself() {
+    for (resolver, expected) in [
+        (Resolver::Finds(vec![LOCAL]), TableCoverage::Complete),
+        (Resolver::Finds(vec![LOCAL, 1]), TableCoverage::Syncing),
+        (Resolver::Finds(vec![]), TableCoverage::Syncing),
+        (Resolver::Hangs, TableCoverage::Syncing),
+        (Resolver::Fails, TableCoverage::Syncing),
+    ] {
+        let mut driver = Driver { resolver, ..Driver::new([]) };
+        for Request { to, seq, .. } in driver.run(0) {
+            let reason = RejectReason::Leaving;
+            driver.receive(to, Message::JoinReject(JoinReject { seq, reason }));
+        }
+        driver.receive(2, join(7).unwrap());
+        let mut buffer = [0; 1_400];
+        let len = driver.node.poll_transmit(driver.now, &mut buffer).unwrap().len;
+        let reply = Packet::<u16>::parse(&buffer[..len]).unwrap().message;
+        assert!(matches!(reply, Some(Message::Welcome(it)) if it.table == expected), "{reply:?}");
     }
 }

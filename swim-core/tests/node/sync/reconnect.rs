@@ -224,10 +224,18 @@ fn saved_peers_expire() {
 }
 
 #[test]
-fn without_a_reconnect_interval_no_lost_peer_is_contacted() {
-    let mut world = world(quiet().with_reconnect_interval(Duration::ZERO));
+fn without_a_reconnect_interval_lost_peers_are_contacted_only_for_the_initial_sync() {
+    let mut world = world(Config::lan().with_reconnect_interval(Duration::ZERO));
     world.start(A);
-    world.act(A, |twin, now| twin.add_lost_peer(B, now));
+    world.start(B);
+    for peer in [B, C] {
+        assert!(world.act(A, |twin, now| twin.add_lost_peer(peer, now)));
+    }
+    world.run(5_000);
+    assert_eq!((world.node(A).is_synchronized(), world.node(A).live_count()), (true, 2));
+    world.kill(B);
+    world.until_dead(A, B);
+    world.sent();
     assert_eq!(reconnect_attempts(&mut world, 600_000).len(), 0);
 }
 

@@ -428,15 +428,16 @@ impl Model {
         if matches!(before, Some(Status::Alive | Status::Suspect)) {
             self.handle_departure(id);
         }
+        let is_missed = |it: &Member| it.is_awake() || it.is_presumed_dead();
+        if self.members[&id].state == Left && !self.members.values().any(is_missed) {
+            self.set_isolated(false);
+        }
     }
 
     pub(super) fn remove(&mut self, id: NodeId) {
         let Some(member) = self.members.get(&id).filter(|it| !it.is_live()) else { return };
         let (incarnation, status) = (member.incarnation, Status::Left);
         self.merge(id, Record { incarnation, status, ..Record::default() }, Spread::Gossiped);
-        if !self.members.values().any(Member::is_presumed_dead) {
-            self.set_isolated(false);
-        }
     }
 
     pub(super) fn tombstone_timeout(&self) -> Micros {

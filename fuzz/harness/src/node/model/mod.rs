@@ -414,7 +414,10 @@ impl Model {
         let limit = self.timers.lost_contact.min(self.tombstone_timeout() / 2);
         if absence > limit + self.timers.probe_interval {
             self.note("Stale rows");
-            self.members.values_mut().for_each(|it| it.is_stale = it.info.is_some());
+            for member in self.members.values_mut() {
+                let is_asleep = member.state == State::Asleep && member.timer > Some(self.now);
+                member.is_stale |= member.info.is_some() && !is_asleep;
+            }
             self.start_sweep();
         }
     }

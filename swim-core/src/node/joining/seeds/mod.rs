@@ -365,6 +365,15 @@ impl<A: Address, L: Limits> SeedList<A, L> {
         self.are_expected || self.iter().any(|seed| !seed.is_local)
     }
 
+    /// Returns whether any seed is not known to be only the local node.
+    pub(super) fn may_lead_to_peers(&self) -> bool {
+        self.iter().any(|seed| match &seed.target {
+            Target::Address(_) => !seed.is_local,
+            #[cfg(feature = "alloc")]
+            Target::Name(name) => !name.is_only_self(),
+        })
+    }
+
     /// Returns the seed that was added as `address`.
     pub(super) fn find_by_address(&mut self, address: A) -> Option<&mut Seed<A>> {
         self.addresses.as_mut_slice().iter_mut().find(|seed| seed.find_address(address).is_some())

@@ -23,7 +23,7 @@ use crate::node::joining::seeds::{
 use crate::rng::Rng;
 use crate::storage::{Limits, Storage};
 use crate::table::MemberTable;
-use crate::time::Instant;
+use crate::time::{CompactDuration, Instant};
 use crate::wire::RejectReason;
 
 /// The maximum number of names that a node has as seeds. See
@@ -41,6 +41,10 @@ const MAX_REQUESTS_PER_ATTEMPT: usize = 8;
 /// to seven lookups per second for a seed that stays down.
 const RETRIES_PER_LOOKUP: u32 = 3;
 
+/// How long an address may be silent before its last response is outdated. On a LAN this spans
+/// several retries, so that one lost packet does not change the status.
+const RESPONSE_LIFETIME: CompactDuration = CompactDuration::from_secs(30);
+
 /// How far joining through a name has come. See [`Seeds::status`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -49,7 +53,8 @@ pub enum JoinStatus {
     Admitted(NodeId),
     /// The name has no address other than this node's, or none has had time to respond.
     Pending,
-    /// A request has been unanswered for 1.5 s, and no address has responded.
+    /// A request has been unanswered for 1.5 s, and no address has responded. A response stops
+    /// counting once its address has left requests unanswered for 30 s.
     NoResponse,
     /// A load balancer has routed a request back to this node.
     Hairpin,
@@ -326,7 +331,9 @@ impl<A: Address> Seed<A> {
             is_silent |= now.compact_since(name.dropped_silent_since) >= RESPONSE_TIMEOUT;
         }
         let mut status = if is_silent { JoinStatus::NoResponse } else { JoinStatus::Pending };
-        for response in self.addresses().iter().filter_map(|it| it.response) {
+        let is_current =
+            |it: &&SeedAddress<A>| now.compact_since(it.silent_since) < RESPONSE_LIFETIME;
+        for response in self.addresses().iter().filter(is_current).filter_map(|it| it.response) {
             match response {
                 JoinResponse::Rejected(reason) => {
                     let is_awaiting_others =
@@ -359,6 +366,10 @@ impl<A: Address> SeedName<A> {
         self.is_lookup_due = true;
         // Only one attempt waits, so that a resolver that hangs does not stop the retries.
         !mem::replace(&mut self.is_attempt_deferred, true)
+    }
+
+    pub(super) const fn is_only_self(&self) -> bool {
+        self.includes_self && self.addresses.is_empty()
     }
 
     /// Forgets earlier requests, and makes the next attempt resolve the name again.
