@@ -1,7 +1,7 @@
 //! The simulator's copy of the cluster's encryption keys, used to decrypt packets for the oracle.
 
 use swim_protocol::Instant;
-use swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
+use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_protocol::internals::PacketCrypto;
 
 /// The Unix time at the start of each simulation, in seconds.
@@ -30,6 +30,14 @@ impl ClusterKeyCipher {
                 now,
             );
         }
+    }
+
+    /// Adds the key of a rotation that begins, and keeps only the previous key beside it.
+    pub fn add_next_key(&mut self, key: Key) {
+        let Some(ring) = self.packet_crypto.key_ring_mut() else { return };
+        let old = core::mem::replace(ring, KeyRing::new(key));
+        let previous = old.keys().next().expect("a ring has a primary key");
+        ring.add(previous.clone()).expect("the keys have different IDs");
     }
 
     /// Returns the decrypted packet, or `bytes` unchanged if they are cleartext or cannot be

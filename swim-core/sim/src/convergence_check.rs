@@ -9,23 +9,17 @@ use swim_protocol::storage::MAX_LOST_PEERS;
 use super::cluster::Cluster;
 use super::exemption::Exemption;
 use super::failure::Failure;
-use super::link::Link;
-use super::list_oracle::RECOVERY_TIME;
 use super::name::Name;
 use super::overlay_graph::OverlayGraph;
 use super::rule;
 
-/// Maximum time from the last fault until all member tables are equal.
-pub const MAX_CONVERGENCE_TIME: Duration = Duration::from_secs(120);
 /// Maximum time for all frozen or sleeping nodes to resume, and for clocks that jumped backward to
 /// catch up.
 const MAX_RESUME_TIME: Duration = Duration::from_secs(3_600);
-/// Maximum time that a packet delayed by a fault takes to arrive.
-const MAX_PACKET_DELAY: Duration = Duration::from_secs(1);
 /// How often cluster-wide conditions are checked.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLLS_PER_INTERVAL: u32 = 10;
 /// How long the member tables must stay equal to count as settled.
-const MIN_STABLE_TIME: Duration = Duration::from_secs(3);
+const MIN_STABLE_INTERVALS: u32 = 3;
 
 /// The times from which the limit for convergence counts.
 struct Wait {
@@ -43,9 +37,9 @@ impl Cluster {
     /// Returns a [`Failure`] if that takes too long or an invariant is violated.
     pub fn run_until_formed(&mut self) -> Result<(), Failure> {
         let outer_rule = self.checked_rule.replace(rule::TABLES_CONVERGE);
-        self.expect_within(MAX_CONVERGENCE_TIME, "the cluster forms", Self::all_tables_agree)?;
+        self.expect_within(self.limits.convergence, "the cluster forms", Self::all_tables_agree)?;
         self.checked_rule = outer_rule;
-        self.run_for(RECOVERY_TIME)
+        self.run_for(self.limits.recovery)
     }
 
     /// Clears all faults and runs until all member tables are equal. Once the faults are cleared,
@@ -72,7 +66,7 @@ impl Cluster {
             if groups.len() > 1 && self.grants(Exemption::Strangers) && self.introduce(&groups) {
                 wait = self.start_wait();
             }
-            self.run_for(POLL_INTERVAL)?;
+            self.run_for(self.limits.interval / POLLS_PER_INTERVAL)?;
         }
         self.checked_rule = outer_rule;
         Ok(())
@@ -92,7 +86,7 @@ impl Cluster {
         let start = self.now;
         while !condition(self) {
             self.expect(expectation, self.now.saturating_duration_since(start) < limit)?;
-            self.run_for(POLL_INTERVAL)?;
+            self.run_for(self.limits.interval / POLLS_PER_INTERVAL)?;
         }
         Ok(())
     }
@@ -105,13 +99,13 @@ impl Cluster {
         self.network.link.loss_permille = loss_permille;
         let mut wait = self.start_wait();
         let mut differed_at = self.now;
-        while self.time_since(differed_at) < MIN_STABLE_TIME {
+        while self.time_since(differed_at) < MIN_STABLE_INTERVALS * self.limits.interval {
             let groups = self.groups(Self::must_know);
             if !groups.iter().all(|group| self.lists_exactly_itself(group)) {
                 differed_at = self.now;
                 self.check_time_limit(&mut wait, &groups)?;
             }
-            self.run_for(POLL_INTERVAL)?;
+            self.run_for(self.limits.interval / POLLS_PER_INTERVAL)?;
         }
         self.settling_time = Some(differed_at.saturating_duration_since(wait.started_at));
         Ok(())
@@ -131,7 +125,7 @@ impl Cluster {
             let is_in_time = self.time_since(wait.started_at) < self.max_search_time();
             self.expect("a lost peer is found in time", is_in_time)?;
         }
-        let limit = MAX_CONVERGENCE_TIME;
+        let limit = self.limits.convergence;
         let is_in_time = self.time_since(wait.started_at) < limit
             || (self.time_since(wait.searched_at) < limit && self.grants(Exemption::Search));
         self.expect("all member tables are equal in time", is_in_time)
@@ -162,15 +156,16 @@ impl Cluster {
     }
 
     /// Ends all faults, and runs until no node is frozen or asleep.
-    fn clear_all_faults(&mut self) -> Result<(), Failure> {
+    pub(super) fn clear_all_faults(&mut self) -> Result<(), Failure> {
         self.narrate("all faults end".to_owned());
         self.network.heal_partitions();
-        self.network.link = Link::lan();
+        self.network.link = self.healthy_link;
         self.packet_delays = None;
         for node in 0..self.len() {
             self.clear_read_delay(node);
         }
-        self.run_for(MAX_PACKET_DELAY)?;
+        // Packets that a fault has delayed are still on their way.
+        self.run_for(self.limits.interval)?;
         self.expect_within(MAX_RESUME_TIME, "all processes run again", |cluster| {
             let mut processes = cluster.processes.iter();
             cluster.are_all_nodes_awake()

@@ -6,6 +6,8 @@
 use core::fmt;
 use std::collections::BTreeMap;
 
+use swim_protocol::encryption::MAX_KEYS;
+
 use super::cluster::Cluster;
 use super::rule;
 
@@ -22,11 +24,26 @@ const GUARANTEES: [(u8, &str); 9] = [
     (10, rule::COST_IS_BOUNDED),
 ];
 
+/// The capacities that schedules must exceed, and how a finished run shows that it has.
+const CAPACITIES: [(&str, IsExceeded); 8] = [
+    ("rows for members", |it| it.sum_stat(|stats| stats.members_replaced) > 0),
+    ("rows for tombstones", |it| it.sum_stat(|stats| stats.evicted) > 0),
+    ("lost peers", |it| it.sum_stat(|stats| stats.lost_peers_full) > 0),
+    ("probes", |it| it.sum_stat(|stats| stats.probes_skipped) > 0),
+    ("relayed probes", |it| it.sum_stat(|stats| stats.relays_rejected) > 0),
+    ("served syncs", |it| it.sum_stat(|stats| stats.busy_sent) > 0),
+    ("seeds", |it| it.was_seed_list_full),
+    ("keys", |it| it.keys_used() > MAX_KEYS),
+];
+
+type IsExceeded = fn(&Cluster) -> bool;
+
 /// What a number of runs have checked and measured. `Display` prints a table.
 #[derive(Debug, Default)]
 pub struct Coverage {
     runs: usize,
     runs_by_rule: BTreeMap<&'static str, usize>,
+    runs_by_capacity: [usize; CAPACITIES.len()],
     /// In probe intervals, so that presets can be compared.
     settling_times: Vec<f64>,
 }
@@ -39,6 +56,9 @@ impl Coverage {
         for rule in cluster.covered_rules.iter().chain(merges) {
             *self.runs_by_rule.entry(rule).or_default() += 1;
         }
+        for (runs, (_, is_exceeded)) in self.runs_by_capacity.iter_mut().zip(CAPACITIES) {
+            *runs += usize::from(is_exceeded(cluster));
+        }
         let interval = cluster.scenario.config.probe_interval;
         self.settling_times.extend(cluster.settling_time.map(|it| it.div_duration_f64(interval)));
     }
@@ -47,6 +67,12 @@ impl Coverage {
     pub fn guarantees_below(&self, percent: usize) -> Vec<&'static str> {
         let names = GUARANTEES.iter().map(|&(_, name)| name);
         names.filter(|name| self.runs_of(name) * 100 < self.runs * percent).collect()
+    }
+
+    /// Returns the names of the capacities that no run has exceeded.
+    pub fn untested_capacities(&self) -> Vec<&'static str> {
+        let capacities = CAPACITIES.iter().zip(self.runs_by_capacity);
+        capacities.filter(|&(_, runs)| runs == 0).map(|(&(name, _), _)| name).collect()
     }
 
     fn runs_of(&self, rule: &str) -> usize {
@@ -61,6 +87,10 @@ impl fmt::Display for Coverage {
             let runs = self.runs_of(name);
             let percent = runs * 100 / self.runs.max(1);
             writeln!(f, "{number:4}. {name:28} {runs:7} {percent:4} %")?;
+        }
+        writeln!(f, "Each capacity was exceeded in:")?;
+        for ((name, _), runs) in CAPACITIES.iter().zip(self.runs_by_capacity) {
+            writeln!(f, "      {name:28} {runs:7}")?;
         }
         let mut times = self.settling_times.clone();
         times.sort_by(f64::total_cmp);

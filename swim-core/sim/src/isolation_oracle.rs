@@ -11,7 +11,6 @@ use swim_protocol::{DeathCause, Event, Instant, NodeId};
 
 use super::cluster::Cluster;
 use super::exemption::Exemption;
-use super::list_oracle::MAX_DETECTION_TIME;
 use super::oracle::Violation;
 use super::rule;
 use super::scenario::SimAddress;
@@ -59,7 +58,7 @@ impl Cluster {
             }
         }
         let silences = silent_peers.values().map(|&at| self.now.saturating_duration_since(at));
-        let overdue = silences.filter(|&silence| silence.min(cut_off_for) >= MAX_DETECTION_TIME);
+        let overdue = silences.filter(|&silence| silence.min(cut_off_for) >= self.limits.detection);
         if overdue.count() < MIN_SILENT_PEERS {
             return Ok(());
         }

@@ -266,6 +266,15 @@ impl Network {
             && [from, to].iter().all(|&node| self.faults_of_node(node).loss_permille == 0)
     }
 
+    /// Returns the longest RTT among the first `nodes`, not counting jitter.
+    pub(super) fn max_rtt(&self, nodes: usize) -> Duration {
+        let pairs = (0..nodes).flat_map(|from| (0..nodes).map(move |to| (from, to)));
+        2 * pairs
+            .map(|(from, to)| self.link_between(from, to).max_latency)
+            .max()
+            .unwrap_or_default()
+    }
+
     fn link_between(&self, from: usize, to: usize) -> Link {
         let custom = self.links.get(&(from, to));
         let mut link = custom.copied().unwrap_or(self.link);

@@ -19,6 +19,8 @@ pub type SimNode = Node<SimAddress, SimStorage>;
 
 const BASE_ADDRESS: u32 = 0x0a00_0000;
 const PORT: u16 = 7_946;
+/// The length of a padded and encrypted Join. A node with a shorter buffer cannot admit every peer.
+const MIN_RECEIVE_LEN: u16 = 292;
 
 /// Returns the simulated address with the given number. Nodes are numbered in the order in which
 /// they were added, unless they have changed address.
@@ -59,6 +61,16 @@ pub enum EpochSource {
     Constant(u32),
 }
 
+/// A cluster whose members differ in [`Config::max_datagram_len`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MixedDatagrams {
+    /// The size for the nodes b, d, f and so on, in bytes.
+    pub len: u16,
+    /// Whether each node drops the datagrams that exceed its own size, as a device does. It
+    /// still receives 292 bytes, as the guarantees assume.
+    pub drops_longer: bool,
+}
+
 /// The configuration of a simulation run. Start with [`Scenario::new`] and override individual
 /// fields.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +81,8 @@ pub struct Scenario {
     pub seed: u64,
     /// The protocol configuration of every node.
     pub config: Config,
+    /// Gives every second node another datagram size than `config` has. Default: none.
+    pub mixed_datagrams: Option<MixedDatagrams>,
     /// The storage of every node, unless overridden with
     /// [`add_node_with_storage`](super::Cluster::add_node_with_storage).
     pub storage: SimStorage,
@@ -111,6 +125,7 @@ impl Scenario {
             name,
             seed,
             config: Config::lan(),
+            mixed_datagrams: None,
             storage,
             keys: None,
             epochs: EpochSource::Typical,
@@ -122,5 +137,19 @@ impl Scenario {
             death_after_leave_is_false: false,
             checks_lists: false,
         }
+    }
+
+    /// Returns the [`Config::max_datagram_len`] of a node.
+    pub(super) fn max_datagram_len(&self, node: usize) -> u16 {
+        match self.mixed_datagrams {
+            Some(mixed) if node % 2 == 1 => mixed.len,
+            _ => self.config.max_datagram_len,
+        }
+    }
+
+    /// Returns whether a node's receive buffer holds a datagram of `len` bytes.
+    pub(super) fn can_receive(&self, node: usize, len: usize) -> bool {
+        self.mixed_datagrams.is_none_or(|it| !it.drops_longer)
+            || len <= self.max_datagram_len(node).max(MIN_RECEIVE_LEN).into()
     }
 }

@@ -1,7 +1,6 @@
 //! The checks that follow the operations of a schedule. Most take minutes of virtual time, so each
 //! schedule has only some of them.
 
-use core::time::Duration;
 use std::collections::BTreeSet;
 
 use arbitrary::{Arbitrary, Unstructured};
@@ -9,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use super::liveness::Trial;
 use crate::cluster::Cluster;
-use crate::convergence_check::MAX_CONVERGENCE_TIME;
 use crate::exemption::Exemption;
 use crate::failure::Failure;
 use crate::rule;
@@ -61,10 +59,10 @@ impl Cluster {
     /// Checks that all temporary state expires, and that only probes and reconnect pings go on.
     fn check_quiescence(&mut self) -> Result<(), Failure> {
         // A node that reclaims its ID meanwhile may have no working seed left.
-        self.run_for(MAX_CONVERGENCE_TIME)?;
+        self.run_for(self.limits.convergence)?;
         self.heal_and_converge()?;
         self.narrate("the cluster is left alone".to_owned());
-        self.run_for(2 * self.scenario.config.tombstone_timeout + Duration::from_secs(120))?;
+        self.run_for(2 * self.scenario.config.tombstone_timeout + 120 * self.limits.interval)?;
         self.checked_rule = Some(rule::TABLES_CONVERGE);
         self.expect("all agree on every field", self.all_see_the_truth())?;
         let count = self.live_nodes().count();
@@ -82,7 +80,7 @@ impl Cluster {
         }
         let before = self.repair_count();
         self.take_events();
-        self.run_for(Duration::from_secs(30))?;
+        self.run_for(30 * self.limits.interval)?;
         self.expect("nothing changes", self.repair_count() == before)?;
         let is_silent = self.events().iter().all(|it| it.event.member().is_none());
         self.expect("nothing is reported", is_silent)

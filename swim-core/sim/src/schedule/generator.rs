@@ -10,16 +10,19 @@ use std::collections::BTreeSet;
 
 use arbitrary::{Arbitrary, Unstructured};
 use swim_protocol::internals::Rng;
+use swim_protocol::storage::MAX_SEEDS;
 
 use super::Operation::{self, *};
 use super::final_checks::light_loss;
-use super::{FinalCheck, Machines, Schedule, Setup, Start, Trial, operation};
+use super::{FinalCheck, Machines, Replacement, Schedule, Setup, Start, Trial, operation};
 use crate::name::Name;
 
 /// XORed into the seed, so that a schedule and its cluster use different random streams.
 const RNG_STREAM: u64 = 0x4157_0129;
 /// Larger clusters cost much more, so they get shorter schedules and no costly final checks.
 const MAX_SMALL_CLUSTER: u8 = 7;
+/// Replacing this many members twice overfills even a server's list of lost peers.
+const MAX_REPLACED_CLUSTER: u8 = 12;
 
 /// The kinds of operations in which processes compete for IDs and addresses. Most rare bugs have
 /// needed several of them.
@@ -51,10 +54,19 @@ impl Schedule {
         let mut generator = Generator::new(seed);
         let members = generator.within(members.clone());
         let rows = if members <= 32 { Setup::default().rows } else { u8::MAX };
-        let setup = Setup { members, rows, ..generator.setup() };
+        let mut setup = Setup { members, rows, ..generator.setup() };
+        if let Some(mixed) = &mut setup.mixed_datagrams {
+            // That loss would go on during the application's own checks.
+            mixed.drops_longer = false;
+        }
         let mut schedule = generator.schedule(setup);
-        schedule.operations.retain(|operation| !matches!(operation, Forget { .. }));
-        schedule
+        let mut free_rows = members..rows;
+        schedule.operations.retain(|operation| match operation {
+            Forget { .. } => false,
+            AddMember { .. } => free_rows.next().is_some(),
+            _ => true,
+        });
+        schedule.with_valid_names()
     }
 }
 
@@ -73,7 +85,7 @@ impl Generator {
         // Most guarantees apply only to a cluster that has formed.
         let start = if self.one_in(2) { self.any() } else { Start::Formed };
         // Encryption doubles the cost of a run.
-        let is_encrypted = self.one_in(4);
+        let is_encrypted = self.one_in(6);
         Setup { seed: self.seed, start, is_encrypted, ..self.any() }
     }
 
@@ -85,7 +97,7 @@ impl Generator {
         match self.rng.below(1_000) {
             0..40 => Setup { members: self.within(8..=24), rows: 32, ..small },
             40..60 => Setup { members: self.within(13..=29), rows: 12, ..devices },
-            60..80 => Setup { members: self.within(8..=11), rows: 4, ..small },
+            60..80 => Setup { members: self.within(8..=11), rows: self.within(3..=7), ..small },
             80..87 => Setup { members: self.within(30..=40), ..servers },
             87 => Setup { members: self.within(41..=120), ..servers },
             _ => small,
@@ -134,11 +146,33 @@ impl Generator {
         if is_small && setup.members > 2 && self.one_in(3) {
             operations.extend(self.isolation());
         }
+        if setup.is_encrypted && self.one_in(2) {
+            for _ in 0..self.within(1..=6) {
+                let rotation = RotateKeys { steps: self.draw(operation::key_steps) };
+                operations.insert(self.rng.below(operations.len() + 1), rotation);
+            }
+        }
+        if self.one_in(20) {
+            self.overfill_seed_list(&mut operations);
+        }
         // One member gets a seed on every island, which must merge them.
         let member = self.any();
         operations.extend(islands.into_iter().map(|seed| Join { member, seed }));
         let time = Duration::from_secs(if is_small { 240 } else { 120 });
-        Schedule { setup, operations, ..Schedule::default() }.limited(time)
+        let mut schedule = Schedule { setup, operations, ..Schedule::default() };
+        if setup.members <= MAX_REPLACED_CLUSTER && self.one_in(16) {
+            self.any::<Replacement>().insert_into(&mut schedule);
+        }
+        schedule.stretched().limited(time)
+    }
+
+    /// Gives one member more seeds than it can keep, if the cluster has that many.
+    fn overfill_seed_list(&mut self, operations: &mut Vec<Operation>) {
+        let member = self.any();
+        let position = self.rng.below(operations.len() + 1);
+        // One of them may be the member itself.
+        let joins = (0..MAX_SEEDS + 2).map(|seed| Join { member, seed: Name(seed) });
+        operations.splice(position..position, joins);
     }
 
     /// Lets the members form up to four clusters, each through seeds that may still be joining.
@@ -153,7 +187,7 @@ impl Generator {
             }
             island.push(member);
             if self.one_in(3) {
-                operations.push(Wait { millis: self.rng.below(1_000) as u16 });
+                operations.push(Wait { millis: self.rng.below(1_000) as u32 });
             }
         }
         operations.push(self.wait());
@@ -196,7 +230,7 @@ impl Generator {
             0..3 => Partition { side: (0..members).filter(|_| self.one_in(2)).map(Name).collect() },
             3..6 => Partition { side: vec![member, other] },
             6..8 => Mute { member },
-            8 => Sleep { member, seconds: self.within(1..=30) },
+            8 => Sleep { member, seconds: self.within(1..=30).into() },
             9 => CrashAllBut { survivors: [member, other] },
             10 => ChangeAddress { member },
             // Unlike most faults, heavy loss makes members unstable.
@@ -212,7 +246,7 @@ impl Generator {
         };
         let [duration, recovery] = [(); 2].map(|()| {
             let max = self.pick(&[4_500, 64_500]);
-            Wait { millis: 500 + self.rng.below(max) as u16 }
+            Wait { millis: 500 + self.rng.below(max) as u32 }
         });
         [fault].into_iter().chain(meanwhile).chain([duration, end, recovery]).collect()
     }
@@ -221,7 +255,7 @@ impl Generator {
     fn isolation(&mut self) -> [Operation; 2] {
         let member = self.any();
         let fault = if self.one_in(3) { Mute { member } } else { Partition { side: vec![member] } };
-        [fault, Wait { millis: 27_000 + self.rng.below(20_000) as u16 }]
+        [fault, Wait { millis: 27_000 + self.rng.below(20_000) as u32 }]
     }
 
     fn wait(&mut self) -> Operation {

@@ -11,7 +11,6 @@ use swim_protocol::internals::{MAX_TRANSMITS, STABLE_AFTER_PROBES};
 use swim_protocol::{Config, Event, Lifecycle, Node, Stats, Status, Warning};
 
 use crate::cluster::Cluster;
-use crate::convergence_check::MAX_CONVERGENCE_TIME;
 use crate::exemption::Exemption;
 use crate::failure::Failure;
 use crate::rule;
@@ -19,11 +18,13 @@ use crate::run_report::NodeEvent;
 
 /// The checks need three members: a prober, a target, and a relay for indirect probes.
 const MIN_MEMBERS: usize = 3;
+/// `PROTOCOL.md` states their time limits for this many.
+const MAX_MEMBERS: usize = 11;
 /// The maximum Lifeguard local health score. It takes this many successful probes to bring the
 /// score from its maximum back to zero.
 const MAX_HEALTH_SCORE: u32 = 8;
-/// The RTT below which a node's adaptive timeouts all stay at their minimum values.
-const MAX_RTT: Duration = Duration::from_millis(50);
+/// By how much an RTT estimate may exceed the longest RTT of the network.
+const RTT_MARGIN: Duration = Duration::from_millis(46);
 /// How long each check observes the cluster, in probe intervals.
 const OBSERVED_PERIODS: u32 = 10;
 /// An idle member sends one ping and one ack per probe interval, plus one packet to seeds that no
@@ -50,11 +51,11 @@ impl Cluster {
     /// Restarts all members of a converged cluster that are down, waits until they have recovered,
     /// and runs the `trials`.
     pub(super) fn check_liveness(&mut self, trials: &[Trial]) -> Result<(), Failure> {
-        if trials.is_empty() || self.oracle.id_count() < MIN_MEMBERS {
+        if trials.is_empty() || !(MIN_MEMBERS..=MAX_MEMBERS).contains(&self.oracle.id_count()) {
             return Ok(());
         }
         self.narrate("all members that are down return".to_owned());
-        // The time limits below are those of a LAN.
+        // The time limits below leave no margin for a distant member.
         self.network.clear_link_overrides();
         self.checked_rule = Some(rule::ID_CHECK);
         let members = self.ensure_one_member_per_id()?;
@@ -85,7 +86,7 @@ impl Cluster {
         }
         // A node that lost an ID conflict reclaims its ID automatically once the winner is gone.
         self.expect_within(
-            MAX_CONVERGENCE_TIME,
+            self.limits.convergence,
             "a node reclaims its id after a conflict",
             |cluster| members.iter().all(|&member| cluster.is_running_member(member)),
         )?;
@@ -134,19 +135,20 @@ impl GuaranteeChecker<'_> {
     fn check_local_health_recovery(&mut self) -> Result<(), Failure> {
         self.cluster.checked_rule = Some(rule::LOCAL_HEALTH);
         let members = &self.members;
+        let max_rtt = self.cluster.network.max_rtt(self.cluster.len()) + RTT_MARGIN;
         let limit = self.duration_of_probe_intervals(2 * MAX_HEALTH_SCORE);
         self.cluster.expect_within(limit, "local health returns to zero", |cluster| {
             let mut nodes = members.iter().filter_map(|&member| cluster.node(member));
             nodes.all(|node| node.health_score() == 0)
         })?;
         self.cluster.expect_within(
-            MAX_CONVERGENCE_TIME,
+            self.cluster.limits.convergence,
             "round-trip estimates recover",
             |cluster| {
                 members
                     .iter()
                     .filter_map(|&member| cluster.node(member))
-                    .all(|node| node.members().all(|other| node.rtt(other.id) < Some(MAX_RTT)))
+                    .all(|node| node.members().all(|other| node.rtt(other.id) < Some(max_rtt)))
             },
         )?;
         self.cluster.checked_rule = Some(rule::FLAP_DAMPING);
@@ -213,9 +215,11 @@ impl GuaranteeChecker<'_> {
         let [one, other] = self.pick_random_members();
         let before = self.stat_totals();
         self.cluster.network.block_link(one, other);
-        self.cluster.expect_within(MAX_CONVERGENCE_TIME, "the link is probed", |cluster| {
-            cluster.sum_stat(|stats| stats.probes_indirect) > before.probes_indirect
-        })?;
+        self.cluster.expect_within(
+            self.cluster.limits.convergence,
+            "the link is probed",
+            |cluster| cluster.sum_stat(|stats| stats.probes_indirect) > before.probes_indirect,
+        )?;
         self.cluster.run_for(self.duration_of_probe_intervals(OBSERVED_PERIODS))?;
         self.cluster.network.heal_partitions();
         let after = self.stat_totals();
@@ -317,7 +321,7 @@ impl GuaranteeChecker<'_> {
             self.members.iter().copied().filter(|member| !side.contains(member)).collect();
         self.cluster.network.partition(&[&side]);
         let expectation = "strong completeness: the other side of a partition is dead";
-        self.cluster.expect_within(MAX_CONVERGENCE_TIME, expectation, |cluster| {
+        self.cluster.expect_within(self.cluster.limits.convergence, expectation, |cluster| {
             let is_dead =
                 |viewer, member| cluster.status_seen_by(viewer, member) == Some(Status::Dead);
             side.iter().all(|&viewer| other_side.iter().all(|&member| is_dead(viewer, member)))

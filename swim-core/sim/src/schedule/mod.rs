@@ -1,11 +1,15 @@
 //! Schedules: a whole test case as data. A schedule runs once, with every check that applies to it.
 
+mod duties;
 mod event_sequence;
 mod final_checks;
 mod generator;
 mod liveness;
 mod observers;
 mod operation;
+mod partial_views;
+mod replacement;
+mod reported;
 mod setup;
 mod strategy;
 
@@ -27,13 +31,15 @@ pub use final_checks::FinalCheck;
 pub use liveness::Trial;
 pub(crate) use observers::Observers;
 pub use operation::Operation;
+use replacement::Replacement;
 pub use setup::{Machines, Preset, Setup, Start, one_key};
 pub use strategy::schedules;
 
 /// The environment variable whose schedule replaces the random ones.
 const REPLAY_VARIABLE: &str = "SWIM_SCHEDULE";
-/// The most nodes that the operations of a [limited](Schedule::limited) schedule add.
-const MAX_ADDED_NODES: usize = 4;
+/// The most copies, and the most new members, that a [limited](Schedule::limited) schedule adds.
+const MAX_COPIES: usize = 4;
+const MAX_ADDED_MEMBERS: usize = 24;
 /// The most operations that a fuzzer's input can have. The rest of the input is ignored.
 const MAX_ARBITRARY_OPERATIONS: usize = 48;
 
@@ -49,19 +55,31 @@ const MAX_ARBITRARY_OPERATIONS: usize = 48;
 /// assert_eq!(cluster.live_nodes().count(), 3);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Clone, Default, PartialEq, Eq, Arbitrary, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Schedule {
     /// The cluster before the first operation.
     pub setup: Setup,
     /// The costly checks of the protocol itself that follow the operations.
     #[doc(hidden)]
-    #[arbitrary(with = at_most_one_check)]
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub final_checks: BTreeSet<FinalCheck>,
     /// The faults and commands, in order. A name beyond the last node wraps around.
-    #[arbitrary(with = remaining_operations)]
     pub operations: Vec<Operation>,
+}
+
+impl<'a> Arbitrary<'a> for Schedule {
+    fn arbitrary(bytes: &mut Unstructured<'a>) -> arbitrary::Result<Self> {
+        let setup = bytes.arbitrary()?;
+        let has_replacement = bytes.int_in_range(0..=15)? == 15;
+        let replacement = has_replacement.then(|| bytes.arbitrary::<Replacement>()).transpose()?;
+        let final_checks = at_most_one_check(bytes)?;
+        let mut schedule = Self { setup, final_checks, operations: remaining_operations(bytes)? };
+        if let Some(replacement) = replacement {
+            replacement.insert_into(&mut schedule);
+        }
+        Ok(schedule.stretched())
+    }
 }
 
 /// A final check takes long and covers the same code whatever the input is, which hides the
@@ -135,21 +153,31 @@ impl Schedule {
     }
 
     fn play(&self, cluster: &mut Cluster) -> Result<(), Failure> {
-        let is_exempt =
-            !self.setup.can_converge(self.id_count()) && cluster.grants(Exemption::SmallTable);
-        cluster.scenario.checks_lists = !is_exempt;
         self.setup.add_members(cluster)?;
         for operation in &self.operations {
             cluster.apply(operation)?;
         }
-        if self.id_count() <= self.setup.rows.into() {
+        if self.can_be_healthy() {
             cluster.converge_and_check(&self.final_checks)?;
-        } else if !is_exempt {
-            // The final checks need tables with a row for every member.
-            cluster.heal_and_converge()?;
+        } else {
+            if self.id_count() > self.setup.rows.into() {
+                cluster.converge_partial_views()?;
+            }
+            // A process that has lost its ID may yet regain it.
+            let processes = (0..cluster.len()).filter_map(|node| cluster.node(node)).count();
+            if self.setup.can_converge(processes) || !cluster.grants(Exemption::SmallTable) {
+                cluster.heal_and_converge()?;
+            }
         }
         // Returns a violation from the last step, which would otherwise stop only the next one.
         cluster.run_for(Duration::ZERO)
+    }
+
+    /// Returns whether tables have a row for every member and no datagram is too long to receive,
+    /// as most final checks require.
+    fn can_be_healthy(&self) -> bool {
+        self.id_count() <= self.setup.rows.into()
+            && self.setup.mixed_datagrams.is_none_or(|it| !it.drops_longer)
     }
 
     /// Returns the number of members that the schedule starts, not counting copies.
@@ -158,12 +186,23 @@ impl Schedule {
         usize::from(self.setup.members) + added.count()
     }
 
-    /// Bounds the cost of a run: drops the operations that begin after `time` of waiting, those
-    /// that would add more than four nodes, and the final checks that do not apply.
+    /// Adapts times that were drawn for a LAN to the preset.
+    fn stretched(mut self) -> Self {
+        for operation in &mut self.operations {
+            operation.stretch(self.setup.preset.time_scale());
+        }
+        self
+    }
+
+    /// Bounds the cost of a run: drops the operations that begin after `time` of waiting (ten times
+    /// that on a radio), those that would add more than 4 copies or 24 members, and the final
+    /// checks that do not apply.
     #[must_use]
     pub fn limited(mut self, time: Duration) -> Self {
+        let time = time * self.setup.preset.time_scale().into();
         let mut waited = Duration::ZERO;
-        let mut added = 0;
+        let mut copies = 0..MAX_COPIES;
+        let mut members = 0..MAX_ADDED_MEMBERS;
         self.operations.retain(|operation| {
             let is_in_time = waited < time;
             waited += match *operation {
@@ -172,11 +211,13 @@ impl Schedule {
                 Operation::OutlastTombstones => time / 2,
                 _ => Duration::ZERO,
             };
-            added += usize::from(operation.adds_node());
-            is_in_time && (!operation.adds_node() || added <= MAX_ADDED_NODES)
+            match operation {
+                Operation::AddCopy { .. } => is_in_time && copies.next().is_some(),
+                Operation::AddMember { .. } => is_in_time && members.next().is_some(),
+                _ => is_in_time,
+            }
         });
-        if self.id_count() > self.setup.rows.into() {
-            // The other checks need tables with a row for every member.
+        if !self.can_be_healthy() {
             self.final_checks.retain(|check| *check == FinalCheck::Determinism);
         }
         self.with_valid_names()

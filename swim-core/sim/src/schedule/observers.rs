@@ -1,21 +1,25 @@
-//! The checks of events, memory and send rate that run throughout every schedule, in addition to
-//! the oracles. Other tests attack or overload their nodes on purpose.
+//! The checks of events, packets, duties, memory and send rate that run throughout every schedule,
+//! in addition to the oracles. Other tests attack or overload their nodes on purpose.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
 
 use swim_protocol::storage::MAX_LOST_PEERS;
-use swim_protocol::{Event, Instant, Member, NodeId};
+use swim_protocol::wire::{Message, OuterHeader, Packet, Page, Pull, Sync, SyncReply};
+use swim_protocol::{Event, Instant, Lifecycle, Member, NodeId, Warning};
 
+use super::duties::Duties;
 use super::event_sequence::EventImpliedState;
+use super::partial_views::check_eviction;
+use super::reported::Reported;
 use crate::cluster::Cluster;
 use crate::exemption::Exemption;
 use crate::network::entry_or_default;
 use crate::oracle::Violation;
+use crate::process::Process;
 use crate::rule;
 use crate::scenario::{SimAddress, SimNode};
 
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most that a node may send for every seven members. The worst of 4 000 schedules with up to
 /// seven members reached 23 205.
 const MAX_BYTES_PER_SECOND: u64 = 50_000;
@@ -29,13 +33,17 @@ const BACKLOG_FACTOR: u64 = 2 * 3;
 pub(crate) struct Observers {
     checked_at: Instant,
     nodes: Vec<Observed>,
+    /// The datagram size of the node that has started each sync, by its sequence number.
+    sync_sizes: BTreeMap<u32, u16>,
     has_layer: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Observed {
-    /// The state of each member according to the events of the current process.
-    reported: BTreeMap<NodeId, EventImpliedState>,
+    reported: Reported,
+    duties: Duties,
+    /// Whether the node has withheld a death since its last check. Such a row is evicted first.
+    may_withhold: bool,
     /// The bytes that the node had sent at the last check.
     sent: u64,
     /// The bytes that the node had not yet read at the last two checks. If it resumes just before a
@@ -44,13 +52,84 @@ struct Observed {
 }
 
 impl Observers {
-    /// Checks that an event of `node` is consistent with its earlier ones.
-    pub fn check_event(&mut self, node: usize, event: &Event<SimAddress>) -> Result<(), Violation> {
-        let Some(id) = event.member() else { return Ok(()) };
-        let state = entry_or_default(&mut self.nodes, node).reported.entry(id).or_default();
-        let expected = "each event is valid after the previous one";
-        *state = state.state_after(event).ok_or(Violation::WrongEvents { id, expected })?;
+    /// Checks an event of the node with this `index`.
+    pub fn check_event(
+        &mut self,
+        index: usize,
+        process: &Process,
+        event: &Event<SimAddress>,
+        now: Instant,
+    ) -> Result<(), Violation> {
+        let Some(node) = &process.node else { return Ok(()) };
+        let observed = entry_or_default(&mut self.nodes, index);
+        match *event {
+            Event::Isolated => observed.may_withhold = true,
+            Event::MemberForgotten(id)
+                if node.lifecycle() != Lifecycle::IdLost && !observed.may_withhold =>
+            {
+                let now = process.clock.to_local_time(now);
+                check_eviction(process, node, &observed.reported, id, now)?;
+            }
+            Event::Warning(Warning::UnknownKey { .. }) => {
+                require(rule::KEY_ROTATION, "a node has the key of every packet", false)?;
+            }
+            _ => {}
+        }
+        observed.reported.add(node, event)
+    }
+
+    /// Checks a `datagram` that `node` sends.
+    pub fn check_packet(
+        &mut self,
+        index: usize,
+        node: &SimNode,
+        datagram: &[u8],
+        cleartext: &[u8],
+        now: Instant,
+    ) -> Result<(), Violation> {
+        let packet = Packet::<SimAddress>::parse(cleartext).map_err(Violation::MalformedPacket)?;
+        // A key hint has no message, and uses the key of the packet that it responds to.
+        let Some(message) = packet.message else { return Ok(()) };
+        if let Some(encryption) = node.encryption() {
+            let uses_primary = matches!(
+                OuterHeader::read(datagram),
+                Ok(OuterHeader::Encrypted { envelope, .. })
+                    if envelope.key == encryption.keys().primary_id()
+            );
+            require(rule::KEY_ROTATION, "a node encrypts with its primary key", uses_primary)?;
+        }
+        entry_or_default(&mut self.nodes, index).duties.record_sent(node, &message, now);
+        match message {
+            Message::Ping(ping) if node.has_partial_view() => {
+                require(rule::DIGESTS, "a partial view sends no digest", ping.digest.is_none())?;
+            }
+            Message::Pull(Pull { seq, .. }) | Message::Sync(Sync { seq, .. }) => {
+                let size = self.sync_sizes.entry(seq).or_default();
+                *size = node.config().max_datagram_len.max(*size);
+            }
+            Message::Page(Page { seq, .. }) | Message::SyncReply(SyncReply { seq, .. }) => {
+                let fits = self.sync_sizes.get(&seq).is_none_or(|&it| datagram.len() <= it.into());
+                require(rule::DATAGRAM_SIZES, "a sync respects the requester's size", fits)?;
+            }
+            _ => {}
+        }
         Ok(())
+    }
+
+    /// Checks what a node has sent in response to a packet that it has accepted.
+    pub fn check_response(
+        &self,
+        index: usize,
+        process: &Process,
+        packet: &Packet<'_, SimAddress>,
+        now: Instant,
+    ) -> Result<(), Violation> {
+        match packet.message {
+            Some(Message::Welcome(_)) => {
+                self.nodes[index].duties.check_welcome(process, packet, now)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Ends the check of the send rate, because a layer may send as much as it likes.
@@ -60,20 +139,28 @@ impl Observers {
 
     /// Records that the application of `node` starts from scratch.
     pub fn record_start(&mut self, node: usize) {
-        entry_or_default(&mut self.nodes, node).reported.clear();
+        let observed = entry_or_default(&mut self.nodes, node);
+        observed.reported = Reported::default();
+        observed.duties = Duties::default();
+    }
+
+    pub fn record_rejoin(&mut self, node: usize) {
+        entry_or_default(&mut self.nodes, node).reported.record_rejoin();
     }
 
     /// Records that a row was removed without an event.
     pub fn record_lost_row(&mut self, node: usize, id: NodeId) {
-        entry_or_default(&mut self.nodes, node).reported.remove(&id);
+        let observed = entry_or_default(&mut self.nodes, node);
+        observed.reported.forget(id);
+        observed.duties.record_lost_row();
     }
 }
 
 impl Cluster {
-    /// Checks every node, unless the last check is less than a second old.
+    /// Checks every node, unless the last check is less than one interval old.
     pub(crate) fn observe_nodes(&mut self) {
         let now = self.now;
-        let is_due = |it: &mut Observers| now >= it.checked_at.saturating_add(CHECK_INTERVAL);
+        let is_due = |it: &mut Observers| now >= it.checked_at.saturating_add(self.limits.interval);
         let Some(mut observers) = self.observers.take_if(is_due) else { return };
         let elapsed = now.saturating_duration_since(observers.checked_at);
         observers.checked_at = now;
@@ -82,6 +169,8 @@ impl Cluster {
                 let outcome = self.check_send_rate(index, observed, elapsed);
                 self.record_first_violation(index, outcome);
             }
+            let outcome = observed.duties.check(self, index, elapsed);
+            self.record_first_violation(index, outcome);
             let outcome = self.check_table_of(index, observed);
             self.record_first_violation(index, outcome);
         }
@@ -106,9 +195,13 @@ impl Cluster {
         require(rule::COST_IS_BOUNDED, "the send rate is bounded", is_bounded)
     }
 
-    fn check_table_of(&self, index: usize, observed: &Observed) -> Result<(), Violation> {
+    fn check_table_of(&self, index: usize, observed: &mut Observed) -> Result<(), Violation> {
         let Some(node) = self.node(index) else { return Ok(()) };
-        check_events_add_up(self, node, &observed.reported)?;
+        check_events_add_up(self, node, observed.reported.states())?;
+        if observed.may_withhold && !node.is_isolated() {
+            observed.may_withhold = node.members().any(|member| member.withheld);
+        }
+        observed.reported.check(node)?;
         check_memory(node, self.processes[index].max_rows)?;
         check_exclusion_cap(node, self.id(0))
     }
@@ -158,6 +251,10 @@ fn check_exclusion_cap(node: &SimNode, filtered: NodeId) -> Result<(), Violation
     Ok(())
 }
 
-fn require(rule: &'static str, expected: &'static str, holds: bool) -> Result<(), Violation> {
+pub(super) fn require(
+    rule: &'static str,
+    expected: &'static str,
+    holds: bool,
+) -> Result<(), Violation> {
     if holds { Ok(()) } else { Err(Violation::Broken { rule, expected }) }
 }

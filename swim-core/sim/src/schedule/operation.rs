@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::list_oracle::MAX_DEATH_REPORT_TIME;
 use crate::name::Name;
 
 /// One fault or command in a [`Schedule`](super::Schedule).
@@ -23,7 +22,7 @@ pub enum Operation {
     /// Virtual time passes.
     Wait {
         #[arbitrary(with = millis)]
-        millis: u16,
+        millis: u32,
     },
     /// Virtual time passes until the tombstones of all failures so far have expired.
     OutlastTombstones,
@@ -57,7 +56,7 @@ pub enum Operation {
     Freeze {
         member: Name,
         #[arbitrary(with = millis)]
-        millis: u16,
+        millis: u32,
     },
     /// A member reads each packet up to `max_millis` late. A value of 0 ends the delay.
     DelayReads {
@@ -81,7 +80,7 @@ pub enum Operation {
     Sleep {
         member: Name,
         #[arbitrary(with = sleep_time)]
-        seconds: u8,
+        seconds: u16,
     },
     /// A sleeping member wakes early.
     Wake { member: Name },
@@ -109,13 +108,20 @@ pub enum Operation {
         #[arbitrary(with = rate)]
         duplication_permille: u16,
     },
+    /// An operator takes the next `steps` of a key rotation, if the cluster is encrypted. In one
+    /// step, one node adds the new key, uses it, or removes the old one. A frozen node holds up
+    /// the rotation, and two probe intervals pass before the first removal.
+    RotateKeys {
+        #[arbitrary(with = key_steps)]
+        steps: u8,
+    },
 }
 
 /// Draws a scale first, so that a fault is as likely to fall within a round trip or a suspicion as
 /// after a timeout.
-pub(super) fn millis(bytes: &mut Unstructured<'_>) -> arbitrary::Result<u16> {
+pub(super) fn millis(bytes: &mut Unstructured<'_>) -> arbitrary::Result<u32> {
     let max = *bytes.choose(&[20, 1_000, 3_000, 8_000, 25_000, 60_000])?;
-    Ok(bytes.arbitrary::<u16>()? % max + 1)
+    Ok(u32::from(bytes.arbitrary::<u16>()?) % max + 1)
 }
 
 /// Longer delays would inflate the RTT estimates to seconds, which take minutes to recover.
@@ -127,7 +133,7 @@ fn clock_jump(bytes: &mut Unstructured<'_>) -> arbitrary::Result<i32> {
     bytes.int_in_range(-20_000..=60_000)
 }
 
-fn sleep_time(bytes: &mut Unstructured<'_>) -> arbitrary::Result<u8> {
+fn sleep_time(bytes: &mut Unstructured<'_>) -> arbitrary::Result<u16> {
     bytes.int_in_range(1..=30)
 }
 
@@ -138,6 +144,11 @@ fn side(bytes: &mut Unstructured<'_>) -> arbitrary::Result<Vec<Name>> {
 
 fn rate(bytes: &mut Unstructured<'_>) -> arbitrary::Result<u16> {
     bytes.int_in_range(0..=255)
+}
+
+/// The most steps take a small cluster through more keys than a node has capacity for.
+pub(super) fn key_steps(bytes: &mut Unstructured<'_>) -> arbitrary::Result<u8> {
+    bytes.choose(&[1, 2, 3, 5, 8, 13, 21, 100]).copied()
 }
 
 impl Cluster {
@@ -156,7 +167,7 @@ impl Cluster {
         match *operation {
             Wait { millis } => self.run_for(Duration::from_millis(millis.into()))?,
             OutlastTombstones => {
-                self.run_for(self.scenario.config.tombstone_timeout + MAX_DEATH_REPORT_TIME)?;
+                self.run_for(self.scenario.config.tombstone_timeout + self.limits.report)?;
             }
             AddMember { seed } => {
                 self.add_nodes(1);
@@ -210,12 +221,7 @@ impl Cluster {
             }
             JumpClock { member, millis } => self.jump_clock(member.0, millis),
             Leave { member } => self.leave(member.0),
-            LeaveAndExit { member } => {
-                self.leave(member.0);
-                let timeout = self.scenario.config.leave_timeout;
-                self.run_until(timeout, |cluster| cluster.processes[member.0].has_left())?;
-                self.crash_host(member.0);
-            }
+            LeaveAndExit { member } => self.leave_and_exit(member.0)?,
             Rejoin { member } => self.rejoin(member.0),
             Sleep { member, seconds } => {
                 self.sleep(member.0, Duration::from_secs(seconds.into()));
@@ -234,7 +240,21 @@ impl Cluster {
                 self.network.link.loss_permille = loss_permille;
                 self.network.link.duplication_permille = duplication_permille;
             }
+            RotateKeys { steps } => self.rotate_keys(steps)?,
         }
+        Ok(())
+    }
+
+    fn leave_and_exit(&mut self, node: usize) -> Result<(), Failure> {
+        self.leave(node);
+        let timeout = self.scenario.config.leave_timeout;
+        let end = self.now.saturating_add(timeout);
+        // Each step checks all lists, which is costly.
+        let step = if self.node(node).is_some() { self.limits.interval / 100 } else { timeout };
+        while self.now < end && !self.processes[node].has_left() {
+            self.run_for(step)?;
+        }
+        self.crash_host(node);
         Ok(())
     }
 }
@@ -244,11 +264,25 @@ impl Operation {
         matches!(self, Self::AddMember { .. } | Self::AddCopy { .. })
     }
 
+    /// Multiplies the operation's time by `factor`.
+    pub(super) fn stretch(&mut self, factor: u16) {
+        match self {
+            Self::Wait { millis } | Self::Freeze { millis, .. } => *millis *= u32::from(factor),
+            Self::JumpClock { millis, .. } => *millis *= i32::from(factor),
+            Self::DelayReads { max_millis: time, .. } | Self::Sleep { seconds: time, .. } => {
+                *time *= factor;
+            }
+            _ => {}
+        }
+    }
+
     /// Returns every name in the operation.
     pub(super) fn names_mut(&mut self) -> Vec<&mut Name> {
         use Operation::*;
         match self {
-            Wait { .. } | OutlastTombstones | Heal | SetLoss { .. } => Vec::new(),
+            Wait { .. } | OutlastTombstones | Heal | SetLoss { .. } | RotateKeys { .. } => {
+                Vec::new()
+            }
             AddMember { seed } => seed.iter_mut().collect(),
             Crash { member }
             | Kill { member }
@@ -333,6 +367,7 @@ impl fmt::Display for Operation {
             SetLoss { loss_permille: loss, duplication_permille: duplication } => {
                 write!(f, "links start to lose {loss} and duplicate {duplication} in 1000 packets")
             }
+            RotateKeys { steps } => write!(f, "the key rotation advances by {steps} steps"),
         }
     }
 }

@@ -12,15 +12,24 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::link::Link;
 use crate::name::Name;
-use crate::scenario::{CheckLevel, EpochSource, Scenario};
+use crate::rtt_matrix::RttMatrix;
+use crate::scenario::{CheckLevel, EpochSource, MixedDatagrams, Scenario};
 use crate::storage;
 
 /// In larger clusters, packets and rows are only sampled, to save time.
 const MAX_FULLY_CHECKED_MEMBERS: u8 = 29;
-/// Partial views with fewer rows need not stay connected, so their tables do not converge.
+/// Partial views with fewer rows need not stay connected, so they converge only one by one.
 const MIN_PARTIAL_ROWS: u8 = 12;
 const SERVER_METADATA_LEN: usize = 16;
 const DEVICE_METADATA_LEN: usize = 8;
+/// The RTTs between the five sites of [`Preset::Wan`], in milliseconds. Nodes take turns.
+const WAN_RTTS: &str = "
+      0  70   2 150 220
+     70   0  70 110 300
+      2  70   0 150 220
+    150 110 150   0 120
+    220 300 220 120   0";
+const MAX_WAN_RTT: Duration = Duration::from_millis(300);
 
 /// The cluster with which a [`Schedule`](super::Schedule) begins. The default is three servers that
 /// have formed a cluster.
@@ -36,6 +45,9 @@ pub struct Setup {
     pub start: Start,
     /// The configuration of all members.
     pub preset: Preset,
+    /// Gives every second member another datagram size than the preset has.
+    #[arbitrary(with = mixed_datagrams)]
+    pub mixed_datagrams: Option<MixedDatagrams>,
     /// Which members have the capacity limits of a microcontroller.
     pub machines: Machines,
     /// The capacity of a member table.
@@ -50,9 +62,10 @@ pub struct Setup {
     pub max_drift_ppm: u16,
     /// The maximum random delay that is added to each packet, which reorders packets. With
     /// [`Preset::LanFast`] it is at most 50 ms, because longer RTTs would outlast a suspicion.
+    /// With [`Preset::Wan`], latencies are fixed.
     #[arbitrary(with = delay)]
     pub max_delay_millis: u16,
-    /// The member whose RTT to all others is just below `probe_timeout`.
+    /// The member whose longest RTT is just below `probe_timeout`, or below 2 s on a radio.
     pub distant: Option<Name>,
     /// The member that sends from another address than the one that it advertises.
     pub multi_homed: Option<Name>,
@@ -69,8 +82,8 @@ pub enum Start {
     Apart,
 }
 
-/// A preset of [`Config`], with a `tombstone_timeout` of two minutes so that a schedule can outlast
-/// it cheaply.
+/// A preset of [`Config`], and a network that suits it. `tombstone_timeout` is only two minutes, or
+/// twenty on a radio, so that a schedule can outlast it cheaply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Arbitrary, Serialize, Deserialize)]
 pub enum Preset {
     /// [`Config::lan`].
@@ -79,6 +92,10 @@ pub enum Preset {
     LanFast,
     /// [`Config::local`].
     Local,
+    /// [`Config::wan`], with RTTs of up to 300 ms and a subnet for each member.
+    Wan,
+    /// [`Config::radio`] on [`Link::radio`]. Generated faults last ten times as long.
+    Radio,
 }
 
 /// Which members have the capacity limits of a microcontroller.
@@ -99,6 +116,7 @@ impl Default for Setup {
             members: 3,
             start: Start::Formed,
             preset: Preset::Lan,
+            mixed_datagrams: None,
             machines: Machines::Servers,
             rows: 64,
             is_encrypted: false,
@@ -113,6 +131,14 @@ impl Default for Setup {
 
 fn small_cluster(bytes: &mut Unstructured<'_>) -> arbitrary::Result<u8> {
     bytes.choose(&[3, 4, 5, 6, 7, 3, 4, 2]).copied()
+}
+
+fn mixed_datagrams(bytes: &mut Unstructured<'_>) -> arbitrary::Result<Option<MixedDatagrams>> {
+    if bytes.int_in_range(0..=3)? < 3 {
+        return Ok(None);
+    }
+    let len = *bytes.choose(&[127, 160, 256, 548])?;
+    Ok(Some(MixedDatagrams { len, drops_longer: bytes.int_in_range(0..=3)? == 3 }))
 }
 
 fn rows(bytes: &mut Unstructured<'_>) -> arbitrary::Result<u8> {
@@ -135,17 +161,20 @@ impl Setup {
             Machines::Servers => storage::server(self.rows.into(), SERVER_METADATA_LEN),
             _ => storage::embedded(self.rows.into(), DEVICE_METADATA_LEN),
         };
-        let (preset, max_delay_millis) = match self.preset {
-            Preset::Lan => (Config::lan(), self.max_delay_millis),
-            Preset::LanFast => (Config::lan_fast(), self.max_delay_millis.min(50)),
-            Preset::Local => (Config::local(), self.max_delay_millis),
+        let max_delay_millis = match self.preset {
+            Preset::LanFast => self.max_delay_millis.min(50),
+            _ => self.max_delay_millis,
         };
         let is_small = self.members <= MAX_FULLY_CHECKED_MEMBERS;
         Scenario {
-            config: preset.with_tombstone_timeout(Config::local().tombstone_timeout),
+            config: self.preset.config(),
+            mixed_datagrams: self.mixed_datagrams,
             keys: self.is_encrypted.then_some(one_key),
             epochs: self.epochs,
-            link: Link::lan().with_reordering(Duration::from_millis(max_delay_millis.into())),
+            link: self
+                .preset
+                .link()
+                .with_reordering(Duration::from_millis(max_delay_millis.into())),
             max_drift_ppm: self.max_drift_ppm.into(),
             checks: if is_small { CheckLevel::Full } else { CheckLevel::Light },
             checks_lists: true,
@@ -156,6 +185,11 @@ impl Setup {
     /// Adds the members to an empty cluster of [the scenario](Self::scenario), and lets them join.
     pub fn add_members(&self, cluster: &mut Cluster) -> Result<(), Failure> {
         cluster.narrate(self.to_string());
+        cluster.healthy_link = self.preset.link();
+        if self.preset == Preset::Wan {
+            let rtts = RttMatrix::parse(WAN_RTTS, Duration::from_millis(1));
+            cluster.network.set_rtt_matrix(rtts.expect("the matrix is valid"));
+        }
         if self.machines == Machines::ServerAndDevices {
             let id = cluster.random_id();
             let server = storage::server(self.rows.max(64).into(), SERVER_METADATA_LEN);
@@ -163,7 +197,7 @@ impl Setup {
         }
         cluster.add_nodes(usize::from(self.members) - cluster.len());
         if let Some(member) = self.distant {
-            let rtt = cluster.scenario.config.probe_timeout * 9 / 10;
+            let rtt = cluster.limits.max_rtt * 9 / 10 - self.preset.max_rtt();
             cluster.network.set_distant_node(member.0, rtt);
         }
         if let Some(member) = self.multi_homed {
@@ -174,7 +208,7 @@ impl Setup {
         }
         match self.start {
             Start::Formed if self.can_converge(self.members.into()) => cluster.run_until_formed(),
-            Start::Formed => cluster.run_for(Duration::from_secs(5)),
+            Start::Formed => cluster.run_for(5 * cluster.limits.interval),
             Start::Joining | Start::Apart => Ok(()),
         }
     }
@@ -182,6 +216,37 @@ impl Setup {
     /// Returns whether the tables are large enough to converge in a cluster of `members`.
     pub(super) fn can_converge(&self, members: usize) -> bool {
         members <= self.rows.into() || self.rows >= MIN_PARTIAL_ROWS
+    }
+}
+
+impl Preset {
+    /// Returns how many times as long as on a LAN everything takes.
+    pub(super) fn time_scale(self) -> u16 {
+        if self == Self::Radio { 10 } else { 1 }
+    }
+
+    fn config(self) -> Config {
+        let preset = match self {
+            Self::Lan => Config::lan(),
+            Self::LanFast => Config::lan_fast(),
+            Self::Local => Config::local(),
+            Self::Wan => Config::wan(),
+            Self::Radio => Config::radio(),
+        };
+        preset.with_tombstone_timeout(Config::local().tombstone_timeout * self.time_scale().into())
+    }
+
+    fn link(self) -> Link {
+        if self == Self::Radio { Link::radio() } else { Link::lan() }
+    }
+
+    /// Returns the longest RTT without faults. That of a LAN is negligible.
+    fn max_rtt(self) -> Duration {
+        match self {
+            Self::Lan | Self::LanFast | Self::Local => Duration::ZERO,
+            Self::Wan => MAX_WAN_RTT,
+            Self::Radio => 2 * Link::radio().max_latency,
+        }
     }
 }
 
@@ -203,6 +268,9 @@ impl fmt::Display for Setup {
         }
         let features = [
             (self.preset != default.preset).then(|| format!("preset {:?}", self.preset)),
+            self.mixed_datagrams.map(|it| format!("every second one sends up to {} bytes", it.len)),
+            (self.mixed_datagrams.is_some_and(|it| it.drops_longer))
+                .then(|| "receive buffers are short too".to_owned()),
             (self.machines == Machines::Devices).then(|| "all are devices".to_owned()),
             (self.machines == Machines::ServerAndDevices)
                 .then(|| "all but a are devices".to_owned()),

@@ -12,9 +12,12 @@ use crate::name::Name;
 
 /// Returns a proptest strategy for schedules that begin with a number of members in `members`.
 ///
-/// Each schedule has either a few outages, or up to 20 faults of a few randomly chosen kinds. Every
-/// table has a row for every member. A failing schedule shrinks to fewer members, fewer faults and
-/// shorter times.
+/// Each schedule has either a few outages, or up to 20 faults of a few randomly chosen kinds. Some
+/// also rotate keys, or replace all members. Every table has a row for every member. A failing
+/// schedule shrinks to fewer members, fewer faults and shorter times.
+///
+/// Schedules use every [`Preset`](super::Preset), and datagrams as short as 127 bytes. If your
+/// layer needs more, overwrite those fields of the [`Setup`].
 ///
 /// If the environment variable `SWIM_SCHEDULE` is set, as in the command that a
 /// [`Failure`](crate::Failure) prints, the strategy returns only that schedule.
@@ -163,10 +166,11 @@ fn remove_member(schedule: &mut Schedule, member: Name) {
     }
 }
 
-fn simpler_setups(setup: Setup) -> [Setup; 10] {
+fn simpler_setups(setup: Setup) -> [Setup; 11] {
     let plain = Setup::default();
     [
         Setup { is_encrypted: plain.is_encrypted, ..setup },
+        Setup { mixed_datagrams: plain.mixed_datagrams, ..setup },
         Setup { distant: plain.distant, ..setup },
         Setup { multi_homed: plain.multi_homed, ..setup },
         Setup { max_delay_millis: plain.max_delay_millis, ..setup },
@@ -188,6 +192,7 @@ fn simpler_operations(operation: &Operation) -> Vec<Operation> {
         RestartAtNewAddress { member, seed }
         | RestartOnNewPort { member, seed }
         | RestartAtAddressOf { member, seed, .. } => vec![Restart { member, seed }],
+        RotateKeys { steps } => vec![RotateKeys { steps: steps / 2 }],
         LeaveAndExit { member } => vec![Leave { member }],
         SetLoss { loss_permille, .. } => vec![SetLoss { loss_permille, duplication_permille: 0 }],
         Partition { ref side } => (0..side.len())
@@ -198,6 +203,6 @@ fn simpler_operations(operation: &Operation) -> Vec<Operation> {
 }
 
 /// Returns half of the time, and the time in whole seconds.
-fn shorter(millis: u16) -> [u16; 2] {
+fn shorter(millis: u32) -> [u32; 2] {
     [millis / 2, millis - millis % 1_000]
 }

@@ -21,7 +21,7 @@ proptest! {
     fn the_latest_command_takes_effect_whatever_preceded_it(
         seed: u64,
         storage in any_storage(),
-        commands in prop::collection::vec((command(), prop_oneof![0..3u16, 0..3_000u16]), 1..12),
+        commands in prop::collection::vec((command(), prop_oneof![0..3u32, 0..3_000u32]), 1..12),
     ) {
         run_commands(formed(seed, storage, MEMBERS), &commands)?;
     }
@@ -32,7 +32,7 @@ proptest! {
         seed: u64,
         storage in any_storage(),
         survivors in 1..MEMBERS,
-        pattern in prop::collection::vec((disturbance(), 1_000..3_000u16), 1..3),
+        pattern in prop::collection::vec((disturbance(), 1_000..3_000u32), 1..3),
     ) {
         disturb_until_reported(formed(seed, storage, survivors + 1), &pattern)?;
     }
@@ -49,14 +49,14 @@ fn command() -> impl Strategy<Value = Operation> {
         Just(Operation::Leave { member }),
         Just(Operation::Rejoin { member }),
         Just(Operation::Wake { member }),
-        (1..=30u8).prop_map(move |seconds| Operation::Sleep { member, seconds }),
+        (1..=30u16).prop_map(move |seconds| Operation::Sleep { member, seconds }),
         any::<u8>().prop_map(move |byte| Operation::SetMetadata { member, byte }),
     ]
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Disturbance {
-    Stall(u16),
+    Stall(u32),
     ClockJump(i32),
     Sleep,
     NewMetadata,
@@ -64,7 +64,7 @@ enum Disturbance {
 
 fn disturbance() -> impl Strategy<Value = Disturbance> {
     prop_oneof![
-        2 => (100..3_000u16).prop_map(Disturbance::Stall),
+        2 => (100..3_000u32).prop_map(Disturbance::Stall),
         1 => (-500..3_000).prop_map(Disturbance::ClockJump),
         1 => Just(Disturbance::Sleep),
         1 => Just(Disturbance::NewMetadata),
@@ -80,7 +80,7 @@ fn formed(seed: u64, storage: SimStorage, members: u8) -> Cluster {
 }
 
 /// Runs each command and the pause after it, in milliseconds.
-fn run_commands(mut cluster: Cluster, commands: &[(Operation, u16)]) -> Result<(), Failure> {
+fn run_commands(mut cluster: Cluster, commands: &[(Operation, u32)]) -> Result<(), Failure> {
     let mut is_member = true;
     for (command, pause) in commands {
         match command {
@@ -109,7 +109,7 @@ fn run_commands(mut cluster: Cluster, commands: &[(Operation, u16)]) -> Result<(
 /// that many quiet milliseconds.
 fn disturb_until_reported(
     mut cluster: Cluster,
-    pattern: &[(Disturbance, u16)],
+    pattern: &[(Disturbance, u32)],
 ) -> Result<(), Failure> {
     let crashed = cluster.len() - 1;
     cluster.crash_host(crashed);

@@ -337,7 +337,7 @@ fn fault_beyond_the_healthy() -> impl Strategy<Value = Operation> {
         faulty().prop_map(|member| Operation::Crash { member }),
         faulty().prop_map(|member| Operation::Kill { member }),
         (faulty(), anyone()).prop_map(|(member, seed)| Operation::Restart { member, seed }),
-        (faulty(), 1..30_000u16).prop_map(|(member, millis)| Operation::Freeze { member, millis }),
+        (faulty(), 1..30_000u32).prop_map(|(member, millis)| Operation::Freeze { member, millis }),
         faulty().prop_map(|member| Operation::Leave { member }),
         faulty().prop_map(|member| Operation::Rejoin { member }),
         (anyone(), any::<u8>()).prop_map(|(member, byte)| Operation::SetMetadata { member, byte }),

@@ -5,4 +5,5 @@ mod endurance;
 mod exhaustive_faults;
 pub mod faults;
 mod invariants;
+mod mechanisms;
 mod schedules;

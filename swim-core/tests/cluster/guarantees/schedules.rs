@@ -60,6 +60,8 @@ fn the_guarantees_hold_for_any_schedule() {
     if seeds.end - seeds.start >= BATCH_LEN {
         let rare = coverage.guarantees_below(MIN_CHECKED_PERCENT);
         assert!(rare.is_empty(), "too few schedules check these guarantees: {rare:?}");
+        let untested = coverage.untested_capacities();
+        assert!(untested.is_empty(), "no schedule exceeds these capacities: {untested:?}");
     }
 }
 

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use swim_protocol::Status;
-use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing};
 use swim_protocol::storage::EmbeddedLimits;
-use swim_sim::{Cluster, Failure, Scenario, SimAddress, address, storage};
+use swim_sim::{Cluster, Failure, Scenario, SimAddress, address, one_key, storage};
 
 const SECOND: Duration = Duration::from_secs(1);
 pub const MEMBERS: usize = 4;
@@ -61,12 +60,7 @@ impl Model {
     /// Forms the cluster. `install_layer` is called while it is empty.
     pub fn new(seed: u64, install_layer: fn(&mut Cluster)) -> Result<Self, Failure> {
         let mut cluster = Cluster::new(Scenario {
-            // The oracle decrypts with the initial keys, so they include the one for rotations.
-            keys: Some(|_| {
-                let mut keys = KeyRing::new(key(0));
-                keys.add(key(1)).unwrap();
-                (keys, EncryptionMode::Require)
-            }),
+            keys: Some(one_key),
             ..Scenario::new("endurance", seed, storage::embedded(8, 8))
         });
         install_layer(&mut cluster);
@@ -134,10 +128,7 @@ impl Model {
                 self.expect_no_suspicion(5 * SECOND)?;
                 self.cluster.network.heal_partitions();
             }
-            Operation::RotateKey => {
-                self.rotate_key(0, 1)?;
-                self.rotate_key(1, 0)?;
-            }
+            Operation::RotateKey => self.rotate_key()?,
             Operation::ToggleSeed => self.toggle_seed(1_000 + u32::from(value % 8)),
         }
         Ok(())
@@ -148,21 +139,15 @@ impl Model {
         assert!(self.cluster.join(node, 0));
     }
 
-    fn rotate_key(&mut self, old: u8, new: u8) -> Result<(), Failure> {
-        let steps: [&dyn Fn(&mut KeyRing) -> bool; 3] = [
-            &|keys| keys.add(key(new)).is_ok(),
-            &|keys| keys.use_key(key(new).id()).is_ok(),
-            &|keys| keys.remove(key(old).id()).is_ok(),
-        ];
-        for step in steps {
-            for node in 0..MEMBERS {
-                self.cluster.with_node(node, |it, _| {
-                    assert_eq!(it.encryption_mut().map(|it| step(it.keys_mut())), Some(true))
-                });
-                self.expect_no_suspicion(SECOND / 2)?;
-            }
+    /// Lets each member add a new key, use it, and remove the old one.
+    fn rotate_key(&mut self) -> Result<(), Failure> {
+        let before = self.cluster.sum_stat(|it| it.suspected);
+        for _ in 0..3 * MEMBERS {
+            self.cluster.apply(&swim_sim::Operation::RotateKeys { steps: 1 })?;
+            self.cluster.run_for(SECOND / 2)?;
         }
-        Ok(())
+        let is_unnoticed = self.cluster.sum_stat(|it| it.suspected) == before;
+        self.cluster.expect("a key rotation makes no member a suspect", is_unnoticed)
     }
 
     fn toggle_seed(&mut self, seed: u32) {
@@ -187,8 +172,4 @@ impl Model {
         self.cluster
             .expect("no member is suspected", self.cluster.sum_stat(|it| it.suspected) == before)
     }
-}
-
-fn key(byte: u8) -> Key {
-    Key::new([byte; KEY_LEN])
 }

@@ -9,7 +9,7 @@ use swim_extras_sim::{Layers, MessageEventKind, Messaging};
 use swim_protocol::Config;
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_sim::{
-    CheckLevel, Cluster, Failure, Link, Machines, Scenario, Schedule, schedules, storage,
+    CheckLevel, Cluster, Failure, Link, Machines, Preset, Scenario, Schedule, schedules, storage,
     test_rng_seeds,
 };
 use swim_test_support::random_cases;
@@ -174,6 +174,9 @@ proptest! {
     fn a_broadcast_reaches_partial_views_after_any_schedule(mut schedule in schedules(13..=29)) {
         schedule.setup.rows = 12;
         schedule.setup.machines = Machines::Devices;
+        // The wait for the broadcast is that of a LAN with full-size datagrams.
+        schedule.setup.mixed_datagrams = None;
+        prop_assume!(!matches!(schedule.setup.preset, Preset::Wan | Preset::Radio));
         broadcast_after_schedule(&schedule)?;
     }
 }

@@ -1,0 +1,71 @@
+//! The time limits of the guarantees, as `PROTOCOL.md` derives them from the configuration.
+
+use core::time::Duration;
+
+use swim_protocol::Config;
+
+/// The longest RTT for which any preset is meant.
+const MAX_RADIO_RTT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TimeLimits {
+    /// The probe interval, but at least a second. The oracles also pace their checks by it.
+    pub interval: Duration,
+    /// A longer RTT counts as a fault.
+    pub max_rtt: Duration,
+    /// The final part of a suspicion, in which a node asks other members about the suspect.
+    pub verification: Duration,
+    /// How long a probe or a sweep that a fault has disrupted can still lead to a suspicion.
+    pub recovery: Duration,
+    /// Maximum time until a node suspects a crashed member, or notices its own isolation.
+    pub detection: Duration,
+    /// Maximum time until a node reports a crashed member as dead.
+    pub report: Duration,
+    /// Maximum time from the last fault until all member tables are equal.
+    pub convergence: Duration,
+}
+
+impl TimeLimits {
+    pub fn new(config: &Config) -> Self {
+        // The return time and `paused_process_timeout` do not shrink with faster settings.
+        let interval = config.probe_interval.max(Config::lan().probe_interval);
+        let tolerance = config.pause_tolerance.max(Config::lan().pause_tolerance);
+        let lost_contact = 4 * tolerance.max(interval);
+        let detection = lost_contact + 15 * interval;
+        Self {
+            interval,
+            max_rtt: config.probe_timeout.min(MAX_RADIO_RTT),
+            verification: tolerance * 3 / 5,
+            recovery: 8 * interval,
+            detection,
+            report: detection.saturating_add(config.isolation_timeout),
+            convergence: 12 * lost_contact.max(config.reconnect_interval),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limits_are_those_of_the_specification() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../PROTOCOL.md");
+        let specification = std::fs::read_to_string(path).unwrap();
+        for lan in [Config::lan(), Config::lan_fast(), Config::local()] {
+            let columns = [lan, Config::wan(), Config::radio()].map(|it| TimeLimits::new(&it));
+            let rows = [
+                ("| verification time |", columns.map(|it| it.verification)),
+                ("| recovery time |", columns.map(|it| it.recovery)),
+                ("| detection limit |", columns.map(|it| it.detection)),
+                ("| report limit |", columns.map(|it| it.report)),
+                ("| convergence limit |", columns.map(|it| it.convergence)),
+            ];
+            for (name, times) in rows {
+                let row = specification.lines().find(|line| line.starts_with(name)).expect(name);
+                let cells = times.map(|time| format!(" {} s |", time.as_secs_f64())).concat();
+                assert!(row.ends_with(&cells), "{row} should end in {cells}");
+            }
+        }
+    }
+}
