@@ -22,7 +22,7 @@ const DUTIES: [Duty; 5] = [
     Duty {
         rule: rule::RECONNECT_PINGS,
         expected: "a node keeps pinging dead members",
-        is_owed: |node, _| lists_dead_member(node),
+        is_owed: |node, _| has_lost_peer(node),
         progress: |node| node.stats().reconnects,
         limit: |node| {
             let shared = RECONNECT_INTERVAL_PER_MEMBER * node.members().count() as u32;
@@ -32,7 +32,7 @@ const DUTIES: [Duty; 5] = [
     Duty {
         rule: rule::RECONNECT_PINGS,
         expected: "a node without peers pings dead members more often",
-        is_owed: |node, _| node.is_alone() && lists_dead_member(node),
+        is_owed: |node, _| node.is_alone() && has_lost_peer(node),
         progress: |node| node.stats().reconnects,
         limit: |node| with_jitter(node.config().tuning_values().max_join_retry / 4),
     },
@@ -162,9 +162,11 @@ fn direct_acks(node: &SimNode) -> u64 {
     node.stats().probes_acked.saturating_sub(node.stats().probes_indirect)
 }
 
-fn lists_dead_member(node: &SimNode) -> bool {
+/// A dead member stops being a lost peer when another member takes its address.
+fn has_lost_peer(node: &SimNode) -> bool {
     node.lifecycle() == Lifecycle::Alive
         && node.members().any(|it| it.status == Status::Dead && it.address.is_some())
+        && node.snapshot().count() > node.live_count()
 }
 
 fn with_jitter(interval: Duration) -> Duration {
