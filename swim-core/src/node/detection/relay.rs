@@ -187,7 +187,12 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// is sent early enough for its ack to arrive before the nack is due.
     fn relay_timing(&self, relay: &RelayedProbe<A>, nack_after_ms: u32) -> RelayTiming {
         let requested = CompactDuration::from_millis(nack_after_ms.into());
-        let time = self.detector.ack_timeout_for_id(relay.target, &self.table, &self.config);
+        let mut time = self.detector.ack_timeout_for_id(relay.target, &self.table, &self.config);
+        // A distant relay's guess for an unlisted target can outlast the requester's probe. Neither
+        // of them would then ever suspect the target.
+        if self.table.find_record(relay.target).is_none() {
+            time.timeout = time.timeout.min(self.config.probe_timeout);
+        }
         RelayTiming {
             retry_after: time.timeout.saturating_sub(time.path_rtt).div_by(2),
             nack_after: match requested {

@@ -58,7 +58,8 @@ impl Model {
             return;
         }
         let rtt = target.and_then(|target| self.timers.rtt(target));
-        let ack_timeout = self.timers.ack_timeout(rtt);
+        let limit = if target.is_some() { Micros::MAX } else { self.timers.probe_timeout };
+        let ack_timeout = self.timers.ack_timeout(rtt).min(limit);
         let interval = self.timers.probe_interval;
         let requested = Micros::from(request.nack_after_ms) * MILLISECOND;
         let nack_after = (requested > 0).then_some(requested.max(ack_timeout).min(9 * interval));
