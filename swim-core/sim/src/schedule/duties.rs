@@ -93,13 +93,13 @@ impl Duties {
     ) -> Result<(), Violation> {
         let Some(node) = cluster.node(index) else { return Ok(()) };
         let process = &cluster.processes[index];
-        let do_timers_run = process.is_responsive()
-            && !process.clock.is_catching_up(cluster.now)
-            && !node.local().asleep
-            && !(self.has_lost_row && node.is_alone());
+        let is_excused = process.is_frozen()
+            || process.clock.is_catching_up(cluster.now)
+            || node.local().asleep
+            || (self.has_lost_row && node.is_alone());
         for (duty, (last_progress, waited)) in DUTIES.iter().zip(&mut self.timed) {
             let progress = (duty.progress)(node);
-            if !do_timers_run || progress != *last_progress || !(duty.is_owed)(node, process) {
+            if is_excused || progress != *last_progress || !(duty.is_owed)(node, process) {
                 *last_progress = progress;
                 *waited = Duration::ZERO;
                 continue;
