@@ -77,8 +77,8 @@ pub(super) struct Duties {
     /// The progress of each duty, and for how long it has stood still.
     timed: [(u64, Duration); DUTIES.len()],
     direct_acks_at_last_join: u64,
-    /// When the node last sent a ping.
-    pinged_at: Option<Instant>,
+    /// When the node last sent a ping, or dropped a packet whose sender must be admitted first.
+    reacted_at: Option<Instant>,
     /// Whether the schedule has removed a row, so the node may be alone without having noticed.
     has_lost_row: bool,
 }
@@ -138,13 +138,13 @@ impl Duties {
         });
         let must_ping = names_new_member && is_partial_with_free_row(node, process);
         let expected = "a partial view pings the members that it is told of";
-        require(rule::EXCHANGES, expected, !must_ping || self.pinged_at == Some(now))
+        require(rule::EXCHANGES, expected, !must_ping || self.reacted_at == Some(now))
     }
 
     pub fn record_sent(&mut self, node: &SimNode, message: &Message<SimAddress>, now: Instant) {
         match message {
             Message::Join(_) => self.direct_acks_at_last_join = direct_acks(node),
-            Message::Ping(_) => self.pinged_at = Some(now),
+            Message::Ping(_) | Message::JoinRequired(_) => self.reacted_at = Some(now),
             _ => {}
         }
     }
