@@ -39,6 +39,9 @@ impl Cluster {
         &mut self,
         checks: &BTreeSet<FinalCheck>,
     ) -> Result<(), Failure> {
+        if self.can_id_circulate() && self.grants(Exemption::OnlyCopies) {
+            return self.heal_and_converge();
+        }
         let mut trials = Vec::new();
         for &check in checks {
             match check {
@@ -54,6 +57,13 @@ impl Cluster {
         self.check_liveness(&trials)?;
         self.checked_rule = None;
         Ok(())
+    }
+
+    /// Returns whether three or more processes run, all with one ID. If their seeds form a cycle,
+    /// each gives way to the next, and there is no member to name a holder.
+    fn can_id_circulate(&self) -> bool {
+        let ids: Vec<_> = (0..self.len()).filter_map(|node| Some(self.node(node)?.id())).collect();
+        ids.len() >= 3 && ids.iter().all(|&id| id == ids[0])
     }
 
     /// Checks that all temporary state expires, and that only probes and reconnect pings go on.
