@@ -43,6 +43,7 @@ pub struct FuzzTarget {
 pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget { name: "decode", run: fuzz_parsers },
     FuzzTarget { name: "node", run: fuzz_node },
+    FuzzTarget { name: "misuse", run: fuzz_misuse },
     #[cfg(feature = "simulator")]
     FuzzTarget { name: "cluster", run: fuzz_cluster },
     FuzzTarget { name: "encrypted", run: fuzz_encryption },
@@ -53,4 +54,9 @@ pub const TARGETS: &[FuzzTarget] = &[
 #[inline]
 fn fuzz_node(bytes: &[u8]) {
     node::fuzz(bytes);
+}
+
+#[inline]
+fn fuzz_misuse(bytes: &[u8]) {
+    node::fuzz_misuse(bytes);
 }

@@ -465,4 +465,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         let row = self.table.find_row(id)?;
         (!row.is_presumed_dead()).then(|| row.status())
     }
+
+    /// Returns the index of a member's row, which orders the timers that expire together.
+    pub fn row_index(&self, id: NodeId) -> Option<u32> {
+        self.table.find_row_index(id).map(|row| row.0)
+    }
 }

@@ -3,10 +3,12 @@
 use core::fmt;
 use core::time::Duration;
 
-use swim_protocol::driver::{AddressPredicate, Decision, ICMP_CAPABILITY, SavedPeers};
+use swim_protocol::driver::{AddressPredicate, Decision, ICMP_CAPABILITY, JoinStatus, SavedPeers};
 use swim_protocol::encryption::{ENCRYPTION_OVERHEAD, EncryptionMode, MAX_KEYS};
 use swim_protocol::error::PacketError;
 use swim_protocol::internals::PacketCrypto;
+use swim_protocol::layer::Context;
+use swim_protocol::limits::MAX_SEED_NAMES;
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::{Message, Packet};
 use swim_protocol::{
@@ -16,20 +18,23 @@ use swim_protocol::{
 use super::failure::{Log, Summary};
 use super::honest_peer::{BUFFER_LEN, HonestPeer};
 use super::invariants::InvariantChecker;
-use super::model::{Input, Model, NodeView, Step};
-use super::operations::{Command, Fault, KeyCommand, Misuse, Operation, Receiver, SeedCommand};
+use super::model::{Input, Model, NodeView, SeedInput, Step};
+use super::operations::{
+    Command, Fault, KeyCommand, Members, Misuse, Operation, Receiver, SeedCommand, sleep_duration,
+};
 use super::packets::{Datagram, Encoder, Oddity, many_members};
 use super::peers::{Peers, Response};
 use super::phi::PhiMonitorChecker;
 use super::recent_packets::{RecentPackets, SentPacket};
 use super::replies::{InboundPacket, MAX_AMPLIFICATION, RequestTracker};
-use super::setup::{Addr, FIRST_PEER, LOCAL, Table, is_address_allowed};
+use super::setup::{Addr, FIRST_PEER, LOCAL, Limits, Table, is_address_allowed};
 use super::{Case, Outcome};
 use crate::key_fixtures::{enable_encryption, encrypt_to_vec, insider_crypto, test_key};
 
 /// A run ends after this much work. A packet or a timeout is one unit, and so is each member that
-/// an operation adds in bulk.
+/// an operation adds in bulk. Each step also costs a unit for every [`ROWS_PER_WORK`] rows.
 const MAX_WORK: usize = 2_000;
+const ROWS_PER_WORK: usize = 10;
 /// Maximum number of packets or events after one input. Exceeding it counts as an infinite loop.
 const MAX_OUTPUTS: usize = 1_024;
 /// Maximum number of `handle_timeout` calls at the same instant. Exceeding it counts as an infinite
@@ -37,7 +42,7 @@ const MAX_OUTPUTS: usize = 1_024;
 const MAX_TIMEOUT_CALLS: usize = 64;
 /// The number of packets in a flood, which exceeds the outbox capacity and the burst size of every
 /// rate limit.
-const FLOOD_LEN: usize = 50;
+const FLOOD_LEN: usize = 52;
 /// An address that appears only as the spoofed source of packets, and never replies.
 const VICTIM: Addr = Addr(1_000);
 
@@ -54,13 +59,21 @@ pub(super) enum Output {
 pub(super) fn run<S: Storage>(
     case: &Case,
     storage: S,
+    has_model: bool,
     log: Option<&Log>,
 ) -> (Outcome, Vec<Output>) {
     let mut driver = Driver::new(case, storage, log);
-    let peers = FIRST_PEER..FIRST_PEER + u16::from(case.setup.peers);
-    let packet = many_members(HonestPeer::ADDRESS.id(), peers, MemberState::default());
-    let packet = driver.encrypt_if_expected(packet, false);
-    driver.receive(HonestPeer::ADDRESS, &packet);
+    if !has_model {
+        driver.model.stop("another run has been compared already");
+    }
+    if case.setup.has_seed {
+        driver.change_seeds(&SeedCommand::Join { seed: Addr(FIRST_PEER) });
+    } else {
+        let peers = case.setup.peer_addresses();
+        let packet = many_members(HonestPeer::ADDRESS.id(), peers, MemberState::default());
+        let packet = driver.encrypt_if_expected(packet, false);
+        driver.receive(HonestPeer::ADDRESS, &packet);
+    }
     for operation in &case.operations {
         if driver.work >= MAX_WORK {
             break;
@@ -70,24 +83,29 @@ pub(super) fn run<S: Storage>(
         }
         driver.apply(operation);
         if driver.is_drained {
-            driver.invariants.check(&driver.node, driver.max_rows);
+            driver.invariants.check(&driver.node, driver.limits.rows);
         }
     }
     let outcome = Outcome {
         stats: driver.node.stats().widened(),
         rules: driver.model.rules,
         stop: driver.model.stop,
+        steps: driver.steps,
+        compared_steps: driver.compared_steps,
+        is_device: case.setup.table.is_device(),
     };
     (outcome, driver.outputs.unwrap_or_default())
 }
 
 struct Driver<'l, S: Storage> {
     node: Node<Addr, S>,
-    max_rows: usize,
+    limits: Limits,
     started_at: Instant,
     now: Instant,
     /// See [`MAX_WORK`].
     work: usize,
+    steps: usize,
+    compared_steps: usize,
     /// The node's deadline after its last input.
     deadline: Option<Instant>,
     /// Whether the node's output is polled after each input.
@@ -102,6 +120,8 @@ struct Driver<'l, S: Storage> {
     saved_peers: SavedPeers<Addr>,
     recent: RecentPackets,
     last_packet: Vec<u8>,
+    /// The round of the last ping that a layer has requested.
+    ping_round: Instant,
     model: Model,
     invariants: InvariantChecker,
     phi: PhiMonitorChecker,
@@ -119,7 +139,7 @@ struct Driver<'l, S: Storage> {
 impl<'l, S: Storage> Driver<'l, S> {
     fn new(case: &Case, storage: S, log: Option<&'l Log>) -> Self {
         let (config, now) = case.setup.config();
-        let max_rows = storage.max_members();
+        let limits = case.setup.table.limits();
         let identity = Identity::new(LOCAL.id(), LOCAL).with_capabilities(ICMP_CAPABILITY);
         let node = Node::new(identity, config, storage, case.setup.secret.into(), now);
         let mut node = node.expect("every setup is valid");
@@ -130,26 +150,27 @@ impl<'l, S: Storage> Driver<'l, S> {
         if let Some(encryption_mode) = encryption_mode {
             enable_encryption(&mut node, encryption_mode, now);
         }
-        let mut model = Model::new(config, &NodeView::of(&node), now);
-        if !matches!(case.setup.table, Table::Server16 | Table::Server200) {
-            model.stop("the small queues of a device defer packets");
-        }
+        let model = Model::new(config, limits, &NodeView::of(&node), now);
+
         Self {
             deadline: node.poll_timeout(),
             node,
-            max_rows,
+            limits,
             started_at: now,
             now,
             work: 0,
+            steps: 0,
+            compared_steps: 0,
             is_polling: true,
             is_drained: true,
             buffer: vec![0; BUFFER_LEN],
-            peers: Peers::new(),
+            peers: Peers::new(&case.setup),
             honest_peer: HonestPeer::new(config, encryption_mode, now),
             insider: insider_crypto(now),
             saved_peers: SavedPeers::none(),
             recent: RecentPackets::default(),
             last_packet: Vec::new(),
+            ping_round: now,
             model,
             invariants: InvariantChecker::default(),
             phi: PhiMonitorChecker::default(),
@@ -186,19 +207,15 @@ impl<'l, S: Storage> Driver<'l, S> {
             }
             Operation::Receive(ref packet) => self.receive_datagram(packet, None),
             Operation::Respond { age, ref packet } => self.receive_datagram(packet, Some(age)),
-            Operation::Flood { ref packet, is_polled } => {
-                self.is_polling = is_polled;
-                (0..FLOOD_LEN).for_each(|_| self.receive_datagram(packet, None));
-                self.is_polling = true;
-                self.finish_step(Input::Other);
+            Operation::Series { kind, member, count } => {
+                for operation in kind.operations(member, count) {
+                    if self.work < MAX_WORK {
+                        self.apply(&operation);
+                    }
+                }
             }
             Operation::Spoof(ref packet) => self.receive_spoofed(packet),
-            Operation::AddMembers { to, first, count, is_refuted, status } => {
-                let state = MemberState::new(Incarnation::new(0, 0, is_refuted.into()), status);
-                let members = u16::from(first)..u16::from(first) + u16::from(count);
-                self.work += members.len();
-                self.add_members(to, &many_members(HonestPeer::ADDRESS.id(), members, state));
-            }
+            Operation::AddMembers { to, members } => self.add_members(to, members),
             Operation::HearHonestPeer { more_packets, fault } => {
                 self.hear_honest_peer(fault);
                 (0..more_packets).for_each(|_| self.hear_honest_peer(None));
@@ -220,8 +237,13 @@ impl<'l, S: Storage> Driver<'l, S> {
             }
             Operation::PortUnreachable { address } => {
                 let _ = self.node.handle_port_unreachable(address, None, self.now);
-                self.phi.handle_port_unreachable(&mut self.node, address, self.now);
                 self.finish_step(Input::PortUnreachable(address));
+                let Some(member) = self.phi.member() else { return };
+                let probes = self.node.stats().probes.into();
+                self.phi.handle_port_unreachable(&mut self.node, address, self.now);
+                if self.node.stats().probes.into() > probes {
+                    self.finish_step(Input::ProbeNow(member));
+                }
             }
             Operation::QuotedPortUnreachable { age } => {
                 let Some(sent) = self.recent.packets.get(age.into()).cloned() else { return };
@@ -231,15 +253,12 @@ impl<'l, S: Storage> Driver<'l, S> {
                 let input = self.call(command);
                 self.finish_step(input);
             }
-            Operation::Seeds(ref command) => {
-                self.change_seeds(command);
-                self.finish_step(Input::Other);
-            }
+            Operation::Seeds(ref command) => self.change_seeds(command),
             Operation::Keys(command) => {
                 self.change_keys(command);
                 self.finish_step(Input::Other);
             }
-            Operation::Misuse(misuse) => self.misuse(misuse),
+            Operation::Misuse(ref misuse) => self.misuse(misuse),
         }
     }
 
@@ -265,14 +284,22 @@ impl<'l, S: Storage> Driver<'l, S> {
                 // At the end of the wait this call is early, which must be harmless.
                 None => {
                     assert!(firings.next().is_some(), "timers keep firing at the same instant");
-                    self.node.handle_timeout(self.now);
-                    self.phi.handle_timeout(&mut self.node, self.now);
-                    self.finish_step(Input::Timeout);
+                    self.fire_timers();
                 }
             }
             if is_over {
                 return;
             }
+        }
+    }
+
+    fn fire_timers(&mut self) {
+        let before = (self.node.lifecycle(), self.node.stats().sleeps.into());
+        self.node.handle_timeout(self.now);
+        let ends_announcement = (self.node.lifecycle(), self.node.stats().sleeps.into()) != before;
+        self.finish_step(Input::Timeout { ends_announcement });
+        if self.phi.handle_timeout(&mut self.node, self.now) {
+            self.finish_step(Input::Other);
         }
     }
 
@@ -305,18 +332,14 @@ impl<'l, S: Storage> Driver<'l, S> {
         self.receive(VICTIM, &bytes);
     }
 
-    fn add_members(&mut self, to: Receiver, packet: &[u8]) {
+    fn add_members(&mut self, to: Receiver, members: Members) {
+        self.work += usize::from(members.count);
         if let Receiver::HonestPeer | Receiver::Both = to {
-            self.honest_peer.preload_members(packet, self.now);
+            self.honest_peer.preload_members(&members.packet(), self.now);
         }
-        match to {
-            Receiver::Node | Receiver::Both => {
-                self.model.stop("members are preloaded");
-                self.node.preload_members(packet, self.now);
-                self.finish_step(Input::Other);
-            }
-            Receiver::NodeByGossip => self.receive(HonestPeer::ADDRESS, packet),
-            Receiver::HonestPeer => {}
+        if let Receiver::Node | Receiver::Both = to {
+            let packet = self.encrypt_if_expected(members.packet(), false);
+            self.receive(HonestPeer::ADDRESS, &packet);
         }
     }
 
@@ -377,12 +400,7 @@ impl<'l, S: Storage> Driver<'l, S> {
         let input = match (outcome, &packet) {
             (Ok(accepted), Some(packet)) => {
                 self.phi.handle_packet(&mut self.node, &accepted, packet, &self.requests, self.now);
-                let is_reconnect_ack = after.reconnects_acked > before.reconnects_acked;
-                if is_merged || packet.update_count == 0 {
-                    Input::Packet { from, packet, is_reconnect_ack }
-                } else {
-                    Input::Other
-                }
+                Input::Packet { from, packet }
             }
             (Ok(_), None) => panic!("the node has accepted garbage"),
             (Err(error), _) => {
@@ -390,7 +408,7 @@ impl<'l, S: Storage> Driver<'l, S> {
                 let has_changed = self.invariants.check_changes(&mut self.node);
                 assert!(!has_changed, "a rejected packet has changed the table");
                 self.record(|| Output::Rejected(error));
-                Input::Rejected { from, error, message: packet.and_then(|it| it.message) }
+                Input::Rejected { from, error, datagram, packet: packet.as_ref() }
             }
         };
         self.finish_step(input);
@@ -434,6 +452,7 @@ impl<'l, S: Storage> Driver<'l, S> {
     fn call(&mut self, command: Command) -> Input<'static> {
         let (node, now) = (&mut self.node, self.now);
         let before = node.incarnation();
+        let mut input = Input::Other;
         let is_announced = match command {
             Command::Leave => {
                 node.leave(now);
@@ -451,18 +470,32 @@ impl<'l, S: Storage> Driver<'l, S> {
                 let _ = node.probe_now(member.id(), now);
                 return Input::ProbeNow(member.id());
             }
-            Command::SetMetadata { len } => node.set_metadata(&vec![len; len.into()], now).is_ok(),
+            Command::SetMetadata { len } => {
+                let is_accepted = node.set_metadata(&vec![len; len.into()], now).is_ok();
+                let fits = usize::from(len) <= self.limits.metadata_len;
+                assert!(fits || !is_accepted, "{command:?} exceeds the storage");
+                is_accepted
+            }
             Command::SetAddress { address } => node.set_address(address, now).is_ok(),
             Command::Sleep { half_secs } => {
-                self.model.stop("the node sleeps");
-                node.sleep(Duration::from_millis(500 * u64::from(half_secs)), now).is_ok()
+                let duration = sleep_duration(half_secs, 500);
+                let is_accepted = node.sleep(duration, now).is_ok();
+                input = Input::Sleep { duration, is_accepted };
+                is_accepted
             }
             Command::Wake => {
                 node.wake(now);
-                false
+                return Input::Wake;
+            }
+            Command::Ping { member, is_retry } => {
+                if !is_retry {
+                    self.ping_round = now;
+                }
+                let target = member.id();
+                let is_accepted = Context::new(node, now).ping(target, self.ping_round).is_ok();
+                return Input::Ping { target, is_timed: self.ping_round == now, is_accepted };
             }
             Command::StartMonitor { member, interval_exponent } => {
-                self.model.stop("a monitor starts probes");
                 self.phi.start(member.id(), interval_exponent, now);
                 false
             }
@@ -473,56 +506,107 @@ impl<'l, S: Storage> Driver<'l, S> {
                 "Incarnations: {command:?} did not raise {before}"
             );
         }
-        Input::Other
+        input
     }
 
     fn change_seeds(&mut self, command: &SeedCommand) {
         let (node, now) = (&mut self.node, self.now);
-        match *command {
-            SeedCommand::Join { seed } => _ = node.join(seed, now),
-            SeedCommand::CancelJoin { seed } => _ = node.seeds_mut().remove(seed),
-            SeedCommand::JoinName { name } => _ = node.seeds_mut().add_name(&name.to_string(), now),
+        let input = match *command {
+            SeedCommand::Join { seed } => {
+                Some(SeedInput::Join { seed, is_accepted: node.join(seed, now).is_ok() })
+            }
+            SeedCommand::CancelJoin { seed } => {
+                _ = node.seeds_mut().remove(seed);
+                Some(SeedInput::CancelJoin(seed))
+            }
+            SeedCommand::JoinName { name } => return self.join_name(name),
             SeedCommand::CancelJoinName { name } => {
-                _ = node.seeds_mut().remove_name(&name.to_string())
+                _ = node.seeds_mut().remove_name(&name.to_string());
+                Some(SeedInput::CancelJoinName(name))
             }
             SeedCommand::Resolve { name, has_failed, ref addresses } => {
+                let addresses = (!has_failed).then_some(&addresses[..]);
                 _ = node.seeds_mut().poll_lookup();
-                node.seeds_mut().handle_lookup(
-                    &name.to_string(),
-                    (!has_failed).then_some(addresses),
-                    now,
-                );
+                node.seeds_mut().handle_lookup(&name.to_string(), addresses, now);
+                Some(SeedInput::Resolved { name, addresses })
             }
-            SeedCommand::ExpectSeeds(are_expected) => node.seeds_mut().set_expected(are_expected),
+            SeedCommand::StartAlone => {
+                let was_synchronized = node.is_synchronized();
+                node.seeds_mut().start_alone();
+                Some(SeedInput::StartAlone { was_synchronized })
+            }
+            SeedCommand::ExpectSeeds(are_expected) => {
+                node.seeds_mut().set_expected(are_expected);
+                None
+            }
             SeedCommand::AddLostPeer { member, address } => {
                 _ = node.seeds_mut().add_lost_peer(member.id(), address, now);
+                None
             }
             SeedCommand::LoadSavedPeers { count } => {
                 let peers = (1..count.into()).map(|number| (Addr(number).id(), Addr(number)));
                 self.saved_peers = SavedPeers::new(peers, count.into(), now);
                 node.seeds_mut().add_saved_peers(&mut self.saved_peers, now);
+                None
             }
             SeedCommand::AddSavedPeers => {
-                node.seeds_mut().add_saved_peers(&mut self.saved_peers, now)
+                node.seeds_mut().add_saved_peers(&mut self.saved_peers, now);
+                None
             }
+        };
+        self.finish_step(input.map_or(Input::Other, Input::Seeds));
+    }
+
+    fn join_name(&mut self, name: u8) {
+        let mut replaceable = self.model.seed_names();
+        if replaceable.len() < MAX_SEED_NAMES || replaceable.contains(&name) {
+            replaceable.clear();
         }
+        let mut silent = replaceable.clone();
+        silent.retain(|name| self.seed_status(*name) == Some(JoinStatus::NoResponse));
+        let is_accepted = self.node.seeds_mut().add_name(&name.to_string(), self.now).is_ok();
+        let replaced = replaceable.into_iter().find(|name| self.seed_status(*name).is_none());
+        let input = SeedInput::JoinName { name, is_accepted, silent: &silent, replaced };
+        self.finish_step(Input::Seeds(input));
+    }
+
+    fn seed_status(&self, name: u8) -> Option<JoinStatus> {
+        self.node.seeds().status(&name.to_string())
     }
 
     fn change_keys(&mut self, command: KeyCommand) {
-        let key = |index: u8| test_key(usize::from(index) % MAX_KEYS);
         let Some(mut encryption) = self.node.encryption_mut() else { return };
         match command {
             KeyCommand::SetMode(mode) => _ = encryption.set_mode(mode.into()),
             KeyCommand::SetSalt { salt } => encryption.set_salt(salt.into()),
-            KeyCommand::Add { key: index } => _ = encryption.keys_mut().add(key(index)),
-            KeyCommand::Use { key: index } => _ = encryption.keys_mut().use_key(key(index).id()),
-            KeyCommand::Remove { key: index } => _ = encryption.keys_mut().remove(key(index).id()),
+            KeyCommand::Add { key } => _ = encryption.keys_mut().add(test_key(key.into())),
+            KeyCommand::Use { key } => {
+                // The harness can decrypt only with the keys that its own ring holds.
+                _ = encryption.keys_mut().use_key(test_key(usize::from(key) % MAX_KEYS).id());
+            }
+            KeyCommand::Remove { key } => {
+                _ = encryption.keys_mut().remove(test_key(key.into()).id())
+            }
         }
     }
 
-    fn misuse(&mut self, misuse: Misuse) {
-        self.model.stop("the driver breaks the contract");
-        match misuse {
+    fn misuse(&mut self, misuse: &Misuse) {
+        if !matches!(misuse, Misuse::Flood { is_polled: true, .. }) {
+            self.model.stop("the driver breaks the contract");
+        }
+        match *misuse {
+            Misuse::Flood { ref packet, is_polled } => {
+                self.is_polling = is_polled;
+                (0..FLOOD_LEN).for_each(|_| self.receive_datagram(packet, None));
+                self.is_polling = true;
+            }
+            Misuse::Preload { members, is_shared } => {
+                self.work += usize::from(members.count);
+                self.node.preload_members(&members.packet(), self.now);
+                if is_shared {
+                    self.honest_peer.preload_members(&members.packet(), self.now);
+                }
+            }
             Misuse::TurnClockBack { millis } => self.now -= Duration::from_millis(millis.into()),
             Misuse::PollWithBuffer { len } => {
                 self.now = self.deadline.unwrap_or(self.now).max(self.now);
@@ -546,10 +630,10 @@ impl<'l, S: Storage> Driver<'l, S> {
 
     /// Polls the node's output after an input, and checks it.
     fn finish_step(&mut self, input: Input<'_>) {
-        self.work += 1;
+        self.steps += 1;
+        self.work += 1 + self.invariants.row_count() / ROWS_PER_WORK;
         self.is_drained = self.is_polling;
         if !self.is_polling {
-            self.model.stop("the driver breaks the contract");
             self.invariants.reset();
             self.requests.mark_unpolled_packets();
             self.deadline = self.node.poll_timeout();
@@ -559,10 +643,18 @@ impl<'l, S: Storage> Driver<'l, S> {
         let events = self.poll_events();
         self.invariants.check_changes(&mut self.node);
         self.invariants.check_local(&self.node);
+        self.invariants.check_id_events(
+            self.node.lifecycle(),
+            &events,
+            matches!(input, Input::Rejoin),
+        );
         let was_due_at = core::mem::replace(&mut self.deadline, self.node.poll_timeout());
         if self.model.stop.is_none() {
-            let step = Step { now: self.now, was_due_at, input, sent: &sent, events: &events };
+            let row_index = &|id| self.node.row_index(id);
+            let step =
+                Step { now: self.now, was_due_at, input, sent: &sent, events: &events, row_index };
             self.model.check(&step, &NodeView::of(&self.node));
+            self.compared_steps += usize::from(self.model.stop.is_none());
         }
     }
 

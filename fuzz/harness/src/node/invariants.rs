@@ -24,6 +24,8 @@ pub(super) struct InvariantChecker {
     /// application would do.
     table_copy: BTreeMap<NodeId, CopiedRow>,
     read_at_event: BTreeMap<NodeId, ReadAtEvent>,
+    /// The lifecycle after the previous step, unless events have been skipped since.
+    lifecycle: Option<Lifecycle>,
     rows_gone: u64,
     packets: u64,
     bytes: u64,
@@ -118,9 +120,25 @@ impl InvariantChecker {
         self.check_traffic_counters(node);
     }
 
+    /// Checks that the application is told when the node loses its ID, or regains it by itself.
+    pub fn check_id_events(&mut self, after: Lifecycle, events: &[Event<Addr>], is_rejoin: bool) {
+        let Some(before) = self.lifecycle.replace(after) else { return };
+        let is_lost = before != after && after == Lifecycle::IdLost;
+        let is_told = events.iter().any(|event| matches!(event, Event::IdLost { .. }));
+        assert_eq!(is_told, is_lost, "ID check: is the loss reported");
+        let is_regained = before == Lifecycle::IdLost && after == Lifecycle::Alive && !is_rejoin;
+        let is_told = events.iter().any(|event| matches!(event, Event::IdRegained { .. }));
+        assert_eq!(is_told, is_regained, "ID check: is the return reported");
+    }
+
+    pub fn row_count(&self) -> usize {
+        self.table_copy.len()
+    }
+
     /// Discards the tracked history. Call this after skipping some of the node's events or removing
     /// a member from its table.
     pub fn reset(&mut self) {
+        self.lifecycle = None;
         self.rows.clear();
         self.read_at_event.clear();
         self.reported.values_mut().for_each(|reported| *reported = EventImpliedState::Missed);

@@ -4,6 +4,9 @@
 //! After each input, the node is compared with a model of `PROTOCOL.md` (`model`), and must keep
 //! its invariants (`invariants`, `replies` and `phi`). The checks that scan the whole table run
 //! after each operation.
+//!
+//! The target `misuse` adds floods, preloaded members and a driver that breaks its contract. Most
+//! of these stop the model, so in one target they would crowd out the inputs that it can check.
 
 mod driver;
 mod events;
@@ -43,6 +46,10 @@ pub struct Case {
     operations: Vec<Operation>,
 }
 
+/// The input of the target `misuse`.
+#[derive(Debug)]
+pub struct MisuseCase(pub Case);
+
 /// What a case that passes has exercised.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Outcome {
@@ -52,6 +59,12 @@ pub struct Outcome {
     pub rules: BTreeSet<&'static str>,
     /// Why the model has stopped before the end of the case.
     pub stop: Option<&'static str>,
+    /// The number of inputs that the node has handled.
+    pub steps: usize,
+    /// How many of them were compared with the model.
+    pub compared_steps: usize,
+    /// Whether the node has the limits of a microcontroller.
+    pub is_device: bool,
 }
 
 /// Runs the case that the fuzzer's input encodes.
@@ -63,6 +76,13 @@ pub struct Outcome {
 pub fn fuzz(bytes: &[u8]) -> Outcome {
     let case = Case::arbitrary(&mut Unstructured::new(bytes)).expect("all bytes are a case");
     case.check().unwrap_or_else(|failure| panic!("{failure}"))
+}
+
+/// Like [`fuzz`], but for the target `misuse`.
+#[inline]
+pub fn fuzz_misuse(bytes: &[u8]) -> Outcome {
+    let case = MisuseCase::arbitrary(&mut Unstructured::new(bytes)).expect("all bytes are a case");
+    case.0.check().unwrap_or_else(|failure| panic!("{failure}"))
 }
 
 impl Case {
@@ -80,29 +100,49 @@ impl Case {
     // in the binaries that run them.
     #[inline]
     fn run(&self, log: Option<&Log>) -> Outcome {
-        let embedded = |rows, len| WithLimits::new(Growable::new(rows, len), EmbeddedLimits);
-        match self.setup.table {
-            Table::Server16 => driver::run(self, Growable::new(16, 128), log).0,
-            Table::Server200 => driver::run(self, Growable::new(200, 8), log).0,
-            Table::Embedded1 => driver::run(self, embedded(1, 0), log).0,
-            Table::Embedded8 => {
-                let growable = driver::run(self, embedded(8, 16), log);
-                let fixed = driver::run(self, Fixed::<8, 16>::new(), None);
-                assert_eq!(fixed, growable, "fixed and growable storage behave differently");
-                growable.0
-            }
+        let table = self.setup.table;
+        let rows = Growable::new(table.limits().rows, table.limits().metadata_len);
+        if !table.is_device() {
+            return driver::run(self, rows, true, log).0;
         }
+        let (outcome, outputs) =
+            driver::run(self, WithLimits::new(rows, EmbeddedLimits), true, log);
+        if table == Table::Embedded8 {
+            let (fixed, fixed_outputs) = driver::run(self, Fixed::<8, 16>::new(), false, None);
+            assert_eq!(
+                (fixed.stats, fixed_outputs),
+                (outcome.stats, outputs),
+                "fixed and growable storage behave differently"
+            );
+        }
+        outcome
+    }
+
+    /// Unlike a derived list, which ends at random, the operations use up the fuzzer's input.
+    fn decode(bytes: &mut Unstructured<'_>, has_misuse: bool) -> arbitrary::Result<Self> {
+        let mut case = Self { setup: bytes.arbitrary()?, operations: Vec::new() };
+        while !bytes.is_empty() && case.operations.len() < MAX_OPERATIONS {
+            let is_misuse = has_misuse && bytes.ratio(1_u8, 4)?;
+            let operation = if is_misuse {
+                Operation::Misuse(bytes.arbitrary()?)
+            } else {
+                bytes.arbitrary()?
+            };
+            case.operations.push(operation);
+        }
+        Ok(case)
     }
 }
 
-/// Unlike a derived list, which ends at random, the operations use up the fuzzer's input.
 impl Arbitrary<'_> for Case {
     fn arbitrary(bytes: &mut Unstructured<'_>) -> arbitrary::Result<Self> {
-        let mut case = Self { setup: bytes.arbitrary()?, operations: Vec::new() };
-        while !bytes.is_empty() && case.operations.len() < MAX_OPERATIONS {
-            case.operations.push(bytes.arbitrary()?);
-        }
-        Ok(case)
+        Self::decode(bytes, false)
+    }
+}
+
+impl Arbitrary<'_> for MisuseCase {
+    fn arbitrary(bytes: &mut Unstructured<'_>) -> arbitrary::Result<Self> {
+        Case::decode(bytes, true).map(Self)
     }
 }
 

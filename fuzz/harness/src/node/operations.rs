@@ -1,13 +1,17 @@
 //! What can happen to the node under test. The fuzzer and the property test generate lists of these
 //! operations.
 
+use core::time::Duration;
+
 use arbitrary::{Arbitrary, Result, Unstructured};
 use serde::{Deserialize, Serialize};
-use swim_protocol::Status;
+use swim_protocol::limits::MAX_SLEEP;
+use swim_protocol::{Incarnation, MemberState, Status};
 
-use super::packets::{Datagram, Record, status};
+use super::honest_peer::HonestPeer;
+use super::packets::{Datagram, Record, many_members, status};
 use super::peers::Behavior;
-use super::setup::{Addr, Mode};
+use super::setup::{Addr, FIRST_PEER, Mode};
 
 /// Something that happens to the node under test. An `age` selects one of the packets that the node
 /// has sent, where 0 is the latest.
@@ -49,21 +53,19 @@ pub(super) enum Operation {
         #[arbitrary(with = up_to::<3>)]
         age: u8,
     },
-    /// More copies of a packet arrive than any queue or rate limit admits.
-    Flood {
-        packet: Datagram,
-        is_polled: bool,
+    /// Similar operations follow each other, enough to fill one of the node's lists.
+    Series {
+        kind: Series,
+        member: Addr,
+        #[arbitrary(with = count)]
+        count: u8,
     },
     /// An attacker that has no key and sees no traffic sends a packet from its victim's address.
     Spoof(Datagram),
-    /// Members with consecutive IDs appear at once.
+    /// Many members appear at once. The node hears of them by gossip.
     AddMembers {
         to: Receiver,
-        first: u8,
-        count: u8,
-        is_refuted: bool,
-        #[arbitrary(with = status)]
-        status: Status,
+        members: Members,
     },
     /// The honest peer's next packets arrive. If it has none, its timers fire.
     HearHonestPeer {
@@ -97,7 +99,66 @@ pub(super) enum Operation {
     Call(Command),
     Seeds(SeedCommand),
     Keys(KeyCommand),
+    /// Only the target `misuse` generates these.
+    #[arbitrary(skip)]
     Misuse(Misuse),
+}
+
+#[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
+pub(super) enum Series {
+    RelayRequests,
+    Pings,
+    SeedAddresses,
+    SeedNames,
+}
+
+impl Series {
+    /// Returns up to `count` operations, but only a few more than the longest list of this kind holds.
+    pub fn operations(self, member: Addr, count: u8) -> Vec<Operation> {
+        let mut operations = Vec::new();
+        for index in 0..count {
+            match self {
+                Self::RelayRequests if index < 24 => {
+                    let requester = Addr(FIRST_PEER + u16::from(index / 7));
+                    operations.push(Operation::AskToRelay { requester, target: member });
+                }
+                Self::Pings if index < 132 => {
+                    operations.push(Operation::Call(Command::Ping { member, is_retry: false }));
+                    operations.push(Operation::Wait { millis: 1 });
+                }
+                Self::SeedAddresses if index < 10 => {
+                    let seed = Addr(member.0 + u16::from(index));
+                    operations.push(Operation::Seeds(SeedCommand::Join { seed }));
+                }
+                Self::SeedNames if index < 66 => {
+                    let name = (member.0 as u8).wrapping_add(index);
+                    operations.push(Operation::Seeds(SeedCommand::JoinName { name }));
+                }
+                _ => break,
+            }
+        }
+        operations
+    }
+}
+
+/// Members with consecutive IDs and the same state.
+#[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
+pub(super) struct Members {
+    first: Addr,
+    #[arbitrary(with = count)]
+    pub count: u8,
+    is_refuted: bool,
+    #[arbitrary(with = status)]
+    status: Status,
+}
+
+impl Members {
+    /// Returns a packet from the honest peer that lists the members.
+    pub fn packet(self) -> Vec<u8> {
+        let state = MemberState::new(Incarnation::new(0, 0, self.is_refuted.into()), self.status);
+        let addresses = self.first.0..self.first.0 + u16::from(self.count);
+        many_members(HonestPeer::ADDRESS.id(), addresses, state)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
@@ -105,7 +166,6 @@ pub(super) enum Receiver {
     Node,
     HonestPeer,
     Both,
-    NodeByGossip,
 }
 
 #[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
@@ -144,7 +204,7 @@ pub(super) enum Command {
         member: Addr,
     },
     SetMetadata {
-        #[arbitrary(with = up_to::<40>)]
+        #[arbitrary(with = count)]
         len: u8,
     },
     SetAddress {
@@ -154,6 +214,11 @@ pub(super) enum Command {
         half_secs: u8,
     },
     Wake,
+    /// A layer pings a member. A retry belongs to the round of the previous ping.
+    Ping {
+        member: Addr,
+        is_retry: bool,
+    },
     StartMonitor {
         member: Addr,
         #[arbitrary(with = up_to::<12>)]
@@ -161,7 +226,7 @@ pub(super) enum Command {
     },
 }
 
-/// A call that tells the node where to look for its cluster. A name is one of two.
+/// A call that tells the node where to look for its cluster. Only a series has many names.
 #[derive(Clone, Debug, Arbitrary, Serialize, Deserialize)]
 pub(super) enum SeedCommand {
     Join {
@@ -171,19 +236,23 @@ pub(super) enum SeedCommand {
         seed: Addr,
     },
     JoinName {
-        name: bool,
+        #[arbitrary(with = up_to::<3>)]
+        name: u8,
     },
     CancelJoinName {
-        name: bool,
+        #[arbitrary(with = up_to::<3>)]
+        name: u8,
     },
     /// A lookup ends, which may be late or unrequested.
     Resolve {
-        name: bool,
+        #[arbitrary(with = up_to::<3>)]
+        name: u8,
         has_failed: bool,
         #[arbitrary(with = list::<_, 21>)]
         addresses: Vec<Addr>,
     },
     ExpectSeeds(bool),
+    StartAlone,
     AddLostPeer {
         member: Addr,
         address: Addr,
@@ -203,9 +272,19 @@ pub(super) enum KeyCommand {
     SetSalt { salt: u8 },
 }
 
-/// What a correct driver never does.
-#[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
+/// What a correct driver never does, and floods.
+#[derive(Clone, Debug, Arbitrary, Serialize, Deserialize)]
 pub(super) enum Misuse {
+    /// More copies of a packet arrive than any queue or rate limit admits.
+    Flood {
+        packet: Datagram,
+        is_polled: bool,
+    },
+    /// Members are put into the node's table without any check, and perhaps into the honest peer's.
+    Preload {
+        members: Members,
+        is_shared: bool,
+    },
     TurnClockBack {
         millis: u16,
     },
@@ -233,6 +312,20 @@ pub(super) fn list<'b, T: Arbitrary<'b>, const MAX: u8>(
     bytes: &mut Unstructured<'b>,
 ) -> Result<Vec<T>> {
     (0..up_to::<MAX>(bytes)?).map(|_| T::arbitrary(bytes)).collect()
+}
+
+/// Returns the length of a sleep. The last values give the longest sleep, and one that is too long.
+pub(super) fn sleep_duration(units: u8, unit_millis: u64) -> Duration {
+    match units {
+        252.. => 2 * MAX_SLEEP,
+        250.. => MAX_SLEEP,
+        _ => Duration::from_millis(u64::from(units) * unit_millis),
+    }
+}
+
+/// Generates a number that is usually small.
+fn count(bytes: &mut Unstructured<'_>) -> Result<u8> {
+    if up_to::<3>(bytes)? == 3 { bytes.arbitrary() } else { up_to::<24>(bytes) }
 }
 
 fn wait_millis(bytes: &mut Unstructured<'_>) -> Result<u64> {

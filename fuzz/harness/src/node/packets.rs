@@ -1,8 +1,6 @@
 //! The packets in operations. Their incarnations, sequence numbers and cookies are relative to what
 //! the node lists and has sent, so that most of them get past its validation.
 
-use core::time::Duration;
-
 use arbitrary::{Arbitrary, Result, Unstructured};
 use serde::{Deserialize, Serialize};
 use swim_protocol::internals::mix;
@@ -15,7 +13,7 @@ use swim_protocol::wire::{
 };
 use swim_protocol::{Accusers, Incarnation, Label, MemberState, NodeId, NodeInfo, Status};
 
-use super::operations::{list, rarely, up_to};
+use super::operations::{list, rarely, sleep_duration, up_to};
 use super::recent_packets::RecentPackets;
 use super::setup::{Addr, LOCAL};
 
@@ -41,6 +39,7 @@ pub(super) enum Oddity {
     OtherSender,
     OtherCluster,
     DistantPeriod,
+    NextWireVersion,
     WrongSeq,
     WrongCookie,
     /// Cleartext if the node expects encryption, and the reverse.
@@ -152,7 +151,8 @@ enum Claim {
         moved_to: Option<Addr>,
         /// Also the level, modulo 3.
         capabilities: Option<u8>,
-        /// Both the length, modulo 21, and the content. The last value is too long for a radio.
+        /// Both the length, modulo 21, and the content. The last values are too long for a radio,
+        /// or even for any table.
         metadata: Option<u8>,
     },
     Asleep {
@@ -286,7 +286,7 @@ impl Encoder<'_> {
             Some(Oddity::WrongCookie) => cookie ^= 1,
             _ => {}
         }
-        encode(&header, |writer| {
+        let mut bytes = encode(&header, |writer| {
             if let Some(message) = self.message(&packet.body, seq, cookie) {
                 writer.write_message(&message);
             }
@@ -298,7 +298,11 @@ impl Encoder<'_> {
                 Body::Join | Body::ChallengeResponse => writer.pad(256),
                 _ => {}
             }
-        })
+        });
+        if packet.oddity == Some(Oddity::NextWireVersion) {
+            bytes[0] += 1;
+        }
+        bytes
     }
 
     pub fn gossip(&self, sender: NodeId, record: &Record) -> Vec<u8> {
@@ -395,8 +399,7 @@ impl Encoder<'_> {
         let mut info = NodeInfo::new(incarnation, record.member);
         let (status, names) = match &record.claim {
             Claim::Alive { moved_to, capabilities, metadata } => {
-                let len = |value: u8| if value == u8::MAX { 110 } else { usize::from(value % 21) };
-                let metadata = metadata.map_or(vec![], |it| vec![it; len(it)]);
+                let metadata = metadata.map_or(vec![], |it| vec![it; metadata_len(it)]);
                 info.address = moved_to.unwrap_or(record.member);
                 info.capabilities = capabilities.unwrap_or(0);
                 info.level = capabilities.map_or(info.level, |bits| bits % 3);
@@ -404,7 +407,7 @@ impl Encoder<'_> {
                 return;
             }
             Claim::Asleep { tenth_secs } => {
-                let sleep = Duration::from_millis(100 * u64::from(*tenth_secs));
+                let sleep = sleep_duration(*tenth_secs, 100);
                 writer.write_update(&Update::alive(id, info).with_remaining_sleep(sleep));
                 return;
             }
@@ -526,6 +529,14 @@ impl From<SortKey> for u64 {
             SortKey::Last => u64::MAX,
             SortKey::OfMember(id) => mix(id.into()),
         }
+    }
+}
+
+fn metadata_len(value: u8) -> usize {
+    match value {
+        248.. => 110,
+        240.. => 129,
+        _ => usize::from(value % 21),
     }
 }
 

@@ -1,19 +1,21 @@
-//! The peers that the harness plays. They have no tables, and only respond to pings and ping-reqs,
-//! so that one operation is enough to cause a whole probe, suspicion or isolation.
+//! The peers that the harness plays. They have no tables, and only respond to requests, so that one
+//! operation is enough to cause a whole join, probe, suspicion or isolation.
 
+use core::ops::Range;
 use core::time::Duration;
 use std::collections::BTreeMap;
 
 use arbitrary::{Arbitrary, Result, Unstructured};
 use serde::{Deserialize, Serialize};
 use swim_protocol::wire::{
-    Ack, DigestComparison, Message, Nack, NackReason, Ping, PingRequest, Update,
+    Ack, DigestComparison, Message, Nack, NackReason, Page, Ping, PingRequest, SyncReply,
+    TableCoverage, Update, Welcome,
 };
 use swim_protocol::{Incarnation, Instant, NodeId, NodeInfo, Status};
 
 use super::packets::{encode, header};
 use super::recent_packets::SentPacket;
-use super::setup::{Addr, FIRST_PEER, LAST_PEER};
+use super::setup::{Addr, FIRST_PEER, LAST_PEER, Setup, is_address_allowed};
 
 /// The RTT of a peer that no operation has changed, and of ICMP errors.
 const USUAL_RTT_MILLIS: u16 = 2;
@@ -46,6 +48,9 @@ pub(super) enum Response {
 }
 
 pub(super) struct Peers {
+    /// The addresses of the cluster at the start.
+    initial: Range<u16>,
+    admits_joins: bool,
     behaviors: BTreeMap<Addr, Behavior>,
     /// By time of arrival, and then in the order of sending.
     in_flight: BTreeMap<(Instant, usize), Response>,
@@ -53,14 +58,21 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub fn new() -> Self {
-        let mut peers = Self { behaviors: BTreeMap::new(), in_flight: BTreeMap::new(), sent: 0 };
+    pub fn new(setup: &Setup) -> Self {
+        let mut peers = Self {
+            initial: setup.peer_addresses(),
+            admits_joins: setup.has_seed,
+            behaviors: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
+            sent: 0,
+        };
         peers.set_all(Behavior::Responsive { rtt_millis: USUAL_RTT_MILLIS });
         peers
     }
 
     pub fn set_all(&mut self, behavior: Behavior) {
-        (FIRST_PEER..=LAST_PEER).for_each(|peer| self.set(Addr(peer), behavior));
+        let end = self.initial.end.max(LAST_PEER + 1);
+        (FIRST_PEER..end).for_each(|peer| self.set(Addr(peer), behavior));
     }
 
     pub fn set(&mut self, peer: Addr, behavior: Behavior) {
@@ -100,7 +112,10 @@ impl Peers {
                         let header = header(to.id(), listed(to.id()));
                         (wait_millis, encode(&header, |writer| _ = writer.write_message(&result)))
                     }
-                    _ => return,
+                    _ => {
+                        let Some(bytes) = self.serve_table(message, to, listed) else { return };
+                        (0, bytes)
+                    }
                 };
                 (u32::from(rtt_millis) + wait_millis, Response::Packet { from: to, bytes })
             }
@@ -110,6 +125,41 @@ impl Peers {
         self.sent += 1;
         let arrival = now + Duration::from_millis(delay_millis.into());
         self.in_flight.insert((arrival, self.sent), response);
+    }
+
+    /// Responds to a Join, a Pull or a Sync. A Welcome lists four of the initial peers and a Page all
+    /// of them, whereas a Sync finds no difference.
+    fn serve_table(
+        &self,
+        request: Message<Addr>,
+        peer: Addr,
+        listed: &dyn Fn(NodeId) -> Incarnation,
+    ) -> Option<Vec<u8>> {
+        if !self.admits_joins {
+            return None;
+        }
+        let others =
+            self.initial.clone().map(Addr).filter(|it| *it != peer && is_address_allowed(it));
+        let members = others.clone().count() as u32 + 2;
+        let (response, rows) = match request {
+            Message::Join(join) => {
+                let table = TableCoverage::Complete;
+                (Message::Welcome(Welcome { seq: join.seq, members, cookie: 1, table }), 4)
+            }
+            Message::Pull(pull) => (Message::Page(Page { seq: pull.seq, next: 0 }), usize::MAX),
+            Message::Sync(sync) => {
+                let reply = SyncReply { seq: sync.seq, step: 1, members, max_len: sync.max_len };
+                (Message::<Addr>::SyncReply(reply), 0)
+            }
+            _ => return None,
+        };
+        Some(encode(&header(peer.id(), listed(peer.id())), |writer| {
+            writer.write_message(&response);
+            for address in [peer].into_iter().chain(others).take(rows) {
+                let info = NodeInfo::new(listed(address.id()), address);
+                writer.write_update(&Update::alive(address.id(), info));
+            }
+        }))
     }
 
     /// Returns how many milliseconds a relay takes, and what it finds.

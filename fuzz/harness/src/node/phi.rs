@@ -28,15 +28,19 @@ impl PhiMonitorChecker {
         self.generation = None;
     }
 
+    pub fn member(&self) -> Option<NodeId> {
+        self.monitor.as_ref().map(Monitor::id)
+    }
+
     /// Fires the monitor's timer. Checks that the timer never lowers φ, and raises φ only for a
-    /// member that is not live or has restarted.
-    pub fn handle_timeout<S: Storage>(&mut self, node: &mut Node<Addr, S>, now: Instant) {
-        let Some(monitor) = &mut self.monitor else { return };
+    /// member that is not live or has restarted. Returns whether the timer was due.
+    pub fn handle_timeout<S: Storage>(&mut self, node: &mut Node<Addr, S>, now: Instant) -> bool {
+        let Some(monitor) = &mut self.monitor else { return false };
         let before = monitor.phi(now);
         let is_due = monitor.next_ping_at() <= now;
         monitor.handle_timeout(&mut Context::new(node, now));
         if !is_due {
-            return;
+            return false;
         }
         assert!(monitor.next_ping_at() > now || now == Instant::MAX, "{monitor:?} stays due");
         let is_live = node.member(monitor.id()).is_some_and(|member| {
@@ -55,6 +59,7 @@ impl PhiMonitorChecker {
         } else {
             assert!(after == Phi::MAX || after == before, "{monitor:?}");
         }
+        true
     }
 
     /// Passes a packet to the monitor. Checks that φ changes only when the monitored member acks

@@ -8,6 +8,7 @@ use super::operations::Operation;
 
 const MAX_OPERATIONS: usize = 120;
 const MAX_OTHER_KINDS: usize = 12;
+const MAX_MISUSES: usize = 12;
 /// The number of bytes from which a derived `Arbitrary` picks the variant of an enum.
 const VARIANT_LEN: usize = 4;
 
@@ -35,6 +36,17 @@ impl Case {
             operations.push(decode(&[kind.clone(), random_bytes(&mut rng)].concat()));
         }
         Self { setup: decode(&random_bytes(&mut rng)), operations }
+    }
+
+    /// Generates a case of the target `misuse`.
+    pub fn random_with_misuse(seed: u64) -> Self {
+        let mut case = Self::random(seed);
+        let mut rng = Rng::new(!seed);
+        for _ in 0..=rng.below(MAX_MISUSES) {
+            let misuse = Operation::Misuse(decode(&random_bytes(&mut rng)));
+            case.operations.insert(rng.below(case.operations.len() + 1), misuse);
+        }
+        case
     }
 }
 

@@ -14,7 +14,7 @@ use super::operations::{list, rarely, up_to};
 pub(super) const LOCAL: Addr = Addr(1);
 /// The lowest address of the peers that the harness plays.
 pub(super) const FIRST_PEER: u16 = 3;
-/// The highest address of the peers that the harness plays.
+/// The highest address of the peers that the harness plays, unless the node starts with more.
 pub(super) const LAST_PEER: u16 = 10;
 /// The bit that turns an address into the closed port on the same host.
 const CLOSED_PORT: u16 = 1 << 10;
@@ -29,8 +29,12 @@ pub struct Setup {
     #[arbitrary(with = rarely)]
     pub(super) encryption: Option<Mode>,
     /// The number of responsive peers that the node hears of at the start.
-    #[arbitrary(with = up_to::<8>)]
+    #[arbitrary(with = peer_count)]
     pub(super) peers: u8,
+    /// Whether it hears of them by joining through the first. Only then do the peers respond to
+    /// Joins and syncs.
+    #[serde(default)]
+    pub(super) has_seed: bool,
     pub(super) secret: u8,
 }
 
@@ -41,14 +45,60 @@ pub(super) enum Table {
     Embedded1,
     /// Runs twice, with fixed and with growable storage, which must behave the same.
     Embedded8,
+    Embedded32,
+}
+
+/// The capacities of a node, as the crate documentation of `swim_protocol` gives them.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    pub rows: usize,
+    pub metadata_len: usize,
+    pub outbox: usize,
+    pub probes: usize,
+    pub relayed: usize,
+    pub seeds: usize,
+    pub timed_pings: usize,
+    pub subnets: usize,
+    pub lost_peers: usize,
+    pub can_reconcile: bool,
+}
+
+impl Table {
+    pub fn is_device(self) -> bool {
+        !matches!(self, Self::Server16 | Self::Server200)
+    }
+
+    pub fn limits(self) -> Limits {
+        let (rows, metadata_len) = match self {
+            Self::Server16 => (16, 128),
+            Self::Server200 => (200, 8),
+            Self::Embedded1 => (1, 0),
+            Self::Embedded8 => (8, 16),
+            Self::Embedded32 => (32, 16),
+        };
+        let is_device = self.is_device();
+        Limits {
+            rows,
+            metadata_len,
+            outbox: if is_device { 8 } else { 48 },
+            probes: if is_device { 2 } else { 4 },
+            relayed: if is_device { 4 } else { 16 },
+            seeds: if is_device { 4 } else { 8 },
+            timed_pings: if is_device { 4 } else { 128 },
+            subnets: if is_device { 4 } else { 32 },
+            lost_peers: if is_device { 4 } else { 16 },
+            can_reconcile: !is_device,
+        }
+    }
 }
 
 impl Arbitrary<'_> for Table {
     fn arbitrary(bytes: &mut Unstructured<'_>) -> Result<Self> {
-        Ok(match bytes.int_in_range(0..=7_u8)? {
-            7 => Self::Embedded1,
-            6 => Self::Embedded8,
-            5 => Self::Server200,
+        Ok(match bytes.int_in_range(0..=15_u8)? {
+            15 => Self::Embedded1,
+            13..=14 => Self::Embedded8,
+            9..=12 => Self::Embedded32,
+            7..=8 => Self::Server200,
             _ => Self::Server16,
         })
     }
@@ -60,6 +110,7 @@ pub(super) enum Preset {
     LanFast,
     Local,
     Radio,
+    Wan,
 }
 
 /// A deviation from the preset.
@@ -79,6 +130,9 @@ pub(super) enum Setting {
     DistrustIcmp,
     RadioDatagrams,
     OnePagePerSecond,
+    MostRelays,
+    MostGossipTargets,
+    MostTransmissions,
     ClockStartsAtZero,
     ClockStartsNearItsEnd,
 }
@@ -101,6 +155,10 @@ impl From<Mode> for EncryptionMode {
 }
 
 impl Setup {
+    pub(super) fn peer_addresses(&self) -> core::ops::Range<u16> {
+        FIRST_PEER..FIRST_PEER + u16::from(self.peers)
+    }
+
     /// Returns the node's configuration and the time at which it starts.
     pub(super) fn config(&self) -> (Config, Instant) {
         let mut start = Instant::from_secs(1_000_000);
@@ -109,6 +167,7 @@ impl Setup {
             Preset::LanFast => Config::lan_fast(),
             Preset::Local => Config::local(),
             Preset::Radio => Config::radio(),
+            Preset::Wan => Config::wan(),
         };
         let millis = Duration::from_millis;
         for setting in &self.settings {
@@ -131,6 +190,9 @@ impl Setup {
                 Setting::OnePagePerSecond => {
                     config = config.with_tuning(|it| it.max_pages_per_second = 1);
                 }
+                Setting::MostRelays => config.indirect_probes = 4,
+                Setting::MostGossipTargets => config.gossip_nodes = 8,
+                Setting::MostTransmissions => config.retransmit_multiplier = 20,
                 Setting::ClockStartsAtZero => start = Instant::ZERO,
                 Setting::ClockStartsNearItsEnd => start = Instant::from_secs(1 << 44),
             }
@@ -139,7 +201,13 @@ impl Setup {
     }
 }
 
-/// An address, in one of three subnets. Unless it has moved, a member's address equals its ID.
+/// Usually generates a few peers, but also more than a table has rows or subnets.
+fn peer_count(bytes: &mut Unstructured<'_>) -> Result<u8> {
+    if up_to::<7>(bytes)? == 7 { up_to::<48>(bytes) } else { up_to::<8>(bytes) }
+}
+
+/// An address. The first few share three subnets, and any other has its own. Unless it has moved, a
+/// member's address equals its ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct Addr(pub u16);
@@ -157,7 +225,7 @@ impl Addr {
 
 impl Address for Addr {
     fn subnet(&self) -> u64 {
-        u64::from(self.0 % 3)
+        u64::from(if self.0 <= LAST_PEER { self.0 % 3 } else { self.0 })
     }
 
     fn closed_port(&self) -> Option<Self> {

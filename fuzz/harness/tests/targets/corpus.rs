@@ -22,15 +22,14 @@ static NODE_OUTCOMES: LazyLock<Vec<node::Outcome>> =
 fn the_fuzz_corpus_passes_and_increments_every_node_counter() {
     let run = swim_fuzz_harness::fuzz_cluster_with_stats;
     let stats = replay_corpus(&fuzz_directory(), "cluster", run).into_iter().flatten();
-    let stats = stats.chain(NODE_OUTCOMES.iter().map(|outcome| outcome.stats));
+    let misuse = replay_corpus(&fuzz_directory(), "misuse", node::fuzz_misuse);
+    let stats = stats.chain(NODE_OUTCOMES.iter().chain(&misuse).map(|outcome| outcome.stats));
     let raised = stats.flatten().filter(|&(_, value)| value > 0);
     let raised: BTreeSet<_> = raised.map(|(name, _)| name).collect();
     let names = swim_protocol::Stats::<u64>::default().into_iter().map(|(name, _)| name);
     let zero: Vec<_> = names.filter(|name| !raised.contains(name)).collect();
     // All addresses in these targets are reachable. Only IPv4-only devices see unreachable ones.
-    // No target calls `Context::ping`, because the model does not predict its RTT samples.
-    let expected = ["ignored_unreachable", "pings_untimed"];
-    assert_eq!(zero, expected, "regenerate the corpus: see CONTRIBUTING.md");
+    assert_eq!(zero, ["ignored_unreachable"], "regenerate the corpus: see CONTRIBUTING.md");
 }
 
 /// Detects a model that stops before it has predicted anything.
@@ -41,8 +40,15 @@ fn the_fuzz_corpus_exercises_every_rule_of_the_model() {
 }
 
 #[test]
+fn most_steps_of_the_fuzz_corpus_are_compared_with_the_model() {
+    crate::node::check_compared_share(&NODE_OUTCOMES);
+}
+
+#[test]
 fn the_fuzz_corpus_passes_for_all_other_targets() {
-    for target in TARGETS.iter().filter(|target| !["node", "cluster"].contains(&target.name)) {
+    for target in
+        TARGETS.iter().filter(|target| !["node", "misuse", "cluster"].contains(&target.name))
+    {
         replay_corpus(&fuzz_directory(), target.name, target.run);
     }
 }

@@ -1,11 +1,11 @@
 //! The section "Gossip".
 //!
 //! A packet's first update may be its subject, such as a correction, which need not count as a
-//! transmission. So the model keeps a lower and an upper bound on the remaining transmissions.
+//! transmission. So the model keeps a lower and an upper bound on the transmissions so far.
 
 use std::collections::BTreeMap;
 
-use swim_protocol::wire::{DigestComparison, Message, Packet, Update};
+use swim_protocol::wire::{Message, Packet, Update};
 use swim_protocol::{NodeId, Status};
 
 use super::members::{Member, Record, State};
@@ -14,7 +14,8 @@ use crate::node::setup::{Addr, LOCAL};
 
 /// A packet of this length may have no space for more piggybacked updates.
 const FULL_PACKET_LEN: usize = 500;
-const MAX_UPDATE_LEN: usize = 72;
+/// Without metadata.
+const MAX_UPDATE_LEN: usize = 52;
 
 /// Whether a change to the table is passed on.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,20 +30,35 @@ pub enum Spread {
 pub struct Gossip {
     /// The latest time for the next round.
     pub round_by: Option<Micros>,
-    at_least: BTreeMap<NodeId, u8>,
-    at_most: BTreeMap<NodeId, u8>,
+    /// The updates that are certainly queued, each with an upper bound on its transmissions.
+    required: BTreeMap<NodeId, u8>,
+    /// The updates that may be queued, each with a lower bound on its transmissions.
+    allowed: BTreeMap<NodeId, u8>,
     /// Since when the node could have sent rounds, but has not.
     idle_since: Micros,
+}
+
+impl Gossip {
+    /// Returns `None` if the bounds leave it open.
+    pub fn is_queued(&self, id: NodeId) -> Option<bool> {
+        let is_required = self.required.contains_key(&id);
+        (is_required || !self.allowed.contains_key(&id)).then_some(is_required)
+    }
+
+    pub fn forget(&mut self, id: NodeId) {
+        self.required.remove(&id);
+        self.allowed.remove(&id);
+    }
 }
 
 impl Model {
     /// **Piggybacking**
     pub(super) fn queue_gossip(&mut self, id: NodeId, spread: Spread) {
         if spread != Spread::Silent {
-            self.gossip.at_most.insert(id, self.transmissions());
+            self.gossip.allowed.insert(id, 0);
         }
         if spread == Spread::Gossiped {
-            self.gossip.at_least.insert(id, self.transmissions());
+            self.gossip.required.insert(id, 0);
         }
     }
 
@@ -56,17 +72,16 @@ impl Model {
     }
 
     /// A peer whose digest differs may be sent recent tombstones again.
-    pub(super) fn handle_digest(&mut self, result: DigestComparison) {
-        if let DigestComparison::Differs { .. } = result {
-            for id in self.ids(|member| !member.is_live()) {
-                self.queue_gossip(id, Spread::Optional);
-            }
+    pub(super) fn allow_tombstone_gossip(&mut self) {
+        for id in self.ids(|member| !member.is_live()) {
+            self.queue_gossip(id, Spread::Optional);
         }
     }
 
-    /// Returns how often an update is sent in a cluster of fewer than 100.
+    /// Returns how often an update is sent.
     fn transmissions(&self) -> u8 {
-        (2 * self.config.retransmit_multiplier).max(self.config.gossip_nodes)
+        let digits = (self.live_count().ilog10() as u8 + 1).max(2);
+        (digits * self.config.retransmit_multiplier).clamp(self.config.gossip_nodes, 40)
     }
 
     pub(super) fn check_gossip(
@@ -78,66 +93,81 @@ impl Model {
         if node.local.incarnation != self.incarnation {
             self.queue_gossip(LOCAL.id(), Spread::Gossiped);
         }
-        // Updates that must not be passed on still use up their transmissions.
-        let is_alone = self.is_alone();
-        self.gossip.at_least.retain(|id, _| match self.members.get(id) {
-            _ if is_alone => false,
-            Some(member) => {
-                let is_withheld = member.is_stale && member.state.status() == Status::Alive;
-                !is_withheld && !member.is_presumed_dead()
-            }
-            None => *id == LOCAL.id(),
-        });
-        let is_timeout = matches!(step.input, Input::Timeout);
-        let has_round = is_timeout && self.check_round();
+        // In the last epoch, the node's record can change without a new incarnation.
+        if node.local.incarnation.epoch() == u32::MAX {
+            self.queue_gossip(LOCAL.id(), Spread::Optional);
+        }
+        let is_timeout = matches!(step.input, Input::Timeout { .. });
+        let could_send = is_timeout && self.outbox_space() >= self.config.gossip_nodes.into();
+        if is_timeout && self.sent.iter().any(|it| !it.is_expected && it.message.is_none()) {
+            self.expect_round();
+            let has_more = self.sent.iter().any(|it| !it.is_expected && it.message.is_none());
+            assert!(!has_more, "Gossip rounds: a target is one too many, asleep or long dead");
+        }
+        let max_update_len = self.drop_unsendable_updates(node);
+        let max_len = usize::from(self.config.max_datagram_len).min(FULL_PACKET_LEN);
         for (index, packet) in packets.iter().enumerate() {
-            self.check_piggybacking(self.sent[index], step.sent[index].0.len, packet, is_timeout);
+            let has_space = step.sent[index].0.len + max_update_len <= max_len;
+            self.check_piggybacking(self.sent[index], has_space, packet);
         }
 
         let interval = micros(self.config.gossip_interval);
+        let awake = self.count(Member::is_awake);
         let has_rounds =
-            self.is_active && interval > 0 && self.members.values().any(Member::is_awake);
-        if has_round || !has_rounds || matches!(step.input, Input::Rejoin) {
+            self.is_probing() && interval > 0 && awake > 0 && self.is_search_reliable(awake);
+        if !has_rounds {
             self.gossip.idle_since = self.now;
-            self.gossip.round_by = None;
         }
-        if !has_rounds || self.gossip.at_least.is_empty() {
+        if !has_rounds || self.gossip.required.is_empty() {
             self.gossip.round_by = None;
         } else {
             let round_by = *self.gossip.round_by.get_or_insert(self.now + interval);
-            assert!(!is_timeout || round_by > self.now, "Gossip rounds: a round is missing");
+            assert!(!could_send || round_by > self.now, "Gossip rounds: a round is missing");
         }
     }
 
-    /// **Gossip rounds**. Returns whether the node has sent one.
-    fn check_round(&mut self) -> bool {
+    /// Updates that are not passed on still use up their transmissions. Returns a bound on the
+    /// length of the others.
+    fn drop_unsendable_updates(&mut self, node: &NodeView<'_>) -> usize {
+        if self.is_alone() || node.stats.updates_too_long > self.stats.updates_too_long {
+            self.gossip.required.clear();
+        }
+        self.gossip.required.retain(|id, _| {
+            self.members.get(id).is_none_or(|member| {
+                let lacks_info = member.is_stale || member.is_metadata_dropped;
+                member.state.gossiped().is_some_and(|status| status != Status::Alive || !lacks_info)
+            })
+        });
+        let lens = node.members.iter().map(|it| it.row.metadata.len());
+        MAX_UPDATE_LEN + lens.fold(node.local.metadata.len(), usize::max)
+    }
+
+    /// **Gossip rounds**
+    pub(super) fn expect_round(&mut self) {
+        self.note("Gossip rounds");
+        self.gossip.idle_since = self.now;
+        self.gossip.round_by = None;
         let window = micros(self.config.tuning_values().gossip_to_dead_time);
         let mut candidates = self.ids(|it| {
             let has_just_died = it.state.status() == Status::Dead && self.now - it.since <= window;
             it.is_awake() || (has_just_died && it.info.is_some())
         });
-        let wanted = candidates.len().min(self.config.gossip_nodes.into());
-        let mut count = 0;
-        for sent in self.sent.iter_mut().filter(|it| !it.is_expected && it.message.is_none()) {
-            let chosen = candidates.iter().position(|id| sent.is_addressed_to(*id));
-            candidates.remove(chosen.expect("Gossip rounds: a target is awake, or has just died"));
+        let may_miss = self.has_dropped_packet || !self.is_search_reliable(candidates.len());
+        let mut missing = candidates.len().min(self.config.gossip_nodes.into());
+        let unclaimed = self.sent.iter_mut().filter(|it| !it.is_expected && it.message.is_none());
+        for sent in unclaimed.take(missing) {
+            let Some(chosen) = candidates.iter().position(|id| sent.is_addressed_to(*id)) else {
+                break;
+            };
+            candidates.remove(chosen);
+            sent.is_expected = true;
             sent.has_gossip = true;
-            count += 1;
+            missing -= 1;
         }
-        if count > 0 {
-            self.note("Gossip rounds");
-            assert_eq!(count, wanted, "Gossip rounds: the number of targets");
-        }
-        count > 0
+        assert!(missing == 0 || may_miss, "Gossip rounds: {missing} targets are missing");
     }
 
-    fn check_piggybacking(
-        &mut self,
-        sent: Sent,
-        len: usize,
-        packet: &Packet<'_, Addr>,
-        is_timeout: bool,
-    ) {
+    fn check_piggybacking(&mut self, sent: Sent, has_space: bool, packet: &Packet<'_, Addr>) {
         use Message::*;
         if let Some(Page(_) | Welcome(_) | Sync(_) | SyncReply(_)) = sent.message {
             return;
@@ -145,20 +175,22 @@ impl Model {
         if let Some(Busy(_)) = sent.message {
             return assert_eq!(packet.update_count, 0, "Table pull: a Busy carries updates");
         }
-        let max_len = usize::from(self.config.max_datagram_len).min(FULL_PACKET_LEN);
-        if sent.has_gossip && len + MAX_UPDATE_LEN <= max_len {
-            for (id, left) in &self.gossip.at_least {
+        if sent.has_gossip && has_space {
+            for (id, count) in &self.gossip.required {
                 let is_sent = packet.updates().any(|update| update.id == *id);
-                let id = id.number();
-                assert!(is_sent, "Piggybacking: {id} is left out, with {left} transmissions to go");
+                assert!(is_sent, "Piggybacking: {} is left out after {count} packets", id.number());
             }
         }
-        let may_have_subject = !(sent.has_gossip && (is_timeout || sent.message.is_some()));
+        let max = self.transmissions();
         for (index, update) in packet.updates().enumerate() {
-            if let Some(left) = self.gossip.at_least.remove(&update.id).filter(|left| *left > 1) {
-                self.gossip.at_least.insert(update.id, left - 1);
+            count_transmission(&mut self.gossip.required, update.id, max);
+            if index == 0 && !sent.has_gossip {
+                continue;
             }
-            if update.id != LOCAL.id() && (index > 0 || !may_have_subject) {
+            let is_queued = count_transmission(&mut self.gossip.allowed, update.id, max);
+            if update.id != LOCAL.id() {
+                let id = update.id.number();
+                assert!(is_queued, "Piggybacking: {id} is sent too often, or without a change");
                 self.check_transmission(&update);
             }
         }
@@ -167,9 +199,6 @@ impl Model {
     fn check_transmission(&mut self, update: &Update<'_, Addr>) {
         self.note("Piggybacking");
         let id = update.id.number();
-        let left = self.gossip.at_most.entry(update.id).or_default();
-        assert!(*left > 0, "Piggybacking: {id} is sent too often, or without a change");
-        *left -= 1;
         let (sent, member) = (Record::from(update), &self.members[&update.id]);
         assert_eq!(
             (Some(sent.status), sent.incarnation, &sent.accusers, sent.has_host_response),
@@ -183,6 +212,7 @@ impl Model {
         );
         if sent.status == Status::Alive {
             assert!(!member.is_stale, "Stale rows: {id} is passed on");
+            assert!(!member.is_metadata_dropped, "Missing members: {id} is passed on");
             assert_eq!(sent.info, member.info, "Merge: the node info of {id} in gossip");
             let margin = micros(self.config.sleep_margin);
             let sleep_end = member.timer.filter(|_| member.state == State::Asleep);
@@ -194,4 +224,14 @@ impl Model {
             );
         }
     }
+}
+
+/// Returns whether the update was in `queue`.
+fn count_transmission(queue: &mut BTreeMap<NodeId, u8>, id: NodeId, max: u8) -> bool {
+    let Some(count) = queue.get_mut(&id) else { return false };
+    *count += 1;
+    if *count >= max {
+        queue.remove(&id);
+    }
+    true
 }

@@ -8,13 +8,15 @@ use swim_protocol::{Incarnation, NodeId, Status};
 use super::gossip::Spread;
 use super::members::{Evidence, Member, Record, State};
 use super::timers::SECOND;
-use super::{Micros, Model, micros};
+use super::{Micros, Model, micros, sort_from};
 
 #[derive(Clone, Copy, Default)]
 pub struct Sweep {
     pub step_at: Micros,
     started_at: Micros,
     rounds_started: u32,
+    /// The sort key at which the next batch continues the round.
+    cursor: Option<u64>,
     witness: Option<NodeId>,
     has_witness_acked: bool,
     has_contact: bool,
@@ -61,33 +63,71 @@ impl Model {
 
     pub(super) fn run_sweep_timer(&mut self) {
         let Some(mut sweep) = self.sweep.filter(|sweep| sweep.step_at <= self.now) else { return };
-        let is_inconclusive = sweep.has_contact && !sweep.has_witness_acked;
-        if sweep.rounds_started == 4 || (sweep.rounds_started > 0 && is_inconclusive) {
-            return self.finish_sweep(sweep);
-        }
-        let witness = sweep.witness.filter(|_| sweep.rounds_started > 0);
-        let witness = witness.filter(|witness| self.members.contains_key(witness));
-        for target in self.sweep_targets().into_iter().chain(witness).chain(witness) {
-            let member = &self.members[&target];
-            let mut stated = member.stated();
-            // A member that can be revived need not refute.
-            if member.is_presumed_dead() && member.has_current_info() {
-                stated = stated.map(|it| KnownTargetState { status: Status::Alive, ..it });
+        if sweep.cursor.is_none() {
+            let is_inconclusive = sweep.has_contact && !sweep.has_witness_acked;
+            if sweep.rounds_started == 4 || (sweep.rounds_started > 0 && is_inconclusive) {
+                return self.finish_sweep(sweep);
             }
-            let is_withheld = member.state == State::Withheld;
-            let seq = self.expect_ping("Sweep", target, member.address(), stated, false);
-            self.ping_series.insert((target, sweep.started_at), seq);
-            if let Some(witness) = witness.filter(|_| is_withheld) {
-                self.expect("Sweep: the witness is asked about a withheld member", |sent| {
-                    matches!(sent.message, Some(Message::PingRequest(it)) if it.target == target)
-                        && sent.is_addressed_to(witness)
-                });
-            }
+            sweep.has_witness_acked &= sweep.rounds_started == 0;
+            sweep.rounds_started += 1;
+            sweep.cursor = Some(0);
         }
-        sweep.has_witness_acked &= sweep.rounds_started == 0;
-        sweep.rounds_started += 1;
-        sweep.step_at = self.now + self.timers.sweep_round();
+        if self.has_lost_contact() || !self.is_deferred(self.limits.outbox / 2) {
+            self.expect_sweep_batch(&mut sweep);
+        }
         self.sweep = Some(sweep);
+    }
+
+    fn expect_sweep_batch(&mut self, sweep: &mut Sweep) {
+        let witness = sweep.witness.filter(|_| sweep.rounds_started > 1);
+        let mut targets = self.sweep_targets();
+        targets.retain(|id| Some(id.sort_key()) >= sweep.cursor);
+        sort_from(0, &mut targets);
+        let mut packets = 0;
+        for target in targets {
+            packets += self.expect_sweep_ping(target, witness, sweep.started_at);
+            // Each batch has space for the two pings to the witness, which end the round.
+            if packets + 2 > self.limits.outbox / 2 {
+                self.note("Sweep: another batch");
+                sweep.cursor = Some(target.sort_key() + 1);
+                sweep.step_at = self.now + self.timers.probe_interval / 32;
+                return;
+            }
+        }
+        for target in witness.into_iter().chain(witness) {
+            self.expect_sweep_ping(target, witness, sweep.started_at);
+        }
+        sweep.cursor = None;
+        sweep.step_at = self.now + self.timers.sweep_round();
+    }
+
+    /// Returns how many packets of the batch the target takes.
+    fn expect_sweep_ping(
+        &mut self,
+        target: NodeId,
+        witness: Option<NodeId>,
+        since: Micros,
+    ) -> usize {
+        let Some(member) = self.members.get(&target).filter(|it| it.info.is_some()) else {
+            return 0;
+        };
+        let mut stated = member.stated();
+        // A member that can be revived need not refute.
+        if member.is_presumed_dead() && member.has_current_info() {
+            stated = stated.map(|it| KnownTargetState { status: Status::Alive, ..it });
+        }
+        let is_withheld = member.state == State::Withheld;
+        if let Some(ping) = self.expect_ping("Sweep", target, member.address(), stated, false) {
+            self.ping_series.insert((target, since), ping.seq);
+        }
+        let Some(witness) = witness.filter(|_| is_withheld) else { return 1 };
+        if self.members.get(&witness).is_some_and(|it| it.info.is_some()) {
+            self.expect("Sweep: the witness is asked about a withheld member", &|sent| {
+                matches!(sent.message, Some(Message::PingRequest(it)) if it.target == target)
+                    && sent.is_addressed_to(witness)
+            });
+        }
+        2
     }
 
     fn finish_sweep(&mut self, sweep: Sweep) {
@@ -131,6 +171,7 @@ impl Model {
                 sweep.witness.get_or_insert(sender);
             }
             sweep.has_witness_acked |= sweep.witness == Some(sender);
+            self.events.silent_probes = 0;
             self.sweep = Some(sweep);
         }
         true
@@ -138,11 +179,10 @@ impl Model {
 
     /// Handles a response to one of the node's requests.
     pub(super) fn record_contact(&mut self, header: &Header) {
-        let Some(member) = self.members.get_mut(&header.sender) else { return };
-        if !member.is_live() || member.generation() != header.incarnation.generation() {
+        if !self.is_from_live(header) {
             return;
         }
-        member.is_stale = false;
+        self.member_mut(header.sender).is_stale = false;
         let was_sweeping_alone =
             self.has_lost_contact() && self.sweep.is_some_and(|sweep| sweep.witness.is_none());
         self.isolation.last_contact_at = self.now;
@@ -183,6 +223,8 @@ impl Model {
             member.timer = None;
             member.accusers.clear();
             member.evidence = Evidence::default();
+            member.track_event();
+            self.update_lost_peers(id);
             self.note("Isolation: a member is revived");
         }
     }
@@ -219,6 +261,9 @@ impl Model {
     }
 
     pub(super) fn set_isolated(&mut self, is_isolated: bool) {
+        if is_isolated {
+            self.warn_of_failing_probes();
+        }
         if core::mem::replace(&mut self.isolation.is_isolated, is_isolated) != is_isolated {
             self.isolation.changed_at = self.now;
         }
@@ -284,7 +329,7 @@ impl Model {
         15 * self.timers.probe_interval.max(SECOND)
     }
 
-    fn is_any_withheld(&self) -> bool {
+    pub(super) fn is_any_withheld(&self) -> bool {
         self.members.values().any(|member| member.state == State::Withheld)
     }
 }

@@ -1,122 +1,238 @@
-//! **Acknowledged announcement**, for a leave. The model stops when the node sleeps.
+//! The node's own **Leave** and **Sleep**, and their **Acknowledged announcement**.
 
-use swim_protocol::wire::{Ack, Introduction, KnownTargetState, Message};
-use swim_protocol::{AnnouncementOutcome, Event, NodeId, Status};
+use swim_protocol::wire::{Ack, Introduction, Message};
+use swim_protocol::{AnnouncementOutcome, Event, Incarnation, NodeId};
 
-use super::members::Member;
-use super::{Input, Micros, Model, Step, micros};
+use super::gossip::Spread;
+use super::members::{Member, State};
+use super::timers::DAY;
+use super::{Micros, Model, micros, sort_from};
 use crate::node::setup::LOCAL;
 
 const RULE: &str = "Acknowledged announcement";
 
 #[derive(Default)]
-pub struct Leave {
+pub struct Announcement {
     is_running: bool,
     seq: Option<u32>,
     last_key: u64,
     is_acked: bool,
+    started_at: Micros,
     retry_at: Micros,
-    linger_until: Micros,
     timeout_at: Micros,
 }
 
-impl Leave {
-    pub fn cancel(&mut self) {
-        self.is_running = false;
-    }
+/// Until when an announcement waits for other processes (**Lingering** and **Handover**).
+#[derive(Default)]
+pub struct Linger {
+    for_leavers: Micros,
+    for_sleepers: Micros,
+    /// An upper bound.
+    for_rival: Micros,
+}
 
+impl Announcement {
     pub fn deadline(&self) -> Option<Micros> {
         self.is_running.then_some(self.retry_at.min(self.timeout_at))
     }
 }
 
 impl Model {
-    pub(super) fn start_leave(&mut self) {
-        self.leave = Leave {
+    pub(super) fn leave(&mut self) {
+        self.is_active = false;
+        self.sleep_until = None;
+        self.probes.clear();
+        self.start_announcement();
+    }
+
+    pub(super) fn rejoin(&mut self, incarnation: Incarnation) {
+        self.is_active = true;
+        self.announcement.is_running = false;
+        self.events.first_unreported = incarnation;
+        self.relayed.clear();
+        self.stop_sweep();
+        self.restart_seeds(None);
+        self.isolation.last_contact_at = self.now;
+        self.next_probe_at = self.now + self.timers.probe_interval;
+        self.announce_record();
+    }
+
+    /// Returns whether the call is valid.
+    pub(super) fn sleep(&mut self, duration: Micros) -> bool {
+        if !self.is_active || !(1..=DAY).contains(&duration) {
+            return false;
+        }
+        if self.is_asleep() {
+            self.resume();
+        }
+        self.sleep_until = Some(self.now + duration);
+        self.start_announcement();
+        true
+    }
+
+    pub(super) fn is_asleep(&self) -> bool {
+        self.sleep_until.is_some() && !self.announcement.is_running
+    }
+
+    /// Returns whether the node has woken.
+    pub(super) fn wake_if_due(&mut self) -> bool {
+        if self.sleep_until.is_none_or(|until| self.now < until) {
+            return false;
+        }
+        if self.announcement.is_running {
+            self.finish_announcement();
+        }
+        self.wake();
+        true
+    }
+
+    pub(super) fn wake(&mut self) {
+        if self.sleep_until.take().is_some() {
+            self.note("Sleep: the node wakes");
+            self.announcement.is_running = false;
+            self.resume();
+            self.announce_record();
+        }
+    }
+
+    fn resume(&mut self) {
+        self.probes.clear();
+        self.relayed.clear();
+        self.stall_ended_at = self.now;
+        self.next_probe_at = self.now + self.timers.probe_interval;
+        if self.now - self.last_input_at <= self.tombstone_timeout() / 2 {
+            self.last_input_at = self.now;
+        }
+    }
+
+    fn announce_record(&mut self) {
+        self.queue_gossip(LOCAL.id(), Spread::Gossiped);
+        self.expect_round();
+    }
+
+    fn start_announcement(&mut self) {
+        self.announce_record();
+        self.announcement = Announcement {
             is_running: true,
             last_key: LOCAL.id().sort_key(),
+            started_at: self.now,
             retry_at: self.now + micros(self.config.probe_timeout) / 2,
             timeout_at: self.now + micros(self.config.leave_timeout),
-            linger_until: self.leave.linger_until,
-            ..Leave::default()
+            ..Announcement::default()
         };
-        self.expect_leave_pings(1);
+        self.expect_announcement_pings(1);
     }
 
     /// Runs before the timers of members, so a sleep that ends in this step does not count.
-    pub(super) fn run_leave_timer(&mut self) {
-        if self.leave.retry_at <= self.now && self.now < self.leave.timeout_at {
-            self.leave.retry_at = self.now + micros(self.config.probe_timeout) / 2;
-            self.expect_leave_pings(3);
+    pub(super) fn run_announcement_timer(&mut self, has_ended: bool) {
+        self.check_announcement(has_ended);
+        if self.announcement.retry_at <= self.now {
+            self.announcement.retry_at = self.now + micros(self.config.probe_timeout) / 2;
+            self.expect_announcement_pings(3);
         }
     }
 
-    fn expect_leave_pings(&mut self, count: usize) {
-        if !self.leave.is_running || self.leave.is_acked {
+    fn expect_announcement_pings(&mut self, count: usize) {
+        if !self.announcement.is_running || self.announcement.is_acked {
             return;
         }
         let mut targets = self.ids(Member::is_awake);
-        targets.sort_by_key(|id| (id.sort_key() <= self.leave.last_key, id.sort_key()));
-        for target in targets.into_iter().take(count) {
+        sort_from(self.announcement.last_key + 1, &mut targets);
+        for target in targets.into_iter().take(count.min(self.outbox_space())) {
             let member = &self.members[&target];
-            let to = member.info.as_ref().expect("a live member has an address").address;
-            let known =
-                KnownTargetState { incarnation: member.incarnation, status: member.state.status() };
-            let sent = self.expect(RULE, |sent| {
+            let expected = (member.address(), target, member.stated());
+            let sent = self.expect(RULE, &|sent| {
                 sent.first_update == Some(LOCAL.id())
                     && matches!(sent.message, Some(Message::Ping(ping))
-                        if (sent.to, ping.target, ping.known_state) == (to, target, Some(known)))
+                        if (sent.to, ping.target, ping.known_state) == expected)
             });
-            self.leave.seq = sent.message.and_then(|it| it.as_ping()).map(|ping| ping.seq);
-            self.leave.last_key = target.sort_key();
+            self.announcement.seq = sent.and_then(|it| it.message?.as_ping()).map(|ping| ping.seq);
+            self.announcement.last_key = target.sort_key();
         }
     }
 
-    pub(super) fn handle_leave_ack(&mut self, ack: Ack, sender: NodeId) -> bool {
-        if self.leave.seq != Some(ack.seq) {
+    pub(super) fn handle_announcement_ack(&mut self, ack: Ack, sender: NodeId) -> bool {
+        if self.announcement.seq != Some(ack.seq) {
             return false;
         }
         if self.members.get(&sender).is_some_and(Member::is_awake) {
-            self.leave.is_acked |= ack.introduction == Introduction::NotNeeded;
+            self.announcement.is_acked |= ack.introduction == Introduction::NotNeeded;
         } else {
-            self.expect_leave_pings(1);
+            self.expect_announcement_pings(1);
         }
         true
     }
 
-    /// **Lingering**, for members that have left.
+    /// **Lingering**
     pub(super) fn linger_for(&mut self, sender: NodeId) {
-        let Some(member) = self.members.get(&sender) else { return };
-        if member.state.status() == Status::Left {
-            self.leave.linger_until = self.now + micros(self.config.probe_timeout);
+        let until = self.now + self.timers.probe_timeout;
+        match self.members.get(&sender).map(|member| member.state) {
+            Some(State::Left) => self.linger.for_leavers = until,
+            Some(State::Asleep) => self.linger.for_sleepers = until,
+            _ => {}
         }
     }
 
-    /// Checks when the leave ends, and its outcome. `had_peer` is from before the step.
-    pub(super) fn check_leave(&mut self, step: &Step<'_>, had_peer: bool) {
-        let Leave { is_running, is_acked, linger_until, timeout_at, .. } = self.leave;
-        let outcome = step.events.iter().find_map(|event| match event {
-            Event::LeftCluster(outcome) => Some(*outcome),
-            _ => None,
-        });
-        let is_timed_out = self.now >= timeout_at;
-        let Some(outcome) = outcome else {
-            return assert!(!is_running || !is_timed_out, "{RULE}: the leave outlasts its timeout");
-        };
-        let has_peer = match step.input {
-            Input::Timeout => had_peer,
-            _ => self.members.values().any(Member::is_awake),
-        };
-        let is_done = self.now >= linger_until && (is_acked || !has_peer);
-        assert!(is_running && (is_done || is_timed_out), "{RULE}: the leave ends too early");
-        let expected = if is_acked {
+    /// **Handover**
+    pub(super) fn linger_for_rival(&mut self) {
+        let wait = 2 * self.timers.probe_interval + self.timers.probe_timeout;
+        self.linger.for_rival = self.now + wait;
+    }
+
+    /// Checks that the node ends an announcement neither too early nor too late.
+    pub(super) fn check_announcement(&mut self, has_ended: bool) {
+        if !self.announcement.is_running {
+            return;
+        }
+        if let Some(is_done) = self.is_announcement_done() {
+            assert_eq!(has_ended, is_done, "{RULE}: does it end");
+        }
+        if has_ended {
+            self.finish_announcement();
+        }
+    }
+
+    /// Returns `None` if the result depends on what the model only bounds.
+    fn is_announcement_done(&self) -> Option<bool> {
+        let Announcement { is_acked, started_at, timeout_at, .. } = self.announcement;
+        if self.now >= timeout_at {
+            return Some(true);
+        }
+        if self.now < self.linger.for_leavers {
+            return Some(false);
+        }
+        if self.members.values().any(Member::is_awake) {
+            return Some(is_acked && !self.gossip.is_queued(LOCAL.id())?);
+        }
+        if self.now < self.linger.for_sleepers {
+            return Some(false);
+        }
+        if self.now < self.linger.for_rival {
+            return None;
+        }
+        if self.is_alone() {
+            let wait = micros(self.config.tuning_values().min_join_retry);
+            return (self.now >= started_at + wait).then_some(true);
+        }
+        let margin_end = self.now + micros(self.config.sleep_margin);
+        Some(self.members.values().all(|it| it.timer.is_none_or(|at| at > margin_end)))
+    }
+
+    fn finish_announcement(&mut self) {
+        let outcome = if self.announcement.is_acked {
             AnnouncementOutcome::Acknowledged
-        } else if has_peer || self.isolation.is_isolated {
+        } else if self.members.values().any(Member::is_awake) || self.isolation.is_isolated {
             AnnouncementOutcome::Unacknowledged
         } else {
             AnnouncementOutcome::NoPeers
         };
-        assert_eq!(outcome, expected, "{RULE}: the outcome");
-        self.leave.is_running = false;
+        self.announcement.is_running = false;
+        if self.is_active {
+            self.expect_event("Sleep", Event::Asleep(outcome));
+            self.probes.clear();
+            self.relayed.clear();
+        } else {
+            self.expect_event("Leave", Event::LeftCluster(outcome));
+        }
     }
 }

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use swim_protocol::wire::{KnownTargetState, Message, Update};
-use swim_protocol::{Accuser, DeathCause, Event, Incarnation, NodeId, Status, Warning};
+use swim_protocol::{Accuser, DeathCause, Event, Incarnation, NodeId, Status};
 
 use super::gossip::Spread;
-use super::timers::SECOND;
-use super::{Micros, Model, micros, rank};
+use super::timers::{DAY, SECOND};
+use super::{Micros, Model, Sent, micros, rank};
 use crate::node::setup::{Addr, LOCAL, is_address_allowed};
 use State::*;
 
@@ -65,6 +65,11 @@ pub struct Member {
     pub evidence: Evidence,
     pub rtt: Option<Micros>,
     pub is_stale: bool,
+    pub is_metadata_dropped: bool,
+    /// The index of the member's row in the node, unless the same step has removed it again.
+    pub row: Option<u32>,
+    /// Whether the member has had an event during the current step.
+    pub has_unpolled_event: bool,
     /// The status and generation that the application was last told.
     told: Option<(Status, u16)>,
     is_updated: bool,
@@ -213,7 +218,17 @@ impl Member {
         is_news
     }
 
-    fn replace_info(&mut self, info: Info, now: Micros) {
+    /// Returns whether `info` wins the merge. Metadata that was not stored cannot break a tie.
+    fn is_info_superseded_by(&self, info: &Info) -> bool {
+        let Some(known) = &self.info else { return true };
+        if self.is_metadata_dropped {
+            Info { metadata: Vec::new(), ..*info } > *known
+        } else {
+            info > known
+        }
+    }
+
+    fn replace_info(&mut self, mut info: Info, max_metadata_len: usize, now: Micros) {
         let has_moved = !self.is_at(info.address);
         if has_moved || info.incarnation.1 != self.generation() {
             self.evidence = Evidence::default();
@@ -233,14 +248,30 @@ impl Member {
         let known = self.info.take().map(|known| Info { incarnation: info.incarnation, ..known });
         self.is_updated |= known.as_ref() != Some(&info);
         self.is_stale = false;
+        self.is_metadata_dropped = info.metadata.len() > max_metadata_len;
+        if self.is_metadata_dropped {
+            info.metadata.clear();
+        }
         self.info = Some(info);
     }
 
+    pub fn track_event(&mut self) {
+        let status = self.state.visible();
+        self.has_unpolled_event |= match self.told {
+            None => status.is_live(),
+            Some(told) if status.is_live() => {
+                self.is_updated || told != (status, self.generation())
+            }
+            Some((told, _)) => told != status,
+        };
+    }
+
     /// **Events**
-    fn take_events(&mut self, id: NodeId) -> Vec<Event<Addr>> {
+    pub fn take_events(&mut self, id: NodeId) -> Vec<Event<Addr>> {
         use Status as S;
         let (status, generation) = (self.state.visible(), self.generation());
         let is_updated = core::mem::take(&mut self.is_updated);
+        self.has_unpolled_event = false;
         let mut events = Vec::new();
         let seen_as = match (self.told, status) {
             (None, S::Dead | S::Left) => return events,
@@ -308,6 +339,9 @@ impl Model {
         if record.info.as_ref().is_some_and(|info| !is_address_allowed(&info.address)) {
             return;
         }
+        if seen_as.is_none() && !self.admits(id, &record, sender) {
+            return;
+        }
         // **Death reports**
         let is_report = record.status == Status::Dead
             && is_seen_live
@@ -329,22 +363,23 @@ impl Model {
 
     /// **Death notice**
     fn death_to_notify(&self, id: NodeId, sender: NodeId) -> Option<Incarnation> {
-        let member = self.members.get(&id)?;
+        let Some(member) = self.members.get(&id) else {
+            return self.lost_at(id).filter(|_| sender == id);
+        };
         let is_responsible = match member.state {
             Dead(DeathCause::Silence) => true,
             Dead(_) | Left => sender == id,
             _ => false,
         };
-        (is_responsible && self.is_active).then_some(member.incarnation)
+        is_responsible.then_some(member.incarnation)
     }
 
     fn expect_death_notice(&mut self, id: NodeId, died_at: Option<Incarnation>) {
         let Some(incarnation) = died_at else { return };
-        let member = &self.members[&id];
+        let Some(member) = self.members.get(&id) else { return };
         let Some(address) = member.info.as_ref().map(|info| info.address) else { return };
         if member.is_live() && member.incarnation.generation() == incarnation.generation() {
-            let death = KnownTargetState { incarnation, status: Status::Dead };
-            self.expect_ping("Death notice", id, address, Some(death), false);
+            self.expect_spare_ping("Death notice", id, address, died_at);
         }
     }
 
@@ -377,7 +412,14 @@ impl Model {
             return;
         }
         let before = known.map(|member| member.state.status());
-        let member = self.members.entry(id).or_insert(Member { since: now, ..Member::default() });
+        if before.is_none() {
+            if !self.free_row(id, &record) {
+                return;
+            }
+            self.members
+                .insert(id, Member { since: now, row: self.row_of(id), ..Member::default() });
+        }
+        let member = self.members.get_mut(&id).expect("a listed member");
         let confirmations = (member.accusers.len(), member.has_host_response);
 
         let is_replaced = before.is_none() || member.is_superseded_by(&record);
@@ -386,14 +428,16 @@ impl Model {
         if is_replaced {
             member.replace_state(&record, now);
         }
-        let has_new_info = record.info > member.info;
+        let has_new_info = record.info.as_ref().is_some_and(|it| member.is_info_superseded_by(it));
         if has_new_info {
-            member.replace_info(record.info.take().expect("a greater info"), now);
+            let info = record.info.take().expect("a greater info");
+            member.replace_info(info, self.limits.metadata_len, now);
         }
         if !is_replaced && !is_united && !has_new_info {
             return;
         }
 
+        member.track_event();
         let (state, is_stale) = (member.state, member.is_stale);
         let is_confirmed = state.status() == Status::Suspect
             && confirmations != (member.accusers.len(), member.has_host_response);
@@ -401,7 +445,7 @@ impl Model {
             Alive | Swept | Asleep if record.sleep > 0 => {
                 member.enter(Asleep);
                 let margin = micros(self.config.sleep_margin);
-                member.timer = Some(now + record.sleep.min(24 * 3_600 * SECOND) + margin);
+                member.timer = Some(now + record.sleep.min(DAY) + margin);
                 self.cancel_probes(id);
             }
             Alive | Swept | Asleep => member.timer = None,
@@ -409,8 +453,11 @@ impl Model {
             Unconfirmed | Confirming | Suspect | Verifying(_) => self.handle_new_evidence(id),
             Withheld | PresumedDead | Dead(_) | Left => self.bury(id, before),
         }
+        self.member_mut(id).track_event();
+        self.update_lost_peers(id);
         self.note(if is_united { "Merge: accusers are united" } else { "Merge" });
-        if !is_stale && (!is_united || is_confirmed) {
+        let is_new_to_partial_view = before.is_none() && self.has_partial_view();
+        if !is_stale && !is_new_to_partial_view && (!is_united || is_confirmed) {
             self.queue_gossip(id, spread);
             if spread == Spread::Gossiped && state.status() != Status::Suspect {
                 self.expect_eager_round();
@@ -425,6 +472,7 @@ impl Model {
             if is_removal { 2 * self.timers.pause_tolerance } else { self.tombstone_timeout() };
         self.set_timer(id, wait);
         self.cancel_probes(id);
+        self.restart_seeds(Some(id));
         if matches!(before, Some(Status::Alive | Status::Suspect)) {
             self.handle_departure(id);
         }
@@ -525,20 +573,17 @@ impl Model {
         self.note("Verification pings: an ack restarts the suspicion");
     }
 
-    /// Returns whether the outcome depends on the order of timers with the same deadline. A death
-    /// changes N, and a member that wakes can be a relay.
-    pub(super) fn is_order_of_timers_open(&self) -> bool {
-        let due = self.members.values().filter(|it| it.timer.is_some_and(|at| at <= self.now));
-        let mut deciding = due.clone().filter(|it| matches!(it.state, Asleep | Verifying(10)));
-        deciding.any(|one| due.clone().any(|it| it.timer == one.timer && it.state != one.state))
-    }
-
     pub(super) fn run_member_timers(&mut self) {
-        // Like the node, leave any further timers to the next call.
         for _ in 0..16 {
-            let timers = self.members.iter().filter_map(|(id, member)| Some((member.timer?, *id)));
-            let Some((_, id)) = timers.min().filter(|(at, _)| *at <= self.now) else { return };
+            let timers = self.members.iter().filter_map(|(id, it)| Some((it.timer?, it.row, *id)));
+            let Some((at, _, id)) = timers.min() else { return };
+            if at > self.now || self.is_deferred(2) {
+                return;
+            }
             self.handle_timer(id);
+            if let Some(member) = self.members.get_mut(&id) {
+                member.track_event();
+            }
         }
     }
 
@@ -590,8 +635,7 @@ impl Model {
             }
             PresumedDead | Dead(_) | Left => {
                 self.note("Tombstones: removal");
-                self.members.remove(&id);
-                self.removed.insert(id);
+                self.remove_row(id);
             }
         }
     }
@@ -609,12 +653,14 @@ impl Model {
     fn verify(&mut self, id: NodeId, pings: u8) {
         self.ping_suspect("Verification pings", id, Verifying(pings));
         let relays = self.ids(|it| matches!(it.state, Alive | Swept));
-        if !relays.is_empty() {
-            self.expect("Verification pings: ping-req", |sent| {
-                matches!(sent.message, Some(Message::PingRequest(it))
-                    if it.target == id && it.nack_after_ms == 0)
-                    && relays.iter().any(|relay| sent.is_addressed_to(*relay))
-            });
+        let is_request = |sent: &Sent| {
+            matches!(sent.message, Some(Message::PingRequest(it))
+                if it.target == id && it.nack_after_ms == 0)
+                && relays.iter().any(|relay| sent.is_addressed_to(*relay))
+        };
+        let must_find = !relays.is_empty() && self.is_search_reliable(relays.len());
+        if must_find || self.sent.iter().any(is_request) {
+            self.expect("Verification pings: ping-req", &is_request);
         }
         let member = &self.members[&id];
         let gap = self.timers.gaps(1, member);
@@ -625,29 +671,8 @@ impl Model {
         let member = self.member_mut(id);
         member.enter(next);
         let (address, stated, since) = (member.address(), member.stated(), member.since);
-        let seq = self.expect_ping(rule, id, address, stated, false);
-        self.ping_series.insert((id, since), seq);
-    }
-
-    pub(super) fn check_events(&mut self, events: &[Event<Addr>]) {
-        let is_about_table = |event: &&Event<Addr>| {
-            !matches!(
-                event,
-                Event::JoinAccepted { .. }
-                    | Event::Warning(Warning::ClockBehind { .. })
-                    | Event::Warning(Warning::RecordTooLong(_))
-            )
-        };
-        for (id, member) in &mut self.members {
-            let emitted =
-                events.iter().filter(is_about_table).filter(|it| it.member() == Some(*id));
-            let emitted: Vec<_> = emitted.copied().collect();
-            assert_eq!(emitted, member.take_events(*id), "Events: about {}", id.number());
+        if let Some(ping) = self.expect_ping(rule, id, address, stated, false) {
+            self.ping_series.insert((id, since), ping.seq);
         }
-        let is_isolated = self.isolation.is_isolated;
-        let has_changed =
-            core::mem::replace(&mut self.isolation.is_told, is_isolated) != is_isolated;
-        let event = if is_isolated { Event::Isolated } else { Event::IsolationEnded };
-        assert_eq!(events.contains(&event), has_changed, "Isolation: is {event:?} emitted");
     }
 }

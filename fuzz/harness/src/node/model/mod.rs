@@ -4,42 +4,60 @@
 //! ping, ping-req and nack that concerns a live member, to the microsecond. It also bounds how
 //! often and how soon each update is gossiped. Assertions start with the name of their rule.
 //!
-//! The model takes from the node what the protocol leaves to chance (sequence numbers, relays, the
-//! targets of gossip, the time of the first probe), and three things that it does not cover:
-//! whether a packet is admitted, the node's own record, and reconnect pings.
+//! The model takes from the node what the protocol leaves open (sequence numbers, relays, the
+//! targets of gossip, random delays, the order of timers that expire together), and what it does
+//! not cover: whether a packet is admitted, the node's own record, and when a sync runs.
 //!
-//! Hostile packets are predicted like any other. But the model *stops* for the rest of a case in
-//! the situations of [`Model::find_limit`], and where the driver calls [`Model::stop`].
+//! Hostile packets are predicted like any other. But the model *stops* for the rest of a case at
+//! each call of [`Model::stop`].
 
+mod events;
 mod gossip;
 mod isolation;
 mod leave;
+mod lost_peers;
 mod members;
 mod probes;
+mod rates;
 mod relaying;
+mod requested_pings;
+mod seeds;
+mod table;
 mod timers;
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use swim_protocol::driver::SnapshotRecord;
 use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::error::PacketError;
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::{
-    Header, KnownTargetState, Message, NackReason, Packet, Ping, ReceiverBinding,
+    Ack, DigestComparison, Header, KnownTargetState, Message, NackReason, Packet, Ping,
+    ReceiverBinding,
 };
 use swim_protocol::{
-    Config, Event, Incarnation, Instant, Label, Lifecycle, Node, NodeId, Status, Transmit,
+    Config, Event, Incarnation, Instant, Label, Lifecycle, Node, NodeId, Stats, Status, Transmit,
 };
 
-use super::setup::{Addr, LOCAL};
+use super::setup::{Addr, LOCAL, Limits};
+use events::Events;
 use gossip::Gossip;
 use isolation::{Isolation, Sweep};
-use leave::Leave;
+use leave::{Announcement, Linger};
+use lost_peers::LostPeers;
 use members::{Member, State};
 use probes::Probe;
+use rates::Rates;
 use relaying::RelayedPing;
+use requested_pings::TimedPing;
+pub(super) use seeds::SeedInput;
+use seeds::{JoinResponse, Seeds};
+use table::PartialView;
 use timers::Timers;
+
+/// In a table with more rows, a random choice can miss the few members that qualify.
+const MAX_SEARCHED_ROWS: usize = 32;
 
 /// A duration, or a time since the start of the node, in microseconds.
 type Micros = i64;
@@ -52,20 +70,25 @@ pub(super) struct Step<'a> {
     pub input: Input<'a>,
     pub sent: &'a [(Transmit<Addr>, Vec<u8>)],
     pub events: &'a [Event<Addr>],
+    /// Returns the index of a member's row after the input.
+    pub row_index: &'a dyn Fn(NodeId) -> Option<u32>,
 }
 
 #[derive(Clone, Copy)]
 pub(super) enum Input<'a> {
-    Timeout,
+    Timeout {
+        /// Whether the call itself has ended a leave or begun a sleep, before the node was polled.
+        ends_announcement: bool,
+    },
     Packet {
         from: Addr,
         packet: &'a Packet<'a, Addr>,
-        is_reconnect_ack: bool,
     },
     Rejected {
         from: Addr,
         error: PacketError,
-        message: Option<Message<Addr>>,
+        datagram: &'a [u8],
+        packet: Option<&'a Packet<'a, Addr>>,
     },
     PortUnreachable(Addr),
     QuotedPortUnreachable {
@@ -77,6 +100,18 @@ pub(super) enum Input<'a> {
     Remove(NodeId),
     Leave,
     Rejoin,
+    Sleep {
+        duration: Duration,
+        is_accepted: bool,
+    },
+    Wake,
+    /// A layer requests a ping.
+    Ping {
+        target: NodeId,
+        is_timed: bool,
+        is_accepted: bool,
+    },
+    Seeds(SeedInput<'a>),
     /// An input that must not change anything that the model predicts.
     Other,
 }
@@ -84,35 +119,53 @@ pub(super) enum Input<'a> {
 /// What the node's queries return after a step.
 pub(super) struct NodeView<'a> {
     local: swim_protocol::Member<'a, Addr>,
-    /// The other members, each with the status that is gossiped and its RTT.
-    members: Vec<(swim_protocol::Member<'a, Addr>, Option<Status>, Option<Duration>)>,
+    members: Vec<RowView<'a>>,
+    /// The live members and the lost peers.
+    saved: Vec<NodeId>,
     lifecycle: Lifecycle,
     encryption: Option<EncryptionMode>,
     health: u8,
     is_isolated: bool,
+    is_synchronized: bool,
+    has_partial_view: bool,
     deadline: Option<Instant>,
-    has_overflowed: bool,
+    stats: Stats,
+}
+
+struct RowView<'a> {
+    row: swim_protocol::Member<'a, Addr>,
+    gossiped: Option<Status>,
+    rtt: Option<Duration>,
 }
 
 impl<'a> NodeView<'a> {
     pub fn of<S: Storage>(node: &'a Node<Addr, S>) -> Self {
-        let stats = node.stats();
-        let overflows = [
-            stats.send_buffer_too_small,
-            stats.relays_rejected,
-            stats.metadata_too_long,
-            stats.updates_too_long,
-        ];
-        let others = node.members().skip(1);
+        let mut members = Vec::with_capacity(node.live_count());
+        for row in node.members().skip(1) {
+            members.push(RowView {
+                row,
+                gossiped: node.gossiped_status(row.id),
+                rtt: node.rtt(row.id),
+            });
+        }
+        let mut saved = Vec::with_capacity(members.len());
+        for record in node.snapshot() {
+            if let SnapshotRecord::Member { id, .. } = record {
+                saved.push(id);
+            }
+        }
         Self {
             local: node.local(),
-            members: others.map(|it| (it, node.gossiped_status(it.id), node.rtt(it.id))).collect(),
+            members,
+            saved,
             lifecycle: node.lifecycle(),
             encryption: node.encryption().map(|it| it.mode()),
             health: node.health_score(),
             is_isolated: node.is_isolated(),
+            is_synchronized: node.is_synchronized(),
+            has_partial_view: node.has_partial_view(),
             deadline: node.poll_timeout(),
-            has_overflowed: overflows.into_iter().any(|count| count.into() > 0_u64),
+            stats: node.stats().widened(),
         }
     }
 }
@@ -131,6 +184,11 @@ struct Sent {
 }
 
 impl Sent {
+    fn is_ping(&self, target: NodeId, to: Addr, known: Option<KnownTargetState>) -> bool {
+        matches!(self.message, Some(Message::Ping(ping))
+            if (self.to, ping.target, ping.known_state) == (to, target, known))
+    }
+
     fn is_addressed_to(&self, id: NodeId) -> bool {
         self.label == ReceiverBinding::for_any_generation(id).xor_into_label(Label::default())
     }
@@ -138,6 +196,7 @@ impl Sent {
 
 pub(super) struct Model {
     config: Config,
+    limits: Limits,
     started_at: Instant,
     now: Micros,
     /// Why the model has stopped.
@@ -145,6 +204,13 @@ pub(super) struct Model {
     /// The rules that have applied so far.
     pub rules: BTreeSet<&'static str>,
     sent: Vec<Sent>,
+    events: Events,
+    /// The node's counters before the current step.
+    stats: Stats,
+    /// The rows that the node has for the members in the current packet.
+    rows: Vec<(NodeId, Option<u32>)>,
+    /// Whether the node has dropped a packet in the current step, because of a limit.
+    has_dropped_packet: bool,
 
     address: Addr,
     /// The node's incarnation before the current step.
@@ -152,13 +218,16 @@ pub(super) struct Model {
     encryption: Option<EncryptionMode>,
     /// Whether the node is a member, rather than leaving or gone.
     is_active: bool,
-    has_sent_join: bool,
+    sleep_until: Option<Micros>,
+    /// The sequence number of the latest ID check.
+    id_check_seq: Option<u32>,
     last_input_at: Micros,
     stall_ended_at: Micros,
 
     members: BTreeMap<NodeId, Member>,
-    /// The members whose tombstone has been removed.
-    removed: BTreeSet<NodeId>,
+    partial_view: PartialView,
+    lost: LostPeers,
+    seeds: Seeds,
     timers: Timers,
     next_probe_at: Micros,
     period: u16,
@@ -166,46 +235,60 @@ pub(super) struct Model {
     latest_period: u16,
     probes: Vec<Probe>,
     relayed: Vec<RelayedPing>,
+    timed_pings: Vec<TimedPing>,
     /// The sequence number of the pings to a member in the suspicion or sweep that began at a time.
     ping_series: BTreeMap<(NodeId, Micros), u32>,
     excess_failures: u32,
     sweep: Option<Sweep>,
     isolation: Isolation,
     gossip: Gossip,
-    leave: Leave,
+    announcement: Announcement,
+    linger: Linger,
+    rates: Rates,
 }
 
 impl Model {
-    pub fn new(config: Config, node: &NodeView<'_>, now: Instant) -> Self {
+    pub fn new(config: Config, limits: Limits, node: &NodeView<'_>, now: Instant) -> Self {
         let first_probe_at = node.deadline.expect("a new node only waits for its first probe");
         Self {
             config,
+            limits,
             started_at: now,
             now: 0,
             stop: None,
             rules: BTreeSet::new(),
             sent: Vec::new(),
+            events: Events::new(node.local.incarnation),
+            stats: node.stats,
+            rows: Vec::new(),
+            has_dropped_packet: false,
             address: LOCAL,
             incarnation: node.local.incarnation,
-            encryption: None,
+            encryption: node.encryption,
             is_active: true,
-            has_sent_join: false,
+            sleep_until: None,
+            id_check_seq: None,
             last_input_at: 0,
             stall_ended_at: 0,
             members: BTreeMap::new(),
-            removed: BTreeSet::new(),
-            timers: Timers::new(&config),
+            partial_view: PartialView::default(),
+            lost: LostPeers::default(),
+            seeds: Seeds::default(),
+            timers: Timers::new(&config, limits.subnets),
             next_probe_at: micros(first_probe_at - now),
             period: 0,
             latest_period: 0,
             probes: Vec::new(),
             relayed: Vec::new(),
+            timed_pings: Vec::new(),
             ping_series: BTreeMap::new(),
             excess_failures: 0,
             sweep: None,
             isolation: Isolation::default(),
             gossip: Gossip::default(),
-            leave: Leave::default(),
+            announcement: Announcement::default(),
+            linger: Linger::default(),
+            rates: Rates::new(&config),
         }
     }
 
@@ -216,17 +299,74 @@ impl Model {
 
     /// Makes the same step as the node, and compares the results.
     pub fn check(&mut self, step: &Step<'_>, node: &NodeView<'_>) {
-        self.now = micros(step.now - self.started_at);
         if let Some(limit) = self.find_limit(step, node) {
             return self.stop(limit);
         }
-        self.address = node.local.address.expect("a node has an address");
-        self.encryption = node.encryption;
         let packets = step.sent.iter().map(|(_, bytes)| Packet::parse(bytes).expect("a packet"));
         let packets: Vec<_> = packets.collect();
+        self.observe(step, &packets, node);
+        let covered_before = self.ids(Member::is_covered);
+
+        let has_paused = self.advance_clock(step);
+        self.handle(step.input, has_paused, node);
+        if self.stop.is_some() {
+            return;
+        }
+        self.detect_absence();
+        self.discard_repeated_pings();
+
+        self.check_unexpected_packets(&covered_before);
+        self.check_table(node);
+        self.check_gossip(step, &packets, node);
+        self.check_lost_peers(node, matches!(step.input, Input::Timeout { .. }));
+        self.check_seeds(step.input, node);
+        self.check_announcement(
+            self.events.is_emitted(|it| matches!(it, Event::LeftCluster(_) | Event::Asleep(_))),
+        );
+        self.check_events(node);
+        self.check_rates(step.input, node);
+        if self.stop.is_none() {
+            self.check_deadline(node);
+        }
+        self.incarnation = node.local.incarnation;
+        self.stats = node.stats;
+    }
+
+    /// Returns why the outcome of a step does not follow from the rules that the model covers.
+    fn find_limit(&self, step: &Step<'_>, node: &NodeView<'_>) -> Option<&'static str> {
+        if node.lifecycle == Lifecycle::IdLost {
+            return Some("the node has lost its ID");
+        }
+        let Input::Packet { packet, .. } = step.input else { return None };
+        if let Some(Message::Nack(nack)) = packet.message
+            && self.id_check_seq == Some(nack.seq)
+        {
+            // Such a nack is not merged while the check runs, and makes a lone node join again.
+            let matters = packet.header.period != 0 || (self.is_alone() && self.seeds.has_member());
+            if matters {
+                return Some("an ID check ends");
+            }
+        }
+        if self.members.len() + packet.update_count < self.limits.rows {
+            return None;
+        }
+        let mut alive = BTreeSet::new();
+        let has_repeat = packet.updates().any(|it| it.info.is_some() && !alive.insert(it.id));
+        has_repeat.then_some("one packet offers a member twice to a full table")
+    }
+
+    /// Records the node's output, for the rules to claim.
+    fn observe(&mut self, step: &Step<'_>, packets: &[Packet<'_, Addr>], node: &NodeView<'_>) {
+        self.address = node.local.address.expect("a node has an address");
+        self.encryption = node.encryption;
+        self.events.start_step(step.events);
         self.sent.clear();
-        for ((transmit, _), packet) in step.sent.iter().zip(&packets) {
-            self.has_sent_join |= matches!(packet.message, Some(Message::Join(_)));
+        for ((transmit, _), packet) in step.sent.iter().zip(packets) {
+            if let Some(Message::PingRequest(request)) = packet.message
+                && request.target == LOCAL.id()
+            {
+                self.id_check_seq = Some(request.seq);
+            }
             self.sent.push(Sent {
                 to: transmit.to,
                 label: packet.header.label,
@@ -236,130 +376,150 @@ impl Model {
                 has_gossip: false,
             });
         }
-        let covered_before = self.ids(Member::is_covered);
-        let had_peer = self.members.values().any(Member::is_awake);
+        if let Input::Packet { packet, .. } = step.input {
+            self.rows = packet.updates().map(|it| (it.id, (step.row_index)(it.id))).collect();
+        }
+        let too_long =
+            (node.stats.send_buffer_too_small - self.stats.send_buffer_too_small) as usize;
+        let has_overflowed = node.stats.outbox_full > self.stats.outbox_full;
+        if has_overflowed {
+            assert_eq!(self.sent.len() + too_long, self.limits.outbox, "Outbox: it is not full");
+        }
+        self.has_dropped_packet = has_overflowed || too_long > 0;
+    }
 
-        let has_stalled = self.detect_stall(step.was_due_at);
+    /// Returns whether a sleep or a stall has ended.
+    fn advance_clock(&mut self, step: &Step<'_>) -> bool {
+        let now = micros(step.now - self.started_at);
+        if self.is_asleep() {
+            self.isolation.last_contact_at += now - self.now;
+        }
+        self.now = now;
+        let has_paused = self.wake_if_due() || self.detect_stall(step.was_due_at);
         self.detect_absence();
-        self.handle(step.input, has_stalled);
-
-        self.check_unexpected_packets(&covered_before);
-        self.check_table(node);
-        self.check_events(step.events);
-        self.check_gossip(step, &packets, node);
-        self.check_leave(step, had_peer);
-        self.check_deadline(node);
-        self.incarnation = node.local.incarnation;
+        has_paused
     }
 
-    /// Returns why the outcome of a step does not follow from the rules that the model covers.
-    fn find_limit(&self, step: &Step<'_>, node: &NodeView<'_>) -> Option<&'static str> {
-        // The smaller table has 16 rows. From 22 packets on, a sweep takes a second batch.
-        if node.members.len() >= 15 {
-            return Some("the table may be full");
-        }
-        if node.has_overflowed || step.sent.len() >= 22 {
-            return Some("a packet or a queue may be full");
-        }
-        if node.lifecycle == Lifecycle::IdLost {
-            return Some("the node has lost its ID");
-        }
-        match step.input {
-            Input::Packet { packet, .. } => {
-                let is_join_response =
-                    matches!(packet.message, Some(Message::Welcome(_) | Message::JoinReject(_)));
-                if self.has_sent_join && is_join_response {
-                    return Some("a seed may have responded");
-                }
-                if let Some(Message::SyncReply(reply)) = packet.message
-                    && reply.step == 1
-                    && packet.sync_entries().next().is_none()
-                    && packet.updates().next().is_some()
-                    && (reply.members as usize) <= node.members.len()
-                {
-                    return Some("a sync may have started a sweep");
-                }
-                let mut alive = packet.updates().filter(|update| update.info.is_some());
-                let is_lost_peer = alive.any(|it| self.removed.contains(&it.id));
-                is_lost_peer.then_some("a record may be about a lost peer")
-            }
-            Input::Timeout if self.is_order_of_timers_open() => Some("timers expire together"),
-            _ => None,
-        }
-    }
-
-    fn handle(&mut self, input: Input<'_>, has_stalled: bool) {
+    fn handle(&mut self, input: Input<'_>, has_paused: bool, node: &NodeView<'_>) {
         match input {
-            Input::Timeout => {
-                self.run_leave_timer();
-                self.run_member_timers();
-                self.run_relay_timers();
-                if self.is_active {
-                    self.run_sweep_timer();
-                    self.run_isolation_timers();
-                    self.run_probe_timers();
+            Input::Timeout { ends_announcement } => self.run_timers(ends_announcement),
+            Input::Packet { from, packet } => self.receive(from, packet, &node.stats),
+            Input::Rejected { from, error, datagram, packet } => {
+                self.check_unknown_version(error, datagram);
+                self.detect_other_program(from, error, packet.and_then(|it| it.message));
+                if let Some(packet) = packet {
+                    self.handle_rejected(error, packet);
                 }
             }
-            Input::Packet { from, packet, is_reconnect_ack } => {
-                self.receive(from, packet, is_reconnect_ack);
-            }
-            Input::Rejected { from, error, message } => self.handle_rejected(from, error, message),
             Input::PortUnreachable(address) => self.handle_port_unreachable(address),
-            // The stall has discarded the ping.
-            Input::QuotedPortUnreachable { .. } if has_stalled => {}
+            // The pause has discarded the ping.
+            Input::QuotedPortUnreachable { .. } if has_paused => {}
             Input::QuotedPortUnreachable { address, quoted, is_accepted } => {
                 self.handle_quoted_port_unreachable(address, quoted, is_accepted);
             }
-            Input::ProbeNow(id) if self.is_active => self.start_extra_probe(id),
+            Input::ProbeNow(id) if self.is_probing() => self.start_extra_probe(id),
             Input::Remove(id) => self.remove(id),
-            Input::Leave if self.is_active => {
-                self.start_leave();
-                self.is_active = false;
-                self.probes.clear();
+            Input::Leave if self.is_active => self.leave(),
+            Input::Rejoin if !self.is_active => self.rejoin(node.local.incarnation),
+            Input::Sleep { duration, is_accepted } => {
+                assert_eq!(is_accepted, self.sleep(micros(duration)), "Sleep: is it accepted");
             }
-            Input::Rejoin if !self.is_active => {
-                self.is_active = true;
-                self.leave.cancel();
-                self.relayed.clear();
-                self.stop_sweep();
-                self.isolation.last_contact_at = self.now;
-                self.next_probe_at = self.now + self.timers.probe_interval;
-                self.detect_absence();
+            Input::Wake => self.wake(),
+            Input::Ping { target, is_timed, is_accepted } => {
+                self.handle_requested_ping(target, is_timed, is_accepted);
             }
+            Input::Seeds(input) => self.handle_seed_input(input),
             Input::ProbeNow(_) | Input::Leave | Input::Rejoin | Input::Other => {}
         }
     }
 
-    fn receive(&mut self, from: Addr, packet: &Packet<'_, Addr>, is_reconnect_ack: bool) {
-        use Message::*;
-        match packet.message {
-            // Nothing in these packets is merged, because one side may not be a member.
-            Some(
-                JoinRequired(_) | Challenge(_) | ObservedAddress(_) | IdQuery(_) | IdStatus(_),
-            ) => return,
-            Some(message) if message.as_ping().is_some_and(|it| it.target != LOCAL.id()) => return,
-            _ => self.observe_period(packet.header.period),
+    fn run_timers(&mut self, ends_announcement: bool) {
+        self.run_announcement_timer(ends_announcement);
+        if self.is_asleep() {
+            return;
         }
+        self.run_member_timers();
+        self.run_relay_timers();
+        if self.is_active {
+            self.run_sweep_timer();
+            self.run_isolation_timers();
+            self.run_probe_timers();
+        }
+    }
+
+    /// Handles an accepted packet. `after` are the node's counters after the step.
+    fn receive(&mut self, from: Addr, packet: &Packet<'_, Addr>, after: &Stats) {
+        use Message::*;
+        let sender = packet.header.sender;
+        if let Some(JoinReject(reject)) = packet.message
+            && self.handle_join_response(reject.seq, JoinResponse::Rejected(reject.reason), false)
+        {
+            return;
+        }
+        // Updates are counted only if the packet was admitted.
+        let is_admitted =
+            packet.update_count == 0 || after.updates_received > self.stats.updates_received;
+        // Nothing in these packets is merged, because one side may not be a member.
+        match packet.message {
+            Some(Challenge(_) | ObservedAddress(_)) => return self.seeds.end_silence(),
+            Some(IdQuery(_)) if sender == LOCAL.id() => return self.linger_for_rival(),
+            Some(JoinRequired(_) | IdQuery(_) | IdStatus(_)) => return,
+            Some(message) if message.as_ping().is_some_and(|it| it.target != LOCAL.id()) => return,
+            _ => {}
+        }
+        if !is_admitted || self.stop.is_some() {
+            return;
+        }
+        self.observe_period(packet.header.period);
+        let was_listed = self.members.contains_key(&sender);
         let is_table_copy =
             matches!(packet.message, Some(Page(_) | Welcome(_) | Sync(_) | SyncReply(_)));
-        for update in packet.updates().filter(|update| update.id != LOCAL.id()) {
-            self.receive_update(&update, packet.header.sender, is_table_copy);
+        for update in packet.updates() {
+            if update.id == LOCAL.id() {
+                self.handle_own_state(update.state.incarnation, update.state.status, sender);
+            } else {
+                self.receive_update(&update, sender, is_table_copy);
+            }
+            if self.stop.is_some() {
+                return;
+            }
         }
-        self.linger_for(packet.header.sender);
         match packet.message {
-            Some(Ack(ack)) => {
-                self.handle_digest(ack.digest_result);
-                let is_response = self.handle_ack(ack.seq, packet)
-                    || self.handle_leave_ack(ack, packet.header.sender);
-                if is_response || (is_reconnect_ack && self.is_active) {
-                    self.record_contact(&packet.header);
+            Some(Ack(ack)) => self.handle_ack(ack, packet, after),
+            Some(Nack(nack)) => self.handle_nack(nack, &packet.header, from),
+            Some(PingRequest(request)) => self.handle_ping_request(request, sender, from),
+            Some(Ping(ping)) => {
+                self.handle_ping(ping, from, packet);
+                if let Some(digest) = ping.digest
+                    && !self.limits.can_reconcile
+                {
+                    self.follow_sync_sweep(digest.members, after);
                 }
             }
-            Some(Nack(nack)) => self.handle_nack(nack, &packet.header, from),
-            Some(PingRequest(request)) => {
-                self.handle_ping_request(request, packet.header.sender, from)
+            Some(Welcome(welcome)) => self.handle_welcome(welcome, &packet.header, was_listed),
+            Some(SyncReply(reply)) if self.limits.can_reconcile => {
+                self.follow_sync_sweep(reply.members, after);
             }
-            Some(Ping(ping)) => self.handle_ping(ping, from, packet),
+            _ => {}
+        }
+        self.linger_for(sender);
+    }
+
+    /// Handles the few effects of a packet from another cluster, or with the node's own ID.
+    fn handle_rejected(&mut self, error: PacketError, packet: &Packet<'_, Addr>) {
+        use PacketError::*;
+        match (error, packet.message) {
+            (OtherCluster | LocalId | SentBySelf, Some(Message::JoinReject(reject))) => {
+                self.handle_join_response(reject.seq, JoinResponse::Rejected(reject.reason), false);
+            }
+            (SentBySelf, Some(Message::Join(join))) => {
+                self.handle_join_response(join.seq, JoinResponse::Hairpin, false);
+            }
+            (LocalId | SentBySelf, Some(Message::Join(_) | Message::ChallengeResponse(_))) => {
+                if let Some(own) = packet.updates().find(|update| update.id == LOCAL.id()) {
+                    self.handle_own_state(own.state.incarnation, own.state.status, LOCAL.id());
+                }
+            }
             _ => {}
         }
     }
@@ -367,27 +527,58 @@ impl Model {
     /// Expects an ack, unless the ping may be meant for another process with this node's ID.
     fn handle_ping(&mut self, ping: Ping, from: Addr, packet: &Packet<'_, Addr>) {
         if ping.known_state.is_none_or(|known| known.incarnation == self.incarnation) {
-            self.expect("Probe stages: ack", |sent| {
+            self.expect("Probe stages: ack", &|sent| {
                 sent.to == from
                     && matches!(sent.message, Some(Message::Ack(it)) if it.seq == ping.seq)
             });
         }
         let Header { sender, incarnation, .. } = packet.header;
+        if let Some(known) = ping.known_state {
+            self.handle_own_state(known.incarnation, known.status, sender);
+        }
         let Some(member) = self.members.get(&sender) else { return };
         let listed = (rank(member.incarnation), member.state.status());
         let is_outdated = listed > (rank(incarnation), Status::Alive) && packet.update_count == 0;
         if is_outdated && self.is_active {
-            self.expect("Corrections", |sent| sent.to == from && sent.is_addressed_to(sender));
+            self.expect("Corrections", &|sent| sent.to == from && sent.is_addressed_to(sender));
         }
     }
 
-    /// Returns whether the ack responds to a probe, a relayed ping, a suspicion or a sweep.
-    fn handle_ack(&mut self, seq: u32, packet: &Packet<'_, Addr>) -> bool {
+    fn handle_ack(&mut self, ack: Ack, packet: &Packet<'_, Addr>, after: &Stats) {
         let sender = packet.header.sender;
-        self.handle_probe_ack(seq, sender)
-            || self.handle_relayed_ack(seq, packet)
-            || self.handle_suspect_ack(seq, sender)
-            || self.handle_sweep_ack(seq, sender)
+        if self.handle_probe_ack(ack.seq, sender) {
+            self.handle_digest(ack.digest_result, after);
+            self.record_contact(&packet.header);
+        } else if self.handle_relayed_ack(ack.seq, packet)
+            || self.handle_suspect_ack(ack.seq, sender)
+            || self.handle_sweep_ack(ack.seq, sender)
+            || self.handle_announcement_ack(ack, sender)
+        {
+            self.record_contact(&packet.header);
+        } else if after.reconnects_acked > self.stats.reconnects_acked {
+            self.lost.remove(sender);
+            if self.is_active {
+                self.record_contact(&packet.header);
+                self.handle_digest(ack.digest_result, after);
+            }
+        } else {
+            self.handle_requested_ack(ack.seq, sender);
+        }
+    }
+
+    fn handle_digest(&mut self, result: DigestComparison, after: &Stats) {
+        let DigestComparison::Differs { digest, .. } = result else { return };
+        self.allow_tombstone_gossip();
+        if !self.limits.can_reconcile {
+            self.follow_sync_sweep(digest.members, after);
+        }
+    }
+
+    /// **Sync without reconciliation**. Whether a sync is due is up to the node.
+    fn follow_sync_sweep(&mut self, peer_members: u32, after: &Stats) {
+        if after.sweeps > self.stats.sweeps && self.live_count() > peer_members as usize {
+            self.start_sweep();
+        }
     }
 
     /// **Stall detection**
@@ -407,7 +598,7 @@ impl Model {
 
     /// **Stale rows**
     fn detect_absence(&mut self) {
-        if !self.is_active {
+        if !self.is_probing() {
             return;
         }
         let absence = self.now - core::mem::replace(&mut self.last_input_at, self.now);
@@ -422,17 +613,23 @@ impl Model {
         }
     }
 
-    /// Finds a packet that `rule` requires, among those that no other rule has claimed.
-    fn expect(&mut self, rule: &'static str, is_match: impl Fn(&Sent) -> bool) -> &mut Sent {
+    /// Finds a packet that `rule` requires, among those that no other rule has claimed. Returns
+    /// `None` if the node has had to drop it.
+    fn expect(
+        &mut self,
+        rule: &'static str,
+        is_match: &dyn Fn(&Sent) -> bool,
+    ) -> Option<&mut Sent> {
         self.note(rule);
-        let found = self.sent.iter_mut().find(|sent| !sent.is_expected && is_match(sent));
-        let sent = found.unwrap_or_else(|| panic!("{rule}: the packet is missing"));
+        let Some(sent) = self.sent.iter_mut().find(|it| !it.is_expected && is_match(it)) else {
+            assert!(self.has_dropped_packet, "{rule}: the packet is missing");
+            return None;
+        };
         sent.is_expected = true;
-        sent
+        Some(sent)
     }
 
-    /// Expects a ping that states `known` about its target (**Buddy system**). Returns the ping's
-    /// sequence number.
+    /// Expects a ping that states `known` about its target (**Buddy system**).
     fn expect_ping(
         &mut self,
         rule: &'static str,
@@ -440,13 +637,51 @@ impl Model {
         to: Addr,
         known: Option<KnownTargetState>,
         has_gossip: bool,
-    ) -> u32 {
-        let sent = self.expect(rule, |sent| {
-            matches!(sent.message, Some(Message::Ping(ping))
-                if (sent.to, ping.target, ping.known_state) == (to, target, known))
-        });
+    ) -> Option<Ping> {
+        let sent = self.expect(rule, &|sent| sent.is_ping(target, to, known))?;
         sent.has_gossip = has_gossip;
-        sent.message.and_then(|it| it.as_ping()).expect("a ping").seq
+        sent.message?.as_ping()
+    }
+
+    /// Expects a ping that the node omits unless it leaves three slots of the outbox free.
+    fn expect_spare_ping(
+        &mut self,
+        rule: &'static str,
+        target: NodeId,
+        to: Addr,
+        died_at: Option<Incarnation>,
+    ) {
+        let known =
+            died_at.map(|incarnation| KnownTargetState { incarnation, status: Status::Dead });
+        let slots = self.limits.outbox - 3;
+        let is_sent =
+            self.sent.iter().take(slots).any(|it| !it.is_expected && it.is_ping(target, to, known));
+        if self.is_active && (is_sent || self.sent.len() < slots) {
+            self.expect_ping(rule, target, to, known, false);
+        }
+    }
+
+    /// Returns the sequence number of the ping that starts a probe.
+    fn first_seq(&mut self, ping: Option<Ping>) -> u32 {
+        if ping.is_none() {
+            self.stop("the first ping of a probe is dropped");
+        }
+        ping.map_or(0, |ping| ping.seq)
+    }
+
+    /// **Outbox**. Returns how many packets fit behind those that rules have claimed so far.
+    fn outbox_space(&self) -> usize {
+        let last = self.sent.iter().rposition(|sent| sent.is_expected);
+        self.limits.outbox - last.map_or(0, |index| index + 1)
+    }
+
+    /// Returns whether a timer that sends up to `packets` packets must wait for the next call.
+    fn is_deferred(&mut self, packets: usize) -> bool {
+        let is_deferred = self.outbox_space() < packets;
+        if is_deferred {
+            self.note("Outbox");
+        }
+        is_deferred
     }
 
     fn check_unexpected_packets(&self, covered_before: &[NodeId]) {
@@ -474,7 +709,7 @@ impl Model {
 
     fn check_table(&self, node: &NodeView<'_>) {
         assert_eq!(node.members.len(), self.members.len(), "Tombstones: the number of rows");
-        for (row, gossiped, rtt) in &node.members {
+        for RowView { row, gossiped, rtt } in &node.members {
             let id = row.id.number();
             let member =
                 self.members.get(&row.id).unwrap_or_else(|| panic!("Merge: {id} is listed"));
@@ -515,27 +750,72 @@ impl Model {
         }
         assert_eq!(Micros::from(node.health), self.timers.health, "Local health: the score");
         assert_eq!(node.is_isolated, self.isolation.is_isolated, "Isolation: is the node isolated");
+        assert_eq!(node.has_partial_view, self.has_partial_view(), "Partial views: is it partial");
         assert_eq!(node.lifecycle == Lifecycle::Alive, self.is_active, "Leave: is it a member");
     }
 
     /// Checks that the node asks to be woken for the model's next timer.
     fn check_deadline(&self, node: &NodeView<'_>) {
-        let mut timers: Vec<_> = self.members.values().map(|member| member.timer).collect();
-        timers.extend(self.relayed.iter().map(RelayedPing::deadline));
-        timers.push(self.leave.deadline());
-        if self.is_active {
-            timers.extend(self.probes.iter().map(|probe| probe.step_at));
-            timers.extend([Some(self.next_probe_at), self.withheld_until(), self.gossip.round_by]);
-            timers.push(self.sweep.map(|sweep| sweep.step_at));
-        }
-        let Some(next) = timers.into_iter().flatten().min() else { return };
+        let Some(next) = self.next_timer() else { return };
         let deadline = node.deadline.map(|at| micros(at - self.started_at));
         let is_in_time = deadline.is_some_and(|at| at <= next.max(self.now));
         assert!(is_in_time, "Timers: one expires at {next} µs, but the deadline is {deadline:?}");
     }
 
+    fn next_timer(&self) -> Option<Micros> {
+        if self.is_asleep() {
+            return self.sleep_until;
+        }
+        let always = [
+            self.members.values().filter_map(|member| member.timer).min(),
+            self.relayed.iter().filter_map(RelayedPing::deadline).min(),
+            self.announcement.deadline(),
+        ];
+        if !self.is_active {
+            return always.into_iter().flatten().min();
+        }
+        let active = [
+            self.probes.iter().filter_map(|probe| probe.step_at).min(),
+            Some(self.next_probe_at),
+            self.sweep.map(|sweep| sweep.step_at),
+            self.withheld_until(),
+            self.gossip.round_by,
+            self.lost.ping_by,
+            self.seeds.deadline(),
+            self.sleep_until,
+        ];
+        always.iter().chain(&active).flatten().min().copied()
+    }
+
     fn ids(&self, filter: impl Fn(&Member) -> bool) -> Vec<NodeId> {
-        self.members.iter().filter(|(_, member)| filter(member)).map(|(id, _)| *id).collect()
+        // One copy of the loop for all filters saves compile time.
+        fn collect(model: &Model, filter: &dyn Fn(&Member) -> bool) -> Vec<NodeId> {
+            model.members.iter().filter(|(_, member)| filter(member)).map(|(id, _)| *id).collect()
+        }
+        collect(self, &filter)
+    }
+
+    fn count(&self, filter: fn(&Member) -> bool) -> usize {
+        self.members.values().filter(|member| filter(member)).count()
+    }
+
+    /// Returns whether a random choice among `candidates` members is sure to find enough of them.
+    fn is_search_reliable(&self, candidates: usize) -> bool {
+        self.members.len() <= MAX_SEARCHED_ROWS || 4 * candidates >= 3 * self.members.len()
+    }
+
+    fn row_of(&self, id: NodeId) -> Option<u32> {
+        self.rows.iter().find(|(member, _)| *member == id)?.1
+    }
+
+    /// Returns whether a packet comes from the listed process of a live member.
+    fn is_from_live(&self, header: &Header) -> bool {
+        let member = self.members.get(&header.sender);
+        member.is_some_and(|it| it.is_live() && it.generation() == header.incarnation.generation())
+    }
+
+    fn is_probing(&self) -> bool {
+        self.is_active && !self.is_asleep()
     }
 
     fn member_mut(&mut self, id: NodeId) -> &mut Member {
@@ -544,11 +824,11 @@ impl Model {
 
     /// Returns N, which includes this node.
     fn live_count(&self) -> usize {
-        1 + self.members.values().filter(|member| member.is_live()).count()
+        1 + self.count(Member::is_live)
     }
 
     fn is_alone(&self) -> bool {
-        self.live_count() == 1
+        !self.members.values().any(Member::is_live)
     }
 
     fn note(&mut self, rule: &'static str) {
@@ -559,6 +839,11 @@ impl Model {
 /// Returns an incarnation in a form that is ordered as **Incarnations** requires.
 fn rank(incarnation: Incarnation) -> (u32, u16, u16) {
     (incarnation.epoch(), incarnation.generation(), incarnation.number())
+}
+
+/// Sorts members in the order of their hashed IDs, which begins at `first_key` and wraps around.
+fn sort_from(first_key: u64, ids: &mut [NodeId]) {
+    ids.sort_unstable_by_key(|id| id.sort_key().wrapping_sub(first_key));
 }
 
 /// Converts a duration. One that is practically endless can still be added to a time.

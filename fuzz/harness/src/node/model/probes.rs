@@ -5,14 +5,13 @@ use std::collections::BTreeSet;
 use swim_protocol::driver::ICMP_CAPABILITY;
 use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::error::PacketError;
-use swim_protocol::internals::MAX_PROBES;
-use swim_protocol::wire::{Header, Message, Nack, NackReason, PingRequest};
+use swim_protocol::wire::{Header, Message, Nack, NackReason, Ping, PingRequest};
 use swim_protocol::{Address, NodeId, Status};
 
 use super::gossip::Spread;
 use super::members::{Member, Record, State};
 use super::timers::{MILLISECOND, SECOND};
-use super::{Micros, Model, rank};
+use super::{Micros, Model, rank, sort_from};
 use crate::node::replies::PING_BITS;
 use crate::node::setup::{Addr, LOCAL};
 
@@ -88,7 +87,10 @@ impl Probe {
 impl Model {
     pub(super) fn run_probe_timers(&mut self) {
         // Like the node, leave any further steps to the next call.
-        for _ in 0..=MAX_PROBES {
+        for _ in 0..=self.limits.probes {
+            if self.is_deferred(usize::from(self.config.indirect_probes) + 2) {
+                return;
+            }
             match self.probes.iter().position(|it| it.step_at.is_some_and(|at| at <= self.now)) {
                 Some(index) if self.is_outdated(&self.probes[index]) => {
                     let target = self.probes[index].target;
@@ -113,6 +115,7 @@ impl Model {
     /// **Probe rotation**
     fn start_period(&mut self) {
         self.next_probe_at = self.now + self.timers.probe_interval;
+        self.age_partial_view();
         let has_space = self.probes.iter().any(|it| !it.is_running() || it.is_extra);
         if self.is_alone() {
             return;
@@ -121,15 +124,15 @@ impl Model {
             self.latest_period = self.period.checked_add(1).unwrap_or(1);
         }
         self.period = self.latest_period;
-        if self.probes.len() == MAX_PROBES && !has_space {
+        if self.probes.len() == self.limits.probes && !has_space {
             return;
         }
         let mut ring = self.ids(Member::is_live);
-        ring.sort_by_key(|id| id.sort_key().wrapping_sub(LOCAL.id().sort_key()));
+        sort_from(LOCAL.id().sort_key(), &mut ring);
         let (period, others) = (u64::from(self.period), ring.len() as u64);
         let start = NodeId::new(period / others).sort_key() >> 32;
         let offset = ((start + period) % others) as usize;
-        if self.members[&ring[offset]].is_awake() {
+        if !self.has_partial_view() && self.members[&ring[offset]].is_awake() {
             return self.start_probe("Probe rotation", ring[offset], false);
         }
         let pinged = self.sent.iter().filter(|sent| !sent.is_expected).find_map(|sent| {
@@ -137,14 +140,17 @@ impl Model {
             self.members.get(&ping.target)?.is_awake().then_some(ping.target)
         });
         if let Some(target) = pinged {
-            self.start_probe("Probe rotation: the target is asleep", target, false);
+            self.start_probe("Probe rotation: the shuffled list", target, false);
+        } else {
+            let has_sleeper = self.members.values().any(|it| it.state == State::Asleep);
+            assert!(has_sleeper, "Probe rotation: a partial view does not probe");
         }
     }
 
     /// Starts a probe outside the rotation. Only one runs at a time, and it leaves a slot free.
     pub(super) fn start_extra_probe(&mut self, target: NodeId) {
         let running = self.probes.iter().filter(|probe| probe.is_running());
-        let has_space = running.clone().count() + 1 < MAX_PROBES;
+        let has_space = running.clone().count() + 1 < self.limits.probes;
         let is_awake = self.members.get(&target).is_some_and(Member::is_awake);
         if is_awake && has_space && running.clone().all(|probe| !probe.is_extra) {
             self.start_probe("Probes: an extra probe", target, true);
@@ -152,12 +158,20 @@ impl Model {
     }
 
     fn start_probe(&mut self, rule: &'static str, target: NodeId, is_extra: bool) {
-        if self.probes.len() == MAX_PROBES {
+        if self.probes.len() == self.limits.probes {
             let failed = self.probes.iter().position(|probe| !probe.is_running());
             let extra = self.probes.iter().position(|probe| probe.is_extra);
             self.probes.remove(failed.or(extra).expect("there is space"));
         }
-        let seq = self.expect_probe_ping(rule, target);
+        let ping = self.expect_probe_ping(rule, target);
+        let seq = self.first_seq(ping);
+        if let Some(ping) = ping
+            && !is_extra
+        {
+            let has_digest = self.config.tuning_values().anti_entropy && !self.has_partial_view();
+            let members = ping.digest.map(|digest| digest.members as usize);
+            assert_eq!(members, has_digest.then(|| self.live_count()), "Digests: the members");
+        }
         let member = &self.members[&target];
         let ack_timeout = self.timers.member_ack_timeout(member);
         self.probes.push(Probe {
@@ -184,11 +198,11 @@ impl Model {
         if self.detect_exit(target) {
             return;
         }
-        let seq = self.expect_probe_ping("Probe stages", target);
+        self.expect_probe_ping("Probe stages", target);
         if self.postpone(index) {
             return;
         }
-        let relays = self.expect_ping_requests(index, seq);
+        let relays = self.expect_ping_requests(index);
         let member = &self.members[&target];
         let waits = relays.iter().map(|id| self.timers.stage_timeout(&self.members[id], member));
         let probe = &mut self.probes[index];
@@ -228,7 +242,7 @@ impl Model {
     }
 
     /// **Relay selection**. Returns the relays that the node has chosen.
-    fn expect_ping_requests(&mut self, index: usize, seq: u32) -> Vec<NodeId> {
+    fn expect_ping_requests(&mut self, index: usize) -> Vec<NodeId> {
         let probe = &self.probes[index];
         let target = probe.target;
         let prefers_other_subnets = probe.stage == 1 && probe.port_errors == 0;
@@ -236,28 +250,34 @@ impl Model {
         candidates.retain(|id| *id != target && probe.relays.iter().all(|used| used.id != *id));
         let nack_after = self.timers.least_ack_timeout * (1 + self.timers.health / 2) / MILLISECOND;
         let request = Message::PingRequest(PingRequest {
-            seq,
+            seq: probe.seq | probe.stage as u32,
             target,
             address: self.members[&target].address(),
             known_state: self.members[&target].stated(),
             nack_after_ms: nack_after as u32,
         });
         let mut relays = Vec::new();
-        for _ in 0..candidates.len().min(self.config.indirect_probes.into()) {
-            let sent = self.expect("Probe stages: ping-req", |sent| sent.message == Some(request));
+        let mut count = candidates.len().min(self.config.indirect_probes.into());
+        if !self.is_search_reliable(candidates.len()) {
+            count = count.min(self.sent.iter().filter(|it| it.message == Some(request)).count());
+        }
+        for _ in 0..count {
+            let sent = self.expect("Probe stages: ping-req", &|sent| sent.message == Some(request));
+            let sent = sent.expect("Outbox: a stage waits for space");
             let chosen = candidates.iter().position(|id| sent.is_addressed_to(*id));
             let chosen = chosen.expect("Relay selection: a relay is new, alive and awake");
             relays.push(candidates.remove(chosen));
         }
         let subnets = [self.address.subnet(), self.members[&target].address().subnet()];
         let is_outside = |id: &NodeId| !subnets.contains(&self.members[id].address().subnet());
-        if prefers_other_subnets && candidates.iter().any(is_outside) {
+        let outside = candidates.iter().filter(|id| is_outside(id)).count();
+        if prefers_other_subnets && outside > 0 && self.is_search_reliable(outside) {
             assert!(relays.iter().all(is_outside), "Relay selection: other subnets come first");
         }
         relays
     }
 
-    fn expect_probe_ping(&mut self, rule: &'static str, target: NodeId) -> u32 {
+    fn expect_probe_ping(&mut self, rule: &'static str, target: NodeId) -> Option<Ping> {
         let member = &self.members[&target];
         self.expect_ping(rule, target, member.address(), member.stated(), true)
     }
@@ -289,11 +309,18 @@ impl Model {
         if self.excess_failures >= 3 {
             self.start_sweep();
         }
-        if asked > 0 && nacks == 0 {
+        let lacks_witness = asked > 0 && nacks == 0;
+        if lacks_witness || self.isolation.is_isolated {
+            self.events.silent_probes += 1;
+            if self.events.silent_probes >= 4 {
+                self.warn_of_failing_probes();
+            }
+        }
+        if lacks_witness {
             self.note("Witness rule: no suspicion");
             self.timers.worsen_health();
         } else if !self.isolation.is_isolated && self.accuse(target, suspicion, credit) {
-            self.expect("Direct notification", |sent| {
+            self.expect("Direct notification", &|sent| {
                 sent.message.is_none()
                     && sent.is_addressed_to(target)
                     && sent.first_update == Some(target)
@@ -316,6 +343,10 @@ impl Model {
             return false;
         }
         let probe = self.probes.remove(index);
+        if is_direct {
+            self.events.silent_probes = 0;
+            self.check_exchange();
+        }
         // The ack of a process that was paused says nothing about the path.
         let was_paused = probe.is_postponed || (probe.has_host_response && !probe.is_running());
         if is_direct && !was_paused {
@@ -349,6 +380,7 @@ impl Model {
             probe.has_host_response |= is_port_error && !is_trusted;
             let (target, incarnation) = (probe.target, probe.incarnation);
             self.record_contact(header);
+            self.events.silent_probes = 0;
             if self.members[&target].info_incarnation() == incarnation {
                 self.detect_exit(target);
             }
@@ -363,7 +395,7 @@ impl Model {
     }
 
     /// Handles a packet that shows another program at the address of a probe's target.
-    pub(super) fn handle_rejected(
+    pub(super) fn detect_other_program(
         &mut self,
         from: Addr,
         error: PacketError,

@@ -1,19 +1,20 @@
 //! The rule **Nacks**: what the node does as a relay.
 
 use swim_protocol::driver::ICMP_CAPABILITY;
-use swim_protocol::wire::{Ack, Message, Nack, NackReason, Packet, PingRequest};
+use swim_protocol::wire::{Ack, Message, Nack, NackReason, Packet, Ping, PingRequest};
 use swim_protocol::{NodeId, Status};
 
 use super::members::State;
 use super::timers::MILLISECOND;
 use super::{Micros, Model, rank};
-use crate::node::setup::{Addr, LOCAL};
+use crate::node::setup::{Addr, LOCAL, is_address_allowed};
 
 #[derive(Clone, Copy)]
 pub struct RelayedPing {
     /// The sequence number of the node's own pings.
     pub seq: u32,
     requester: Addr,
+    is_requester_listed: bool,
     requester_lacks_icmp: bool,
     /// The request, with the address that is pinged.
     request: PingRequest<Addr>,
@@ -36,6 +37,12 @@ impl Model {
         requester: Addr,
     ) {
         if request.target == LOCAL.id() {
+            if let Some(known) = request.known_state {
+                self.handle_own_state(known.incarnation, known.status, sender);
+            }
+            return;
+        }
+        if self.is_asleep() {
             return;
         }
         let target = self.members.get(&request.target);
@@ -49,6 +56,9 @@ impl Model {
                 request.address = target.address();
             }
         }
+        if !is_address_allowed(&request.address) {
+            return;
+        }
         let duplicate = self.relayed.iter().find(|it| {
             (it.requester, it.request.seq, it.request.target)
                 == (requester, request.seq, request.target)
@@ -57,16 +67,29 @@ impl Model {
             self.expect_relayed_ping(request);
             return;
         }
+        let is_requester_listed = self.members.get(&sender).is_some_and(|it| it.is_at(requester));
+        // All unlisted requesters have one share together.
+        let share = self.relayed.iter().filter(|it| {
+            it.requester == requester || (!it.is_requester_listed && !is_requester_listed)
+        });
+        if share.count() >= self.limits.relayed.div_ceil(3) {
+            return self.note("Nacks: the requester has used its share");
+        }
+        if self.relayed.len() == self.limits.relayed {
+            return self.note("Nacks: too many requests");
+        }
         let rtt = target.and_then(|target| self.timers.rtt(target));
         let limit = if target.is_some() { Micros::MAX } else { self.timers.probe_timeout };
         let ack_timeout = self.timers.ack_timeout(rtt).min(limit);
         let interval = self.timers.probe_interval;
         let requested = Micros::from(request.nack_after_ms) * MILLISECOND;
         let nack_after = (requested > 0).then_some(requested.max(ack_timeout).min(9 * interval));
-        let seq = self.expect_relayed_ping(request);
+        let ping = self.expect_relayed_ping(request);
+        let seq = self.first_seq(ping);
         self.relayed.push(RelayedPing {
             seq,
             requester,
+            is_requester_listed,
             requester_lacks_icmp: self
                 .members
                 .get(&sender)
@@ -80,15 +103,16 @@ impl Model {
 
     pub(super) fn run_relay_timers(&mut self) {
         let now = self.now;
-        for mut relayed in core::mem::take(&mut self.relayed) {
-            if relayed.nack_at.take_if(|at| *at <= now).is_some() {
-                relayed.second_ping_at = None;
+        while !self.is_deferred(1) {
+            let due = self.relayed.iter_mut().find(|it| it.deadline().is_some_and(|at| at <= now));
+            let Some(due) = due else { return self.relayed.retain(|it| it.expires_at > now) };
+            due.second_ping_at = None;
+            let is_nack_due = due.nack_at.take_if(|at| *at <= now).is_some();
+            let relayed = *due;
+            if is_nack_due {
                 self.expect_nack(&relayed, NackReason::Timeout);
-            } else if relayed.second_ping_at.take_if(|at| *at <= now).is_some() {
+            } else {
                 self.expect_relayed_ping(relayed.request);
-            }
-            if relayed.expires_at > now {
-                self.relayed.push(relayed);
             }
         }
     }
@@ -98,7 +122,7 @@ impl Model {
         let sender = packet.header.sender;
         let found = self.relayed.iter().position(|it| (it.seq, it.request.target) == (seq, sender));
         let Some(index) = found else { return false };
-        let RelayedPing { requester, request, .. } = self.relayed.remove(index);
+        let RelayedPing { requester, request, .. } = self.relayed.swap_remove(index);
         let ack = Message::Ack(Ack::new(request.seq));
         let record = packet.updates().find(|update| update.id == sender);
         if record.is_some_and(|it| it.state.status == Status::Left) {
@@ -106,7 +130,7 @@ impl Model {
             assert!(!is_forwarded, "Nacks: the ack of a leaving target is forwarded");
             return true;
         }
-        self.expect("Nacks: forwarded ack", |sent| {
+        self.expect("Nacks: forwarded ack", &|sent| {
             (sent.to, sent.message) == (requester, Some(ack))
         });
         true
@@ -114,9 +138,8 @@ impl Model {
 
     /// Passes "port unreachable" on to the requesters of pings to `address`.
     pub(super) fn nack_relayed_pings(&mut self, address: Addr) {
-        let ended: Vec<_> =
-            self.relayed.extract_if(.., |it| it.request.address == address).collect();
-        for relayed in ended {
+        while let Some(index) = self.relayed.iter().position(|it| it.request.address == address) {
+            let relayed = self.relayed.swap_remove(index);
             if let Some(target) = self.members.get_mut(&relayed.request.target) {
                 target.evidence.is_port_unreachable |= target.is_at(address);
             }
@@ -129,13 +152,13 @@ impl Model {
         }
     }
 
-    fn expect_relayed_ping(&mut self, request: PingRequest<Addr>) -> u32 {
+    fn expect_relayed_ping(&mut self, request: PingRequest<Addr>) -> Option<Ping> {
         let PingRequest { target, address, known_state, .. } = request;
         self.expect_ping("Nacks: relayed ping", target, address, known_state, false)
     }
 
     fn expect_nack(&mut self, relayed: &RelayedPing, reason: NackReason) {
         let nack = Message::Nack(Nack { seq: relayed.request.seq, reason });
-        self.expect("Nacks", |sent| (sent.to, sent.message) == (relayed.requester, Some(nack)));
+        self.expect("Nacks", &|sent| (sent.to, sent.message) == (relayed.requester, Some(nack)));
     }
 }

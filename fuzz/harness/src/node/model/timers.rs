@@ -1,7 +1,5 @@
 //! The formulas in the section "Timers".
 
-use std::collections::BTreeMap;
-
 use swim_protocol::{Address, Config};
 
 use super::members::Member;
@@ -9,6 +7,7 @@ use super::{Micros, micros};
 
 pub const MILLISECOND: Micros = 1_000;
 pub const SECOND: Micros = 1_000_000;
+pub const DAY: Micros = 86_400 * SECOND;
 
 /// The configured times, and the measurements that the timeouts depend on.
 pub struct Timers {
@@ -23,14 +22,16 @@ pub struct Timers {
     gossip_tick: Micros,
     least_jitter: Micros,
     least_gap: Micros,
-    subnet_rtts: BTreeMap<u64, Micros>,
+    /// In the order of their latest samples.
+    subnet_rtts: Vec<(u64, Micros)>,
+    max_subnets: usize,
     /// By how much each of the last acks was later than its path explains, oldest first.
     delays: [Micros; 16],
     local_delay: Micros,
 }
 
 impl Timers {
-    pub fn new(config: &Config) -> Self {
+    pub fn new(config: &Config, max_subnets: usize) -> Self {
         let probe_interval = micros(config.probe_interval);
         let probe_timeout = micros(config.probe_timeout);
         let pause_tolerance = micros(config.pause_tolerance);
@@ -49,7 +50,8 @@ impl Timers {
             gossip_tick: if gossip_interval == 0 { probe_interval } else { gossip_interval },
             least_jitter: shrink(100 * MILLISECOND, config),
             least_gap: shrink(20 * MILLISECOND, config),
-            subnet_rtts: BTreeMap::new(),
+            subnet_rtts: Vec::new(),
+            max_subnets,
             delays: [0; 16],
             local_delay: 0,
         }
@@ -67,13 +69,22 @@ impl Timers {
             self.local_delay = median(self.delays.to_vec());
         }
         let subnet = member.address().subnet();
-        self.subnet_rtts.insert(subnet, smooth(self.subnet_rtts.get(&subnet).copied(), sample));
+        let estimate = smooth(self.subnet_rtt(subnet), sample);
+        self.subnet_rtts.retain(|(known, _)| *known != subnet);
+        if self.subnet_rtts.len() == self.max_subnets {
+            self.subnet_rtts.remove(0);
+        }
+        self.subnet_rtts.push((subnet, estimate));
         member.rtt = Some(smooth(member.rtt, sample));
     }
 
     pub fn rtt(&self, member: &Member) -> Option<Micros> {
         let subnet = member.info.as_ref()?.address.subnet();
-        member.rtt.or(self.subnet_rtts.get(&subnet).copied())
+        member.rtt.or_else(|| self.subnet_rtt(subnet))
+    }
+
+    fn subnet_rtt(&self, subnet: u64) -> Option<Micros> {
+        self.subnet_rtts.iter().find(|(known, _)| *known == subnet).map(|(_, rtt)| *rtt)
     }
 
     /// Returns A for a path with the given RTT.
@@ -87,11 +98,15 @@ impl Timers {
             Some(rtt) => rtt + rtt / 8 + jitter.max(self.least_jitter).max(3 * local_delay),
             None if self.subnet_rtts.is_empty() => return self.probe_timeout,
             None => {
-                let typical = median(self.subnet_rtts.values().copied().collect());
+                let typical = median(self.subnet_rtts.iter().map(|(_, rtt)| *rtt).collect());
                 jitter.max(3 * (typical + local_delay))
             }
         };
-        timeout.clamp(self.least_ack_timeout, (3 * SECOND).max(self.probe_timeout * 5 / 2))
+        timeout.clamp(self.least_ack_timeout, self.longest_ack_timeout())
+    }
+
+    pub fn longest_ack_timeout(&self) -> Micros {
+        (3 * SECOND).max(self.probe_timeout * 5 / 2)
     }
 
     pub fn member_ack_timeout(&self, member: &Member) -> Micros {
@@ -173,7 +188,7 @@ fn shrink(time: Micros, config: &Config) -> Micros {
     by_interval.max(by_pause).clamp(MILLISECOND, time)
 }
 
-fn smooth(estimate: Option<Micros>, sample: Micros) -> Micros {
+pub fn smooth(estimate: Option<Micros>, sample: Micros) -> Micros {
     estimate.map_or(sample, |estimate| sample.min((estimate + sample) / 2))
 }
 

@@ -1,0 +1,84 @@
+//! **Reconnect pings**: which dead members the node remembers, and that it keeps pinging.
+//!
+//! Peers from a previous run are left out, because they give way to any member that dies.
+
+use std::collections::BTreeMap;
+
+use swim_protocol::wire::Message;
+use swim_protocol::{Incarnation, NodeId, Status};
+
+use super::timers::{DAY, MILLISECOND};
+use super::{Micros, Model, NodeView, micros};
+use crate::node::setup::{Addr, LOCAL};
+
+#[derive(Default)]
+pub struct LostPeers {
+    peers: BTreeMap<NodeId, LostPeer>,
+    /// The latest time for the next reconnect ping.
+    pub ping_by: Option<Micros>,
+}
+
+struct LostPeer {
+    address: Addr,
+    incarnation: Incarnation,
+    since: Micros,
+}
+
+impl LostPeers {
+    pub fn remove(&mut self, id: NodeId) {
+        self.peers.remove(&id);
+    }
+}
+
+impl Model {
+    /// Returns the incarnation at which a lost peer died.
+    pub(super) fn lost_at(&self, id: NodeId) -> Option<Incarnation> {
+        self.lost.peers.get(&id).map(|peer| peer.incarnation)
+    }
+
+    /// Handles a change of a member's record.
+    pub(super) fn update_lost_peers(&mut self, id: NodeId) {
+        let member = &self.members[&id];
+        let peers = &mut self.lost.peers;
+        if member.state.status() != Status::Dead {
+            return peers.retain(|lost, peer| *lost != id && !member.is_at(peer.address));
+        }
+        let Some(info) = &member.info else { return };
+        let incarnation = member.incarnation;
+        peers.insert(id, LostPeer { address: info.address, incarnation, since: self.now });
+        if peers.len() > self.limits.lost_peers {
+            let last = peers.keys().copied().max_by_key(|id| sample_order(*id));
+            peers.remove(&last.expect("a lost peer"));
+            self.note("Reconnect pings: a sample of the lost peers is kept");
+        }
+    }
+
+    pub(super) fn check_lost_peers(&mut self, node: &NodeView<'_>, is_timeout: bool) {
+        self.lost.peers.retain(|id, peer| {
+            let is_kept = node.saved.contains(id);
+            let is_expired = self.now - peer.since >= DAY;
+            assert!(is_kept || is_expired, "Reconnect pings: {} is forgotten", id.number());
+            is_kept
+        });
+        let interval = micros(self.config.reconnect_interval);
+        if interval == 0 || self.lost.peers.is_empty() || !self.is_probing() {
+            self.lost.ping_by = None;
+            return;
+        }
+        let mut unclaimed = self.sent.iter().filter(|sent| !sent.is_expected);
+        if is_timeout && unclaimed.any(|sent| matches!(sent.message, Some(Message::Ping(_)))) {
+            self.note("Reconnect pings");
+            self.lost.ping_by = None;
+        }
+        let longest = interval
+            .max(50 * MILLISECOND * self.limits.rows as Micros)
+            .max(micros(self.config.tuning_values().max_join_retry) / 4);
+        let is_due = *self.lost.ping_by.get_or_insert(self.now + longest * 3 / 2) <= self.now;
+        let could_send = is_timeout && self.sent.len() < self.limits.outbox;
+        assert!(!(is_due && could_send), "Reconnect pings: a ping is missing");
+    }
+}
+
+fn sample_order(id: NodeId) -> u64 {
+    NodeId::new(LOCAL.id().sort_key() ^ id.sort_key()).sort_key()
+}
