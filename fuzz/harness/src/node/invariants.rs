@@ -6,7 +6,7 @@ use super::events::EventImpliedState;
 use super::setup::Addr;
 use swim_protocol::driver::SnapshotRecord;
 use swim_protocol::storage::Storage;
-use swim_protocol::wire::Packet;
+use swim_protocol::wire::{Message, Packet};
 use swim_protocol::{
     Event, Incarnation, Lifecycle, Member, Node, NodeId, Status, Transmit, Warning,
 };
@@ -57,6 +57,9 @@ impl InvariantChecker {
         assert_eq!(packet.header.sender, node.id());
         assert_eq!(packet.header.incarnation, node.incarnation());
         assert_eq!(canonical_encoding::<Addr>(decrypted), decrypted, "{packet:?} is not canonical");
+        if let Some(Message::Sync(sync)) = packet.message {
+            assert!(sync.step <= 64, "Reconciliation: it takes too many steps");
+        }
         self.packets += 1;
         self.bytes += transmit.len as u64;
     }

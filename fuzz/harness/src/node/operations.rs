@@ -53,11 +53,11 @@ pub(super) enum Operation {
         #[arbitrary(with = up_to::<3>)]
         age: u8,
     },
-    /// Similar operations follow each other, enough to fill one of the node's lists.
+    /// Similar operations follow each other, enough to exceed one of the node's limits.
     Series {
         kind: Series,
         member: Addr,
-        #[arbitrary(with = count)]
+        #[arbitrary(with = up_to::<160>)]
         count: u8,
     },
     /// An attacker that has no key and sees no traffic sends a packet from its victim's address.
@@ -110,11 +110,14 @@ pub(super) enum Series {
     Pings,
     SeedAddresses,
     SeedNames,
+    Accusations,
+    SyncSteps,
 }
 
 impl Series {
-    /// Returns up to `count` operations, but only a few more than the longest list of this kind holds.
+    /// Returns `count` repetitions, but only a few more than a server's limit.
     pub fn operations(self, member: Addr, count: u8) -> Vec<Operation> {
+        let accusation = Operation::Gossip { record: Record::accusation(), sender: member };
         let mut operations = Vec::new();
         for index in 0..count {
             match self {
@@ -133,6 +136,23 @@ impl Series {
                 Self::SeedNames if index < 66 => {
                     let name = (member.0 as u8).wrapping_add(index);
                     operations.push(Operation::Seeds(SeedCommand::JoinName { name }));
+                    // A full list replaces only names that have been tried.
+                    if index < 2 {
+                        let addresses = vec![Addr(name.into())];
+                        let lookup = SeedCommand::Resolve { name, has_failed: false, addresses };
+                        operations.push(Operation::Seeds(lookup));
+                        operations.push(Operation::Wait { millis: 2_000 });
+                    }
+                }
+                Self::Accusations if index < 22 => operations.push(accusation.clone()),
+                // A node syncs after it has refuted.
+                Self::SyncSteps if index == 0 => {
+                    operations.push(accusation.clone());
+                    operations.push(Operation::Wait { millis: 0 });
+                }
+                Self::SyncSteps if index < 36 => {
+                    let packet = Datagram::endless_sync_reply(member, 2 * index - 1);
+                    operations.push(Operation::Respond { packet, age: 0 });
                 }
                 _ => break,
             }

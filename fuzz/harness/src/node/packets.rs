@@ -15,7 +15,7 @@ use swim_protocol::{Accusers, Incarnation, Label, MemberState, NodeId, NodeInfo,
 
 use super::operations::{list, rarely, sleep_duration, up_to};
 use super::recent_packets::RecentPackets;
-use super::setup::{Addr, LOCAL};
+use super::setup::{Addr, FIRST_PEER, LOCAL};
 
 /// A packet length that exceeds the datagram limit of every preset. Frames that do not fit are
 /// omitted.
@@ -30,6 +30,16 @@ pub(super) struct Datagram {
     records: Vec<Record>,
     #[arbitrary(with = rarely)]
     pub oddity: Option<Oddity>,
+}
+
+impl Datagram {
+    /// Returns a step of a reconciliation that finds the whole table different again.
+    pub fn endless_sync_reply(sender: Addr, step: u8) -> Self {
+        let kind = SyncEntryKind::Fingerprints { halvings: 0 };
+        let entries = vec![SyncEntry { kind, range: Range::All, changed_hash: Some(0) }];
+        let body = Body::SyncReply { step, members: Count(1), max_len: MaxLen(1_400), entries };
+        Self { body, sender, version: Version::Listed, period: 0, records: vec![], oddity: None }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Arbitrary, Serialize, Deserialize)]
@@ -143,6 +153,14 @@ pub(super) struct Record {
     member: Addr,
     version: Version,
     claim: Claim,
+}
+
+impl Record {
+    /// Returns a suspicion of the node under test, with four accusers.
+    pub fn accusation() -> Self {
+        let accusers = (FIRST_PEER..FIRST_PEER + 4).map(Addr).collect();
+        Self { member: LOCAL, version: Version::Listed, claim: Claim::Suspect { accusers } }
+    }
 }
 
 #[derive(Clone, Debug, Arbitrary, Serialize, Deserialize)]

@@ -203,7 +203,11 @@ impl Setup {
 
 /// Usually generates a few peers, but also more than a table has rows or subnets.
 fn peer_count(bytes: &mut Unstructured<'_>) -> Result<u8> {
-    if up_to::<7>(bytes)? == 7 { up_to::<48>(bytes) } else { up_to::<8>(bytes) }
+    if up_to::<7>(bytes)? == 7 {
+        bytes.choose(&[12, 18, 34, 48]).copied()
+    } else {
+        up_to::<8>(bytes)
+    }
 }
 
 /// An address. The first few share three subnets, and any other has its own. Unless it has moved, a

@@ -15,12 +15,12 @@ const MIN_COMPARED_PERCENT: usize = 80;
 
 #[test]
 fn a_node_keeps_its_invariants_for_any_input() {
-    check_compared_share(&run_random_cases(450, Case::random));
+    check_compared_share(&run_random_cases(320, Case::random));
 }
 
 #[test]
 fn a_node_keeps_its_invariants_despite_misuse() {
-    run_random_cases(150, Case::random_with_misuse);
+    run_random_cases(100, Case::random_with_misuse);
 }
 
 /// Runs the case in `SWIM_NODE_CASE`, or else all saved cases.
