@@ -255,6 +255,12 @@ fn known_kind() -> impl Strategy<Value = u8> {
     prop_oneof![MESSAGE_KINDS, FURTHER_KINDS, ENTRY_KINDS, UPDATE_KINDS, Just(PADDING_KIND)]
 }
 
+/// Sometimes longer than the most values that a sync entry may have.
+fn frame_body() -> impl Strategy<Value = Vec<u8>> {
+    let longest = 4 * MAX_ENTRY_VALUES;
+    prop_oneof![9 => vec(any::<u8>(), 0..40), 1 => vec(any::<u8>(), longest..longest + 16)]
+}
+
 fn unknown_kind() -> impl Strategy<Value = u8> {
     any::<u8>().prop_filter("a kind of this release", |kind| {
         *kind != PADDING_KIND
@@ -365,7 +371,7 @@ proptest! {
     #[test]
     fn random_frames_are_parsed_or_rejected_without_a_panic(
         header in any_header(),
-        frames in vec((known_kind(), vec(any::<u8>(), 0..40)), 0..6),
+        frames in vec((known_kind(), frame_body()), 0..6),
     ) {
         let header = PacketBuilder::<u16>::new(header).bytes();
         let bytes = SplitPacket { header, frames }.bytes();

@@ -390,6 +390,9 @@ fn any_step() -> impl Strategy<Value = Step> {
     let member = || A..A + MEMBERS;
     let incarnation = prop_oneof![4 => 0u32..4, 1 => any::<u32>()];
     let about = prop::collection::vec((0u8..6, member(), incarnation), 0..4);
+    // Single updates rarely add up to more members than a table holds.
+    let everyone: Vec<_> = member().map(|member| (0, member, 0)).collect();
+    let about = prop_oneof![30 => about, 1 => Just(everyone)];
     let forged = (node(), member(), any::<u16>(), 0u8..6, any::<u32>(), about);
     prop_oneof![
         8 => (1u16..4_000).prop_map(Step::Run),

@@ -297,6 +297,9 @@ fn message() -> impl Strategy<Value = Option<Message<u16>>> {
 
 fn call() -> impl Strategy<Value = Call> {
     let updates = prop::collection::vec((0u8..4, member(), incarnation()), 0..4);
+    // Single updates rarely add up to more members than the table holds.
+    let everyone: Vec<_> = (1..24).map(|member| (0, member, 0)).collect();
+    let updates = prop_oneof![60 => updates, 1 => Just(everyone)];
     prop_oneof![
         3 => Just(Call::Timeout),
         1 => (0u16..24).prop_map(Call::Join),

@@ -38,8 +38,11 @@ fn packet(len: usize, rng: &mut Rng) -> Vec<u8> {
     };
     let mut writer = PacketWriter::new(&mut buffer, &header).unwrap();
     let count = rng.below(MAX_ENTRY_VALUES + 1);
+    let is_repetitive = rng.below(4) == 0;
+    let repeated = range(rng);
     loop {
-        let range = range(rng);
+        // Only a packet with nothing but costly entries exceeds the limit on visited rows.
+        let range = if is_repetitive { repeated } else { range(rng) };
         let halvings = (count.max(1).ilog2()).min(SortKeyRange::MAX_DEPTH - range.depth());
         let values: Vec<_> = (0..count).map(|_| rng.next_u32().to_le_bytes()).collect();
         let values = match rng.below(4) {
@@ -93,8 +96,7 @@ fn forged_entries_cost_bounded_work_and_get_a_bounded_reply() {
         assert!(Packet::<Ip>::parse(&buffer[..len]).is_ok());
     }
     println!("at most {max_visited} rows looked at, {max_items} things to say");
-    assert!(max_visited <= MAX_ROWS_VISITED && max_visited > 1_000);
-    assert!(max_items <= MAX_REPLY_ITEMS && max_items > 100);
+    assert_eq!((max_visited, max_items), (MAX_ROWS_VISITED, MAX_REPLY_ITEMS));
 }
 
 #[test]
