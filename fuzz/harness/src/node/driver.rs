@@ -298,8 +298,10 @@ impl<'l, S: Storage> Driver<'l, S> {
         self.node.handle_timeout(self.now);
         let ends_announcement = (self.node.lifecycle(), self.node.stats().sleeps.into()) != before;
         self.finish_step(Input::Timeout { ends_announcement });
+        let awaited = self.phi.awaited_ack();
         if self.phi.handle_timeout(&mut self.node, self.now) {
-            self.finish_step(Input::Other);
+            let is_retry = self.phi.awaited_ack() == awaited;
+            self.finish_step(if is_retry { Input::MonitorRetry } else { Input::Other });
         }
     }
 

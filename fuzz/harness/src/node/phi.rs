@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use super::setup::Addr;
 use swim_protocol::health::{Monitor, Phi};
-use swim_protocol::layer::{Context, Layer};
+use swim_protocol::layer::{AckId, Context, Layer};
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::{Message, Packet};
 use swim_protocol::{AcceptedPacket, Instant, Lifecycle, Node, NodeId};
@@ -30,6 +30,10 @@ impl PhiMonitorChecker {
 
     pub fn member(&self) -> Option<NodeId> {
         self.monitor.as_ref().map(Monitor::id)
+    }
+
+    pub fn awaited_ack(&self) -> Option<AckId> {
+        self.monitor.as_ref()?.awaited_ack()
     }
 
     /// Fires the monitor's timer. Checks that the timer never lowers φ, and raises φ only for a

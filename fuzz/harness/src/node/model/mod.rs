@@ -111,6 +111,8 @@ pub(super) enum Input<'a> {
         is_timed: bool,
         is_accepted: bool,
     },
+    /// A monitor repeats its ping.
+    MonitorRetry,
     Seeds(SeedInput<'a>),
     /// An input that must not change anything that the model predicts.
     Other,
@@ -313,7 +315,6 @@ impl Model {
             return;
         }
         self.detect_absence();
-        self.discard_repeated_pings();
 
         self.check_unexpected_packets(&covered_before);
         self.check_table(node);
@@ -341,11 +342,7 @@ impl Model {
         if let Some(Message::Nack(nack)) = packet.message
             && self.id_check_seq == Some(nack.seq)
         {
-            // Such a nack is not merged while the check runs, and makes a lone node join again.
-            let matters = packet.header.period != 0 || (self.is_alone() && self.seeds.has_member());
-            if matters {
-                return Some("an ID check ends");
-            }
+            return Some("the node wins an ID check");
         }
         if self.members.len() + packet.update_count < self.limits.rows {
             return None;
@@ -428,6 +425,7 @@ impl Model {
             Input::Ping { target, is_timed, is_accepted } => {
                 self.handle_requested_ping(target, is_timed, is_accepted);
             }
+            Input::MonitorRetry => self.discard_repeated_pings(),
             Input::Seeds(input) => self.handle_seed_input(input),
             Input::ProbeNow(_) | Input::Leave | Input::Rejoin | Input::Other => {}
         }

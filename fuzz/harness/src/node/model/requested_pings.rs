@@ -39,11 +39,11 @@ impl Model {
         self.timed_pings.push(TimedPing { ping, incarnation, sent_at: self.now });
     }
 
-    /// Handles a monitor's pings. The ack of a repeated ping could belong to either transmission.
+    /// The ack of a repeated ping could belong to either transmission.
     pub(super) fn discard_repeated_pings(&mut self) {
         for sent in &self.sent {
             let Some(Message::MonitorPing(ping)) = sent.message else { continue };
-            self.timed_pings.retain(|timed| timed.ping != ping || timed.sent_at == self.now);
+            self.timed_pings.retain(|timed| timed.ping != ping);
         }
     }
 

@@ -94,10 +94,6 @@ impl Seeds {
         self.list.iter().filter_map(|seed| seed.join_by).min()
     }
 
-    pub fn has_member(&self) -> bool {
-        self.list.iter().any(|seed| seed.member.is_some())
-    }
-
     /// Handles a packet that may show a seed to be running.
     pub fn end_silence(&mut self) {
         self.list.iter_mut().for_each(|seed| seed.silent_since = None);
