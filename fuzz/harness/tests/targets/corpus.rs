@@ -10,7 +10,7 @@ use swim_fuzz_harness::{TARGETS, node, replay_corpus};
 use swim_test_support::random_cases;
 
 /// The number of named rules in the model of the target `node`.
-const MODEL_RULES: usize = 47;
+const MODEL_RULES: usize = 78;
 
 static NODE_OUTCOMES: LazyLock<Vec<node::Outcome>> =
     LazyLock::new(|| replay_corpus(&fuzz_directory(), "node", node::fuzz));
@@ -25,7 +25,7 @@ fn the_fuzz_corpus_passes_and_increments_every_node_counter() {
     let misuse = replay_corpus(&fuzz_directory(), "misuse", node::fuzz_misuse);
     let stats = stats.chain(NODE_OUTCOMES.iter().chain(&misuse).map(|outcome| outcome.stats));
     let raised = stats.flatten().filter(|&(_, value)| value > 0);
-    let raised: BTreeSet<_> = raised.map(|(name, _)| name).collect();
+    let raised: Vec<_> = raised.map(|(name, _)| name).collect();
     let names = swim_protocol::Stats::<u64>::default().into_iter().map(|(name, _)| name);
     let zero: Vec<_> = names.filter(|name| !raised.contains(name)).collect();
     // All addresses in these targets are reachable. Only IPv4-only devices see unreachable ones.
@@ -35,7 +35,8 @@ fn the_fuzz_corpus_passes_and_increments_every_node_counter() {
 /// Detects a model that stops before it has predicted anything.
 #[test]
 fn the_fuzz_corpus_exercises_every_rule_of_the_model() {
-    let rules: BTreeSet<_> = NODE_OUTCOMES.iter().flat_map(|outcome| &outcome.rules).collect();
+    let mut rules = BTreeSet::<&str>::new();
+    NODE_OUTCOMES.iter().for_each(|outcome| rules.extend(&outcome.rules));
     assert_eq!(rules.len(), MODEL_RULES, "{rules:#?}");
 }
 

@@ -52,6 +52,9 @@ impl Model {
         self.relayed.clear();
         self.stop_sweep();
         self.restart_seeds(None);
+        if !self.has_partial_view() && self.members.values().any(Member::is_awake) {
+            self.seeds.expected_sync = Some(false);
+        }
         self.isolation.last_contact_at = self.now;
         self.next_probe_at = self.now + self.timers.probe_interval;
         self.announce_record();
@@ -99,9 +102,9 @@ impl Model {
         self.probes.clear();
         self.relayed.clear();
         self.stall_ended_at = self.now;
-        self.next_probe_at = self.now + self.timers.probe_interval;
-        if self.now - self.last_input_at <= self.tombstone_timeout() / 2 {
-            self.last_input_at = self.now;
+        self.slept += self.now - core::mem::replace(&mut self.last_input_at, self.now);
+        if self.slept > self.tombstone_timeout() / 2 {
+            self.mark_rows_stale();
         }
     }
 

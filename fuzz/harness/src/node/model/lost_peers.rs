@@ -2,8 +2,6 @@
 //!
 //! Peers from a previous run are left out, because they give way to any member that dies.
 
-use std::collections::BTreeMap;
-
 use swim_protocol::wire::Message;
 use swim_protocol::{Incarnation, NodeId, Status};
 
@@ -13,12 +11,13 @@ use crate::node::setup::{Addr, LOCAL};
 
 #[derive(Default)]
 pub struct LostPeers {
-    peers: BTreeMap<NodeId, LostPeer>,
+    peers: Vec<LostPeer>,
     /// The latest time for the next reconnect ping.
     pub ping_by: Option<Micros>,
 }
 
 struct LostPeer {
+    id: NodeId,
     address: Addr,
     incarnation: Incarnation,
     since: Micros,
@@ -26,38 +25,39 @@ struct LostPeer {
 
 impl LostPeers {
     pub fn remove(&mut self, id: NodeId) {
-        self.peers.remove(&id);
+        self.peers.retain(|peer| peer.id != id);
     }
 }
 
 impl Model {
     /// Returns the incarnation at which a lost peer died.
     pub(super) fn lost_at(&self, id: NodeId) -> Option<Incarnation> {
-        self.lost.peers.get(&id).map(|peer| peer.incarnation)
+        self.lost.peers.iter().find(|peer| peer.id == id).map(|peer| peer.incarnation)
     }
 
     /// Handles a change of a member's record.
     pub(super) fn update_lost_peers(&mut self, id: NodeId) {
+        self.lost.remove(id);
         let member = &self.members[&id];
         let peers = &mut self.lost.peers;
         if member.state.status() != Status::Dead {
-            return peers.retain(|lost, peer| *lost != id && !member.is_at(peer.address));
+            return peers.retain(|peer| !member.is_at(peer.address));
         }
         let Some(info) = &member.info else { return };
         let incarnation = member.incarnation;
-        peers.insert(id, LostPeer { address: info.address, incarnation, since: self.now });
+        peers.push(LostPeer { id, address: info.address, incarnation, since: self.now });
         if peers.len() > self.limits.lost_peers {
-            let last = peers.keys().copied().max_by_key(|id| sample_order(*id));
-            peers.remove(&last.expect("a lost peer"));
+            let last = peers.iter().map(|peer| peer.id).max_by_key(|id| sample_order(*id));
+            self.lost.remove(last.expect("a lost peer"));
             self.note("Reconnect pings: a sample of the lost peers is kept");
         }
     }
 
     pub(super) fn check_lost_peers(&mut self, node: &NodeView<'_>, is_timeout: bool) {
-        self.lost.peers.retain(|id, peer| {
-            let is_kept = node.saved.contains(id);
+        self.lost.peers.retain(|peer| {
+            let is_kept = node.saved.contains(&peer.id);
             let is_expired = self.now - peer.since >= DAY;
-            assert!(is_kept || is_expired, "Reconnect pings: {} is forgotten", id.number());
+            assert!(is_kept || is_expired, "Reconnect pings: {} is forgotten", peer.id.number());
             is_kept
         });
         let interval = micros(self.config.reconnect_interval);

@@ -245,13 +245,13 @@ impl Member {
         if self.state == Asleep {
             self.enter(Alive);
         }
-        let known = self.info.take().map(|known| Info { incarnation: info.incarnation, ..known });
-        self.is_updated |= known.as_ref() != Some(&info);
-        self.is_stale = false;
         self.is_metadata_dropped = info.metadata.len() > max_metadata_len;
         if self.is_metadata_dropped {
             info.metadata.clear();
         }
+        let known = self.info.take().map(|known| Info { incarnation: info.incarnation, ..known });
+        self.is_updated |= known.as_ref() != Some(&info);
+        self.is_stale = false;
         self.info = Some(info);
     }
 

@@ -221,6 +221,8 @@ pub(super) struct Model {
     /// Whether the node is a member, rather than leaving or gone.
     is_active: bool,
     sleep_until: Option<Micros>,
+    /// The sum of the node's sleeps since its rows last became stale.
+    slept: Micros,
     /// The sequence number of the latest ID check.
     id_check_seq: Option<u32>,
     last_input_at: Micros,
@@ -269,6 +271,7 @@ impl Model {
             encryption: node.encryption,
             is_active: true,
             sleep_until: None,
+            slept: 0,
             id_check_seq: None,
             last_input_at: 0,
             stall_ended_at: 0,
@@ -602,13 +605,18 @@ impl Model {
         let absence = self.now - core::mem::replace(&mut self.last_input_at, self.now);
         let limit = self.timers.lost_contact.min(self.tombstone_timeout() / 2);
         if absence > limit + self.timers.probe_interval {
-            self.note("Stale rows");
-            for member in self.members.values_mut() {
-                let is_asleep = member.state == State::Asleep && member.timer > Some(self.now);
-                member.is_stale |= member.info.is_some() && !is_asleep;
-            }
-            self.start_sweep();
+            self.mark_rows_stale();
         }
+    }
+
+    fn mark_rows_stale(&mut self) {
+        self.note("Stale rows");
+        self.slept = 0;
+        for member in self.members.values_mut() {
+            let is_asleep = member.state == State::Asleep && member.timer > Some(self.now);
+            member.is_stale |= member.info.is_some() && !is_asleep;
+        }
+        self.start_sweep();
     }
 
     /// Finds a packet that `rule` requires, among those that no other rule has claimed. Returns

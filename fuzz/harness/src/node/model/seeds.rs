@@ -274,13 +274,15 @@ impl Model {
         let tuning = self.config.tuning_values();
         let shortest = micros(tuning.min_join_retry.min(tuning.lost_seed_retry));
         let may_skip = 50 * MILLISECOND * (self.live_count() as Micros - 1) >= shortest;
+        let is_disabled = self.has_partial_view() && self.config.reconnect_interval.is_zero();
         for seed in &mut self.seeds.list {
             let member = seed.member.and_then(|id| self.members.get(&id));
             if seed.stage == Stage::Joining && member.is_some_and(Member::is_live) {
                 seed.stage = Stage::Either;
                 seed.join_by = None;
             }
-            if may_skip && (seed.member.is_some() || seed.attempts >= 8) {
+            let is_lost = seed.member.is_some();
+            if (is_lost && is_disabled) || (may_skip && (is_lost || seed.attempts >= 8)) {
                 seed.join_by = None;
                 seed.attempts = u32::MAX;
             }
