@@ -37,14 +37,14 @@ impl Model {
 
     /// Handles a change of a member's record.
     pub(super) fn update_lost_peers(&mut self, id: NodeId) {
-        self.lost.remove(id);
         let member = &self.members[&id];
         let peers = &mut self.lost.peers;
         if member.state.status() != Status::Dead {
-            return peers.retain(|peer| !member.is_at(peer.address));
+            return peers.retain(|peer| peer.id != id && !member.is_at(peer.address));
         }
         let Some(info) = &member.info else { return };
         let incarnation = member.incarnation;
+        peers.retain(|peer| peer.id != id);
         peers.push(LostPeer { id, address: info.address, incarnation, since: self.now });
         if peers.len() > self.limits.lost_peers {
             let last = peers.iter().map(|peer| peer.id).max_by_key(|id| sample_order(*id));
