@@ -127,8 +127,8 @@ impl Peers {
         self.in_flight.insert((arrival, self.sent), response);
     }
 
-    /// Responds to a Join, a Pull or a Sync. A Welcome lists four of the initial peers and a Page all
-    /// of them, whereas a Sync finds no difference.
+    /// Responds to a Join, a Pull or a Sync. A Welcome lists four of the initial peers and a Page
+    /// all of them, whereas a Sync finds no difference.
     fn serve_table(
         &self,
         request: Message<Addr>,
