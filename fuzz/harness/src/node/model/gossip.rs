@@ -36,6 +36,8 @@ pub struct Gossip {
     allowed: BTreeMap<NodeId, u8>,
     /// Since when the node could have sent rounds, but has not.
     idle_since: Micros,
+    /// Whether a round of the current step has found no live peer, which empties the queue.
+    was_alone: bool,
 }
 
 impl Gossip {
@@ -129,7 +131,8 @@ impl Model {
     /// Updates that are not passed on still use up their transmissions. Returns a bound on the
     /// length of the others.
     fn drop_unsendable_updates(&mut self, node: &NodeView<'_>) -> usize {
-        if self.is_alone() || node.stats.updates_too_long > self.stats.updates_too_long {
+        let was_alone = core::mem::take(&mut self.gossip.was_alone) || self.is_alone();
+        if was_alone || node.stats.updates_too_long > self.stats.updates_too_long {
             self.gossip.required.clear();
         }
         self.gossip.required.retain(|id, _| {
@@ -145,6 +148,7 @@ impl Model {
     /// **Gossip rounds**
     pub(super) fn expect_round(&mut self) {
         self.note("Gossip rounds");
+        self.gossip.was_alone |= self.is_alone();
         self.gossip.idle_since = self.now;
         self.gossip.round_by = None;
         let window = micros(self.config.tuning_values().gossip_to_dead_time);

@@ -38,7 +38,7 @@ fn packet(len: usize, rng: &mut Rng) -> Vec<u8> {
     };
     let mut writer = PacketWriter::new(&mut buffer, &header).unwrap();
     let count = rng.below(MAX_ENTRY_VALUES + 1);
-    let is_repetitive = rng.below(4) == 0;
+    let is_repetitive = count > 0 && rng.below(4) == 0;
     let repeated = range(rng);
     loop {
         // Only a packet with nothing but costly entries exceeds the limit on visited rows.
@@ -49,7 +49,8 @@ fn packet(len: usize, rng: &mut Rng) -> Vec<u8> {
             0 => vec![[0; 4]; count],
             _ => values,
         };
-        let entry = match rng.below(4) {
+        let kind = if is_repetitive { 0 } else { rng.below(4) };
+        let entry = match kind {
             0 => SyncRangeEntry::Fingerprints(
                 range,
                 HashList::new(&values[..count.min(1 << halvings)]),
