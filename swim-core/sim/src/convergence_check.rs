@@ -63,8 +63,11 @@ impl Cluster {
         while !self.all_tables_agree() || !self.is_connected() {
             let groups = self.groups(Self::must_know);
             self.check_time_limit(&mut wait, &groups)?;
-            if groups.len() > 1 && self.grants(Exemption::Strangers) && self.introduce(&groups) {
-                wait = self.start_wait();
+            if groups.len() > 1 && self.grants(Exemption::Strangers) {
+                let has_new_seed = self.introduce(&groups);
+                if has_new_seed {
+                    wait = self.start_wait();
+                }
             }
             self.run_for(self.limits.interval / POLLS_PER_INTERVAL)?;
         }

@@ -19,8 +19,9 @@ pub type SimNode = Node<SimAddress, SimStorage>;
 
 const BASE_ADDRESS: u32 = 0x0a00_0000;
 const PORT: u16 = 7_946;
-/// The length of a padded and encrypted Join. A node with a shorter buffer cannot admit every peer.
-const MIN_RECEIVE_LEN: u16 = 292;
+/// The length of a padded Join. A node with a shorter buffer cannot admit every peer.
+const JOIN_LEN: u16 = 256;
+const ENCRYPTED_JOIN_LEN: u16 = 292;
 
 /// Returns the simulated address with the given number. Nodes are numbered in the order in which
 /// they were added, unless they have changed address.
@@ -149,7 +150,8 @@ impl Scenario {
 
     /// Returns whether a node's receive buffer holds a datagram of `len` bytes.
     pub(super) fn can_receive(&self, node: usize, len: usize) -> bool {
+        let join_len = if self.keys.is_some() { ENCRYPTED_JOIN_LEN } else { JOIN_LEN };
         self.mixed_datagrams.is_none_or(|it| !it.drops_longer)
-            || len <= self.max_datagram_len(node).max(MIN_RECEIVE_LEN).into()
+            || len <= self.max_datagram_len(node).max(join_len).into()
     }
 }

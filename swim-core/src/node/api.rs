@@ -190,7 +190,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// cancels a [pending](Self::is_leave_pending) leave.
     ///
     /// That table is outdated, so the node is not [synchronized](Self::is_synchronized) until it
-    /// has synced again, as after a restart with saved peers.
+    /// has synced again, as after a restart with saved peers. It does not wait if it has a partial
+    /// view, or if it has no seed and lists all its peers as asleep.
     ///
     /// A node that has [lost its ID](Lifecycle::IdLost) rejoins by itself, unless it reaches no
     /// member. If you call this method earlier, it loses the ID again to a holder that responds.

@@ -74,7 +74,7 @@ struct Duty {
 /// When one process last did each of its duties.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Duties {
-    /// The progress of each duty, and for how long it has stood still.
+    /// The progress of each duty, and for how long it has not changed.
     timed: [(u64, Duration); DUTIES.len()],
     direct_acks_at_last_join: u64,
     /// When the node last sent a ping, or dropped a packet whose sender must be admitted first.

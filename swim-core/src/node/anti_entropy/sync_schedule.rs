@@ -428,6 +428,10 @@ impl<A: Copy + PartialEq, L: Limits> SyncScheduler<A, L> {
         self.sessions.reset();
         self.progress = SyncTotals::default();
         self.next_at = None;
+    }
+
+    /// Allows a full series of retries again.
+    pub(crate) const fn reset_failures(&mut self) {
         self.consecutive_failures = 0;
     }
 

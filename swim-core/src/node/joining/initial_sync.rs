@@ -158,6 +158,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !self.has_partial_view() {
             self.initial_sync = InitialSync::NotStarted;
         }
+        self.sync.sessions.reset_failures();
         self.sync_soon();
         if self.has_awake_peer() || (self.is_alone() && !self.lost_peers.is_empty()) {
             self.expect_peer_table();

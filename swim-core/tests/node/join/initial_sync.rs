@@ -63,7 +63,12 @@ fn a_node_stops_waiting_if_no_member_serves_a_table() {
     world.act(A, |twin, now| twin.leave(now));
     world.until_announced(A);
     world.act(A, |twin, now| twin.rejoin(now));
-    for _ in 0..31 {
+    for declined in 0..31 {
+        // A sleep must not restart the count, or a device that wakes briefly would wait forever.
+        if declined == 15 {
+            world.act(A, |twin, now| twin.sleep(HOUR, now)).unwrap();
+            world.act(A, |twin, now| twin.wake(now));
+        }
         assert!(!world.node(A).is_synchronized());
         let request = world.next(|sent| matches!(sent.message(), Some(Message::Sync(_))));
         let Some(Message::Sync(sync)) = request.message() else { unreachable!() };
