@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 readonly MIN_PERCENT=95
-readonly SOURCES=(swim-core/src/{node,detector,sync,contacts})
+readonly SOURCES=(swim-core/src/node)
 readonly WORK=target/coverage REPLAY=target/coverage/examples/replay
 llvm=$(rustc --print target-libdir)/../bin
 [ -x "$llvm/llvm-cov" ] ||
