@@ -40,7 +40,7 @@ exemptions! {
     UninformedRelays = "Uninformed relays",
     LeaveInIsolation = "Leave in an isolation",
     Strangers = "Strangers",
-    OnlyCopies = "Only copies",
+    CopiesAsSeeds = "Copies as seeds",
     Search = "Search",
     TooManyLostPeers = "Too many lost peers",
     SupersededPeer = "Superseded peer",

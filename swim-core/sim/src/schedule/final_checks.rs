@@ -39,7 +39,7 @@ impl Cluster {
         &mut self,
         checks: &BTreeSet<FinalCheck>,
     ) -> Result<(), Failure> {
-        if self.can_id_circulate() && self.grants(Exemption::OnlyCopies) {
+        if self.can_id_circulate() && self.grants(Exemption::CopiesAsSeeds) {
             return self.heal_and_converge();
         }
         let mut trials = Vec::new();
@@ -59,11 +59,18 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns whether three or more processes run, all with one ID. If their seeds form a cycle,
-    /// each gives way to the next, and there is no member to name a holder.
+    /// Returns whether three or more processes with one ID each have one of them as a seed. If the
+    /// seeds form a cycle, each process gives way to the next.
     fn can_id_circulate(&self) -> bool {
-        let ids: Vec<_> = (0..self.len()).filter_map(|node| Some(self.node(node)?.id())).collect();
-        ids.len() >= 3 && ids.iter().all(|&id| id == ids[0])
+        let running = (0..self.len()).filter(|&node| self.node(node).is_some());
+        running.clone().any(|node| {
+            let copies = running.clone().filter(|&other| self.id(other) == self.id(node));
+            let seeded_by_copy = copies.clone().filter(|&copy| {
+                let seeds = &self.processes[copy].seeds;
+                copies.clone().any(|other| seeds.contains(&self.address(other)))
+            });
+            seeded_by_copy.count() >= 3
+        })
     }
 
     /// Checks that all temporary state expires, and that only probes and reconnect pings go on.
