@@ -47,6 +47,8 @@ pub(in crate::node) struct Sweeper {
 #[derive(Clone, Copy, Debug)]
 struct Sweep {
     started_at: Instant,
+    /// Whether failed probes have started the sweep, so that acked ones can stop it.
+    is_after_failures: bool,
     rounds_finished: u8,
     /// The sort key at which the next batch of pings starts, or `None` while the round only waits
     /// for acks.
@@ -75,21 +77,27 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn count_failed_probe(&mut self) {
         self.sweeper.excess_failures = self.sweeper.excess_failures.saturating_add(1);
         if self.sweeper.excess_failures >= MIN_EXCESS_FAILURES {
-            self.start_sweep();
+            self.start_sweep_with(Sweep { is_after_failures: true, ..Sweep::new(self.now) });
         }
     }
 
     /// Counts an acked probe. A sweep of a large cluster is expensive, so it stops once the acked
-    /// probes have made up for the failed ones.
+    /// probes have made up for the failed ones that started it.
     pub(super) fn count_acked_probe(&mut self) {
-        match self.sweeper.excess_failures {
-            1 => self.stop_sweep(),
-            failures => self.sweeper.excess_failures = failures.saturating_sub(1),
+        self.sweeper.excess_failures = self.sweeper.excess_failures.saturating_sub(1);
+        if self.sweeper.excess_failures == 0
+            && self.sweeper.running.is_some_and(|sweep| sweep.is_after_failures)
+        {
+            self.stop_sweep();
         }
     }
 
     /// Starts a sweep, unless one is running or there is no member to ping.
     pub(in crate::node) fn start_sweep(&mut self) {
+        self.start_sweep_with(Sweep::new(self.now));
+    }
+
+    fn start_sweep_with(&mut self, sweep: Sweep) {
         if self.sweeper.running.is_some() {
             return;
         }
@@ -98,7 +106,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         });
         if self.table.next_matching_peer(0, &|row| self.is_sweep_target(row)).is_some() {
             self.stats.sweeps.inc();
-            self.sweeper.running = Some(Sweep::new(self.now));
+            self.sweeper.running = Some(sweep);
         }
     }
 
@@ -273,6 +281,7 @@ impl Sweep {
     const fn new(now: Instant) -> Self {
         Self {
             started_at: now,
+            is_after_failures: false,
             rounds_finished: 0,
             cursor: Some(0),
             deadline: now,

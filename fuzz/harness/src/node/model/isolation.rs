@@ -13,6 +13,7 @@ use super::{Micros, Model, micros, sort_from};
 #[derive(Clone, Copy, Default)]
 pub struct Sweep {
     pub step_at: Micros,
+    pub is_after_failures: bool,
     started_at: Micros,
     rounds_started: u32,
     /// The sort key at which the next batch continues the round.

@@ -306,8 +306,11 @@ impl Model {
         };
         let credit = self.timers.silence_credit(self.now - probe.pinged_at[1], nacks < asked);
         self.excess_failures += 1;
-        if self.excess_failures >= 3 {
+        if self.excess_failures >= 3 && self.sweep.is_none() {
             self.start_sweep();
+            if let Some(sweep) = &mut self.sweep {
+                sweep.is_after_failures = true;
+            }
         }
         let lacks_witness = asked > 0 && nacks == 0;
         if lacks_witness || self.isolation.is_isolated {
@@ -359,7 +362,7 @@ impl Model {
         }
         match self.excess_failures {
             0 => {}
-            1 => self.stop_sweep(),
+            1 if self.sweep.is_some_and(|sweep| sweep.is_after_failures) => self.stop_sweep(),
             _ => self.excess_failures -= 1,
         }
         if is_direct || !self.is_outdated(&probe) {
