@@ -103,7 +103,7 @@ step_format() {
 step_structure() {
     install_debian python3
     "$ROOT/.ci/lint.py"
-    "$ROOT/.ci/mutants.py" --check
+    [ ! -f .ci/mutants.py ] || .ci/mutants.py --check
 }
 
 # Checks the licenses and sources of the dependencies of WORKSPACES. Advisories require internet
