@@ -32,6 +32,7 @@ exemptions! {
     Flapping = "Flapping",
     BrokenLinks = "Broken links",
     NewPeer = "New peer",
+    DistantDevice = "Distant device",
     ReturnTime = "Return time",
     EarlyDeath = "Early death",
     EarlierIsolation = "Earlier isolation",

@@ -59,18 +59,24 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns whether three or more processes with one ID each have one of them as a seed. If the
-    /// seeds form a cycle, each process gives way to the next.
+    /// Returns whether the seeds of three or more processes with one ID form a cycle, in which each
+    /// gives way to the next.
     fn can_id_circulate(&self) -> bool {
-        let running = (0..self.len()).filter(|&node| self.node(node).is_some());
-        running.clone().any(|node| {
-            let copies = running.clone().filter(|&other| self.id(other) == self.id(node));
-            let seeded_by_copy = copies.clone().filter(|&copy| {
-                let seeds = &self.processes[copy].seeds;
-                copies.clone().any(|other| seeds.contains(&self.address(other)))
-            });
-            seeded_by_copy.count() >= 3
-        })
+        let mut nodes: Vec<_> = (0..self.len()).filter(|&node| self.node(node).is_some()).collect();
+        let is_seed_of = |seed: usize, node: usize| {
+            seed != node
+                && self.id(seed) == self.id(node)
+                && self.processes[node].seeds.contains(&self.address(seed))
+        };
+        // Removing the ends of all chains leaves the cycles.
+        while let Some(end) = nodes.iter().position(|&node| {
+            !nodes.iter().any(|&other| is_seed_of(other, node))
+                || !nodes.iter().any(|&other| is_seed_of(node, other))
+        }) {
+            nodes.swap_remove(end);
+        }
+        let copies = |node| nodes.iter().filter(|&&other| self.id(other) == self.id(node)).count();
+        nodes.iter().any(|&node| copies(node) >= 3)
     }
 
     /// Checks that all temporary state expires, and that only probes and reconnect pings go on.

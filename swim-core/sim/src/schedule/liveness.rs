@@ -27,8 +27,8 @@ const MAX_HEALTH_SCORE: u32 = 8;
 const RTT_MARGIN: Duration = Duration::from_millis(46);
 /// How long each check observes the cluster, in probe intervals.
 const OBSERVED_PERIODS: u32 = 10;
-/// An idle member sends one ping and one ack per probe interval, plus one packet to seeds that no
-/// longer exist.
+/// An idle member sends one ping and one ack per probe interval. The third packet is for reconnect
+/// pings and for revisiting seeds.
 const MAX_IDLE_PACKETS_PER_PERIOD: u64 = 3;
 
 /// A situation in which a cluster must behave like a new one. The last two leave members down.
@@ -82,6 +82,13 @@ impl Cluster {
                 None => self.restart(member),
                 Some(Lifecycle::Leaving | Lifecycle::Left) => self.rejoin(member),
                 Some(_) => {}
+            }
+        }
+        for &member in &members {
+            let is_waiting = self.node(member).is_some_and(|node| node.id_holder().is_some());
+            let can_ask = members.iter().any(|&it| it != member && self.must_know(member, it));
+            if is_waiting && !can_ask && self.grants(Exemption::Strangers) {
+                self.rejoin(member);
             }
         }
         // A node that lost an ID conflict reclaims its ID automatically once the winner is gone.
@@ -175,7 +182,9 @@ impl GuaranteeChecker<'_> {
         let members = self.members.len() as u64;
         let periods = members * u64::from(OBSERVED_PERIODS);
         let probes = after.probes_acked - before.probes_acked;
-        let packets = after.packets_sent - before.packets_sent;
+        // The network is healthy, so a Join that reaches no process was meant for a dead seed.
+        let retries = (after.joins_sent - before.joins_sent).min(after.unread - before.unread);
+        let packets = after.packets_sent - before.packets_sent - retries;
         let is_bounded = packets <= periods * MAX_IDLE_PACKETS_PER_PERIOD;
         self.cluster.expect("bounded message load: an idle member only probes", is_bounded)?;
         let is_regular = probes.abs_diff(periods) <= members;
@@ -428,8 +437,11 @@ impl GuaranteeChecker<'_> {
 
     fn stat_totals(&self) -> StatTotals {
         let total = |counter: fn(&Stats) -> u64| self.cluster.sum_stat(counter);
+        let counts = &self.cluster.recorder.counts;
         StatTotals {
             packets_sent: total(|stats| stats.packets_sent),
+            joins_sent: total(|stats| stats.joins_sent),
+            unread: counts.undeliverable + counts.port_unreachable,
             updates_sent: total(|stats| stats.updates_sent),
             probes_acked: total(|stats| stats.probes_acked),
             probes_indirect: total(|stats| stats.probes_indirect),
@@ -445,6 +457,9 @@ impl GuaranteeChecker<'_> {
 /// Protocol counters, summed over all members.
 struct StatTotals {
     packets_sent: u64,
+    joins_sent: u64,
+    /// The number of packets to addresses at which no process listens.
+    unread: u64,
     updates_sent: u64,
     probes_acked: u64,
     probes_indirect: u64,
