@@ -2,7 +2,7 @@
 //! of each in parallel.
 
 use std::io::{IsTerminal, Write};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, thread};
 
 use clap::error::ErrorKind;
@@ -183,9 +183,9 @@ fn run_in_parallel<T: Send>(
         .num_threads(threads.min(runs) as usize)
         .build()
         .map_err(|error| Error::Failed(format!("cannot start threads: {error}")))?;
-    let done = AtomicU64::new(0);
+    let done = AtomicUsize::new(0);
     let results = (0..runs).into_par_iter().map(&run).inspect(|_| {
-        show_progress(title, done.fetch_add(1, Ordering::Relaxed) + 1, runs);
+        show_progress(title, done.fetch_add(1, Ordering::Relaxed) as u64 + 1, runs);
     });
     pool.install(|| results.collect())
 }
