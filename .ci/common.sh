@@ -103,6 +103,7 @@ step_format() {
 step_structure() {
     install_debian python3
     "$ROOT/.ci/lint.py"
+    # Only the main workspace has mutants.
     [ ! -f .ci/mutants.py ] || .ci/mutants.py --check
 }
 

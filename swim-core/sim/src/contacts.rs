@@ -106,8 +106,11 @@ impl Cluster {
 
     /// Returns whether `other` is a seed or a live member of `node`, which takes no search.
     pub(super) fn is_in_touch(&self, node: usize, other: usize) -> bool {
-        self.processes[node].seeds.contains(&self.address(other))
-            || self.contact_state(node, other) == Some(ContactState::Live)
+        self.has_seed(node, other) || self.contact_state(node, other) == Some(ContactState::Live)
+    }
+
+    pub(super) fn has_seed(&self, node: usize, seed: usize) -> bool {
+        self.processes[node].seeds.contains(&self.address(seed))
     }
 
     fn must_search_for(&self, node: usize, other: usize) -> bool {

@@ -59,24 +59,22 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns whether the seeds of three or more processes with one ID form a cycle, in which each
+    /// Returns whether the seeds of three or more processes with one ID form cycles, in which each
     /// gives way to the next.
     fn can_id_circulate(&self) -> bool {
         let mut nodes: Vec<_> = (0..self.len()).filter(|&node| self.node(node).is_some()).collect();
-        let is_seed_of = |seed: usize, node: usize| {
-            seed != node
-                && self.id(seed) == self.id(node)
-                && self.processes[node].seeds.contains(&self.address(seed))
-        };
-        // Removing the ends of all chains leaves the cycles.
-        while let Some(end) = nodes.iter().position(|&node| {
-            !nodes.iter().any(|&other| is_seed_of(other, node))
-                || !nodes.iter().any(|&other| is_seed_of(node, other))
-        }) {
+        while let Some(end) = nodes.iter().position(|&node| self.ends_seed_chain(node, &nodes)) {
             nodes.swap_remove(end);
         }
-        let copies = |node| nodes.iter().filter(|&&other| self.id(other) == self.id(node)).count();
-        nodes.iter().any(|&node| copies(node) >= 3)
+        let ids = nodes.iter().map(|&node| self.id(node));
+        ids.clone().any(|id| ids.clone().filter(|&other| other == id).count() >= 3)
+    }
+
+    /// Returns whether `node` has none of its copies among `nodes` as a seed, or is a seed of none.
+    fn ends_seed_chain(&self, node: usize, nodes: &[usize]) -> bool {
+        let mut copies = nodes.iter().filter(|&&it| it != node && self.id(it) == self.id(node));
+        !copies.clone().any(|&copy| self.has_seed(node, copy))
+            || !copies.any(|&copy| self.has_seed(copy, node))
     }
 
     /// Checks that all temporary state expires, and that only probes and reconnect pings go on.

@@ -84,6 +84,7 @@ impl Cluster {
                 Some(_) => {}
             }
         }
+        // A loser that has no member to ask cannot learn that the winner is gone.
         for &member in &members {
             let is_waiting = self.node(member).is_some_and(|node| node.id_holder().is_some());
             let can_ask = members.iter().any(|&it| it != member && self.must_know(member, it));
@@ -91,7 +92,7 @@ impl Cluster {
                 self.rejoin(member);
             }
         }
-        // A node that lost an ID conflict reclaims its ID automatically once the winner is gone.
+        // All other losers reclaim their IDs by themselves.
         self.expect_within(
             self.limits.convergence,
             "a node reclaims its id after a conflict",
@@ -182,7 +183,7 @@ impl GuaranteeChecker<'_> {
         let members = self.members.len() as u64;
         let periods = members * u64::from(OBSERVED_PERIODS);
         let probes = after.probes_acked - before.probes_acked;
-        // The network is healthy, so a Join that reaches no process was meant for a dead seed.
+        // An upper bound of the retries to dead seeds, which are Joins that reach no process.
         let retries = (after.joins_sent - before.joins_sent).min(after.unread - before.unread);
         let packets = after.packets_sent - before.packets_sent - retries;
         let is_bounded = packets <= periods * MAX_IDLE_PACKETS_PER_PERIOD;

@@ -82,7 +82,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Counts an acked probe. A sweep of a large cluster is expensive, so it stops once the acked
-    /// probes have made up for the failed ones that started it.
+    /// probes have made up for the failed ones that started it. Any other sweep looks for a few
+    /// silent members, so acks from the others are no reason to stop.
     pub(super) fn count_acked_probe(&mut self) {
         self.sweeper.excess_failures = self.sweeper.excess_failures.saturating_sub(1);
         if self.sweeper.excess_failures == 0
