@@ -249,6 +249,8 @@ def check_history():
         history.counts[fault.__name__] += 1
         history.check(agents)
         history.deregister_all(agents)
+    for kind in 'registrations', 'deregistrations':
+        assert history.counts[f'acknowledged {kind}'], f'the agents refused all {kind}'
     print(f'no registration was lost, and no removed one returned: {dict(history.counts)}')
 
 

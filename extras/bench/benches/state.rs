@@ -198,7 +198,7 @@ async fn benchmark_library<P: LibraryAdapter>(load: WorkloadSize) -> ResultRows 
         times.push(wait_for_all(&peers, has, began).await);
         time::sleep(Duration::from_millis(300)).await;
     }
-    times.sort();
+    times.sort_by_key(|time| time.unwrap_or(Duration::MAX));
     rows.push(("a change is everywhere (median)", format_duration(times[CHANGES / 2])));
 
     for round in 0..NEW_MEMBERS {
@@ -303,4 +303,5 @@ async fn main() {
         let chitchat = chitchat.get(row).map_or("-", |(_, value)| value);
         println!("{what:<42} {swim:>10} {chitchat:>10}");
     }
+    assert!(swim.iter().all(|(_, value)| value != "never"), "swim did not converge");
 }
