@@ -27,8 +27,9 @@ use crate::time::{CompactDuration, Instant};
 /// up.
 const BACKLOG_DRAIN_TIME: CompactDuration = CompactDuration::from_secs(1);
 
-/// A stall is long enough to cause a suspicion if it lasts `pause_tolerance` divided by this value.
-const LONG_STALL_DIVISOR: u32 = 2;
+/// A stall is long enough to cause a suspicion if it lasts `pause_tolerance` divided by this value,
+/// which is about as long as a probe takes to fail.
+const LONG_STALL_DIVISOR: u32 = 3;
 
 /// The highest (worst) local health score.
 const MAX_HEALTH_SCORE: u8 = 8;

@@ -57,6 +57,23 @@ fn a_flapping_member_is_unlisted_and_not_suspected_until_stable_for_a_minute() -
     Ok(())
 }
 
+/// A node probes when it resumes, so each pause starts just after a probe. The next timer is then
+/// late by only one of the two seconds.
+#[test]
+fn a_member_that_pauses_right_after_its_probes_stays_unstable() -> Outcome {
+    for seed in test_rng_seeds(0..3) {
+        let mut cluster =
+            settled("a_member_that_pauses_right_after_its_probes_stays_unstable", seed)?;
+        for pause in 0..80 {
+            cluster.freeze(FAULTY, 2 * SECOND);
+            cluster.run_for(5 * SECOND + Duration::from_millis(10))?;
+            let is_unlisted = healthy_listing_count(&cluster) == 0;
+            cluster.expect("it stays out of all lists", pause < 10 || is_unlisted)?;
+        }
+    }
+    Ok(())
+}
+
 #[test]
 fn an_unstable_member_that_hangs_or_is_killed_is_still_declared_dead() -> Outcome {
     let name = "an_unstable_member_that_hangs_or_is_killed_is_still_declared_dead";

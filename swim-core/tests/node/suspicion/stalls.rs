@@ -159,7 +159,7 @@ fn a_member_survives_pauses_that_are_shorter_than_the_pause_tolerance() {
 /// Flap damping: refutations alone prove nothing, because a faulty accuser also causes them.
 #[test]
 fn a_node_is_unstable_from_its_second_refutation_after_a_long_stall() {
-    for (lateness, is_unstable) in [(0, false), (1_000, false), (1_500, true)] {
+    for (lateness, is_unstable) in [(0, false), (700, false), (1_000, true)] {
         let mut world = alone_with(exact(), &others(5));
         stall(&mut world, lateness);
         world.gossip(A, &[suspect(A, 0, B)]);
