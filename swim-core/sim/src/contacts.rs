@@ -71,6 +71,8 @@ impl Cluster {
             (Event::MemberDead { .. }, Some(member)) => {
                 ContactState::Dead { at: self.now, incarnation: member.incarnation }
             }
+            // A warning or an admission can name a member that has already departed.
+            (_, Some(member)) if !member.status.is_live() => return,
             (_, Some(_)) => ContactState::Live,
             (_, None) => ContactState::Saved,
         };
