@@ -135,11 +135,14 @@ impl Cluster {
         (contact.address == self.address(other)).then_some(contact.state)
     }
 
-    /// Returns whether a tombstone could replace the record of `member` at `incarnation`, and end
-    /// the search at its address without an event.
+    /// Returns whether a tombstone could replace the record of `member` at `incarnation`, or
+    /// another member has had its address. Either ends the search there without an event.
     fn may_be_superseded(&self, member: usize, incarnation: Incarnation) -> bool {
         let has_copy = (0..self.len()).any(|it| it != member && self.id(it) == self.id(member));
-        has_copy || self.processes[member].left_at >= Some(incarnation)
+        let process = &self.processes[member];
+        has_copy
+            || process.left_at >= Some(incarnation)
+            || process.lost_addresses.contains(&process.address)
     }
 
     fn can_remember_all(&self, node: usize) -> bool {

@@ -158,7 +158,7 @@ impl Cluster {
             == self.live_nodes().count()
     }
 
-    /// Ends all faults, and runs until no node is frozen or asleep.
+    /// Ends all faults, and runs until no node is frozen, asleep or about to leave.
     pub(super) fn clear_all_faults(&mut self) -> Result<(), Failure> {
         self.narrate("all faults end".to_owned());
         self.network.heal_partitions();
@@ -171,7 +171,9 @@ impl Cluster {
         self.run_for(self.limits.interval)?;
         self.expect_within(MAX_RESUME_TIME, "all processes run again", |cluster| {
             let mut processes = cluster.processes.iter();
+            let mut nodes = processes.clone().filter_map(|process| process.node.as_ref());
             cluster.are_all_nodes_awake()
+                && !nodes.any(|node| node.is_leave_pending())
                 && !processes.any(|process| process.clock.is_catching_up(cluster.now))
         })
     }
