@@ -102,7 +102,7 @@ MUTANTS = [
         ("table/mod.rs", "append_empty_row(self.storage.max_members()", "+ usize::from(MUTANT)"),
         ("storage/growable.rs", "items: Vec::new(), max_len: self.max_members",
          "+ usize::from(MUTANT)"),
-    ], "a_node_keeps_its_invariants_for_any_input", "rows, but its capacity is"),
+    ], "a_node_keeps_its_invariants_for_any_input", "the number of rows"),
 ]
 
 
