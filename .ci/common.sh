@@ -104,7 +104,7 @@ step_structure() {
     install_debian python3
     "$ROOT/.ci/lint.py"
     # Only the main workspace has mutants.
-    [ ! -f .ci/mutants.py ] || .ci/mutants.py --check
+    [ ! . -ef "$ROOT" ] || .ci/mutants.py --check
 }
 
 # Checks the licenses and sources of the dependencies of WORKSPACES. Advisories require internet
