@@ -275,6 +275,11 @@ impl Network {
             .unwrap_or_default()
     }
 
+    /// Returns a lower bound for the RTT between two nodes.
+    pub(super) fn min_rtt_between(&self, one: usize, other: usize) -> Duration {
+        self.link_between(one, other).min_latency + self.link_between(other, one).min_latency
+    }
+
     fn link_between(&self, from: usize, to: usize) -> Link {
         let custom = self.links.get(&(from, to));
         let mut link = custom.copied().unwrap_or(self.link);
