@@ -131,6 +131,11 @@ pub enum Update {
 impl fmt::Display for Update {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Event { event: Event::MemberUpdated(_), member: Some(member) }
+                if member.unstable =>
+            {
+                write!(f, "{member} changed, and is unstable (flapping), so watches may exclude it")
+            }
             Self::Event { event, member: Some(member) } => event.describe(member).fmt(f),
             Self::Event { event, member: None } => {
                 event.describe(DisplayName::unnamed(event.member().unwrap_or_default())).fmt(f)
@@ -187,6 +192,23 @@ impl Decisions {
                 Some(Decision::Dropped(u32::try_from(missed).unwrap_or(u32::MAX)))
             }
             Err(RecvError::Closed) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swim_protocol::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn the_log_line_of_an_update_says_whether_the_member_is_unstable() {
+        let id = NodeId::new(1);
+        for unstable in [false, true] {
+            let member = Some(MemberInfo { unstable, ..MemberInfo::placeholder(id) });
+            let line = Update::Event { event: Event::MemberUpdated(id), member }.to_string();
+            assert_eq!(line.contains("unstable"), unstable, "{line}");
         }
     }
 }
