@@ -9,6 +9,13 @@
 //! `0.0.0.0`. Any other member can also serve as the seed. `SWIM_KEY_FILE` is the path of the
 //! cluster's key file; without one, the member talks only to private addresses. Type `leave` to
 //! leave gracefully. Ctrl-C acts as a crash, which the other members detect.
+//!
+//! A copy needs the features `std` and `crypto` of `swim-protocol`, and these dependencies:
+//!
+//! ```sh
+//! cargo add mio -F net,os-poll
+//! cargo add nix -F net,socket,time,uio # only on Linux
+//! ```
 
 use std::error::Error;
 use std::io::{self, ErrorKind};

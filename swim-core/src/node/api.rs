@@ -333,6 +333,20 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Replaces this node's metadata, and gossips it at a new incarnation, even if it is unchanged.
     ///
+    /// A member's name and tags are stored in its metadata, so other bytes replace them. To change
+    /// one tag, use a [`TagsBuf`](crate::TagsBuf):
+    ///
+    /// ```
+    /// # use swim_protocol::{Clock, Node, TagsBuf};
+    /// # let now = Clock::start().now();
+    /// # let address: std::net::SocketAddr = "10.0.0.1:7946".parse()?;
+    /// # let mut node = Node::builder("cache-1", address).build(now)?;
+    /// let mut tags: TagsBuf = TagsBuf::decode(node.local().metadata).ok_or("no tags")?;
+    /// tags.set("role", "cache")?;
+    /// node.set_metadata(tags.as_bytes(), now)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     ///
     /// Returns [`MetadataTooLong`] if the metadata does not fit in the storage or in a datagram.
