@@ -108,7 +108,7 @@ impl PacketSummary {
 fn kind_of(packet: &Packet<'_, SimAddress>) -> &'static str {
     match packet.message {
         None if packet.update_count > 0 => "gossip",
-        None => "layer frames",
+        None => "no message or update",
         Some(Message::Ping(_)) => "ping",
         Some(Message::Ack(_)) => "ack",
         Some(Message::PingRequest(_)) => "ping-req",

@@ -223,7 +223,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             && let Some(request) = self.build_derived_ping(&row, row.since)
         {
             // The direct path may be broken. A relayed ping makes the member refute its death.
-            self.send_ping_request(sender, request);
+            // A member that is skipped here is listed again in the next sync.
+            if self.can_enqueue_for_update() {
+                self.send_ping_request(sender, request);
+            }
         } else if !self.is_isolated() {
             self.start_sweep();
         }

@@ -12,13 +12,9 @@ use crate::merge::{Accusers, MemberState, NodeInfo};
 use crate::node::Node;
 use crate::node::packets::outbox::{OutgoingPacket, padded_ping_len};
 use crate::node::packets::receive::PacketContext;
-use crate::storage::{Counter, List, Storage};
+use crate::storage::{Counter, Storage};
 use crate::table::RowId;
 use crate::wire::{KnownTargetState, Message, Ping, Update};
-
-/// The number of outbox slots that pings caused by updates must leave free, so that the received
-/// packet can still be answered.
-const RESERVED_OUTBOX_SLOTS: usize = 3;
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Merges a member record that was copied from the sender's member table rather than gossiped.
@@ -114,8 +110,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         address: A,
         died_at: Option<Incarnation>,
     ) -> Option<OutgoingPacket<A>> {
-        let has_capacity = self.outbox.can_fit(RESERVED_OUTBOX_SLOTS.saturating_add(1));
-        if !self.is_alive() || !has_capacity {
+        if !self.is_alive() || !self.can_enqueue_for_update() {
             return None;
         }
         let seq = self.unmatched_ping_seq(target);
