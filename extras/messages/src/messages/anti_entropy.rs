@@ -88,6 +88,7 @@ impl<M: Memory> Messages<M> {
             } else {
                 self.timers.compare_idle_at = self.now.saturating_add(MAX_INTERVAL);
                 self.queue_frame(member, UnencodedFrame::Digest(DigestScope::All));
+                self.forward_time_if_advanced(members);
             }
         }
         if let Some(digests_left) = self.successor.digests_left.checked_sub(1)

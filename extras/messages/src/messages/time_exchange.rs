@@ -3,7 +3,7 @@
 //! Two members exchange their clocks in a Time request and its response. A joining member *fetches*
 //! the time from random peers until one of them has it. A member also *forwards* its time to a new
 //! ring successor, which forwards it in turn if it was behind, so the greater time spreads when a
-//! partition heals. A stable cluster sends no Time frames.
+//! partition heals. An idle, stable cluster sends no Time frames.
 
 use swim_protocol::{CompactDuration, Instant, NodeId};
 
@@ -30,6 +30,8 @@ pub(super) struct TimeExchange {
     uncertain_responses: u8,
     /// The counter that the ring successor has yet to confirm.
     forwarding: Option<u64>,
+    /// The counter in the last Time frame from a ring successor.
+    successor_counter: u64,
     attempts: u8,
     /// No request is sent while this timer runs.
     retry_at: Option<Instant>,
@@ -111,6 +113,7 @@ impl<M: Memory> Messages<M> {
             self.forward_time();
         }
         if self.ring_successor(members) == Some(from) {
+            self.time_exchange.successor_counter = time.counter;
             self.time_exchange.forwarding.take_if(|counter| *counter <= time.counter);
         }
         if self.time_exchange.is_idle() {
@@ -145,6 +148,14 @@ impl<M: Memory> Messages<M> {
     /// Starts an exchange with the ring successor, after which both have the greater time.
     pub(super) fn forward_time(&mut self) {
         self.time_exchange.forwarding = Some(self.lamport.get());
+    }
+
+    /// A successor that does not deliver a broadcast asks for the time only once, and may have
+    /// asked a member that had not delivered it yet.
+    pub(super) fn forward_time_if_advanced(&mut self, members: &dyn Members) {
+        if self.lamport.get() > self.time_exchange.successor_counter && members.is_complete() {
+            self.forward_time();
+        }
     }
 
     pub(super) fn forward_time_to_new_successor(&mut self, members: &dyn Members) {

@@ -46,6 +46,12 @@ fn a_broadcast_is_delivered_once_or_reported_as_missed_in_any_history() {
     println!("{checked_requests} requests had to get a response");
 }
 
+#[test]
+fn a_member_that_asked_for_the_time_before_its_peer_delivered_a_broadcast_catches_up() -> Outcome {
+    let seeds = [2_495_017_268, 2_495_020_455, 2_495_020_724, 2_495_021_826];
+    seeds.into_iter().try_for_each(|seed| History::new(seed).run())
+}
+
 type Outcome = Result<(), String>;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
