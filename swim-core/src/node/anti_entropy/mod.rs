@@ -261,6 +261,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         if self.sync.reply.is_empty() || step >= MAX_STEPS {
+            self.raise_expected_count(members);
             self.close_sync_session(seq);
             return;
         }

@@ -144,6 +144,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.initial_sync = InitialSync::Pending { members };
     }
 
+    /// Also waits for as many members as a peer lists at the end of a reconciliation. One round can
+    /// skip rows, and members that joined later would make up for them in the seed's count.
+    pub(in crate::node) fn raise_expected_count(&mut self, peer_members: u32) {
+        if let InitialSync::Pending { members: Some(expected) } = &mut self.initial_sync {
+            *expected = peer_members.max(*expected);
+        }
+    }
+
     /// Starts waiting for more members on a node that returns to its cluster without a join,
     /// through saved peers or as a restarted seed.
     pub(in crate::node) fn expect_peer_table(&mut self) {

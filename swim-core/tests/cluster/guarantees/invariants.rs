@@ -121,6 +121,15 @@ proptest! {
     }
 }
 
+#[test]
+fn a_later_joiner_does_not_make_up_for_a_member_that_a_sync_has_skipped() -> Result<(), Failure> {
+    let scenario = Scenario::new("invariants", 13_657_541_642_117_911_435, storage::server(256, 0));
+    let mut cluster = Cluster::new(Scenario { checks: CheckLevel::Light, ..scenario });
+    cluster.add_nodes(204);
+    cluster.fill_tables();
+    join_in_a_chain(&mut cluster, 3)
+}
+
 /// Returns servers with [`Config::local`]. Some clusters have a distant or a multi-homed member,
 /// and some are still forming.
 fn setups(members: RangeInclusive<u8>) -> impl Strategy<Value = Setup> {
