@@ -60,14 +60,26 @@ impl Cluster {
     }
 
     /// Returns whether the seeds of three or more processes with one ID form cycles, in which each
-    /// gives way to the next.
+    /// gives way to the next, or whether a member can return the ID to two of them in turn.
     fn can_id_circulate(&self) -> bool {
         let mut nodes: Vec<_> = (0..self.len()).filter(|&node| self.node(node).is_some()).collect();
+        if nodes.iter().any(|&node| self.has_only_copies_as_seeds(node, &nodes)) {
+            return true;
+        }
         while let Some(end) = nodes.iter().position(|&node| self.ends_seed_chain(node, &nodes)) {
             nodes.swap_remove(end);
         }
         let ids = nodes.iter().map(|&node| self.id(node));
         ids.clone().any(|id| ids.clone().filter(|&other| other == id).count() >= 3)
+    }
+
+    /// Returns whether `node`'s seeds among `nodes` are several, but not all, copies of one ID.
+    fn has_only_copies_as_seeds(&self, node: usize, nodes: &[usize]) -> bool {
+        let (seeds, others): (Vec<_>, Vec<_>) =
+            nodes.iter().filter(|&&it| it != node).partition(|&&it| self.has_seed(node, it));
+        let [first, _, ..] = seeds[..] else { return false };
+        let is_copy = |&it: &usize| self.id(it) == self.id(first);
+        seeds.iter().all(is_copy) && others.iter().any(is_copy)
     }
 
     /// Returns whether `node` has none of its copies among `nodes` as a seed, or is a seed of none.
