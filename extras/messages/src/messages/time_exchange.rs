@@ -30,7 +30,7 @@ pub(super) struct TimeExchange {
     uncertain_responses: u8,
     /// The counter that the ring successor has yet to confirm.
     forwarding: Option<u64>,
-    /// The counter in the last Time frame from a ring successor.
+    /// The counter in the last Time frame from the current ring successor.
     successor_counter: u64,
     attempts: u8,
     /// No request is sent while this timer runs.
@@ -153,6 +153,7 @@ impl<M: Memory> Messages<M> {
     /// A successor that does not deliver a broadcast asks for the time only once, and may have
     /// asked a member that had not delivered it yet.
     pub(super) fn forward_time_if_advanced(&mut self, members: &dyn Members) {
+        // In a partial view, the successor can change although the cluster does not.
         if self.lamport.get() > self.time_exchange.successor_counter && members.is_complete() {
             self.forward_time();
         }
@@ -160,9 +161,7 @@ impl<M: Memory> Messages<M> {
 
     pub(super) fn forward_time_to_new_successor(&mut self, members: &dyn Members) {
         self.time_exchange.reset_backoff();
-        // In a partial view, the successor can change although the cluster does not.
-        if self.lamport.get() > 0 && members.is_complete() {
-            self.forward_time();
-        }
+        self.time_exchange.successor_counter = 0;
+        self.forward_time_if_advanced(members);
     }
 }
