@@ -117,6 +117,14 @@ impl RecordInfo {
         Some(Self { kind, timestamp, counter, start, payload_start, end })
     }
 
+    /// Iterates over the records whose headers are in `bytes`, which begin at position `start`.
+    pub(crate) fn read_all(bytes: &[u8], start: u64, log: LogKind) -> impl Iterator<Item = Self> {
+        core::iter::successors(Self::read(bytes, start, log), move |record| {
+            let offset = usize::try_from(record.end.saturating_sub(start)).ok()?;
+            Self::read(bytes.get(offset..)?, record.end, log)
+        })
+    }
+
     /// Returns the length of the record including its header, in bytes.
     pub(crate) const fn len(&self) -> u64 {
         self.end.saturating_sub(self.start)

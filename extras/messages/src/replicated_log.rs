@@ -329,8 +329,8 @@ impl<B: Buffer + ?Sized> Log<B> {
 impl<B: Buffer + ?Sized> Log<B> {
     /// Iterates over the records of which at least the header is stored.
     fn records(&self) -> impl Iterator<Item = RecordInfo> {
-        let first = self.record_at(self.first_position);
-        core::iter::successors(first, |record| self.record_at(record.end))
+        let start = self.first_position;
+        RecordInfo::read_all(self.bytes_from(start), start, self.id.kind)
     }
 
     fn is_record_readable(&self, record: &RecordInfo) -> bool {

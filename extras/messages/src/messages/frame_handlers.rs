@@ -3,13 +3,14 @@
 use swim_protocol::layer::Frame;
 use swim_protocol::{AcceptedPacket, CompactDuration, Instant, NodeId};
 
-use crate::clock::{OwnerClock, Timestamp};
+use crate::clock::{ClockReading, OwnerClock, Timestamp};
 use crate::config::MessagesConfig;
 use crate::delivery_window::Recency;
 use crate::fetch_table::FetchSource;
 use crate::frame::{self, Confirm, Data, Digest, FrameFlags, Have, Pull, PullRequestId, Time};
 use crate::lamport::MAX_COUNTER;
 use crate::log_id::{LogId, LogKind};
+use crate::log_record::RecordInfo;
 use crate::members::Members;
 use crate::outbox::UnencodedFrame;
 use crate::replicated_log::Stage;
@@ -110,11 +111,7 @@ impl<M: Memory> Messages<M> {
             return;
         }
         self.on_announcement_confirmed(members, id, (from, extent.next));
-        // If the frame has waited for this process, it was sent when the stall began at the
-        // earliest.
-        let sent_at = self.now.saturating_sub(members.stall_queueing_delay(self.now));
-        let clock = OwnerClock::from_reading(extent.clock, CompactDuration::ZERO, sent_at);
-        if self.recency(id, clock.age(extent.last_write, self.now)) == Recency::New {
+        if self.announced_recency(members, id, extent.clock, extent.last_write) == Recency::New {
             self.await_broadcasts(id, extent.next);
         }
         let len = extent.next.saturating_sub(extent.first);
@@ -191,9 +188,15 @@ impl<M: Memory> Messages<M> {
         self.on_announcement_confirmed(members, id, (from, end));
         let Some(log) = self.logs.get(id) else { return };
         let (stage, request_id) = (log.stage, data.reply.request_id);
-        // An owner announces bytes as soon as it has written them.
         let is_announcement = request_id == PullRequestId::default();
-        if log.is_delivering || (is_announcement && from == id.owner) {
+        // A relay's announcement can begin within a record. An owner's can be old, because the
+        // owner may have been suspended before sending it.
+        let has_new_record = is_announcement
+            && from == id.owner
+            && RecordInfo::read_all(data.bytes, data.position, id.kind)
+                .map(|record| self.announced_recency(members, id, data.clock, record.timestamp))
+                .any(|recency| recency != Recency::BeforeStart);
+        if log.is_delivering || has_new_record {
             self.await_broadcasts(id, end);
         }
         // The start is in the `Have` of a response, which this frame may have overtaken. A
@@ -219,6 +222,21 @@ impl<M: Memory> Messages<M> {
         if stage != Stage::Oversized {
             self.store_fetched_data(members, id, from, data);
         }
+    }
+
+    /// Returns whether a record is meant for this process, by the clock in the frame that names it.
+    fn announced_recency(
+        &self,
+        members: &dyn Members,
+        id: LogId,
+        reading: ClockReading,
+        written: Timestamp,
+    ) -> Recency {
+        // If the frame has waited for this process, it was sent when the stall began at the
+        // earliest.
+        let sent_at = self.now.saturating_sub(members.stall_queueing_delay(self.now));
+        let clock = OwnerClock::from_reading(reading, CompactDuration::ZERO, sent_at);
+        self.recency(id, clock.age(written, self.now))
     }
 
     /// Records that a log has broadcasts for this node up to `end`.

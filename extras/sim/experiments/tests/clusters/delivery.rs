@@ -52,6 +52,11 @@ fn a_member_that_asked_for_the_time_before_its_peer_delivered_a_broadcast_catche
     seeds.into_iter().try_for_each(|seed| History::new(seed).run())
 }
 
+#[test]
+fn a_later_process_does_not_await_old_broadcasts_that_a_resumed_sender_announces() -> Outcome {
+    History::new(2_495_021_144).run()
+}
+
 type Outcome = Result<(), String>;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
