@@ -19,9 +19,6 @@ use crate::wire::{
     SyncRangeEntry, Update,
 };
 
-/// Typical length of an encoded row with an IPv4 address and no metadata, in bytes.
-pub(super) const TYPICAL_ROW_LEN: usize = 24;
-
 /// Maximum number of items in one reply, unless the storage sets a lower limit. Excess items are
 /// dropped, and the next reconciliation finds those differences again.
 const MAX_REPLY_ITEMS: usize = 512;
@@ -175,8 +172,8 @@ impl<S: Storage> ReplyBuilder<S> {
         let remaining = writer.remaining();
         let rows = self.items.as_slice().iter().filter(|it| matches!(it, ReplyItem::SendRow(_)));
         let rows_to_send = rows.count().saturating_sub(first.is_some().into());
-        let all_fit = rows_to_send.saturating_mul(TYPICAL_ROW_LEN) <= remaining;
-        let deferred_len = self.deferred_ranges_len(0, all_fit).min(remaining / 2);
+        // Rows vary in length, so any range may turn out not to fit.
+        let deferred_len = self.deferred_ranges_len(0, false).min(remaining / 2);
         // If there are rows to send, limit row requests to half of the remaining space. Otherwise
         // the requests could crowd out the rows, and the peer would have to ask for them again.
         reserve_bytes(writer, if rows_to_send > 0 { remaining / 2 } else { deferred_len });

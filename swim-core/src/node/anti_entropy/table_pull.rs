@@ -9,13 +9,15 @@
 
 use crate::address::Address;
 use crate::node::Node;
-use crate::node::anti_entropy::reconcile::TYPICAL_ROW_LEN;
 use crate::node::anti_entropy::sync_schedule::{PageOutcome, SyncKind, SyncPeer, SyncSession};
 use crate::node::anti_entropy::{at_least_min_datagram_len, to_sync_peer};
 use crate::node::packets::outbox::{Body, OutgoingPacket};
 use crate::node::packets::receive::PacketContext;
 use crate::storage::{Counter, MAX_SYNC_SESSIONS, Storage};
 use crate::wire::{Busy, Cookie, Message, Page, Pull};
+
+/// Typical length of an encoded row with an IPv4 address and no metadata, in bytes.
+const TYPICAL_ROW_LEN: usize = 24;
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Downloads the whole member table, requesting one part from `peer` and the other parts from

@@ -99,3 +99,21 @@ fn a_session_between_equal_tables_takes_two_packets() {
     assert_eq!(pair.traffic.packets, 2);
     assert!(pair.traffic.bytes < 200);
 }
+
+#[test]
+fn one_session_fetches_a_hundred_missing_rows_whatever_their_length() {
+    let is_incomplete = |&seed: &u32| {
+        let metadata = vec![0; seed as usize % 50];
+        let ids = random_ids(200, &mut Rng::new(seed.into())).into_iter();
+        let records: Vec<_> =
+            ids.map(|id| Record { metadata: metadata.clone(), ..Record::new(id) }).collect();
+        let side = |local: usize, known: usize| {
+            let mut side = Side::new(Growable::new(256, 64), &records[local], 1_232);
+            records[..known].iter().for_each(|record| side.know(record));
+            side
+        };
+        let mut pair = Pair::new(side(0, 100), side(1, 200));
+        pair.session(seed, || false) != SessionEnd::Finished || !pair.is_equal()
+    };
+    assert_eq!((0..200).filter(is_incomplete).count(), 0);
+}

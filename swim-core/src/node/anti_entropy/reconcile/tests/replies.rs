@@ -97,7 +97,7 @@ fn requests_take_half_of_the_space_if_there_are_rows_to_send() {
         reply_to(&[SyncRangeEntry::Hashes(SortKeyRange::ALL, HashList::new(&hashes))], &side, 127)
     };
     assert_eq!(reply(0), Content { rows: 2, wanted: 10, described: 0, named: 1 });
-    assert_eq!(reply(10), Content { wanted: 22, ..Content::default() });
+    assert_eq!(reply(10), Content { wanted: 21, named: 1, ..Content::default() });
 }
 
 /// Returns the reply, in a packet of `len` bytes, to a peer that differs in `ranges` ranges of
