@@ -25,7 +25,7 @@ use crate::scenario::{SimAddress, SimNode};
 const MAX_BYTES_PER_SECOND: u64 = 50_000;
 /// A frozen node that resumes responds at once to every request in its backlog, with up to three
 /// times its size. If the node has been replaced, each response earns a JoinRequired, to which it
-/// responds too.
+/// responds too. Likewise, a sender that must be admitted again does so once for each request.
 const BACKLOG_FACTOR: u64 = 2 * 3;
 
 /// What has been observed of each node.
@@ -46,8 +46,8 @@ struct Observed {
     may_withhold: bool,
     /// The bytes that the node had sent at the last check.
     sent: u64,
-    /// The bytes that the node had not yet read at the last two checks. If it resumes just before a
-    /// check, its second responses come after that check.
+    /// The unread bytes to or from the node at the last two checks. If a node resumes just before a
+    /// check, the second responses come after that check.
     backlogs: [u64; 2],
 }
 
