@@ -232,11 +232,12 @@ impl<M: Memory> Messages<M> {
             self.run_expiry_sweep(members);
         }
         self.expire_direct_messages(members);
+        // Abandoning a fetch can make an announcement due.
+        self.retransmit_requests(members);
         if self.timers.announce_at.is_some_and(|at| at <= now) {
             self.send_announcements(members);
         }
         self.retransmit_announcements(members);
-        self.retransmit_requests(members);
         self.time_exchange.handle_timeout(now);
         if self.timers.anti_entropy_at.is_some_and(|at| at <= now) {
             self.run_anti_entropy(members);

@@ -171,12 +171,14 @@ proptest! {
     #![proptest_config(random_cases(50, FAILURES))]
 
     #[test]
-    fn a_broadcast_reaches_partial_views_after_any_schedule(mut schedule in schedules(13..=29)) {
+    fn a_broadcast_reaches_partial_views_after_any_schedule(
+        mut schedule in schedules(13..=29)
+            .prop_filter("a LAN", |it| !matches!(it.setup.preset, Preset::Wan | Preset::Radio)),
+    ) {
         schedule.setup.rows = 12;
         schedule.setup.machines = Machines::Devices;
         // The wait for the broadcast is that of a LAN with full-size datagrams.
         schedule.setup.mixed_datagrams = None;
-        prop_assume!(!matches!(schedule.setup.preset, Preset::Wan | Preset::Radio));
         broadcast_after_schedule(&schedule)?;
     }
 }
