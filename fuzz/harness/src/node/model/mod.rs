@@ -34,7 +34,7 @@ use swim_protocol::error::PacketError;
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::{
     Ack, DigestComparison, Header, KnownTargetState, Message, NackReason, Packet, Ping,
-    ReceiverBinding,
+    PingRequest, ReceiverBinding,
 };
 use swim_protocol::{
     Config, Event, Incarnation, Instant, Label, Lifecycle, Node, NodeId, Stats, Status, Transmit,
@@ -223,8 +223,8 @@ pub(super) struct Model {
     sleep_until: Option<Micros>,
     /// The sum of the node's sleeps since its rows last became stale.
     slept: Micros,
-    /// The sequence number of the latest ID check.
-    id_check_seq: Option<u32>,
+    /// The relayed ping of the latest ID check.
+    id_check: Option<PingRequest<Addr>>,
     last_input_at: Micros,
     stall_ended_at: Micros,
 
@@ -272,7 +272,7 @@ impl Model {
             is_active: true,
             sleep_until: None,
             slept: 0,
-            id_check_seq: None,
+            id_check: None,
             last_input_at: 0,
             stall_ended_at: 0,
             members: BTreeMap::new(),
@@ -343,7 +343,7 @@ impl Model {
         }
         let Input::Packet { packet, .. } = step.input else { return None };
         if let Some(Message::Nack(nack)) = packet.message
-            && self.id_check_seq == Some(nack.seq)
+            && self.id_check.is_some_and(|request| request.seq == nack.seq)
         {
             return Some("the node wins an ID check");
         }
@@ -365,7 +365,7 @@ impl Model {
             if let Some(Message::PingRequest(request)) = packet.message
                 && request.target == LOCAL.id()
             {
-                self.id_check_seq = Some(request.seq);
+                self.id_check = Some(request);
             }
             self.sent.push(Sent {
                 to: transmit.to,
@@ -527,7 +527,13 @@ impl Model {
 
     /// Expects an ack, unless the ping may be meant for another process with this node's ID.
     fn handle_ping(&mut self, ping: Ping, from: Addr, packet: &Packet<'_, Addr>) {
-        if ping.known_state.is_none_or(|known| known.incarnation == self.incarnation) {
+        // A copy can have the same incarnation as the node.
+        let rival = self.id_check.and_then(|request| request.known_state).map(|it| it.incarnation);
+        let is_for_node = ping.known_state.is_none_or(|known| {
+            let accuses_rival = known.status != Status::Alive && rival == Some(known.incarnation);
+            known.incarnation == self.incarnation && !accuses_rival
+        });
+        if is_for_node {
             self.expect("Probe stages: ack", &|sent| {
                 sent.to == from
                     && matches!(sent.message, Some(Message::Ack(it)) if it.seq == ping.seq)
