@@ -14,6 +14,9 @@ use swim_protocol::{
 /// A metadata limit that is larger than any fuzzer input.
 const MAX_METADATA_LEN: usize = 4_096;
 
+/// Enough turns for a second request, because the offer for the input can displace the first.
+const MAX_DISCOVERY_TURNS: usize = 16;
+
 /// Parses `bytes` as a packet with each address type, as a discovery broadcast, as member metadata,
 /// and as a key file.
 ///
@@ -25,25 +28,51 @@ pub fn fuzz_parsers(bytes: &[u8]) {
     check_packet_round_trip::<u16>(bytes);
     check_address_type_parity(bytes);
     check_inspection(bytes);
-    check_unsolicited_discovery(bytes);
+    check_discovery(bytes);
     check_tags(NodeId::new(1), bytes);
     if let Ok(text) = str::from_utf8(bytes) {
         check_key_file(text);
     }
 }
 
-/// Checks that a discovery broadcast never adds a seed to a node that has not sent a discovery
-/// request.
-fn check_unsolicited_discovery(bytes: &[u8]) {
-    // Avoid the cost of creating a node for inputs that are not discovery packets.
+/// Checks that a discovery broadcast adds no seed to a node that has not sent a request, and that
+/// it does not keep two nodes from finding each other afterwards.
+fn check_discovery(bytes: &[u8]) {
+    // Avoid the cost of creating nodes for inputs that are not discovery packets.
     if !Discovery::<SocketAddr>::is_discovery(bytes) {
         return;
     }
-    let identity = Identity::new(NodeId::new(1), SocketAddr::from(([10, 0, 0, 1], 7_946)));
-    let now = Instant::ZERO;
-    let mut node = Node::new(identity, Config::lan(), Growable::new(2, 0), 1, now).expect("a node");
-    Discovery::new(now).handle_datagram(&mut node, bytes, now);
-    assert_eq!(node.seeds().count().missing, 0);
+    let mut now = Instant::ZERO;
+    let [mut near, mut far] = [1, 2].map(|number: u8| {
+        let address = SocketAddr::from(([10, 0, 0, number], 7_946));
+        let identity = Identity::new(NodeId::new(number.into()), address);
+        let node = Node::new(identity, Config::lan(), Growable::new(2, 0), number.into(), now);
+        let mut node = node.expect("a node");
+        let mut discovery = Discovery::new(now);
+        discovery.handle_datagram(&mut node, bytes, now);
+        assert!(!sends_join(&mut node, now));
+        (node, discovery)
+    });
+    let mut buffer = [0; 64];
+    for _ in 0..MAX_DISCOVERY_TURNS {
+        let (sender, sending) = &mut near;
+        let (receiver, receiving) = &mut far;
+        now = now.max(sending.poll_timeout(sender).min(receiving.poll_timeout(receiver)));
+        while let Some(len) = sending.poll_transmit(sender, now, &mut buffer) {
+            receiving.handle_datagram(receiver, &buffer[..len], now);
+        }
+        if sends_join(receiver, now) {
+            return;
+        }
+        core::mem::swap(&mut near, &mut far);
+    }
+    panic!("neither node has discovered the other");
+}
+
+/// A node without peers sends nothing else. `Seeds::count` would not show a discovered seed.
+fn sends_join(node: &mut Node<SocketAddr, Growable>, now: Instant) -> bool {
+    node.handle_timeout(now);
+    node.poll_transmit(now, &mut [0; 1_400]).is_some()
 }
 
 /// Checks that the public decoder prints one line for each frame, whatever text the packet holds.
