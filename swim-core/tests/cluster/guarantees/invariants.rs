@@ -122,7 +122,7 @@ proptest! {
 }
 
 #[test]
-fn a_later_joiner_does_not_make_up_for_a_member_that_a_sync_has_skipped() -> Result<(), Failure> {
+fn a_chain_of_joiners_gets_all_of_two_hundred_members() -> Result<(), Failure> {
     let scenario = Scenario::new("invariants", 13_657_541_642_117_911_435, storage::server(256, 0));
     let mut cluster = Cluster::new(Scenario { checks: CheckLevel::Light, ..scenario });
     cluster.add_nodes(204);

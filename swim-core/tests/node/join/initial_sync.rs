@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swim_protocol::Config;
-use swim_protocol::wire::{Busy, Message, TableCoverage};
+use swim_protocol::wire::{Busy, Message, SyncReply, TableCoverage, Welcome};
 
 use crate::harness::*;
 
@@ -52,6 +52,30 @@ fn a_node_that_rejoins_waits_for_the_members_that_it_has_missed() {
             world.run(10);
         }
         assert!(world.node(A).is_synchronized());
+    }
+}
+
+#[test]
+fn a_later_joiner_does_not_make_up_for_a_member_that_a_sync_has_skipped() {
+    for peer_members in [3, 4] {
+        let mut world = alone_with(Config::lan(), &[B]);
+        world.add_stub(B);
+        world.join(A, B);
+        let request = world.next(|sent| matches!(sent.message(), Some(Message::Join(_))));
+        let Some(Message::Join(join)) = request.message() else { unreachable!() };
+        let table = TableCoverage::Complete;
+        let welcome = Welcome { seq: join.seq, members: 3, cookie: 0, table };
+        world.inject(A, B, Some(Message::Welcome(welcome)), &[]).unwrap();
+        let request = world.next(|sent| matches!(sent.message(), Some(Message::Sync(_))));
+        let Some(Message::Sync(sync)) = request.message() else { unreachable!() };
+        world.inject(A, B, None, &[alive(D, 1)]).unwrap();
+        // The outdated record makes the reconciliation take a second round trip.
+        for (step, updates) in [(1, &[alive(D, 0)][..]), (3, &[])] {
+            let reply = SyncReply { seq: sync.seq, step, members: peer_members, max_len: 1_400 };
+            world.inject(A, B, Some(Message::SyncReply(reply)), updates).unwrap();
+        }
+        assert_eq!(world.node(A).live_count(), 3);
+        assert_eq!(world.node(A).is_synchronized(), peer_members == 3);
     }
 }
 
