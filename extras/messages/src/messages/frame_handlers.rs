@@ -191,12 +191,12 @@ impl<M: Memory> Messages<M> {
         let is_announcement = request_id == PullRequestId::default();
         // A relay's announcement can begin within a record. An owner's can be old, because the
         // owner may have been suspended before sending it.
-        let has_new_record = is_announcement
-            && from == id.owner
-            && RecordInfo::read_all(data.bytes, data.position, id.kind)
+        let has_new_record = || {
+            RecordInfo::read_all(data.bytes, data.position, id.kind)
                 .map(|record| self.announced_recency(members, id, data.clock, record.timestamp))
-                .any(|recency| recency != Recency::BeforeStart);
-        if log.is_delivering || has_new_record {
+                .any(|recency| recency != Recency::BeforeStart)
+        };
+        if log.is_delivering || (is_announcement && from == id.owner && has_new_record()) {
             self.await_broadcasts(id, end);
         }
         // The start is in the `Have` of a response, which this frame may have overtaken. A
