@@ -33,6 +33,7 @@ exemptions! {
     BrokenLinks = "Broken links",
     NewPeer = "New peer",
     DistantDevice = "Distant device",
+    MissedGossip = "Missed gossip",
     ReturnTime = "Return time",
     EarlyDeath = "Early death",
     EarlierIsolation = "Earlier isolation",

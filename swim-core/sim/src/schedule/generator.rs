@@ -100,6 +100,7 @@ impl Generator {
             60..80 => Setup { members: self.within(8..=11), rows: self.within(3..=7), ..small },
             80..87 => Setup { members: self.within(30..=40), ..servers },
             87 => Setup { members: self.within(41..=120), ..servers },
+            88 => Setup { members: self.within(40..=60), rows: self.within(16..=32), ..small },
             _ => small,
         }
     }

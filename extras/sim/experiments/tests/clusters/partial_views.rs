@@ -9,8 +9,8 @@ use swim_extras_sim::{Layers, MessageEventKind, Messaging};
 use swim_protocol::Config;
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_sim::{
-    CheckLevel, Cluster, Failure, Link, Machines, Preset, Scenario, Schedule, schedules, storage,
-    test_rng_seeds,
+    CheckLevel, Cluster, Exemption, Failure, Link, Machines, Preset, Scenario, Schedule, schedules,
+    storage, test_rng_seeds,
 };
 use swim_test_support::random_cases;
 
@@ -179,7 +179,7 @@ proptest! {
         schedule.setup.machines = Machines::Devices;
         // The wait for the broadcast is that of a LAN with full-size datagrams.
         schedule.setup.mixed_datagrams = None;
-        broadcast_after_schedule(&schedule)?;
+        broadcast_after_schedule(&schedule, |_| {})?;
     }
 }
 
@@ -187,13 +187,16 @@ proptest! {
 fn a_broadcast_reaches_partial_views_after_the_schedules_that_once_failed() -> Outcome {
     for file in fs::read_dir(SAVED_SCHEDULES).unwrap() {
         let text = fs::read_to_string(file.unwrap().path()).unwrap();
-        broadcast_after_schedule(&text.parse().unwrap())?;
+        // The exemption would hide a sweep that starts too late.
+        let revoke = |cluster: &mut Cluster| cluster.revoke(Exemption::MissedGossip);
+        broadcast_after_schedule(&text.parse().unwrap(), revoke)?;
     }
     Ok(())
 }
 
-fn broadcast_after_schedule(schedule: &Schedule) -> Outcome {
+fn broadcast_after_schedule(schedule: &Schedule, prepare: fn(&mut Cluster)) -> Outcome {
     let mut cluster = schedule.run_with(|cluster| {
+        prepare(cluster);
         Layers::default().with_embedded_messaging().install(cluster);
     })?;
     let members: Vec<_> = cluster.live_nodes().collect();
