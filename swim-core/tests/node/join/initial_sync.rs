@@ -70,8 +70,8 @@ fn a_later_joiner_does_not_make_up_for_a_member_that_a_sync_has_skipped() {
         let Some(Message::Sync(sync)) = request.message() else { unreachable!() };
         world.inject(A, B, None, &[alive(D, 1)]).unwrap();
         // The outdated record makes the reconciliation take a second round trip.
-        for (step, updates) in [(1, &[alive(D, 0)][..]), (3, &[])] {
-            let reply = SyncReply { seq: sync.seq, step, members: peer_members, max_len: 1_400 };
+        for (step, members, updates) in [(1, 3, &[alive(D, 0)][..]), (3, peer_members, &[])] {
+            let reply = SyncReply { seq: sync.seq, step, members, max_len: 1_400 };
             world.inject(A, B, Some(Message::SyncReply(reply)), updates).unwrap();
         }
         assert_eq!(world.node(A).live_count(), 3);
