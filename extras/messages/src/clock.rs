@@ -102,6 +102,25 @@ impl OwnerClock {
         (combined.error() <= max_error).then_some(combined)
     }
 
+    /// Extends this estimate, which was right at `from`, to records that were written up to `to`.
+    /// [`age`](Self::age) allows only for the drift since a record was written.
+    ///
+    /// Returns `None` if the error would grow beyond `max_error`.
+    pub(crate) fn extrapolated(
+        self,
+        from: Timestamp,
+        to: Timestamp,
+        max_error: CompactDuration,
+    ) -> Option<Self> {
+        let elapsed = unsigned(to.as_micros().saturating_sub(from.as_micros()));
+        let drift = signed(elapsed / DRIFT_DIVISOR);
+        let widened = Self {
+            min_offset: self.min_offset.saturating_sub(drift),
+            max_offset: self.max_offset.saturating_add(drift),
+        };
+        (widened.error() <= max_error).then_some(widened)
+    }
+
     /// Returns `true` if the delay that `sample` allows for explains why it is behind this
     /// estimate.
     pub(crate) fn is_consistent_with(self, sample: Self) -> bool {
@@ -194,5 +213,18 @@ mod tests {
             clock.followed_by(sample(step * 1_000, step * 1_100, 0), MAX_ERROR)
         };
         assert_eq!((1..10).try_fold(sample(100, 100, 0), follow), None);
+    }
+
+    #[test]
+    fn an_extrapolated_estimate_allows_for_the_drift_of_an_idle_log() {
+        let known = sample(7, 7, 0);
+        let written = Timestamp(10_000);
+        let clock = known.extrapolated(Timestamp(0), written, MAX_ERROR).unwrap();
+        // The owner's 100 s have taken 90 ms less or more on the local clock.
+        for written_at in [99_917, 100_097] {
+            let age = clock.age(written, at(written_at + 1_000));
+            assert!((age.min..=age.max).contains(&CompactDuration::from_secs(1)), "{age:?}");
+        }
+        assert_eq!(known.extrapolated(Timestamp(0), Timestamp(360_000), MAX_ERROR), None);
     }
 }

@@ -25,7 +25,9 @@
 //!    packet adds at most 0.5 s per hop (2 s on devices), or 8 s if all responses are slow.
 //! 5. A report without a loss follows only an absence beyond the retention period, or an eviction
 //!    by this member or, while it was absent, by a peer.
-//! 6. The limits of a member's [`Memory`] end in a report, never in silence or a second delivery.
+//! 6. The limits of a member's [`Memory`] end in a report, not in silence or a second delivery.
+//!    The exception is a packet that the network delays after its sender's clock has drifted for a
+//!    long time: a member that has evicted that sender's log can then deliver the broadcast again.
 //!
 //! This assumes a new secret for each process, round trips below 8 s, clock rates that differ by
 //! less than 0.1 %, and clocks that keep running while a process is suspended.

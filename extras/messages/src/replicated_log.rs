@@ -276,6 +276,10 @@ impl<B: Buffer + ?Sized> Log<B> {
 
 /// Ages and expiry.
 impl<B: Buffer + ?Sized> Log<B> {
+    pub(crate) fn last_write(&self) -> Timestamp {
+        self.last_write
+    }
+
     /// Returns the age of the newest record.
     pub(crate) fn idle_time(&self, now: Instant) -> Age {
         self.clock.age(self.last_write, now)

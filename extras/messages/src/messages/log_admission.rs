@@ -102,10 +102,26 @@ impl<M: Memory> Messages<M> {
             && time <= self.response_limit(members, from, id)
         {
             Some(OwnerClock::from_reading(reading, time, self.now))
+        } else if stall > CompactDuration::ZERO {
+            self.extrapolate_clock(id, reading, response_time.unwrap_or(stall))
         } else {
-            self.follow_clock(id, reading, response_time.unwrap_or(stall))
+            self.follow_clock(id, reading, response_time.unwrap_or(CompactDuration::ZERO))
         };
         clock.and_then(|clock| self.logs.update_remote_log(id, |log| log.clock = clock)).is_some()
+    }
+
+    /// Returns the clock of a log after a frame that may have waited for up to `delay` during a
+    /// stall. The wait hides how far the clock has drifted since the log's previous record.
+    fn extrapolate_clock(
+        &self,
+        id: LogId,
+        reading: ClockReading,
+        delay: CompactDuration,
+    ) -> Option<OwnerClock> {
+        let log = self.logs.get_readable(id)?;
+        let clock = log.clock.extrapolated(log.last_write(), reading.now, MAX_CLOCK_ERROR)?;
+        let delayed = OwnerClock::from_reading(reading, delay, self.now);
+        clock.is_consistent_with(delayed).then_some(clock)
     }
 
     /// Returns the clock of a log after a frame that is no prompt response, or `None` if the frame

@@ -57,6 +57,11 @@ fn a_later_process_does_not_await_old_broadcasts_that_a_resumed_sender_announces
     History::new(2_495_021_144).run()
 }
 
+#[test]
+fn a_resumed_relay_with_a_drifted_clock_causes_no_second_delivery() -> Outcome {
+    History::new(771_628_030).run()
+}
+
 type Outcome = Result<(), String>;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -140,9 +145,7 @@ impl History {
             self.wait(Duration::from_millis(pause))?;
             self.record_lone_members();
         }
-        self.end_faults()?;
-        let members: Vec<_> = self.cluster.live_nodes().collect();
-        self.wait(3 * RETENTION)?;
+        let members = self.settle(3 * RETENTION)?;
         self.check_clocks_caught_up(&members)?;
         // An idle log that only one member has kept is found by anti-entropy alone, which asks one
         // random member a minute.
@@ -241,9 +244,7 @@ impl History {
 
     /// A layer that reported every message as missed would keep the guarantee, but fail here.
     fn check_prompt_delivery(&mut self) -> Outcome {
-        self.end_faults()?;
-        let members: Vec<_> = self.cluster.live_nodes().collect();
-        self.wait(45 * SECOND)?;
+        let members = self.settle(45 * SECOND)?;
         self.check_clocks_caught_up(&members)?;
         if self.memory != Memory::Heap || self.cluster.network.link.loss_permille > 20 {
             return Ok(());
@@ -374,7 +375,7 @@ impl History {
     /// off too.
     fn record_lone_members(&mut self) {
         for node in 0..self.cluster.len() {
-            if self.cluster.node(node).is_some_and(|it| it.live_count() <= 1) {
+            if self.cluster.node(node).is_some_and(|it| it.is_alone()) {
                 self.model.record_fault(node, self.cluster.now(), true);
             }
         }
@@ -391,6 +392,15 @@ impl History {
     fn apply_partitions(&mut self) {
         let groups: Vec<_> = self.partitions.iter().map(|(group, _)| &group[..]).collect();
         self.cluster.network.partition(&groups);
+    }
+
+    /// Runs without faults for `duration`, and returns the processes that were members both before
+    /// and after it. An ID with several copies can still change hands in that time.
+    fn settle(&mut self, duration: Duration) -> Result<Vec<usize>, String> {
+        self.end_faults()?;
+        let before: Vec<_> = self.cluster.live_nodes().collect();
+        self.wait(duration)?;
+        Ok(self.cluster.live_nodes().filter(|node| before.contains(node)).collect())
     }
 
     /// Waits for all faults to end, and for the members to become one cluster.
