@@ -7,6 +7,7 @@ use arbitrary::{Arbitrary, Unstructured};
 use serde::{Deserialize, Serialize};
 
 use super::liveness::Trial;
+use super::liveness::cluster_events;
 use crate::cluster::Cluster;
 use crate::exemption::Exemption;
 use crate::failure::Failure;
@@ -74,12 +75,17 @@ impl Cluster {
     }
 
     /// Returns whether `node`'s seeds among `nodes` are several, but not all, copies of one ID.
+    /// The nodes that join through `node` can play the part of seeds.
     fn has_only_copies_as_seeds(&self, node: usize, nodes: &[usize]) -> bool {
-        let (seeds, others): (Vec<_>, Vec<_>) =
-            nodes.iter().filter(|&&it| it != node).partition(|&&it| self.has_seed(node, it));
-        let [first, _, ..] = seeds[..] else { return false };
-        let is_copy = |&it: &usize| self.id(it) == self.id(first);
-        seeds.iter().all(is_copy) && others.iter().any(is_copy)
+        [false, true].into_iter().any(|with_joiners| {
+            let is_contact =
+                |&it: &usize| self.has_seed(node, it) || (with_joiners && self.has_seed(it, node));
+            let (contacts, others): (Vec<_>, Vec<_>) =
+                nodes.iter().copied().filter(|&it| it != node).partition(is_contact);
+            let [first, _, ..] = contacts[..] else { return false };
+            let is_copy = |&it: &usize| self.id(it) == self.id(first);
+            contacts.iter().all(is_copy) && others.iter().any(is_copy)
+        })
     }
 
     /// Returns whether `node` has none of its copies among `nodes` as a seed, or is a seed of none.
@@ -115,7 +121,7 @@ impl Cluster {
         self.take_events();
         self.run_for(30 * self.limits.interval)?;
         self.expect("nothing changes", self.repair_count() == before)?;
-        let is_silent = self.events().iter().all(|it| it.event.member().is_none());
+        let is_silent = cluster_events(self).all(|it| it.event.member().is_none());
         self.expect("nothing is reported", is_silent)
     }
 

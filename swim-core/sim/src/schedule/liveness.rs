@@ -472,7 +472,7 @@ struct StatTotals {
 }
 
 /// Returns the events since the last check.
-fn cluster_events(cluster: &Cluster) -> impl Iterator<Item = &NodeEvent> {
+pub(super) fn cluster_events(cluster: &Cluster) -> impl Iterator<Item = &NodeEvent> {
     cluster.events().iter().filter(|it| {
         !matches!(it.event, Event::Warning(Warning::ClockBehind { .. }))
             || !cluster.grants(Exemption::ClockWarning)
