@@ -126,6 +126,25 @@ fn new_nodes_join_through_a_device() -> Outcome {
     Ok(())
 }
 
+/// Within each group, all digests are equal, and the device does not gossip the members it adds.
+#[test]
+fn groups_that_share_only_a_device_merge() -> Outcome {
+    let name = "groups_that_share_only_a_device_merge";
+    let (device, other_group) = (FULL, FULL + 1..2 * FULL);
+    for seed in test_rng_seeds(1..4) {
+        let mut cluster = settled(name, seed, (1, 0))?;
+        for node in other_group.clone() {
+            let id = cluster.random_id();
+            cluster.add_node_with_storage(id, storage::server(64, 16));
+            cluster.join(node, other_group.start);
+        }
+        cluster.run_for(20 * SECOND)?;
+        cluster.join(device, other_group.start);
+        cluster.expect_within(120 * SECOND, "the groups merge", Cluster::all_tables_agree)?;
+    }
+    Ok(())
+}
+
 /// Most devices do not know the suspect, and some accusers are devices.
 #[test]
 fn a_crash_in_a_cluster_with_devices_is_detected_by_all() -> Outcome {

@@ -181,7 +181,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             // relays.
             self.detector.witnesses.record_response(target);
             self.table.track_changed_member(target);
-            self.follow_up_probe_ack(ack, context);
+            self.follow_up_probe_ack(acked, ack, context);
         }
         self.record_acked_probe(acked);
         if acked.is_late {
@@ -201,9 +201,14 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Sends this node's record to the target of a probe that lacks it, or starts an exchange.
-    fn follow_up_probe_ack(&mut self, ack: &Ack, context: &PacketContext<'_, A>) {
-        let target = context.packet.header.sender;
-        let is_exchange = self.poll_exchange(ack, target, context.from);
+    fn follow_up_probe_ack(
+        &mut self,
+        acked: MatchedProbeAck,
+        ack: &Ack,
+        context: &PacketContext<'_, A>,
+    ) {
+        let target = acked.target.id;
+        let is_exchange = self.poll_exchange(acked, ack, context.from);
         let Some(to) = self.follow_up_address(context) else { return };
         if !self.is_alive() {
             return;

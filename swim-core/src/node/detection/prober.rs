@@ -162,6 +162,8 @@ pub(crate) struct MatchedProbeAck {
     /// The record that was probed.
     pub target: RecordVersion,
     pub ack_source: AckSource,
+    /// Whether the ack is for the first ping of a regular probe. No other ping carries a digest.
+    pub is_for_regular_ping: bool,
     /// Whether the ack arrived after the probe had already failed.
     pub is_late: bool,
     /// Whether the first stage had ended, and no relay had responded.
@@ -259,6 +261,7 @@ impl<L: Limits> Prober<L> {
         let acked = MatchedProbeAck {
             target: probe.target,
             ack_source: probe.ack_source(seq, sender, now)?,
+            is_for_regular_ping: !probe.is_unscheduled && seq == first_ping_seq(seq),
             is_late: !probe.is_active(),
             was_first_stage_silent: probe.was_first_stage_silent(),
         };
