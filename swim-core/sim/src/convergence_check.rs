@@ -20,6 +20,8 @@ const MAX_RESUME_TIME: Duration = Duration::from_secs(3_600);
 const POLLS_PER_INTERVAL: u32 = 10;
 /// How long the member tables must stay equal to count as settled.
 const MIN_STABLE_INTERVALS: u32 = 3;
+/// Exchanges go to random peers. This is the time for twenty with each, 16 probes apart.
+const FILL_INTERVALS_PER_MEMBER: u32 = 320;
 
 /// The times from which the limit for convergence counts.
 struct Wait {
@@ -128,10 +130,19 @@ impl Cluster {
             let is_in_time = self.time_since(wait.started_at) < self.max_search_time();
             self.expect("a lost peer is found in time", is_in_time)?;
         }
-        let limit = self.limits.convergence;
+        let members = self.live_nodes().count();
+        let mut limit = self.limits.convergence;
+        if !self.live_nodes().all(|node| self.table_can_hold(node, members)) {
+            limit += self.max_fill_time();
+        }
         let is_in_time = self.time_since(wait.started_at) < limit
             || (self.time_since(wait.searched_at) < limit && self.grants(Exemption::Search));
         self.expect("all member tables are equal in time", is_in_time)
+    }
+
+    /// Returns how long a table may take to find a member that only partial views list.
+    pub(super) fn max_fill_time(&self) -> Duration {
+        FILL_INTERVALS_PER_MEMBER * self.live_nodes().count() as u32 * self.limits.interval
     }
 
     /// Once its tombstones have expired, a node pings its lost peers in turn, with 50 % jitter.

@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use arbitrary::{Arbitrary, Unstructured};
 use serde::{Deserialize, Serialize};
 
-use super::liveness::Trial;
-use super::liveness::cluster_events;
+use super::liveness::{Trial, cluster_events};
 use crate::cluster::Cluster;
 use crate::exemption::Exemption;
 use crate::failure::Failure;

@@ -15,8 +15,6 @@ use crate::scenario::{SimAddress, SimNode};
 
 /// A larger table compares a new member with only a sample of its rows.
 const MAX_COMPARED_ROWS: usize = 48;
-/// Exchanges go to random peers. This is the time for twenty with each, 16 probes apart.
-const FILL_INTERVALS_PER_MEMBER: u32 = 320;
 
 impl Cluster {
     /// Ends all faults, and runs until every table is current and has no row to spare for a member
@@ -28,10 +26,8 @@ impl Cluster {
             let mut rows = cluster.live_nodes().flat_map(|node| cluster.live_rows(node));
             rows.all(|listed| cluster.process_with_record(&listed).is_some())
         })?;
-        let members = self.live_nodes().count() as u32;
-        let limit = FILL_INTERVALS_PER_MEMBER * members * self.limits.interval;
         self.expect_within(
-            limit,
+            self.max_fill_time(),
             "a table with a free row lists what its peers list",
             |cluster| cluster.live_nodes().all(|node| cluster.is_filled(node)),
         )?;
