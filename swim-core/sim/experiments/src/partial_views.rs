@@ -1,9 +1,10 @@
 //! `swim-sim partial-views`: a fleet of devices whose member tables are smaller than the cluster.
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 
-use swim_protocol::Event;
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
+use swim_protocol::{Event, Node};
 use swim_sim::{Cluster, Failure, Link, OverlayGraph, storage};
 
 use crate::common_options::{ExperimentDefaults, parse_duration};
@@ -185,11 +186,15 @@ impl Fleet {
         self.testbed.start_measuring_traffic();
         let survivors = self.testbed.cluster.live_nodes().count();
         let mut connected_after = None;
+        let mut removed_after = None;
         for elapsed in (1..=MINUTE.as_secs()).map(Duration::from_secs) {
             self.testbed.run_for(SECOND)?;
             let graph = OverlayGraph::from_cluster(&self.testbed.cluster);
             let connected = graph.largest_strong_component_size();
             connected_after = (connected == survivors).then(|| connected_after.unwrap_or(elapsed));
+            if removed_after.is_none() && !self.lists_crashed_member() {
+                removed_after = Some(elapsed);
+            }
             if elapsed == DEADLINE {
                 self.record_share("connected after 30 s", connected, survivors);
             }
@@ -201,7 +206,19 @@ impl Fleet {
         }
         self.testbed.stop_measuring_traffic();
         self.measurements.push(Measurement::from_duration("all connected", connected_after));
+        if survivors < self.testbed.cluster.len() {
+            self.measurements.push(Measurement::from_duration("all removed", removed_after));
+        }
         Ok(())
+    }
+
+    /// Returns whether any survivor still lists a crashed member as live.
+    fn lists_crashed_member(&self) -> bool {
+        let cluster = &self.testbed.cluster;
+        let survivors = || cluster.live_nodes().filter_map(|node| cluster.node(node));
+        let running: BTreeSet<_> = survivors().map(Node::id).collect();
+        let mut members = survivors().flat_map(Node::members);
+        members.any(|member| member.status.is_live() && !running.contains(&member.id))
     }
 
     fn measure_crashes(&mut self) -> Result<(), Failure> {
