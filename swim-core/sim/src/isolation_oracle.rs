@@ -7,6 +7,7 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use swim_protocol::wire::{Message, Packet};
 use swim_protocol::{DeathCause, Event, Instant, NodeId};
 
 use super::cluster::Cluster;
@@ -36,6 +37,17 @@ pub(super) struct IsolationHistory {
 impl IsolationHistory {
     pub fn remove_peer(&mut self, id: NodeId) {
         self.silent_peers.remove(&id);
+    }
+
+    /// A node that is cut off can still get the response to a request that was already in flight.
+    pub fn record_received(&mut self, packet: &Packet<'_, SimAddress>) {
+        let is_response = matches!(
+            packet.message,
+            Some(Message::Ack(_) | Message::Nack(_) | Message::Welcome(_))
+        );
+        if is_response && self.silent_peers.contains_key(&packet.header.sender) {
+            self.silent_peers.clear();
+        }
     }
 }
 
