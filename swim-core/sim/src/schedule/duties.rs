@@ -141,6 +141,16 @@ impl Duties {
         require(rule::EXCHANGES, expected, !must_ping || self.reacted_at == Some(now))
     }
 
+    /// Restarts the wait for each duty that is not owed now. A duty can lapse and arise again
+    /// between two checks, and its timer may have expired in that gap.
+    pub fn reset_lapsed(&mut self, node: &SimNode, process: &Process) {
+        for (duty, (_, waited)) in DUTIES.iter().zip(&mut self.timed) {
+            if !waited.is_zero() && !(duty.is_owed)(node, process) {
+                *waited = Duration::ZERO;
+            }
+        }
+    }
+
     pub fn record_sent(&mut self, node: &SimNode, message: &Message<SimAddress>, now: Instant) {
         match message {
             Message::Join(_) => self.direct_acks_at_last_join = direct_acks(node),

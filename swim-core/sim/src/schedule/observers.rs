@@ -75,6 +75,7 @@ impl Observers {
             }
             _ => {}
         }
+        observed.duties.reset_lapsed(node, process);
         observed.reported.add(node, event)
     }
 
