@@ -162,7 +162,7 @@ pub(crate) struct MatchedProbeAck {
     /// The record that was probed.
     pub target: RecordVersion,
     pub ack_source: AckSource,
-    /// Whether the ack is for the first ping of a regular probe. No other ping carries a digest.
+    /// Whether the ack is for the first ping of a regular probe, which can carry a digest.
     pub is_for_regular_ping: bool,
     /// Whether the ack arrived after the probe had already failed.
     pub is_late: bool,
