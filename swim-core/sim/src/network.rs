@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use swim_protocol::Instant;
 use swim_protocol::internals::Rng;
 
-use super::bandwidth::{BandwidthLimit, BandwidthTracker, HEADERS_LEN};
+use super::bandwidth::{BandwidthLimit, BandwidthTracker};
+use super::bottleneck::{Bottleneck, BottleneckId, HEADERS_LEN};
 use super::burst_loss::{BurstLoss, BurstState};
 use super::link::Link;
 use super::rtt_matrix::RttMatrix;
-use super::uplink::Uplink;
 use super::wan::{Wan, WanTopology};
 
 /// Maximum delay of a late duplicate packet.
@@ -79,8 +79,9 @@ pub struct Network {
     rtt_matrix: Option<RttMatrix>,
     /// The bandwidth model, if bandwidth is limited.
     bandwidth: Option<BandwidthTracker>,
-    /// The rate-limited uplinks, keyed by node index.
-    uplinks: BTreeMap<usize, Uplink>,
+    bottlenecks: Vec<Bottleneck>,
+    /// Whether the next address is the first of a new subnet.
+    starts_subnet: bool,
     tunnels: Vec<MtuLimitedTunnel>,
     /// The burst loss state of each route, indexed by source and destination node or region. An
     /// entry is `None` until the first packet uses the route.
@@ -101,7 +102,8 @@ impl Network {
             paths: None,
             rtt_matrix: None,
             bandwidth: None,
-            uplinks: BTreeMap::new(),
+            bottlenecks: Vec::new(),
+            starts_subnet: false,
             tunnels: Vec::new(),
             routes: Vec::new(),
             rng: Rng::new(seed),
@@ -154,17 +156,27 @@ impl Network {
         self.bandwidth = Some(BandwidthTracker::new(limit));
     }
 
-    /// Routes all of a node's outgoing packets through an uplink of the given speed. `buffer` is
-    /// the size of the uplink's buffer, expressed as transmission time.
-    #[doc(hidden)]
-    pub fn limit_uplink(&mut self, node: usize, bits_per_second: u64, buffer: Duration) {
-        self.uplinks.insert(node, Uplink::new(bits_per_second, buffer));
+    /// Adds a link with a limited rate. A packet that crosses several enters all their queues when
+    /// it is sent, and their delays add up.
+    pub fn add_bottleneck(&mut self, bottleneck: Bottleneck) -> BottleneckId {
+        self.bottlenecks.push(bottleneck);
+        BottleneckId(self.bottlenecks.len() - 1)
     }
 
-    /// Returns a node's uplink, or `None` if the uplink is not rate-limited.
-    #[doc(hidden)]
-    pub fn uplink(&self, node: usize) -> Option<&Uplink> {
-        self.uplinks.get(&node)
+    /// Returns a bottleneck that was added to this network.
+    pub fn bottleneck(&self, id: BottleneckId) -> &Bottleneck {
+        &self.bottlenecks[id.0]
+    }
+
+    /// Like [`bottleneck`](Self::bottleneck), but returns a mutable reference.
+    pub fn bottleneck_mut(&mut self, id: BottleneckId) -> &mut Bottleneck {
+        &mut self.bottlenecks[id.0]
+    }
+
+    /// Puts the nodes that are added from now on into a new /24 subnet, as at another site. Nodes
+    /// estimate RTTs and choose relays by subnet.
+    pub fn start_subnet(&mut self) {
+        self.starts_subnet = true;
     }
 
     /// Adds a tunnel between `nodes` and all other nodes that silently drops packets longer than
@@ -263,6 +275,7 @@ impl Network {
         let link = self.link_between(from, to);
         link.is_lossless()
             && link.max_latency < max_latency
+            && !self.bottlenecks.iter().any(|bottleneck| bottleneck.carries(from, to))
             && [from, to].iter().all(|&node| self.faults_of_node(node).loss_permille == 0)
     }
 
@@ -306,7 +319,7 @@ impl Network {
     pub(super) fn is_fault_free(&self) -> bool {
         self.blocked.is_empty()
             && self.groups.is_empty()
-            && self.uplinks.is_empty()
+            && self.bottlenecks.is_empty()
             && self.tunnels.is_empty()
             && self.node_faults.iter().all(|faults| *faults == NodeFaults::default())
             && self.link.is_lossless()
@@ -315,7 +328,8 @@ impl Network {
 
     /// Returns the number of an unused address for a node, given the highest number in use.
     pub(super) fn allocate_address(&mut self, node: usize, highest: u32) -> u32 {
-        if self.rtt_matrix.is_some() {
+        let starts_subnet = core::mem::take(&mut self.starts_subnet);
+        if starts_subnet || self.rtt_matrix.is_some() {
             return highest.next_multiple_of(SUBNET_SIZE) + 1;
         }
         self.paths.as_mut().map_or(highest + 1, |paths| paths.allocate_address(node))
@@ -329,21 +343,12 @@ impl Network {
         now: Instant,
     ) -> SendOutcome {
         self.count_cross_region_bytes(from, to, bytes);
-        let transmit_delay = self
-            .bandwidth
-            .as_mut()
-            .map_or(Duration::ZERO, |bandwidth| bandwidth.enqueue_send(from, bytes, now));
-        let packet_len = bytes + HEADERS_LEN;
-        let uplink_delay = match self.uplinks.get_mut(&from) {
-            Some(uplink) => uplink.enqueue_send(packet_len, now),
-            None => Some(Duration::ZERO),
-        };
-        let Some(uplink_delay) =
-            uplink_delay.filter(|_| self.fits_tunnel_mtu(from, to, packet_len))
-        else {
+        let Some(sending_time) = self.queueing_delay(from, to, bytes, now) else {
             return SendOutcome::Lost;
         };
-        let sending_time = transmit_delay + uplink_delay;
+        if !self.fits_tunnel_mtu(from, to, bytes + HEADERS_LEN) {
+            return SendOutcome::Lost;
+        }
         match self.sample_send_outcome(from, to, now) {
             SendOutcome::Arrives { after, duplicate_after } => SendOutcome::Arrives {
                 after: sending_time + after,
@@ -360,11 +365,37 @@ impl Network {
         bytes: usize,
         now: Instant,
     ) -> ReceiveQueueOutcome {
+        let now = now.saturating_duration_since(Instant::ZERO);
         match self.bandwidth.as_mut().map(|bandwidth| bandwidth.enqueue_receive(to, bytes, now)) {
             None => ReceiveQueueOutcome::Unlimited,
             Some(Some(wait)) => ReceiveQueueOutcome::Queued(wait),
             Some(None) => ReceiveQueueOutcome::Dropped,
         }
+    }
+
+    /// Returns how long a packet spends in the queues on its path, or `None` if one drops it.
+    fn queueing_delay(
+        &mut self,
+        from: usize,
+        to: usize,
+        bytes: usize,
+        now: Instant,
+    ) -> Option<Duration> {
+        let now = now.saturating_duration_since(Instant::ZERO);
+        let mut delay = match &mut self.bandwidth {
+            Some(bandwidth) => bandwidth.enqueue_send(from, bytes, now)?,
+            None => Duration::ZERO,
+        };
+        // The packets of an unplugged node reach no shared link.
+        if self.faults_of_node(from).drops_outbound {
+            return Some(delay);
+        }
+        for bottleneck in &mut self.bottlenecks {
+            if bottleneck.carries(from, to) {
+                delay += bottleneck.transmit(bytes, now)?;
+            }
+        }
+        Some(delay)
     }
 
     /// Counts a packet's bytes if the packet crosses between regions.
@@ -637,7 +668,8 @@ mod tests {
     #[test]
     fn a_slow_uplink_delays_and_drops_outgoing_packets() {
         let mut network = Network::new(Link::lan(), 1);
-        network.limit_uplink(1, 1_000_000, Duration::from_millis(100));
+        let uplink = Bottleneck::new(1_000_000, Duration::from_millis(100)).with_senders(&[1]);
+        let uplink = network.add_bottleneck(uplink);
         assert!(!network.is_fault_free());
         let mut arrivals = |from, to| {
             let outcomes = (0..20).map(|_| network.send((from, to), 972, START));
@@ -652,9 +684,20 @@ mod tests {
         assert_eq!(times.len(), 13);
         assert!(times[12] > Duration::from_millis(104), "{times:?}");
         assert_eq!(arrivals(0, 1).len(), 20);
-        let uplink = network.uplink(1).expect("it is limited");
+        let uplink = network.bottleneck(uplink).stats();
         assert_eq!((uplink.bytes_sent, uplink.dropped), (13_000, 7));
-        assert!(network.uplink(0).is_none());
+    }
+
+    #[test]
+    fn an_unplugged_node_does_not_use_a_shared_channel() {
+        let mut network = Network::new(Link::lan(), 1);
+        let channel = network.add_bottleneck(Bottleneck::new(1_000_000, Duration::from_secs(1)));
+        network.drop_outbound(1);
+        network.drop_inbound(1);
+        for (route, bytes_sent) in [((1, 0), 0), ((0, 1), 1_000), ((2, 3), 2_000)] {
+            network.send(route, 972, START);
+            assert_eq!(network.bottleneck(channel).stats().bytes_sent, bytes_sent);
+        }
     }
 
     #[test]

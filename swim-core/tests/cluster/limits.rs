@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swim_protocol::{Config, Instant, NodeId, Status};
 use swim_sim::{
-    CheckLevel, Cluster, Failure, Link, Name, Operation, Scenario, SimStorage, storage,
+    Bottleneck, CheckLevel, Cluster, Failure, Link, Name, Operation, Scenario, SimStorage, storage,
     test_rng_seeds,
 };
 
@@ -206,7 +206,8 @@ fn a_member_joins_over_paths_that_drop_large_packets() -> Outcome {
 fn a_member_joins_through_a_slow_uplink() -> Outcome {
     for seed in test_rng_seeds(1..4) {
         let mut cluster = with_unjoined_node("a_member_joins_through_a_slow_uplink", seed)?;
-        cluster.network.limit_uplink(MEMBERS, 512_000, seconds(3));
+        let uplink = Bottleneck::new(512_000, seconds(3)).with_senders(&[MEMBERS]);
+        cluster.network.add_bottleneck(uplink);
         cluster.join(MEMBERS, 0);
         becomes_and_stays_complete(&mut cluster)?;
     }

@@ -34,6 +34,7 @@ mod chart;
 mod check_results;
 mod common_options;
 mod confidence_intervals;
+mod congestion;
 mod crash_detection;
 mod dissemination;
 mod flapping_experiment;
@@ -132,6 +133,7 @@ Examples:
   swim-sim pauses --pause 2s,3s,4s --pause-tolerance 1s,2.5s
   swim-sim views partition --duration 10m --nodes 50
   swim-sim crash --rtt-matrix rtts.csv --profile lan,wan
+  swim-sim congestion --nodes 40 --remote 10 --rate 64,256
   swim-sim check
 
 Exit status: 0 success, 1 a file could not be read or written, an invariant of the simulator was
@@ -142,6 +144,7 @@ enum Command {
     Crash(WithCommonOptions<crash_detection::CrashExperiment>),
     Spread(WithCommonOptions<dissemination::DisseminationExperiment>),
     Outage(WithCommonOptions<outage::OutageExperiment>),
+    Congestion(WithCommonOptions<congestion::CongestionExperiment>),
     SeedName(WithCommonOptions<seed_name::SeedNameExperiment>),
     Pauses(WithCommonOptions<process_pauses::PauseExperiment>),
     Flaps(WithCommonOptions<flapping_experiment::FlappingExperiment>),
@@ -162,6 +165,7 @@ impl Command {
             Self::Crash(command) => command.into(),
             Self::Spread(command) => command.into(),
             Self::Outage(command) => command.into(),
+            Self::Congestion(command) => command.into(),
             Self::SeedName(command) => command.into(),
             Self::Pauses(command) => command.into(),
             Self::Flaps(command) => command.into(),

@@ -9,7 +9,7 @@ use swim_extras_sim::{
 };
 use swim_messages::{HeapMemory, MessagesConfig, PayloadKind, Queries, SendError};
 use swim_protocol::{Config, NodeId};
-use swim_sim::{CheckLevel, Cluster, Link, Scenario, storage};
+use swim_sim::{Bottleneck, CheckLevel, Cluster, Link, Scenario, storage};
 
 const NODES: usize = 100;
 
@@ -166,11 +166,12 @@ fn a_long_message_reaches_each_member_once() {
 fn a_large_message_on_a_slow_uplink_delays_no_probe_and_is_rarely_resent() {
     for (nodes, bits_per_second, len) in [(8, 512_000, 300_000), (60, 2_000_000, 500_000)] {
         let mut cluster = cluster(nodes, 0, 14);
-        cluster.network.limit_uplink(0, bits_per_second, secs(3));
+        let uplink = Bottleneck::new(bits_per_second, secs(3)).with_senders(&[0]);
+        let uplink = cluster.network.add_bottleneck(uplink);
         let mut deliveries = DeliveryTracker::default();
         deliveries.broadcast(&mut cluster, 0, len).unwrap();
         cluster.run_for(secs(20)).unwrap();
-        let uplink = cluster.network.uplink(0).unwrap();
+        let uplink = cluster.network.bottleneck(uplink).stats();
         let (sent, wait) = (uplink.bytes_sent, uplink.longest_wait);
         println!("{bits_per_second} bit/s: {sent} bytes for {len}, at most {wait:?} in the buffer");
         assert!(sent < len as u64 * 5 / 2 && wait < secs(1));

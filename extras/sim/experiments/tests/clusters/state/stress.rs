@@ -1,6 +1,8 @@
 //! Per-node state over slow and low-MTU paths, with members that write continuously, and across
 //! many restarts.
 
+use swim_sim::Bottleneck;
+
 use super::*;
 
 /// The number of log bytes that are not counted, so that a small state is not rewritten on every
@@ -28,14 +30,14 @@ fn len_of_entries(model: &Model) -> usize {
 fn a_large_state_on_a_slow_uplink_is_rarely_resent_and_delays_no_ping() {
     const BITS_PER_SECOND: u64 = 2_000_000;
     let (mut cluster, mut model) = filled(30, 10, (20, 0));
-    cluster.network.limit_uplink(3, BITS_PER_SECOND, Duration::from_secs(3));
-    let before = cluster.network.uplink(3).unwrap().bytes_sent;
+    let uplink = Bottleneck::new(BITS_PER_SECOND, Duration::from_secs(3)).with_senders(&[3]);
+    let uplink = cluster.network.add_bottleneck(uplink);
     let value = random_bytes(&mut Rng::new(1), 500_000);
     let len = value.len() as u64;
     model.set(&mut cluster, 3, &[("plan".to_owned(), Some(value))]);
     let spread = model.run_until_replicated(&mut cluster);
-    let uplink = cluster.network.uplink(3).unwrap();
-    let (sent, wait) = (uplink.bytes_sent - before, uplink.longest_wait);
+    let uplink = cluster.network.bottleneck(uplink).stats();
+    let (sent, wait) = (uplink.bytes_sent, uplink.longest_wait);
     println!("{spread:?}, {sent} bytes for {len}, a packet waited for {wait:?}");
     assert!(spread < Duration::from_secs(8) && sent < len * 2);
     assert!(wait < millis(500));
