@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Bound;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use swim_protocol::NodeId;
@@ -34,6 +34,7 @@ pub(crate) struct SharedMemberTable {
     /// The number of live rows, which changes only while `rows` is locked for writing.
     live_count: AtomicUsize,
     pub health_score: AtomicU8,
+    pub congestion_backoff_ms: AtomicU32,
     pub is_isolated: AtomicBool,
 }
 

@@ -35,7 +35,8 @@ pub enum Decision<A> {
         /// Whether the member's host responded, which indicates that only the process is paused.
         host_responded: bool,
         /// Whether this node now suspects the member. This is `false` if no relay responded,
-        /// because this node itself may then be partitioned, and while it is isolated.
+        /// because this node itself may then be partitioned, while it is isolated, and during the
+        /// hold-down of a [congestion backoff](crate::Node::congestion_backoff).
         suspects: bool,
     },
     /// A packet from another member changed the status of a member in this node's table.

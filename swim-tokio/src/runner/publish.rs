@@ -85,6 +85,8 @@ impl Runner {
     pub(super) fn refresh_shared_local_state(&mut self) {
         self.publish_address();
         self.shared.table.health_score.store(self.node.health_score(), Ordering::Relaxed);
+        let backoff_ms = self.node.congestion_backoff().as_millis().try_into().unwrap_or(u32::MAX);
+        self.shared.table.congestion_backoff_ms.store(backoff_ms, Ordering::Relaxed);
         self.shared.table.is_isolated.store(self.node.is_isolated(), Ordering::Relaxed);
         // Only `publish_node_output` can tell when the handles have all members.
         let was_synchronized = self.local_state.borrow().is_synchronized;

@@ -15,8 +15,8 @@ const WINDOW: usize = 30;
 const SHORT_WINDOW: usize = 10;
 /// A cluster that has recovered sends less than this multiple of its idle traffic.
 const MAX_RECOVERED_LOAD: f64 = 2.0;
-/// How many probe intervals the cluster gets to form. Partial views take the longest.
-const WARM_UP_INTERVALS: u32 = 90;
+/// The least number of probe intervals for the cluster to form. Partial views take the longest.
+const WARM_UP_INTERVALS: u32 = 96;
 const DEFAULT_FAULT_INTERVALS: u32 = 30;
 const DEFAULT_OBSERVED_INTERVALS: u32 = 600;
 const MAX_DETECTION_INTERVALS: u32 = 300;
@@ -201,11 +201,14 @@ impl CongestionExperiment {
 
         let probe_interval = trial.config.probe_interval;
         testbed.cluster.join_all(SEED);
-        testbed.run_for(probe_interval * WARM_UP_INTERVALS)?;
+        let warm_up = probe_interval * WARM_UP_INTERVALS;
+        // Whether a hold-down is allowed depends on the period number.
+        let extra = testbed.rng.duration_below(warm_up);
+        testbed.run_for(warm_up + extra)?;
         let mut sites = Sites { testbed, remote, directions, probe_interval };
         if self.dead_seed {
             sites.crash_host(SEED);
-            sites.testbed.run_for(probe_interval * WARM_UP_INTERVALS)?;
+            sites.testbed.run_for(warm_up)?;
         }
         Ok(sites)
     }

@@ -136,6 +136,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Records a refutation. Call this before writing the refutation, so that it carries the
     /// updated unstable flag.
     pub(in crate::node) fn record_refutation(&mut self, claimed: Status) {
+        // Congestion would make many members unstable, and the gossip that later clears their flags
+        // would fill the link again.
+        if self.detector.congestion.is_active() {
+            return;
+        }
         if matches!(claimed, Status::Suspect | Status::Dead) {
             self.detector.flaps.record_refutation();
         }

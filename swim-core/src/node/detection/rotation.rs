@@ -78,6 +78,11 @@ impl PeriodSynchronizer {
         self.current
     }
 
+    /// Returns by how many periods an observed `period` is behind the latest one.
+    pub(super) const fn periods_since(self, period: u16) -> u16 {
+        self.latest.wrapping_sub(period)
+    }
+
     /// Returns how many positions ahead in the sorted member list each member finds its probe
     /// target. The offset is in the range `1..live`, where `live` is the number of live members.
     /// Returns `None` if the local node is alone.

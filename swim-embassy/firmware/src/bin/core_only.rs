@@ -106,6 +106,7 @@ fn call_getters(node: &SmallNode) {
     node.members_after(black_box(None)).for_each(|member| _ = black_box(member));
     node.snapshot().for_each(|record| _ = black_box(record));
     black_box((node.live_count(), node.lifecycle(), node.health_score()));
+    black_box(node.congestion_backoff());
     black_box((node.is_alone(), node.has_partial_view(), node.is_isolated(), node.stats()));
 }
 

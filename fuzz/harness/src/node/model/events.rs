@@ -128,6 +128,6 @@ fn is_predicted(event: &Event<Addr>) -> bool {
             | Event::IsolationEnded
             | Event::Asleep(_)
             | Event::LeftCluster(_)
-            | Event::Warning(Warning::TableFull | Warning::AllProbesFailing)
+            | Event::Warning(Warning::TableFull | Warning::AllProbesFailing | Warning::Congestion)
     )
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use swim_protocol::wire::{KnownTargetState, Message, Update};
+use swim_protocol::wire::{Header, KnownTargetState, Message, Update};
 use swim_protocol::{Accuser, DeathCause, Event, Incarnation, NodeId, Status};
 
 use super::gossip::Spread;
@@ -307,9 +307,10 @@ impl Model {
     pub(super) fn receive_update(
         &mut self,
         update: &Update<'_, Addr>,
-        sender: NodeId,
+        header: &Header,
         is_table_copy: bool,
     ) {
+        let sender = header.sender;
         let id = update.id;
         let mut record = Record::from(update);
         let mut spread = Spread::Gossiped;
@@ -348,6 +349,7 @@ impl Model {
             && self.members[&id].is_superseded_by(&record);
         if !is_report || self.is_report_believed(id, &record) {
             let died_at = self.death_to_notify(id, sender);
+            self.detect_late_refutation(id, &record, header.period);
             self.merge(id, record, spread);
             return self.expect_death_notice(id, died_at);
         }
@@ -496,6 +498,10 @@ impl Model {
     pub(super) fn accuse(&mut self, id: NodeId, mut record: Record, credit: Micros) -> bool {
         let member = &self.members[&id];
         if !member.has_current_info() || !member.is_live() {
+            return false;
+        }
+        if self.is_holding_down() {
+            self.note("Hold-down");
             return false;
         }
         let alive_since = (member.state.status() == Status::Alive).then_some(member.since);

@@ -11,6 +11,7 @@
 //! Hostile packets are predicted like any other. But the model *stops* for the rest of a case at
 //! each call of [`Model::stop`].
 
+mod congestion;
 mod events;
 mod gossip;
 mod isolation;
@@ -41,6 +42,7 @@ use swim_protocol::{
 };
 
 use super::setup::{Addr, LOCAL, Limits};
+use congestion::Congestion;
 use events::Events;
 use gossip::Gossip;
 use isolation::{Isolation, Sweep};
@@ -127,6 +129,7 @@ pub(super) struct NodeView<'a> {
     lifecycle: Lifecycle,
     encryption: Option<EncryptionMode>,
     health: u8,
+    backoff: Duration,
     is_isolated: bool,
     is_synchronized: bool,
     has_partial_view: bool,
@@ -163,6 +166,7 @@ impl<'a> NodeView<'a> {
             lifecycle: node.lifecycle(),
             encryption: node.encryption().map(|it| it.mode()),
             health: node.health_score(),
+            backoff: node.congestion_backoff(),
             is_isolated: node.is_isolated(),
             is_synchronized: node.is_synchronized(),
             has_partial_view: node.has_partial_view(),
@@ -242,6 +246,7 @@ pub(super) struct Model {
     timed_pings: Vec<TimedPing>,
     /// The sequence number of the pings to a member in the suspicion or sweep that began at a time.
     ping_series: BTreeMap<(NodeId, Micros), u32>,
+    congestion: Congestion,
     excess_failures: u32,
     sweep: Option<Sweep>,
     isolation: Isolation,
@@ -287,6 +292,7 @@ impl Model {
             relayed: Vec::new(),
             timed_pings: Vec::new(),
             ping_series: BTreeMap::new(),
+            congestion: Congestion::default(),
             excess_failures: 0,
             sweep: None,
             isolation: Isolation::default(),
@@ -479,7 +485,7 @@ impl Model {
             if update.id == LOCAL.id() {
                 self.handle_own_state(update.state.incarnation, update.state.status, sender);
             } else {
-                self.receive_update(&update, sender, is_table_copy);
+                self.receive_update(&update, &packet.header, is_table_copy);
             }
             if self.stop.is_some() {
                 return;
@@ -761,6 +767,7 @@ impl Model {
             );
         }
         assert_eq!(Micros::from(node.health), self.timers.health, "Local health: the score");
+        assert_eq!(micros(node.backoff), self.timers.backoff, "Congestion backoff: B");
         assert_eq!(node.is_isolated, self.isolation.is_isolated, "Isolation: is the node isolated");
         assert_eq!(node.has_partial_view, self.has_partial_view(), "Partial views: is it partial");
         assert_eq!(node.lifecycle == Lifecycle::Alive, self.is_active, "Leave: is it a member");

@@ -115,6 +115,7 @@ impl Model {
     /// **Probe rotation**
     fn start_period(&mut self) {
         self.next_probe_at = self.now + self.timers.probe_interval;
+        self.update_backoff();
         self.age_partial_view();
         let has_space = self.probes.iter().any(|it| !it.is_running() || it.is_extra);
         if self.is_alone() {
@@ -216,6 +217,9 @@ impl Model {
         } else if member.has_host_response {
             probe.has_host_response = true;
         } else if !probe.has_host_response && !probe.is_target_gone() {
+            if probe.stage > 1 {
+                self.detect_congestion(target);
+            }
             self.expect_host_ping(target);
         }
     }
@@ -248,13 +252,14 @@ impl Model {
         let prefers_other_subnets = probe.stage == 1 && probe.port_errors == 0;
         let mut candidates = self.ids(|it| matches!(it.state, State::Alive | State::Swept));
         candidates.retain(|id| *id != target && probe.relays.iter().all(|used| used.id != *id));
-        let nack_after = self.timers.least_ack_timeout * (1 + self.timers.health / 2) / MILLISECOND;
+        let nack_after =
+            self.timers.least_ack_timeout * (1 + self.timers.health / 2) + self.timers.backoff;
         let request = Message::PingRequest(PingRequest {
             seq: probe.seq | probe.stage as u32,
             target,
             address: self.members[&target].address(),
             known_state: self.members[&target].stated(),
-            nack_after_ms: nack_after as u32,
+            nack_after_ms: (nack_after / MILLISECOND) as u32,
         });
         let mut relays = Vec::new();
         let mut count = candidates.len().min(self.config.indirect_probes.into());
@@ -356,6 +361,9 @@ impl Model {
             let sample = self.now - probe.pinged_at[(seq & PING_BITS) as usize];
             let member = self.members.get_mut(&sender).expect("a probed member");
             self.timers.record_rtt(member, sample);
+            if probe.is_running() {
+                self.detect_late_ack(sender, sample);
+            }
         }
         if probe.is_running() {
             self.timers.health = (self.timers.health - 1).max(0);

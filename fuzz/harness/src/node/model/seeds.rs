@@ -273,7 +273,8 @@ impl Model {
     fn check_seed_timers(&mut self) {
         let tuning = self.config.tuning_values();
         let shortest = micros(tuning.min_join_retry.min(tuning.lost_seed_retry));
-        let may_skip = 50 * MILLISECOND * (self.live_count() as Micros - 1) >= shortest;
+        let slowdown = 1 + self.timers.backoff / self.timers.least_ack_timeout;
+        let may_skip = 50 * MILLISECOND * slowdown * (self.live_count() as Micros - 1) >= shortest;
         let is_disabled = self.has_partial_view() && self.config.reconnect_interval.is_zero();
         for seed in &mut self.seeds.list {
             let member = seed.member.and_then(|id| self.members.get(&id));

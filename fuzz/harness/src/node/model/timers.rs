@@ -18,6 +18,8 @@ pub struct Timers {
     pub stall: Micros,
     pub lost_contact: Micros,
     pub health: Micros,
+    /// B, the congestion backoff.
+    pub backoff: Micros,
     paused_process_timeout: Micros,
     gossip_tick: Micros,
     least_jitter: Micros,
@@ -46,6 +48,7 @@ impl Timers {
             stall: shrink(250 * MILLISECOND, config).max(least_ack_timeout),
             lost_contact: 4 * pause_tolerance.max(probe_interval),
             health: 0,
+            backoff: 0,
             paused_process_timeout: micros(config.paused_process_timeout),
             gossip_tick: if gossip_interval == 0 { probe_interval } else { gossip_interval },
             least_jitter: shrink(100 * MILLISECOND, config),
@@ -89,7 +92,7 @@ impl Timers {
 
     /// Returns A for a path with the given RTT.
     pub fn ack_timeout(&self, rtt: Option<Micros>) -> Micros {
-        self.healthy_ack_timeout(rtt, self.local_delay) * (1 + self.health / 2)
+        self.healthy_ack_timeout(rtt, self.local_delay) * (1 + self.health / 2) + self.backoff
     }
 
     fn healthy_ack_timeout(&self, rtt: Option<Micros>, local_delay: Micros) -> Micros {
@@ -142,7 +145,8 @@ impl Timers {
             member.accusers.len().max(1) + 5_usize.saturating_sub(live)
         };
         let thousandths = [4_000, 2_500, 1_625, 1_000][accusers.min(4) - 1];
-        let mut timeout = self.minimum_suspicion(member) * thousandths / 1_000;
+        let margin = 3 * self.backoff;
+        let mut timeout = (self.minimum_suspicion(member) - margin) * thousandths / 1_000 + margin;
         if member.has_host_response {
             timeout = timeout.max(self.paused_process_timeout);
         }

@@ -89,6 +89,8 @@ pub(crate) struct SeedContext<'n, A: Address, S: Storage> {
     pub config: &'n ValidatedConfig,
     pub table: &'n MemberTable<A, S>,
     pub has_partial_view: bool,
+    /// By how much a congestion backoff divides the rate of retries in the cluster.
+    pub congestion_multiplier: u32,
     pub rng: &'n mut Rng,
     pub now: Instant,
 }
@@ -629,7 +631,7 @@ impl Schedule {
             SeedState::Admitted(_) if early_revisit < config.reconnect_interval => early_revisit,
             SeedState::Admitted(_) => return (config.reconnect_interval, CLUSTER_REVISIT_INTERVAL),
         };
-        (interval, CLUSTER_RETRY_INTERVAL)
+        (interval, CLUSTER_RETRY_INTERVAL.saturating_mul(context.congestion_multiplier))
     }
 
     /// Records an admission. After a join, the first revisit is due at `revisit_at`.

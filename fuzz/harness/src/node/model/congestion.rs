@@ -1,0 +1,79 @@
+//! The section "Congestion".
+
+use swim_protocol::{Event, NodeId, Status, Warning};
+
+use super::members::Record;
+use super::{Micros, Model, rank};
+
+#[derive(Default)]
+pub struct Congestion {
+    /// When the last step is undone.
+    ends_at: Micros,
+    late_response_at: Micros,
+    /// The member that has responded late, until that has been part of a signal.
+    late_member: Option<NodeId>,
+}
+
+impl Model {
+    /// Call this before merging `record`, which has arrived in a packet of the given period.
+    pub(super) fn detect_late_refutation(&mut self, id: NodeId, record: &Record, period: u16) {
+        let Some(member) = self.members.get(&id) else { return };
+        let refutes = record.status == Status::Alive
+            && rank(record.incarnation) > rank(member.incarnation)
+            && record.incarnation.generation() == member.incarnation.generation();
+        let intervals = (self.now - member.since) / self.timers.probe_interval;
+        let status = member.state.status();
+        let is_late = status == Status::Dead || (status == Status::Suspect && intervals > 0);
+        let is_old_packet = Micros::from(self.latest_period.wrapping_sub(period)) > intervals;
+        if refutes && is_late && !is_old_packet {
+            self.record_late_response(id);
+        }
+    }
+
+    pub(super) fn detect_late_ack(&mut self, id: NodeId, rtt: Micros) {
+        if rtt > self.timers.longest_ack_timeout() + self.timers.backoff {
+            self.detect_congestion(id);
+            self.record_late_response(id);
+        }
+    }
+
+    /// **Congestion signal**, after a timeout in a probe of `target`.
+    pub(super) fn detect_congestion(&mut self, target: NodeId) {
+        let Congestion { ends_at, late_response_at, late_member } = self.congestion;
+        let interval = self.timers.probe_interval;
+        if late_member.is_none_or(|id| id == target) || self.now - late_response_at > 16 * interval
+        {
+            return;
+        }
+        self.note("Congestion signal");
+        self.congestion.late_member = None;
+        let had_backed_off = self.timers.backoff > 0;
+        let added = interval * if had_backed_off { 128 } else { 64 };
+        self.congestion.ends_at = (ends_at.max(self.now) + added).min(self.now + 384 * interval);
+        self.update_backoff();
+        if !had_backed_off && self.timers.backoff > 0 {
+            self.expect_event("Congestion backoff", Event::Warning(Warning::Congestion));
+        }
+    }
+
+    /// **Congestion backoff**
+    pub(super) fn update_backoff(&mut self) {
+        let remaining = self.congestion.ends_at - self.now;
+        let step = 64 * self.timers.probe_interval;
+        let doublings = (1..=5).filter(|steps| remaining > steps * step).count();
+        self.timers.backoff = self.timers.least_ack_timeout * ((1 << doublings) - 1);
+    }
+
+    /// **Hold-down**
+    pub(super) fn is_holding_down(&self) -> bool {
+        let length = 4 * (self.timers.least_ack_timeout + self.timers.backoff);
+        self.timers.backoff > 0
+            && self.period % 96 < 48
+            && self.now - self.congestion.late_response_at < length
+    }
+
+    fn record_late_response(&mut self, id: NodeId) {
+        self.congestion.late_member = Some(id);
+        self.congestion.late_response_at = self.now;
+    }
+}
