@@ -22,7 +22,9 @@ COPY = ROOT / "target/mutants"
 SCHEDULES = "the_guarantees_hold_for_any_schedule"
 # How many schedules a mutant may survive.
 SEEDS = 3000
-WITHOUT_SCHEDULES = {9}
+# The same for the other tests.
+OTHER_SEEDS = 8
+WITHOUT_SCHEDULES = {9, 11}
 TIMEOUT_SECONDS = 900
 
 SWITCH = """
@@ -69,6 +71,10 @@ MUTANTS = [
          "withheld_since.saturating_add(self.config.isolation_timeout",
          ".saturating_mul(if MUTANT { 2 } else { 1 })"),
     ]),
+    Mutant(5, "a hold-down lasts for as long as members refute", [
+        ("node/detection/congestion.rs", "period_sync.current() / HOLD_DOWN_WINDOW",
+         "* u16::from(!MUTANT)"),
+    ], "members_that_keep_refuting_do_not_hide_a_crash", "every healthy member reports the crash"),
     Mutant(6, "a node never isolates", [
         ("node/detection/isolation.rs", "fn are_enough_members_silent(&self) -> bool {",
          "if MUTANT { return false; }"),
@@ -103,6 +109,10 @@ MUTANTS = [
         ("storage/growable.rs", "items: Vec::new(), max_len: self.max_members",
          "+ usize::from(MUTANT)"),
     ], "a_node_keeps_its_invariants_for_any_input", "the number of rows"),
+    Mutant(11, "a node never backs off", [
+        ("node/detection/congestion.rs", "congestion.take_signal(target, &self.config, self.now)",
+         "&& !MUTANT"),
+    ], "a_cluster_recovers_on_any_slow_link", "do not recover"),
 ]
 
 
@@ -185,7 +195,7 @@ def find_failure(command, number, message):
     """Says which test or schedule fails with `message`, and passes without the mutant."""
     test = MUTANTS[number].test
     # Schedules run one at a time, because a search would go on and shrink ten failures.
-    for seed in range(SEEDS if test == SCHEDULES else 1):
+    for seed in range(SEEDS if test == SCHEDULES else OTHER_SEEDS):
         result = run_test(command, SWIM_MUTANT=str(number), SWIM_SEED=str(seed))
         if result.returncode != 0 and message in result.stdout:
             control = run_test(command, SWIM_SEED=str(seed))

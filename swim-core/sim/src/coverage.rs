@@ -75,6 +75,11 @@ impl Coverage {
         capacities.filter(|&(_, runs)| runs == 0).map(|(&(name, _), _)| name).collect()
     }
 
+    /// Returns the percentage of runs in which the longer limits of a backoff never applied.
+    pub fn ordinary_percent(&self) -> usize {
+        (self.runs - self.runs_of(rule::CONGESTION_BACKOFF)) * 100 / self.runs.max(1)
+    }
+
     fn runs_of(&self, rule: &str) -> usize {
         self.runs_by_rule.get(rule).copied().unwrap_or(0)
     }
@@ -88,6 +93,7 @@ impl fmt::Display for Coverage {
             let percent = runs * 100 / self.runs.max(1);
             writeln!(f, "{number:4}. {name:28} {runs:7} {percent:4} %")?;
         }
+        writeln!(f, "The ordinary time limits applied throughout {} %.", self.ordinary_percent())?;
         writeln!(f, "Each capacity was exceeded in:")?;
         for ((name, _), runs) in CAPACITIES.iter().zip(self.runs_by_capacity) {
             writeln!(f, "      {name:28} {runs:7}")?;

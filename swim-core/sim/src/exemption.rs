@@ -32,6 +32,7 @@ exemptions! {
     Flapping = "Flapping",
     BrokenLinks = "Broken links",
     NewPeer = "New peer",
+    Backoff = "Backoff",
     DistantDevice = "Distant device",
     MissedGossip = "Missed gossip",
     ReturnTime = "Return time",

@@ -10,6 +10,7 @@ pub const A_LEAVE_IS_NOT_A_DEATH: &str = "A leave is not a death";
 pub const TABLES_CONVERGE: &str = "Tables converge";
 pub const COST_IS_BOUNDED: &str = "Cost is bounded";
 
+pub const CONGESTION_BACKOFF: &str = "Congestion backoff";
 pub const DATAGRAM_SIZES: &str = "Datagram sizes";
 pub const DEATH_NOTICE: &str = "Death notice";
 pub const DIGESTS: &str = "Digests";

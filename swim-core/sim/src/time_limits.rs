@@ -23,6 +23,8 @@ pub(super) struct TimeLimits {
     pub report: Duration,
     /// Maximum time from the last fault until all member tables are equal.
     pub convergence: Duration,
+    /// How long a congestion backoff can outlast its cause.
+    pub backoff: Duration,
 }
 
 impl TimeLimits {
@@ -40,6 +42,21 @@ impl TimeLimits {
             detection,
             report: detection.saturating_add(config.isolation_timeout),
             convergence: 12 * lost_contact.max(config.reconnect_interval),
+            backoff: 384 * interval,
+        }
+    }
+
+    /// Returns the limits for a cluster whose nodes may have backed off.
+    pub fn during_backoff(self) -> Self {
+        let report = self.report + 65 * self.interval;
+        // The last stage of a probe, and the verification pings, take up to two ack timeouts.
+        let extension = 13 * self.interval;
+        Self {
+            verification: self.verification + extension,
+            recovery: self.recovery + extension,
+            detection: report,
+            report,
+            ..self
         }
     }
 }
@@ -59,6 +76,7 @@ mod tests {
                 ("| recovery time |", columns.map(|it| it.recovery)),
                 ("| detection limit |", columns.map(|it| it.detection)),
                 ("| report limit |", columns.map(|it| it.report)),
+                ("| report limit during a backoff |", columns.map(|it| it.during_backoff().report)),
                 ("| convergence limit |", columns.map(|it| it.convergence)),
             ];
             for (name, times) in rows {

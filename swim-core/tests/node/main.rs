@@ -99,6 +99,7 @@ mod address_types;
 mod api;
 mod builder;
 mod conflict;
+mod congestion;
 mod gossip;
 mod hostile;
 mod isolation;

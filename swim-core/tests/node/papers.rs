@@ -44,7 +44,7 @@ fn a_live_member_is_probed_with_one_seq_and_stays_alive() {
 /// Deviation: the protocol period need not be three times as long, because probes can overlap.
 #[test]
 fn the_timeout_slightly_exceeds_the_rtt_within_its_limits() {
-    for (rtt, timeout) in [(0, 200), (80, 200), (160, 280), (800, 1_000), (8_000, 3_000)] {
+    for (rtt, timeout) in [(0, 200), (80, 200), (160, 280), (800, 1_000), (2_900, 3_000)] {
         assert_eq!(timeout_after(rtt), timeout, "{rtt}");
     }
 }

@@ -673,7 +673,8 @@ impl<'l, S: Storage> Driver<'l, S> {
             self.record(|| Output::Packet(transmit, bytes.clone()));
             self.invariants.check_packet(&self.node, transmit, &cleartext);
             self.requests.record_and_check_sent(transmit.to, transmit.len, &packet);
-            self.deliver(SentPacket { transmit, message: packet.message, bytes }, &packet);
+            let period = packet.header.period;
+            self.deliver(SentPacket { transmit, message: packet.message, period, bytes }, &packet);
             packets.push((transmit, cleartext));
         }
         let stats = self.node.stats();

@@ -324,7 +324,9 @@ impl Encoder<'_> {
     }
 
     pub fn gossip(&self, sender: NodeId, record: &Record) -> Vec<u8> {
-        encode(&header(sender, (self.listed)(sender)), |writer| self.write_record(record, writer))
+        let period = self.recent.packets.front().map_or(0, |sent| sent.period);
+        let header = Header { period, ..header(sender, (self.listed)(sender)) };
+        encode(&header, |writer| self.write_record(record, writer))
     }
 
     pub fn ping_request(&self, sender: NodeId, target: Addr, seq: u32) -> Vec<u8> {

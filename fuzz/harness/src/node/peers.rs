@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use arbitrary::{Arbitrary, Result, Unstructured};
 use serde::{Deserialize, Serialize};
 use swim_protocol::wire::{
-    Ack, DigestComparison, Message, Nack, NackReason, Page, Ping, PingRequest, SyncReply,
+    Ack, DigestComparison, Header, Message, Nack, NackReason, Page, Ping, PingRequest, SyncReply,
     TableCoverage, Update, Welcome,
 };
 use swim_protocol::{Incarnation, Instant, NodeId, NodeInfo, Status};
@@ -106,7 +106,7 @@ impl Peers {
             {
                 let refutes = matches!(behavior, Behavior::Responsive { .. });
                 let (wait_millis, bytes) = match (message.as_ping(), message) {
-                    (Some(ping), _) => (0, ack(ping, to, refutes, listed(ping.target))),
+                    (Some(ping), _) => (0, ack(ping, packet, refutes, listed(ping.target))),
                     (_, Message::PingRequest(request)) => {
                         let Some((wait_millis, result)) = self.relay(request) else { return };
                         let header = header(to.id(), listed(to.id()));
@@ -183,14 +183,15 @@ impl Peers {
     }
 }
 
-fn ack(ping: Ping, address: Addr, refutes: bool, listed: Incarnation) -> Vec<u8> {
+fn ack(ping: Ping, sent: &SentPacket, refutes: bool, listed: Incarnation) -> Vec<u8> {
+    let address = sent.transmit.to;
     let accusation = ping.known_state.filter(|known| refutes && known.status != Status::Alive);
     let incarnation = accusation.map_or(listed, |known| known.incarnation.next());
     let mut ack = Ack::new(ping.seq);
     if ping.digest.is_some() {
         ack.digest_result = DigestComparison::Equal;
     }
-    encode(&header(ping.target, incarnation), |writer| {
+    encode(&Header { period: sent.period, ..header(ping.target, incarnation) }, |writer| {
         writer.write_message(&Message::<Addr>::Ack(ack));
         if accusation.is_some() {
             writer.write_update(&Update::alive(ping.target, NodeInfo::new(incarnation, address)));

@@ -16,6 +16,7 @@ const MAX_KEPT: usize = 32;
 pub(super) struct SentPacket {
     pub transmit: Transmit<Addr>,
     pub message: Option<Message<Addr>>,
+    pub period: u16,
     /// The bytes as sent on the wire, which may be encrypted.
     pub bytes: Vec<u8>,
 }

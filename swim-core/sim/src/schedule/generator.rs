@@ -44,8 +44,12 @@ impl Schedule {
     pub fn from_seed(seed: u64) -> Self {
         let mut generator = Generator::new(seed);
         let setup = generator.setup_of_any_size();
-        let schedule = generator.schedule(setup);
-        Self { final_checks: generator.final_checks(&schedule), ..schedule }
+        let mut schedule = generator.schedule(setup);
+        schedule.final_checks = generator.final_checks(&schedule);
+        if setup.members <= MAX_SMALL_CLUSTER && generator.one_in(32) {
+            schedule.operations.splice(..0, backoff_prelude(setup));
+        }
+        schedule
     }
 
     /// Returns a case for testing an application: tables hold all members, and every change of a
@@ -68,6 +72,16 @@ impl Schedule {
         });
         schedule.with_valid_names()
     }
+}
+
+/// Returns faults that make nodes back off far, which the usual ones are too short for.
+fn backoff_prelude(setup: Setup) -> Vec<Operation> {
+    let operations = vec![
+        SetLoss { loss_permille: 600, duplication_permille: 0 },
+        Wait { millis: 200_000 },
+        SetLoss { loss_permille: 0, duplication_permille: 0 },
+    ];
+    Schedule { setup, operations, ..Schedule::default() }.stretched().operations
 }
 
 struct Generator {

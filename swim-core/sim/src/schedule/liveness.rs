@@ -159,6 +159,11 @@ impl GuaranteeChecker<'_> {
                     .all(|node| node.members().all(|other| node.rtt(other.id) < Some(max_rtt)))
             },
         )?;
+        self.cluster.checked_rule = Some(rule::CONGESTION_BACKOFF);
+        self.cluster.expect_within(self.cluster.limits.backoff, "the backoff ends", |cluster| {
+            let mut nodes = members.iter().filter_map(|&member| cluster.node(member));
+            nodes.all(|node| node.congestion_backoff().is_zero())
+        })?;
         self.cluster.checked_rule = Some(rule::FLAP_DAMPING);
         // Probes that were in flight when the faults were cleared can still count toward flagging a
         // member as unstable.

@@ -72,7 +72,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             && state.incarnation.generation() == known.incarnation.generation();
         let age = self.now.compact_since(known.since);
         let is_late = match known.status() {
-            Status::Dead => true,
+            // The death of a member that this node has never listed may be a replay.
+            Status::Dead => known.has_node_info(),
             Status::Suspect => age >= self.config.probe_interval,
             Status::Alive | Status::Left => false,
         };

@@ -237,6 +237,10 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
         both!(self, gossiped_status(id(member)))
     }
 
+    pub fn congestion_backoff(&self) -> Duration {
+        both!(self, congestion_backoff())
+    }
+
     pub fn health_score(&self) -> u8 {
         both!(self, health_score())
     }
@@ -544,6 +548,11 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
     /// Drops all future packets for which `loss` returns `true`.
     pub fn lose(&mut self, loss: impl FnMut(&Sent) -> bool + 'static) {
         self.losses.push(Box::new(loss));
+    }
+
+    /// Undoes all calls of `lose`.
+    pub fn stop_losing(&mut self) {
+        self.losses.clear();
     }
 
     /// Delivers the packets in flight and advances virtual time by `millis`.

@@ -25,7 +25,7 @@ impl Model {
         let status = member.state.status();
         let is_late = status == Status::Dead || (status == Status::Suspect && intervals > 0);
         let is_old_packet = Micros::from(self.latest_period.wrapping_sub(period)) > intervals;
-        if refutes && is_late && !is_old_packet {
+        if refutes && is_late && member.info.is_some() && !is_old_packet {
             self.record_late_response(id);
         }
     }

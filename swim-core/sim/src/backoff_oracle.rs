@@ -1,0 +1,59 @@
+//! Decides when the longer time limits of a congestion backoff apply.
+//!
+//! The decision rests on the faults alone. If it asked the nodes, a core that backs off without a
+//! reason would excuse itself.
+
+use std::collections::BTreeSet;
+
+use swim_protocol::Instant;
+
+use super::cluster::Cluster;
+use super::exemption::Exemption;
+use super::rule;
+use super::time_limits::TimeLimits;
+
+const MIN_HEAVY_LOSS_PERMILLE: u16 = 200;
+
+/// The recent faults that look like congestion.
+#[derive(Debug, Default)]
+pub(super) struct BackoffOracle {
+    /// The pairs of running members of which the first gets no response from the second.
+    outages: BTreeSet<(usize, usize)>,
+    outage_ended_at: Option<Instant>,
+    applies_until: Instant,
+}
+
+impl Cluster {
+    /// Records the faults that are in effect now, and may last until `until`.
+    pub(super) fn record_causes_of_backoff(&mut self, until: Instant) {
+        let mut outages = BTreeSet::new();
+        for node in self.live_nodes() {
+            let silent = self.live_nodes().filter(|&peer| !self.can_respond(peer, node));
+            outages.extend(silent.map(|peer| (node, peer)));
+        }
+        let before = core::mem::replace(&mut self.backoff_oracle.outages, outages);
+        let has_outage_ended = before.iter().any(|&(node, peer)| self.can_respond(peer, node));
+
+        let mut is_outage_repeated = false;
+        if has_outage_ended {
+            let previous = self.backoff_oracle.outage_ended_at.replace(self.now);
+            is_outage_repeated =
+                previous.is_some_and(|at| self.time_since(at) < self.limits.backoff);
+        }
+        let is_loss_heavy = self.network.link.loss_permille >= MIN_HEAVY_LOSS_PERMILLE;
+        let reads_late = self.processes.iter().any(|process| process.read_delay_range.is_some());
+        if is_outage_repeated || is_loss_heavy || reads_late {
+            self.backoff_oracle.applies_until = until.saturating_add(self.limits.backoff);
+            self.covered_rules.insert(rule::CONGESTION_BACKOFF);
+        }
+    }
+
+    /// Returns the time limits that apply after the recent faults.
+    pub(super) fn current_limits(&self) -> TimeLimits {
+        if self.now < self.backoff_oracle.applies_until && self.grants(Exemption::Backoff) {
+            self.limits.during_backoff()
+        } else {
+            self.limits
+        }
+    }
+}
