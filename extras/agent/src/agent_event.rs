@@ -248,6 +248,8 @@ pub enum AgentEvent {
     Notice { text: String },
     /// All direct and indirect probes go unanswered, so the agent cannot detect failures.
     AllProbesFailing,
+    /// The network seems congested, so the agent backs off and detects crashes more slowly.
+    Congestion,
     /// No other member responds. The agent keeps its list for `--isolation-timeout`.
     Isolated,
     /// The agent is no longer isolated: a member has responded, or all lost members were removed.

@@ -242,7 +242,8 @@ enum swim_node_warning {
     SWIM_NODE_CAUSE_TABLE_FULL,            /* the cluster has outgrown the member table */
     SWIM_NODE_CAUSE_RECORD_TOO_LONG,       /* the record of `member` exceeds a datagram */
     SWIM_NODE_CAUSE_MEMBERS_MISSING,       /* a peer lists members that this node cannot get */
-    SWIM_NODE_CAUSE_UNKNOWN_VERSION        /* a peer uses another version of the wire format */
+    SWIM_NODE_CAUSE_UNKNOWN_VERSION,       /* a peer uses another version of the wire format */
+    SWIM_NODE_CAUSE_CONGESTION             /* a link seems full, so detection slows down */
 };
 
 struct swim_node_event {

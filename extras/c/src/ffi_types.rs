@@ -141,6 +141,7 @@ fn event_kind(event: &swim_protocol::Event<PeerAddress>) -> u32 {
         Event::IdDefended { .. } => 16,
         Event::IdRegained { .. } => 17,
         Event::Asleep(_) => 18,
+        Warning::Congestion => 19,
         Event::Warning(_) => 19,
         _ => 0,
     }

@@ -65,9 +65,12 @@ fn format_info(info: &AgentInfo) -> String {
         ("pid", info.pid.to_string()),
         ("version", info.version.clone()),
     ];
+    let backoff = Duration::from_millis(info.congestion_backoff_ms);
+    let backoff_line =
+        (!backoff.is_zero()).then(|| ("congestion backoff", format_duration(backoff).to_string()));
     let counters = info.counters.iter().filter(|(_, value)| **value > 0);
     let counters = counters.map(|(name, value)| (name.as_str(), value.to_string()));
-    let lines = lines.into_iter().chain([("", String::new())]).chain(counters);
+    let lines = lines.into_iter().chain(backoff_line).chain([("", String::new())]).chain(counters);
     let lines = lines.map(|(key, value)| format!("{key:<32}{value}").trim_end().to_owned());
     lines.collect::<Vec<_>>().join("\n")
 }
@@ -119,6 +122,9 @@ pub struct AgentInfo {
     /// The local health score (Lifeguard): 0 while acks arrive in time, and higher as acks are
     /// missed.
     pub health_score: u8,
+    /// How much longer the agent waits for each ack because the network seems congested.
+    #[serde(default)]
+    pub congestion_backoff_ms: u64,
     /// The IDs of the agent's keys. The first is the primary key, which is used for encryption.
     pub keys: Vec<String>,
     /// The protocol, socket and message counters since the agent started.
@@ -175,6 +181,7 @@ pub async fn handle_info(
             .isolation_cause(&swim)
             .or_else(|| describe_local_send_error(&swim)),
         health_score: swim.diagnostics().health_score(),
+        congestion_backoff_ms: swim.diagnostics().congestion_backoff().as_millis() as u64,
         keys: keys.key_id_strings(),
         counters: counters.into_iter().map(|it| (it.name, it.value)).collect(),
     }))

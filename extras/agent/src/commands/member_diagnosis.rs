@@ -197,7 +197,7 @@ impl Diagnosis {
         match self {
             Self::Suspected => (
                 "The member does not respond. It will be declared dead unless it responds within \
-                 a few seconds.",
+                 a few seconds, or longer if the network is congested.",
                 "Run this command again in a few seconds.".to_owned(),
             ),
             Self::Paused => (

@@ -73,6 +73,9 @@ fn add_agent_metrics(metrics: &mut String, Agent { swim, feed, .. }: &Agent) {
         help,
         [("", swim.diagnostics().health_score())],
     );
+    let help = "How much longer the agent waits for each ack because the network seems congested.";
+    let backoff = swim.diagnostics().congestion_backoff().as_secs_f64();
+    add_metric(metrics, "gauge", "swim_congestion_backoff_seconds", help, [("", backoff)]);
     let ready = u8::from(feed.readiness.check(swim).is_ok());
     add_metric(metrics, "gauge", "swim_ready", "1 if /readyz succeeds.", [("", ready)]);
     let isolated = u8::from(feed.readiness.is_isolated(swim));

@@ -50,9 +50,12 @@ impl<N: NameResolver> DecisionFormatter<N> {
                 suspects,
                 ..
             } => {
-                let result = match suspects {
-                    true => "suspected",
-                    false => "not suspected, because no other member responded either",
+                let result = if suspects {
+                    "suspected"
+                } else if relays > 0 && nacks == 0 {
+                    "not suspected, because no other member responded either"
+                } else {
+                    "not suspected, because the network seems congested or this agent is isolated"
                 };
                 let (relayed, host) = (
                     self.describe_indirect_probe(relays, nacks, nacked_by),

@@ -95,6 +95,7 @@ fn convert_event(event: &Event<SocketAddr>, member: Option<&MemberInfo>) -> Opti
             AgentEvent::ClockBehind { seconds: *seconds, by: record_for(id).name }
         }
         Event::Warning(Warning::AllProbesFailing) => AgentEvent::AllProbesFailing,
+        Event::Warning(Warning::Congestion) => AgentEvent::Congestion,
         Event::Isolated => AgentEvent::Isolated,
         Event::IsolationEnded => AgentEvent::IsolationEnded,
         Event::Warning(Warning::TableFull) => AgentEvent::TableFull,

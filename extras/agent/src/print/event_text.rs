@@ -323,6 +323,11 @@ fn format_local_agent_event(event: &AgentEvent) -> String {
         AgentEvent::AllProbesFailing => "! all probes are failing, so this agent cannot detect \
                                          failures: check this machine's network, firewall and keys"
             .to_owned(),
+        AgentEvent::Congestion => {
+            "! probes of running members time out, so this agent backs off and detects crashes \
+             more slowly: check for a congested or unreliable link"
+                .to_owned()
+        }
         AgentEvent::Isolated => {
             "! this agent is isolated: either its network is down or all other \
                                  members have failed"
