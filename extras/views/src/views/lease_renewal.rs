@@ -13,6 +13,8 @@ use crate::member_lookup::MemberLookup;
 
 /// Renewing after a quarter of a lease leaves three quarters for an outage and for stopping work.
 const RENEWALS_PER_LEASE: u32 = 4;
+/// The most renewals per round trip, so that a lost one does not cost a whole slow round trip.
+const ATTEMPTS_PER_RTT: u32 = 2;
 /// The amount that each grant subtracts from the packet loss score. Each request to a voter adds
 /// one, so the score grows if fewer than a third of the requests are granted. For comparison, half
 /// of the requests are granted with 30% packet loss in each direction.
@@ -37,6 +39,10 @@ pub(super) struct RenewalState {
     quorum_since: Instant,
     /// The number of renewal attempts since the last successful renewal.
     attempts: u8,
+    /// When the local node last sent a renewal.
+    sent_at: Instant,
+    /// The round-trip time of the grant that last extended the quorum.
+    rtt: Duration,
     loss_score: u8,
     probation_end: Option<Instant>,
     /// Whether the next tick sends a renewal to all voters, even if the lease is fresh.
@@ -84,9 +90,10 @@ impl Views {
             || intent != self.renewal.sent_intent;
         self.renewal.sent_intent.clone_from(&intent);
         let is_grant_fresh = self.is_grant_fresh(self.renewal.granted_at);
-        if is_grant_fresh && !is_forced {
+        if (is_grant_fresh || self.is_awaiting_grants()) && !is_forced {
             return;
         }
+        self.renewal.sent_at = self.now;
         let mut targets: Vec<_> = self.view.voters().collect();
         // Any voter may have to propose a change, so only a retry of `Stay` skips those that have
         // responded.
@@ -119,6 +126,14 @@ impl Views {
         for id in targets {
             self.send(id, renew.clone());
         }
+    }
+
+    /// Returns whether a retry would be premature. Behind a long queue, no grant is fresh when it
+    /// arrives, and a renewal on every tick would keep the queue full.
+    fn is_awaiting_grants(&self) -> bool {
+        let renewal_interval = self.view.lease_duration() / RENEWALS_PER_LEASE;
+        let wait = (self.renewal.rtt / ATTEMPTS_PER_RTT).min(renewal_interval);
+        self.now.saturating_duration_since(self.renewal.sent_at) < wait
     }
 
     fn random_live_member(&mut self, table: &dyn MemberLookup) -> Option<NodeId> {
@@ -186,6 +201,7 @@ impl Views {
             return;
         }
         renewal.granted_at = granted_at;
+        renewal.rtt = age;
         if !had_quorum {
             renewal.quorum_since = self.now;
         }
