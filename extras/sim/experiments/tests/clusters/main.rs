@@ -4,6 +4,7 @@
 #[allow(dead_code, reason = "the membership tests use the rest")]
 mod support;
 
+mod congestion;
 mod coordinates;
 mod corpus;
 mod delivery;
