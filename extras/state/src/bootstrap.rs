@@ -21,7 +21,7 @@ pub const BOOTSTRAP_DELAY: Duration = Duration::from_secs(3);
 const MAJORITY_DELAY: Duration = Duration::from_secs(20);
 /// How long a node that has reached all of its seeds waits before it bootstraps, counted from when
 /// it reached a majority. The seeds may have just restarted, and the members of a running cluster
-/// retry a lost seed at least this often.
+/// retry a lost seed at least this often, except during a congestion backoff.
 const RESTARTED_SEED_DELAY: Duration = Duration::from_millis(600);
 /// How long a node waits for the member list if it knows no other member that runs the state layer.
 /// The list arrives after the seed's response.
