@@ -72,8 +72,7 @@ MUTANTS = [
          ".saturating_mul(if MUTANT { 2 } else { 1 })"),
     ]),
     Mutant(5, "a hold-down lasts for as long as members refute", [
-        ("node/detection/congestion.rs", "period_sync.current() / HOLD_DOWN_WINDOW",
-         "* u16::from(!MUTANT)"),
+        ("node/detection/congestion.rs", "% HOLD_DOWN_CYCLE < HOLD_DOWN_WINDOW", "|| MUTANT"),
     ], "members_that_keep_refuting_do_not_hide_a_crash", "every healthy member reports the crash"),
     Mutant(6, "a node never isolates", [
         ("node/detection/isolation.rs", "fn are_enough_members_silent(&self) -> bool {",

@@ -141,7 +141,6 @@ fn event_kind(event: &swim_protocol::Event<PeerAddress>) -> u32 {
         Event::IdDefended { .. } => 16,
         Event::IdRegained { .. } => 17,
         Event::Asleep(_) => 18,
-        Warning::Congestion => 19,
         Event::Warning(_) => 19,
         _ => 0,
     }
@@ -183,6 +182,7 @@ fn warning_code(warning: &Warning<PeerAddress>) -> u32 {
         Warning::RecordTooLong(_) => 16,
         Warning::MembersMissing { .. } => 17,
         Warning::UnknownVersion { .. } => 18,
+        Warning::Congestion => 19,
         _ => 0,
     }
 }

@@ -1,7 +1,7 @@
 //! Decides when the longer time limits of a congestion backoff apply.
 //!
 //! The decision rests on the faults alone. If it asked the nodes, a core that backs off without a
-//! reason would excuse itself.
+//! reason would excuse itself. It knows only the faults of a schedule, which has no bottlenecks.
 
 use std::collections::BTreeSet;
 
@@ -38,12 +38,12 @@ impl Cluster {
         if has_outage_ended {
             let previous = self.backoff_oracle.outage_ended_at.replace(self.now);
             is_outage_repeated =
-                previous.is_some_and(|at| self.time_since(at) < self.limits.backoff);
+                previous.is_some_and(|at| self.time_since(at) < self.limits.backoff_decay);
         }
         let is_loss_heavy = self.network.link.loss_permille >= MIN_HEAVY_LOSS_PERMILLE;
         let reads_late = self.processes.iter().any(|process| process.read_delay_range.is_some());
         if is_outage_repeated || is_loss_heavy || reads_late {
-            self.backoff_oracle.applies_until = until.saturating_add(self.limits.backoff);
+            self.backoff_oracle.applies_until = until.saturating_add(self.limits.backoff_decay);
             self.covered_rules.insert(rule::CONGESTION_BACKOFF);
         }
     }

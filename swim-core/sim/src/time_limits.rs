@@ -24,7 +24,7 @@ pub(super) struct TimeLimits {
     /// Maximum time from the last fault until all member tables are equal.
     pub convergence: Duration,
     /// How long a congestion backoff can outlast its cause.
-    pub backoff: Duration,
+    pub backoff_decay: Duration,
 }
 
 impl TimeLimits {
@@ -42,7 +42,7 @@ impl TimeLimits {
             detection,
             report: detection.saturating_add(config.isolation_timeout),
             convergence: 12 * lost_contact.max(config.reconnect_interval),
-            backoff: 384 * interval,
+            backoff_decay: 384 * interval,
         }
     }
 

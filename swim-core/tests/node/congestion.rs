@@ -8,6 +8,7 @@ use crate::harness::*;
 
 /// The member that refutes late.
 const FLAKY: u16 = B;
+const SEED: u16 = 50;
 const FULL_BACKOFF_MS: u128 = 6_200;
 
 #[test]
@@ -55,7 +56,7 @@ fn a_late_refutation_counts_once_and_expires() {
 }
 
 #[test]
-fn a_prompt_refutation_is_no_signal() {
+fn a_prompt_refutation_is_not_a_signal() {
     let mut world = responsive_cluster();
     refute_after(&mut world, 900, 0);
     time_out_a_stage(&mut world, |target| target != FLAKY);
@@ -63,7 +64,7 @@ fn a_prompt_refutation_is_no_signal() {
 }
 
 #[test]
-fn one_flaky_member_is_no_signal() {
+fn one_flaky_member_is_not_a_signal() {
     let mut world = responsive_cluster();
     refute_after(&mut world, 1_000, 0);
     time_out_a_stage(&mut world, |target| target == FLAKY);
@@ -71,7 +72,7 @@ fn one_flaky_member_is_no_signal() {
 }
 
 #[test]
-fn a_replayed_refutation_from_before_the_suspicion_is_no_signal() {
+fn a_replayed_refutation_from_before_the_suspicion_is_not_a_signal() {
     let mut world = responsive_cluster();
     refute_after(&mut world, 1_000, 3);
     time_out_a_stage(&mut world, |target| target != FLAKY);
@@ -80,7 +81,7 @@ fn a_replayed_refutation_from_before_the_suspicion_is_no_signal() {
 
 /// A newcomer stores a replayed death, and then learns that it was refuted long ago.
 #[test]
-fn the_refuted_death_of_an_unknown_member_is_no_signal() {
+fn the_refuted_death_of_an_unknown_member_is_not_a_signal() {
     const STRANGER: u16 = 50;
     let mut world = responsive_cluster();
     world.gossip(A, &[dead(STRANGER, 0)]);
@@ -92,8 +93,8 @@ fn the_refuted_death_of_an_unknown_member_is_no_signal() {
 }
 
 #[test]
-fn the_hold_down_applies_only_in_the_first_48_of_96_periods() {
-    for (period, is_held_down) in [(960, true), (960 + 48, false)] {
+fn the_hold_down_applies_only_in_the_first_48_of_128_periods() {
+    for (period, is_held_down) in [(1_024, true), (1_024 + 48, false)] {
         let mut world = backed_off();
         inject_period(&mut world, A, period);
         refute_after(&mut world, 1_000, 0);
@@ -124,14 +125,18 @@ fn a_node_that_has_backed_off_does_not_become_unstable() {
 }
 
 #[test]
-fn a_node_that_has_backed_off_retries_a_dead_seed_less_often() {
-    const SEED: u16 = 50;
+fn a_node_that_has_backed_off_retries_a_lost_seed_less_often() {
     let [usual, reduced] = [responsive_cluster(), backed_off()].map(|mut world| {
+        world.start(SEED);
         world.join(A, SEED);
-        world.run(60_000);
+        world.run(100);
+        world.act(SEED, |seed, now| seed.leave(now));
+        world.until(A, Event::MemberLeft(id(SEED)));
+        world.kill(SEED);
+        world.run(40_000);
         world.stats(A).joins_sent
     });
-    assert!((8..usual).contains(&reduced), "{reduced} joins instead of {usual}");
+    assert!((2..usual / 3).contains(&reduced), "{reduced} joins instead of {usual}");
 }
 
 fn responsive_cluster() -> World {

@@ -13,7 +13,7 @@ use crate::member_lookup::MemberLookup;
 
 /// Renewing after a quarter of a lease leaves three quarters for an outage and for stopping work.
 const RENEWALS_PER_LEASE: u32 = 4;
-/// The most renewals per round trip, so that a lost one does not cost a whole slow round trip.
+/// The most retries per round trip, so that a lost one does not cost a whole slow round trip.
 const ATTEMPTS_PER_RTT: u32 = 2;
 /// The amount that each grant subtracts from the packet loss score. Each request to a voter adds
 /// one, so the score grows if fewer than a third of the requests are granted. For comparison, half

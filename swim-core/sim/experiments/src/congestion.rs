@@ -16,20 +16,24 @@ const SHORT_WINDOW: usize = 10;
 /// A cluster that has recovered sends less than this multiple of its idle traffic.
 const MAX_RECOVERED_LOAD: f64 = 2.0;
 /// The least number of probe intervals for the cluster to form. Partial views take the longest.
-const WARM_UP_INTERVALS: u32 = 96;
+const WARM_UP_INTERVALS: u32 = 128;
 const DEFAULT_FAULT_INTERVALS: u32 = 30;
 const DEFAULT_OBSERVED_INTERVALS: u32 = 600;
 const MAX_DETECTION_INTERVALS: u32 = 300;
 /// During a slowdown, the link's rate is divided by this value.
 const SLOWDOWN_DIVISOR: u64 = 10;
-const SEED: usize = 0;
+const SEED_NODE: usize = 0;
 
 /// Measure whether a cluster on a slow link recovers from a fault.
 ///
 /// Two sites share one link. The cluster forms while the link is unlimited, with a seed at the
 /// local site. It has recovered once its lists stay correct, and the traffic offered to the link
 /// stays below twice the idle traffic, averaged over 30 probe intervals. Times count from the end
-/// of the fault. Rates include 28 bytes of headers per packet.
+/// of the fault, and are "never" unless 30 such intervals follow within the run. "False deaths"
+/// include those during an outage.
+///
+/// There are 32 members by default, with a loss of 1 permille. Rates include 28 bytes of headers
+/// per packet. For a tunnel or a bus with another overhead, compute --headroom instead.
 #[derive(clap::Args)]
 pub struct CongestionExperiment {
     /// Rate of the link in each direction, in kbit/s. [default: from --headroom]
@@ -101,7 +105,7 @@ enum Fault {
     Restart,
     /// The link loses 90 % of its rate.
     Slowdown,
-    /// The seed crashes. The retries to it raise the traffic for good.
+    /// The seed crashes. The idle traffic includes the retries to it, as with --dead-seed.
     SeedCrash,
 }
 
@@ -132,10 +136,16 @@ impl Experiment for CongestionExperiment {
     fn run(&self, trial: &Trial) -> Result<Vec<Measurement>, Failure> {
         let interval = trial.config.probe_interval;
         let mut sites = self.form_cluster(trial)?;
-
-        // The rotation crosses the link unevenly, so only whole passes give the true mean.
-        let pass = sites.testbed.cluster.live_nodes().count() - 1;
-        let idle = sites.offered_rates(interval * (2 * WINDOW).next_multiple_of(pass) as u32)?;
+        let idle = if matches!(self.fault, Fault::SeedCrash) {
+            let mut twin = self.form_cluster(trial)?;
+            twin.lose_seed()?;
+            twin.idle_rates()?
+        } else {
+            if self.dead_seed {
+                sites.lose_seed()?;
+            }
+            sites.idle_rates()?
+        };
         let busiest = idle.iter().copied().fold(0.0, f64::max);
         let rate = self.rate.map_or(self.headroom * busiest, |kbits| kbits * 1e3);
         sites.set_rate(rate as u64);
@@ -200,17 +210,12 @@ impl CongestionExperiment {
         }
 
         let probe_interval = trial.config.probe_interval;
-        testbed.cluster.join_all(SEED);
+        testbed.cluster.join_all(SEED_NODE);
         let warm_up = probe_interval * WARM_UP_INTERVALS;
         // Whether a hold-down is allowed depends on the period number.
         let extra = testbed.rng.duration_below(warm_up);
         testbed.run_for(warm_up + extra)?;
-        let mut sites = Sites { testbed, remote, directions, probe_interval };
-        if self.dead_seed {
-            sites.crash_host(SEED);
-            sites.testbed.run_for(warm_up)?;
-        }
-        Ok(sites)
+        Ok(Sites { testbed, remote, directions, probe_interval })
     }
 
     /// Returns at the end of the fault.
@@ -234,7 +239,7 @@ impl CongestionExperiment {
                 testbed.cluster.network.heal_partitions();
             }
             Fault::Crash => sites.crash_host(victim),
-            Fault::SeedCrash => sites.crash_host(SEED),
+            Fault::SeedCrash => sites.crash_host(SEED_NODE),
             Fault::Kill => {
                 testbed.mark_faulty(victim);
                 testbed.cluster.kill_process(victim);
@@ -242,10 +247,13 @@ impl CongestionExperiment {
             Fault::Restart => {
                 remote.iter().for_each(|&node| testbed.cluster.crash_host(node));
                 testbed.run_for(duration)?;
-                let seed = testbed.healthy_nodes().next().unwrap_or(SEED);
+                let seed = testbed.healthy_nodes().next().unwrap_or(SEED_NODE);
                 for &node in &*remote {
                     testbed.cluster.restart(node);
                     testbed.cluster.join(node, seed);
+                    if self.dead_seed {
+                        testbed.cluster.join(node, SEED_NODE);
+                    }
                 }
             }
             Fault::Slowdown => {
@@ -259,6 +267,17 @@ impl CongestionExperiment {
 }
 
 impl Sites {
+    fn lose_seed(&mut self) -> Result<(), Failure> {
+        self.crash_host(SEED_NODE);
+        self.testbed.run_for(self.probe_interval * WARM_UP_INTERVALS)
+    }
+
+    fn idle_rates(&mut self) -> Result<Vec<f64>, Failure> {
+        // The rotation crosses the link unevenly, so only whole passes give the true mean.
+        let pass = self.testbed.cluster.live_nodes().count() - 1;
+        self.offered_rates(self.probe_interval * (2 * WINDOW).next_multiple_of(pass) as u32)
+    }
+
     /// Runs the cluster, and returns a sample for each probe interval.
     fn observe(&mut self, duration: Duration, idle_rate: f64) -> Result<Vec<Sample>, Failure> {
         let count = duration.div_duration_f64(self.probe_interval).ceil().max(1.0) as usize;

@@ -27,7 +27,7 @@ const SEED_RESPONSE_TIME: Duration = Duration::from_secs(30);
 /// Measure how long the member tables take to converge after a disruption.
 ///
 /// A table is correct when its live members are exactly the running nodes, each with the
-/// incarnation of its current process. The simulator does not limit CPU time or bandwidth.
+/// incarnation of its current process. This experiment does not limit CPU time or bandwidth.
 #[derive(clap::Args)]
 pub struct ConvergenceExperiment {
     #[command(subcommand)]

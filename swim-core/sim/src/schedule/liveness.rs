@@ -160,10 +160,14 @@ impl GuaranteeChecker<'_> {
             },
         )?;
         self.cluster.checked_rule = Some(rule::CONGESTION_BACKOFF);
-        self.cluster.expect_within(self.cluster.limits.backoff, "the backoff ends", |cluster| {
-            let mut nodes = members.iter().filter_map(|&member| cluster.node(member));
-            nodes.all(|node| node.congestion_backoff().is_zero())
-        })?;
+        self.cluster.expect_within(
+            self.cluster.limits.backoff_decay,
+            "the backoff ends",
+            |cluster| {
+                let mut nodes = members.iter().filter_map(|&member| cluster.node(member));
+                nodes.all(|node| node.congestion_backoff().is_zero())
+            },
+        )?;
         self.cluster.checked_rule = Some(rule::FLAP_DAMPING);
         // Probes that were in flight when the faults were cleared can still count toward flagging a
         // member as unstable.

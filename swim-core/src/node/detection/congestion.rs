@@ -32,8 +32,11 @@ const SIGNAL_INTERVALS: u32 = 16;
 /// The hold-down after a late response, in ack timeouts. A probe takes as long to fail.
 const HOLD_DOWN_TIMEOUTS: u32 = 4;
 
-/// Hold-downs are allowed for this many protocol periods, and then forbidden for as many.
+/// Hold-downs are allowed in this many protocol periods at the start of each cycle.
 const HOLD_DOWN_WINDOW: u16 = 48;
+
+/// A power of two, so that no cycle is cut short when the period number wraps.
+const HOLD_DOWN_CYCLE: u16 = 128;
 
 /// How far this node has backed off, and the evidence for backing off further.
 #[derive(Debug, Default)]
@@ -52,9 +55,9 @@ pub(crate) struct CongestionBackoff {
 impl<A: Address, S: Storage> Node<A, S> {
     /// Returns how much longer this node waits for each ack because the network seems congested.
     ///
-    /// This is normally zero, and at most 6.2 s with [`Config::lan`](crate::Config::lan). A crash
-    /// is detected later by about seven times this value. [`Warning::Congestion`] reports the start
-    /// of a backoff, which ends by itself within 384 probe intervals after the congestion.
+    /// This is normally zero, and at most 6.2 s with [`Config::lan`](crate::Config::lan). A host
+    /// crash is detected later by about seven times this value. [`Warning::Congestion`] reports the
+    /// start of a backoff, which ends by itself within 384 probe intervals after the congestion.
     pub fn congestion_backoff(&self) -> Duration {
         self.detector.congestion.delay(&self.config).into()
     }
@@ -110,9 +113,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         let length = self.config.scaled.min_ack_timeout.saturating_mul(timeouts);
         // The windows keep members that refute again and again from hiding a crash. They follow the
         // cluster's period number, because gossip drains only if all nodes hold down together.
-        let window = self.detector.period_sync.current() / HOLD_DOWN_WINDOW;
+        let is_in_window = self.detector.period_sync.current() % HOLD_DOWN_CYCLE < HOLD_DOWN_WINDOW;
         congestion.is_active()
-            && window.is_multiple_of(2)
+            && is_in_window
             && self.now.compact_since(congestion.late_response_at) < length
     }
 }

@@ -68,7 +68,7 @@ impl Model {
     pub(super) fn is_holding_down(&self) -> bool {
         let length = 4 * (self.timers.least_ack_timeout + self.timers.backoff);
         self.timers.backoff > 0
-            && self.period % 96 < 48
+            && self.period % 128 < 48
             && self.now - self.congestion.late_response_at < length
     }
 
