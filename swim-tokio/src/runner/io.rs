@@ -378,6 +378,27 @@ mod tests {
             ended.unwrap_or_else(|_| panic!("starved: {:?}", swim.diagnostics().socket_stats()));
         }
 
+        #[tokio::test]
+        async fn a_socket_that_is_always_ready_does_not_starve_other_tasks() {
+            let (_swim, mut runner) = member("flooded").await;
+            let closed = std::net::UdpSocket::bind("127.0.0.1:0").and_then(|it| it.local_addr());
+            let closed = closed.expect("loopback");
+            let mut other_task = None;
+            for _ in 0..200 {
+                // Every second send only reports the error of the previous one.
+                for _ in 0..3 * MAX_ICMP_ERRORS {
+                    let _ =
+                        runner.channel.udp_socket().expect("UDP").std_socket.send_to(b"?", closed);
+                }
+                runner.run_once().await;
+                // The first iteration has to wait for the reactor anyway.
+                if other_task.get_or_insert_with(|| tokio::spawn(async {})).is_finished() {
+                    return;
+                }
+            }
+            panic!("the runner never yields");
+        }
+
         /// The process stalls until a timer is due, and all packets arrive during the stall.
         #[tokio::test]
         async fn all_that_arrived_during_a_stall_is_read_before_timers_fire() {
