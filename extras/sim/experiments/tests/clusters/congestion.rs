@@ -108,7 +108,7 @@ impl Sites {
         let mut sites = Self { cluster, remote, directions };
         (0..count).for_each(|node| sites.publish(node, &[0; 50]));
         // Whether the detector may hold down depends on the period number.
-        sites.cluster.run_for(Duration::from_secs(90 + seed * 37 % 96))?;
+        sites.cluster.run_for(Duration::from_secs(90 + seed * 37 % 128))?;
         Ok(sites)
     }
 
