@@ -45,6 +45,13 @@ pub struct PacketNumber {
     pub number: u64,
 }
 
+impl PacketNumber {
+    /// Returns the cluster's time at which the packet was sent, in seconds.
+    pub(crate) const fn seconds(self) -> u32 {
+        (self.number >> u16::BITS) as u32
+    }
+}
+
 /// Length of the preamble (version, flags and label), in bytes.
 pub const PREAMBLE_LEN: usize = 6;
 /// Length of the envelope between the label and the sender ID, in bytes.

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use swim_protocol::Node;
 use swim_protocol::internals::Rng;
-use swim_sim::{CheckLevel, Cluster, Failure, Link, Scenario, storage, test_rng_seeds};
+use swim_sim::{
+    CheckLevel, Cluster, Failure, Link, Name, Operation, Scenario, storage, test_rng_seeds,
+};
 
 type Outcome = Result<(), Failure>;
 
@@ -186,6 +188,27 @@ fn a_device_that_restarts_quickly_is_recognized() -> Outcome {
             "its view is partial",
             cluster.node(FULL).is_some_and(Node::has_partial_view),
         )?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_leave_in_a_fleet_is_not_reported_as_a_death() -> Outcome {
+    let name = "a_leave_in_a_fleet_is_not_reported_as_a_death";
+    for seed in test_rng_seeds(1..2) {
+        let scenario = Scenario::new(name, seed, storage::embedded(32, 8));
+        let mut cluster = Cluster::new(Scenario { checks: CheckLevel::Light, ..scenario });
+        let gateway = cluster.random_id();
+        cluster.add_node_with_storage(gateway, storage::server(128, 8));
+        cluster.add_nodes(100);
+        cluster.join_all(0);
+        cluster.run_for(120 * SECOND)?;
+        for device in 1..=10 {
+            cluster.apply(&Operation::LeaveAndExit { member: Name(device) })?;
+            cluster.run_for(10 * SECOND)?;
+        }
+        cluster.expect_within(70 * SECOND, "all notice the leaves", Cluster::all_tables_agree)?;
+        cluster.expect("no member is reported dead", cluster.sum_stat(|stats| stats.died) == 0)?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Test harness for encryption: nodes with keys on a zero-latency network that records all packets.
+//! Test harness for encryption: nodes with keys on a network that records all packets.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -6,11 +6,11 @@ use std::time::Duration;
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_protocol::error::PacketError;
 use swim_protocol::internals::PacketCrypto;
-use swim_protocol::storage::Growable;
 use swim_protocol::wire::{Header, Message, Packet, PacketWriter};
 use swim_protocol::{Config, Event, Identity, Instant, Node, NodeId, Stats, Warning};
+use swim_sim::{SimStorage, storage};
 
-pub type TestNode = Node<u16, Growable>;
+pub type TestNode = Node<u16, SimStorage>;
 
 /// The attacker's own address.
 pub const OUTSIDER: u16 = 66;
@@ -44,6 +44,10 @@ pub struct World {
     pub nodes: BTreeMap<u16, TestNode>,
     pub recorded: Vec<Sent>,
     pub events: Vec<(u16, Event<u16>)>,
+    /// The storage of the processes that start from now on.
+    pub storage: SimStorage,
+    /// The latency of all paths but the far one. Default: zero.
+    pub latency: Duration,
     /// A member whose path has a latency of [`FAR_LATENCY`] in both directions.
     pub far: Option<u16>,
     /// The address of an attacker that sends a copy of each packet ahead of the original, and
@@ -86,6 +90,8 @@ impl World {
             nodes: BTreeMap::new(),
             recorded: Vec::new(),
             events: Vec::new(),
+            storage: storage::server(64, 64),
+            latency: Duration::ZERO,
             far: None,
             relayed_by: None,
             loss_percent: 0,
@@ -147,7 +153,7 @@ impl World {
     fn start_with(&mut self, identity: Identity<'_, u16>) -> &mut TestNode {
         self.starts += 1;
         let address = identity.address;
-        let storage = Growable::new(64, 64);
+        let storage = self.storage;
         let node = Node::new(identity, self.config, storage, self.starts.into(), self.now).unwrap();
         self.nodes.insert(address, node);
         self.nodes.get_mut(&address).unwrap()
@@ -229,9 +235,21 @@ impl World {
         self.now = end;
     }
 
+    /// Advances virtual time by a millisecond, or to the next timer if the network is idle, and
+    /// takes the recorded packets. With a latency, they are still in flight.
+    pub fn next_packets(&mut self) -> Vec<Sent> {
+        let mut wait = Duration::from_millis(1);
+        if self.recorded.is_empty() && self.in_flight.is_empty() {
+            let timeouts = self.nodes.values().filter_map(|node| node.poll_timeout());
+            wait += timeouts.min().unwrap().saturating_duration_since(self.now);
+        }
+        self.run_millis(wait.as_millis() as u64);
+        std::mem::take(&mut self.recorded)
+    }
+
     fn arrival(&self, sent: &Sent) -> Instant {
         let is_far = [sent.from, sent.to].iter().any(|&end| self.far == Some(end));
-        if is_far { sent.at.saturating_add(FAR_LATENCY) } else { sent.at }
+        sent.at.saturating_add(if is_far { FAR_LATENCY } else { self.latency })
     }
 
     fn deliver(&mut self) {

@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyId, KeyRing, NonceParams};
-use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Event, Identity, Instant, Node, NodeId, Warning};
 
 use crate::harness::TestNode;
 
 fn member(number: u16, key: u8, now: Instant) -> TestNode {
     let identity = Identity::new(NodeId::new(number.into()), number);
-    let mut node = Node::new(identity, Config::lan(), Growable::new(64, 0), 1, now).unwrap();
+    let mut node =
+        Node::new(identity, Config::lan(), swim_sim::storage::server(64, 0), 1, now).unwrap();
     let ring = KeyRing::new(Key::new([key; KEY_LEN]));
     let nonces = NonceParams { salt: number.into(), seconds: 1_700_000_000 };
     node.set_keys(ring, EncryptionMode::Require, nonces, now).unwrap();

@@ -351,3 +351,14 @@ fn a_node_that_wakes_only_briefly_detects_a_crash() {
     assert_eq!((world.status(A, F), world.node(A).live_count()), (Some(Status::Dead), 5));
     assert_eq!(world.stats(A).sweeps, 2);
 }
+
+#[test]
+fn the_event_of_a_short_sleep_is_kept_until_it_is_polled() {
+    let mut world = alone_with(quiet(), &[]);
+    world.act(A, |twin, now| {
+        twin.sleep(Duration::from_millis(1), now).unwrap();
+        while twin.poll_transmit(now, &mut [0; 1_400]).is_some() {}
+        twin.handle_timeout(now + Duration::from_millis(1));
+    });
+    assert_eq!(world.events(A), [Event::Asleep(NoPeers)]);
+}

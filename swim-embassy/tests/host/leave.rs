@@ -7,9 +7,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use swim_embassy::MAX_WAITERS;
 use swim_embassy::swim_protocol::AnnouncementOutcome::{Acknowledged, Unacknowledged};
 use swim_embassy::swim_protocol::{Config, Status};
+use swim_embassy::{MAX_WAITERS, SyncError};
 
 use crate::world::{Board, Handle, World, now, secs};
 
@@ -91,6 +91,23 @@ fn a_leave_and_a_sleep_say_whether_they_were_acknowledged() {
         world.run_for(secs(11));
         assert_eq!(outcomes.get(), Some([expected; 3]));
     }
+}
+
+#[test]
+fn the_wait_for_the_member_list_fails_between_a_leave_and_a_rejoin() {
+    let mut world = World::new(1);
+    let swim = world.cluster(3, Config::lan())[LEAVER].swim;
+    world.run_for(secs(5));
+    let results = Rc::new(Cell::new(None));
+    let noted = Rc::clone(&results);
+    world.spawn(3, async move {
+        swim.leave().await;
+        let after_leave = swim.wait_synchronized().await;
+        swim.rejoin();
+        noted.set(Some([after_leave, swim.wait_synchronized().await]));
+    });
+    world.run_for(secs(10));
+    assert_eq!(results.get(), Some([Err(SyncError::Left), Ok(())]));
 }
 
 /// The waiting tasks must not keep waking each other.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_protocol::{Event, Node};
-use swim_sim::{Cluster, Failure, Link, OverlayGraph, storage};
+use swim_sim::{Cluster, Failure, Link, Name, Operation, OverlayGraph, storage};
 
 use crate::common_options::{ExperimentDefaults, parse_duration};
 use crate::metric_aggregation::Measurement;
@@ -65,6 +65,14 @@ pub struct PartialViewsExperiment {
     /// Restart all nodes at once.
     #[arg(long, group = "fault")]
     power_cut: bool,
+
+    /// Let this many devices leave gracefully, and count the leaves that are reported as deaths.
+    #[arg(long, value_name = "N", group = "fault")]
+    leaves: Option<usize>,
+
+    /// Time between two of those leaves.
+    #[arg(long, value_name = "TIME", default_value = "0s", value_parser = parse_duration)]
+    leave_interval: Duration,
 }
 
 impl Experiment for PartialViewsExperiment {
@@ -88,7 +96,9 @@ impl PartialViewsExperiment {
     ) -> Result<Vec<Measurement>, Failure> {
         let mut fleet = self.start_fleet(trial, install)?;
         fleet.had_fault = self.inject_fault(&mut fleet.testbed)?;
-        if fleet.had_fault {
+        if let Some(count) = self.leaves {
+            fleet.measure_leaves(count, self.leave_interval)?;
+        } else if fleet.had_fault {
             fleet.measure_recovery()?;
             measure_layer(&mut fleet)?;
         } else {
@@ -250,6 +260,22 @@ impl Fleet {
         if self.servers > 0 {
             self.measurements.push(Measurement::from_durations("gateway knows", by_seed));
         }
+        Ok(())
+    }
+
+    fn measure_leaves(&mut self, count: usize, interval: Duration) -> Result<(), Failure> {
+        let mut devices = self.devices();
+        let mut leavers = Vec::new();
+        for _ in 0..count.min(devices.len()) {
+            let leaver = devices.swap_remove(self.testbed.rng.below(devices.len()));
+            leavers.push(leaver);
+            self.testbed.cluster.apply(&Operation::LeaveAndExit { member: Name(leaver) })?;
+            self.testbed.run_for(interval)?;
+        }
+        self.testbed.run_for(2 * MINUTE)?;
+        let dead: BTreeSet<_> = self.testbed.deaths.iter().map(|death| death.subject).collect();
+        let misreported = leavers.iter().filter(|leaver| dead.contains(leaver)).count();
+        self.record_share("leaves reported as deaths", misreported, leavers.len());
         Ok(())
     }
 

@@ -14,6 +14,7 @@ use swim_protocol::storage::MAX_SEEDS;
 
 use super::Operation::{self, *};
 use super::final_checks::light_loss;
+use super::partial_views::FLEET_ROWS;
 use super::{FinalCheck, Machines, Replacement, Schedule, Setup, Start, Trial, operation};
 use crate::name::Name;
 
@@ -50,6 +51,23 @@ impl Schedule {
             schedule.operations.splice(..0, backoff_prelude(setup));
         }
         schedule
+    }
+
+    /// Like [`from_seed`](Self::from_seed), for the fleet that the guide recommends: 100 devices
+    /// with 32 rows, and a gateway. Single devices leave at the end.
+    #[doc(hidden)]
+    pub fn fleet_from_seed(seed: u64) -> Self {
+        let mut generator = Generator::new(seed);
+        let setup = Setup {
+            members: 101,
+            rows: FLEET_ROWS,
+            machines: Machines::ServerAndDevices,
+            start: generator.pick(&[Start::Formed, Start::Joining]),
+            mixed_datagrams: None,
+            ..generator.setup()
+        };
+        let final_checks = [FinalCheck::Liveness(Trial::Leave)].into();
+        Self { final_checks, ..generator.schedule(setup) }
     }
 
     /// Returns a case for testing an application: tables hold all members, and every change of a

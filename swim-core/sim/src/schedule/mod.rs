@@ -168,6 +168,9 @@ impl Schedule {
             if self.setup.can_converge(processes) || !cluster.grants(Exemption::SmallTable) {
                 cluster.heal_and_converge()?;
             }
+            if self.is_fleet() && self.final_checks.contains(&FinalCheck::Liveness(Trial::Leave)) {
+                cluster.check_leaves_in_fleet()?;
+            }
         }
         // Returns a violation from the last step, which would otherwise stop only the next one.
         cluster.run_for(Duration::ZERO)
@@ -178,6 +181,11 @@ impl Schedule {
     fn can_be_healthy(&self) -> bool {
         self.id_count() <= self.setup.rows.into()
             && self.setup.mixed_datagrams.is_none_or(|it| !it.drops_longer)
+    }
+
+    /// Returns whether the views are partial, and large enough for guarantee 7.
+    fn is_fleet(&self) -> bool {
+        (partial_views::FLEET_ROWS..self.setup.members).contains(&self.setup.rows)
     }
 
     /// Returns the number of members that the schedule starts, not counting copies.

@@ -4,10 +4,12 @@
 use swim_protocol::layer::RingPosition;
 use swim_protocol::{Instant, Member, NodeId, Status};
 
+use super::Operation;
 use super::observers::require;
 use super::reported::Reported;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::name::Name;
 use crate::oracle::Violation;
 use crate::process::Process;
 use crate::rule;
@@ -15,6 +17,10 @@ use crate::scenario::{SimAddress, SimNode};
 
 /// A larger table compares a new member with only a sample of its rows.
 const MAX_COMPARED_ROWS: usize = 48;
+/// The table size that the guide recommends for a fleet.
+pub(super) const FLEET_ROWS: u8 = 32;
+/// How many devices leave in the trial of a fleet.
+const FLEET_LEAVES: usize = 5;
 
 impl Cluster {
     /// Ends all faults, and runs until every table is current and has no row to spare for a member
@@ -31,6 +37,32 @@ impl Cluster {
             "a table with a free row lists what its peers list",
             |cluster| cluster.live_nodes().all(|node| cluster.is_filled(node)),
         )?;
+        self.checked_rule = None;
+        Ok(())
+    }
+
+    /// Lets devices of a converged fleet leave one at a time. No exemption excuses a death here.
+    pub(super) fn check_leaves_in_fleet(&mut self) -> Result<(), Failure> {
+        self.checked_rule = Some(rule::A_LEAVE_IS_NOT_A_DEATH);
+        self.covered_rules.insert(rule::A_LEAVE_IS_NOT_A_DEATH);
+        self.run_for(self.limits.recovery)?;
+        // The first member is the gateway.
+        let mut devices: Vec<_> = self.live_nodes().skip(1).collect();
+        // A process that has lost its ID would take it back after the leave.
+        devices.retain(|&node| {
+            (0..self.len()).all(|other| other == node || self.id(other) != self.id(node))
+        });
+        for _ in 0..FLEET_LEAVES.min(devices.len()) {
+            let device = devices.swap_remove(self.rng.below(devices.len()));
+            self.take_events();
+            self.apply(&Operation::LeaveAndExit { member: Name(device) })?;
+            self.expect_within(self.limits.convergence, "all notice the leave", |cluster| {
+                let mut statuses = cluster.statuses_seen_by_peers(device);
+                statuses.all(|(_, status)| !status.is_some_and(Status::is_live))
+            })?;
+            let is_dead = self.events().iter().any(|event| event.is_death_of(self.id(device)));
+            self.expect("a member that has left is not reported dead", !is_dead)?;
+        }
         self.checked_rule = None;
         Ok(())
     }

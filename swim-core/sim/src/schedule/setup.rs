@@ -105,7 +105,7 @@ pub enum Machines {
     Servers,
     /// All of them.
     Devices,
-    /// All but the first, which is a server with at least 64 rows.
+    /// All but the first, which is a server with at least 64 rows, or 255 among more members.
     ServerAndDevices,
 }
 
@@ -192,7 +192,8 @@ impl Setup {
         }
         if self.machines == Machines::ServerAndDevices {
             let id = cluster.random_id();
-            let server = storage::server(self.rows.max(64).into(), SERVER_METADATA_LEN);
+            let rows = self.rows.max(if self.members > 64 { u8::MAX } else { 64 });
+            let server = storage::server(rows.into(), SERVER_METADATA_LEN);
             cluster.add_node_with_storage(id, server);
         }
         cluster.add_nodes(usize::from(self.members) - cluster.len());

@@ -9,8 +9,8 @@
 //! | ping ----| ping, k relays -| ping, k others -| ping, k others -| result
 //! ```
 //!
-//! Probes are cheap, whereas gossip about a suspect is expensive. `PROTOCOL.md` gives the effect of
-//! the extra stages under packet loss.
+//! Probes are cheap, whereas gossip about a suspect is expensive. Under packet loss, the extra
+//! stages therefore save traffic.
 //!
 //! A probe applies to one specific [record](RecordVersion) of its target. The result does not carry
 //! over to a later record, because the process may have restarted at a different address.
@@ -448,7 +448,10 @@ impl Probe {
         // No relay in this stage can still deliver an ack, so end the stage without waiting for its
         // timeout.
         if self.pending_relays().next().is_none() {
-            self.stage_deadline = Some(now);
+            // Forged ICMP errors can rush a probe through all stages before the ack can arrive.
+            let ack_deadline = self.started_at.saturating_add(self.timeout);
+            let is_last = self.stage >= STAGES;
+            self.stage_deadline = Some(if is_last { now.max(ack_deadline) } else { now });
         }
         true
     }

@@ -5,16 +5,19 @@
 //! works. A requester with an outdated record of the target also gets the current one.
 //!
 //! [`RelayedProbes`] holds the requests in flight. Requests beyond its capacity, or beyond one
-//! requester's share, are dropped and counted in `relays_rejected`.
+//! requester's share, are dropped and counted in `relays_rejected`, unless they can displace a
+//! request that looks like a replay.
 
 use crate::address::Address;
 use crate::member::{NodeId, Status};
 use crate::node::Node;
-use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::outbox::{Body, OutgoingPacket};
 use crate::node::packets::receive::PacketContext;
 use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_RELAYS, Storage};
 use crate::time::{CompactDuration, Instant};
-use crate::wire::{Ack, KnownTargetState, Message, Nack, NackReason, Ping, PingRequest};
+use crate::wire::{
+    Ack, KnownTargetState, Message, Nack, NackReason, PacketNumber, Ping, PingRequest,
+};
 
 /// Limits the nack delay that a requester can ask for, and so the time for which its request holds
 /// a slot, in probe intervals.
@@ -24,6 +27,10 @@ const MAX_WAIT_FACTOR: u32 = 9;
 /// divided by this value. All unlisted requesters together count as one, because a request can be
 /// replayed from any number of addresses.
 const REQUESTER_SHARE_DIVISOR: usize = 3;
+
+/// A request that was sent this many seconds before another one is probably a replay. Timestamps
+/// have whole seconds, so at 1, genuine requests would displace each other in a mass failure.
+const MIN_REPLAY_AGE_SECONDS: u32 = 2;
 
 /// An indirect probe that the local node is performing for a requester. `A` is the address type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +44,8 @@ pub(crate) struct RelayedProbe<A> {
     requester: A,
     /// The sequence number of the ping-req, which the ack or nack echoes.
     request_seq: u32,
+    /// The cluster's time at which the ping-req was sent, in seconds, or `None` for cleartext.
+    sent_at: Option<u32>,
     /// The target's state as known to the requester.
     known_state: Option<KnownTargetState>,
     /// The maximum length of each ping to the target, and of each response to the requester. It is
@@ -111,6 +120,15 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.reply_with_record(target, context);
             return;
         }
+        if row.is_none()
+            && let Some(known) = known_state
+            && let Some(leave) = self.recent_leaves.find(target, known.incarnation)
+        {
+            let body = Body::Leave(leave);
+            let reply = OutgoingPacket { body, ..OutgoingPacket::updates(context.from) };
+            self.enqueue_reply(reply, context);
+            return;
+        }
         // A sleeping target would not ack, and the resulting nack would count as an accusation.
         if is_asleep {
             self.reply_with_record(target, context);
@@ -162,6 +180,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             seq: self.random_seq(),
             requester: context.from,
             request_seq: request.seq,
+            sent_at: context.packet_number.map(PacketNumber::seconds),
             known_state: request.known_state,
             max_len: self.max_reply_len(context),
             requester_lacks_icmp: self.sender_row(context).is_some_and(|row| !row.supports_icmp()),
@@ -280,17 +299,13 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
         })
     }
 
-    /// Accepts a ping-req. Returns `false` if all slots are in use, or if the requester has used up
-    /// its share (see [`REQUESTER_SHARE_DIVISOR`]). The request expires after `lifetime`, or when
-    /// its nack is due if that is later. It is never kept for longer than [`MAX_WAIT_FACTOR`] times
-    /// `lifetime`.
+    /// Accepts a ping-req. Returns `false` if there is no slot for it. The request expires after
+    /// `lifetime`, or when its nack is due if that is later. It is never kept for longer than
+    /// [`MAX_WAIT_FACTOR`] times `lifetime`.
     fn add(&mut self, relay: RelayedProbe<A>, timing: RelayTiming, now: Instant) -> bool {
         let RelayTiming { retry_after, nack_after, lifetime } = timing;
         let nack_after = nack_after.min(lifetime.saturating_mul(MAX_WAIT_FACTOR));
-        let entries = self.in_flight.as_slice().iter();
-        let used = entries.filter(|entry| entry.relay.has_same_requester(&relay)).count();
-        let max_per_peer = self.in_flight.max_len().div_ceil(REQUESTER_SHARE_DIVISOR);
-        if used >= max_per_peer {
+        if !self.free_slot_for(&relay) {
             return false;
         }
         let entry = RelayEntry {
@@ -305,6 +320,25 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
             expires_at: now.saturating_add(lifetime.max(nack_after)),
         };
         self.in_flight.push(entry).is_ok()
+    }
+
+    /// Returns whether `relay` can have a slot, within its requester's share. If necessary, it
+    /// displaces a replay. Replays could otherwise suppress all nacks, and so every suspicion.
+    fn free_slot_for(&mut self, relay: &RelayedProbe<A>) -> bool {
+        let relays = self.in_flight.as_slice().iter().map(|entry| &entry.relay);
+        let used = relays.clone().filter(|other| other.has_same_requester(relay)).count();
+        let is_share_used = used >= self.in_flight.max_len().div_ceil(REQUESTER_SHARE_DIVISOR);
+        if !is_share_used && !self.in_flight.is_full() {
+            return true;
+        }
+        let replays = relays.enumerate().filter(|(_, other)| {
+            relay.may_displace(other) && (!is_share_used || other.has_same_requester(relay))
+        });
+        let Some((oldest, _)) = replays.min_by_key(|(_, other)| other.sent_at) else {
+            return false;
+        };
+        self.in_flight.swap_remove(oldest);
+        true
     }
 
     /// Returns whether a ping with sequence number `seq` is waiting for an ack.
@@ -375,8 +409,17 @@ impl<A: PartialEq> RelayedProbe<A> {
 
     /// Returns whether both requests count toward the same requester's share.
     fn has_same_requester(&self, other: &Self) -> bool {
-        let are_both_unlisted = !self.is_requester_listed() && !other.is_requester_listed();
-        self.requester == other.requester || are_both_unlisted
+        match (self.is_requester_listed(), other.is_requester_listed()) {
+            (true, true) => self.requester == other.requester,
+            (false, false) => true,
+            // An outsider can replay other members' requests from a member's address.
+            (true, false) | (false, true) => false,
+        }
+    }
+
+    fn may_displace(&self, other: &Self) -> bool {
+        let (Some(own), Some(others)) = (self.sent_at, other.sent_at) else { return false };
+        own.saturating_sub(others) >= MIN_REPLAY_AGE_SECONDS
     }
 }
 
@@ -402,6 +445,7 @@ mod tests {
         seq: 1,
         requester: 9,
         request_seq: 70,
+        sent_at: None,
         known_state: None,
         max_len: u16::MAX,
         requester_lacks_icmp: false,
@@ -498,6 +542,17 @@ mod tests {
         let taken = (0..MAX_RELAYS).filter(|_| relays.add(RELAY, TIMING, at(0))).count();
         assert_eq!(taken, MAX_RELAYS.div_ceil(3));
         assert!(relays.add(RelayedProbe { requester: 8, ..RELAY }, TIMING, at(0)));
+    }
+
+    #[test]
+    fn only_an_encrypted_request_that_is_two_seconds_older_is_displaced() {
+        for (sent_at, is_displaced) in [(Some(98), true), (Some(99), false), (None, false)] {
+            let mut relays = RelayedProbes::new(&EmbeddedLimits);
+            while relays.add(RelayedProbe { sent_at, ..RELAY }, TIMING, at(0)) {}
+            let newer = RelayedProbe { sent_at: Some(100), ..RELAY };
+            assert_eq!(relays.add(newer, TIMING, at(0)), is_displaced);
+            assert_eq!(relays.in_flight.len(), 2);
+        }
     }
 
     #[test]

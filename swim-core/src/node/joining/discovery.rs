@@ -197,7 +197,12 @@ impl<A: Address> Discovery<A> {
     }
 
     /// Stops discovery, and cancels any join that discovery started and that is still in progress.
+    /// Like [removing a seed](crate::driver::SeedsMut::remove), this does not end the wait for the
+    /// member list.
     pub fn stop<S: Storage>(mut self, node: &mut Node<A, S>) {
+        if node.seeds.are_expected {
+            node.seeds_mut().prepare_removal();
+        }
         self.cancel_join(node);
     }
 
@@ -239,7 +244,7 @@ impl<A: Address> Discovery<A> {
         if let Some(seed) = self.seed.take()
             && node.seeds.find_by_address(seed).is_some_and(|it| it.is_discovered)
         {
-            let _ = node.seeds_mut().remove(seed);
+            node.seeds.remove_address(seed);
         }
     }
 

@@ -12,9 +12,9 @@
 use crate::address::Address;
 use crate::event::{Event, Warning};
 use crate::member::NodeId;
-use crate::node::Node;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::receive::PacketContext;
+use crate::node::{Lifecycle, Node};
 use crate::storage::Storage;
 use crate::time::{CompactDuration, Instant};
 use crate::wire::{DigestComparison, Message, Receiver, TableCoverage, Welcome};
@@ -79,7 +79,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// [`Event::JoinAccepted`](crate::Event::JoinAccepted). If this node or its seed has a [partial
     /// view](Self::has_partial_view), the seed's response is enough. A node without seeds or saved
     /// peers has nothing to wait for. If no seed responds,
-    /// [`start_alone`](crate::driver::SeedsMut::start_alone) ends the wait.
+    /// [`start_alone`](crate::driver::SeedsMut::start_alone) ends the wait. Removing the seeds does
+    /// not.
     ///
     /// Nodes that reach only each other cannot tell a new cluster from an unreachable one. They
     /// count as synchronized once their tables have agreed for a second or two.
@@ -88,12 +89,13 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// [`Warning::MembersMissing`](crate::Warning::MembersMissing). That check is off once the
     /// node's address filter has excluded a member, because peers are then expected to list more.
     ///
-    /// Check the result after each datagram. It becomes `false` again only if this node
+    /// Check the result after each datagram. It becomes `false` again only if this node has left,
     /// [rejoins](Self::rejoin) or [loses its ID](crate::Lifecycle::IdLost), or if a seed or the
     /// first peer to make contact knows members that this node does not. It says nothing about
     /// [isolation](Self::is_isolated).
     pub fn is_synchronized(&self) -> bool {
-        if self.has_lost_id() {
+        // Only members get gossip, so the list of any other node is frozen.
+        if matches!(self.lifecycle(), Lifecycle::Left | Lifecycle::IdLost) {
             return false;
         }
         match self.initial_sync {

@@ -100,8 +100,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         // The application waits for `Asleep`, even if the announcement has outlasted the sleep.
-        let event = self.sleep.is_announcing.then_some(self.announcement_outcome());
-        self.sleep = SleepState { event, ..SleepState::default() };
+        let outcome = self.sleep.is_announcing.then_some(self.announcement_outcome());
+        self.sleep = SleepState { event: outcome.or(self.sleep.event), ..SleepState::default() };
         self.now = self.now.max(now);
         self.announce_awake();
     }

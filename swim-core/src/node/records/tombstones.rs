@@ -38,9 +38,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         if change.after == Status::Left {
             self.end_isolation_if_all_left();
         }
-        if let Some(ended) = self.table.record(row).map(|row| row.id) {
-            self.detector.prober.cancel_probes(ended);
-            self.seeds.handle_departure(ended, self.next_join_at());
+        if let Some(ended) = self.table.record(row) {
+            self.detector.prober.cancel_probes(ended.id);
+            self.seeds.handle_departure(ended.id, self.next_join_at());
+            if change.after == Status::Left && self.has_partial_view() {
+                self.recent_leaves.add(ended.id, ended.incarnation);
+            }
         }
         if self.is_alone() {
             // No member is left to tell this node about others, so rejoin through the seeds.

@@ -66,6 +66,21 @@ fn the_guarantees_hold_for_any_schedule() {
     }
 }
 
+/// A failure prints the command that replays and shrinks it.
+#[test]
+#[ignore = "seconds for each seed"]
+fn nightly_the_guarantees_hold_in_any_fleet() {
+    let failed = Mutex::new(Vec::new());
+    in_parallel(test_rng_seeds(0..20), |seed| {
+        if let Err(failure) = run(&Schedule::fleet_from_seed(seed)) {
+            println!("seed {seed} fails {failure}");
+            failed.lock().unwrap().push(seed);
+        }
+    });
+    let failed = failed.into_inner().unwrap();
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+}
+
 fn report(seed: u64, failure: &Failure, failed: &Mutex<Vec<u64>>) {
     println!("seed {seed} fails {}", failure.to_string().lines().next().unwrap());
     let mut failed = failed.lock().unwrap();

@@ -425,3 +425,21 @@ fn settled_with_rejected_node() -> World {
     );
     world
 }
+
+#[test]
+fn the_first_response_of_a_late_seed_restarts_the_backoff_once() {
+    let mut world = world(Config::lan());
+    world.start_as(REAL_ADDRESS, Identity::new(id(A), OTHER_ADDRESS));
+    world.join(REAL_ADDRESS, C);
+    world.run(60_000);
+    world.start(C);
+    world.next(|sent| sent.from == C);
+    let responded_at = world.now;
+    let warning = Warning::AddressUnreachable { advertised: OTHER_ADDRESS, observed: REAL_ADDRESS };
+    let warned_at = world.until(REAL_ADDRESS, Event::Warning(warning));
+    assert!(warned_at - responded_at < Duration::from_secs(5));
+
+    let before = world.stats(REAL_ADDRESS).joins_sent;
+    world.run(600_000);
+    assert!(world.stats(REAL_ADDRESS).joins_sent - before < 80);
+}

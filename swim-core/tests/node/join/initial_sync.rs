@@ -115,3 +115,33 @@ fn a_seed_passes_on_its_sleepers_after_a_stall() {
     world.run(3_000);
     assert_eq!((world.node(D).is_synchronized(), world.node(D).live_count()), (true, 4));
 }
+
+#[test]
+fn a_node_is_synchronized_while_it_leaves_but_not_afterward() {
+    let mut world = cluster(Config::lan(), &[A, B, C]);
+    world.run(5_000);
+    world.act(A, |twin, now| twin.leave(now));
+    assert!(world.node(A).is_synchronized());
+    world.until_announced(A);
+    assert!(!world.node(A).is_synchronized());
+}
+
+#[test]
+fn removing_the_last_seed_does_not_end_the_wait() {
+    let mut world = cluster(Config::lan(), &[B, C]);
+    world.start(A);
+    world.join(A, D);
+    assert!(world.act(A, |twin, _| twin.cancel_join(D)));
+    world.run(60_000);
+    assert!(!world.node(A).is_synchronized());
+
+    world.act(A, |twin, now| twin.leave(now));
+    world.until_announced(A);
+    world.act(A, |twin, now| twin.rejoin(now));
+    assert!(!world.node(A).is_synchronized());
+
+    world.join(A, B);
+    world.run(3_000);
+    assert!(world.act(A, |twin, _| twin.cancel_join(B)));
+    assert!(world.node(A).is_synchronized());
+}

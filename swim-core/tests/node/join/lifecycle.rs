@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use swim_protocol::AnnouncementOutcome::{Acknowledged, NoPeers, Unacknowledged};
+use swim_protocol::driver::SnapshotRecord;
 use swim_protocol::error::{JoinError, RemoveError};
 use swim_protocol::storage::MAX_SEEDS;
 use swim_protocol::wire::{Ack, Introduction, Join, Message, RejectReason};
@@ -542,4 +543,16 @@ fn an_isolated_node_does_not_claim_to_have_no_peers() {
         announce(&mut world);
         assert_eq!(world.until_announced(A).1, Unacknowledged);
     }
+}
+
+#[test]
+fn a_node_that_has_left_saves_the_members_that_left_after_it() {
+    let mut world = alone_with(quiet(), &[B, C, D]);
+    world.gossip(A, &[left(B, 0)]);
+    world.run(10);
+    world.act(A, |twin, now| twin.leave(now));
+    world.gossip(A, &[left(C, 0)]);
+    let snapshot = world.node(A).snapshot();
+    let records = [B, C, D].map(|address| SnapshotRecord::Member { id: id(address), address });
+    assert_eq!(records.map(|record| snapshot.contains(&record)), [false, true, true]);
 }

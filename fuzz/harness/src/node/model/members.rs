@@ -475,6 +475,7 @@ impl Model {
         self.set_timer(id, wait);
         self.cancel_probes(id);
         self.restart_seeds(Some(id));
+        self.remember_if_left(id);
         if matches!(before, Some(Status::Alive | Status::Suspect)) {
             self.handle_departure(id);
         }

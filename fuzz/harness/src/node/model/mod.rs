@@ -85,6 +85,8 @@ pub(super) enum Input<'a> {
     Packet {
         from: Addr,
         packet: &'a Packet<'a, Addr>,
+        /// The timestamp of an encrypted packet, in seconds.
+        sent_at: Option<u64>,
     },
     Rejected {
         from: Addr,
@@ -409,7 +411,9 @@ impl Model {
     fn handle(&mut self, input: Input<'_>, has_paused: bool, node: &NodeView<'_>) {
         match input {
             Input::Timeout { ends_announcement } => self.run_timers(ends_announcement),
-            Input::Packet { from, packet } => self.receive(from, packet, &node.stats),
+            Input::Packet { from, packet, sent_at } => {
+                self.receive(from, packet, sent_at, &node.stats)
+            }
             Input::Rejected { from, error, datagram, packet } => {
                 self.check_unknown_version(error, datagram);
                 self.detect_other_program(from, error, packet.and_then(|it| it.message));
@@ -455,7 +459,13 @@ impl Model {
     }
 
     /// Handles an accepted packet. `after` are the node's counters after the step.
-    fn receive(&mut self, from: Addr, packet: &Packet<'_, Addr>, after: &Stats) {
+    fn receive(
+        &mut self,
+        from: Addr,
+        packet: &Packet<'_, Addr>,
+        sent_at: Option<u64>,
+        after: &Stats,
+    ) {
         use Message::*;
         let sender = packet.header.sender;
         if let Some(JoinReject(reject)) = packet.message
@@ -494,7 +504,7 @@ impl Model {
         match packet.message {
             Some(Ack(ack)) => self.handle_ack(ack, packet, after),
             Some(Nack(nack)) => self.handle_nack(nack, &packet.header, from),
-            Some(PingRequest(request)) => self.handle_ping_request(request, sender, from),
+            Some(PingRequest(request)) => self.handle_ping_request(request, sender, from, sent_at),
             Some(Ping(ping)) => {
                 self.handle_ping(ping, from, packet);
                 if let Some(digest) = ping.digest

@@ -78,7 +78,8 @@ impl Probe {
         let Some(relay) = pending.find(|relay| relay.id == id) else { return false };
         relay.response = Some(response);
         if self.relays.iter().all(|relay| relay.response.is_some()) {
-            self.step_at = Some(now);
+            let earliest = if self.stage == 3 { self.pinged_at[0] + self.ack_timeout } else { now };
+            self.step_at = Some(now.max(earliest));
         }
         true
     }

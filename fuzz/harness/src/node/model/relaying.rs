@@ -16,6 +16,7 @@ pub struct RelayedPing {
     requester: Addr,
     is_requester_listed: bool,
     requester_lacks_icmp: bool,
+    sent_at: Option<u64>,
     /// The request, with the address that is pinged.
     request: PingRequest<Addr>,
     second_ping_at: Option<Micros>,
@@ -27,6 +28,11 @@ impl RelayedPing {
     pub fn deadline(&self) -> Option<Micros> {
         self.second_ping_at.into_iter().chain(self.nack_at).min()
     }
+
+    /// Returns whose share the request uses. All unlisted requesters have one share together.
+    fn share(&self) -> Option<Addr> {
+        self.is_requester_listed.then_some(self.requester)
+    }
 }
 
 impl Model {
@@ -35,6 +41,7 @@ impl Model {
         mut request: PingRequest<Addr>,
         sender: NodeId,
         requester: Addr,
+        sent_at: Option<u64>,
     ) {
         if request.target == LOCAL.id() {
             if let Some(known) = request.known_state {
@@ -42,7 +49,7 @@ impl Model {
             }
             return;
         }
-        if self.is_asleep() {
+        if self.is_asleep() || self.remembers_leave(&request) {
             return;
         }
         let target = self.members.get(&request.target);
@@ -68,16 +75,10 @@ impl Model {
             return;
         }
         let is_requester_listed = self.members.get(&sender).is_some_and(|it| it.is_at(requester));
-        // All unlisted requesters have one share together.
-        let share = self.relayed.iter().filter(|it| {
-            it.requester == requester || (!it.is_requester_listed && !is_requester_listed)
-        });
-        if share.count() >= self.limits.relayed.div_ceil(3) {
-            return self.note("Nacks: the requester has used its share");
+        if !self.free_relay_slot(is_requester_listed.then_some(requester), sent_at) {
+            return;
         }
-        if self.relayed.len() == self.limits.relayed {
-            return self.note("Nacks: too many requests");
-        }
+        let target = self.members.get(&request.target);
         let rtt = target.and_then(|target| self.timers.rtt(target));
         let limit = if target.is_some() { Micros::MAX } else { self.timers.probe_timeout };
         let ack_timeout = self.timers.ack_timeout(rtt).min(limit);
@@ -94,11 +95,34 @@ impl Model {
                 .members
                 .get(&sender)
                 .is_some_and(|it| !it.has_capability(ICMP_CAPABILITY)),
+            sent_at,
             request,
             second_ping_at: Some(self.now + (ack_timeout - rtt.unwrap_or(0)).max(0) / 2),
             nack_at: nack_after.map(|wait| self.now + wait),
             expires_at: self.now + interval.max(nack_after.unwrap_or(0)),
         });
+    }
+
+    /// Returns whether a request gets a slot, after it has displaced any replay.
+    fn free_relay_slot(&mut self, share: Option<Addr>, sent_at: Option<u64>) -> bool {
+        let mut rivals = Vec::from_iter(0..self.relayed.len());
+        let used = self.relayed.iter().filter(|relayed| relayed.share() == share).count();
+        if used >= self.limits.relayed.div_ceil(3) {
+            self.note("Nacks: the requester has used its share");
+            rivals.retain(|&index| self.relayed[index].share() == share);
+        } else if self.relayed.len() == self.limits.relayed {
+            self.note("Nacks: too many requests");
+        } else {
+            return true;
+        }
+        let encrypted =
+            rivals.into_iter().filter_map(|index| Some((self.relayed[index].sent_at?, index)));
+        let Some((oldest, index)) = encrypted.min() else { return false };
+        let is_replay = sent_at >= Some(oldest + 2);
+        if is_replay {
+            self.relayed.swap_remove(index);
+        }
+        is_replay
     }
 
     pub(super) fn run_relay_timers(&mut self) {

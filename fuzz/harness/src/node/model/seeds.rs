@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use swim_protocol::limits::MAX_SEED_NAMES;
 use swim_protocol::wire::{Header, Message, TableCoverage, Welcome};
-use swim_protocol::{Event, Label, NodeId, RejectReason, Warning};
+use swim_protocol::{Event, Label, Lifecycle, NodeId, RejectReason, Warning};
 
 use super::members::Member;
 use super::timers::MILLISECOND;
@@ -261,6 +261,7 @@ impl Model {
 
     pub(super) fn check_seeds(&mut self, input: Input<'_>, node: &NodeView<'_>) {
         if let Some(expected) = self.seeds.expected_sync.take() {
+            let expected = expected && node.lifecycle != Lifecycle::Left;
             assert_eq!(node.is_synchronized, expected, "Initial sync: is the node synchronized");
         }
         match input {

@@ -2,8 +2,8 @@
 //! row, and which members make way for them.
 
 use swim_protocol::layer::RingPosition;
-use swim_protocol::wire::Message;
-use swim_protocol::{Event, NodeId, Status, Warning};
+use swim_protocol::wire::{Message, PingRequest};
+use swim_protocol::{Event, Incarnation, NodeId, Status, Warning};
 
 use super::Model;
 use super::members::{Record, State};
@@ -18,6 +18,7 @@ pub struct PartialView {
     intervals_left: u32,
     is_reported: bool,
     acks_since_exchange: u32,
+    leaves: Vec<(NodeId, Incarnation)>,
 }
 
 impl Model {
@@ -41,6 +42,24 @@ impl Model {
         self.note("Exchanges");
         self.partial_view.acks_since_exchange += 1;
         assert!(self.partial_view.acks_since_exchange < 16, "Exchanges: a Join is missing");
+    }
+
+    /// **Recent leaves**
+    pub(super) fn remember_if_left(&mut self, id: NodeId) {
+        let member = &self.members[&id];
+        if member.state == State::Left && self.has_partial_view() {
+            self.partial_view.leaves.push((id, member.incarnation));
+        }
+    }
+
+    /// Returns whether the node knows that the unlisted target of a ping-req has left.
+    pub(super) fn remembers_leave(&self, request: &PingRequest<Addr>) -> bool {
+        let Some(known) = request.known_state.map(|state| state.incarnation) else { return false };
+        let mut recent = self.partial_view.leaves.iter().rev().take(self.limits.recent_leaves);
+        !self.members.contains_key(&request.target)
+            && recent.any(|&(id, left)| {
+                id == request.target && left.generation() == known.generation() && known <= left
+            })
     }
 
     /// Returns whether the record of an unlisted member may be merged.

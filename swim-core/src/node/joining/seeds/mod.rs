@@ -82,6 +82,12 @@ pub(crate) struct SeedList<A, L: Limits> {
     pub are_expected: bool,
     /// Whether the application has listed the local node's address as a seed.
     pub includes_self: bool,
+    /// Whether the application has removed a seed. The cluster behind it may still exist, so the
+    /// node goes on as if that seed were silent.
+    has_removed_seed: bool,
+    /// The most seeds that the node has [counted](Seeds::count) before a removal.
+    #[cfg(feature = "alloc")]
+    count_before_removal: usize,
 }
 
 /// The parts of a node that the seed policy depends on.
@@ -142,6 +148,8 @@ struct Schedule {
     deadline: Instant,
     /// How often the timer has expired in this state.
     timeouts: u8,
+    /// Whether a request has reached a member in this state.
+    has_reached_member: bool,
 }
 
 /// How far joining through a seed has come.
@@ -195,6 +203,9 @@ impl<'n, A: Address, S: Storage> Seeds<'n, A, S> {
 impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     /// Removes a seed that was passed to [`Node::join`], and stops sending join requests to it.
     ///
+    /// This never makes the node [synchronized](Node::is_synchronized), even if the seed was the
+    /// last one. Add another seed, or call [`start_alone`](Self::start_alone).
+    ///
     /// # Errors
     ///
     /// Returns [`UnknownSeed`] if the address is not a seed.
@@ -203,7 +214,11 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
             self.node.seeds.includes_self = false;
             return Ok(());
         }
-        self.node.seeds.remove_address(seed).then_some(()).ok_or(UnknownSeed)
+        if !self.node.seeds.find_by_address(seed).ok_or(UnknownSeed)?.is_local {
+            self.prepare_removal();
+        }
+        self.node.seeds.remove_address(seed);
+        Ok(())
     }
 
     /// Tells the node whether it will get seeds later, for example from discovery. Until then, it
@@ -222,6 +237,16 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
             self.node.initial_sync = InitialSync::Alone;
         }
     }
+
+    /// Keeps the removal of a seed from ending the wait for its cluster.
+    pub(super) fn prepare_removal(&mut self) {
+        self.node.seeds.has_removed_seed = true;
+        #[cfg(feature = "alloc")]
+        {
+            let count = self.node.seeds().count();
+            self.node.seeds.count_before_removal = count.joined.saturating_add(count.missing);
+        }
+    }
 }
 
 impl<A: Address, L: Limits> SeedList<A, L> {
@@ -232,6 +257,9 @@ impl<A: Address, L: Limits> SeedList<A, L> {
             names: Vec::new(),
             are_expected: false,
             includes_self: false,
+            has_removed_seed: false,
+            #[cfg(feature = "alloc")]
+            count_before_removal: 0,
         }
     }
 
@@ -277,10 +305,12 @@ impl<A: Address, L: Limits> SeedList<A, L> {
 
     /// Records that the request with sequence number `seq` has reached a member, so that a delay
     /// is caused by the local node's address or ID.
-    pub(super) fn record_progress(&mut self, seq: u32) {
-        let addresses = self.iter_mut().flat_map(Seed::addresses_mut);
-        for address in addresses.filter(|it| it.seq == seq) {
-            address.silent_since = Instant::MAX;
+    pub(super) fn record_progress(&mut self, seq: u32, retry_at: Instant) {
+        for seed in self.iter_mut() {
+            if let Some(address) = seed.addresses_mut().iter_mut().find(|to| to.seq == seq) {
+                address.silent_since = Instant::MAX;
+                seed.schedule.record_progress(retry_at);
+            }
         }
     }
 
@@ -362,13 +392,16 @@ impl<A: Address, L: Limits> SeedList<A, L> {
         self.iter_mut().find_map(Seed::pop_event)
     }
 
-    /// Returns whether the node has seeds, or the application will add some.
+    /// Returns whether the node has or had seeds, or the application will add some.
     pub(super) fn has_or_expects_seeds(&self) -> bool {
-        self.are_expected || self.iter().any(|seed| !seed.is_local)
+        self.are_expected || self.has_removed_seed || self.iter().any(|seed| !seed.is_local)
     }
 
     /// Returns whether any seed is not known to be only the local node.
     pub(super) fn may_lead_to_peers(&self) -> bool {
+        if self.has_removed_seed {
+            return true;
+        }
         self.iter().any(|seed| match &seed.target {
             Target::Address(_) => !seed.is_local,
             #[cfg(feature = "alloc")]
@@ -582,7 +615,7 @@ impl<A: Address> Seed<A> {
 
 impl Schedule {
     const fn new(state: SeedState, deadline: Instant) -> Self {
-        Self { state, deadline, timeouts: 0 }
+        Self { state, deadline, timeouts: 0, has_reached_member: false }
     }
 
     /// Restarts the expired timer, and returns whether to make an attempt now.
@@ -632,6 +665,16 @@ impl Schedule {
             SeedState::Admitted(_) => return (config.reconnect_interval, CLUSTER_REVISIT_INTERVAL),
         };
         (interval, CLUSTER_RETRY_INTERVAL.saturating_mul(context.congestion_multiplier))
+    }
+
+    /// Restarts the backoff, because an address check takes several requests. This happens only
+    /// once, so that a node that stays unreachable still backs off.
+    fn record_progress(&mut self, retry_at: Instant) {
+        if !self.has_reached_member && self.request_kind() == RequestKind::Join {
+            self.has_reached_member = true;
+            self.timeouts = 0;
+            self.deadline = self.deadline.min(retry_at);
+        }
     }
 
     /// Records an admission. After a join, the first revisit is due at `revisit_at`.

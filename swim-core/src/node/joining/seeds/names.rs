@@ -73,7 +73,7 @@ pub enum JoinStatus {
 pub struct SeedCount {
     /// Seeds that are live members of this node's cluster.
     pub joined: usize,
-    /// Seeds that have not responded, or have rejected this node.
+    /// Seeds that have not responded, have rejected this node, or were removed.
     pub missing: usize,
     /// Whether this node is in its own seed list, and so counts toward a majority of the seeds.
     pub includes_self: bool,
@@ -110,6 +110,9 @@ impl<A: Address, S: Storage> Seeds<'_, A, S> {
     /// that has not resolved counts as one missing seed. So do [expected](SeedsMut::set_expected)
     /// ones, unless another seed is a member. [Discovered](crate::driver::Discovery) addresses do
     /// not count.
+    ///
+    /// A removed seed counts as missing until a new one takes its place, so that a removal cannot
+    /// turn a minority of the seeds into a majority. To replace a seed, remove it first.
     pub fn count(&self) -> SeedCount {
         self.node.seeds.count(&self.node.table)
     }
@@ -155,13 +158,16 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
         is_added.then_some(()).ok_or(JoinError::TooManySeeds)
     }
 
-    /// Stops resolving and contacting a name.
+    /// Stops resolving and contacting a name. See [`remove`](Self::remove).
     ///
     /// # Errors
     ///
     /// Returns [`UnknownSeed`] if the name is not a seed.
     pub fn remove_name(&mut self, name: &str) -> Result<(), UnknownSeed> {
-        self.node.seeds.remove_name(name).then_some(()).ok_or(UnknownSeed)
+        self.node.seeds.find_by_name(name).ok_or(UnknownSeed)?;
+        self.prepare_removal();
+        self.node.seeds.remove_name(name);
+        Ok(())
     }
 
     /// Returns the next name to resolve. Call this after
@@ -293,6 +299,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
         let awaits_seed = self.are_expected && count.joined == 0 && !count.includes_self;
         count.missing =
             count.missing.saturating_add(missing.len()).saturating_add(awaits_seed.into());
+        count.missing = count.missing.max(self.count_before_removal.saturating_sub(count.joined));
         count
     }
 
