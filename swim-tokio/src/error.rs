@@ -12,6 +12,7 @@ use crate::seeds::status::JoinFailure;
 
 pub use swim_protocol::error::{
     ConfigError, DatagramTooShort, InitError, MetadataTooLong, RemoveError, SleepError, TagsError,
+    UnknownSeed,
 };
 
 /// The error returned when a member cannot be started. No socket is left open.
@@ -126,6 +127,31 @@ impl<E> From<Closed> for CallError<E> {
 #[error("this member has left its cluster")]
 pub struct NotAlive;
 
+/// The error returned when a [`join`](crate::Swim::join) has nothing left to wait for.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum JoinError {
+    /// No seed has admitted this member. Each is listed with the reason.
+    #[error("no seed has admitted this member{}", list_failures(.0))]
+    NotAdmitted(Vec<(Seed, JoinFailure)>),
+    /// This member is leaving or has left.
+    #[error("this member has left its cluster; rejoin first")]
+    NotAlive,
+    /// This member has stopped.
+    #[error("this member has stopped")]
+    Closed,
+}
+
+impl From<Closed> for JoinError {
+    fn from(Closed: Closed) -> Self {
+        Self::Closed
+    }
+}
+
+fn list_failures(failures: &[(Seed, JoinFailure)]) -> String {
+    failures.iter().map(|(seed, reason)| format!("; {seed}: {reason}")).collect()
+}
+
 /// The error returned when this member cannot expect to receive the member list.
 #[derive(Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
@@ -141,6 +167,9 @@ pub enum SyncError {
         /// The address of the conflicting node.
         other_address: SocketAddr,
     },
+    /// This member has left, and has not [rejoined](crate::Swim::rejoin).
+    #[error("this member has left its cluster, so its member list is frozen; rejoin first")]
+    Left,
     /// This member has stopped.
     #[error("this member has stopped")]
     Closed,

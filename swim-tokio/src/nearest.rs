@@ -3,6 +3,8 @@
 //! The node records the RTT of each requested ping, so this layer only decides when to ping. It
 //! repeats a ping until the member has an RTT, and then pings once more, because the first sample
 //! may include ARP, a connection's handshake or a pause. A shorter sample replaces a longer one.
+//! A candidate that has an RTT gets one ping per [`LIFETIME`], which corrects a late sample long
+//! before the next probe would.
 //!
 //! A measurement belongs to the runner. Concurrent calls share it, and canceling one has no effect.
 
@@ -10,6 +12,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use fastrand::Rng;
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
 use swim_protocol::{Instant, Member, NodeId};
@@ -22,6 +25,8 @@ use crate::table::{Context, Node};
 const MAX_MEASUREMENTS_PER_CALL: usize = 64;
 /// The maximum number of measurements, including finished ones that have not expired.
 const MAX_MEASUREMENTS: usize = 256;
+/// Refreshes stop at this many measurements, which leaves the rest for unmeasured candidates.
+const MAX_MEASUREMENTS_FOR_REFRESH: usize = MAX_MEASUREMENTS / 2;
 /// How long callers wait for a measurement, from its start.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 /// How long a measurement is kept. Until then, a silent member delays no further call.
@@ -99,6 +104,22 @@ impl RttMeasurements {
             pending.extend(entry.waiters.as_ref().map(watch::Sender::subscribe));
         }
         pending
+    }
+
+    /// Measures those of `ids` again that have no recent measurement. No caller waits for this.
+    pub(crate) fn refresh(&mut self, cx: &Context<'_>, ids: &[NodeId]) {
+        let limit =
+            MAX_MEASUREMENTS_FOR_REFRESH.min(self.members.len() + MAX_MEASUREMENTS_PER_CALL);
+        // If not all fit, each must get its turn. A late sample makes a near member seem far.
+        let first =
+            Rng::with_seed((cx.now() - Instant::ZERO).as_micros() as u64).usize(..=ids.len());
+        let (before, after) = ids.split_at(first);
+        for member in after.iter().chain(before).filter_map(|&id| cx.member(id)) {
+            if self.members.len() >= limit {
+                return;
+            }
+            self.members.entry(member.id).or_insert_with(|| Measurement::new(&member, cx.now()));
+        }
     }
 
     /// Ends the waits that are over, and removes outdated measurements.

@@ -1,5 +1,6 @@
 //! The [`Snapshot`], with which a restarted member finds its cluster without a seed.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -28,36 +29,82 @@ use swim_protocol::NodeId;
 /// # }
 /// ```
 ///
+/// A snapshot also has the members that had left, so that a cluster forms again after all of its
+/// members were stopped gracefully. See [`departed`](Self::departed).
+///
 /// Later releases read the snapshots of earlier ones. An outdated snapshot is safe, provided that
 /// the cluster has a [label](crate::Builder::label) or a key of its own: otherwise the member joins
 /// any other cluster that runs a member with a saved ID at the saved address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    epoch: u32,
-    peers: Vec<SavedPeer>,
+    pub(crate) epoch: u32,
+    pub(crate) peers: Vec<SavedPeer>,
+    /// Those that have been contacted are in `peers` too.
+    #[serde(default)]
+    pub(crate) departed: Vec<SavedPeer>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct SavedPeer {
+pub(crate) struct SavedPeer {
     /// Text, because JavaScript and TOML cannot hold every 64-bit number.
     #[serde(serialize_with = "write_id", deserialize_with = "read_id")]
-    id: NodeId,
-    address: SocketAddr,
+    pub id: NodeId,
+    pub address: SocketAddr,
+    /// Identifies the peer's process, if the peer was alive.
+    #[serde(default)]
+    pub generation: Option<u16>,
 }
 
 impl Snapshot {
-    /// Returns the ID and address of each saved peer.
+    /// Creates a snapshot from the application's own list of peers, such as a database table.
+    ///
+    /// Unlike a seed, a saved peer is forgotten once it has left, or has been silent for a day
+    /// while other members respond.
+    ///
+    /// ```
+    /// use swim_tokio::{NodeId, Snapshot, Swim};
+    ///
+    /// let peers = [(NodeId::from_name("db-2"), "10.0.0.2:7946".parse()?)];
+    /// let builder = Swim::builder("db-1").restore(Snapshot::from_peers(peers));
+    /// # Ok::<(), std::net::AddrParseError>(())
+    /// ```
+    pub fn from_peers(peers: impl IntoIterator<Item = (NodeId, SocketAddr)>) -> Self {
+        let peers = peers.into_iter().map(|(id, address)| SavedPeer::new(id, address)).collect();
+        Self { peers, ..Self::default() }
+    }
+
+    /// Returns the ID and address of each saved peer. A restored member waits until one of them, or
+    /// a seed, responds.
     pub fn peers(&self) -> impl Iterator<Item = (NodeId, SocketAddr)> {
-        self.peers.iter().map(|peer| (peer.id, peer.address))
+        let departed: BTreeSet<_> = self.departed.iter().map(|peer| peer.id).collect();
+        let awaited = self.peers.iter().filter(move |peer| !departed.contains(&peer.id));
+        awaited.map(|peer| (peer.id, peer.address))
     }
 
-    pub(crate) fn new(epoch: u32, peers: impl IntoIterator<Item = (NodeId, SocketAddr)>) -> Self {
-        let peers = peers.into_iter().map(|(id, address)| SavedPeer { id, address }).collect();
-        Self { epoch, peers }
+    /// Returns the ID and address of each member that had left before this one.
+    ///
+    /// A restored member contacts them within 2 s, unless a peer shows that the cluster has kept
+    /// running. It does not wait for them: without seeds and other peers, it is synchronized after
+    /// a second, so that a deployment can start its members one by one.
+    pub fn departed(&self) -> impl Iterator<Item = (NodeId, SocketAddr)> {
+        self.departed.iter().map(|peer| (peer.id, peer.address))
     }
 
-    pub(crate) const fn epoch(&self) -> u32 {
-        self.epoch
+    /// Returns `true` if any peer was known to be alive when the snapshot was taken.
+    #[cfg(feature = "extension")]
+    pub fn has_live_peers(&self) -> bool {
+        self.peers.iter().any(|peer| peer.generation.is_some())
+    }
+
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.peers.extend(other.peers);
+        self.departed.extend(other.departed);
+    }
+}
+
+impl SavedPeer {
+    pub(crate) const fn new(id: NodeId, address: SocketAddr) -> Self {
+        Self { id, address, generation: None }
     }
 }
 

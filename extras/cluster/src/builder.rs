@@ -17,6 +17,7 @@ use crate::data_dir::{DataDirWriter, PreviousRun};
 use crate::handle::Cluster;
 use crate::messages::{MIN_DATAGRAM_LEN, MessageDriver, SharedMessaging};
 use crate::options::{EntryOptions, MessageOptions, Options, StartError};
+use crate::services::rtt_requests::RttRequestDriver;
 use crate::shared::Shared;
 use crate::state::{SharedState, StateDriver};
 use crate::views::{ViewsDriver, Voting};
@@ -167,6 +168,7 @@ async fn extend(
         table: Arc::new(table),
         views: views.as_ref().map(|views| Arc::clone(&views.shared)),
         messaging: SharedMessaging::new(options, secret(&member, "queries")?),
+        rtt_requests: Arc::default(),
         counters: Mutex::default(),
         data_error: Mutex::default(),
     });
@@ -189,6 +191,7 @@ async fn extend(
         shared.messaging.driver.get_or_init(|| runner.extend(messages));
     }
     let state_driver = runner.extend(state);
+    runner.extend(RttRequestDriver::new(Arc::clone(&shared.rtt_requests)));
     Ok(Cluster { base, shared, state_driver, views_driver, coordinate_driver })
 }
 

@@ -144,6 +144,10 @@ pub struct EntryOptions {
     /// The delay is needed because the member may be the restarted seed of a running cluster, whose
     /// members have yet to notice the restart. Only set the delay to zero in tests.
     pub bootstrap_delay: Duration,
+    /// How long a graceful leave waits after the last change of an entry, so that other members can
+    /// fetch it. The leave waits up to ten times as long while no member has confirmed that change,
+    /// or members are still fetching it. Default: 500 ms.
+    pub linger: Duration,
 }
 
 impl EntryOptions {
@@ -153,6 +157,7 @@ impl EntryOptions {
             max_local_len: 1 << 20,
             max_remote_len: 64 << 20,
             bootstrap_delay: Duration::from_secs(3),
+            linger: swim_state::ReplicaConfig::new().linger,
         }
     }
 
@@ -160,6 +165,7 @@ impl EntryOptions {
         with_max_local_len(max_local_len: usize);
         with_max_remote_len(max_remote_len: usize);
         with_bootstrap_delay(bootstrap_delay: Duration);
+        with_linger(linger: Duration);
     }
 }
 

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use crate::disk::data_error::DataError;
 use crate::handle::LayerStats;
 use crate::messages::SharedMessaging;
+use crate::services::rtt_requests::RttRequests;
 use crate::state::SharedState;
 use crate::views::SharedViews;
 
@@ -21,6 +22,7 @@ pub(crate) struct Shared {
     pub table: Arc<SharedState>,
     pub views: Option<Arc<SharedViews>>,
     pub messaging: SharedMessaging,
+    pub rtt_requests: Arc<RttRequests>,
     pub counters: Mutex<LayerStats>,
     pub data_error: Mutex<Option<DataError>>,
 }

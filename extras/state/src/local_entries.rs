@@ -173,6 +173,12 @@ impl LocalEntries {
         self.publish_at = self.publish_at.max(now.saturating_add(PUBLISH_INTERVAL));
     }
 
+    /// Publishes the pending changes without regard to the rate limit.
+    pub(crate) fn publish_now(&mut self, messages: &mut Messages<HeapMemory>, now: Instant) {
+        self.publish_at = self.publish_at.min(now);
+        self.publish_if_due(messages, now);
+    }
+
     /// Appends the pending changes to the log, compacts the log if necessary, and returns the
     /// number of bytes appended.
     fn append_pending_changes(&mut self, messages: &mut Messages<HeapMemory>, now: Instant) -> u64 {

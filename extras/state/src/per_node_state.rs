@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use swim_messages::{Event, HeapMemory, LayerKind, Members, Messages, MessagesConfig, Stats};
 use swim_protocol::driver::SeedCount;
-use swim_protocol::layer::Context;
+use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Storage;
 use swim_protocol::{AcceptedPacket, Address, Instant, NodeId, Transmit};
 
@@ -17,6 +17,8 @@ use crate::local_entries::{LocalEntries, UpdateError};
 use crate::record_codec::EntryUpdate;
 use crate::remote_entries::{RemoteEntries, RemoteLogRecord};
 
+/// See [`ReplicaConfig::linger`](crate::ReplicaConfig::linger).
+pub(crate) const DEFAULT_LINGER: Duration = Duration::from_millis(500);
 /// The interval between sweeps that remove the entries of members that are gone.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// During compaction, the local log can be up to this many times as long as the entries.
@@ -122,7 +124,17 @@ impl State {
     /// [`Node::local`](swim_protocol::Node::local). `secret` must be 64 random bits, generated anew
     /// each time the process starts.
     pub fn new(limits: Limits, run: (NodeId, u16), secret: u64, now: Instant) -> Self {
-        let config = MessagesConfig::lan().with_layer(LayerKind::State);
+        Self::with_linger(limits, DEFAULT_LINGER, run, secret, now)
+    }
+
+    pub(crate) fn with_linger(
+        limits: Limits,
+        linger: Duration,
+        run: (NodeId, u16),
+        secret: u64,
+        now: Instant,
+    ) -> Self {
+        let config = MessagesConfig::lan().with_layer(LayerKind::State).with_linger(linger);
         // A node with a low limit for its local entries must still accept default-sized states from
         // its peers.
         let max_member_len = limits.max_local_len.max(Limits::default().max_local_len);
@@ -202,6 +214,17 @@ impl State {
         buffer: &mut [u8],
     ) -> Option<Transmit<A>> {
         self.messages.poll_transmit(cx, buffer)
+    }
+
+    /// Publishes the last changes ahead of a leave. See [`Layer::flush`], and
+    /// [`linger`](crate::ReplicaConfig::linger) for the time limit.
+    pub fn flush<A: Address, S: Storage>(
+        &mut self,
+        cx: &mut Context<'_, A, S>,
+        requested_at: Instant,
+    ) -> Option<Instant> {
+        self.local.publish_now(&mut self.messages, cx.now());
+        self.messages.flush(cx, requested_at)
     }
 
     /// Returns the next change to any member's entries. After every input, call this until it

@@ -25,7 +25,12 @@
 //!   [`pause_tolerance`](swim_tokio::Config::pause_tolerance) applies, 2.5 s instead of 10 s.
 //! - **Latency.** A ping between members that are not connected takes three round trips, which also
 //!   inflates measured RTTs, so `nearest` and coordinates can misjudge distances. A lost segment
-//!   delays the later packets to the same peer.
+//!   delays the later packets to the same peer. Idle connections close after two minutes, so above
+//!   about 120 members, most pings need a new one.
+//! - **Bandwidth.** Each packet is acknowledged, by this transport and by TCP. Eight members at an
+//!   RTT of 80 ms sent about three times as many bytes as over UDP, and five times at 5 % loss.
+//! - **Indifference to firewall state.** If a firewall forgets its connections, each of them loses
+//!   packets for one [`Tcp::timeout`]. Many members are then briefly suspected.
 //! - **Discovery by broadcast**, and following a change of the host's address.
 //!
 //! # Security
@@ -41,6 +46,7 @@
 //! | Resource | Limit | When exceeded | Counter in [`TcpStats`] |
 //! |---|---|---|---|
 //! | connections | [`Tcp::max_connections`] | another one is closed | `evictions` |
+//! | file descriptors | the process's | an unverified client is disconnected | `evictions` |
 //! | packets for one peer | 256 queued, 64 in flight | new ones are dropped | `packets_dropped` |
 //! | time in the queue | [`Tcp::timeout`] | the packet is dropped | `packets_dropped` |
 //! | wait for a peer | [`Tcp::timeout`] | the connection is reset | `timeouts` |

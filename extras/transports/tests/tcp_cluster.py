@@ -7,6 +7,7 @@ Requires iproute2 and nftables. The script runs in namespaces of its own, so it 
 or interface behind, however it ends.
 """
 
+import contextlib
 import os
 import resource
 import signal
@@ -223,8 +224,22 @@ def floods(hosts):
         assert client.recv(1)
     target.leave()
     errors = int(target.lines()[-1].split('accept_errors: ')[1].split(',')[0])
-    assert 0 < errors < 100, errors
+    # One for each stranger that is evicted in vain, and then 20 per second.
+    assert 0 < errors < 256 + 100, errors
     expect_no_death('a member accepts again after it has run out of file descriptors', hosts)
+
+
+def descriptors(hosts):
+    *members, joiner = hosts[:4]
+    start_all(members)
+    resource.prlimit(members[0].process.pid, resource.RLIMIT_NOFILE, (64, 64))
+    strangers = [socket.create_connection((PRIVATE.format(1), PORT)) for _ in range(300)]
+    for stranger in strangers:
+        with contextlib.suppress(ConnectionError):
+            stranger.sendall(b'\0\0\0\x12swimtcp1\0\x01instance')
+    joiner.start()
+    expect_cluster('a member joins although strangers hold all descriptors', hosts[:4])
+    expect_no_death('the strangers cause no death', members)
 
 
 def addresses(hosts):
@@ -256,7 +271,8 @@ def main():
         namespaces = ['--net', '--mount-proc', '--pid', '--kill-child']
         user = ['--map-root-user'] if os.getuid() else []
         os.execvp('unshare', ['unshare', *user, *namespaces, sys.executable, *sys.argv])
-    scenarios = {it.__name__: it for it in (crashes, pauses, partition, limits, floods, addresses)}
+    functions = (crashes, pauses, partition, limits, floods, descriptors, addresses)
+    scenarios = {function.__name__: function for function in functions}
     shell(f"""
         mount -t tmpfs tmpfs /run
         ip link add switch address 02:00:00:00:00:01 type bridge

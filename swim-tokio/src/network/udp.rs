@@ -71,6 +71,13 @@ impl DatagramSocket {
         Ok(Self { routes: Arc::clone(&self.routes), is_secondary: true, ..Self::new(udp.into())? })
     }
 
+    pub(crate) fn move_to_current_runtime(&mut self) {
+        // Without a free file descriptor, stay with the first runtime. It is usually the same one.
+        if let Ok(registered) = register(&self.std_socket) {
+            self.tokio_socket = registered;
+        }
+    }
+
     /// Waits until a datagram or an ICMP error may be ready to read. Cancel safe.
     pub(crate) async fn readable(&self) -> io::Result<()> {
         self.tokio_socket.ready(platform::INTEREST).await.map(drop)
@@ -150,11 +157,7 @@ impl DatagramSocket {
 
     fn new(std_socket: std::net::UdpSocket) -> io::Result<Self> {
         let local_addr = std_socket.local_addr()?;
-        let tokio_socket = tokio::net::UdpSocket::from_std(std_socket.try_clone()?)?;
-        // Disable inheritance, or child processes would inherit the cloned socket and keep the port
-        // open (rust-lang/rust#70719).
-        #[cfg(windows)]
-        socket2::SockRef::from(&tokio_socket).set_no_inherit(true)?;
+        let tokio_socket = register(&std_socket)?;
         let routes = Arc::new(ReachabilityCache::new(local_addr));
         Ok(Self {
             is_secondary: false,
@@ -191,6 +194,16 @@ impl DatagramSocket {
             _ => self.routes.add_scope_id(to),
         }
     }
+}
+
+/// Registers a clone of `socket` with the current runtime's reactor.
+fn register(socket: &std::net::UdpSocket) -> io::Result<tokio::net::UdpSocket> {
+    let registered = tokio::net::UdpSocket::from_std(socket.try_clone()?)?;
+    // Disable inheritance, or child processes would inherit the cloned socket and keep the port
+    // open (rust-lang/rust#70719).
+    #[cfg(windows)]
+    socket2::SockRef::from(&registered).set_no_inherit(true)?;
+    Ok(registered)
 }
 
 fn new_udp_socket(bind: SocketAddr) -> io::Result<Socket> {

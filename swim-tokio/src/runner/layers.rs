@@ -7,7 +7,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use swim_protocol::driver::SavedPeers;
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
 use swim_protocol::{AcceptedPacket, Event, Instant, NodeId, Transmit};
@@ -15,11 +14,13 @@ use tokio::sync::watch;
 
 use super::extension::Extension;
 use super::publish::Shared;
+use super::restore::RestoredPeers;
 use crate::clock::Clock;
 use crate::member::MemberInfo;
 use crate::monitor::Monitors;
 use crate::nearest::RttMeasurements;
 use crate::seeds::status::{SeedList, SeedStatus};
+use crate::snapshot::Snapshot;
 use crate::sync::NonPoisoningMutex;
 use crate::table::{Context, Node};
 
@@ -29,7 +30,7 @@ use crate::table::{Context, Node};
 pub struct ExtensionContext<'r> {
     pub(crate) node: &'r mut Node,
     pub(crate) seeds: &'r SeedList,
-    pub(crate) saved_peers: &'r mut SavedPeers<SocketAddr>,
+    pub(crate) restored: &'r RestoredPeers,
     pub(crate) shared: &'r Shared,
 }
 
@@ -63,6 +64,17 @@ impl ExtensionContext<'_> {
     /// Like [`Swim::seeds`](crate::Swim::seeds).
     pub fn seeds(&self) -> impl Iterator<Item = &SeedStatus> {
         self.seeds.iter()
+    }
+
+    /// Returns `true` if the application has [removed](crate::Swim::remove_seed) more seeds than it
+    /// has added since. A cluster may exist behind them, so a layer must not bootstrap one.
+    pub fn has_removed_seeds(&self) -> bool {
+        self.seeds.removed_count() > 0
+    }
+
+    /// Like [`Swim::snapshot`](crate::Swim::snapshot).
+    pub fn snapshot(&self) -> Snapshot {
+        self.restored.snapshot(self.node)
     }
 
     /// Returns the random seed of a deterministic member in a test, or `None` for any other member.

@@ -109,6 +109,9 @@ impl Runner {
             return;
         }
         let member = event.member().and_then(|id| self.copy_member(id));
+        if let (Event::MemberJoined(_), Some(joined)) = (event, &member) {
+            self.restored.handle_member_joined(joined);
+        }
         self.publish_update(Update::Event { event, member });
         match event {
             // A seed has reached this member, so the advertised address is reachable.

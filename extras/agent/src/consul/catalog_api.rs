@@ -266,7 +266,7 @@ impl CatalogQuery {
                 instances.push(instance);
             }
         }
-        api.agent.rtt_requests.add(instances.iter().map(|instance| instance.node.member));
+        api.agent.catalog.measure_rtts(instances.iter().map(|instance| instance.node.member));
         instances.sort_by_cached_key(|CatalogInstance { node, service, .. }| {
             (self.rtt_sort_key(api, node.member), &node.name, &service.id)
         });

@@ -18,7 +18,6 @@ mod persistent_map;
 mod phi_monitors;
 pub mod poll_interval;
 mod query_reply;
-mod rtt_requests;
 mod saved_state_entries;
 mod saved_tags;
 mod services;
@@ -30,7 +29,7 @@ mod suspend_detector;
 mod views_args;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use swim_cluster::Cluster;
 use swim_cluster::services::Catalog;
@@ -56,7 +55,6 @@ pub use leader_campaigns::{CampaignState, Campaigns};
 pub use persistent_map::{ChangeError, ChangeSet};
 pub use phi_monitors::{MonitorArgs, PhiMonitors};
 pub use query_reply::Requester;
-pub use rtt_requests::RttRequests;
 pub use saved_state_entries::{SavedEntry, SavedStateEntries};
 pub use saved_tags::{SavedTags, TagChange, Tags};
 pub use services::definition::{self, ServiceDefinition};
@@ -83,7 +81,6 @@ pub struct Agent {
     pub handlers: Handlers,
     pub responder: Responder,
     pub monitors: PhiMonitors,
-    pub rtt_requests: Arc<RttRequests>,
     pub campaigns: Campaigns,
     /// `None` without `--coordinates`.
     pub coordinates: Option<CoordinateCache>,

@@ -26,12 +26,13 @@ macro_rules! cases {
     ($($case:ident,)*) => { [$((stringify!($case), $case as Case)),*] };
 }
 
-const CASES: [(&str, Case); 14] = cases![
+const CASES: [(&str, Case); 15] = cases![
     machines_without_a_default_route_advertise_a_reachable_address,
     machines_with_ipv6_only_advertise_a_reachable_address,
     members_reach_each_other_at_link_local_addresses,
     a_machine_with_several_interfaces_advertises_the_one_towards_the_cluster,
     two_agents_on_one_machine_are_reachable_from_another_machine,
+    an_agent_on_the_same_machine_does_not_replace_the_route_to_the_seed,
     a_machine_with_a_new_address_advertises_it,
     an_agent_with_a_wrong_advertised_address_is_rejected_with_the_reason,
     containers_with_the_same_inner_address_are_reachable_through_their_hosts,
@@ -185,6 +186,23 @@ fn two_agents_on_one_machine_are_reachable_from_another_machine(network: &Networ
         "it must not learn a loopback address"
     );
     power_off(&b, "b", &[&first, &neighbor]);
+}
+
+fn an_agent_on_the_same_machine_does_not_replace_the_route_to_the_seed(
+    network: &Network,
+    _: Duration,
+) {
+    let [a, b] = [1, 2].map(|host| network.machine(&format!("10.0.0.{host}/24")));
+    let elsewhere = Network::new().expect("as before");
+    elsewhere.connect(&b, "eth1", "192.168.7.2/24");
+    b.run("ip route add default dev eth1");
+    let first = b.agent("b", &["--join", "10.0.0.1"]);
+    let neighbor = b.agent("n", &["--bind", "0.0.0.0:7947", "--join", "127.0.0.1"]);
+    wait_until_joined(&[&first, &neighbor]);
+    let moved =
+        neighbor.wait_for(QUIET_TIME, |event| event.to_string().contains("192.168.7.2:7946"));
+    assert_eq!(moved, None);
+    wait_until_joined(&[&a.agent("a", &[]), &first, &neighbor]);
 }
 
 fn a_machine_with_a_new_address_advertises_it(network: &Network, quiet: Duration) {

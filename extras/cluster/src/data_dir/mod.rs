@@ -1,6 +1,5 @@
 //! Reads a member's state from its data directory at startup, and saves it in the background.
 
-mod departed_peers;
 mod state_file;
 
 use std::net::SocketAddr;
@@ -21,7 +20,6 @@ use crate::disk::private_file;
 use crate::options::{Options, StartError};
 use crate::shared::{Node, Shared};
 
-use departed_peers::DepartedPeers;
 use state_file::{SavedLocalState, SavedState};
 
 /// The extra delay between writes of the state file for each member in it, so that larger files are
@@ -92,7 +90,6 @@ fn find_obsolete_files(directory: &Path) -> Option<DataError> {
 pub(crate) struct DataDirWriter {
     path: PathBuf,
     interval: Duration,
-    departed: DepartedPeers,
     was_last_member: bool,
     /// The epoch of the local node as of the last write.
     epoch: u32,
@@ -144,7 +141,6 @@ impl DataDirWriter {
             epoch: member.node().incarnation().epoch(),
             local: state.local,
             lamport_clock: state.lamport_clock,
-            departed: DepartedPeers::new(state, member),
             is_dirty: false,
             next_write_at: member.now(),
             retry_delay: None,
@@ -175,9 +171,8 @@ impl DataDirWriter {
     }
 
     /// Starts a write if one is due. Call this after every change to the node.
-    pub(crate) fn write_if_due(&mut self, member: &mut ExtensionContext<'_>) {
+    pub(crate) fn write_if_due(&mut self, member: &ExtensionContext<'_>) {
         let now = self.shared.clock.now();
-        self.departed.contact_if_due(member);
         self.is_dirty |= self.has_unsaved_changes(member.node());
         let used = self.shared.messaging.lamport_clock.lock().abs_diff(self.lamport_clock);
         if used >= LAMPORT_RESERVE / 2 && self.retry_delay.is_none() {
@@ -207,12 +202,11 @@ impl DataDirWriter {
 
     /// Returns `true` if the local node has unsaved changes. No event reports such changes.
     fn has_unsaved_changes(&self, node: &Node) -> bool {
-        node.incarnation().epoch() != self.epoch || self.local_state(node) != self.local
+        node.incarnation().epoch() != self.epoch || self.local_state() != self.local
     }
 
-    fn local_state(&self, node: &Node) -> SavedLocalState {
+    fn local_state(&self) -> SavedLocalState {
         SavedLocalState {
-            address: Some(node.address()),
             was_synchronized: self.local.was_synchronized || self.shared.table.is_synchronized(),
         }
     }
@@ -221,15 +215,12 @@ impl DataDirWriter {
     fn start_write(&mut self, member: &ExtensionContext<'_>, lamport_reserve: u64) -> usize {
         let node = member.node();
         self.epoch = node.incarnation().epoch();
-        self.local = self.local_state(node);
+        self.local = self.local_state();
         self.lamport_clock = *self.shared.messaging.lamport_clock.lock();
         self.is_dirty = false;
-        let live = node.members().skip(1).filter(|peer| peer.status.is_live());
         let state = SavedState {
             snapshot: member.snapshot(),
             local: self.local,
-            left: self.departed.to_save(node),
-            generations: live.map(|peer| (peer.id, peer.generation)).collect(),
             lamport_clock: self.lamport_clock.saturating_add(lamport_reserve),
         };
         let count = state.members().count();
@@ -290,12 +281,7 @@ impl DataDirWriter {
     }
 
     /// Marks the saved state as outdated if the event changed a member or an address.
-    pub(crate) fn handle_event(&mut self, node: &Node, event: &Event<SocketAddr>) {
-        if let Event::MemberJoined(id) = event
-            && let Some(found) = node.member(*id)
-        {
-            self.departed.handle_member_joined(*id, found.generation);
-        }
+    pub(crate) fn handle_event(&mut self, event: &Event<SocketAddr>) {
         self.is_dirty |= matches!(
             event,
             Event::MemberJoined(_)
@@ -308,7 +294,6 @@ impl DataDirWriter {
 
     /// Returns when [`write_if_due`](Self::write_if_due) must be called next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let write_at = (self.is_dirty && self.running.is_empty()).then_some(self.next_write_at);
-        write_at.into_iter().chain(self.departed.deadline()).min()
+        (self.is_dirty && self.running.is_empty()).then_some(self.next_write_at)
     }
 }

@@ -1,10 +1,8 @@
 //! The state file, `ID.state`: a [`Snapshot`] in JSON, with a few more fields for restarts of the
 //! whole cluster. Readers skip unknown fields, and the file is replaced atomically.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read};
-use std::net::SocketAddr;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -14,8 +12,6 @@ use swim_tokio::{NodeId, Snapshot};
 use crate::disk::data_error::DataError;
 use crate::disk::private_file;
 
-/// A placeholder ID for an address whose member is unknown.
-pub(super) const UNKNOWN_MEMBER_ID: NodeId = NodeId::new(0);
 /// The maximum size of a valid state file, which is enough for a million members.
 const MAX_FILE_LEN: u64 = 128 << 20;
 
@@ -26,10 +22,6 @@ pub(super) struct SavedState {
     #[serde(flatten)]
     pub snapshot: Snapshot,
     pub local: SavedLocalState,
-    /// The members that had left.
-    pub left: BTreeMap<NodeId, SocketAddr>,
-    /// The [generation](swim_protocol::Member::generation) of each member that was alive.
-    pub generations: BTreeMap<NodeId, u16>,
     /// The value at which the next process starts its Lamport clock.
     pub lamport_clock: u64,
 }
@@ -38,7 +30,6 @@ pub(super) struct SavedState {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct SavedLocalState {
-    pub address: Option<SocketAddr>,
     /// Whether the state entries were synchronized in this run or an earlier one.
     pub was_synchronized: bool,
 }
@@ -71,27 +62,39 @@ impl SavedState {
 
     /// Returns the IDs of the other members, including those that had died or left.
     pub(super) fn members(&self) -> impl Iterator<Item = NodeId> {
-        let peers = self.snapshot.peers().map(|(id, _)| id);
-        peers.chain(self.left.keys().copied()).filter(|id| *id != UNKNOWN_MEMBER_ID)
+        self.snapshot.peers().chain(self.snapshot.departed()).map(|(id, _)| id)
     }
 
     /// Returns `true` if the member had peers, and knew none of them to be alive.
     pub(super) fn was_last_member(&self) -> bool {
-        // A plain snapshot, which has no address, does not say which peers were alive.
-        self.local.address.is_some()
-            && self.generations.is_empty()
-            && self.members().next().is_some()
+        !self.snapshot.has_live_peers() && self.members().next().is_some()
     }
 
     fn decode(text: &str) -> serde_json::Result<Self> {
-        match convert_text_format(text) {
-            Some(converted) => serde_json::from_value(converted),
-            None => serde_json::from_str(text),
-        }
+        let mut state = convert_text_format(text).map_or_else(|| serde_json::from_str(text), Ok)?;
+        move_fields_into_snapshot(&mut state);
+        serde_json::from_value(state)
     }
 }
 
-/// Converts the file of a development version. Without its peers, an upgraded member that has no
+/// Converts the file of a development version, which has departed members and generations beside
+/// its snapshot. Returns `None` for any other file.
+fn move_fields_into_snapshot(state: &mut Value) -> Option<()> {
+    state.get("generations").or(state.get("left"))?;
+    let mut departed = Vec::new();
+    for (id, address) in state["left"].as_object().into_iter().flatten() {
+        let id = NodeId::new(id.parse().ok()?).to_string();
+        departed.push(json!({ "id": id, "address": address }));
+    }
+    state["departed"] = departed.into();
+    let generations = state["generations"].take();
+    for peer in state["peers"].as_array_mut()? {
+        peer["generation"] = generations[hex_to_decimal(peer["id"].as_str()?)?].clone();
+    }
+    Some(())
+}
+
+/// Converts the file of an even earlier version. Without its peers, an upgraded member that has no
 /// seeds would bootstrap a cluster of its own.
 fn convert_text_format(text: &str) -> Option<Value> {
     let (lines, _checksum) = text.strip_prefix("swim-data 1\n")?.split_once("crc32 ")?;
@@ -100,7 +103,6 @@ fn convert_text_format(text: &str) -> Option<Value> {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["epoch", epoch] => state["epoch"] = epoch.parse().ok()?,
             ["synchronized", "true"] => state["local"]["was_synchronized"] = true.into(),
-            ["address", address] => state["local"]["address"] = address.into(),
             ["left", id, address] => state["left"][hex_to_decimal(id)?] = address.into(),
             ["member", id, address, ref generation @ ..] => {
                 state["peers"].as_array_mut()?.push(json!({ "id": id, "address": address }));
@@ -128,15 +130,16 @@ fn move_aside(path: &Path, reason: &io::Error) -> DataError {
 mod tests {
     use super::*;
 
-    const SNAPSHOT: &str = r#"{"epoch":17,"peers":[{"id":"ab","address":"10.0.0.1:7"}]}"#;
+    const SNAPSHOT: &str = r#"{
+        "epoch": 17,
+        "peers": [{"id": "ab", "address": "10.0.0.1:7", "generation": 65535}],
+        "departed": [{"id": "ffffffffffffffff", "address": "10.0.0.9:7"}]
+    }"#;
 
     fn state() -> SavedState {
-        let address = ([10, 0, 0, 9], 7).into();
         SavedState {
             snapshot: serde_json::from_str(SNAPSHOT).unwrap(),
-            local: SavedLocalState { address: Some(address), was_synchronized: true },
-            left: [(NodeId::new(u64::MAX), address)].into(),
-            generations: [(NodeId::new(0xab), 65_535)].into(),
+            local: SavedLocalState { was_synchronized: true },
             lamport_clock: 0,
         }
     }

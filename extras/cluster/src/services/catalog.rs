@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use parking_lot::{Mutex, MutexGuard};
+use swim_tokio::NodeId;
 
 use super::instance::Instance;
 use super::registration_rules::ServiceAllowList;
@@ -92,6 +93,17 @@ impl Catalog {
     /// including invalid and ignored entries.
     pub fn entry_count(&self) -> usize {
         self.lock_index().entry_count()
+    }
+
+    /// Pings those of `members` that have no RTT yet, in the background and within the limits of
+    /// [`nearest`](swim_tokio::Swim::nearest).
+    ///
+    /// [`ServiceWatch::addresses`](super::ServiceWatch::addresses) does this by itself. Call it if
+    /// you rank instances by distance in another way.
+    pub fn measure_rtts(&self, members: impl IntoIterator<Item = NodeId>) {
+        for member in members {
+            self.swim.shared.rtt_requests.add(&self.swim, member);
+        }
     }
 
     /// Returns the instances of the service `name`, which must be lowercase, or of all services if

@@ -26,6 +26,7 @@ mod catalog;
 mod instance;
 mod memory_budget;
 mod registration_rules;
+pub(crate) mod rtt_requests;
 mod service_entry;
 mod service_index;
 mod service_watch;

@@ -12,7 +12,7 @@ use swim_tokio::NodeId;
 use super::catalog::Catalog;
 use super::instance::{Instance, RankedEndpoint};
 use crate::Watch;
-use crate::watch::derived_watch::DerivedList;
+use crate::watch::derived_watch::{DerivedList, is_same_member};
 
 /// Watches the healthy instances of one service or of all services.
 ///
@@ -113,6 +113,9 @@ impl ServiceWatch {
     /// server returns: instances on suspected members are included only if no other instance is
     /// healthy, so a false suspicion cannot remove the last address.
     ///
+    /// A member without an RTT counts as near, and is [measured](Catalog::measure_rtts) for later
+    /// calls.
+    ///
     /// Every call reshuffles the addresses. On a `TestNetwork`, the order is determined by the
     /// network's seed.
     pub fn addresses(&self) -> Vec<SocketAddr> {
@@ -120,6 +123,8 @@ impl ServiceWatch {
         // `RankedEndpoint::from_usable_instances` each exclude up to a third of the instances for
         // being on unstable members, and that filter must not be applied twice.
         let listed = self.current.list();
+        let unmeasured = listed.iter().filter(|instance| instance.member.rtt.is_none());
+        self.selection.catalog.measure_rtts(unmeasured.map(|instance| instance.member.id));
         let all = self.selection.catalog.instances(self.selection.name.as_deref());
         let services = all.chunk_by(|one, next| one.service == next.service).filter(|instances| {
             listed.binary_search_by_key(&&instances[0].service, |it| &it.service).is_ok()
@@ -190,12 +195,9 @@ impl DerivedList for WatchedInstanceList {
     }
 
     fn is_same(one: &Instance, other: &Instance) -> bool {
-        // As in a watch of members, these fields alone make no change.
-        let mut member = other.member.clone();
-        member.incarnation = one.member.incarnation;
-        member.rtt = one.member.rtt;
-        member.since = one.member.since;
-        one.value == other.value && one.failing == other.failing && one.member == member
+        one.value == other.value
+            && one.failing == other.failing
+            && is_same_member(&one.member, &other.member)
     }
 }
 

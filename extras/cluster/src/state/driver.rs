@@ -44,10 +44,12 @@ impl StateDriver {
         notifier: watch::Sender<()>,
         data_writer: Option<DataDirWriter>,
     ) -> Self {
-        let timeout = if data_writer.as_ref().is_some_and(DataDirWriter::was_last_member) {
-            DEPARTED_PEERS_TIMEOUT
-        } else if member.snapshot().peers().next().is_some() {
+        let snapshot = member.snapshot();
+        let was_last_member = data_writer.as_ref().is_some_and(DataDirWriter::was_last_member);
+        let timeout = if !was_last_member && snapshot.peers().next().is_some() {
             SAVED_PEERS_TIMEOUT
+        } else if was_last_member || snapshot.departed().next().is_some() {
+            DEPARTED_PEERS_TIMEOUT
         } else {
             Duration::ZERO
         };
@@ -85,6 +87,9 @@ impl StateDriver {
         if member.node().id_holder().is_some_and(|it| it.is_staying() || it.is_unreachable) {
             return Err(EntryError::IdLost);
         }
+        if member.node().lifecycle() == Lifecycle::Left {
+            return Err(EntryError::Left);
+        }
         self.is_synchronization_awaited = true;
         self.bootstrap_if_due(member);
         Ok(self.table.is_synchronized())
@@ -92,10 +97,11 @@ impl StateDriver {
 
     /// Bootstraps the cluster on an operator's command, without waiting for a synchronized member.
     pub(super) fn force_bootstrap(&self, cx: &Context<'_>) -> Result<(), EntryError> {
-        if cx.lifecycle() == Lifecycle::IdLost {
-            return Err(EntryError::IdLost);
+        match cx.lifecycle() {
+            Lifecycle::IdLost => Err(EntryError::IdLost),
+            Lifecycle::Left => Err(EntryError::Left),
+            _ => self.modify(Replica::bootstrap).ok_or(EntryError::Disabled),
         }
-        self.modify(Replica::bootstrap).ok_or(EntryError::Disabled)
     }
 
     /// Bootstraps a new cluster when due, based on which seeds have joined and which are still
@@ -122,7 +128,7 @@ impl StateDriver {
             return None;
         }
         // The seeds that the node expects just after startup must not delay a seedless bootstrap.
-        Some(if member.seeds().next().is_none() {
+        Some(if member.seeds().next().is_none() && !member.has_removed_seeds() {
             SeedCount::default()
         } else {
             member.node().seeds().count()
@@ -183,7 +189,7 @@ impl Layer<SocketAddr, Growable> for StateDriver {
     fn handle_event(&mut self, cx: &mut Context<'_>, event: &Event<SocketAddr>) {
         self.modify(|replica| replica.handle_event(cx, event));
         if let Some(data_writer) = &mut self.data_writer {
-            data_writer.handle_event(cx, event);
+            data_writer.handle_event(event);
         }
     }
 
@@ -204,5 +210,9 @@ impl Layer<SocketAddr, Growable> for StateDriver {
         let replica = replica.and_then(|it| Layer::<SocketAddr, Growable>::poll_timeout(&*it));
         let write = self.data_writer.as_ref().and_then(DataDirWriter::deadline);
         replica.into_iter().chain(write).min()
+    }
+
+    fn flush(&mut self, cx: &mut Context<'_>, requested_at: Instant) -> Option<Instant> {
+        self.modify(|replica| replica.flush(cx, requested_at))?
     }
 }

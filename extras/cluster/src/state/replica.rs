@@ -48,6 +48,7 @@ impl SharedState {
             let config = ReplicaConfig::default()
                 .with_limits(limits)
                 .with_bootstrap_delay(entries.bootstrap_delay)
+                .with_linger(entries.linger)
                 .with_auto_bootstrap(false);
             Mutex::new(Replica::new(member.node(), config, secret, member.now()))
         });

@@ -275,11 +275,12 @@ impl Layer<SocketAddr, Growable> for ViewsDriver {
 /// may be stale.
 fn has_missing_seeds(member: &ExtensionContext<'_>) -> bool {
     let live = || member.node().members().filter(|it| it.status.is_live() && !it.withheld);
-    member.seeds().any(|seed| {
-        let is_live = live().any(|peer| {
-            seed.admitted_by == Some(peer.id)
-                || peer.address.is_some_and(|address| seed.addresses.contains(&address))
-        });
-        !is_live && seed.last_error != Some(JoinFailure::LocalAddress)
-    })
+    member.has_removed_seeds()
+        || member.seeds().any(|seed| {
+            let is_live = live().any(|peer| {
+                seed.admitted_by == Some(peer.id)
+                    || peer.address.is_some_and(|address| seed.addresses.contains(&address))
+            });
+            !is_live && seed.last_error != Some(JoinFailure::LocalAddress)
+        })
 }

@@ -9,6 +9,7 @@ use tokio::sync::watch::Receiver;
 use super::change_tracking::ChangeTrackingMap;
 use super::{ChangeTracker, RequiredHealth, Watch, WatchSource};
 use crate::handle::Cluster;
+use crate::shared::MemberInfo;
 use crate::state::SharedState;
 
 /// A list that is derived from members and state entries. Pass it to
@@ -107,4 +108,13 @@ impl<L: DerivedList> ChangeTracker<L::Item> for DerivedChangeTracker<L> {
     fn change_count(&self) -> u64 {
         self.items.change_count()
     }
+}
+
+/// Returns whether a watch of members would report no change between the two.
+pub(crate) fn is_same_member(one: &MemberInfo, other: &MemberInfo) -> bool {
+    let mut other = other.clone();
+    other.incarnation = one.incarnation;
+    other.rtt = one.rtt;
+    other.since = one.since;
+    *one == other
 }

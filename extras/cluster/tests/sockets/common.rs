@@ -58,7 +58,7 @@ pub struct Peer {
 impl Peer {
     pub async fn start(builder: Builder) -> Self {
         let (swim, runner) = builder.build().await.expect("loopback can be bound");
-        Self { swim, task: tokio::spawn(runner.run()) }
+        Self { swim, task: tokio::spawn(async { runner.run().await.unwrap() }) }
     }
 
     pub async fn named(name: &str) -> Self {

@@ -79,7 +79,7 @@ async fn a_new_member_gets_no_broadcast_from_before_the_senders_suspension() {
         let (network, suspension) = (TestNetwork::new(seed), minutes * 60 * SECOND);
         let (a, runner) = Cluster::builder(network.builder("a")).build().await.unwrap();
         tokio::spawn(async move {
-            let mut run = Box::pin(runner.run());
+            let mut run = Box::pin(async { runner.run().await.unwrap() });
             let _ = timeout(10 * SECOND, &mut run).await;
             sleep(suspension).await;
             run.await;
@@ -133,7 +133,7 @@ async fn count_wakeups(seed: u64, has_peer: bool) -> u32 {
     let network = TestNetwork::new(seed);
     let (swim, runner) = Cluster::builder(network.builder("a")).build().await.unwrap();
     let polls = Arc::new(AtomicU32::new(0));
-    let (counter, mut run) = (Arc::clone(&polls), Box::pin(runner.run()));
+    let (counter, mut run) = (Arc::clone(&polls), Box::pin(async { runner.run().await.unwrap() }));
     tokio::spawn(poll_fn(move |context| {
         counter.fetch_add(1, Relaxed);
         run.as_mut().poll(context).map(drop)
@@ -147,7 +147,7 @@ async fn count_wakeups(seed: u64, has_peer: bool) -> u32 {
     count
 }
 
-fn seeds() -> Range<u64> {
+pub fn seeds() -> Range<u64> {
     let Ok(text) = std::env::var("SWIM_SEED") else { return 0..10 };
     let (first, count) = text.split_once('+').unwrap_or((&text, "1"));
     let first = first.parse().unwrap();

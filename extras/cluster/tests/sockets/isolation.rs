@@ -43,7 +43,7 @@ impl Server {
             with_layers(member(name).bind(bind).config(config)).build().await.unwrap();
         let (is_stopped, mut gate) = watch::channel(false);
         let task = tokio::spawn(async move {
-            let mut run = std::pin::pin!(runner.run());
+            let mut run = std::pin::pin!(async { runner.run().await.unwrap() });
             loop {
                 tokio::select! {
                     biased;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use swim_cluster::Cluster;
 use swim_cluster::services::{Catalog, ServiceEntry};
-use swim_tokio::NodeId;
 use swim_tokio::testing::TestNetwork;
+use swim_tokio::{Config, NodeId};
 use tokio::time;
 
 /// Starts a member called `name` and, unless it is the seed itself, joins the member called `seed`.
@@ -213,4 +213,33 @@ async fn heavy_loss_removes_a_quarter_of_the_addresses_of_a_service() {
     assert!(unstable > 2, "only {unstable} are unstable, which is within the cap");
     let web = Catalog::new(&servers[0]).service("web");
     assert_eq!((web.len(), web.addresses().len()), (6, 6));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lookup_measures_the_instances_long_before_they_are_probed() {
+    let network = TestNetwork::new(1);
+    let config = Config::lan().with_probe_interval(Duration::from_secs(3_600));
+    let client = Cluster::builder(network.builder("client").config(config)).start().await.unwrap();
+    let web = Catalog::new(&client).service("web");
+    for (name, delay) in [("far", 80), ("near", 1)] {
+        let delay = Duration::from_millis(delay);
+        network.set_delay(delay..=delay);
+        let server = start(&network, name, "client").await;
+        register(&server, "web", [80]).await;
+        settle().await;
+        assert_eq!(client.member(server.id()).unwrap().rtt, None);
+        web.first().unwrap();
+        time::sleep(Duration::from_secs(2)).await;
+    }
+    assert!((0..20).all(|_| web.first().unwrap().ip() == network.address("near").ip()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_measurements_end_with_the_member_and_do_not_keep_it_running() {
+    let swim = start(&TestNetwork::new(1), "a", "a").await;
+    Catalog::new(&swim).measure_rtts([NodeId::new(7)]);
+    swim.leave().await.unwrap();
+    drop(swim);
+    settle().await;
+    assert_eq!(tokio::runtime::Handle::current().metrics().num_alive_tasks(), 0);
 }

@@ -152,7 +152,7 @@ async fn a_partitioned_leader_loses_its_lease_for_good_before_the_next_one_begin
 async fn a_lease_expires_while_the_runner_is_stalled_and_is_not_revived() {
     let cluster = Fixture::new("stall");
     let (swim, runner) = cluster.voter("a").build().await.unwrap();
-    let mut runner = Box::pin(runner.run());
+    let mut runner = Box::pin(async { runner.run().await.unwrap() });
     let views = swim.views().unwrap();
     let candidate = views.campaign("job").unwrap();
     let elect = async {

@@ -131,6 +131,11 @@ impl<M: Memory> Messages<M> {
         kind.is_broadcast().then_some(self.lamport.next())
     }
 
+    /// Returns the local log that all members read.
+    pub(super) fn gossiped_log_id(&self) -> LogId {
+        self.local_log_id(if self.is_state_layer() { LogKind::State } else { LogKind::Broadcast })
+    }
+
     pub(super) fn local_log_id(&self, kind: LogKind) -> LogId {
         LogId { owner: self.id, generation: self.generation, instance: self.instance, kind }
     }

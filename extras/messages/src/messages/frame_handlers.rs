@@ -9,7 +9,7 @@ use crate::delivery_window::Recency;
 use crate::fetch_table::FetchSource;
 use crate::frame::{self, Confirm, Data, Digest, FrameFlags, Have, Pull, PullRequestId, Time};
 use crate::lamport::MAX_COUNTER;
-use crate::log_id::{LogId, LogKind};
+use crate::log_id::LogId;
 use crate::log_record::RecordInfo;
 use crate::members::Members;
 use crate::outbox::UnencodedFrame;
@@ -249,7 +249,7 @@ impl<M: Memory> Messages<M> {
 
     /// Handles a `Confirm` frame, which acknowledges an announcement.
     fn handle_confirm(&mut self, members: &dyn Members, (from, id): (NodeId, LogId), end: u64) {
-        if id == self.local_log_id(LogKind::Broadcast) && end == self.logs.end_position(id) {
+        if id == self.gossiped_log_id() && end == self.logs.end_position(id) {
             self.on_broadcast_confirmed();
         }
         self.handle_state_end_confirm(from, id, end);

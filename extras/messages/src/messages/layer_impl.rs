@@ -45,18 +45,25 @@ impl<A: Address, S: Storage, M: Memory> Layer<A, S> for Messages<M> {
         Self::poll_timeout(self)
     }
 
-    /// Delays a graceful leave while a broadcast is unconfirmed or still being fetched, or while a
-    /// direct message is unconfirmed. See [`linger`](crate::MessagesConfig::linger) for the time
-    /// limits.
+    /// Delays a graceful leave while a broadcast or state record is unconfirmed or still being
+    /// fetched, or while a direct message is unconfirmed. See
+    /// [`linger`](crate::MessagesConfig::linger) for the time limits.
     fn flush(&mut self, cx: &mut Context<'_, A, S>, requested_at: Instant) -> Option<Instant> {
         let now = cx.now();
         let linger = self.config.linger;
         let retry_at = now.saturating_add(self.config.retry_timeout);
         let max_wait = linger.saturating_mul(MAX_LINGER_FACTOR);
+        // Unlike a broadcast, a state record is wanted however old it is.
         let is_unconfirmed = self
             .broadcast_unconfirmed_since
-            .is_some_and(|sent_at| now < sent_at.saturating_add(max_wait))
+            .is_some_and(|sent_at| self.is_state_layer() || now < sent_at.saturating_add(max_wait))
             && self.ring_successor(cx).is_some();
+        let log = self.gossiped_log_id();
+        // The announcement has ended if the node was alone or partitioned at the time.
+        if is_unconfirmed && self.is_state_layer() && self.announcement_mut(log).is_none() {
+            self.now = now;
+            self.on_log_grown(log, 0, None);
+        }
         let broadcast_until = if is_unconfirmed { Some(retry_at) } else { self.linger_until() };
         let mut check_at =
             broadcast_until.unwrap_or(now).min(requested_at.saturating_add(max_wait));

@@ -67,9 +67,9 @@ pub struct Messages<M: Memory> {
     /// The highest end position of any local direct log. A new direct log starts at this position,
     /// so that no position is ever reused.
     direct_end: u64,
-    /// When the latest broadcast was sent, or last requested by a peer.
+    /// When the latest broadcast or state record was sent, or last requested by a peer.
     broadcast_active_at: Option<Instant>,
-    /// When the latest broadcast was sent, or `None` once a peer has confirmed its announcement.
+    /// When it was sent, or `None` once a peer has confirmed its announcement.
     broadcast_unconfirmed_since: Option<Instant>,
     lamport: LamportClock,
     time_exchange: TimeExchange,

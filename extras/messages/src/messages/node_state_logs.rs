@@ -347,7 +347,7 @@ impl<M: Memory> Messages<M> {
         }
     }
 
-    /// Starts the initial state sync again, for a node that has forgotten its cluster because it
+    /// Starts the initial state sync again, for a node that misses changes because it has left or
     /// has [lost its ID](swim_protocol::Lifecycle::IdLost). Only affects [`LayerKind::State`].
     pub fn restart_initial_sync(&mut self, now: Instant) {
         if self.is_state_layer() {

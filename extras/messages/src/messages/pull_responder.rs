@@ -4,7 +4,7 @@ use swim_protocol::{CompactDuration, NodeId};
 
 use crate::fetch_window;
 use crate::frame::{FrameFlags, MissingRanges, Pull, PullRequestId, WantedBytes};
-use crate::log_id::{LogId, LogKind};
+use crate::log_id::LogId;
 use crate::members::Members;
 use crate::outbox::UnencodedFrame;
 use crate::storage_backends::Memory;
@@ -30,7 +30,7 @@ impl<M: Memory> Messages<M> {
             // allow an amplification attack.
             return self.queue_frame(from, UnencodedFrame::Retry(pull.request_id));
         }
-        if log == self.local_log_id(LogKind::Broadcast) && self.broadcast_active_at.is_some() {
+        if log == self.gossiped_log_id() && self.broadcast_active_at.is_some() {
             self.broadcast_active_at = Some(self.now);
         }
         match pull.wanted {

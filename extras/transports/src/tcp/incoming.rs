@@ -2,7 +2,8 @@
 //!
 //! A full table evicts instead of refusing, so that outsiders cannot lock members out by holding
 //! connections. A client is a *stranger* until this member has connected to it in turn, and a flood
-//! of strangers displaces only other strangers once they fill a quarter of the table.
+//! of strangers displaces only other strangers once they fill a quarter of the table. Strangers
+//! also give way when the process runs out of file descriptors before the table is full.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -25,6 +26,8 @@ use super::{IDLE_TIMEOUT, Shared, Sockets};
 
 /// The pause after a failed accept. Without free file descriptors, a retry fails immediately.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+/// `WSAEMFILE`, or `ENFILE` and `EMFILE`. They have no `io::ErrorKind`.
+const OUT_OF_DESCRIPTORS: &[i32] = if cfg!(windows) { &[10_024] } else { &[23, 24] };
 
 #[derive(Debug, Default)]
 pub(super) struct Incoming {
@@ -36,7 +39,7 @@ struct Client {
     ip: IpAddr,
     hello: Option<Hello>,
     used_at: Instant,
-    _task: AbortOnDropHandle<()>,
+    task: AbortOnDropHandle<()>,
 }
 
 /// Accepts connections until the task is aborted.
@@ -47,12 +50,31 @@ pub(super) async fn accept_all(shared: Arc<Shared>) {
             Ok(()) => task::yield_now().await,
             // The client has given up while it was in the accept queue.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
-            Err(_) => {
+            Err(error) => {
                 shared.stats.lock().accept_errors += 1;
-                time::sleep(ACCEPT_BACKOFF).await;
+                if free_descriptor(&shared, error).await.is_err() {
+                    time::sleep(ACCEPT_BACKOFF).await;
+                }
             }
         }
     }
+}
+
+/// Closes the connection of a stranger if `error` is a lack of file descriptors. Returns the error
+/// if it is another one, or if there is no stranger.
+pub(super) async fn free_descriptor(shared: &Shared, error: io::Error) -> io::Result<()> {
+    if !error.raw_os_error().is_some_and(|code| OUT_OF_DESCRIPTORS.contains(&code)) {
+        return Err(error);
+    }
+    let stranger = shared.with_sockets(|Sockets { incoming, outgoing, .. }| {
+        incoming.remove_one(|client| client.is_stranger(outgoing))
+    })?;
+    let Client { task, .. } = stranger.ok_or(error)?;
+    shared.stats.lock().evictions += 1;
+    task.abort();
+    // The descriptor is free only once the task has ended.
+    let _ = task.await;
+    Ok(())
 }
 
 async fn accept(shared: &Arc<Shared>) -> io::Result<()> {
@@ -73,7 +95,7 @@ async fn accept(shared: &Arc<Shared>) -> io::Result<()> {
         let id = task.id();
         let task = AbortOnDropHandle::new(task);
         let used_at = Instant::now();
-        incoming.clients.insert(id, Client { ip, hello: None, used_at, _task: task });
+        incoming.clients.insert(id, Client { ip, hello: None, used_at, task });
     })
 }
 
@@ -118,22 +140,23 @@ impl Incoming {
         });
     }
 
-    /// Closes the least recently used connection of the IP address that has the most.
     fn evict(&mut self, outgoing: &Outgoing) {
-        let (strangers, peers): (Vec<_>, Vec<_>) =
-            self.clients.iter().partition(|(_, client)| client.is_stranger(outgoing));
+        let strangers = self.clients.values().filter(|client| client.is_stranger(outgoing)).count();
         // Every peer starts as a stranger, so they need a share even in a large cluster.
-        let candidates = if strangers.len() > self.clients.len() / 4 { strangers } else { peers };
+        let evicts_stranger = strangers > self.clients.len() / 4;
+        self.remove_one(|client| client.is_stranger(outgoing) == evicts_stranger);
+    }
+
+    /// Removes the least recently used candidate of the IP address that has the most.
+    fn remove_one(&mut self, is_candidate: impl Fn(&Client) -> bool) -> Option<Client> {
+        let candidates = self.clients.iter().filter(|(_, client)| is_candidate(client));
         let mut counts = HashMap::<IpAddr, usize>::new();
-        for (_, client) in &candidates {
+        for (_, client) in candidates.clone() {
             *counts.entry(client.ip).or_default() += 1;
         }
-        let victim = candidates
-            .into_iter()
-            .max_by_key(|(_, client)| (counts.get(&client.ip), Reverse(client.used_at)));
-        if let Some((&id, _)) = victim {
-            self.clients.remove(&id);
-        }
+        let (&id, _) = candidates
+            .max_by_key(|(_, client)| (counts.get(&client.ip), Reverse(client.used_at)))?;
+        self.clients.remove(&id)
     }
 
     fn record_use(&mut self, id: task::Id, hello: Hello) {

@@ -61,7 +61,7 @@ pub struct TcpStats {
     pub connect_errors: u64,
     /// Failed attempts to accept a connection, usually for lack of file descriptors.
     pub accept_errors: u64,
-    /// Connections closed to stay within [`Tcp::max_connections`].
+    /// Connections closed to stay within [`Tcp::max_connections`], or to free a file descriptor.
     pub evictions: u64,
     /// Connections and attempts abandoned because the peer was silent.
     pub timeouts: u64,
@@ -127,6 +127,8 @@ impl Tcp {
     /// The port and all connections close when the member stops or the builder is dropped. Queued
     /// packets are then discarded, but a successful [`leave`](swim_tokio::Swim::leave) has already
     /// been acknowledged by a peer.
+    ///
+    /// The port belongs to the current runtime, so call this on the one that will run the member.
     ///
     /// # Errors
     ///

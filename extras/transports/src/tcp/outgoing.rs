@@ -14,6 +14,7 @@ use tokio::time::{self, Instant};
 use tokio_util::bytes::Bytes;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::incoming::free_descriptor;
 use super::wire::Frames;
 use super::{IDLE_TIMEOUT, Shared, new_socket};
 
@@ -164,7 +165,13 @@ impl Sender {
         if let (SocketAddr::V6(from), SocketAddr::V6(to)) = (from, &mut to) {
             to.set_scope_id(from.scope_id());
         }
-        let socket = new_socket(to)?;
+        // The timeout bounds this loop, in case a flood takes each freed descriptor first.
+        let socket = loop {
+            match new_socket(to) {
+                Ok(socket) => break socket,
+                Err(error) => free_descriptor(&self.shared, error).await?,
+            }
+        };
         // The peer replies to the source address. On a multihomed host, the route could choose one
         // on which this member does not listen.
         if !from.ip().is_unspecified() {

@@ -5,4 +5,5 @@ mod broadcast;
 mod host_names;
 mod long_records;
 mod one_seed_name;
+mod removal;
 mod results;

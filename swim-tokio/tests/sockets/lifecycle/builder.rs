@@ -51,7 +51,7 @@ async fn a_runner_can_be_run_by_hand_and_no_event_is_missed() {
     let seed = builder("a").start().await.expect("it starts");
     let (swim, runner) = builder("b").join(seed.advertised_addr()).build().await.expect("it binds");
     let mut events = swim.events();
-    let task = tokio::spawn(runner.run());
+    let task = tokio::spawn(async { runner.run().await.unwrap() });
     let first = completes("an event", events.next()).await.expect("it runs").to_string();
     assert!(first.starts_with("a at 127.0.0.1:"), "{first}");
     swim.shutdown().await;

@@ -7,7 +7,9 @@ mod epochs;
 mod hostile;
 mod leaves;
 mod lost_id;
+mod planned_stops;
 #[cfg(target_os = "linux")]
 mod port_unreachable;
+mod runtimes;
 mod shutdown;
 mod snapshots;

@@ -62,7 +62,7 @@ async fn a_dual_stack_member_learns_it_too() {
     let Ok((swim, runner)) = builder("both").bind(bind).advertise(advertise).build().await else {
         return swim_test_support::skip("IPv6");
     };
-    let both = Peer { swim, task: tokio::spawn(runner.run()) };
+    let both = Peer { swim, task: tokio::spawn(async { runner.run().await.unwrap() }) };
     let victim = Peer::named("victim").await;
     victim.join(&both).await;
     completes("the crash", victim.swim.shutdown()).await;

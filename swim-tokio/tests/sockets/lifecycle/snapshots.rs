@@ -5,15 +5,15 @@ use std::time::Duration;
 use serde_json::json;
 use swim_tokio::net::{JoinFailure, RejectReason};
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{Config, Snapshot, Swim, Update};
+use swim_tokio::{Config, Snapshot, Update};
 use tokio::time::{sleep, timeout};
 
-use crate::common::{eventually, join};
+use crate::common::{eventually, join, virtual_cluster};
 
 #[tokio::test(start_paused = true)]
 async fn a_restored_member_finds_the_one_survivor_of_many_without_a_seed() {
     let network = TestNetwork::new(1);
-    let members = cluster(&network, 40).await;
+    let members = virtual_cluster(&network, 40).await;
     let saved = serde_json::to_string(&members[1].snapshot().await.unwrap()).unwrap();
     for member in &members[..39] {
         member.shutdown().await;
@@ -34,7 +34,7 @@ async fn a_restored_member_finds_the_one_survivor_of_many_without_a_seed() {
 #[tokio::test(start_paused = true)]
 async fn peers_that_have_not_responded_are_saved_again() {
     let network = TestNetwork::new(1);
-    let members = cluster(&network, 20).await;
+    let members = virtual_cluster(&network, 20).await;
     let first = members[0].snapshot().await.unwrap();
     for member in &members {
         member.shutdown().await;
@@ -51,7 +51,7 @@ async fn peers_that_have_not_responded_are_saved_again() {
 async fn a_restored_member_reports_that_no_peer_responds() {
     for (label, is_silent) in [("", false), ("typo", true)] {
         let network = TestNetwork::new(1);
-        let members = cluster(&network, 3).await;
+        let members = virtual_cluster(&network, 3).await;
         let saved = members[0].snapshot().await.unwrap();
         members[0].shutdown().await;
         let restarted = network.builder("m0").label(label).restore(saved).start().await.unwrap();
@@ -67,7 +67,7 @@ async fn a_member_that_returns_alone_is_synchronized_on_request_and_still_finds_
     const MARGIN: Duration = Duration::from_millis(5);
     for seed in [None, Some("m0")] {
         let network = TestNetwork::new(1);
-        let members = cluster(&network, 3).await;
+        let members = virtual_cluster(&network, 3).await;
         let saved = members[1].snapshot().await.unwrap();
         for member in &members {
             member.shutdown().await;
@@ -89,7 +89,7 @@ async fn a_member_that_returns_alone_is_synchronized_on_request_and_still_finds_
 async fn a_member_whose_seed_crashes_before_the_sync_starts_alone() {
     const DELAY: Duration = Duration::from_millis(100);
     let network = TestNetwork::new(1);
-    let members = cluster(&network, 20).await;
+    let members = virtual_cluster(&network, 20).await;
     network.set_delay(DELAY..=DELAY);
     let new = network.builder("new").join("m0").start_alone_after(3 * DELAY).start().await.unwrap();
     eventually("admitted", || new.live_count() > 1).await;
@@ -104,7 +104,7 @@ async fn a_member_whose_seed_crashes_before_the_sync_starts_alone() {
 async fn a_member_that_started_alone_waits_for_the_list_when_a_saved_peer_returns() {
     const DELAY: Duration = Duration::from_millis(100);
     let network = TestNetwork::new(1);
-    let members = cluster(&network, 20).await;
+    let members = virtual_cluster(&network, 20).await;
     let saved = members[1].snapshot().await.unwrap();
     network.set_delay(DELAY..=DELAY);
     let builder = network.builder("new").restore(saved);
@@ -120,7 +120,7 @@ async fn a_member_that_started_alone_waits_for_the_list_when_a_saved_peer_return
 async fn a_member_that_is_fetching_the_list_does_not_start_alone() {
     const DELAY: Duration = Duration::from_millis(100);
     let network = TestNetwork::new(1);
-    let _members = cluster(&network, 20).await;
+    let _members = virtual_cluster(&network, 20).await;
     network.set_delay(DELAY..=DELAY);
     let new = network.builder("new").join("m0").start_alone_after(3 * DELAY).start().await.unwrap();
     new.wait_synchronized().await.unwrap();
@@ -165,13 +165,4 @@ async fn members_and_counters_are_written_as_json() {
     });
     assert_eq!(written, expected);
     assert!(json!(b.diagnostics().socket_stats())["membership_packets_sent"].as_u64() > Some(0));
-}
-
-async fn cluster(network: &TestNetwork, count: usize) -> Vec<Swim> {
-    let mut members = vec![network.builder("m0").start().await.unwrap()];
-    for number in 1..count {
-        members.push(network.builder(&format!("m{number}")).join("m0").start().await.unwrap());
-    }
-    eventually("all know all", || members.iter().all(|it| it.live_count() == count)).await;
-    members
 }

@@ -87,7 +87,7 @@ async fn a_paused_member_is_told_that_it_was_declared_dead() {
             let mut run = Box::pin(runner.run());
             let _ = timeout(15 * SECOND, &mut run).await;
             sleep(30 * SECOND).await;
-            run.await;
+            run.await.unwrap();
         });
         sleep(44 * SECOND).await;
         assert_eq!(a.member(b.id()).unwrap().status, Status::Dead, "seed {seed}");

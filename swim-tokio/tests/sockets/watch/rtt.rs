@@ -58,7 +58,7 @@ async fn calls_share_one_measurement_even_if_they_are_canceled() {
     let (one, other) = tokio::join!(nearest(&a), nearest(&a));
     assert_eq!(one, (vec![Some(40 * MS); 2], 30 * MS));
     assert_eq!(one, other);
-    sleep(15_000 * MS).await;
+    sleep(9_000 * MS).await;
     assert_eq!(nearest(&a).await.1, Duration::ZERO);
     assert_eq!(a.diagnostics().stats().await.unwrap().packets_sent - sent, 4, "two pings each");
 }
@@ -102,6 +102,21 @@ async fn a_shutdown_ends_the_wait_for_a_measurement() {
         a.shutdown().await
     });
     result.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn regular_calls_correct_a_late_sample_in_the_background() {
+    let (network, a, _, _) = unmeasured_cluster().await;
+    nearest(&a).await;
+    sleep(1_000 * MS).await;
+    network.set_delay(MS..=MS);
+    let sent = a.diagnostics().stats().await.unwrap().packets_sent;
+    for _ in 0..15 {
+        assert_eq!(nearest(&a).await.1, Duration::ZERO);
+        sleep(1_000 * MS).await;
+    }
+    assert_eq!(nearest(&a).await.0, [Some(2 * MS); 2]);
+    assert_eq!(a.diagnostics().stats().await.unwrap().packets_sent - sent, 2, "one ping each");
 }
 
 fn rare_probes() -> Config {

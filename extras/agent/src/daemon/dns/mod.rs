@@ -22,7 +22,7 @@ use swim_cluster::services::Catalog;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-use super::{EventFeed, INITIAL_SYNC_TIMEOUT, RttRequests, SuspendDetector};
+use super::{EventFeed, INITIAL_SYNC_TIMEOUT, SuspendDetector};
 use crate::cli_error::CliError;
 use resolver::ZoneResolver;
 use server::{LookupFn, serve_tcp, serve_udp};
@@ -88,17 +88,11 @@ pub struct BoundServer {
 impl BoundServer {
     /// Serves queries until the agent shuts down. Call this after the agent has been given its
     /// seeds.
-    pub async fn serve(
-        self,
-        catalog: Catalog,
-        feed: EventFeed,
-        rtt_requests: Arc<RttRequests>,
-        max_connections: usize,
-    ) {
+    pub async fn serve(self, catalog: Catalog, feed: EventFeed, max_connections: usize) {
         // Wait for the initial sync. Meanwhile, queries queue up in the socket buffers.
         let _ =
             timeout(INITIAL_SYNC_TIMEOUT, feed.until_name_lost(feed.wait_catalog_ready())).await;
-        let mut names = ZoneResolver::new(catalog, feed, rtt_requests);
+        let mut names = ZoneResolver::new(catalog, feed);
         let lookup: LookupFn = Box::new(move |name| names.lookup(name));
         let zone = Arc::new(Mutex::new(Zone::new(self.domains, self.max_addresses, lookup)));
         let wakeups = Arc::new(SuspendDetector::new());

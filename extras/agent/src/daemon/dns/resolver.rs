@@ -9,7 +9,7 @@ use swim_cluster::services::{Catalog, Instance, RankedEndpoint};
 use swim_tokio::{NodeId, Tags};
 
 use super::zone::{LookupError, NameRecords, RankedAddress, label_to_ip};
-use crate::daemon::{EventFeed, RttRequests};
+use crate::daemon::EventFeed;
 
 /// Maximum number of cached service lookups. When the cache is full, it is cleared.
 const MAX_CACHED_LOOKUPS: usize = 1_024;
@@ -35,7 +35,6 @@ const MAX_READ_DELAY: Duration = Duration::from_millis(200);
 pub struct ZoneResolver {
     catalog: Catalog,
     feed: EventFeed,
-    rtt_requests: Arc<RttRequests>,
     /// Cached service lookups, keyed by service name and tag.
     cache: BTreeMap<(String, Option<String>), CachedLookup>,
     /// Until this time, cached lookups are returned without reading the instance lists again.
@@ -59,16 +58,9 @@ struct ClusterIpSet {
 }
 
 impl ZoneResolver {
-    pub fn new(catalog: Catalog, feed: EventFeed, rtt_requests: Arc<RttRequests>) -> Self {
+    pub fn new(catalog: Catalog, feed: EventFeed) -> Self {
         let addresses = ClusterIpSet { known: BTreeSet::new(), next_collection_at: Instant::now() };
-        Self {
-            catalog,
-            feed,
-            rtt_requests,
-            cache: BTreeMap::new(),
-            next_read_at: Instant::now(),
-            addresses,
-        }
+        Self { catalog, feed, cache: BTreeMap::new(), next_read_at: Instant::now(), addresses }
     }
 
     /// Looks up a name. The naming scheme is the same as Consul's, so applications can keep their
@@ -140,7 +132,7 @@ impl ZoneResolver {
         self.cache.remove(&key);
         let tagged: Vec<_> = instances.iter().filter(|it| has_tag(it, tag)).collect();
         tagged.first()?;
-        self.rtt_requests.add(tagged.iter().map(|instance| instance.member.id));
+        self.catalog.measure_rtts(tagged.iter().map(|instance| instance.member.id));
         let tags: BTreeSet<_> = tagged.iter().flat_map(|instance| &instance.tags).collect();
         let texts = tags.into_iter().map(|tag| format!("tag={tag}")).collect();
         let addresses = RankedEndpoint::from_usable_instances(tagged).into_iter().map(|endpoint| {

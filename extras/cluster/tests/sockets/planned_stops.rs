@@ -1,0 +1,88 @@
+//! State entries when a member leaves, or loses its seeds.
+
+use std::time::Duration;
+
+use swim_cluster::Cluster;
+use swim_tokio::testing::TestNetwork;
+use swim_tokio::{Config, Lifecycle};
+use tokio::time::{sleep, timeout};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn start(network: &TestNetwork, name: &str, seeds: &[&str]) -> Cluster {
+    let config = Config::lan().with_pause_tolerance(60 * SECOND);
+    Cluster::builder(network.builder(name).config(config).join_all(seeds)).start().await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leave_delivers_the_last_entry_to_all_members() {
+    // The longest value exceeds the rate limit.
+    for (size, len, loss, delay) in
+        [(2, 4, 0.0, 1), (12, 4, 0.2, 1), (4, 50_000, 0.05, 150), (2, 900_000, 0.0, 1)]
+    {
+        let network = TestNetwork::new(size);
+        let mut members = Vec::new();
+        for number in 0..size {
+            members.push(start(&network, &format!("m{number}"), &["m0"]).await);
+        }
+        sleep(5 * SECOND).await;
+        network.set_loss(loss);
+        network.set_delay(Duration::from_millis(delay)..=Duration::from_millis(delay));
+        let leaver = members.pop().unwrap();
+        for (byte, pause) in [(1, 0), (2, 60), (3, 10)] {
+            sleep(Duration::from_millis(pause)).await;
+            leaver.entries().set("offset", vec![byte; len]).await.unwrap();
+        }
+        leaver.leave().await.unwrap();
+        leaver.shutdown().await;
+        sleep(10 * SECOND).await;
+        for member in members {
+            let value = member.entries().get(leaver.id(), "offset");
+            assert_eq!(value.map(|value| value[0]), Some(3), "{size} members, {len} bytes");
+            member.shutdown().await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leave_waits_up_to_five_seconds_for_a_change_that_a_partition_holds_back() {
+    for heals in [true, false] {
+        let network = TestNetwork::new(1);
+        let observer = start(&network, "a", &[]).await;
+        let leaver = start(&network, "b", &["a"]).await;
+        sleep(5 * SECOND).await;
+        network.partition(["b"]);
+        leaver.entries().set("offset", "7").await.unwrap();
+        sleep(40 * SECOND).await;
+        timeout(SECOND, leaver.leave()).await.unwrap_err();
+        if heals {
+            network.heal();
+        }
+        sleep(SECOND * 41 / 10).await;
+        assert_ne!(leaver.lifecycle(), Lifecycle::Alive);
+        assert_eq!(observer.entries().get(leaver.id(), "offset").is_some(), heals);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn removing_seeds_lets_no_minority_bootstrap_but_replacing_them_does() {
+    for names in [&["a"][..], &["a", "b"]] {
+        let network = TestNetwork::new(1);
+        let mut members = Vec::new();
+        for name in names {
+            let others = names.iter().filter(|other| *other != name).copied();
+            members.push(start(&network, name, &Vec::from_iter(others.chain(["x", "y"]))).await);
+        }
+        for member in &members {
+            member.remove_seed("x").await.unwrap();
+            member.remove_seed("y").await.unwrap();
+            timeout(60 * SECOND, member.entries().wait_synchronized()).await.unwrap_err();
+        }
+        // These two cannot bootstrap, because one of their own seeds is missing.
+        for name in ["c", "d"] {
+            start(&network, name, &["x"]).await;
+            members[0].join([name]).await.unwrap();
+        }
+        timeout(30 * SECOND, members[0].entries().wait_synchronized()).await.unwrap().unwrap();
+    }
+}

@@ -1,0 +1,77 @@
+//! Removing seeds, and joins that wait for them.
+
+use std::time::Duration;
+
+use swim_tokio::error::{CallError, JoinError, UnknownSeed};
+use swim_tokio::net::{JoinFailure, RejectReason};
+use swim_tokio::testing::TestNetwork;
+use tokio::time::{sleep, timeout};
+
+use crate::common::{completes, virtual_cluster};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_seed_gets_no_more_packets_or_lookups() {
+    let network = TestNetwork::new(1);
+    let members = virtual_cluster(&network, 3).await;
+    let (swim, pod) = (&members[0], &members[2]);
+    let by_address = pod.advertised_addr().to_string();
+    assert_eq!(swim.join(["m2", &by_address]).await, Ok(pod.id()));
+    pod.leave().await.unwrap();
+    pod.shutdown().await;
+    for seed in ["m2:7946", &by_address] {
+        swim.remove_seed(seed).await.unwrap();
+        assert_eq!(swim.remove_seed(seed).await, Err(CallError::Rejected(UnknownSeed)));
+    }
+    assert_eq!(swim.seeds(), []);
+
+    let lookups = swim.diagnostics().socket_stats().lookups;
+    let joins = swim.diagnostics().stats().await.unwrap().joins_sent;
+    sleep(MINUTE).await;
+    assert_eq!(swim.diagnostics().socket_stats().lookups, lookups);
+    assert_eq!(swim.diagnostics().stats().await.unwrap().joins_sent, joins);
+    assert!(swim.is_synchronized());
+}
+
+#[tokio::test(start_paused = true)]
+async fn removing_the_last_seed_ends_a_join_but_not_the_wait_for_the_member_list() {
+    let network = TestNetwork::new(1);
+    let swim = network.builder("a").start().await.unwrap();
+    let (joined, ()) = tokio::join!(swim.join(["b", "c"]), async {
+        for seed in ["b", "c"] {
+            sleep(MINUTE).await;
+            swim.remove_seed(seed).await.unwrap();
+        }
+    });
+    let failures = ["b", "c"].map(|seed| (seed.into(), JoinFailure::Removed));
+    assert_eq!(joined, Err(JoinError::NotAdmitted(failures.into())));
+    timeout(MINUTE, swim.wait_synchronized()).await.unwrap_err();
+
+    let late = network.builder("d").start().await.unwrap();
+    assert_eq!(swim.join(["b", "d"]).await, Ok(late.id()));
+    completes("the wait", swim.wait_synchronized()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_join_ends_with_a_rejection_or_a_leave() {
+    let network = TestNetwork::new(1);
+    let swim = network.builder("a").start().await.unwrap();
+    network.builder("b").label("other").start().await.unwrap();
+    let rejection = ("b".into(), JoinFailure::Rejected(RejectReason::OtherCluster));
+    assert_eq!(swim.join(["b"]).await, Err(JoinError::NotAdmitted(vec![rejection])));
+    let (joined, _) = tokio::join!(completes("the join", swim.join(["c"])), swim.leave());
+    assert_eq!(joined, Err(JoinError::NotAlive));
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(start_paused = true)]
+async fn removing_a_broadcast_seed_closes_its_port_and_keeps_the_member_waiting() {
+    let port = crate::common::member_address().port();
+    let seed = format!("127.255.255.255:{port}");
+    let swim = crate::common::builder("a").join(&seed).start().await.unwrap();
+    std::net::UdpSocket::bind(&seed).unwrap_err();
+    swim.remove_seed(&seed).await.unwrap();
+    std::net::UdpSocket::bind(&seed).unwrap();
+    timeout(MINUTE, swim.wait_synchronized()).await.unwrap_err();
+}
