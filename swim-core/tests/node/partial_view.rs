@@ -135,24 +135,38 @@ fn a_partial_view_serves_no_part_of_its_table() {
 
 #[test]
 fn a_relay_reports_a_leave_whose_tombstone_it_has_evicted() {
+    check_leave_is_reported(B);
+}
+
+#[test]
+fn a_relay_reports_the_leave_of_a_member_that_it_never_listed() {
+    check_leave_is_reported(F);
+}
+
+fn check_leave_is_reported(leaver: u16) {
     let mut world = partial_view();
-    let mut leave = left(B, 0);
+    let mut leave = left(leaver, 0);
     leave.state.incarnation = Incarnation::new(0, 7, 1);
     world.gossip(A, &[leave]);
     world.gossip_from(E, A, &[alive(E, 0)]);
-    assert_eq!((world.status(A, B), members(&world)), (None, vec![C, D, E]));
+    assert_eq!((world.status(A, leaver), members(&world).len()), (None, 3));
 
     // The last two have rejoined, and restarted without a clock.
     for (generation, number, has_left) in [(7, 0, true), (7, 1, true), (7, 2, false), (6, 0, false)]
     {
         let incarnation = Incarnation::new(0, generation, number);
         let known_state = Some(KnownTargetState { incarnation, status: Status::Alive });
-        let request =
-            PingRequest { seq: 8, target: id(B), address: B, known_state, nack_after_ms: 100 };
+        let request = PingRequest {
+            seq: 8,
+            target: id(leaver),
+            address: leaver,
+            known_state,
+            nack_after_ms: 100,
+        };
         world.sent();
         world.inject(A, C, Some(Message::PingRequest(request)), &[]).unwrap();
         let sent = world.sent();
-        assert_eq!(sent.iter().any(|sent| sent.about(B) == Some(leave)), has_left);
-        assert_eq!(sent.iter().any(|sent| sent.to == B), !has_left);
+        assert_eq!(sent.iter().any(|sent| sent.about(leaver) == Some(leave)), has_left);
+        assert_eq!(sent.iter().any(|sent| sent.to == leaver), !has_left);
     }
 }

@@ -2,7 +2,7 @@
 //! time. Only what the application sees is checked: readiness, owners and entries.
 //! `SWIM_SEED=0+100` runs more seeds.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -48,7 +48,6 @@ struct History {
     network: TestNetwork,
     rng: Rng,
     running: BTreeMap<Name, Cluster>,
-    crashed: BTreeSet<Name>,
     snapshots: BTreeMap<Name, Snapshot>,
     /// The value that each member has written last.
     values: BTreeMap<Name, [u8; 8]>,
@@ -62,7 +61,6 @@ impl History {
             network,
             rng: Rng::with_seed(seed),
             running: BTreeMap::new(),
-            crashed: BTreeSet::new(),
             snapshots: BTreeMap::new(),
             values: BTreeMap::new(),
         }
@@ -78,10 +76,7 @@ impl History {
             0 => self.write(name).await,
             1 => self.change_seeds(name).await,
             2 | 3 => self.leave(name).await,
-            4 => {
-                self.crashed.insert(name);
-                self.exit(name).await;
-            }
+            4 => self.exit(name).await,
             5 => self.restart_all_together().await,
             _ => self.restart_all_in_turn().await,
         }
@@ -109,7 +104,6 @@ impl History {
         println!("{name} starts with the seed {seed:?} and {} peers", snapshot.peers().count());
         let builder = Cluster::builder(self.network.builder(name).join_all(seed).restore(snapshot));
         let member = builder.entry(KEY, self.next_value(name)).start().await.unwrap();
-        self.crashed.remove(name);
         self.running.insert(name, member.clone());
         member
     }
@@ -176,6 +170,11 @@ impl History {
     async fn restart_all_together(&mut self) {
         println!("all leave together");
         let names = self.shuffled_names();
+        // A member whose last write is unconfirmed would flush, and so leave after the others.
+        for &name in &names {
+            self.write(name).await;
+        }
+        sleep(2 * SECOND).await;
         let members = self.running.values().cloned();
         let leaves = members.map(|member| async move { member.leave().await.unwrap() });
         JoinSet::from_iter(leaves).join_all().await;
@@ -193,7 +192,7 @@ impl History {
     /// stop may lose its snapshot, so that it must be found.
     async fn restart_all_in_turn(&mut self) {
         println!("all leave in turn");
-        let mut names = self.shuffled_names();
+        let names = self.shuffled_names();
         for &name in &names {
             self.running[name].leave().await.unwrap();
             self.exit(name).await;
@@ -201,10 +200,15 @@ impl History {
         if self.rng.bool() {
             self.snapshots.remove(names[0]);
         }
-        while let Some(name) = names.pop() {
+        for &name in names.iter().rev() {
+            // A member that is not known to have left is waited for, in case it is only
+            // partitioned.
+            let saved = self.snapshots.get(name).cloned().unwrap_or_default();
+            let will_all_return = saved
+                .peers()
+                .all(|(id, _)| names.iter().any(|other| NodeId::from_name(other) == id));
             let member = self.launch(name, None).await;
-            // A dead member is waited for, because it may be running behind a partition.
-            if self.crashed.is_empty() {
+            if will_all_return {
                 wait_until_ready(&member).await;
             }
         }

@@ -84,7 +84,7 @@ impl Table {
             outbox: if is_device { 8 } else { 48 },
             probes: if is_device { 2 } else { 4 },
             relayed: if is_device { 4 } else { 16 },
-            recent_leaves: if is_device { 8 } else { 32 },
+            recent_leaves: if is_device { 16 } else { 64 },
             seeds: if is_device { 4 } else { 8 },
             timed_pings: if is_device { 4 } else { 128 },
             subnets: if is_device { 4 } else { 32 },

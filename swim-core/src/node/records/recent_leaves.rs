@@ -1,8 +1,9 @@
-//! **Recent leaves**: what a partial view remembers of a leave once the tombstone is gone.
+//! **Recent leaves**: what a partial view remembers of a leave for which it has no tombstone.
 //!
 //! A partial view gives a tombstone's row to the next live member at once. A neighbor that has
 //! missed the gossip finds out only when it next probes the leaver, up to a minute later, and
-//! reports a death unless a relay knows better. This list takes no row from a live member.
+//! reports a death unless a relay knows better. This list takes no row from a live member. It
+//! includes members that were never listed, because most relays do not list the leaver.
 
 use crate::member::{Incarnation, NodeId, Status};
 use crate::merge::MemberState;
@@ -28,6 +29,9 @@ impl<L: Limits> RecentLeaves<L> {
 
     /// Records a leave. In a full list, it replaces the oldest one.
     pub(super) fn add(&mut self, id: NodeId, incarnation: Incarnation) {
+        if self.find(id, incarnation).is_some() {
+            return;
+        }
         if self.leaves.is_full() {
             self.leaves.remove(0);
         }

@@ -69,6 +69,9 @@ impl<A: Address, S: Storage> Node<A, S> {
             return true;
         }
         if !self.has_row_for(update) {
+            if update.state.status == Status::Left {
+                self.recent_leaves.add(update.id, update.state.incarnation);
+            }
             return false;
         }
         let is_second_hand = update.id != context.packet.header.sender;

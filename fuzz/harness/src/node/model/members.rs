@@ -475,7 +475,9 @@ impl Model {
         self.set_timer(id, wait);
         self.cancel_probes(id);
         self.restart_seeds(Some(id));
-        self.remember_if_left(id);
+        if self.members[&id].state == Left {
+            self.remember_leave(id, self.members[&id].incarnation);
+        }
         if matches!(before, Some(Status::Alive | Status::Suspect)) {
             self.handle_departure(id);
         }

@@ -49,7 +49,7 @@ impl Model {
             }
             return;
         }
-        if self.is_asleep() || self.remembers_leave(&request) {
+        if self.is_asleep() {
             return;
         }
         let target = self.members.get(&request.target);
@@ -62,6 +62,10 @@ impl Model {
             if target.is_live() && known.is_some() && known <= target.info_incarnation() {
                 request.address = target.address();
             }
+        } else if let Some(known) = request.known_state
+            && self.remembers_leave(request.target, known.incarnation)
+        {
+            return;
         }
         if !is_address_allowed(&request.address) {
             return;

@@ -2,7 +2,7 @@
 //! row, and which members make way for them.
 
 use swim_protocol::layer::RingPosition;
-use swim_protocol::wire::{Message, PingRequest};
+use swim_protocol::wire::Message;
 use swim_protocol::{Event, Incarnation, NodeId, Status, Warning};
 
 use super::Model;
@@ -45,25 +45,24 @@ impl Model {
     }
 
     /// **Recent leaves**
-    pub(super) fn remember_if_left(&mut self, id: NodeId) {
-        let member = &self.members[&id];
-        if member.state == State::Left && self.has_partial_view() {
-            self.partial_view.leaves.push((id, member.incarnation));
+    pub(super) fn remember_leave(&mut self, id: NodeId, incarnation: Incarnation) {
+        if self.has_partial_view() && !self.remembers_leave(id, incarnation) {
+            self.partial_view.leaves.push((id, incarnation));
         }
     }
 
-    /// Returns whether the node knows that the unlisted target of a ping-req has left.
-    pub(super) fn remembers_leave(&self, request: &PingRequest<Addr>) -> bool {
-        let Some(known) = request.known_state.map(|state| state.incarnation) else { return false };
+    pub(super) fn remembers_leave(&self, id: NodeId, known: Incarnation) -> bool {
         let mut recent = self.partial_view.leaves.iter().rev().take(self.limits.recent_leaves);
-        !self.members.contains_key(&request.target)
-            && recent.any(|&(id, left)| {
-                id == request.target && left.generation() == known.generation() && known <= left
-            })
+        recent.any(|&(leaver, left)| {
+            leaver == id && left.generation() == known.generation() && known <= left
+        })
     }
 
     /// Returns whether the record of an unlisted member may be merged.
     pub(super) fn admits(&mut self, id: NodeId, record: &Record, sender: NodeId) -> bool {
+        if record.status == Status::Left {
+            self.remember_leave(id, record.incarnation);
+        }
         let Some(info) = &record.info else { return !self.has_partial_view() };
         if self.is_table_full() && self.find_replaceable(id, info.address).is_none() {
             self.note("Nearest members: a farther member is ignored");
