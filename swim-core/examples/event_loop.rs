@@ -25,11 +25,11 @@ use std::{env, fs, thread};
 
 use mio::net::UdpSocket;
 use mio::{Events, Interest, Poll, Token, Waker};
-use swim_protocol::driver::{ICMP_CAPABILITY, MAX_QUOTE_LEN};
+use swim_protocol::driver::MAX_QUOTE_LEN;
 use swim_protocol::encryption::KeyRing;
 use swim_protocol::error::PacketError;
 use swim_protocol::storage::Growable;
-use swim_protocol::{Event, Node};
+use swim_protocol::{Capabilities, Event, Node};
 
 use system::now;
 
@@ -56,7 +56,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut socket = UdpSocket::bind(address.parse()?)?;
     let mut node = new_node(&name, &socket)?;
     for seed in arguments {
-        node.join(seed.parse()?, now())?;
+        node.add_seed(seed.parse()?, now())?;
     }
 
     let mut poll = Poll::new()?;
@@ -92,7 +92,7 @@ fn new_node(name: &str, socket: &UdpSocket) -> Result<Node<SocketAddr, Growable>
     let reads_icmp = system::enable_icmp_errors(socket);
     let mut builder = Node::builder(name, socket.local_addr()?)
         .tag("loop", "mio")
-        .capabilities(if reads_icmp { ICMP_CAPABILITY } else { 0 });
+        .capabilities(if reads_icmp { Capabilities::ICMP } else { Capabilities::NONE });
     if let Some(path) = env::var_os("SWIM_KEY_FILE") {
         builder = builder.keys(KeyRing::from_text(&fs::read_to_string(path)?)?);
     }

@@ -44,7 +44,8 @@ impl<A: Address, S: Storage> Node<A, S> {
 impl<A> Member<'_, A> {
     /// Classifies the member's health for use with a [`HealthFilter`].
     pub fn health(&self) -> MemberHealth {
-        MemberHealth::new(self.status, self.asleep, self.is_unstable(), self.withheld)
+        let Self { status, asleep, withheld, .. } = *self;
+        MemberHealth::new(status, HealthFlags { asleep, unstable: self.is_unstable(), withheld })
     }
 }
 
@@ -65,12 +66,24 @@ pub enum MemberHealth {
     Unavailable,
 }
 
+/// What decides a member's [health](MemberHealth::new), besides its status.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HealthFlags {
+    /// See [`Member::asleep`].
+    pub asleep: bool,
+    /// See [`Member::is_unstable`].
+    pub unstable: bool,
+    /// See [`Member::withheld`].
+    pub withheld: bool,
+}
+
 impl MemberHealth {
     /// Classifies a member. For a member in a node's table, use [`Member::health`].
     ///
     /// A suspect whose death is [`withheld`](Member::withheld) counts as responsive, because
     /// the failure is probably in the local network.
-    pub const fn new(status: Status, asleep: bool, unstable: bool, withheld: bool) -> Self {
+    pub const fn new(status: Status, flags: HealthFlags) -> Self {
+        let HealthFlags { asleep, unstable, withheld } = flags;
         let is_responsive = match status {
             Status::Alive if !asleep => true,
             Status::Suspect => withheld,

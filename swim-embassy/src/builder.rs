@@ -7,8 +7,8 @@ use core::cell::RefCell;
 use core::fmt;
 use core::mem::MaybeUninit;
 
-use swim_protocol::driver::{AddressSource, ICMP_CAPABILITY, Setup, ValidatedConfig};
-use swim_protocol::{Address, Config, Identity, Ipv4Endpoint, NodeId, TagsBuf};
+use swim_protocol::driver::{AddressSource, Setup, ValidatedConfig};
+use swim_protocol::{Address, Capabilities, Config, Identity, Ipv4Endpoint, NodeId, TagsBuf};
 
 use crate::clock;
 use crate::error::InitError;
@@ -114,7 +114,7 @@ impl<'a> Builder<'a> {
     }
 
     /// Waits until `transport` has an address, and creates the node there. Returns its handle and
-    /// its [`Runner`]. Run the runner, and call [`join`](Swim::join) to join a cluster.
+    /// its [`Runner`]. Run the runner, and call [`add_seed`](Swim::add_seed) to join a cluster.
     ///
     /// # Errors
     ///
@@ -177,7 +177,7 @@ pub fn new<'d, T: Transport, const MEMBERS: usize, const METADATA: usize, const 
 ) -> Result<HandleAndRunner<'d, T, MEMBERS, METADATA>, InitError> {
     let Resources { node, signals, buffer } = resources;
     // A transport does not report ICMP errors.
-    identity.capabilities &= !ICMP_CAPABILITY;
+    identity.capabilities = identity.capabilities.without(Capabilities::ICMP);
     if !T::is_unicast(identity.address) {
         return Err(InitError::UnusableAddress);
     }

@@ -9,7 +9,9 @@ use core::fmt;
 use swim_protocol::health::{Monitor, Phi};
 use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Fixed;
-use swim_protocol::{AcceptedPacket, Address, Event, Instant, Ipv4Endpoint, Transmit};
+use swim_protocol::{
+    AcceptedPacket, Address, Capabilities, Event, Instant, Ipv4Endpoint, Transmit,
+};
 
 use crate::clock;
 use crate::handle::Swim;
@@ -185,7 +187,7 @@ impl<L, const MEMBERS: usize, const METADATA: usize, A: Address> Layer<A, Fixed<
 where
     L: Layer<A, Fixed<MEMBERS, METADATA>>,
 {
-    fn capabilities(&self) -> u8 {
+    fn capabilities(&self) -> Capabilities {
         self.layer.borrow().capabilities()
     }
 

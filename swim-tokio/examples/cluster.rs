@@ -40,7 +40,8 @@ async fn member(name: &str, seeds: &[String]) -> Result {
 
     // Leave once standard input is closed. That also happens if the demo itself is killed.
     task::spawn_blocking(|| io::copy(&mut io::stdin(), &mut io::sink())).await??;
-    Ok(swim.leave().await?)
+    swim.leave().await?;
+    Ok(())
 }
 
 fn main() -> Result {

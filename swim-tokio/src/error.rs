@@ -11,8 +11,8 @@ use crate::seeds::Seed;
 use crate::seeds::status::JoinFailure;
 
 pub use swim_protocol::error::{
-    ConfigError, DatagramTooShort, InitError, MetadataTooLong, RemoveError, SleepError, TagsError,
-    UnknownSeed,
+    ConfigError, DatagramTooShort, InitError, InvalidAddress, MetadataTooLong, RemoveError,
+    SleepError, TagsError, UnknownSeed,
 };
 
 /// The error returned when a member cannot be started. No socket is left open.
@@ -126,6 +126,43 @@ impl<E> From<Closed> for CallError<E> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("this member has left its cluster")]
 pub struct NotAlive;
+
+/// The error returned when a seed cannot be added.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum AddSeedError {
+    /// The seed is malformed, or this member cannot or may not contact it.
+    #[error(transparent)]
+    Refused(JoinFailure),
+    /// This member is leaving or has left.
+    #[error("this member has left its cluster; rejoin first")]
+    NotAlive,
+}
+
+/// The error returned when an address cannot be advertised. The previous one stays in use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum SetAddressError {
+    /// The protocol cannot use the address.
+    #[error(transparent)]
+    Invalid(#[from] InvalidAddress),
+    /// The [allowed networks](crate::Builder::allow) do not include the address.
+    #[error("the allowed networks do not include {0}")]
+    NotAllowed(SocketAddr),
+    /// The address is public, and this member accepts cleartext.
+    #[error("{0} is public, and cleartext is accepted; {hint}", hint = PUBLIC_ADDRESS_HINT)]
+    PublicAddress(SocketAddr),
+}
+
+impl From<SetAddressError> for StartError {
+    fn from(error: SetAddressError) -> Self {
+        match error {
+            SetAddressError::Invalid(error) => InitError::Address(error).into(),
+            SetAddressError::NotAllowed(advertised) => Self::NotAllowed { advertised },
+            SetAddressError::PublicAddress(advertised) => Self::PublicAddress { advertised },
+        }
+    }
+}
 
 /// The error returned when a [`join`](crate::Swim::join) has nothing left to wait for.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

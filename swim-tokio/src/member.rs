@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use serde::ser::{Serialize, SerializeStruct, Serializer};
-use swim_protocol::health::{HealthFilter, MemberHealth};
+use swim_protocol::health::{HealthFilter, HealthFlags, MemberHealth};
 use swim_protocol::{DisplayName, Incarnation, Member, NodeId, Status, Tags};
 #[cfg(feature = "testing")]
 use swim_protocol::{TagsBuf, error::TagsError};
@@ -104,7 +104,8 @@ impl MemberInfo {
 
     /// Classifies the member for a [`HealthFilter`], which selects the members that a watch lists.
     pub const fn health(&self) -> MemberHealth {
-        MemberHealth::new(self.status, self.asleep, self.unstable, self.withheld)
+        let Self { status, asleep, unstable, withheld, .. } = *self;
+        MemberHealth::new(status, HealthFlags { asleep, unstable, withheld })
     }
 
     /// Creates a dead member without an address or metadata, to stand for one that is no longer in

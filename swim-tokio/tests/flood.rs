@@ -139,7 +139,7 @@ async fn lan(count: usize, key: Option<&Key>) -> Vec<Peer> {
         peers.push(Peer::start(builder).await);
     }
     for peer in &peers[1..] {
-        peer.swim.join_in_background([peers[0].addr()]).await.unwrap();
+        peer.swim.add_seeds([peers[0].addr()]).await.unwrap();
     }
     eventually("all know all", || peers.iter().all(|peer| peer.swim.live_count() == count)).await;
     peers

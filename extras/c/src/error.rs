@@ -2,7 +2,7 @@
 
 use core::ffi::{CStr, c_int};
 
-use swim_protocol::error::{InitError, JoinError};
+use swim_protocol::error::{AddSeedError, InitError};
 
 #[derive(Clone, Copy)]
 pub enum Error {
@@ -53,11 +53,11 @@ impl From<InitError> for Error {
     }
 }
 
-impl From<JoinError> for Error {
-    fn from(error: JoinError) -> Self {
+impl From<AddSeedError> for Error {
+    fn from(error: AddSeedError) -> Self {
         match error {
-            JoinError::TooManySeeds => Self::Busy,
-            JoinError::NotAlive => Self::NotAlive,
+            AddSeedError::TooManySeeds => Self::Busy,
+            AddSeedError::NotAlive => Self::NotAlive,
             _ => Self::InvalidAddress,
         }
     }

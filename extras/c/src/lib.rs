@@ -65,7 +65,7 @@ pub unsafe extern "C" fn swim_node_join(
     run_with_return_code(|| {
         // SAFETY: the caller passes a valid node pointer.
         let node = &mut unsafe { NodeHandle::get_mut(handle) }?.node;
-        Ok(node.join(to_peer_address(seed)?, Instant::from_micros(now))?)
+        Ok(node.add_seed(to_peer_address(seed)?, Instant::from_micros(now))?)
     })
 }
 
@@ -77,7 +77,7 @@ pub unsafe extern "C" fn swim_node_cancel_join(
     run_with_return_code(|| {
         // SAFETY: the caller passes a valid node pointer.
         let node = &mut unsafe { NodeHandle::get_mut(handle) }?.node;
-        let _was_seed = node.seeds_mut().remove(to_peer_address(seed)?);
+        let _was_seed = node.remove_seed(to_peer_address(seed)?);
         Ok(())
     })
 }

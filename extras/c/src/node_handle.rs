@@ -4,8 +4,8 @@ use core::ffi::c_char;
 use core::mem::MaybeUninit;
 use core::{ptr, slice};
 
-use swim_protocol::driver::{ICMP_CAPABILITY, Setup, ValidatedConfig};
-use swim_protocol::{Config, Event, Identity, Instant, Label, Node, NodeId, TagsBuf};
+use swim_protocol::driver::{Setup, ValidatedConfig};
+use swim_protocol::{Capabilities, Config, Event, Identity, Instant, Label, Node, NodeId, TagsBuf};
 
 use crate::bump_storage::{BYTES_PER_GROUP, BumpStorage, MAX_METADATA_LEN};
 use crate::error::Error;
@@ -75,7 +75,11 @@ impl NodeHandle {
             Identity::new(NodeId::from_name(name), to_peer_address(Some(&settings.address))?)
                 .with_metadata(tags.as_bytes())
                 .with_epoch(settings.epoch)
-                .with_capabilities(if settings.has_flag(READS_ICMP) { ICMP_CAPABILITY } else { 0 });
+                .with_capabilities(if settings.has_flag(READS_ICMP) {
+                    Capabilities::ICMP
+                } else {
+                    Capabilities::NONE
+                });
         let max_datagram_len = protocol.max_datagram_len();
         let setup = Setup::new(identity, protocol, BumpStorage::new(tables))?;
         // SAFETY: the handle is aligned and lies within the `size` bytes. No field is read, and the

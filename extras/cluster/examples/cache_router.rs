@@ -37,7 +37,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
         tokio::select! {
             changed = caches.changed() => changed.map(|_| println!("{} caches", caches.len()))?,
             line = lines.next_line() => match line? {
-                None => return Ok(swim.leave().await?),
+                None => {
+                    swim.leave().await?;
+                    return Ok(());
+                }
                 Some(line) => match line.strip_prefix('-') {
                     Some(key) => {
                         cache.keys.lock().unwrap().remove(key);

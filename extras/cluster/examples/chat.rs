@@ -30,7 +30,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
             },
             line = lines.next_line() => match line? {
                 Some(line) => _ = swim.broadcast(line).await?,
-                None => return Ok(swim.leave().await?),
+                None => {
+                    swim.leave().await?;
+                    return Ok(());
+                }
             },
         }
     }

@@ -179,6 +179,6 @@ impl Layer<SocketAddr, Growable> for CoordinateDriver {
 
 fn can_respond(cx: &Context<'_>, id: NodeId) -> bool {
     id != cx.id()
-        && cx.peer(id).is_some_and(|it| it.is_live && it.capabilities & CAPABILITY != 0)
+        && cx.peer(id).is_some_and(|it| it.is_live && it.capabilities.contains(CAPABILITY))
         && cx.member(id).is_some_and(|it| !it.asleep)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use std::{fmt, io, iter};
 
 use swim_messages::MIN_DATAGRAM_LEN;
+use swim_protocol::Capabilities;
 use thiserror::Error;
 
 /// What the layers need to know of the settings in a [`Builder`](crate::Builder).
@@ -36,11 +37,11 @@ impl Default for Options {
 
 impl Options {
     /// Returns the capability bits of the enabled layers.
-    pub(crate) fn capabilities(&self) -> u8 {
-        self.messages.map_or(0, |_| swim_messages::CAPABILITY)
-            | self.entries.map_or(0, |_| swim_state::Replica::CAPABILITY)
-            | self.views.map_or(0, |_| swim_views::CAPABILITY)
-            | if self.coordinates { swim_coordinates::CAPABILITY } else { 0 }
+    pub(crate) fn capabilities(&self) -> Capabilities {
+        self.messages.map_or(Capabilities::NONE, |_| swim_messages::CAPABILITY)
+            | self.entries.map_or(Capabilities::NONE, |_| swim_state::Replica::CAPABILITY)
+            | self.views.map_or(Capabilities::NONE, |_| swim_views::CAPABILITY)
+            | if self.coordinates { swim_coordinates::CAPABILITY } else { Capabilities::NONE }
     }
 }
 

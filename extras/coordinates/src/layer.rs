@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 use swim_protocol::error::SendError;
 use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Instant, NodeId, Transmit};
+use swim_protocol::{AcceptedPacket, Address, Capabilities, Instant, NodeId, Transmit};
 
 use crate::coordinate::{Coordinate, Estimator, MAX_RTT};
 
 /// The bit that this layer sets in [`Member::capabilities`](swim_protocol::Member::capabilities).
 /// Members without it are never sampled.
-pub const CAPABILITY: u8 = 1 << 2;
+pub const CAPABILITY: Capabilities = Capabilities::from_bits(1 << 2);
 
 const REQUEST: u8 = 56;
 const RESPONSE: u8 = 57;
@@ -127,7 +127,7 @@ impl Default for Vivaldi {
 }
 
 impl<A: Address, S: Storage> Layer<A, S> for Vivaldi {
-    fn capabilities(&self) -> u8 {
+    fn capabilities(&self) -> Capabilities {
         CAPABILITY
     }
 

@@ -6,7 +6,7 @@ use core::mem::MaybeUninit;
 use swim_messages::{FixedMemory, Memory, Messages};
 use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Fixed;
-use swim_protocol::{AcceptedPacket, Address, Instant, Transmit};
+use swim_protocol::{AcceptedPacket, Address, Capabilities, Instant, Transmit};
 
 use crate::Messenger;
 
@@ -40,7 +40,7 @@ impl<M: Memory> Default for MessageResources<M> {
 impl<const MEMBERS: usize, const METADATA: usize, M: Memory, A: Address>
     Layer<A, Fixed<MEMBERS, METADATA>> for Messenger<'_, MEMBERS, METADATA, M, A>
 {
-    fn capabilities(&self) -> u8 {
+    fn capabilities(&self) -> Capabilities {
         self.layer.capabilities()
     }
 

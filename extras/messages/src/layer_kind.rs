@@ -1,9 +1,10 @@
 //! The two protocol layers that are built on replicated logs: messages and per-node state.
 
+use swim_protocol::Capabilities;
 use swim_protocol::layer::MIN_LAYER_KIND;
 
 /// The [capability bit](LayerKind::capability) that a member advertises if it supports messaging.
-pub const CAPABILITY: u8 = LayerKind::Messages.capability();
+pub const CAPABILITY: Capabilities = LayerKind::Messages.capability();
 
 /// Selects what a [`Messages`](crate::Messages) instance replicates. A node can run one instance
 /// for each layer. The two layers have separate packets, anti-entropy and memory, so neither delays
@@ -26,10 +27,10 @@ impl LayerKind {
     /// Returns the bit for this layer in
     /// [`Member::capabilities`](swim_protocol::Member::capabilities).
     /// [`Layered::new`](swim_protocol::Layered::new) sets it for the local node.
-    pub const fn capability(self) -> u8 {
+    pub const fn capability(self) -> Capabilities {
         match self {
-            Self::Messages => 1,
-            Self::State => 2,
+            Self::Messages => Capabilities::from_bits(1),
+            Self::State => Capabilities::from_bits(1 << 1),
         }
     }
 

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use swim_protocol::layer::{Context, Peer, RingPosition};
 use swim_protocol::storage::Storage;
-use swim_protocol::{Address, Instant, Node, NodeId};
+use swim_protocol::{Address, Capabilities, Instant, Node, NodeId};
 
 /// A [`Context`] without its type parameters, so that the layer is compiled only once for all node
 /// types. Pass a reference to a context wherever a method takes `members`.
@@ -12,7 +12,7 @@ pub trait Members {
     /// See [`Context::peer`].
     fn peer(&self, id: NodeId) -> Option<Peer>;
     /// See [`Context::next_after`].
-    fn next_after(&self, id: NodeId, capability: u8) -> Option<NodeId>;
+    fn next_after(&self, id: NodeId, capability: Capabilities) -> Option<NodeId>;
     /// See [`Node::rtt`].
     fn rtt(&self, id: NodeId) -> Option<Duration>;
     /// See [`Context::stall_queueing_delay`].
@@ -26,7 +26,11 @@ pub trait Members {
     /// See [`Context::ring_position`].
     fn ring_position(&self, id: NodeId) -> Option<RingPosition>;
     /// See [`Context::next_in_ring`].
-    fn next_in_ring(&self, after: RingPosition, capability: u8) -> Option<(RingPosition, NodeId)>;
+    fn next_in_ring(
+        &self,
+        after: RingPosition,
+        capability: Capabilities,
+    ) -> Option<(RingPosition, NodeId)>;
 }
 
 impl<A: Address, S: Storage> Members for Context<'_, A, S> {
@@ -34,7 +38,7 @@ impl<A: Address, S: Storage> Members for Context<'_, A, S> {
         Context::peer(self, id)
     }
 
-    fn next_after(&self, id: NodeId, capability: u8) -> Option<NodeId> {
+    fn next_after(&self, id: NodeId, capability: Capabilities) -> Option<NodeId> {
         Context::next_after(self, id, capability)
     }
 
@@ -62,7 +66,11 @@ impl<A: Address, S: Storage> Members for Context<'_, A, S> {
         Context::ring_position(self, id)
     }
 
-    fn next_in_ring(&self, after: RingPosition, capability: u8) -> Option<(RingPosition, NodeId)> {
+    fn next_in_ring(
+        &self,
+        after: RingPosition,
+        capability: Capabilities,
+    ) -> Option<(RingPosition, NodeId)> {
         Context::next_in_ring(self, after, capability)
     }
 }

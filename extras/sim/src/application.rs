@@ -3,6 +3,7 @@
 use core::any::Any;
 
 use swim_messages::{HeapMemory, LayerKind, MessagesConfig};
+use swim_protocol::Capabilities;
 use swim_sim::{Application, Cluster, Host, Scenario, SimLayer, SimNode, Violation};
 use swim_state::{Limits, Replica, ReplicaConfig};
 
@@ -97,10 +98,11 @@ pub(crate) struct Machine {
 }
 
 impl Application for LayerApplication {
-    fn capabilities(&self) -> u8 {
-        let messages = self.layers.messaging.map_or(0, |_| LayerKind::Messages.capability());
-        let replica = self.layers.state.map_or(0, |_| Replica::CAPABILITY);
-        let views = self.layers.views.map_or(0, |_| swim_views::CAPABILITY);
+    fn capabilities(&self) -> Capabilities {
+        let messages =
+            self.layers.messaging.map_or(Capabilities::NONE, |_| LayerKind::Messages.capability());
+        let replica = self.layers.state.map_or(Capabilities::NONE, |_| Replica::CAPABILITY);
+        let views = self.layers.views.map_or(Capabilities::NONE, |_| swim_views::CAPABILITY);
         messages | replica | views
     }
 

@@ -115,6 +115,8 @@ mod membership_view;
 mod views;
 mod voter_persistence;
 
+use swim_protocol::Capabilities;
+
 pub use error::{BootstrapError, CampaignError, StartError};
 pub use frame::FRAME_KIND;
 pub use membership_view::{ALL_MEMBERS, MAX_ROLE_LEN, MAX_SEATS, MAX_VOTERS, View};
@@ -124,4 +126,4 @@ pub use voter_persistence::{DiskStatus, RestoreOutcome};
 /// The bit that a member running this layer sets in
 /// [`Identity::capabilities`](swim_protocol::Identity::capabilities). Members without the bit
 /// receive no frames from this layer and never appear in a view.
-pub const CAPABILITY: u8 = 1 << 3;
+pub const CAPABILITY: Capabilities = Capabilities::from_bits(1 << 3);

@@ -28,7 +28,7 @@ pub(crate) trait MemberLookup {
 
 impl<A: Address, S: Storage> MemberLookup for Context<'_, A, S> {
     fn status(&self, id: NodeId) -> Option<Status> {
-        let member = self.member(id).filter(|member| member.capabilities & CAPABILITY != 0)?;
+        let member = self.member(id).filter(|member| member.capabilities.contains(CAPABILITY))?;
         Some(member.status)
     }
 

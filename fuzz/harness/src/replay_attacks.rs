@@ -6,9 +6,9 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
-use swim_protocol::layer::{APPLICATION_CAPABILITY, Context, Layer};
+use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Growable;
-use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId, Transmit};
+use swim_protocol::{Capabilities, Config, Identity, Instant, Layered, Node, NodeId, Transmit};
 
 use super::input_reader::FuzzInput;
 use super::replay_probe::ReplayProbe;
@@ -47,7 +47,7 @@ type StartCarrier = fn(&Context<'_, u16, Growable>) -> Box<dyn MessageCarrier>;
 /// Panics if an invariant is violated.
 pub fn fuzz_replay_attacks(bytes: &[u8]) {
     fuzz_replay_attacks_on(
-        APPLICATION_CAPABILITY,
+        Capabilities::APPLICATION,
         |cx| Box::new(ReplayProbe::new(cx.now())),
         bytes,
     );
@@ -59,7 +59,11 @@ pub fn fuzz_replay_attacks(bytes: &[u8]) {
 /// # Panics
 ///
 /// Panics if an invariant is violated.
-pub fn fuzz_replay_attacks_on(capabilities: u8, start_carrier: StartCarrier, bytes: &[u8]) {
+pub fn fuzz_replay_attacks_on(
+    capabilities: Capabilities,
+    start_carrier: StartCarrier,
+    bytes: &[u8],
+) {
     let mut input = FuzzInput::new(bytes);
     let mut cluster = ReplayAttackCluster::new(capabilities, start_carrier);
     for _ in 0..MAX_STEPS {
@@ -100,7 +104,7 @@ struct SentMessage {
 }
 
 struct ReplayAttackCluster {
-    capabilities: u8,
+    capabilities: Capabilities,
     start_carrier: StartCarrier,
     members: Vec<Member>,
     now: Instant,
@@ -112,7 +116,7 @@ struct ReplayAttackCluster {
 }
 
 impl ReplayAttackCluster {
-    fn new(capabilities: u8, start_carrier: StartCarrier) -> Self {
+    fn new(capabilities: Capabilities, start_carrier: StartCarrier) -> Self {
         let now = Instant::from_secs(1_000);
         let mut cluster = Self {
             capabilities,
@@ -147,7 +151,7 @@ impl ReplayAttackCluster {
         let ring = KeyRing::new(Key::new([7; 32]));
         node.set_keys(ring, EncryptionMode::Require, nonces, now).expect("there is no metadata");
         let seed = if index == 0 { 2 } else { 1 };
-        node.join(seed, now).expect("the seed list is not full");
+        node.add_seed(seed, now).expect("the seed list is not full");
         let messages = (self.start_carrier)(&Context::new(&mut node, now));
         Member { node, messages, started_at: now, delivered: BTreeSet::new() }
     }

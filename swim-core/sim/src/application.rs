@@ -2,9 +2,9 @@
 
 use core::any::Any;
 
-use swim_protocol::Instant;
 use swim_protocol::internals::Rng;
 use swim_protocol::layer::{Context, Layer};
+use swim_protocol::{Capabilities, Instant};
 
 use super::cluster::Cluster;
 use super::drifting_clock::DriftingClock;
@@ -36,8 +36,8 @@ pub trait Application: Any {
     /// Returns the capability bits with which every node starts. The layer's
     /// [own bits](Layer::capabilities) are announced in any case, but adding them to a node that
     /// has already started raises its incarnation.
-    fn capabilities(&self) -> u8 {
-        0
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::NONE
     }
 
     /// Creates the layer of a process that is starting or restarting.

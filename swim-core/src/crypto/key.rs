@@ -5,6 +5,7 @@ use core::hash::Hasher;
 
 use chacha20poly1305::aead::inout::InOutBuf;
 use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305, XNonce};
+use ctutils::CtEq;
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
 use crate::crypto::secret::Secret;
@@ -41,11 +42,18 @@ type KeyStorage = alloc::boxed::Box<KeyMaterial>;
 #[cfg(not(feature = "alloc"))]
 type KeyStorage = KeyMaterial;
 
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, Eq)]
 struct KeyMaterial {
     bytes: [u8; KEY_LEN],
     /// The key for the hash that computes the synthetic part of each nonce.
     hash_key: [u8; HASH_KEY_LEN],
+}
+
+impl PartialEq for KeyMaterial {
+    /// Takes constant time. The hash key is derived from the bytes, so it need not be compared.
+    fn eq(&self, other: &Self) -> bool {
+        self.bytes.ct_eq(&other.bytes).into()
+    }
 }
 
 impl Key {

@@ -4,6 +4,7 @@ use core::borrow::BorrowMut;
 use core::ops::Deref;
 
 use crate::address::Address;
+use crate::capabilities::Capabilities;
 use crate::error::{PacketError, UnverifiedQuote};
 use crate::event::Event;
 use crate::layer::{Context, Layer};
@@ -41,8 +42,8 @@ use crate::time::{Instant, earliest_deadline};
 /// references for each call, because it has no state of its own. `N` is then `&mut Node<A, S>`.
 #[derive(Debug)]
 pub struct Layered<N, L> {
-    /// The underlying node, for commands such as [`join`](Node::join). Inputs and outputs must go
-    /// through the `Layered`, or the layers miss them.
+    /// The underlying node, for commands such as [`add_seed`](Node::add_seed). Inputs and outputs
+    /// must go through the `Layered`, or the layers miss them.
     pub node: N,
     /// The layers that run on top of the node.
     pub layers: L,
@@ -172,7 +173,7 @@ impl<A: Address, N: BorrowNode<Address = A>, L: Layer<A, N::Storage>> Layered<N,
         let capabilities = self.layers.capabilities();
         let node = self.node.borrow_mut();
         // The first test lets the compiler remove this method for a node without layers.
-        if capabilities != 0 && capabilities & !node.local().capabilities != 0 {
+        if capabilities != Capabilities::NONE && !node.local().capabilities.contains(capabilities) {
             node.add_capabilities(capabilities);
         }
     }

@@ -14,6 +14,7 @@ pub use crate::wire::{Frame, MIN_LAYER_KIND, PacketNumber, PacketWriter};
 use core::ops::RangeInclusive;
 
 use crate::address::Address;
+use crate::capabilities::Capabilities;
 use crate::event::Event;
 use crate::node::AcceptedPacket;
 use crate::node::packets::outbox::Transmit;
@@ -22,10 +23,6 @@ use crate::time::{Instant, earliest_deadline};
 
 /// The frame kinds that are reserved for an application's own [`Layer`]. No release uses them.
 pub const APPLICATION_FRAME_KINDS: RangeInclusive<u8> = 192..=255;
-
-/// The bit in [`Member::capabilities`](crate::Member::capabilities) that is reserved for an
-/// application's own [`Layer`].
-pub const APPLICATION_CAPABILITY: u8 = 1 << 5;
 
 /// A protocol that runs on top of a node, and exchanges frames with the same layer on other
 /// members.
@@ -51,9 +48,9 @@ pub const APPLICATION_CAPABILITY: u8 = 1 << 5;
 /// ```
 /// use std::collections::VecDeque;
 ///
-/// use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Context, Layer};
+/// use swim_protocol::layer::{APPLICATION_FRAME_KINDS, Context, Layer};
 /// use swim_protocol::storage::Storage;
-/// use swim_protocol::{AcceptedPacket, Address, NodeId, Transmit};
+/// use swim_protocol::{AcceptedPacket, Address, Capabilities, NodeId, Transmit};
 ///
 /// const LOAD_REPORT: u8 = *APPLICATION_FRAME_KINDS.start();
 ///
@@ -64,8 +61,8 @@ pub const APPLICATION_CAPABILITY: u8 = 1 << 5;
 /// }
 ///
 /// impl<A: Address, S: Storage> Layer<A, S> for LoadReports {
-///     fn capabilities(&self) -> u8 {
-///         APPLICATION_CAPABILITY
+///     fn capabilities(&self) -> Capabilities {
+///         Capabilities::APPLICATION
 ///     }
 ///
 ///     fn handle_packet(&mut self, _: &mut Context<'_, A, S>, received: &AcceptedPacket<'_>) {
@@ -96,8 +93,8 @@ pub trait Layer<A: Address, S: Storage> {
     /// Returns the bits that the node announces in
     /// [`Member::capabilities`](crate::Member::capabilities) once it runs this layer. They stay
     /// set until the node restarts, even if the layer is disabled again.
-    fn capabilities(&self) -> u8 {
-        0
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::NONE
     }
 
     /// Handles the [frames](AcceptedPacket::frames) of a packet that the node has accepted.
@@ -151,8 +148,8 @@ impl<A: Address, S: Storage> Layer<A, S> for () {}
 /// each call goes to the listed layers in order.
 macro_rules! forward_to {
     ($parts:pat => $($layer:expr),+) => {
-        fn capabilities(&self) -> u8 {
-            let $parts = self else { return 0 };
+        fn capabilities(&self) -> Capabilities {
+            let $parts = self else { return Capabilities::NONE };
             $($layer.capabilities())|+
         }
 

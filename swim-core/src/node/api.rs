@@ -3,7 +3,7 @@
 use crate::address::{Address, as_advertised};
 use crate::config::Config;
 use crate::error::{
-    InitError, InvalidAddress, JoinError, MetadataTooLong, PacketError, ProbeError, RemoveError,
+    AddSeedError, InitError, InvalidAddress, MetadataTooLong, PacketError, ProbeError, RemoveError,
 };
 use crate::event::Event;
 use crate::member::{Incarnation, Member, NodeId, Status};
@@ -21,8 +21,8 @@ use crate::{node::builder::Builder, storage::Growable};
 
 /// # Creating and driving a node
 impl<A: Address, S: Storage> Node<A, S> {
-    /// Creates a node, which forms a cluster of one until it [joins](Self::join) another. With the
-    /// `std` feature, `Node::builder` supplies most of these arguments.
+    /// Creates a node, which forms a cluster of one until it [joins](Self::add_seed) another. With
+    /// the `std` feature, `Node::builder` supplies most of these arguments.
     ///
     /// `secret` must be 128 bits from a cryptographically secure random number generator, and must
     /// be fresh each time the process starts. All of the node's randomness is derived from it. An
@@ -47,8 +47,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Handles a datagram received from `from`. Replies are addressed to `from`.
     ///
     /// Poll the replies before passing in the next datagram. Otherwise, if several sync requests
-    /// arrive in a row, only the last one is answered. Pass in all queued datagrams before calling
-    /// [`handle_timeout`](Self::handle_timeout).
+    /// arrive in a row, only the last one is answered.
+    ///
+    /// A busy loop should pass in its queued datagrams before it calls
+    /// [`handle_timeout`](Self::handle_timeout). One datagram per turn works too, but an ack that
+    /// is still queued at its deadline then costs a needless indirect probe.
     ///
     /// # Errors
     ///
@@ -121,38 +124,43 @@ impl<A: Address> Node<A, Growable> {
 
 /// # Joining and leaving
 impl<A: Address, S: Storage> Node<A, S> {
-    /// Joins the cluster that `seed` belongs to.
+    /// Adds a seed, through which this node joins the cluster that the seed belongs to.
     ///
     /// The node retries indefinitely with exponential backoff until the seed responds, and then
-    /// emits [`Event::JoinAccepted`]. It keeps the seed for as long as it runs, and
+    /// emits [`Event::JoinAccepted`]. It keeps the seed until it is removed, and
     /// contacts it again whenever no live member has that address, so that clusters with a common
     /// seed merge. For host names, see [`SeedsMut`].
     ///
     /// A seed is also *pinned*: a node with a [partial view](Self::has_partial_view) never evicts
-    /// it. Join the members that the application depends on, such as its gateway, and call
-    /// [`SeedsMut::remove`] to unpin one.
+    /// it. Add the members that the application depends on, such as its gateway, and call
+    /// [`Node::remove_seed`] to unpin one.
     ///
     /// All members can share one list of seeds, because a node does not wait for its own address.
     /// A node on `0.0.0.0` recognizes an address of its host when its request comes back to it.
     ///
     /// # Errors
     ///
-    /// Returns a [`JoinError`] if the node is not alive, the seed is not allowed, or there are
+    /// Returns a [`AddSeedError`] if the node is not alive, the seed is not allowed, or there are
     /// already [`MAX_SEEDS`](crate::storage::MAX_SEEDS) seeds. The node is unchanged.
-    pub fn join(&mut self, seed: A, now: Instant) -> Result<(), JoinError> {
+    #[doc(alias = "join")]
+    pub fn add_seed(&mut self, seed: A, now: Instant) -> Result<(), AddSeedError> {
         let now = self.advance_clock(now);
         if !self.is_alive() {
-            return Err(JoinError::NotAlive);
+            return Err(AddSeedError::NotAlive);
         }
         if self.is_own_address(seed) {
             self.seeds.includes_self = true;
             return Ok(());
         }
         if !self.allowed.allows(&seed) {
-            return Err(JoinError::Forbidden);
+            return Err(AddSeedError::Forbidden);
         }
         let seq = self.random_seq();
-        if self.seeds.add_address(seed, seq, now) { Ok(()) } else { Err(JoinError::TooManySeeds) }
+        if self.seeds.add_address(seed, seq, now) {
+            Ok(())
+        } else {
+            Err(AddSeedError::TooManySeeds)
+        }
     }
 
     /// Returns the state of this node's seeds.
@@ -160,7 +168,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         Seeds { node: self }
     }
 
-    /// Returns a handle for removing seeds, and for joining through host names or saved peers.
+    /// Returns a handle for joining through host names or saved peers.
     pub const fn seeds_mut(&mut self) -> SeedsMut<'_, A, S> {
         SeedsMut { node: self }
     }
@@ -292,7 +300,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// last member that an [isolated](Self::is_isolated) node has lost ends the isolation.
     ///
     /// A node that has the member's address as a seed keeps sending join requests to it, until you
-    /// call [`SeedsMut::remove`] on that node.
+    /// call [`Node::remove_seed`] on that node.
     ///
     /// # Errors
     ///

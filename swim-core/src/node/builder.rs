@@ -6,6 +6,7 @@ use std::io;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::address::{Address, AddressPredicate};
+use crate::capabilities::Capabilities;
 use crate::config::Config;
 #[cfg(feature = "crypto")]
 use crate::crypto::{EncryptionMode, KeyRing, NonceParams};
@@ -43,7 +44,7 @@ pub struct Builder<A> {
     tags: Result<TagsBuf, TagsError>,
     config: Config,
     storage: Growable,
-    capabilities: u8,
+    capabilities: Capabilities,
     min_epoch: u32,
     allows_public_addresses: bool,
     #[cfg(feature = "crypto")]
@@ -57,7 +58,7 @@ impl<A: Address> Builder<A> {
             tags: TagsBuf::new(name),
             config: Config::lan(),
             storage: Growable::default(),
-            capabilities: 0,
+            capabilities: Capabilities::NONE,
             min_epoch: 0,
             allows_public_addresses: false,
             #[cfg(feature = "crypto")]
@@ -81,7 +82,7 @@ impl<A: Address> Builder<A> {
     }
 
     /// Sets [`Identity::capabilities`]. Defaults to none.
-    pub fn capabilities(self, capabilities: u8) -> Self {
+    pub fn capabilities(self, capabilities: Capabilities) -> Self {
         Self { capabilities, ..self }
     }
 
@@ -106,7 +107,7 @@ impl<A: Address> Builder<A> {
         Self { allows_public_addresses: true, ..self }
     }
 
-    /// Creates the node, which forms a cluster of one until it [joins](Node::join) another.
+    /// Creates the node, which forms a cluster of one until it [joins](Node::add_seed) another.
     ///
     /// # Errors
     ///

@@ -61,7 +61,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn gossip_if_due(&mut self) {
         let Some(interval) = self.gossip_interval() else { return };
         let wanted = usize::from(self.config.gossip_nodes);
-        let possible = self.table.gossip_queue_len() > 0 && self.outbox.can_fit(wanted);
+        let possible = self.table.gossip_queue_len() > 0 && self.outbox.is_empty_or_can_fit(wanted);
         if possible && let Some(round) = self.gossip_timer.poll_round(interval, self.now) {
             self.send_gossip_round(round);
         }

@@ -4,6 +4,7 @@
 //! `IdLost`. It can rejoin from any of them. Every transition goes through [`Node::enter`].
 
 use crate::address::Address;
+use crate::capabilities::Capabilities;
 use crate::event::AnnouncementOutcome;
 use crate::member::{NodeId, Status};
 use crate::node::Node;
@@ -43,7 +44,7 @@ pub struct Identity<'a, A> {
     /// bits of its layers.
     ///
     /// [`Member::capabilities`]: crate::Member::capabilities
-    pub capabilities: u8,
+    pub capabilities: Capabilities,
 }
 
 /// The lifecycle state of the local node.
@@ -155,14 +156,21 @@ impl<'a, A> Identity<'a, A> {
     /// Creates an identity with no metadata, in epoch 0.
     pub const fn new(id: NodeId, address: A) -> Self {
         let address_source = AddressSource::Explicit;
-        Self { id, address, address_source, metadata: &[], epoch: 0, capabilities: 0 }
+        Self {
+            id,
+            address,
+            address_source,
+            metadata: &[],
+            epoch: 0,
+            capabilities: Capabilities::NONE,
+        }
     }
 
     crate::setters::setters! {
         with_metadata(metadata: &'a [u8]);
         with_address_source(address_source: AddressSource);
         with_epoch(epoch: u32);
-        with_capabilities(capabilities: u8);
+        with_capabilities(capabilities: Capabilities);
     }
 }
 

@@ -36,7 +36,8 @@ pub(crate) use row::{MemberRecord, Row, RowMut};
 use core::cmp::Ordering;
 
 use crate::address::Address;
-use crate::member::{Incarnation, NodeId, Status, UNSTABLE_FLAG};
+use crate::capabilities::Capabilities;
+use crate::member::{Incarnation, NodeId, Status};
 use crate::merge::{Accusers, MemberState, NodeInfo, StateMergeAction};
 use crate::storage::{Metadata, RowIndex, SortKeyIndex, Storage};
 use crate::time::{CompactDuration, Instant, Rtt};
@@ -459,13 +460,14 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Sets whether the local node is unstable. Call
     /// [`set_local_incarnation`](Self::set_local_incarnation) afterwards.
     pub(crate) fn set_local_unstable(&mut self, is_unstable: bool) {
-        let flag = if is_unstable { UNSTABLE_FLAG } else { 0 };
-        self.rows.local.capabilities = self.rows.local.capabilities & !UNSTABLE_FLAG | flag;
+        let flag = if is_unstable { Capabilities::UNSTABLE } else { Capabilities::NONE };
+        self.rows.local.capabilities =
+            self.rows.local.capabilities.without(Capabilities::UNSTABLE) | flag;
     }
 
     /// Adds capability bits to the local node. Call
     /// [`set_local_incarnation`](Self::set_local_incarnation) afterwards.
-    pub(crate) fn add_local_capabilities(&mut self, capabilities: u8) {
+    pub(crate) fn add_local_capabilities(&mut self, capabilities: Capabilities) {
         self.rows.local.capabilities |= capabilities;
     }
 

@@ -3,9 +3,8 @@
 use core::ops::Deref;
 
 use crate::address::Address;
-use crate::member::{
-    ICMP_CAPABILITY, Incarnation, Member, NodeId, RecordVersion, Status, UNSTABLE_FLAG, mix,
-};
+use crate::capabilities::Capabilities;
+use crate::member::{Incarnation, Member, NodeId, RecordVersion, Status, mix};
 use crate::merge::{Accusers, MemberState, MergeResult, NodeInfo, StateMergeAction, merge};
 use crate::table::active_state::{ActiveState, Evidence};
 use crate::table::event_queue::LastReportedState;
@@ -25,7 +24,7 @@ pub(crate) struct MemberRecord<A> {
     info_incarnation: Incarnation,
     /// The member's address. It is meaningless until a [`NodeInfo`] is known.
     pub(super) address: A,
-    pub capabilities: u8,
+    pub capabilities: Capabilities,
     level: u8,
     /// The smoothed round-trip time to the member, or `None` until the first measurement.
     pub rtt: Option<Rtt>,
@@ -51,7 +50,7 @@ impl<A: Copy + PartialEq> MemberRecord<A> {
             incarnation: Incarnation::default(),
             info_incarnation: Incarnation::default(),
             address: placeholder,
-            capabilities: 0,
+            capabilities: Capabilities::NONE,
             level: 0,
             rtt: None,
             phase: Phase::Alive,
@@ -114,17 +113,17 @@ impl<A: Copy + PartialEq> MemberRecord<A> {
 
     /// Returns `true` if the member announces that it handles ICMP "port unreachable" errors.
     pub(crate) fn supports_icmp(&self) -> bool {
-        self.capabilities & ICMP_CAPABILITY != 0
+        self.capabilities.contains(Capabilities::ICMP)
     }
 
     /// Returns `true` if the member announces that it is unstable, or flapping.
     pub(crate) fn is_unstable(&self) -> bool {
-        self.capabilities & UNSTABLE_FLAG != 0
+        self.capabilities.contains(Capabilities::UNSTABLE)
     }
 
     /// Returns `true` if the member runs at least one layer.
     pub(crate) fn runs_any_layer(&self) -> bool {
-        self.capabilities & !(ICMP_CAPABILITY | UNSTABLE_FLAG) != 0
+        self.capabilities.without(Capabilities::ICMP | Capabilities::UNSTABLE) != Capabilities::NONE
     }
 
     /// Returns `true` if the member is alive or suspect and its address is known.
@@ -176,7 +175,7 @@ impl<A: Copy + PartialEq> MemberRecord<A> {
         }
         self.info_incarnation = info.incarnation;
         self.address = info.address;
-        self.capabilities = info.capabilities;
+        self.capabilities = Capabilities::from_bits(info.capabilities);
         self.level = info.level;
         self.flags = HAS_INFO | if metadata_fits { 0 } else { METADATA_DROPPED };
     }
@@ -276,7 +275,7 @@ impl<'a, A: Copy + Ord> Row<'a, A> {
         let MemberRecord { info_incarnation, capabilities, address, level, .. } = *self.record;
         let incarnation = info_incarnation;
         let metadata = self.metadata;
-        NodeInfo { incarnation, capabilities, address, metadata, level }
+        NodeInfo { incarnation, capabilities: capabilities.bits(), address, metadata, level }
     }
 
     /// Returns the update that gossips this row: the [`NodeInfo`] if the member is alive, and only

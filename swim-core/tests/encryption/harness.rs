@@ -176,7 +176,7 @@ impl World {
 
     pub fn join(&mut self, member: u16, seed: u16) {
         let now = self.now;
-        self.node(member).join(seed, now).unwrap();
+        self.node(member).add_seed(seed, now).unwrap();
         self.drain(member);
     }
 

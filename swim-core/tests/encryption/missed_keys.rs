@@ -42,7 +42,7 @@ fn count_unknown_key_events(is_flooded: bool) -> (usize, usize) {
             let _ = other.handle_datagram(77, &mut forged(), now);
         }
         if step % 100 == 50 {
-            let _ = sleeper.join(2, now);
+            let _ = sleeper.add_seed(2, now);
         }
         sleeper.handle_timeout(now);
         other.handle_timeout(now);

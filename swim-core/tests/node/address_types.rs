@@ -102,7 +102,7 @@ impl RadioNetwork {
     }
 
     fn join(&mut self, address: u16, seed: u16) {
-        self.command(address, |device, now| device.join(seed, now)).expect("a free seed slot");
+        self.command(address, |device, now| device.add_seed(seed, now)).expect("a free seed slot");
     }
 
     /// Runs until `condition` holds, checking once per second. Returns the elapsed seconds.
@@ -386,7 +386,7 @@ fn members_with_the_longest_addresses_join_fail_and_return_with_short_datagrams(
     assert!(node(0, &[1; MAX_METADATA_LEN + 1]).is_err());
     let mut nodes = Vec::from_iter((0..6).map(|it| node(it, &[1; MAX_METADATA_LEN]).unwrap()));
     let mut now = Instant::ZERO;
-    nodes[1..].iter_mut().for_each(|node| node.join(key(0), now).unwrap());
+    nodes[1..].iter_mut().for_each(|node| node.add_seed(key(0), now).unwrap());
     run(&mut nodes, &mut now, 20);
     assert!(nodes.iter().all(|node| node.live_count() == 6));
 

@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use swim_protocol::driver::SeedCount;
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
-use swim_protocol::error::{BuildError, InitError, JoinError, PacketError};
+use swim_protocol::error::{AddSeedError, BuildError, InitError, PacketError};
 use swim_protocol::storage::Growable;
 use swim_protocol::{Builder, Config, Instant, Node, NodeId};
 
@@ -22,7 +22,7 @@ fn builder(bound: &str) -> Builder<SocketAddr> {
 /// Runs a node on `0.0.0.0:7` for ten seconds, in which all its packets come back from `source`.
 fn join_with_echo(seed: &str, source: &str) -> Node<SocketAddr, Growable> {
     let mut node = builder("0.0.0.0:7").build(NOW).unwrap();
-    node.join(address(seed), NOW).unwrap();
+    node.add_seed(address(seed), NOW).unwrap();
     let mut buffer = [0; 1_400];
     for now in (0..10_000).step_by(100).map(Instant::from_millis) {
         node.handle_timeout(now);
@@ -60,12 +60,15 @@ fn public_addresses_need_keys_or_an_opt_out() {
     let error = public.clone().build(NOW).unwrap_err();
     assert!(format!("{error:?}").contains("address is public"), "{error}");
     let seed = address("8.8.4.4:7");
-    assert_eq!(builder("0.0.0.0:7").build(NOW).unwrap().join(seed, NOW), Err(JoinError::Forbidden));
+    assert_eq!(
+        builder("0.0.0.0:7").build(NOW).unwrap().add_seed(seed, NOW),
+        Err(AddSeedError::Forbidden)
+    );
 
     let mut open = public.clone().allow_public_addresses().build(NOW).unwrap();
-    assert_eq!(open.join(seed, NOW), Ok(()));
+    assert_eq!(open.add_seed(seed, NOW), Ok(()));
     let mut encrypted = public.keys(KeyRing::new(Key::new([1; 32]))).build(NOW).unwrap();
-    assert_eq!(encrypted.join(seed, NOW), Ok(()));
+    assert_eq!(encrypted.add_seed(seed, NOW), Ok(()));
     assert_eq!(encrypted.encryption().unwrap().mode(), EncryptionMode::Require);
 }
 

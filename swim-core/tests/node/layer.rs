@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use swim_protocol::error::{FrameError, PacketError, SendError};
 use swim_protocol::health::{Monitor, Phi};
-use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Context, Layer};
+use swim_protocol::layer::{APPLICATION_FRAME_KINDS, Context, Layer};
 use swim_protocol::storage::{Fixed, Storage};
 use swim_protocol::wire::MIN_LAYER_KIND;
 use swim_protocol::{
-    Config, Identity, Instant, Layered, Lifecycle, Node, NodeId, Status, Transmit,
+    Capabilities, Config, Identity, Instant, Layered, Lifecycle, Node, NodeId, Status, Transmit,
 };
 
 type Table = Fixed<32, 16>;
@@ -20,10 +20,10 @@ const NOW: Instant = Instant::from_secs(1);
 fn members() -> [Device; 2] {
     let mut members = [1, 2].map(|address| {
         let id = NodeId::new(address.into());
-        let identity = Identity::new(id, address).with_capabilities(0b100);
+        let identity = Identity::new(id, address).with_capabilities(Capabilities::from_bits(0b100));
         Node::new(identity, Config::lan(), Fixed::new(), address.into(), NOW).unwrap()
     });
-    members[0].join(2, NOW).unwrap();
+    members[0].add_seed(2, NOW).unwrap();
     for _ in 0..4 {
         for (from, to) in [(0, 1), (1, 0)] {
             members[from].handle_timeout(NOW);
@@ -41,7 +41,7 @@ fn members() -> [Device; 2] {
 fn a_layer_exchanges_frames_with_members_that_announce_it() {
     let [mut sender, mut receiver] = members();
     let peer = sender.member(receiver.id()).unwrap();
-    assert_eq!(peer.capabilities, 0b100);
+    assert_eq!(peer.capabilities, Capabilities::from_bits(0b100));
 
     let mut buffer = [0; 1_400];
     let transmit =
@@ -102,8 +102,8 @@ fn packets_that_are_rejected_have_no_frames_for_layers() {
 struct Outbox(Vec<NodeId>);
 
 impl<S: Storage> Layer<u16, S> for Outbox {
-    fn capabilities(&self) -> u8 {
-        APPLICATION_CAPABILITY
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::APPLICATION
     }
 
     fn poll_transmit(
@@ -155,7 +155,7 @@ fn adding_a_layer_announces_its_capability_even_after_the_join() {
     members[1].layers.1 = Some(Outbox::default());
     drive(&mut members, NOW, Duration::from_secs(1));
     let peer = members[0].member(NodeId::new(2)).unwrap();
-    assert_eq!(peer.capabilities, 0b100 | APPLICATION_CAPABILITY);
+    assert_eq!(peer.capabilities, Capabilities::from_bits(0b100) | Capabilities::APPLICATION);
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn a_boxed_layer_announces_its_capability_and_sends() {
     let layer: Box<dyn Layer<u16, Table>> = Box::new(Outbox(vec![receiver.id()]));
     let mut sender = Layered::new(sender, layer);
     let mut receiver = Layered::new(receiver, ());
-    assert_ne!(sender.local().capabilities & APPLICATION_CAPABILITY, 0);
+    assert!(sender.local().capabilities.contains(Capabilities::APPLICATION));
 
     let mut buffer = [0; 1_400];
     let mut frames = 0;

@@ -396,7 +396,7 @@ impl Pair {
         let monitor = Monitor::new(id(B), INTERVAL, now).unwrap();
         let mut pair =
             Self { observer, subject, monitor, now, is_connected: true, pings: Vec::new() };
-        pair.subject.join(A, now).unwrap();
+        pair.subject.add_seed(A, now).unwrap();
         pair.run(2_000);
         assert_eq!((pair.phi(), pair.monitor.awaited_ack()), (Phi::ZERO, None));
         pair

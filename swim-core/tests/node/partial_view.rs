@@ -59,7 +59,7 @@ fn seeds_are_pinned_until_they_are_canceled() {
     [B, C, D].into_iter().for_each(|seed| world.join(A, seed));
     meet_fleet(&mut world, FLEET);
     assert_eq!(members(&world), [B, C, D]);
-    assert!(world.act(A, |node, _| [B, C, D].into_iter().all(|seed| node.cancel_join(seed))));
+    assert!(world.act(A, |node, _| [B, C, D].into_iter().all(|seed| node.remove_seed(seed))));
     meet_fleet(&mut world, FLEET);
     assert_ne!(members(&world), [B, C, D]);
 }

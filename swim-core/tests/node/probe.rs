@@ -5,13 +5,12 @@ use std::iter::from_fn;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_protocol::driver::ICMP_CAPABILITY;
 use swim_protocol::internals::MAX_RELAYS;
 use swim_protocol::storage::Fixed;
 use swim_protocol::wire::{
     Ack, Digest, DigestComparison, Introduction, KnownTargetState, Message, Nack, NackReason, Ping,
 };
-use swim_protocol::{Config, DeathCause, Event, Identity, Instant, Node, Status};
+use swim_protocol::{Capabilities, Config, DeathCause, Event, Identity, Instant, Node, Status};
 
 use crate::harness::probes::*;
 use crate::harness::*;
@@ -577,7 +576,7 @@ fn mixed(config: Config, readers: &[u16], others: &[u16]) -> World {
     let mut world = world(config);
     for &member in readers {
         let identity = Identity::new(id(member), member);
-        world.start_as(member, identity.with_capabilities(ICMP_CAPABILITY));
+        world.start_as(member, identity.with_capabilities(Capabilities::ICMP));
     }
     for &member in others {
         world.start(member);
@@ -640,13 +639,13 @@ fn a_death_is_not_immediate_unless_enough_readers_confirm_it() {
 #[test]
 fn a_node_that_distrusts_errors_does_not_announce_that_it_reads_them() {
     let world = mixed(quiet().with_distrust_icmp(true), &[A], &[]);
-    assert_eq!(world.node(A).local().capabilities, 0);
+    assert_eq!(world.node(A).local().capabilities, Capabilities::NONE);
 }
 
 #[test]
 fn only_a_node_that_reads_errors_pings_the_host_of_a_silent_member() {
     let address = |host| SocketAddr::from(([10, 0, 0, host], 7_946));
-    for (capabilities, is_expected) in [(0, false), (ICMP_CAPABILITY, true)] {
+    for (capabilities, is_expected) in [(Capabilities::NONE, false), (Capabilities::ICMP, true)] {
         let start = |host: u8| {
             let identity = Identity::new(id(host.into()), address(host));
             let (identity, table) =
@@ -654,7 +653,7 @@ fn only_a_node_that_reads_errors_pings_the_host_of_a_silent_member() {
             Node::new(identity, Config::lan(), table, host.into(), Instant::ZERO).unwrap()
         };
         let (mut node, mut peer, mut buffer) = (start(1), start(2), [0; 1_400]);
-        peer.join(address(1), Instant::ZERO).unwrap();
+        peer.add_seed(address(1), Instant::ZERO).unwrap();
         peer.handle_timeout(Instant::ZERO);
         let join = peer.poll_transmit(Instant::ZERO, &mut buffer).unwrap();
         node.handle_datagram(address(2), &mut buffer[..join.len], Instant::ZERO).unwrap();

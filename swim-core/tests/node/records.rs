@@ -406,7 +406,7 @@ fn a_prober_with_a_short_id_learns_of_a_leave_from_the_ack() {
         let identity = Identity::new(NodeId::new(id), address);
         TestNode::new(identity, Config::lan(), Growable::new(4, 0), id.into(), now).unwrap()
     });
-    prober.join(2, now).unwrap();
+    prober.add_seed(2, now).unwrap();
     let mut buffer = [0; 1_400];
     for step in 0..300 {
         now = now.saturating_add(Duration::from_millis(100));

@@ -128,7 +128,7 @@ fn encrypted_vectors_match_the_specification() {
 fn packets_encrypted_by_a_node_can_be_decrypted_as_specified() {
     let mut node = node(0);
     let seed = SocketAddr::from(([192, 0, 2, 8], 7_946));
-    node.join(seed, Instant::ZERO).unwrap();
+    node.add_seed(seed, Instant::ZERO).unwrap();
     node.handle_timeout(Instant::ZERO);
     let mut buffer = [0; 1_400];
     let join = node.poll_transmit(Instant::ZERO, &mut buffer).unwrap();

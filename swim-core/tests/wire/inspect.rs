@@ -77,7 +77,7 @@ fn join_request(keys: Option<KeyRing>) -> Vec<u8> {
         let nonces = NonceParams { salt: 1, seconds: 0 };
         node.set_keys(keys, EncryptionMode::Require, nonces, now).unwrap();
     }
-    node.join(v6(), now).unwrap();
+    node.add_seed(v6(), now).unwrap();
     node.handle_timeout(now);
     let mut buffer = [0; 1_400];
     let transmit = node.poll_transmit(now, &mut buffer).unwrap();

@@ -49,14 +49,15 @@ pub async fn execute(swim: Swim, verb: &str, argument: &str) -> Option<()> {
 }
 
 fn join(swim: Swim, seed: &str) -> Option<()> {
-    if let Err(error) = swim.join(parse_endpoint(seed)?) {
+    if let Err(error) = swim.add_seed(parse_endpoint(seed)?) {
         console_println!("error join={error}");
     }
     Some(())
 }
 
 async fn leave_and_exit(swim: Swim) {
-    swim.leave().await;
+    // The node has left even if no member has acknowledged it.
+    let _ = swim.leave().await;
     status_output::print_members(swim);
     status_output::print_counters(swim);
     console_println!("left");

@@ -8,7 +8,7 @@ use embassy_time::Instant;
 use static_cell::ConstStaticCell;
 use swim_embassy::demux::{self, Demux, UnboundSocket};
 use swim_embassy::swim_protocol::{Config, Identity, NodeId, TagsBuf};
-use swim_embassy::{InitError, Ipv4Endpoint, JoinError, Resources, ValidatedConfig};
+use swim_embassy::{AddSeedError, InitError, Ipv4Endpoint, Resources, ValidatedConfig};
 
 use crate::arguments::Arguments;
 use crate::lan9118::Lan9118;
@@ -98,7 +98,7 @@ enum StartError {
     /// The settings are invalid.
     Init(InitError),
     /// A seed was rejected.
-    Seed(JoinError),
+    Seed(AddSeedError),
 }
 
 impl fmt::Display for StartError {
@@ -134,7 +134,7 @@ fn start_node(
     spawner.spawn(status_output::print_events(swim).expect("it runs once"));
     for seed in &arguments.seeds {
         let joining =
-            if seed.ip().is_broadcast() { swim.start_discovery() } else { swim.join(*seed) };
+            if seed.ip().is_broadcast() { swim.start_discovery() } else { swim.add_seed(*seed) };
         joining.map_err(StartError::Seed)?;
     }
     Ok((swim, runner))

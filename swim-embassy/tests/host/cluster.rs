@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use swim_embassy::swim_protocol::error::{InvalidAddress, TagsError};
 use swim_embassy::swim_protocol::{self, Config, Event, Identity, Lifecycle, Status, TagsBuf};
-use swim_embassy::{InitError, Ipv4Endpoint, JoinError, Resources};
+use swim_embassy::{AddSeedError, InitError, Ipv4Endpoint, Resources};
 
 use crate::world::{Board, World, endpoint, id, ip, now, secs};
 
@@ -30,7 +30,7 @@ fn a_board_can_wait_for_the_complete_list() {
     let boards = world.cluster(6, Config::lan());
     world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 6));
     let swim = world.board(7, Config::lan()).swim;
-    swim.join(endpoint(1)).unwrap();
+    swim.add_seed(endpoint(1)).unwrap();
     let listed = Rc::new(Cell::new(0));
     let result = Rc::clone(&listed);
     world.spawn(7, async move {
@@ -111,7 +111,7 @@ fn metadata_and_its_changes_are_seen_by_all() {
     let mut world = World::new(2);
     let boards = world.cluster(4, Config::lan());
     let first = world.board_with_metadata(5, Config::lan(), b"v1");
-    first.swim.join(endpoint(2)).unwrap();
+    first.swim.add_seed(endpoint(2)).unwrap();
     let shows = |metadata: &[u8]| {
         boards
             .iter()
@@ -133,7 +133,7 @@ fn boards_have_names_and_tags() {
     let boards = world.cluster(4, Config::lan());
     let name = TagsBuf::<16>::new("pump-1").unwrap();
     let pump = world.board_with_metadata(5, Config::lan(), name.as_bytes());
-    pump.swim.join(endpoint(2)).unwrap();
+    pump.swim.add_seed(endpoint(2)).unwrap();
     pump.swim.set_tag("on", "1").unwrap();
     world.run_until(secs(10), || {
         let shown = |board: &Board| {
@@ -147,6 +147,9 @@ fn boards_have_names_and_tags() {
     });
     let too_long = TagsError::TooLong { len: 18, max_len: 16 };
     assert_eq!(pump.swim.set_tag("on", "slowly"), Err(too_long));
+
+    pump.swim.remove_tag("on").unwrap();
+    world.run_until(secs(10), || boards[0].swim.member(id(5)).unwrap().tag("on").is_none());
 }
 
 #[test]
@@ -157,7 +160,7 @@ fn a_member_that_leaves_is_listed_as_left_and_can_rejoin() {
     let (swim, left_at) = (boards[4].swim, Rc::new(Cell::new(None)));
     let noted = Rc::clone(&left_at);
     world.spawn(5, async move {
-        swim.leave().await;
+        swim.leave().await.unwrap();
         noted.set(Some(now()));
     });
     let others = &boards[..4];
@@ -169,8 +172,8 @@ fn a_member_that_leaves_is_listed_as_left_and_can_rejoin() {
     assert!(others.iter().all(|board| !board.deaths().contains(&5)));
 
     // The handle remains usable, and returns errors for operations that are no longer possible.
-    let refused = JoinError::Node(swim_protocol::error::JoinError::NotAlive);
-    assert_eq!(swim.join(endpoint(1)), Err(refused));
+    let refused = AddSeedError::Node(swim_protocol::error::AddSeedError::NotAlive);
+    assert_eq!(swim.add_seed(endpoint(1)), Err(refused));
     assert_eq!(swim.live_count(), 5);
     swim.rejoin();
     world.run_until(secs(10), || others.iter().all(|board| board.live().len() == 5));
@@ -184,7 +187,7 @@ fn a_board_that_is_given_another_address_is_found_there() {
     let identity = Identity::new(id(5), endpoint(5));
     let (swim, runner) = attachment.create(identity, Config::lan(), 1).unwrap();
     world.spawn(5, async move { runner.run().await });
-    swim.join(endpoint(1)).unwrap();
+    swim.add_seed(endpoint(1)).unwrap();
     world.run_until(secs(10), || boards.iter().all(|board| board.live().len() == 5));
     stack.set_config_v4(World::address(77));
     swim.set_address(endpoint(77)).unwrap();
@@ -205,7 +208,7 @@ fn a_board_whose_epoch_is_too_low_learns_the_one_to_save() {
         let identity = Identity::new(id(5), endpoint(5)).with_epoch(epoch);
         let (swim, runner) = attachment.create(identity, Config::lan(), epoch.into()).unwrap();
         world.spawn(5, async move { runner.run().await });
-        swim.join(endpoint(1)).unwrap();
+        swim.add_seed(endpoint(1)).unwrap();
         let reached = Rc::new(Cell::new(epoch));
         let saved = Rc::clone(&reached);
         world.spawn(5, async move { saved.set(swim.wait_epoch_above(epoch).await) });
@@ -228,7 +231,7 @@ fn two_tasks_may_leave_at_once() {
     for _ in 0..2 {
         let (swim, left) = (boards[0].swim, Rc::clone(&left));
         world.spawn(1, async move {
-            swim.leave().await;
+            swim.leave().await.unwrap();
             left.set(left.get() + 1);
         });
     }
@@ -247,9 +250,9 @@ fn unusable_addresses_are_rejected() {
         Ipv4Endpoint::UNREACHABLE,
     ];
     for seed in unusable {
-        assert_eq!(board.swim.join(seed), Err(JoinError::UnusableAddress), "{seed}");
+        assert_eq!(board.swim.add_seed(seed), Err(AddSeedError::UnusableAddress), "{seed}");
     }
-    assert_eq!(board.swim.join(endpoint(1)), Ok(()), "its own address");
+    assert_eq!(board.swim.add_seed(endpoint(1)), Ok(()), "its own address");
 }
 
 #[test]

@@ -81,9 +81,9 @@ fn dead_seeds_do_not_prevent_joining_a_live_seed() {
         world.run_for(secs(20) + Duration::from_millis(seed * 13));
         let late = world.board(9, Config::lan());
         for dead in 101..=103 {
-            late.swim.join(endpoint(dead)).unwrap();
+            late.swim.add_seed(endpoint(dead)).unwrap();
         }
-        late.swim.join(endpoint(1)).unwrap();
+        late.swim.add_seed(endpoint(1)).unwrap();
         world.run_until(secs(2), || late.live().len() == 5);
     }
 }

@@ -67,13 +67,13 @@ fn an_offer_replaces_no_seed_of_the_application() {
     let mut world = World::new(7);
     let boards = world.cluster(5, Config::lan());
     let new = world.board(9, Config::lan());
-    (1..=4).for_each(|seed| new.swim.join(endpoint(seed)).unwrap());
+    (1..=4).for_each(|seed| new.swim.add_seed(endpoint(seed)).unwrap());
     world.run_until(secs(10), || new.swim.live_count() == boards.len() + 1);
     let other = discovering(&mut world, 20..=20, SUBNET);
     new.swim.start_discovery().unwrap();
     world.run_until(secs(60), || other[0].swim.live_count() == 7);
     world.run_for(secs(30));
-    assert!((1..=4).all(|seed| new.swim.cancel_join(endpoint(seed)).is_ok()));
+    assert!((1..=4).all(|seed| new.swim.remove_seed(endpoint(seed)).is_ok()));
 }
 
 /// The broadcast's source address represents the victim of a spoofing attack.
@@ -85,7 +85,7 @@ fn no_response_is_sent_to_the_source_of_a_broadcast() {
     let (mut request, mut join) = (vec![0; 64], vec![0; 256]);
     let len = Discovery::new(now).poll_transmit(&mut node, now, &mut request).unwrap();
     request.truncate(len);
-    node.join(SUBNET, now).unwrap();
+    node.add_seed(SUBNET, now).unwrap();
     node.handle_timeout(now);
     let len = node.poll_transmit(now, &mut join).unwrap().len;
     join.truncate(len);

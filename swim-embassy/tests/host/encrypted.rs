@@ -20,7 +20,7 @@ fn boards_with_one_key_find_each_other_and_change_it() {
     let mut world = World::new(1);
     let boards: Vec<Board> = (1..=4).map(|number| world.board(number, Config::lan())).collect();
     boards.iter().for_each(|board| set_key(board, key(1)));
-    boards[1..].iter().for_each(|board| board.swim.join(endpoint(1)).unwrap());
+    boards[1..].iter().for_each(|board| board.swim.add_seed(endpoint(1)).unwrap());
     world.run_until(secs(20), || boards.iter().all(|board| board.live() == [1, 2, 3, 4]));
     for board in &boards {
         board.swim.change_keys(|keys| keys.add(key(2))).unwrap().unwrap();
@@ -48,7 +48,7 @@ fn a_board_with_another_key_stays_outside_and_is_told_why() {
     let boards: Vec<Board> = (1..=3).map(|number| world.board(number, Config::lan())).collect();
     let keys = [key(1), key(1), key(3)];
     boards.iter().zip(keys).for_each(|(board, key)| set_key(board, key));
-    boards[1..].iter().for_each(|board| board.swim.join(endpoint(1)).unwrap());
+    boards[1..].iter().for_each(|board| board.swim.add_seed(endpoint(1)).unwrap());
     world.run_for(secs(30));
     assert_eq!((boards[0].live(), boards[2].live()), (vec![1, 2], vec![3]));
     assert!(boards[0].swim.member(id(3)).is_none());

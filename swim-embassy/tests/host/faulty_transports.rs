@@ -45,7 +45,7 @@ fn the_first_usable_local_address_is_advertised() {
     let faults = Rc::new(Faults { has_unusable_address: true.into(), ..Faults::default() });
     let swim = start(&mut world, 1, endpoint(77), Config::lan(), &faults);
     faults.has_unusable_address.set(false);
-    swim.join(endpoint(2)).unwrap();
+    swim.add_seed(endpoint(2)).unwrap();
     world.run_for(secs(5));
     assert_eq!(swim.local().address, Some(endpoint(1)));
 }
@@ -57,7 +57,7 @@ fn a_leave_is_announced_over_a_slow_link() {
     faults.send_millis.set(1_000);
     let flag = Rc::clone(&has_left);
     world.spawn(1, async move {
-        swim.leave().await;
+        let _ = swim.leave().await;
         flag.set(true);
     });
     world.run_until(secs(60), || has_left.get());
@@ -165,7 +165,7 @@ fn cluster(config: Config) -> (World, [(Handle, Rc<Faults>); 4]) {
         let faults = Rc::default();
         (start(&mut world, number, endpoint(number), config, &faults), faults)
     });
-    members[1..].iter().for_each(|it| it.0.join(endpoint(1)).unwrap());
+    members[1..].iter().for_each(|it| it.0.add_seed(endpoint(1)).unwrap());
     world.run_for(secs(60));
     assert!(members.iter().all(|it| it.0.live_count() == 4));
     (world, members)

@@ -88,7 +88,7 @@ fn a_datagram_is_not_dropped_while_its_arp_reply_is_pending() {
         let mut world = World::new(seed);
         let boards = [1, 2].map(|number| world.board(number, Config::lan()));
         world.run_for(secs(1));
-        boards[0].swim.join(endpoint(2)).unwrap();
+        boards[0].swim.add_seed(endpoint(2)).unwrap();
         world.run_for(Duration::from_micros(50));
         assert!(world.hub.datagrams.is_empty(), "seed {seed}: it need not ask");
         world.halt(boards[0].number, Duration::from_millis(100));

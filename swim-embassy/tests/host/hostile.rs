@@ -80,12 +80,12 @@ fn icmp_errors_from_a_seed_are_harmless() {
     let boards = world.cluster(3, Config::lan());
     // Nothing listens on that port, so the stack replies to every join with an ICMP error.
     world.stack(OUTSIDER);
-    boards[2].swim.join(endpoint(OUTSIDER)).unwrap();
+    boards[2].swim.add_seed(endpoint(OUTSIDER)).unwrap();
     world.run_for(secs(60));
     assert!(world.hub.datagrams.iter().any(|sent| sent.from == 3 && sent.to == OUTSIDER));
     assert_no_suspicions(&boards);
-    assert!(boards[2].swim.cancel_join(endpoint(OUTSIDER)).is_ok());
-    assert!(boards[2].swim.cancel_join(endpoint(OUTSIDER)).is_err());
+    assert!(boards[2].swim.remove_seed(endpoint(OUTSIDER)).is_ok());
+    assert!(boards[2].swim.remove_seed(endpoint(OUTSIDER)).is_err());
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn nothing_is_sent_to_unroutable_addresses() {
     // Without the netmask, the subnet's broadcast address looks like any other address.
     boards[2].swim.set_address(endpoint(255)).unwrap();
     // There is no gateway.
-    boards[1].swim.join(Ipv4Endpoint::new([10, 0, 1, 1].into(), 7_946)).unwrap();
+    boards[1].swim.add_seed(Ipv4Endpoint::new([10, 0, 1, 1].into(), 7_946)).unwrap();
     world.run_for(secs(30));
     assert!(boards[0].swim.socket_stats().sends_unusable > 0);
     assert!(boards[1].swim.socket_stats().sends_unusable > 3);
@@ -149,7 +149,7 @@ fn a_table_smaller_than_the_cluster_is_enough() {
     let (small, runner) = attachment.create(identity, config, 1).unwrap();
     world.spawn(9, async move { runner.run().await });
     let mut events = small.events().unwrap();
-    small.join(endpoint(1)).unwrap();
+    small.add_seed(endpoint(1)).unwrap();
     let mut full = 0;
     for _ in 0..60 {
         world.run_for(secs(1));

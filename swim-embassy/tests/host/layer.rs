@@ -8,8 +8,7 @@ use std::time::Duration;
 use embassy_futures::poll_once;
 use swim_embassy::swim_protocol::AnnouncementOutcome::Acknowledged;
 use swim_embassy::swim_protocol::error::SleepError;
-use swim_embassy::swim_protocol::layer::APPLICATION_CAPABILITY;
-use swim_embassy::swim_protocol::{Config, Identity, Status};
+use swim_embassy::swim_protocol::{Capabilities, Config, Identity, Status};
 use swim_embassy::{LayerHandle, Resources};
 
 use crate::reports::Reports;
@@ -48,7 +47,7 @@ fn a_timer_of_the_layer_fires_and_wakes_a_waiting_task() {
 fn a_layer_is_announced_and_receives_events() {
     let (_world, [(swim, reports), _]) = two_boards();
     let capabilities = swim.with_node(|node| node.member(id(2)).unwrap().capabilities);
-    assert_ne!(capabilities & APPLICATION_CAPABILITY, 0);
+    assert!(capabilities.contains(Capabilities::APPLICATION));
     assert_eq!(reports.call(|it, _| it.joined.clone()), [id(2)]);
 }
 
@@ -134,7 +133,7 @@ fn two_boards() -> (World, [(Handle, ReportsHandle); 2]) {
         world.spawn(number, async move { runner.run_with(reports).await });
         (swim, reports)
     });
-    boards[1].0.join(endpoint(1)).unwrap();
+    boards[1].0.add_seed(endpoint(1)).unwrap();
     world.run_for(secs(20));
     (world, boards)
 }

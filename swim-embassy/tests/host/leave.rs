@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use swim_embassy::swim_protocol::AnnouncementOutcome::{Acknowledged, Unacknowledged};
 use swim_embassy::swim_protocol::{Config, Status};
-use swim_embassy::{MAX_WAITERS, SyncError};
+use swim_embassy::{LeaveError, MAX_WAITERS, SyncError};
 
 use crate::world::{Board, Handle, World, now, secs};
 
@@ -76,7 +76,10 @@ fn a_leave_announcement_waits_for_the_link() {
 
 #[test]
 fn a_leave_and_a_sleep_say_whether_they_were_acknowledged() {
-    for (is_link_up, expected) in [(true, Acknowledged), (false, Unacknowledged)] {
+    for (is_link_up, sleep, leave) in [
+        (true, Acknowledged, Ok(Acknowledged)),
+        (false, Unacknowledged, Err(LeaveError::Unacknowledged)),
+    ] {
         let mut world = World::new(1);
         let swim = world.cluster(3, Config::lan())[LEAVER].swim;
         world.run_for(secs(5));
@@ -86,10 +89,10 @@ fn a_leave_and_a_sleep_say_whether_they_were_acknowledged() {
         world.spawn(3, async move {
             let at = embassy_time::Instant::now() + embassy_time::Duration::from_secs(60);
             let sleep = swim.sleep_until(at).await.unwrap();
-            noted.set(Some([sleep, swim.leave().await, swim.leave().await]));
+            noted.set(Some((sleep, swim.leave().await, swim.leave().await)));
         });
         world.run_for(secs(11));
-        assert_eq!(outcomes.get(), Some([expected; 3]));
+        assert_eq!(outcomes.get(), Some((sleep, leave, leave)));
     }
 }
 
@@ -101,7 +104,7 @@ fn the_wait_for_the_member_list_fails_between_a_leave_and_a_rejoin() {
     let results = Rc::new(Cell::new(None));
     let noted = Rc::clone(&results);
     world.spawn(3, async move {
-        swim.leave().await;
+        swim.leave().await.unwrap();
         let after_leave = swim.wait_synchronized().await;
         swim.rejoin();
         noted.set(Some([after_leave, swim.wait_synchronized().await]));
@@ -126,7 +129,8 @@ fn more_tasks_can_wait_than_there_are_waiter_slots() {
                 polls.set(polls.get() + 1);
                 leave.as_mut().poll(cx)
             })
-            .await;
+            .await
+            .unwrap();
             note.set(Some(()));
         });
     }
@@ -145,7 +149,7 @@ fn leave<T: 'static>(
 ) {
     let (swim, note) = (board.swim, Rc::clone(note));
     world.spawn(board.number, async move {
-        swim.leave().await;
+        swim.leave().await.unwrap();
         note.set(Some(what(swim)));
     });
 }

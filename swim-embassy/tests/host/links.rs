@@ -98,7 +98,9 @@ fn link_local_addresses_work() {
         configure(stack, address(number), 16, None);
         swim
     });
-    members[1..].iter().for_each(|swim| swim.join(Ipv4Endpoint::new(address(1), PORT)).unwrap());
+    members[1..]
+        .iter()
+        .for_each(|swim| swim.add_seed(Ipv4Endpoint::new(address(1), PORT)).unwrap());
     world.run_until(secs(10), || members.iter().all(|swim| swim.live_count() == 3));
 }
 
@@ -365,7 +367,7 @@ fn members_do_not_evict_the_neighbors_of_the_application() {
         let _peers = world.cluster(30, Config::lan());
         let (stack, swim) = start::<N>(&mut world, NEW, Config::lan()).unwrap();
         if is_member {
-            swim.join(endpoint(1)).unwrap();
+            swim.add_seed(endpoint(1)).unwrap();
         }
         let _hosts = [200, 201].map(|number| world.stack(number));
         let (mut socket, delays) = (socket(stack), Rc::new(RefCell::new(Vec::new())));
@@ -456,7 +458,7 @@ fn assert_healthy_cluster(interface: Interface, medium: Medium) {
 fn cluster_with_metadata(world: &mut World) -> Vec<Board> {
     let board = |number| world.board_with_metadata(number, Config::lan(), &[number; 16]);
     let boards = Vec::from_iter((1..=24).map(board));
-    boards[1..].iter().for_each(|board| board.swim.join(endpoint(1)).unwrap());
+    boards[1..].iter().for_each(|board| board.swim.add_seed(endpoint(1)).unwrap());
     world.run_for(secs(30));
     boards
 }
@@ -478,7 +480,7 @@ fn join<const N: usize>(
     config: Config,
 ) -> (Stack<'static>, Swim<'static, N, 16>) {
     let (stack, swim) = start(world, NEW, config).unwrap();
-    swim.join(endpoint(1)).unwrap();
+    swim.add_seed(endpoint(1)).unwrap();
     (stack, swim)
 }
 

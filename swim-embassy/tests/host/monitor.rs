@@ -65,7 +65,7 @@ fn observed_cluster() -> (World, Handle, [MonitorHandle; 2]) {
     let identity = Identity::new(id(OBSERVER), endpoint(OBSERVER));
     let (swim, runner) = attachment.create(identity, Config::lan(), 1).unwrap();
     let monitors = [2, 3].map(|number| {
-        world.board(number, Config::lan()).swim.join(endpoint(OBSERVER)).unwrap();
+        world.board(number, Config::lan()).swim.add_seed(endpoint(OBSERVER)).unwrap();
         LayerHandle::new(swim, Box::leak(Box::new(RefCell::new(monitor_of(number)))))
     });
     world.spawn(OBSERVER, async move { runner.run_with((monitors[0], monitors[1])).await });

@@ -72,7 +72,7 @@ fn a_seed_without_members_is_found_at_its_new_address() {
     let seed = start(&mut world, 1, attached, 1_232, 1);
     world.run_for(secs(600));
     stack.set_config_v4(World::address(77));
-    world.board(2, Config::lan()).swim.join(endpoint(77)).unwrap();
+    world.board(2, Config::lan()).swim.add_seed(endpoint(77)).unwrap();
     world.run_until(secs(1), || seed.live_count() == 2);
     assert_eq!(seed.local().address, Some(endpoint(77)));
 }
@@ -185,7 +185,7 @@ fn the_port_belongs_to_the_stack_again_when_the_runner_is_dropped() {
     let (swim, runner) = attachment.create(identity, Config::lan(), 1).unwrap();
     world.spawn(NEW, async move { _ = select(runner.run(), Timer::after_secs(5)).await });
     let application = socket(stack, PORT);
-    world.board(1, Config::lan()).swim.join(endpoint(NEW)).unwrap();
+    world.board(1, Config::lan()).swim.add_seed(endpoint(NEW)).unwrap();
     world.run_for(secs(4));
     assert_eq!((swim.live_count(), application.may_recv()), (2, false));
     world.run_for(secs(4));
@@ -211,7 +211,7 @@ fn datagrams_for_another_subnet_go_to_the_gateway() {
     let (address, gateway) = (Ipv4Cidr::new(ip(NEW), 24), Some(ip(50)));
     let dns_servers = Default::default();
     stack.set_config_v4(ConfigV4::Static(StaticConfigV4 { address, gateway, dns_servers }));
-    swim.join(Ipv4Endpoint::new(Ipv4Addr::new(192, 0, 2, 1), PORT)).unwrap();
+    swim.add_seed(Ipv4Endpoint::new(Ipv4Addr::new(192, 0, 2, 1), PORT)).unwrap();
     world.run_for(secs(3));
     assert!(!world.hub.datagrams.is_empty());
     assert!(world.hub.datagrams.iter().all(|sent| sent.to == 50));
@@ -225,7 +225,7 @@ fn short_buffers_work_among_members_with_long_ones() {
         let mut world = World::new(6);
         let board = |number| world.board_with_metadata(number, Config::lan(), &[number; 16]);
         let boards = Vec::from_iter((1..=7).map(board));
-        boards[1..].iter().for_each(|board| board.swim.join(endpoint(1)).unwrap());
+        boards[1..].iter().for_each(|board| board.swim.add_seed(endpoint(1)).unwrap());
         world.run_for(secs(30));
         let attached = world.attached_stack(NEW, Resources::<32, 16, DATAGRAM>::new());
         let swim = start(&mut world, NEW, attached, DATAGRAM as u16, 99);
@@ -277,7 +277,7 @@ fn requests_from_unused_addresses_do_not_silence_a_board() {
     let identity = Identity::new(id(NEW), endpoint(NEW));
     let mut node =
         Node::new(identity, Config::lan(), Fixed::<4, 0>::new(), 1, Instant::ZERO).unwrap();
-    node.join(endpoint(1), Instant::ZERO).unwrap();
+    node.add_seed(endpoint(1), Instant::ZERO).unwrap();
     node.handle_timeout(Instant::ZERO);
     let mut join = vec![0; 1_400];
     let len = node.poll_transmit(Instant::ZERO, &mut join).unwrap().len;
@@ -358,7 +358,7 @@ fn start<const DATAGRAM: usize>(
     let (swim, runner) = attachment.create(identity, config, secret).unwrap();
     world.spawn(number, async move { runner.run().await });
     if number != 1 {
-        swim.join(endpoint(1)).unwrap();
+        swim.add_seed(endpoint(1)).unwrap();
     }
     swim
 }

@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
-use swim_embassy::swim_protocol::layer::{
-    APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Context, Layer,
-};
+use swim_embassy::swim_protocol::layer::{APPLICATION_FRAME_KINDS, Context, Layer};
 use swim_embassy::swim_protocol::storage::Storage;
-use swim_embassy::swim_protocol::{AcceptedPacket, Address, Event, Instant, NodeId, Transmit};
+use swim_embassy::swim_protocol::{
+    AcceptedPacket, Address, Capabilities, Event, Instant, NodeId, Transmit,
+};
 
 const REPORT: u8 = *APPLICATION_FRAME_KINDS.start();
 
@@ -35,8 +35,8 @@ impl Reports {
 }
 
 impl<A: Address, S: Storage> Layer<A, S> for Reports {
-    fn capabilities(&self) -> u8 {
-        APPLICATION_CAPABILITY
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::APPLICATION
     }
 
     fn handle_packet(&mut self, _: &mut Context<'_, A, S>, received: &AcceptedPacket<'_>) {

@@ -53,10 +53,10 @@ fn boards_and_servers_are_one_cluster_although_boards_do_not_reach_all() {
 fn servers() -> Vec<Server> {
     let here = SocketAddr::from((ip(SERVER), PORT));
     let mut servers = vec![node(SERVER, here)];
-    servers[0].join(SocketAddr::from((ip(1), PORT)), now()).unwrap();
+    servers[0].add_seed(SocketAddr::from((ip(1), PORT)), now()).unwrap();
     for number in FAR {
         let mut far = node(number, far_address(number));
-        far.join(here, now()).unwrap();
+        far.add_seed(here, now()).unwrap();
         servers.push(far);
     }
     servers

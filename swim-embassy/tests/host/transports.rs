@@ -12,7 +12,7 @@ use embassy_time::{Duration, Timer};
 use swim_embassy::swim_protocol::wire::{Header, Message, Packet, PacketWriter, Ping};
 use swim_embassy::swim_protocol::{Config, Incarnation, Label, NodeId, Status};
 use swim_embassy::{
-    Builder, JoinError, Remote, Resources, Swim, Transport, TransportError, UdpTransport,
+    AddSeedError, Builder, Remote, Resources, Swim, Transport, TransportError, UdpTransport,
 };
 
 use crate::world::{PORT, World, endpoint, ip, secs, udp_socket};
@@ -115,15 +115,19 @@ fn unusable_seeds_are_rejected_and_get_no_datagram() {
     let mut world = World::new(1);
     let swim = start(&mut world, 1, Config::lan(), ipv6);
     for seed in ["[ff02::1]:7946", "[::]:7946", "[fd00::2]:0", "255.255.255.255:7946"] {
-        assert_eq!(swim.join(seed.parse().unwrap()), Err(JoinError::UnusableAddress), "{seed}");
+        assert_eq!(
+            swim.add_seed(seed.parse().unwrap()),
+            Err(AddSeedError::UnusableAddress),
+            "{seed}"
+        );
     }
     let swim = start(&mut world, 2, Config::lan(), ipv4);
-    swim.join(endpoint(255)).unwrap();
+    swim.add_seed(endpoint(255)).unwrap();
     world.run_for(secs(5));
     assert!(world.hub.datagrams.is_empty() && swim.socket_stats().sends_unusable > 0);
 
     let swim = start(&mut world, 3, Config::radio(), |_, _| Radio { address: 0, air: &[] });
-    assert_eq!(swim.start_discovery(), Err(JoinError::BroadcastUnsupported));
+    assert_eq!(swim.start_discovery(), Err(AddSeedError::BroadcastUnsupported));
 }
 
 /// These are the weaknesses that the guide lists. Once this fails, the wrapper may be obsolete.
@@ -152,7 +156,7 @@ fn an_ordinary_socket_suffers_from_the_neighbor_cache() {
         assert!(poll_once(stuck.send_to(b"log", (ip(200), 514))).is_ready());
         UdpTransport::bind_v4(stack, udp_socket(stack), PORT).unwrap()
     });
-    swim.join(endpoint(1)).unwrap();
+    swim.add_seed(endpoint(1)).unwrap();
     world.run_for(secs(300));
     assert_eq!(swim.live_count(), 1);
 }
@@ -201,7 +205,7 @@ fn a_device_and_a_tokio_member_form_one_cluster_over_ipv6() {
         }
     };
 
-    device.join(address).unwrap();
+    device.add_seed(address).unwrap();
     run_for_a_minute(&mut world);
     assert_eq!(device.member(server.id()).unwrap().address, Some(address));
     assert_eq!((device.live_count(), device.stats().suspected), (2, 0));
@@ -289,7 +293,7 @@ fn start_cluster<T: Transport + 'static>(
 ) -> Vec<Member<T::Address>> {
     let members = Vec::from_iter((1..=count).map(|number| start(world, number, config, &connect)));
     let seed = members[0].local().address.unwrap();
-    members[1..].iter().for_each(|swim| swim.join(seed).unwrap());
+    members[1..].iter().for_each(|swim| swim.add_seed(seed).unwrap());
     members
 }
 

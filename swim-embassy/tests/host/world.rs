@@ -84,7 +84,7 @@ impl World {
     pub fn cluster(&mut self, count: u8, config: Config) -> Vec<Board> {
         let boards: Vec<Board> = (1..=count).map(|number| self.board(number, config)).collect();
         for board in &boards[1..] {
-            board.swim.join(endpoint(1)).unwrap();
+            board.swim.add_seed(endpoint(1)).unwrap();
         }
         boards
     }

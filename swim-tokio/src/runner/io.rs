@@ -284,7 +284,7 @@ mod tests {
         let (handle, mut peer) = peer.build().await.unwrap();
         let genuine = handle.local_addr();
         let outsider = SocketAddr::from(([127, 0, 0, 9], genuine.port()));
-        peer.node.join(seed.node.address(), peer.clock.now()).unwrap();
+        peer.node.add_seed(seed.node.address(), peer.clock.now()).unwrap();
         peer.fire_timers(peer.clock.now());
         let mut join = [0; 1_400];
         let len = seed.channel.try_recv(&mut join).unwrap().len;
@@ -360,7 +360,7 @@ mod tests {
             let flood = flood(&runner, Arc::clone(&stop));
             tokio::spawn(runner.run());
             tokio::spawn(friends_runner.run());
-            friend.join_in_background(&[swim.advertised_addr()]).await.unwrap();
+            friend.add_seeds(&[swim.advertised_addr()]).await.unwrap();
             let all_is_well = async {
                 let knows = |one: &Swim, other: &Swim| {
                     one.member(other.id()).is_some_and(|it| it.status == Status::Alive)
@@ -390,7 +390,7 @@ mod tests {
                     let _ =
                         runner.channel.udp_socket().expect("UDP").std_socket.send_to(b"?", closed);
                 }
-                runner.run_once().await;
+                runner.run_once().await.unwrap();
                 // The first iteration has to wait for the reactor anyway.
                 if other_task.get_or_insert_with(|| tokio::spawn(async {})).is_finished() {
                     return;
@@ -406,7 +406,7 @@ mod tests {
             let (_friend, friends_runner) = member("friend").await;
             runner
                 .node
-                .join(*friends_runner.shared.local.advertised.lock(), runner.clock.now())
+                .add_seed(*friends_runner.shared.local.advertised.lock(), runner.clock.now())
                 .expect("capacity");
             runner.flush_node_output();
             let unknown_node = std::net::UdpSocket::bind("127.0.0.1:0").expect("loopback");
@@ -432,7 +432,7 @@ mod tests {
         async fn run_until(runner: &mut Runner, done: impl Fn(&Runner) -> bool) {
             let rounds = async {
                 while !done(runner) {
-                    runner.run_once().await;
+                    runner.run_once().await.unwrap();
                 }
             };
             tokio::time::timeout(Duration::from_secs(60), rounds).await.expect("it happens");
@@ -445,7 +445,7 @@ mod tests {
             let (victim, victims_runner) = member("victim").await;
             let (id, address) = (victim.id(), victim.advertised_addr());
             tokio::spawn(victims_runner.run());
-            victim.join_in_background(&[swim.advertised_addr()]).await.unwrap();
+            victim.add_seeds(&[swim.advertised_addr()]).await.unwrap();
             run_until(&mut runner, |it| {
                 let stats = it.node.stats();
                 stats.probes_acked > 0 && stats.probes_acked == stats.probes

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
-use swim_protocol::{AcceptedPacket, Event, Instant, NodeId, Transmit};
+use swim_protocol::{AcceptedPacket, Capabilities, Event, Instant, NodeId, Transmit};
 use tokio::sync::watch;
 
 use super::extension::Extension;
@@ -130,8 +130,8 @@ impl Layers {
 }
 
 impl Layer<SocketAddr, Growable> for Layers {
-    fn capabilities(&self) -> u8 {
-        self.iter().fold(0, |bits, layer| bits | layer.capabilities())
+    fn capabilities(&self) -> Capabilities {
+        self.iter().fold(Capabilities::NONE, |bits, layer| bits | layer.capabilities())
     }
 
     fn handle_packet(&mut self, cx: &mut Context<'_>, received: &AcceptedPacket<'_>) {
@@ -210,8 +210,8 @@ impl<L> Drop for SharedLayer<L> {
 }
 
 impl<L: Layer<SocketAddr, Growable>> Layer<SocketAddr, Growable> for SharedLayer<L> {
-    fn capabilities(&self) -> u8 {
-        self.slot.lock().as_ref().map_or(0, L::capabilities)
+    fn capabilities(&self) -> Capabilities {
+        self.slot.lock().as_ref().map_or(Capabilities::NONE, L::capabilities)
     }
 
     fn handle_packet(&mut self, cx: &mut Context<'_>, received: &AcceptedPacket<'_>) {

@@ -53,7 +53,7 @@ impl LocalState {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LeaveState {
     /// `None` until the leave is complete or canceled.
-    pub result: Option<Result<(), LeaveError>>,
+    pub result: Option<Result<AnnouncementOutcome, LeaveError>>,
     /// The address of the node that took this member's ID, until the conflict is resolved.
     pub id_lost_to: Option<SocketAddr>,
 }
@@ -135,7 +135,7 @@ impl Runner {
             Event::LeftCluster(outcome) => {
                 let result = match outcome {
                     AnnouncementOutcome::Unacknowledged => Err(LeaveError::Unacknowledged),
-                    _ => Ok(()),
+                    _ => Ok(outcome),
                 };
                 self.leave_state.send_modify(|state| state.result = Some(result));
             }

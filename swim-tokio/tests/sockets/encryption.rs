@@ -37,7 +37,7 @@ async fn encrypted_cluster(count: usize, number: u8) -> Vec<Peer> {
         peers.push(Peer::start(encrypted(&format!("peer-{index}"), number)).await);
     }
     for peer in &peers[1..] {
-        peer.swim.join_in_background([peers[0].addr()]).await.unwrap();
+        peer.swim.add_seeds([peers[0].addr()]).await.unwrap();
     }
     eventually("all know all", || peers.iter().all(|peer| peer.swim.live_count() == count)).await;
     peers
@@ -100,7 +100,7 @@ async fn a_running_cluster_becomes_encrypted_in_three_steps() {
     // A straggler without encryption is rejected, and learns which key it needs.
     let straggler = Peer::named("straggler").await;
     let mut events = straggler.swim.events();
-    straggler.swim.join_in_background([peers[0].addr()]).await.unwrap();
+    straggler.swim.add_seeds([peers[0].addr()]).await.unwrap();
     assert_eq!(unknown_key(&mut events, peers[0].addr()).await, key(1).id());
     let stats = peers[0].swim.diagnostics().stats().await.expect("it runs");
     assert!(stats.rejected_cleartext > 0, "{stats:?}");
@@ -145,7 +145,7 @@ async fn a_member_that_missed_a_change_of_keys_learns_which_key_it_lacks() {
     }
     let late = Peer::start(encrypted("peer-2", 1).bind(bind)).await;
     let (mut events, mut events_there) = (late.swim.events(), peers[0].swim.events());
-    late.swim.join_in_background([peers[0].addr()]).await.unwrap();
+    late.swim.add_seeds([peers[0].addr()]).await.unwrap();
     assert_eq!(unknown_key(&mut events, peers[0].addr()).await, key(2).id());
     let failure = JoinFailure::UnknownKey(key(2).id());
     let is_known = || late.swim.seeds().iter().any(|seed| seed.last_error == Some(failure.clone()));
@@ -172,7 +172,7 @@ async fn a_member_reports_the_ids_of_its_keys() {
 async fn the_salt_changes_after_each_wakeup() {
     let seed = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let peer = Peer::start(encrypted("peer", 1)).await;
-    peer.swim.join_in_background([seed.local_addr().unwrap()]).await.unwrap();
+    peer.swim.add_seeds([seed.local_addr().unwrap()]).await.unwrap();
     let mut salts = std::collections::BTreeSet::new();
     let mut packet = [0; 1_400];
     for _ in 0..4 {

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use swim_protocol::layer::{APPLICATION_CAPABILITY, APPLICATION_FRAME_KINDS, Context, Layer};
+use swim_protocol::layer::{APPLICATION_FRAME_KINDS, Context, Layer};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Instant, NodeId, Transmit};
+use swim_protocol::{AcceptedPacket, Address, Capabilities, Instant, NodeId, Transmit};
 use swim_tokio::error::Closed;
 use swim_tokio::layer::{Extension, ExtensionContext, LayerHandle};
 use swim_tokio::testing::TestNetwork;
@@ -31,8 +31,8 @@ impl Reports {
 }
 
 impl<A: Address, S: Storage> Layer<A, S> for Reports {
-    fn capabilities(&self) -> u8 {
-        APPLICATION_CAPABILITY
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::APPLICATION
     }
 
     fn handle_packet(&mut self, _: &mut Context<'_, A, S>, packet: &AcceptedPacket<'_>) {
@@ -146,7 +146,7 @@ async fn a_layer_is_announced_without_raising_the_incarnation() {
     builder.start().await.unwrap();
     sleep(SETTLE).await;
     let local = reports.call(|_, cx| (cx.incarnation().number(), cx.local().capabilities));
-    assert_eq!(local.await, Ok((0, APPLICATION_CAPABILITY)));
+    assert_eq!(local.await, Ok((0, Capabilities::APPLICATION)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -77,7 +77,7 @@ pub async fn refresh_advertised_address(swim: Cluster, advertise: AdvertiseAddre
         let found = advertise.resolve(swim.local_addr()).await.ok();
         let changed = found.filter(|address| *address != swim.advertised_addr());
         let Some(address) = changed else { continue };
-        match swim.advertise(address).await {
+        match swim.set_address(address).await {
             Ok(()) => last_rejected = None,
             // The name may resolve to a usable address again.
             Err(CallError::Rejected(error)) => {

@@ -16,7 +16,7 @@ pub fn start(host: usize, config: Config) -> Node<SocketAddr, Growable> {
     let node = Node::new(identity, config, Growable::default(), host as _, Instant::ZERO);
     let mut node = node.expect("the presets are valid");
     for seed in SEEDS.into_iter().filter(|&seed| seed != host) {
-        node.join(address_of(seed), Instant::ZERO).expect("there are few seeds");
+        node.add_seed(address_of(seed), Instant::ZERO).expect("there are few seeds");
     }
     node
 }

@@ -303,7 +303,7 @@ impl MessageDriver {
         };
         let members = cx.members().skip(1).filter(matches);
         let (supported, unsupported): (Vec<_>, Vec<_>) =
-            members.partition(|member| member.capabilities & CAPABILITY != 0);
+            members.partition(|member| member.capabilities.contains(CAPABILITY));
         let ids = |members: &[Member<'_, SocketAddr>]| members.iter().map(|it| it.id).collect();
         let timeout = self.shared.messaging.timeout;
         let mut query =

@@ -203,7 +203,7 @@ mod tests {
         Instance::new(
             &"web".into(),
             &member,
-            MemberHealth::new(status, false, false, false),
+            MemberHealth::new(status, Default::default()),
             &"key".into(),
             &value.as_bytes().into(),
         )

@@ -79,7 +79,7 @@ impl Peer {
 
     /// Joins through `seed`, retrying until it succeeds.
     pub async fn join(&self, seed: &Self) {
-        self.swim.join_in_background(&[seed.addr()]).await.unwrap();
+        self.swim.add_seeds(&[seed.addr()]).await.unwrap();
         let both = || self.sees(seed.id(), Status::Alive) && seed.sees(self.id(), Status::Alive);
         eventually("both know each other", both).await;
     }
@@ -92,7 +92,7 @@ pub async fn cluster(count: usize) -> Vec<Peer> {
         peers.push(Peer::named(&format!("peer-{number}")).await);
     }
     for peer in &peers[1..] {
-        let not_asked = peer.swim.join_in_background(&[peers[0].addr()]).await.unwrap();
+        let not_asked = peer.swim.add_seeds(&[peers[0].addr()]).await.unwrap();
         assert_eq!(not_asked, []);
     }
     eventually("all know all", || peers.iter().all(|peer| peer.swim.live_count() == count)).await;

@@ -18,7 +18,7 @@ async fn discover(members: impl IntoIterator<Item = Builder>, seed: SocketAddr) 
     let mut peers = Vec::new();
     for builder in members {
         let peer = Peer::start(builder).await;
-        assert_eq!(peer.swim.join_in_background([seed]).await.unwrap(), []);
+        assert_eq!(peer.swim.add_seeds([seed]).await.unwrap(), []);
         peers.push(peer);
     }
     let is_done = |peer: &Peer| {
@@ -34,6 +34,6 @@ async fn only_another_seed_lets_discovered_members_bootstrap() {
     let entries = peers[0].swim.entries();
     let synchronized = time::timeout(Duration::from_millis(500), entries.wait_synchronized()).await;
     assert!(synchronized.is_err(), "{synchronized:?}");
-    assert_eq!(peers[0].swim.join_in_background([peers[1].addr()]).await.unwrap(), []);
+    assert_eq!(peers[0].swim.add_seeds([peers[1].addr()]).await.unwrap(), []);
     completes("the bootstrap", entries.wait_synchronized()).await.unwrap();
 }

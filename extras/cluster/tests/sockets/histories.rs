@@ -93,7 +93,9 @@ impl Slot {
         let state = self.server.swim.entries();
         match random.u8(0..6) {
             0 if self.has_left => self.server.swim.rejoin().await.unwrap(),
-            0 => self.server.swim.leave().await.unwrap(),
+            0 => {
+                self.server.swim.leave().await.unwrap();
+            }
             1 => {
                 state.remove("grpc").await.unwrap();
                 return self.value = None;

@@ -56,7 +56,7 @@ impl Server {
             }
         });
         swim.entries().set("grpc", name).await.unwrap();
-        swim.join_in_background(seed.map(|it| it.advertised_addr())).await.unwrap();
+        swim.add_seeds(seed.map(|it| it.advertised_addr())).await.unwrap();
         Self { swim, is_stopped, task }
     }
 
@@ -152,7 +152,7 @@ async fn a_return_through_a_seed_removes_nothing() {
     for _ in 0..8 {
         let (balancer, servers) = start(2).await;
         let seed = servers[0].swim.advertised_addr();
-        balancer.swim.join_in_background([seed]).await.unwrap();
+        balancer.swim.add_seeds([seed]).await.unwrap();
         time::sleep(Duration::from_secs(5)).await;
         let (mut watch, mut list) =
             (balancer.swim.entries().watch("grpc").with_suspected(), BTreeMap::new());

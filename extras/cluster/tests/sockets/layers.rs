@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use swim_cluster::Cluster;
 use swim_cluster::messages::Message;
-use swim_protocol::layer::{APPLICATION_CAPABILITY, Context, Layer};
+use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, NodeId};
+use swim_protocol::{AcceptedPacket, Address, Capabilities, NodeId};
 use swim_tokio::testing::TestNetwork;
 use tokio::time::{sleep, timeout};
 
@@ -16,8 +16,8 @@ const SETTLE: Duration = Duration::from_secs(10);
 struct LastSender(Option<NodeId>);
 
 impl<A: Address, S: Storage> Layer<A, S> for LastSender {
-    fn capabilities(&self) -> u8 {
-        APPLICATION_CAPABILITY
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::APPLICATION
     }
 
     fn handle_packet(&mut self, _: &mut Context<'_, A, S>, packet: &AcceptedPacket<'_>) {

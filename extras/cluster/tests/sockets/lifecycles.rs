@@ -129,7 +129,7 @@ impl History {
         let count = self.rng.usize(..3);
         let seeds = self.rng.choose_multiple(self.running.keys().copied(), count);
         println!("{name} changes its seeds to {seeds:?}");
-        member.join_in_background(seeds).await.unwrap();
+        member.add_seeds(seeds).await.unwrap();
     }
 
     /// Writes and leaves, drains while another member writes, and then exits or rejoins.

@@ -44,7 +44,7 @@ async fn a_query_after_join_accounts_for_every_member() {
     for seed in seeds() {
         let (network, members) = start(seed, 20, Config::lan()).await;
         let tool = Cluster::builder(network.builder("tool")).start().await.unwrap();
-        tool.join_in_background(["n0"]).await.unwrap();
+        tool.add_seeds(["n0"]).await.unwrap();
         tool.wait_synchronized().await.unwrap();
         let mut query = tool.query("", "version", "").await.unwrap();
         // No member reads its messages, so all of them must be reported as missing.

@@ -433,7 +433,7 @@ fn run_stalled_member(
     let runtime = runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let (_peer, mut messages) = runtime.block_on(async {
         let peer = Peer::start(patient("still")).await;
-        peer.swim.join_in_background(&[seed]).await.unwrap();
+        peer.swim.add_seeds(&[seed]).await.unwrap();
         eventually("it knows all", || peer.swim.live_count() == 3).await;
         ready.send(peer.id()).expect("the test runs");
         let messages = peer.swim.messages();

@@ -469,10 +469,7 @@ async fn saved_members_recover_without_their_seed_only_if_they_were_synchronized
         for is_first_run in [true, false] {
             let [a, b] = [start("a", &directory).await, start("b", &directory).await];
             for (peer, other) in [(&a, &b), (&b, &a)] {
-                peer.swim
-                    .join_in_background([silent.local_addr().unwrap(), other.addr()])
-                    .await
-                    .unwrap();
+                peer.swim.add_seeds([silent.local_addr().unwrap(), other.addr()]).await.unwrap();
             }
             eventually("they meet", || a.swim.live_count() == 2).await;
             if !is_first_run {

@@ -405,7 +405,7 @@ async fn members_that_miss_a_seed_do_not_make_each_other_synchronized() {
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let [a, b] = [Peer::named("a").await, Peer::named("b").await];
     for (peer, other) in [(&a, &b), (&b, &a)] {
-        peer.swim.join_in_background(&[silent.local_addr().unwrap(), other.addr()]).await.unwrap();
+        peer.swim.add_seeds(&[silent.local_addr().unwrap(), other.addr()]).await.unwrap();
     }
     assert!(
         time::timeout(Duration::from_secs(5), a.swim.entries().wait_synchronized()).await.is_err()

@@ -103,7 +103,7 @@ async fn run_swim_node(
 
 #[embassy_executor::task]
 async fn join_and_count_members(swim: Swim<'static, MAX_MEMBERS, MAX_METADATA_LEN>) {
-    swim.join(SEED).expect("a valid seed");
+    swim.add_seed(SEED).expect("a valid seed");
     let mut events = swim.events().expect("the first subscriber");
     loop {
         LIVE_MEMBERS.store(swim.live_count(), Ordering::Relaxed);

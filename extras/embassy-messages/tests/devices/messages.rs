@@ -57,7 +57,7 @@ fn create<const MEMBERS: usize>(
     let (swim, runner) = attachment.create(identity, Config::lan(), secret).unwrap();
     let messenger = Messenger::new(Box::leak(Box::default()), swim, MessagesConfig::embedded());
     if number > 1 {
-        swim.join(endpoint(1)).unwrap();
+        swim.add_seed(endpoint(1)).unwrap();
     }
     (Talker { swim, messenger, heard: Rc::default() }, runner)
 }
@@ -102,7 +102,7 @@ fn server(world: &mut World) -> Rc<RefCell<Peer>> {
     let address = SocketAddr::from((ip(SERVER), PORT));
     let identity = Identity::new(id(SERVER), address).with_capabilities(CAPABILITY);
     let mut node = Node::new(identity, Config::lan(), Fixed::new(), 50, now()).unwrap();
-    node.join(SocketAddr::from((ip(1), PORT)), now()).unwrap();
+    node.add_seed(SocketAddr::from((ip(1), PORT)), now()).unwrap();
     let run = (node.id(), node.local().generation);
     let messages = Messages::new(
         MessagesConfig::lan(),
@@ -238,7 +238,7 @@ fn consecutive_direct_messages_are_acknowledged() {
     let boards: Vec<_> = (1..=5).map(|number| talker::<32>(&mut world, number)).collect();
     // This board does not support messaging.
     let plain = world.board(9, Config::lan());
-    plain.swim.join(endpoint(1)).unwrap();
+    plain.swim.add_seed(endpoint(1)).unwrap();
     world.run_until(secs(20), || boards.iter().all(|board| board.swim.live_count() == 6));
     let (messenger, is_over) = (boards[0].messenger, Rc::new(Cell::new(false)));
     let over = Rc::clone(&is_over);
@@ -369,7 +369,7 @@ fn what_a_board_sends_before_it_leaves_arrives() {
         let Talker { swim, messenger, .. } = boards[2];
         world.spawn(3, async move {
             messenger.broadcast(b"bye").unwrap();
-            swim.leave().await;
+            swim.leave().await.unwrap();
         });
         world.run_for(secs(30));
         for number in [0, 1, 3] {

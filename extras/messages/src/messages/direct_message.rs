@@ -70,7 +70,7 @@ impl<M: Memory> Messages<M> {
         let is_response = message.0 == PayloadKind::Response;
         match members.peer(to).filter(|peer| peer.is_live || peer.is_withheld) {
             _ if to == self.id => return Err(SendError::NoSuchMember),
-            Some(peer) if peer.capabilities & CAPABILITY == 0 => {
+            Some(peer) if !peer.capabilities.contains(CAPABILITY) => {
                 return Err(SendError::NotSupported);
             }
             Some(_) => {}

@@ -3,7 +3,7 @@
 
 use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Instant, Transmit};
+use swim_protocol::{AcceptedPacket, Address, Capabilities, Instant, Transmit};
 
 use super::Messages;
 use crate::list::List;
@@ -14,7 +14,7 @@ use crate::storage_backends::Memory;
 const MAX_LINGER_FACTOR: u32 = 10;
 
 impl<A: Address, S: Storage, M: Memory> Layer<A, S> for Messages<M> {
-    fn capabilities(&self) -> u8 {
+    fn capabilities(&self) -> Capabilities {
         self.config.layer.capability()
     }
 

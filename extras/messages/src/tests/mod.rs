@@ -133,7 +133,7 @@ impl TestCluster {
             self.now,
         );
         if address > 1 {
-            node.join(1, self.now).unwrap();
+            node.add_seed(1, self.now).unwrap();
         }
         self.members.insert(address, (node, messages));
         self.settle(address);
@@ -263,7 +263,8 @@ impl TestCluster {
     /// Adds a fake member with any address to the table of the member `at`.
     fn add_fake_member(&mut self, member: NodeId, address: u16, number: u16, at: u16) {
         let incarnation = Incarnation::new(0, 7, number);
-        let info = NodeInfo { capabilities: CAPABILITY, ..NodeInfo::new(incarnation, address) };
+        let info =
+            NodeInfo { capabilities: CAPABILITY.bits(), ..NodeInfo::new(incarnation, address) };
         // Use another fake member as the sender, because a record about a third member is not
         // validated.
         let packet = self.forge(NodeId::new(0x777), at, |writer| {

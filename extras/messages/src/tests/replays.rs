@@ -151,7 +151,7 @@ fn a_replayed_request_gets_no_response_after_a_key_rotation() {
     let (old, new) = (Key::new([7; 32]).id(), Key::new([8; 32]).id());
     let (ring, nonces) = (KeyRing::new(Key::new([7; 32])), NonceParams { salt: 99, seconds });
     node.set_keys(ring, EncryptionMode::Require, nonces, cluster.now).unwrap();
-    node.join(1, cluster.now).unwrap();
+    node.add_seed(1, cluster.now).unwrap();
     let run = (node.id(), node.local().generation);
     let messages = Messages::new(MessagesConfig::lan(), HeapMemory::default(), run, 9, cluster.now);
     cluster.members.insert(5, (node, messages));

@@ -6,6 +6,7 @@ use swim_coordinates::{CAPABILITY, Vivaldi};
 use swim_experiments::{
     Experiment, ExperimentDefaults, Measurement, Testbed, Trial, parse_duration,
 };
+use swim_protocol::Capabilities;
 use swim_sim::{Application, Cluster, Failure, HEADERS_LEN, Host, Link, SimLayer, SimNode};
 
 /// Measure the error of network coordinates over all pairs of members, and their traffic.
@@ -23,7 +24,7 @@ pub struct CoordinatesExperiment {
 struct WithCoordinates;
 
 impl Application for WithCoordinates {
-    fn capabilities(&self) -> u8 {
+    fn capabilities(&self) -> Capabilities {
         CAPABILITY
     }
 

@@ -91,7 +91,7 @@ impl ViewsCluster {
             let nonces = NonceParams { salt: address.into(), seconds: 1_800_000_000 };
             node.set_keys(keys, EncryptionMode::Require, nonces, now).expect("valid keys");
             if address > 0 {
-                node.join(0, now).expect("the seed is accepted");
+                node.add_seed(0, now).expect("the seed is accepted");
             }
             node
         });

@@ -134,7 +134,7 @@ impl<M: Memory> MessagingCluster<M> {
         let members = (0..MEMBERS).map(member).collect();
         let mut cluster = Self { members, in_flight: VecDeque::new(), now, is_hostile: false };
         for member in &mut cluster.members[1..] {
-            member.node.join(1, now).expect("the seed list is not full");
+            member.node.add_seed(1, now).expect("the seed list is not full");
         }
         for _ in 0..30 {
             cluster.advance_time(Duration::from_millis(100));

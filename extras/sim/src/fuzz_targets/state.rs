@@ -95,7 +95,7 @@ impl StateCluster {
             let node = Node::new(identity, Config::lan(), Growable::new(8, 0), address.into(), now);
             let mut node = node.expect("valid settings");
             if address > 0 {
-                node.join(0, now).expect("the seed is accepted");
+                node.add_seed(0, now).expect("the seed is accepted");
             }
             node
         });

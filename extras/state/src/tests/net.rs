@@ -97,7 +97,7 @@ impl Net {
         let run = (node.id(), node.local().generation);
         let state = State::new(limits, run, Context::new(&mut node, self.now).secret(), self.now);
         for seed in seeds {
-            node.join(*seed, self.now).unwrap();
+            node.add_seed(*seed, self.now).unwrap();
         }
         self.seeds.insert(address, seeds.to_vec());
         self.members.insert(address, (node, state));

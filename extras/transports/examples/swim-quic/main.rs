@@ -44,5 +44,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
             Ok(Some(_)) = lines.next_line() => break,
         }
     }
-    Ok(swim.leave().await?)
+    swim.leave().await?;
+    Ok(())
 }

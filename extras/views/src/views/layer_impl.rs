@@ -6,7 +6,7 @@ use core::time::Duration;
 use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Instant, Lifecycle, Node, Transmit};
+use swim_protocol::{AcceptedPacket, Address, Capabilities, Instant, Lifecycle, Node, Transmit};
 
 use super::Views;
 use crate::frame::{FRAME_KIND, Frame, FrameBody};
@@ -17,7 +17,7 @@ const MAX_LEAVE_WAIT: Duration = Duration::from_secs(10);
 const LEAVE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl<A: Address, S: Storage> Layer<A, S> for Views {
-    fn capabilities(&self) -> u8 {
+    fn capabilities(&self) -> Capabilities {
         crate::CAPABILITY
     }
 

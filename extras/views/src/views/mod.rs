@@ -440,7 +440,9 @@ impl Views {
             }
             // A dead member counts too, because it may be running behind a partition.
             let peers = node.members().filter(|it| {
-                it.id != node.id() && it.capabilities & CAPABILITY != 0 && it.status != Status::Left
+                it.id != node.id()
+                    && it.capabilities.contains(CAPABILITY)
+                    && it.status != Status::Left
             });
             let mut unconfirmed = None;
             for id in peers.map(|it| it.id) {

@@ -3,7 +3,7 @@
 use core::fmt;
 use core::time::Duration;
 
-use swim_protocol::driver::{AddressPredicate, Decision, ICMP_CAPABILITY, JoinStatus, SavedPeers};
+use swim_protocol::driver::{AddressPredicate, Decision, JoinStatus, SavedPeers};
 use swim_protocol::encryption::{ENCRYPTION_OVERHEAD, EncryptionMode, MAX_KEYS};
 use swim_protocol::error::PacketError;
 use swim_protocol::internals::PacketCrypto;
@@ -12,7 +12,8 @@ use swim_protocol::limits::MAX_SEED_NAMES;
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::{Message, Packet};
 use swim_protocol::{
-    Event, Identity, Incarnation, Instant, Lifecycle, MemberState, Node, NodeId, Status, Transmit,
+    Capabilities, Event, Identity, Incarnation, Instant, Lifecycle, MemberState, Node, NodeId,
+    Status, Transmit,
 };
 
 use super::failure::{Log, Summary};
@@ -140,7 +141,7 @@ impl<'l, S: Storage> Driver<'l, S> {
     fn new(case: &Case, storage: S, log: Option<&'l Log>) -> Self {
         let (config, now) = case.setup.config();
         let limits = case.setup.table.limits();
-        let identity = Identity::new(LOCAL.id(), LOCAL).with_capabilities(ICMP_CAPABILITY);
+        let identity = Identity::new(LOCAL.id(), LOCAL).with_capabilities(Capabilities::ICMP);
         let node = Node::new(identity, config, storage, case.setup.secret.into(), now);
         let mut node = node.expect("every setup is valid");
         node.set_address_filter(AddressPredicate::from_fn(is_address_allowed));
@@ -516,10 +517,10 @@ impl<'l, S: Storage> Driver<'l, S> {
         let (node, now) = (&mut self.node, self.now);
         let input = match *command {
             SeedCommand::Join { seed } => {
-                Some(SeedInput::Join { seed, is_accepted: node.join(seed, now).is_ok() })
+                Some(SeedInput::Join { seed, is_accepted: node.add_seed(seed, now).is_ok() })
             }
             SeedCommand::CancelJoin { seed } => {
-                _ = node.seeds_mut().remove(seed);
+                _ = node.remove_seed(seed);
                 Some(SeedInput::CancelJoin(seed))
             }
             SeedCommand::JoinName { name } => return self.join_name(name),

@@ -49,7 +49,7 @@ impl HonestPeer {
     pub fn fire_timers_and_join(&mut self, other: Addr, now: Instant) {
         if self.node.is_alone() {
             // Joining cannot fail, because there is only one seed.
-            let _ = self.node.join(other, now);
+            let _ = self.node.add_seed(other, now);
         }
         self.node.handle_timeout(now);
         self.collect_packets_for(other, now);

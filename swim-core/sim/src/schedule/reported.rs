@@ -4,7 +4,7 @@
 use core::mem::replace;
 use std::collections::{BTreeMap, BTreeSet};
 
-use swim_protocol::{Event, Lifecycle, Member, NodeId, Status, Warning};
+use swim_protocol::{Capabilities, Event, Lifecycle, Member, NodeId, Status, Warning};
 
 use super::event_sequence::EventImpliedState;
 use super::observers::require;
@@ -31,7 +31,7 @@ pub(super) struct Reported {
 struct ReportedRecord {
     generation: u16,
     address: Option<SimAddress>,
-    capabilities: u8,
+    capabilities: Capabilities,
     metadata: Vec<u8>,
     is_asleep: bool,
 }

@@ -65,7 +65,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn run_sync_timers(&mut self) {
         // Step each session once, plus once more to start a new session.
         for _ in 0..=self.sync.sessions.max_sessions() {
-            if !self.outbox.can_fit(1) {
+            if !self.outbox.is_empty_or_can_fit(1) {
                 return;
             }
             match self.sync.sessions.poll_action(self.sync_backoff(), &mut self.rng, self.now) {

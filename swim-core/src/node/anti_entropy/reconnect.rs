@@ -59,7 +59,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Pings one lost node if a reconnect attempt is due.
     pub(in crate::node) fn reconnect_if_due(&mut self) {
-        if self.reconnect_deadline() > self.now || !self.outbox.can_fit(1) {
+        if self.reconnect_deadline() > self.now || !self.outbox.is_empty_or_can_fit(1) {
             return;
         }
         let expired = self
@@ -222,10 +222,13 @@ mod tests {
             reconnect.next_at.compact_since(Instant::ZERO)
         });
         drawn.sort_unstable();
-        assert!(drawn[0] >= interval.div_by(2) && drawn[0] < interval.saturating_mul(6).div_by(10));
         assert!(
-            drawn[99] < interval.saturating_mul(3).div_by(2)
-                && drawn[99] > interval.saturating_mul(14).div_by(10)
+            drawn[0] >= interval.div_or_self(2)
+                && drawn[0] < interval.saturating_mul(6).div_or_self(10)
+        );
+        assert!(
+            drawn[99] < interval.saturating_mul(3).div_or_self(2)
+                && drawn[99] > interval.saturating_mul(14).div_or_self(10)
         );
     }
 

@@ -143,7 +143,7 @@ fn an_embedded_node_pulls_a_whole_table_and_responds_to_a_reconciliation_with_me
     exchange_packets(&mut embedded, &mut server, START);
     assert_eq!((embedded.live_count(), embedded.stats().pages_received > 5), (22, true));
     fill(&mut embedded, 20..21, &mut rng);
-    embedded.join(address(2), START).unwrap();
+    embedded.add_seed(address(2), START).unwrap();
     let mut now = START;
     while server.live_count() < 23 {
         now = now.saturating_add(Duration::from_millis(200));

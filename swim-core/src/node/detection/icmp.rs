@@ -39,7 +39,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// [`distrust_icmp`](crate::Config::distrust_icmp) is set.
     ///
     /// A driver that calls this method should also set
-    /// [`ICMP_CAPABILITY`](crate::driver::ICMP_CAPABILITY). If only one relay has that capability,
+    /// [`Capabilities::ICMP`](crate::Capabilities::ICMP). If only one relay has that capability,
     /// that relay's error is enough.
     ///
     /// `now` must be the time at which the driver read the error, even if it has read other packets
@@ -130,7 +130,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns whether there were any.
     fn forward_port_unreachable(&mut self, address: A, read_at: Instant) -> bool {
         let mut relayed = false;
-        while self.outbox.can_fit(1)
+        while self.outbox.is_empty_or_can_fit(1)
             && let Some(relay) = self.detector.relays.pop_unreachable_request(address, read_at)
         {
             relayed = true;

@@ -93,7 +93,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.cancel_all_probes();
         self.detector.skip_pause(lateness);
         self.detector.health.worsen();
-        if lateness < self.config.pause_tolerance.div_by(LONG_STALL_DIVISOR) {
+        if lateness < self.config.pause_tolerance.div_or_self(LONG_STALL_DIVISOR) {
             self.detector.flaps.record_bad_probe();
         } else {
             self.detector.flaps.record_long_stall();

@@ -213,7 +213,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             time.timeout = time.timeout.min(self.config.probe_timeout);
         }
         RelayTiming {
-            retry_after: time.timeout.saturating_sub(time.path_rtt).div_by(2),
+            retry_after: time.timeout.saturating_sub(time.path_rtt).div_or_self(2),
             nack_after: match requested {
                 CompactDuration::ZERO => requested,
                 _ => requested.max(time.timeout),
@@ -233,7 +233,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Retransmits relayed pings, and sends nacks for those that were not acked in time.
     pub(in crate::node) fn run_relayed_probe_timers(&mut self) {
-        while self.outbox.can_fit(1)
+        while self.outbox.is_empty_or_can_fit(1)
             && let Some(step) = self.detector.relays.poll_action(self.now)
         {
             match step {

@@ -134,7 +134,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         // A driver whose link is down may not drain the outbox. The pings are then dropped, because
         // the node learns of its isolation only when the sweep ends.
-        if self.outbox.can_fit(self.max_sweep_batch_len()) || self.has_lost_contact() {
+        if self.outbox.is_empty_or_can_fit(self.max_sweep_batch_len()) || self.has_lost_contact() {
             self.send_sweep_batch(&mut sweep);
         }
         self.sweeper.running = Some(sweep);
@@ -185,7 +185,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.send_witness_pings(sweep);
             return;
         }
-        let delay = self.config.probe_interval.div_by(BATCHES_PER_PROBE_INTERVAL);
+        let delay = self.config.probe_interval.div_or_self(BATCHES_PER_PROBE_INTERVAL);
         sweep.record_batch(cursor, self.now.saturating_add(delay));
     }
 

@@ -32,9 +32,9 @@ const OFFER_DELAY_DIVISOR: u32 = 2;
 /// Finds a cluster on the local link by broadcast, like Serf's `-discover`.
 ///
 /// A node broadcasts a request. A member that has the same [label](crate::Config::label) and also
-/// runs discovery broadcasts an offer with its address, and the node then [joins](Node::join) that
-/// member as usual. Each cluster keeps sending one request every four probe intervals, so clusters
-/// that formed at the same time eventually merge.
+/// runs discovery broadcasts an offer with its address, and the node then [joins](Node::add_seed)
+/// that member as usual. Each cluster keeps sending one request every four probe intervals, so
+/// clusters that formed at the same time eventually merge.
 ///
 /// A driver runs this state machine beside the node. It passes received broadcasts to
 /// [`handle_datagram`](Self::handle_datagram), and sends the output of
@@ -149,7 +149,7 @@ impl<A: Address> Discovery<A> {
         }
         if packet.kind == KIND_REQUEST && self.offer_at == Instant::MAX {
             self.offer_nonce = packet.nonce;
-            let max_delay = node.config.probe_interval.div_by(OFFER_DELAY_DIVISOR);
+            let max_delay = node.config.probe_interval.div_or_self(OFFER_DELAY_DIVISOR);
             self.offer_at = now.saturating_add(node.rng.duration_below(max_delay));
         } else if packet.kind == KIND_OFFER && self.pending_nonce == Some(packet.nonce) {
             self.pending_nonce = None;
@@ -197,13 +197,13 @@ impl<A: Address> Discovery<A> {
     }
 
     /// Stops discovery, and cancels any join that discovery started and that is still in progress.
-    /// Like [removing a seed](crate::driver::SeedsMut::remove), this does not end the wait for the
+    /// Like [removing a seed](Node::remove_seed), this does not end the wait for the
     /// member list.
     pub fn stop<S: Storage>(mut self, node: &mut Node<A, S>) {
         if node.seeds.are_expected {
             node.seeds_mut().prepare_removal();
         }
-        self.cancel_join(node);
+        self.remove_offered_seed(node);
     }
 
     /// Abandons the current attempt to discover a cluster. Returns the nonce for a new request if
@@ -214,7 +214,7 @@ impl<A: Address> Discovery<A> {
         now: Instant,
     ) -> Option<u32> {
         self.schedule_request(node, now);
-        self.cancel_join(node);
+        self.remove_offered_seed(node);
         // On average, one member per cluster sends a request. A partial view has too few members.
         let factor = if node.has_partial_view() { PARTIAL_VIEW_SIZE_FACTOR } else { 1 };
         let is_chosen = node.rng.below(node.table.live_count().saturating_mul(factor)) == 0;
@@ -231,7 +231,7 @@ impl<A: Address> Discovery<A> {
         {
             return;
         }
-        if node.join(address, now).is_ok()
+        if node.add_seed(address, now).is_ok()
             && let Some(seed) = node.seeds.find_by_address(address)
         {
             seed.is_discovered = true;
@@ -240,7 +240,7 @@ impl<A: Address> Discovery<A> {
     }
 
     /// Removes the offered seed, unless the application has since joined the same address.
-    fn cancel_join<S: Storage>(&mut self, node: &mut Node<A, S>) {
+    fn remove_offered_seed<S: Storage>(&mut self, node: &mut Node<A, S>) {
         if let Some(seed) = self.seed.take()
             && node.seeds.find_by_address(seed).is_some_and(|it| it.is_discovered)
         {

@@ -74,11 +74,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns whether this node has received the complete member list. A seed's response names
     /// only a few members, so wait for this before you query all members or assign keys to them.
     ///
-    /// The result is `false` from the first [`join`](Self::join) of another node until the table
-    /// has been synced, which takes a few round trips after
-    /// [`Event::JoinAccepted`](crate::Event::JoinAccepted). If this node or its seed has a [partial
-    /// view](Self::has_partial_view), the seed's response is enough. A node without seeds or saved
-    /// peers has nothing to wait for. If no seed responds,
+    /// The result is `false` from the first [`add_seed`](Self::add_seed) of another node until the
+    /// table has been synced, which takes a few round trips after
+    /// [`Event::JoinAccepted`](crate::Event::JoinAccepted). If this node or its seed has a
+    /// [partial view](Self::has_partial_view), the seed's response is enough. A node without seeds
+    /// or saved peers has nothing to wait for. If no seed responds,
     /// [`start_alone`](crate::driver::SeedsMut::start_alone) ends the wait. Removing the seeds does
     /// not.
     ///

@@ -75,7 +75,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn next_announcement_retry(&self) -> Instant {
-        let interval = self.config.probe_timeout.div_by(RETRIES_PER_TIMEOUT);
+        let interval = self.config.probe_timeout.div_or_self(RETRIES_PER_TIMEOUT);
         self.now.saturating_add(interval.max(MIN_RETRY_INTERVAL))
     }
 
@@ -104,7 +104,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         else {
             return;
         };
-        if !self.is_announcing() || !self.outbox.can_fit(1) {
+        if !self.is_announcing() || !self.outbox.is_empty_or_can_fit(1) {
             return;
         }
         let next = self.table.next_matching_peer(next_key, &is_recipient);

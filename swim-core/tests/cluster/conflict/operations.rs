@@ -124,7 +124,9 @@ fn publish(cluster: &mut Cluster, nodes: &[usize]) {
 fn join(cluster: &mut Cluster, node: usize, seeds: Seeds) {
     match seeds {
         Seeds::Name => drop(cluster.join_name(node, NAME)),
-        Seeds::Virtual => drop(cluster.with_node(node, |it, now| it.join(VIRTUAL_ADDRESS, now))),
+        Seeds::Virtual => {
+            drop(cluster.with_node(node, |it, now| it.add_seed(VIRTUAL_ADDRESS, now)))
+        }
     }
 }
 

@@ -153,7 +153,7 @@ impl DriftingCluster {
             })
             .collect();
         for (node, _) in &mut nodes[1..] {
-            node.join(address(0), Instant::ZERO).expect("a seed");
+            node.add_seed(address(0), Instant::ZERO).expect("a seed");
         }
         Self { nodes, now: 0, probes: BTreeMap::new() }
     }

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use swim_protocol::driver::ICMP_CAPABILITY;
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_protocol::wire::{Header, PacketWriter, Update};
 use swim_protocol::{
-    Address, Config, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo, Status,
+    Address, Capabilities, Config, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo,
+    Status,
 };
 use swim_sim::{
     CheckLevel, Cluster, Failure, Link, Scenario, SimAddress, SimStorage, address, storage,
@@ -293,7 +293,8 @@ struct Observer {
 
 impl Observer {
     fn new(config: Config, others: u32) -> Self {
-        let identity = Identity::new(NodeId::new(1), address(1)).with_capabilities(ICMP_CAPABILITY);
+        let identity =
+            Identity::new(NodeId::new(1), address(1)).with_capabilities(Capabilities::ICMP);
         let storage = storage::server(16, 0);
         let node = Node::new(identity, config, storage, 1, Instant::ZERO).unwrap();
         let mut observer = Self { node, now: Instant::ZERO, sent: Vec::new() };

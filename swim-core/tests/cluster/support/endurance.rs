@@ -155,8 +155,8 @@ impl Model {
         let fits = !was_seed && self.seeds.len() < EmbeddedLimits::MAX_SEEDS;
         self.seeds.extend(fits.then_some(seed));
         self.cluster.with_node(0, |node, now| {
-            assert_eq!(node.seeds_mut().remove(address(seed)).is_ok(), was_seed);
-            assert!(was_seed || node.join(address(seed), now).is_ok() == fits);
+            assert_eq!(node.remove_seed(address(seed)).is_ok(), was_seed);
+            assert!(was_seed || node.add_seed(address(seed), now).is_ok() == fits);
         });
     }
 

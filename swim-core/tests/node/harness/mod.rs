@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use swim_protocol::driver::{AddressPredicate, SnapshotRecord};
 use swim_protocol::error::{
-    InitError, JoinError, MetadataTooLong, PacketError, RemoveError, SleepError,
+    AddSeedError, InitError, MetadataTooLong, PacketError, RemoveError, SleepError,
 };
 use swim_protocol::internals::MAX_OUTBOX_LEN;
 use swim_protocol::storage::{Fixed, Growable, ServerLimits, WithLimits};
@@ -132,12 +132,12 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
         both!(self, handle_port_unreachable(address, None, now)).unwrap();
     }
 
-    pub fn join(&mut self, seed: u16, now: Instant) -> Result<(), JoinError> {
-        both!(self, join(seed, now))
+    pub fn add_seed(&mut self, seed: u16, now: Instant) -> Result<(), AddSeedError> {
+        both!(self, add_seed(seed, now))
     }
 
-    pub fn cancel_join(&mut self, seed: u16) -> bool {
-        both!(self, seeds_mut().remove(seed)).is_ok()
+    pub fn remove_seed(&mut self, seed: u16) -> bool {
+        both!(self, remove_seed(seed)).is_ok()
     }
 
     pub fn expect_seeds(&mut self, are_expected: bool) {
@@ -443,7 +443,7 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
                 let address = address.expect("a local address");
                 let info = NodeInfo {
                     metadata: &metadata,
-                    capabilities,
+                    capabilities: capabilities.bits(),
                     level,
                     ..NodeInfo::new(incarnation, address)
                 };
@@ -542,7 +542,7 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
     }
 
     pub fn join(&mut self, node: u16, seed: u16) {
-        self.act(node, |twin, now| twin.join(seed, now)).expect("a seed");
+        self.act(node, |twin, now| twin.add_seed(seed, now)).expect("a seed");
     }
 
     /// Drops all future packets for which `loss` returns `true`.

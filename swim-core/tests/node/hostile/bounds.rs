@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swim_protocol::error::{JoinError, PacketError};
+use swim_protocol::error::{AddSeedError, PacketError};
 use swim_protocol::wire::{
     Busy, ChallengeResponse, Cookie, Digest, IdQuery, JoinReject, JoinRequired, KnownTargetState,
     Message, Ping, Pull, Sync, SyncReply, TableCoverage, Update, Welcome,
@@ -232,7 +232,7 @@ fn nodes_at_addresses_that_are_not_allowed_are_not_admitted() {
         request.address = 700;
     }
     world.inject(A, B, elsewhere, &[]).unwrap();
-    assert_eq!(world.act(A, |twin, now| twin.join(700, now)), Err(JoinError::Forbidden));
+    assert_eq!(world.act(A, |twin, now| twin.add_seed(700, now)), Err(AddSeedError::Forbidden));
     assert!(!world.act(A, |twin, now| twin.add_lost_peer(700, now)));
     world.run(60_000);
     assert!(world.sent().iter().all(|sent| sent.to < 100));

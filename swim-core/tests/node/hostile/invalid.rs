@@ -335,8 +335,8 @@ fn apply_call(twin: &mut Twin<16, 32>, call: &Call, now: Instant) {
     match call {
         Call::Timeout => twin.handle_timeout(now),
         Call::Unreachable(address) => twin.handle_port_unreachable(*address, now),
-        Call::Join(seed) => drop(twin.join(*seed, now)),
-        Call::CancelJoin(seed) => drop(twin.cancel_join(*seed)),
+        Call::Join(seed) => drop(twin.add_seed(*seed, now)),
+        Call::CancelJoin(seed) => drop(twin.remove_seed(*seed)),
         Call::Leave => twin.leave(now),
         Call::Rejoin => twin.rejoin(now),
         Call::Metadata(metadata) => drop(twin.set_metadata(metadata, now)),

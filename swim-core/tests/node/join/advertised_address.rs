@@ -38,7 +38,7 @@ impl<A: Address> Hosts<A> {
         let mut node =
             Node::new(identity, Config::lan(), Fixed::new(), number as u128, self.now).unwrap();
         for seed in seeds {
-            node.join(*seed, self.now).unwrap();
+            node.add_seed(*seed, self.now).unwrap();
         }
         self.processes.push(Process { socket, node, events: Vec::new() });
         &mut self.processes[number].node

@@ -70,7 +70,7 @@ impl Link {
         self.start(addresses.clone());
         let now = self.now;
         for address in addresses.clone().skip(1) {
-            self.node(address).join(*addresses.start(), now).unwrap();
+            self.node(address).add_seed(*addresses.start(), now).unwrap();
         }
     }
 
@@ -275,10 +275,10 @@ fn an_offer_of_a_silent_address_causes_few_joins_and_discovery_continues() {
 fn a_seed_of_the_application_is_not_cancelled() {
     let mut link = Link::default();
     link.start(1..=1);
-    link.node(1).join(VICTIM, Instant::ZERO).unwrap();
+    link.node(1).add_seed(VICTIM, Instant::ZERO).unwrap();
     link.forge_offer(VICTIM);
     link.run(30);
-    assert!(link.node(1).seeds_mut().remove(VICTIM).is_ok(), "it is still a seed");
+    assert!(link.node(1).remove_seed(VICTIM).is_ok(), "it is still a seed");
 }
 
 #[test]

@@ -131,7 +131,7 @@ fn removing_the_last_seed_does_not_end_the_wait() {
     let mut world = cluster(Config::lan(), &[B, C]);
     world.start(A);
     world.join(A, D);
-    assert!(world.act(A, |twin, _| twin.cancel_join(D)));
+    assert!(world.act(A, |twin, _| twin.remove_seed(D)));
     world.run(60_000);
     assert!(!world.node(A).is_synchronized());
 
@@ -142,6 +142,6 @@ fn removing_the_last_seed_does_not_end_the_wait() {
 
     world.join(A, B);
     world.run(3_000);
-    assert!(world.act(A, |twin, _| twin.cancel_join(B)));
+    assert!(world.act(A, |twin, _| twin.remove_seed(B)));
     assert!(world.node(A).is_synchronized());
 }

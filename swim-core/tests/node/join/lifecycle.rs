@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swim_protocol::AnnouncementOutcome::{Acknowledged, NoPeers, Unacknowledged};
 use swim_protocol::driver::SnapshotRecord;
-use swim_protocol::error::{JoinError, RemoveError};
+use swim_protocol::error::{AddSeedError, RemoveError};
 use swim_protocol::storage::MAX_SEEDS;
 use swim_protocol::wire::{Ack, Introduction, Join, Message, RejectReason};
 use swim_protocol::{Config, Event, Identity, Label, Lifecycle, Status};
@@ -120,7 +120,7 @@ fn a_seed_that_is_leaving_or_has_left_rejects_joins() {
         assert!(world.events(C).contains(&refused));
         assert_eq!(refused.to_string(), format!("the seed at {A} is leaving the cluster"));
         world.run(6_000);
-        assert!(world.act(C, |twin, _| twin.cancel_join(A)));
+        assert!(world.act(C, |twin, _| twin.remove_seed(A)));
         assert_eq!(world.node(A).lifecycle(), Lifecycle::Left);
     }
 }
@@ -129,16 +129,16 @@ fn a_seed_that_is_leaving_or_has_left_rejects_joins() {
 fn seeds_are_limited_and_the_local_address_takes_no_slot() {
     let mut world = world(passive());
     world.start(A);
-    let own = world.act(A, |twin, now| twin.join(A, now));
+    let own = world.act(A, |twin, now| twin.add_seed(A, now));
     assert_eq!(own, Ok(()));
     for seed in 0..MAX_SEEDS as u16 {
         world.join(A, 100 + seed);
     }
-    let many = world.act(A, |twin, now| twin.join(99, now));
-    assert_eq!(many, Err(JoinError::TooManySeeds));
+    let many = world.act(A, |twin, now| twin.add_seed(99, now));
+    assert_eq!(many, Err(AddSeedError::TooManySeeds));
     world.join(A, 100);
-    assert!(world.act(A, |twin, _| twin.cancel_join(100)));
-    assert!(!world.act(A, |twin, _| twin.cancel_join(100)));
+    assert!(world.act(A, |twin, _| twin.remove_seed(100)));
+    assert!(!world.act(A, |twin, _| twin.remove_seed(100)));
     world.join(A, 99);
 }
 
@@ -146,10 +146,10 @@ fn seeds_are_limited_and_the_local_address_takes_no_slot() {
 fn a_leaving_node_cannot_join() {
     let mut world = cluster(quiet(), &[A, B]);
     world.act(A, |twin, now| twin.leave(now));
-    let early = world.act(A, |twin, now| twin.join(B, now));
+    let early = world.act(A, |twin, now| twin.add_seed(B, now));
     world.run(6_000);
-    let late = world.act(A, |twin, now| twin.join(B, now));
-    assert_eq!((early, late), (Err(JoinError::NotAlive), Err(JoinError::NotAlive)));
+    let late = world.act(A, |twin, now| twin.add_seed(B, now));
+    assert_eq!((early, late), (Err(AddSeedError::NotAlive), Err(AddSeedError::NotAlive)));
     world.act(A, |twin, now| twin.rejoin(now));
     world.join(A, B);
 }
@@ -161,7 +161,7 @@ fn a_cancelled_join_stops_and_ignores_a_late_response() {
     world.start(B);
     world.join(B, A);
     let asked = world.next(|sent| sent.to == A);
-    assert!(world.act(B, |twin, _| twin.cancel_join(A)));
+    assert!(world.act(B, |twin, _| twin.remove_seed(A)));
     world.intercept();
     assert!(matches!(asked.message(), Some(Message::Join(Join { .. }))));
     world.inject_bytes(A, B, &asked.bytes).unwrap();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use swim_protocol::driver::JoinStatus;
-use swim_protocol::error::JoinError;
+use swim_protocol::error::AddSeedError;
 use swim_protocol::limits::MAX_SEED_NAMES;
 use swim_protocol::storage::Fixed;
 use swim_protocol::wire::{Header, JoinReject, Message, Packet, TableCoverage, Welcome};
@@ -190,7 +190,10 @@ fn in_a_full_list_a_name_replaces_one_that_has_admitted_the_node() {
     for number in 1..MAX_SEED_NAMES {
         driver.node.seeds_mut().add_name(&number.to_string(), driver.now).unwrap();
     }
-    assert_eq!(driver.node.seeds_mut().add_name("last", driver.now), Err(JoinError::TooManySeeds));
+    assert_eq!(
+        driver.node.seeds_mut().add_name("last", driver.now),
+        Err(AddSeedError::TooManySeeds)
+    );
     assert_eq!(driver.node.seeds_mut().add_name("1", driver.now), Ok(()));
     driver.admit(request);
     assert_eq!(driver.node.seeds_mut().add_name("last", driver.now), Ok(()));

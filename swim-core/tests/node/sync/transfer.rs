@@ -201,7 +201,7 @@ fn the_table_of_every_seed_that_replies_is_read() {
         world.introduce(seed, &[member]);
     }
     world.start(A);
-    world.act(A, |twin, now| [B, C, D].map(|seed| twin.join(seed, now).unwrap()));
+    world.act(A, |twin, now| [B, C, D].map(|seed| twin.add_seed(seed, now).unwrap()));
     world.run(5_000);
     let mut requests = world.sent();
     requests.retain(|sent| matches!(sent.message(), Some(Message::Pull(_) | Message::Sync(_))));

@@ -94,7 +94,7 @@ async fn main(spawner: Spawner) {
     spawner.spawn(save_epochs(swim, saved_epoch).expect("it runs once"));
     let pin = Input::new(chip.GPIO9, InputConfig::default().with_pull(Pull::Up));
     spawner.spawn(leave_on_press(swim, pin).expect("it runs once"));
-    swim.join(SEED).expect("a valid seed");
+    swim.add_seed(SEED).expect("a valid seed");
     print_events(swim).await
 }
 
@@ -168,7 +168,7 @@ async fn save_epochs(
 #[embassy_executor::task]
 async fn leave_on_press(swim: Swim<'static, 32, 32>, pin: Input<'static>) {
     button::wait_for_press(|| pin.is_low()).await;
-    swim.leave().await;
+    let _ = swim.leave().await;
 }
 
 #[panic_handler]

@@ -95,7 +95,7 @@ async fn main(spawner: Spawner) {
     spawner.spawn(run_swim_node(runner).expect("it runs once"));
     spawner.spawn(save_epochs(swim, saved_epoch).expect("it runs once"));
     spawner.spawn(leave_on_press(swim, chip.BOOTSEL).expect("it runs once"));
-    swim.join(SEED).expect("a valid seed");
+    swim.add_seed(SEED).expect("a valid seed");
 
     let mut events = swim.events().expect("the first subscriber");
     loop {
@@ -154,7 +154,7 @@ async fn save_epochs(swim: Swim<'static, 32, 32>, mut saved: SavedEpoch<Storage>
 #[embassy_executor::task]
 async fn leave_on_press(swim: Swim<'static, 32, 32>, mut pin: Peri<'static, BOOTSEL>) {
     button::wait_for_press(|| is_bootsel_pressed(pin.reborrow())).await;
-    swim.leave().await;
+    let _ = swim.leave().await;
 }
 
 #[panic_handler]

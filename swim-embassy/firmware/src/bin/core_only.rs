@@ -69,8 +69,8 @@ fn call_poll_methods(node: &mut SmallNode) {
 
 fn call_command_methods(node: &mut SmallNode) {
     match black_box(0) {
-        0 => drop(black_box(node.join(opaque_address(), now()))),
-        1 => drop(black_box(node.seeds_mut().remove(opaque_address()))),
+        0 => drop(black_box(node.add_seed(opaque_address(), now()))),
+        1 => drop(black_box(node.remove_seed(opaque_address()))),
         2 => node.leave(now()),
         3 => node.rejoin(now()),
         4 => drop(black_box(node.set_metadata(black_box(&[]), now()))),

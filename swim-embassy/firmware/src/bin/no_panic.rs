@@ -35,7 +35,8 @@ fn main() -> ! {
             poll_transmit(now, buffer)
             poll_event()
             poll_timeout()
-            join(seed, now)
+            add_seed(seed, now)
+            remove_seed(seed)
             leave(now)
             rejoin(now)
             remove(id, now)
@@ -60,7 +61,6 @@ fn main() -> ! {
         }
         let seeds = &mut node.seeds_mut();
         call! { seeds:
-            remove(seed)
             set_expected(are_expected)
             add_lost_peer(id, address, now)
         }

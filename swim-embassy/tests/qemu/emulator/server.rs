@@ -38,9 +38,7 @@ impl Server {
     ) -> Self {
         let heard = Arc::default();
         runtime.spawn(listen(swim.events(), Arc::clone(&heard)));
-        runtime
-            .block_on(swim.join_in_background(seeds.iter().map(|seed| seed.to_string())))
-            .unwrap();
+        runtime.block_on(swim.add_seeds(seeds.iter().map(|seed| seed.to_string()))).unwrap();
         Self { name: name.to_owned(), address, swim, heard }
     }
 

@@ -45,7 +45,7 @@ async fn a_member_that_is_not_on_the_list_is_not_admitted() {
     let peer = Peer::start(allowing("peer", &["127.0.0.1/32"])).await;
     let bind = "127.0.0.2:0";
     let unknown_node = Peer::start(builder("unknown").bind(bind)).await;
-    unknown_node.swim.join_in_background([peer.addr()]).await.unwrap();
+    unknown_node.swim.add_seeds([peer.addr()]).await.unwrap();
     eventually("denied", || peer.swim.diagnostics().socket_stats().datagrams_denied > 0).await;
     assert_eq!(peer.swim.members().len(), 1);
 }
@@ -94,7 +94,7 @@ async fn a_member_the_others_may_not_reach_is_not_started() {
 async fn an_empty_list_makes_a_member_that_stays_alone() {
     let alone = Peer::start(allowing("alone", &[])).await;
     let friend = Peer::named("friend").await;
-    friend.swim.join_in_background([alone.addr()]).await.unwrap();
+    friend.swim.add_seeds([alone.addr()]).await.unwrap();
     eventually("denied", || alone.swim.diagnostics().socket_stats().datagrams_denied > 1).await;
     let outcome = join(&alone.swim, [friend.addr()]).await;
     assert_eq!(outcome[0].1, Err(JoinFailure::NotSent(SendError::NotAllowed)));

@@ -72,7 +72,7 @@ async fn a_running_member_can_be_given_another_address_to_advertise() {
         peer.join(&first).await;
     }
     let address = SocketAddr::from(([127, 0, 0, 3], moved.addr().port()));
-    moved.swim.advertise(address).await.expect("it runs");
+    moved.swim.set_address(address).await.expect("it runs");
     assert_eq!(moved.addr(), address);
     let known = |peer: &Peer| peer.swim.member(moved.id()).and_then(|member| member.address);
     eventually("the others know the new address", || {

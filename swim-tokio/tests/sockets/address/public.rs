@@ -114,7 +114,7 @@ async fn the_restriction_follows_the_encryption_mode() {
     let peer = Peer::named("a").await;
     for mode in [EncryptionMode::Send, EncryptionMode::Require, EncryptionMode::Accept] {
         peer.swim.set_keys(keys(), mode).await.unwrap();
-        let is_allowed = peer.swim.join_in_background([PUBLIC]).await.unwrap().is_empty();
+        let is_allowed = peer.swim.add_seeds([PUBLIC]).await.unwrap().is_empty();
         assert_eq!(is_allowed, mode == EncryptionMode::Require, "{mode:?}");
     }
 }

@@ -59,7 +59,7 @@ async fn port_zero_and_a_wildcard_stand_for_the_bound_address_at_run_time_too() 
     let b = network.builder("b").join("a").start().await.unwrap();
     let bound = network.address("b");
     for ip in [bound.ip(), [0, 0, 0, 0].into()] {
-        b.advertise((ip, 0).into()).await.unwrap();
+        b.set_address((ip, 0).into()).await.unwrap();
         assert_eq!(b.advertised_addr(), bound);
         sleep(MINUTE).await;
         assert_eq!(a.live_count(), 2);
@@ -72,7 +72,7 @@ async fn a_wildcard_makes_the_address_automatic_again() {
     let _a = network.builder("a").start().await.unwrap();
     let builder = network.builder("b").bind(unreachable()).advertise(unreachable());
     let b = builder.join("a").start().await.unwrap();
-    b.advertise(([0, 0, 0, 0], 0).into()).await.unwrap();
+    b.set_address(([0, 0, 0, 0], 0).into()).await.unwrap();
     timeout(MINUTE, b.wait_synchronized()).await.unwrap().unwrap();
 }
 
@@ -83,7 +83,7 @@ async fn an_unusable_address_is_rejected_at_the_start_and_at_run_time() {
     for text in ["224.0.0.1:7", "255.255.255.255:7", "[ff02::1]:7"] {
         let address = text.parse().unwrap();
         assert!(network.builder("b").advertise(address).start().await.is_err(), "{text}");
-        assert!(a.advertise(address).await.is_err(), "{text}");
+        assert!(a.set_address(address).await.is_err(), "{text}");
     }
     assert_eq!(a.advertised_addr(), network.address("a"));
 }

@@ -33,7 +33,7 @@ async fn send_join(id: u64, to: SocketAddr) -> UdpSocket {
     socket.set_broadcast(true).unwrap();
     let identity = Identity::new(NodeId::new(id), socket.local_addr().unwrap());
     let mut node = Node::new(identity, fast(), Growable::new(8, 0), 1, Instant::ZERO).unwrap();
-    node.join(to, Instant::ZERO).unwrap();
+    node.add_seed(to, Instant::ZERO).unwrap();
     node.handle_timeout(Instant::ZERO);
     let mut packet = [0; 1_400];
     let join = node.poll_transmit(Instant::ZERO, &mut packet).expect("a join");
@@ -66,7 +66,7 @@ async fn discover(members: impl IntoIterator<Item = Builder>, seed: SocketAddr) 
     let mut peers = Vec::new();
     for builder in members {
         let peer = Peer::start(builder).await;
-        assert_eq!(peer.swim.join_in_background([seed]).await.unwrap(), []);
+        assert_eq!(peer.swim.add_seeds([seed]).await.unwrap(), []);
         peers.push(peer);
     }
     let is_done = |peer: &Peer| {
@@ -120,7 +120,7 @@ async fn a_member_on_all_addresses_receives_discovery_on_its_own_socket() {
     socket.send_to(&request(), seed).await.unwrap();
     eventually("a member without discovery ignores it", || ignored() == 1).await;
 
-    assert_eq!(peer.swim.join_in_background([seed]).await.unwrap(), []);
+    assert_eq!(peer.swim.add_seeds([seed]).await.unwrap(), []);
     socket.send_to(&request(), seed).await.unwrap();
     socket.send_to(&request(), (Ipv4Addr::LOCALHOST, port)).await.unwrap();
     eventually("the unicast is ignored", || ignored() >= 2).await;
@@ -130,7 +130,7 @@ async fn a_member_on_all_addresses_receives_discovery_on_its_own_socket() {
     // No other socket can listen there now.
     let other = Peer::named("b").await;
     let in_use = JoinFailure::Invalid(SeedError::Discovery(DiscoveryError::PortInUse(port)));
-    assert_eq!(other.swim.join_in_background([seed]).await.unwrap(), [(seed.into(), in_use)]);
+    assert_eq!(other.swim.add_seeds([seed]).await.unwrap(), [(seed.into(), in_use)]);
 }
 
 #[tokio::test]
@@ -139,7 +139,7 @@ async fn the_first_member_waits_and_the_second_finds_it() {
     let first = Peer::named("a").await;
     assert_eq!(join(&first.swim, [seed]).await, [(seed.into(), Err(JoinFailure::NoResponse))]);
     let second = Peer::named("b").await;
-    assert_eq!(second.swim.join_in_background([seed]).await.unwrap(), []);
+    assert_eq!(second.swim.add_seeds([seed]).await.unwrap(), []);
     eventually("it is found", || second.swim.seeds()[0].admitted_by == Some(first.id())).await;
 
     completes("a leave", first.swim.leave()).await.unwrap();
@@ -151,8 +151,8 @@ async fn a_member_has_one_broadcast_seed() {
     let peer = Peer::named("a").await;
     let [seed, other] = [free_seed(), free_seed()];
     let running = JoinFailure::Invalid(SeedError::Discovery(DiscoveryError::AlreadyRunning(seed)));
-    assert_eq!(peer.swim.join_in_background([seed]).await.unwrap(), []);
-    assert_eq!(peer.swim.join_in_background([other]).await.unwrap(), [(other.into(), running)]);
+    assert_eq!(peer.swim.add_seeds([seed]).await.unwrap(), []);
+    assert_eq!(peer.swim.add_seeds([other]).await.unwrap(), [(other.into(), running)]);
 }
 
 #[tokio::test]

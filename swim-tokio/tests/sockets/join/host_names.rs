@@ -125,7 +125,7 @@ async fn many_addresses_are_all_contacted_eventually() {
     }
     zone.set("db", &addresses);
     let joiner = Peer::start(using(&zone, "joiner")).await;
-    assert_eq!(joiner.swim.join_in_background(["db:7946"]).await.unwrap(), []);
+    assert_eq!(joiner.swim.add_seeds(["db:7946"]).await.unwrap(), []);
     eventually("joined", || joiner.sees(seed.id(), Status::Alive)).await;
 }
 
@@ -253,7 +253,7 @@ async fn a_member_with_peers_looks_for_a_successor_of_its_seed() {
 async fn a_malformed_seed_is_reported_at_once() {
     let peer = Peer::named("alone").await;
     let malformed = JoinFailure::Invalid(SeedError::Port);
-    let not_asked = peer.swim.join_in_background(["db:http", "127.0.0.1:9"]).await.unwrap();
+    let not_asked = peer.swim.add_seeds(["db:http", "127.0.0.1:9"]).await.unwrap();
     assert_eq!(not_asked, [("db:http".into(), malformed)]);
     let seeds: Vec<Seed> = peer.swim.seeds().into_iter().map(|status| status.seed).collect();
     assert_eq!(seeds, ["127.0.0.1:9".into()]);
@@ -264,10 +264,10 @@ async fn a_malformed_seed_is_reported_at_once() {
 async fn a_member_that_left_joins_again_when_it_is_back() {
     let zone = Zone::default();
     let joiner = Peer::start(using(&zone, "joiner")).await;
-    assert_eq!(joiner.swim.join_in_background(["db:7946"]).await.unwrap(), []);
+    assert_eq!(joiner.swim.add_seeds(["db:7946"]).await.unwrap(), []);
     completes("leave", joiner.swim.leave()).await.expect("it runs");
     let not_alive = Err(CallError::Rejected(NotAlive));
-    assert_eq!(joiner.swim.join_in_background(["10.0.0.1:1"]).await, not_alive);
+    assert_eq!(joiner.swim.add_seeds(["10.0.0.1:1"]).await, not_alive);
     let lookups = joiner.swim.diagnostics().socket_stats().lookups;
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(

@@ -38,7 +38,7 @@ async fn an_unresponsive_seed_is_reported_once_until_it_responds() {
     let address = free_address();
     let joiner = Peer::named("joiner").await;
     let mut events = joiner.swim.events();
-    assert_eq!(joiner.swim.join_in_background([address]).await.unwrap(), []);
+    assert_eq!(joiner.swim.add_seeds([address]).await.unwrap(), []);
     let silence = Update::SeedUnresponsive { seed: address.into() };
     assert_eq!(completes("silence", events.next()).await, Some(silence));
     let next = time::timeout(Duration::from_secs(3), events.next()).await;
@@ -65,7 +65,7 @@ async fn the_local_address_is_not_a_valid_seed() {
     let peer = Peer::named("alone").await;
     let admissions = join(&peer.swim, [peer.addr()]).await;
     assert_eq!(admissions, [(peer.addr().into(), Err(JoinFailure::LocalAddress))]);
-    let not_asked = peer.swim.join_in_background(&[peer.addr()]).await.unwrap();
+    let not_asked = peer.swim.add_seeds(&[peer.addr()]).await.unwrap();
     assert_eq!(not_asked, [(peer.addr().into(), JoinFailure::LocalAddress)]);
 }
 
@@ -89,7 +89,7 @@ async fn a_background_join_needs_no_waiting_call() {
     let address = free_address();
     let silent = UdpSocket::bind(address).await.expect("loopback");
     let joiner = Peer::named("joiner").await;
-    assert_eq!(joiner.swim.join_in_background(&[address]).await.unwrap(), []);
+    assert_eq!(joiner.swim.add_seeds(&[address]).await.unwrap(), []);
     drop(silent);
     let late = Peer::start(builder("late").bind(address)).await;
     eventually("joined", || joiner.sees(late.id(), Status::Alive)).await;
@@ -100,5 +100,5 @@ async fn a_member_that_has_shut_down_cannot_join() {
     let peer = Peer::named("alone").await;
     let seed = || Seed::from("127.0.0.1:9");
     peer.swim.shutdown().await;
-    assert_eq!(peer.swim.join_in_background([seed()]).await, Err(CallError::Closed));
+    assert_eq!(peer.swim.add_seeds([seed()]).await, Err(CallError::Closed));
 }

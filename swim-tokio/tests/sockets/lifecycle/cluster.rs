@@ -94,7 +94,7 @@ async fn a_restart_is_reported_although_no_member_noticed_the_exit() {
     let address = second.swim.local_addr();
     second.swim.shutdown().await;
     let restarted = Peer::start(builder("second").bind(address)).await;
-    restarted.swim.join_in_background(&[first.addr()]).await.unwrap();
+    restarted.swim.add_seeds(&[first.addr()]).await.unwrap();
     let member = event(&mut events, Event::MemberRestarted(restarted.id())).await;
     assert_eq!(member.expect("about a member").status, Status::Alive);
 }
@@ -117,7 +117,7 @@ async fn a_member_that_left_can_rejoin() {
     completes("leave", peers[1].swim.leave()).await.expect("it runs");
     eventually("it has left", || peers[0].sees(peers[1].id(), Status::Left)).await;
     peers[1].swim.rejoin().await.expect("it runs still");
-    peers[1].swim.join_in_background(&[peers[0].addr()]).await.unwrap();
+    peers[1].swim.add_seeds(&[peers[0].addr()]).await.unwrap();
     eventually("it is back", || peers[0].sees(peers[1].id(), Status::Alive)).await;
     completes("leave again", peers[1].swim.leave()).await.expect("it runs");
 }

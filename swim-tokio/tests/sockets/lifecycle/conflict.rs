@@ -21,7 +21,7 @@ async fn start_conflict() -> ConflictingMembers {
     let (common, one, other) = (Peer::named("common").await, twin().await, twin().await);
     let (mut events_of_one, mut events_of_other) = (one.swim.events(), other.swim.events());
     one.join(&common).await;
-    other.swim.join_in_background(&[common.addr()]).await.unwrap();
+    other.swim.add_seeds(&[common.addr()]).await.unwrap();
     let decided = async {
         tokio::select! {
             () = loses(&mut events_of_one) => true,

@@ -57,7 +57,7 @@ async fn datagrams_to_closed_ports_do_not_stop_the_member() {
     let gone = UdpSocket::bind("127.0.0.1:0").await.expect("loopback");
     let address = gone.local_addr().expect("bound");
     drop(gone);
-    peer.swim.join_in_background(&[address]).await.unwrap();
+    peer.swim.add_seeds(&[address]).await.unwrap();
     let friend = Peer::named("friend").await;
     friend.join(&peer).await;
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swim_tokio::AnnouncementOutcome::Acknowledged;
 use swim_tokio::error::LeaveError;
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Status, Swim};
@@ -25,7 +26,7 @@ async fn start(count: usize) -> (TestNetwork, Vec<Swim>) {
 async fn a_leave_succeeds_only_if_the_cluster_has_learned_of_it() {
     let unacknowledged = Err(LeaveError::Unacknowledged);
     for (outage, result, status) in
-        [(SECOND / 2, Ok(()), Status::Left), (6 * SECOND, unacknowledged, Status::Dead)]
+        [(SECOND / 2, Ok(Acknowledged), Status::Left), (6 * SECOND, unacknowledged, Status::Dead)]
     {
         let (network, members) = start(4).await;
         network.partition(["n3"]);
@@ -50,7 +51,7 @@ async fn a_cluster_that_shuts_down_together_does_not_wait_for_the_timeout() {
             leaves.spawn(async move {
                 sleep(Duration::from_millis(number * gap_ms)).await;
                 let result = timeout(3 * SECOND, member.leave()).await;
-                assert_eq!(result, Ok(Ok(())), "{count} members, {gap_ms} ms apart");
+                assert!(matches!(result, Ok(Ok(_))), "{count}, {gap_ms} ms apart: {result:?}");
                 member.shutdown().await;
             });
         }
@@ -100,7 +101,7 @@ async fn a_leave_that_a_rejoin_cancels_fails_whatever_becomes_of_the_next_one() 
     let mut first = Box::pin(swim.leave());
     timeout(Duration::from_millis(1), &mut first).await.unwrap_err();
     swim.rejoin().await.unwrap();
-    assert_eq!(swim.leave().await, Ok(()));
+    assert_eq!(swim.leave().await, Ok(Acknowledged));
     assert_eq!(first.await, Err(LeaveError::Canceled));
     assert_eq!(swim.live_count(), 3, "the local member still counts");
 }

@@ -66,7 +66,7 @@ async fn a_member_that_takes_its_id_back_works_again() {
     assert_eq!((old.lifecycle(), old.id_holder(), watch.len()), (Lifecycle::Alive, None, 4));
     assert_eq!(join(&old, ["a"]).await[0].1, Ok(a.id()));
     assert_eq!(a.member(old.id()).unwrap().address, Some(old.local_addr()));
-    assert_eq!(old.leave().await, Ok(()));
+    old.leave().await.unwrap();
     assert_eq!(old.lifecycle(), Lifecycle::Left);
 }
 

@@ -69,7 +69,7 @@ async fn the_view_holds_at_least_what_an_event_has_reported() {
     let first = Peer::named("first").await;
     let mut events = first.swim.events();
     let second = Peer::named("second").await;
-    second.swim.join_in_background(&[first.addr()]).await.unwrap();
+    second.swim.add_seeds(&[first.addr()]).await.unwrap();
     let member = event(&mut events, Event::MemberJoined(second.id())).await;
     assert_eq!(member.expect("about a member").address, Some(second.addr()));
     assert!(first.swim.member(second.id()).is_some());
@@ -112,7 +112,7 @@ async fn a_seed_name_that_does_not_resolve_is_reported_once() {
     let resolver = Resolver::new(|_, _| ready(Err(io::Error::other("no such host"))));
     let swim = TestNetwork::new(1).builder("a").resolver(resolver).start().await.unwrap();
     let mut events = swim.events();
-    swim.join_in_background(["typo"]).await.unwrap();
+    swim.add_seeds(["typo"]).await.unwrap();
     let update = completes("the report", events.next()).await.unwrap();
     assert_eq!(update.to_string(), "seed typo is unreachable: cannot resolve: no such host");
     assert!(timeout(600 * SECOND, events.next()).await.is_err());
@@ -122,7 +122,7 @@ async fn a_seed_name_that_does_not_resolve_is_reported_once() {
 async fn a_seed_that_the_socket_cannot_send_to_is_reported() {
     let peer = Peer::named("on-loopback").await;
     let mut events = peer.swim.events();
-    peer.swim.join_in_background(["10.0.0.1:7946"]).await.unwrap();
+    peer.swim.add_seeds(["10.0.0.1:7946"]).await.unwrap();
     let update = completes("the report", events.next()).await.unwrap();
     assert!(matches!(update, Update::SeedUnreachable { .. }), "{update}");
 }

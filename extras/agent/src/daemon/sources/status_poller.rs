@@ -40,7 +40,7 @@ impl StatusPoller {
             tracing::info!("joining {seed}");
         }
         // This fails only if the agent is already leaving or has stopped, and needs no seeds then.
-        let skipped = swim.join_in_background(seeds).await.unwrap_or_default();
+        let skipped = swim.add_seeds(seeds).await.unwrap_or_default();
         let pending =
             skipped.into_iter().filter_map(|(seed, why)| seed_failure_event(&seed, &why)).collect();
         let (polls, seed_errors) = (new_poll_interval(), BTreeMap::new());

@@ -754,7 +754,12 @@ impl Model {
             );
             assert_eq!(row.incarnation, member.incarnation, "Merge: the incarnation of {id}");
             assert_eq!(
-                row.address.map(|address| (row.level, row.capabilities, address, row.metadata)),
+                row.address.map(|address| (
+                    row.level,
+                    row.capabilities.bits(),
+                    address,
+                    row.metadata
+                )),
                 member.info.as_ref().map(|it| (
                     it.level,
                     it.capabilities,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use swim_protocol::driver::ICMP_CAPABILITY;
+use swim_protocol::Capabilities;
 use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::error::PacketError;
 use swim_protocol::wire::{Header, Message, Nack, NackReason, Ping, PingRequest};
@@ -210,7 +210,7 @@ impl Model {
         let probe = &mut self.probes[index];
         probe.step_at = Some(now + waits.max().unwrap_or(self.timers.member_ack_timeout(member)));
         for id in relays {
-            let reads_icmp = self.members[&id].has_capability(ICMP_CAPABILITY);
+            let reads_icmp = self.members[&id].has_capability(Capabilities::ICMP.bits());
             probe.relays.push(Relay { id, reads_icmp, response: None });
         }
         if member.is_at(self.address) {

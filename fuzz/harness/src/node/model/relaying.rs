@@ -1,6 +1,6 @@
 //! The rule **Nacks**: what the node does as a relay.
 
-use swim_protocol::driver::ICMP_CAPABILITY;
+use swim_protocol::Capabilities;
 use swim_protocol::wire::{Ack, Message, Nack, NackReason, Packet, Ping, PingRequest};
 use swim_protocol::{NodeId, Status};
 
@@ -98,7 +98,7 @@ impl Model {
             requester_lacks_icmp: self
                 .members
                 .get(&sender)
-                .is_some_and(|it| !it.has_capability(ICMP_CAPABILITY)),
+                .is_some_and(|it| !it.has_capability(Capabilities::ICMP.bits())),
             sent_at,
             request,
             second_ping_at: Some(self.now + (ack_timeout - rtt.unwrap_or(0)).max(0) / 2),

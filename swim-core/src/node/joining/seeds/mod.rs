@@ -56,16 +56,17 @@ pub struct Seeds<'n, A: Address, S: Storage> {
     pub(in crate::node) node: &'n Node<A, S>,
 }
 
-/// Changes how a node finds its cluster, beyond [`Node::join`]. Returned by [`Node::seeds_mut`].
+/// Changes how a node finds its cluster, beyond [`Node::add_seed`]. Returned by
+/// [`Node::seeds_mut`].
 ///
 /// ```
 /// # use swim_protocol::{Config, Identity, Instant, Node, NodeId, storage::Fixed};
 /// # let (identity, now) = (Identity::new(NodeId::new(1), 1_u16), Instant::ZERO);
 /// # let mut node = Node::new(identity, Config::lan(), Fixed::<8, 0>::new(), 41, now)?;
-/// node.join(2, now)?;
-/// // The seed has moved.
-/// node.seeds_mut().remove(2)?;
-/// node.join(3, now)?;
+/// node.add_seed(2, now)?;
+/// // Later, if the seed has not responded:
+/// node.seeds_mut().start_alone();
+/// assert!(node.is_synchronized());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug)]
@@ -199,28 +200,32 @@ impl<'n, A: Address, S: Storage> Seeds<'n, A, S> {
     }
 }
 
-/// # Addresses
-impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
-    /// Removes a seed that was passed to [`Node::join`], and stops sending join requests to it.
+/// # Removing seeds
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Removes a seed that was passed to [`add_seed`](Self::add_seed), and stops sending join
+    /// requests to it.
     ///
-    /// This never makes the node [synchronized](Node::is_synchronized), even if the seed was the
-    /// last one. Add another seed, or call [`start_alone`](Self::start_alone).
+    /// This never makes the node [synchronized](Self::is_synchronized), even if the seed was the
+    /// last one. Add another seed, or call [`start_alone`](SeedsMut::start_alone).
     ///
     /// # Errors
     ///
     /// Returns [`UnknownSeed`] if the address is not a seed.
-    pub fn remove(&mut self, seed: A) -> Result<(), UnknownSeed> {
-        if self.node.is_own_address(seed) && self.node.seeds.includes_self {
-            self.node.seeds.includes_self = false;
+    pub fn remove_seed(&mut self, seed: A) -> Result<(), UnknownSeed> {
+        if self.is_own_address(seed) && self.seeds.includes_self {
+            self.seeds.includes_self = false;
             return Ok(());
         }
-        if !self.node.seeds.find_by_address(seed).ok_or(UnknownSeed)?.is_local {
-            self.prepare_removal();
+        if !self.seeds.find_by_address(seed).ok_or(UnknownSeed)?.is_local {
+            self.seeds_mut().prepare_removal();
         }
-        self.node.seeds.remove_address(seed);
+        self.seeds.remove_address(seed);
         Ok(())
     }
+}
 
+/// # Waiting for seeds
+impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     /// Tells the node whether it will get seeds later, for example from discovery. Until then, it
     /// does not count as [synchronized](Node::is_synchronized).
     pub fn set_expected(&mut self, are_expected: bool) {

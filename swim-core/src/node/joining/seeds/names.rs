@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use crate::address::Address;
-use crate::error::{JoinError, UnknownSeed};
+use crate::error::{AddSeedError, UnknownSeed};
 use crate::member::NodeId;
 use crate::node::Lifecycle;
 use crate::node::joining::seeds::{
@@ -120,9 +120,9 @@ impl<A: Address, S: Storage> Seeds<'_, A, S> {
 
 /// # Host names
 impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
-    /// Like [`join`](crate::Node::join), but for a name whose addresses may change, such as a host
-    /// name. The node does not interpret `name`. It decides when to resolve it and which addresses
-    /// to contact, and the driver does the lookups:
+    /// Like [`add_seed`](crate::Node::add_seed), but for a name whose addresses may change, such as
+    /// a host name. The node does not interpret `name`. It decides when to resolve it and which
+    /// addresses to contact, and the driver does the lookups:
     ///
     /// ```
     /// use std::net::{SocketAddr, ToSocketAddrs};
@@ -146,19 +146,19 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     ///
     /// # Errors
     ///
-    /// Returns a [`JoinError`] if the node is not alive, or if it already has
+    /// Returns a [`AddSeedError`] if the node is not alive, or if it already has
     /// [`MAX_SEED_NAMES`](crate::limits::MAX_SEED_NAMES) names and can replace none of them. The
     /// node is unchanged. It replaces the newest name that has admitted it or does not respond.
-    pub fn add_name(&mut self, name: &str, now: Instant) -> Result<(), JoinError> {
+    pub fn add_name(&mut self, name: &str, now: Instant) -> Result<(), AddSeedError> {
         let now = self.node.advance_clock(now);
         if !self.node.is_alive() {
-            return Err(JoinError::NotAlive);
+            return Err(AddSeedError::NotAlive);
         }
         let is_added = self.node.seeds.add_name(name, &mut self.node.rng, now);
-        is_added.then_some(()).ok_or(JoinError::TooManySeeds)
+        is_added.then_some(()).ok_or(AddSeedError::TooManySeeds)
     }
 
-    /// Stops resolving and contacting a name. See [`remove`](Self::remove).
+    /// Stops resolving and contacting a name. See [`remove_seed`](crate::Node::remove_seed).
     ///
     /// # Errors
     ///

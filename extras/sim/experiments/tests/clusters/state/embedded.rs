@@ -38,7 +38,7 @@ impl NodePair {
         let run = (node.id(), node.local().generation);
         let server = (node, State::new(Limits::default(), run, 3, now));
         let mut node = Node::new(identity(DEVICE), Config::lan(), Fixed::new(), 2, now).unwrap();
-        node.join(SERVER, now).unwrap();
+        node.add_seed(SERVER, now).unwrap();
         let run = (node.id(), node.local().generation);
         let settings = MessagesConfig::embedded().with_layer(LayerKind::State);
         let device = (node, Messages::new(settings, FixedMemory, run, 4, now));
