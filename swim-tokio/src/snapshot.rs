@@ -83,9 +83,10 @@ impl Snapshot {
 
     /// Returns the ID and address of each member that had left before this one.
     ///
-    /// A restored member contacts them within 2 s, unless a peer shows that the cluster has kept
-    /// running. It does not wait for them: without seeds and other peers, it is synchronized after
-    /// a second, so that a deployment can start its members one by one.
+    /// A restored member starts to ping them within 2 s, unless a peer shows that the cluster has
+    /// kept running. Without seeds and other peers, it is synchronized once it has tried up to 16
+    /// of them, so that a deployment can start its members one by one. That takes a second for a
+    /// few members, and up to 20 s for many.
     pub fn departed(&self) -> impl Iterator<Item = (NodeId, SocketAddr)> {
         self.departed.iter().map(|peer| (peer.id, peer.address))
     }

@@ -58,7 +58,7 @@ pub(crate) type MemberFilter = Arc<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
 ///   use it from every handler.
 /// - [`changed`](Self::changed) waits, and returns the members that were added, changed and removed
 ///   since the previous call. The first call on each clone reports all members as added. A slow
-///   reader misses nothing, because changes are merged.
+///   reader gets the net change, without the states in between.
 ///
 /// A member is reported as changed when it restarts, or when its status, address or metadata
 /// changes. The RTT and incarnation in the list are only refreshed with such a change. Changes that

@@ -112,7 +112,8 @@ int swim_node_start_sized(swim_node *node, size_t size, const struct swim_node_s
 /* Starts joining a cluster through `seed`, which can be any member, and retries until the seed
  * responds. The first member of a cluster needs no seed. */
 int swim_node_join(swim_node *node, const struct swim_node_address *seed, uint64_t now);
-/* Stops contacting `seed`, if it is a seed. A node keeps its seeds until they are cancelled. */
+/* Stops contacting `seed`, if it is a seed. A node keeps its seeds until they are canceled.
+ * Canceling them does not make the node synchronized. */
 int swim_node_cancel_join(swim_node *node, const struct swim_node_address *seed);
 /* Starts leaving the cluster gracefully. Keep driving the node until it emits the event
  * SWIM_NODE_LEFT_CLUSTER, whose `cause` says whether a member has acknowledged the leave. */

@@ -216,6 +216,15 @@ impl State {
         self.messages.poll_transmit(cx, buffer)
     }
 
+    /// Handles a membership event, to pass on the last entries of a member that has left.
+    pub fn handle_event<A: Address, S: Storage>(
+        &mut self,
+        cx: &mut Context<'_, A, S>,
+        event: &swim_protocol::Event<A>,
+    ) {
+        self.messages.handle_event(cx, event);
+    }
+
     /// Publishes the last changes ahead of a leave. See [`Layer::flush`], and
     /// [`linger`](crate::ReplicaConfig::linger) for the time limit.
     pub fn flush<A: Address, S: Storage>(

@@ -140,7 +140,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// # Errors
     ///
-    /// Returns a [`AddSeedError`] if the node is not alive, the seed is not allowed, or there are
+    /// Returns an [`AddSeedError`] if the node is not alive, the seed is not allowed, or there are
     /// already [`MAX_SEEDS`](crate::storage::MAX_SEEDS) seeds. The node is unchanged.
     #[doc(alias = "join")]
     pub fn add_seed(&mut self, seed: A, now: Instant) -> Result<(), AddSeedError> {

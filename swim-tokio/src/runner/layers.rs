@@ -66,10 +66,11 @@ impl ExtensionContext<'_> {
         self.seeds.iter()
     }
 
-    /// Returns `true` if the application has [removed](crate::Swim::remove_seed) more seeds than it
-    /// has added since. A cluster may exist behind them, so a layer must not bootstrap one.
+    /// Returns `true` if the application has [removed](crate::Swim::remove_seed) a seed, and added
+    /// no new one since. A cluster may exist behind it, so the node still counts it among its
+    /// seeds.
     pub fn has_removed_seeds(&self) -> bool {
-        self.seeds.removed_count() > 0
+        self.seeds.has_removed()
     }
 
     /// Like [`Swim::snapshot`](crate::Swim::snapshot).

@@ -25,6 +25,8 @@ use crate::table::Node;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a restored member stays alone before it reports that.
 const SILENCE_BEFORE_REPORT: Duration = Duration::from_secs(3);
+/// How many departed members are pinged before a member without other peers is ready by itself.
+const MAX_AWAITED_DEPARTED: usize = 16;
 
 /// The members of the previous run that the node has yet to find.
 #[derive(Debug)]
@@ -75,9 +77,22 @@ impl Runner {
         if take_if_due(&mut self.restored.report_at, now) && self.node.is_alone() {
             self.publish_update(Update::SavedPeersUnresponsive);
         }
-        let has_had_seeds = !self.seeds.is_empty() || self.seeds.removed_count() > 0;
-        if take_if_due(&mut self.restored.start_alone_at, now) && !has_had_seeds {
+        if take_if_due(&mut self.restored.start_alone_at, now) {
+            self.stop_waiting_for_departed(now);
+        }
+    }
+
+    fn stop_waiting_for_departed(&mut self, now: Instant) {
+        let has_seeds = !self.seeds.is_empty() || self.seeds.has_removed();
+        if has_seeds || !self.node.is_alone() || self.node.is_synchronized() {
+            return;
+        }
+        // The node pings one at a time. One more ping shows that the last had time to respond.
+        let awaited = self.restored.departed.len().min(MAX_AWAITED_DEPARTED);
+        if self.node.stats().reconnects > awaited as u64 {
             self.node.seeds_mut().start_alone();
+        } else {
+            self.restored.start_alone_at = Some(now + STARTUP_GRACE_PERIOD);
         }
     }
 
@@ -107,10 +122,18 @@ impl RestoredPeers {
         [self.contact_departed_at, self.report_at, self.start_alone_at].into_iter().flatten().min()
     }
 
+    /// Keeps a member that has rejoined from waiting indefinitely for departed members.
+    pub(super) fn handle_rejoin(&mut self, node: &Node, now: Instant) {
+        if !self.departed.is_empty() && self.snapshot(node).peers().next().is_none() {
+            self.start_alone_at = Some(now + STARTUP_GRACE_PERIOD);
+        }
+    }
+
     pub(super) fn handle_member_joined(&mut self, member: &MemberInfo) {
         self.departed.remove(&member.id);
         // A member that has not restarted since it was saved shows that the cluster kept running.
-        if self.generations.remove(&member.id) == Some(member.generation) {
+        let saved_generation = self.generations.remove(&member.id);
+        if saved_generation == Some(member.generation) {
             self.contact_departed_at = None;
         }
     }

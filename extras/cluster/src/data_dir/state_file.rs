@@ -83,6 +83,10 @@ fn move_fields_into_snapshot(state: &mut Value) -> Option<()> {
     state.get("generations").or(state.get("left"))?;
     let mut departed = Vec::new();
     for (id, address) in state["left"].as_object().into_iter().flatten() {
+        // No member has this ID, and a snapshot with it would be rejected as a whole.
+        if id == "0" {
+            continue;
+        }
         let id = NodeId::new(id.parse().ok()?).to_string();
         departed.push(json!({ "id": id, "address": address }));
     }

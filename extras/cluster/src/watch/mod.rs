@@ -35,8 +35,8 @@ const MAX_POLL_DELAY: Duration = Duration::from_millis(500);
 ///   watch in a web server's state and use it from every handler.
 /// - [`changed`](Self::changed) waits, and returns the items that were added, changed and removed
 ///   since the previous call. The first call on each clone reports all items as added. A slow
-///   reader misses nothing, because changes are merged. Use [`batched`](Self::batched) to report
-///   correlated failures as a single change.
+///   reader gets the net change, without the states in between. Use [`batched`](Self::batched) to
+///   report correlated failures as a single change.
 ///
 /// All watches follow the rules of [`swim_tokio::MemberWatch`] for which members are healthy.
 pub struct Watch<T> {

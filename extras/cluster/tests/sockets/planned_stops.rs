@@ -17,9 +17,13 @@ async fn start(network: &TestNetwork, name: &str, seeds: &[&str]) -> Cluster {
 #[tokio::test(start_paused = true)]
 async fn a_leave_delivers_the_last_entry_to_all_members() {
     // The longest value exceeds the rate limit.
-    for (size, len, loss, delay) in
-        [(2, 4, 0.0, 1), (12, 4, 0.2, 1), (4, 50_000, 0.05, 150), (2, 900_000, 0.0, 1)]
-    {
+    for (size, len, loss, delay) in [
+        (2, 4, 0.0, 1),
+        (12, 4, 0.2, 1),
+        (4, 50_000, 0.05, 150),
+        (2, 20_000, 0.0, 260),
+        (2, 900_000, 0.0, 1),
+    ] {
         let network = TestNetwork::new(size);
         let mut members = Vec::new();
         for number in 0..size {
@@ -61,6 +65,45 @@ async fn a_leave_waits_up_to_five_seconds_for_a_change_that_a_partition_holds_ba
         sleep(SECOND * 41 / 10).await;
         assert_ne!(leaver.lifecycle(), Lifecycle::Alive);
         assert_eq!(observer.entries().get(leaver.id(), "offset").is_some(), heals);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_misses_a_leave_briefly_gets_the_last_entry_from_the_others() {
+    // One of these is the leaver's ring successor, to which no other member announces the change.
+    for absent in 0..3 {
+        let network = TestNetwork::new(1);
+        let mut members = Vec::new();
+        for number in 0..4 {
+            members.push(start(&network, &format!("m{number}"), &["m0"]).await);
+        }
+        sleep(5 * SECOND).await;
+        network.partition([format!("m{absent}")]);
+        let leaver = &members[3];
+        leaver.entries().set("offset", "7").await.unwrap();
+        leaver.leave().await.unwrap();
+        leaver.shutdown().await;
+        network.heal();
+        sleep(20 * SECOND).await;
+        assert!(members[absent].entries().get(leaver.id(), "offset").is_some(), "m{absent}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_seed_that_is_a_member_or_was_replaced_does_not_prevent_a_bootstrap() {
+    for is_replaced in [false, true] {
+        let network = TestNetwork::new(1);
+        network.set_records("old", ["x", "y", "z"]);
+        let seeds = if is_replaced { ["old", "old"] } else { ["b", "a"] };
+        let a = start(&network, "a", &seeds[..1]).await;
+        let b = start(&network, "b", &seeds[1..]).await;
+        sleep(SECOND / 20).await;
+        a.remove_seed(seeds[0]).await.unwrap();
+        b.remove_seed(seeds[1]).await.unwrap();
+        if is_replaced {
+            a.join(["b"]).await.unwrap();
+        }
+        timeout(30 * SECOND, a.entries().wait_synchronized()).await.unwrap().unwrap();
     }
 }
 

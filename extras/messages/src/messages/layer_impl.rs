@@ -3,7 +3,7 @@
 
 use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Capabilities, Instant, Transmit};
+use swim_protocol::{AcceptedPacket, Address, Capabilities, Event, Instant, Transmit};
 
 use super::Messages;
 use crate::list::List;
@@ -21,6 +21,18 @@ impl<A: Address, S: Storage, M: Memory> Layer<A, S> for Messages<M> {
     fn handle_packet(&mut self, cx: &mut Context<'_, A, S>, received: &AcceptedPacket<'_>) {
         let now = cx.now();
         self.handle_frames(cx, received, now);
+    }
+
+    fn handle_event(&mut self, cx: &mut Context<'_, A, S>, event: &Event<A>) {
+        // Anti-entropy skips this state from now on, and the leaver's ring successor may not have
+        // received the last change.
+        if let Event::MemberLeft(owner) = *event
+            && self.is_state_layer()
+            && let Some(log) = self.logs.state_log_of(owner)
+        {
+            self.now = cx.now();
+            self.on_log_grown(log, 0, Some(owner));
+        }
     }
 
     fn handle_timeout(&mut self, cx: &mut Context<'_, A, S>) {

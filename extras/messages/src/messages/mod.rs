@@ -69,7 +69,7 @@ pub struct Messages<M: Memory> {
     direct_end: u64,
     /// When the latest broadcast or state record was sent, or last requested by a peer.
     broadcast_active_at: Option<Instant>,
-    /// When it was sent, or `None` once a peer has confirmed its announcement.
+    /// When the latest broadcast or state record was sent, or `None` once a peer has confirmed it.
     broadcast_unconfirmed_since: Option<Instant>,
     lamport: LamportClock,
     time_exchange: TimeExchange,

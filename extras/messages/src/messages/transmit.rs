@@ -110,10 +110,9 @@ impl<M: Memory> Messages<M> {
                 self.write_have(log, first, (flags, request_id), writer)
             }
             UnencodedFrame::Confirm(log) => {
-                // For a broadcast or state log, confirm all bytes that are known to exist, because
-                // this node will fetch them without further announcements. A direct message is
-                // confirmed only when its bytes have arrived.
-                let known = self.fetches.get(log).filter(|_| !log.kind.is_direct());
+                // Usually, confirm all bytes that are known to exist, because this node will fetch
+                // them without further announcements.
+                let known = self.fetches.get(log).filter(|_| !log.needs_receipt::<M>(to));
                 let end =
                     known.map_or(0, |fetch| fetch.announced_end).max(self.logs.end_position(log));
                 self.encode_frame(writer, frame::CONFIRM, &Confirm { log: log.into(), end })

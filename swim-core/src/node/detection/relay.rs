@@ -120,6 +120,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.reply_with_record(target, context);
             return;
         }
+        // A partial view has no row to spare for the tombstone of a leave.
         if row.is_none()
             && let Some(known) = known_state
             && let Some(leave) = self.recent_leaves.find(target, known.incarnation)

@@ -198,11 +198,10 @@ impl<A: Address> Discovery<A> {
 
     /// Stops discovery, and cancels any join that discovery started and that is still in progress.
     /// Like [removing a seed](Node::remove_seed), this does not end the wait for the
-    /// member list.
+    /// member list, provided that seeds are still [expected](crate::driver::SeedsMut::set_expected)
+    /// at the time.
     pub fn stop<S: Storage>(mut self, node: &mut Node<A, S>) {
-        if node.seeds.are_expected {
-            node.seeds_mut().prepare_removal();
-        }
+        node.seeds.has_removed_seed |= node.seeds.are_expected;
         self.remove_offered_seed(node);
     }
 

@@ -59,6 +59,9 @@ async fn the_last_member_to_stop_is_ready_alone_however_often_it_restarts() {
             sleep(wait).await;
             assert!(last.is_synchronized());
         }
+        last.leave().await.unwrap();
+        last.rejoin().await.unwrap();
+        completes("the wait after a rejoin", last.wait_synchronized()).await.unwrap();
         snapshot = stop(last).await;
     }
     let seeded = network.builder("m2").join("m0").restore(snapshot).start().await.unwrap();
@@ -67,13 +70,19 @@ async fn the_last_member_to_stop_is_ready_alone_however_often_it_restarts() {
 
 #[tokio::test(start_paused = true)]
 async fn the_last_member_to_stop_finds_those_that_restarted_before_it_is_ready() {
-    let network = TestNetwork::new(1);
-    let snapshots = stop_cluster(&network, 10 * SECOND).await;
-    restart(&network, 0, &Snapshot::default()).await;
-    sleep(60 * SECOND).await;
-    let last = restart(&network, 2, &snapshots[2]).await;
-    completes("the wait", last.wait_synchronized()).await.unwrap();
-    assert_eq!(last.live_count(), 2);
+    for first in 0..9 {
+        let network = TestNetwork::new(1);
+        let mut snapshot = Snapshot::default();
+        for member in virtual_cluster(&network, 10).await {
+            snapshot = stop(member).await;
+            sleep(5 * SECOND).await;
+        }
+        restart(&network, first, &Snapshot::default()).await;
+        sleep(60 * SECOND).await;
+        let last = restart(&network, 9, &snapshot).await;
+        completes("the wait", last.wait_synchronized()).await.unwrap();
+        assert_eq!(last.live_count(), 2, "m{first}");
+    }
 }
 
 /// By now, its address may belong to another node.

@@ -83,12 +83,12 @@ pub(crate) struct SeedList<A, L: Limits> {
     pub are_expected: bool,
     /// Whether the application has listed the local node's address as a seed.
     pub includes_self: bool,
-    /// Whether the application has removed a seed. The cluster behind it may still exist, so the
-    /// node goes on as if that seed were silent.
-    has_removed_seed: bool,
-    /// The most seeds that the node has [counted](Seeds::count) before a removal.
+    /// Whether the application has removed a seed or stopped discovery, and added no new seed
+    /// since. The cluster behind it may still exist, so the node goes on as if it were silent.
+    pub has_removed_seed: bool,
+    /// Those seeds, which are no longer contacted but still [counted](Seeds::count).
     #[cfg(feature = "alloc")]
-    count_before_removal: usize,
+    removed: Vec<Seed<A>>,
 }
 
 /// The parts of a node that the seed policy depends on.
@@ -216,10 +216,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.seeds.includes_self = false;
             return Ok(());
         }
-        if !self.seeds.find_by_address(seed).ok_or(UnknownSeed)?.is_local {
-            self.seeds_mut().prepare_removal();
-        }
-        self.seeds.remove_address(seed);
+        let removed = self.seeds.remove_address(seed).ok_or(UnknownSeed)?;
+        self.seeds.record_removal(removed);
         Ok(())
     }
 }
@@ -242,16 +240,6 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
             self.node.initial_sync = InitialSync::Alone;
         }
     }
-
-    /// Keeps the removal of a seed from ending the wait for its cluster.
-    pub(super) fn prepare_removal(&mut self) {
-        self.node.seeds.has_removed_seed = true;
-        #[cfg(feature = "alloc")]
-        {
-            let count = self.node.seeds().count();
-            self.node.seeds.count_before_removal = count.joined.saturating_add(count.missing);
-        }
-    }
 }
 
 impl<A: Address, L: Limits> SeedList<A, L> {
@@ -264,22 +252,42 @@ impl<A: Address, L: Limits> SeedList<A, L> {
             includes_self: false,
             has_removed_seed: false,
             #[cfg(feature = "alloc")]
-            count_before_removal: 0,
+            removed: Vec::new(),
         }
     }
 
     /// Adds `address`, or starts over if it is a seed already. In a full list, it replaces a
     /// discovered seed. Returns `false` if there is none.
     pub(crate) fn add_address(&mut self, address: A, seq: u32, now: Instant) -> bool {
-        if !self.remove_address(address) && self.addresses.is_full() {
-            self.addresses.remove_first_matching(|seed| seed.is_discovered);
+        if self.remove_address(address).is_none() {
+            if self.addresses.is_full()
+                && self.addresses.remove_first_matching(|seed| seed.is_discovered).is_none()
+            {
+                return false;
+            }
+            self.forget_removed();
         }
         self.addresses.push(Seed::new(Target::Address(SeedAddress::new(address, seq)), now)).is_ok()
     }
 
-    /// Returns `false` if `address` was not a seed.
-    pub(crate) fn remove_address(&mut self, address: A) -> bool {
-        self.addresses.remove_first_matching(|seed| seed.find_address(address).is_some()).is_some()
+    pub(super) fn remove_address(&mut self, address: A) -> Option<Seed<A>> {
+        self.addresses.remove_first_matching(|seed| seed.find_address(address).is_some())
+    }
+
+    /// Keeps the removal of a seed from ending the wait for its cluster.
+    fn record_removal(&mut self, seed: Seed<A>) {
+        if !seed.is_local {
+            self.has_removed_seed = true;
+            #[cfg(feature = "alloc")]
+            self.removed.push(seed);
+        }
+    }
+
+    /// Lets a new seed take the place of the removed ones, which also bounds their number.
+    fn forget_removed(&mut self) {
+        self.has_removed_seed = false;
+        #[cfg(feature = "alloc")]
+        self.removed.clear();
     }
 
     /// Returns when the next timer of a seed expires, or [`Instant::MAX`] if none is running.

@@ -111,8 +111,8 @@ impl<A: Address, S: Storage> Seeds<'_, A, S> {
     /// ones, unless another seed is a member. [Discovered](crate::driver::Discovery) addresses do
     /// not count.
     ///
-    /// A removed seed counts as missing until a new one takes its place, so that a removal cannot
-    /// turn a minority of the seeds into a majority. To replace a seed, remove it first.
+    /// Removed seeds still count until the next new seed is added, so that a removal cannot
+    /// turn a minority of the seeds into a majority. To replace seeds, remove them first.
     pub fn count(&self) -> SeedCount {
         self.node.seeds.count(&self.node.table)
     }
@@ -146,7 +146,7 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     ///
     /// # Errors
     ///
-    /// Returns a [`AddSeedError`] if the node is not alive, or if it already has
+    /// Returns an [`AddSeedError`] if the node is not alive, or if it already has
     /// [`MAX_SEED_NAMES`](crate::limits::MAX_SEED_NAMES) names and can replace none of them. The
     /// node is unchanged. It replaces the newest name that has admitted it or does not respond.
     pub fn add_name(&mut self, name: &str, now: Instant) -> Result<(), AddSeedError> {
@@ -164,9 +164,8 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     ///
     /// Returns [`UnknownSeed`] if the name is not a seed.
     pub fn remove_name(&mut self, name: &str) -> Result<(), UnknownSeed> {
-        self.node.seeds.find_by_name(name).ok_or(UnknownSeed)?;
-        self.prepare_removal();
-        self.node.seeds.remove_name(name);
+        let removed = self.node.seeds.remove_name(name).ok_or(UnknownSeed)?;
+        self.node.seeds.record_removal(removed);
         Ok(())
     }
 
@@ -207,7 +206,8 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
 impl<A: Address, L: Limits> SeedList<A, L> {
     /// Like [`add_address`](Self::add_address), but for a name.
     fn add_name(&mut self, name: &str, rng: &mut Rng, now: Instant) -> bool {
-        if !self.remove_name(name) && self.names.len() >= MAX_SEED_NAMES {
+        let is_new = self.remove_name(name).is_none();
+        if self.names.len() >= MAX_SEED_NAMES {
             // The oldest names are usually those of the configuration.
             let Some(index) = self.names.iter().rposition(|seed| {
                 seed.schedule.state != SeedState::New || seed.status(now) == JoinStatus::NoResponse
@@ -215,6 +215,9 @@ impl<A: Address, L: Limits> SeedList<A, L> {
                 return false;
             };
             self.names.remove(index);
+        }
+        if is_new {
+            self.forget_removed();
         }
         let target = SeedName {
             name: name.into(),
@@ -231,11 +234,9 @@ impl<A: Address, L: Limits> SeedList<A, L> {
         true
     }
 
-    /// Returns `false` if `name` was not a seed.
-    fn remove_name(&mut self, name: &str) -> bool {
-        let before = self.names.len();
-        self.names.retain(|seed| !seed.has_name(name));
-        self.names.len() < before
+    fn remove_name(&mut self, name: &str) -> Option<Seed<A>> {
+        let index = self.names.iter().position(|seed| seed.has_name(name))?;
+        Some(self.names.remove(index))
     }
 
     fn find_by_name(&self, name: &str) -> Option<&Seed<A>> {
@@ -296,10 +297,12 @@ impl<A: Address, L: Limits> SeedList<A, L> {
             );
         }
         count.joined = members.values().collect::<BTreeSet<_>>().len();
-        let awaits_seed = self.are_expected && count.joined == 0 && !count.includes_self;
+        let has_stopped_discovery = self.has_removed_seed && self.removed.is_empty();
+        let awaits_seed = (self.are_expected || has_stopped_discovery)
+            && count.joined == 0
+            && !count.includes_self;
         count.missing =
             count.missing.saturating_add(missing.len()).saturating_add(awaits_seed.into());
-        count.missing = count.missing.max(self.count_before_removal.saturating_sub(count.joined));
         count
     }
 
@@ -324,7 +327,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
     }
 
     fn configured(&self) -> impl Iterator<Item = &Seed<A>> {
-        self.iter().filter(|seed| !seed.is_discovered)
+        self.iter().chain(&self.removed).filter(|seed| !seed.is_discovered)
     }
 }
 
