@@ -4,7 +4,7 @@
 //! starting it. Members with and without this crate can share a cluster.
 //!
 //! ```no_run
-//! use swim_cluster::Cluster;
+//! use swim_cluster::{Cluster, messages::Message};
 //! use swim_tokio::Swim;
 //!
 //! # async fn start() -> Result<(), Box<dyn std::error::Error>> {
@@ -13,7 +13,11 @@
 //! let mut messages = cluster.messages();
 //! cluster.swim().wait_synchronized().await?;
 //! cluster.broadcast("hello").await?;
-//! println!("{:?}", messages.next().await); // from another member
+//! while let Some(message) = messages.next().await {
+//!     if let Message::Bytes { from, bytes, .. } = message {
+//!         println!("{from}: {}", bytes.escape_ascii()); // web-2 at 10.0.0.2:7946: hello
+//!     }
+//! }
 //! # Ok(())
 //! # }
 //! ```

@@ -56,7 +56,7 @@
 //! ```
 //! use swim_protocol::storage::Fixed;
 //! use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
-//! use swim_messages::{FixedMemory, Messages, MessagesConfig};
+//! use swim_messages::{Event, FixedMemory, Messages, MessagesConfig};
 //!
 //! # fn receive() -> Option<(u16, &'static mut [u8])> { None }
 //! # fn send(_to: u16, _bytes: &[u8]) {}
@@ -80,10 +80,14 @@
 //!         None => member.handle_timeout(clock()),
 //!     }
 //!     while let Some(event) = member.poll_event() {
-//!         println!("{event:?}");
+//!         println!("{}", member.describe(event));
 //!     }
 //!     while let Some(event) = member.layers.poll_event() {
-//!         println!("{event:?}");
+//!         match event {
+//!             Event::Message { from, bytes, .. } => println!("{from}: {}", bytes.escape_ascii()),
+//!             Event::Missed { from, .. } => println!("missed messages from {from}"),
+//!             _ => {}
+//!         }
 //!     }
 //!     while let Some(transmit) = member.poll_transmit(clock(), &mut buffer) {
 //!         send(transmit.to, &buffer[..transmit.len]);

@@ -19,7 +19,7 @@
 ```
 use swim_protocol::storage::Growable;
 use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
-use swim_state::{EntryUpdate, Replica, ReplicaConfig};
+use swim_state::{Change, EntryUpdate, Replica, ReplicaConfig, ReplicaEvent};
 
 # fn receive() -> Option<(u16, &'static mut [u8])> { None }
 # fn send(_to: u16, _bytes: &[u8]) {}
@@ -41,10 +41,15 @@ while steps.next().is_some() {
         None => member.handle_timeout(clock()),
     }
     while let Some(event) = member.poll_event() {
-        println!("{event:?}");
+        println!("{}", member.describe(event));
     }
     while let Some(event) = member.layers.poll_event() {
-        println!("{event:?}");
+        if let ReplicaEvent::EntryChanged(Change { member: owner, key, value, .. }) = event {
+            match value {
+                Some(value) => println!("{owner}: {key} = {}", value.escape_ascii()),
+                None => println!("{owner}: {key} is gone"),
+            }
+        }
     }
     while let Some(transmit) = member.poll_transmit(clock(), &mut buffer) {
         send(transmit.to, &buffer[..transmit.len]);

@@ -9,7 +9,7 @@
 //! let (member, tcp) = Tcp::new("10.0.0.1:7946".parse()?).listen(member)?;
 //! let swim = member.start().await?;
 //! swim.wait_synchronized().await?;
-//! println!("{:?}", tcp.stats());
+//! println!("joined after receiving {} packets", tcp.stats().packets_received);
 //! # Ok(())
 //! # }
 //! ```

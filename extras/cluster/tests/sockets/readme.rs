@@ -15,7 +15,9 @@ async fn greet(builder: swim_tokio::Builder) -> Result<(), Box<dyn Error>> {
     cluster.swim().wait_synchronized().await?;
     cluster.broadcast("hello").await?;
     while let Some(message) = messages.next().await {
-        println!("{message:?}"); // in each sender's order; a loss is reported
+        if let Message::Bytes { from, bytes, .. } = message {
+            println!("{from}: {}", bytes.escape_ascii());
+        }
     }
     Ok(())
 }
