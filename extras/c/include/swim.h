@@ -134,8 +134,9 @@ int swim_node_set_keys(swim_node *node, const char *keys, uint64_t salt, uint32_
 /* Processes a received datagram. The contents of `datagram` are overwritten. */
 int swim_node_handle_datagram(swim_node *node, const struct swim_node_address *from, void *datagram,
                               size_t size, uint64_t now);
-/* Fires expired timers. Call this once the time returned by swim_node_poll_timeout has come and all
- * pending datagrams have been processed. */
+/* Fires expired timers. Call this once the time returned by swim_node_poll_timeout has come. A busy
+ * loop should process its queued datagrams first, because an ack that is still queued at its
+ * deadline costs a needless indirect probe. */
 int swim_node_handle_timeout(swim_node *node, uint64_t now);
 /* Processes an ICMP error for a datagram that was sent to `address`. swim_udp.h shows which errors
  * qualify. `quoted` is the start of the original datagram, as quoted in the error; 64 bytes are

@@ -72,7 +72,8 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Runs all timers that are due at `now`. Calling this early or twice is harmless.
     ///
-    /// The driver must have read every packet that arrived before `now`. For that reason, `now` may
+    /// An ack that is [still queued](Self::handle_datagram) at its deadline counts as late. A busy
+    /// driver can avoid that by passing the time up to which it has read every packet, so `now` may
     /// be earlier than the time passed to other calls. Timers due after `now` wait for the next
     /// call, because the ack that they are waiting for may still be unread.
     ///
