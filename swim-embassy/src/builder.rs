@@ -13,6 +13,7 @@ use swim_protocol::{Address, Capabilities, Config, Identity, Ipv4Endpoint, NodeI
 use crate::clock;
 use crate::error::InitError;
 use crate::handle::Swim;
+use crate::rejection_log::RejectionLog;
 use crate::runner::{LINK_POLL_INTERVAL, Runner};
 use crate::shared::{Node, SharedNodeState, SignalsAndCounters};
 use crate::transport::{Transport, usable_address};
@@ -194,5 +195,6 @@ pub fn new<'d, T: Transport, const MEMBERS: usize, const METADATA: usize, const 
     let node = &*node.write(RefCell::new(setup.start(secret, clock::now())));
     let shared =
         SharedNodeState { node, signals: signals.write(SignalsAndCounters::new(&transport)) };
-    Ok((Swim { shared }, Runner { shared, transport, buffer, link_address }))
+    let rejections = RejectionLog::default();
+    Ok((Swim { shared }, Runner { shared, transport, buffer, link_address, rejections }))
 }

@@ -41,6 +41,11 @@
 //! The handshake is not authenticated. A process on a member's host can claim that member's port
 //! and cause reconnects, but never receives its packets.
 //!
+//! # Logging
+//!
+//! With `RUST_LOG=swim_transports=debug`, up to ten failed connections per second are logged
+//! through `tracing`, with their reasons.
+//!
 //! # Limits
 //!
 //! | Resource | Limit | When exceeded | Counter in [`TcpStats`] |

@@ -17,6 +17,7 @@ mod interface;
 mod layer;
 mod leave;
 mod links;
+mod logging;
 mod monitor;
 mod network_conditions;
 mod reports;

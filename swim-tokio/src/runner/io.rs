@@ -149,7 +149,8 @@ impl Runner {
         // may be spoofed. Drop other discovery packets too, because the node would count them as a
         // different wire version.
         if is_broadcast || is_discovery {
-            return self.shared.counters.lock().broadcasts_ignored += 1;
+            self.shared.counters.lock().broadcasts_ignored += 1;
+            return;
         }
         let was_alone = self.node.is_alone();
         // The node counts rejected packets and may respond to them. Read the clock after receiving
@@ -157,6 +158,10 @@ impl Runner {
         let now = self.clock.now();
         let accepted =
             Layered::new(&mut self.node, &mut self.layers).handle_datagram(from, datagram, now);
+        #[cfg(feature = "tracing")]
+        if let Err(error) = &accepted {
+            self.debug_log.log_rejection(from, error);
+        }
         if let Ok(received) = &accepted {
             record_source(&mut self.node, &self.shared.local.routes, received, from, now);
             if was_alone {
@@ -170,6 +175,8 @@ impl Runner {
 
     fn record_denied_datagram(&mut self, from: SocketAddr) {
         self.shared.counters.lock().datagrams_denied += 1;
+        #[cfg(feature = "tracing")]
+        self.debug_log.log_rejection(from, "the source address is not allowed");
         let now = self.clock.now();
         // With an explicit allow list, dropped packets are expected.
         if self.shared.local.allow.is_socket_default() && now >= self.next_drop_report_at {

@@ -63,6 +63,8 @@ impl Runner {
     pub(super) fn publish_node_output(&mut self) {
         self.refresh_shared_local_state();
         while let Some(decision) = self.node.poll_decision() {
+            #[cfg(feature = "tracing")]
+            self.debug_log.log_decision(&self.node, &decision);
             self.shared.decisions.send(decision);
         }
         // Let the layers handle all events before the `SharedMemberTable` is updated. Otherwise a

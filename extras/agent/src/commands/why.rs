@@ -14,7 +14,7 @@ use super::{AgentTarget, percent_encode};
 use crate::cli_error::CliError;
 use crate::control::extractors::ApiError;
 use crate::daemon::{Agent, HistoryEvent, SERVICE_KEY_PREFIX};
-use crate::print::{DecisionFormatter, escape_unprintable, member_name, quote_if_needed};
+use crate::print::{NameResolver, escape_unprintable, member_name, quote_if_needed};
 use crate::terminal::{Color, EscapedText, should_use_color};
 use crate::unix_time::{from_unix_ms, to_unix_ms};
 
@@ -90,15 +90,14 @@ pub async fn handle_why(
             .map(Json)
             .ok_or_else(|| unknown_member_error(&name));
     }
-    let reasons = DecisionFormatter(swim);
-    let is_isolated = feed.readiness.is_isolated(&reasons.0);
+    let is_isolated = feed.readiness.is_isolated(&swim);
     let successor = find_member_reusing_address(member, &members);
     let diagnosis = match Diagnosis::from_history(member, &entries, is_isolated) {
         Diagnosis::NoResponse if successor.is_some() => Diagnosis::Replaced,
         other => other,
     };
     let (explanation, mut advice) = diagnosis.explain(member);
-    match (diagnosis, feed.readiness.isolation_cause(&reasons.0)) {
+    match (diagnosis, feed.readiness.isolation_cause(&swim)) {
         (Diagnosis::Isolated, Some(reason)) => advice = format!("Cause: {reason}."),
         (Diagnosis::Replaced, _) => {
             let name = successor.map(member_name).unwrap_or_default();
@@ -110,7 +109,7 @@ pub async fn handle_why(
         _ => {}
     }
     let text = |step: &HistoryEvent| match step {
-        HistoryEvent::Decision(decision) => reasons.describe(decision),
+        HistoryEvent::Decision(decision) => decision.describe(|id| swim.name(id)),
         HistoryEvent::Joined => "joined".to_owned(),
         HistoryEvent::Restarted => "restarted".to_owned(),
         HistoryEvent::KeyMismatch(key) => {

@@ -1,8 +1,8 @@
 //! Formatting of events and members for output, one line per event, as text or JSON.
 
-mod decision_text;
 mod event_conversion;
 mod event_text;
+mod names;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,7 +12,6 @@ use humantime::format_rfc3339_millis;
 use crate::agent_event::TimestampedEvent;
 use crate::terminal::{Color, EscapedText, should_use_color};
 use crate::unix_time::from_unix_ms;
-pub use decision_text::{DecisionFormatter, NameResolver, decision_subject_id};
 pub use event_conversion::{
     fallback_name, find_member_by_name, listening_event, local_agent_name, member_name,
     payload_to_string, to_agent_events, to_member_record,
@@ -20,6 +19,7 @@ pub use event_conversion::{
 pub use event_text::{
     PUBLIC_ADDRESS_ADVICE, escape_unprintable, format_event, quote_if_needed, status_suffix,
 };
+pub use names::NameResolver;
 
 /// The output format of events.
 #[derive(Clone, Copy)]

@@ -52,6 +52,7 @@ pub(super) async fn accept_all(shared: Arc<Shared>) {
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
                 shared.stats.lock().accept_errors += 1;
+                shared.failures.log(format_args!("cannot accept a connection: {error}"));
                 if free_descriptor(&shared, error).await.is_err() {
                     time::sleep(ACCEPT_BACKOFF).await;
                 }
@@ -101,6 +102,12 @@ async fn accept(shared: &Arc<Shared>) -> io::Result<()> {
 
 async fn serve(shared: Arc<Shared>, stream: TcpStream, ip: IpAddr) {
     let result = receive_all(&shared, stream, ip).await;
+    // The end of the stream is how a peer closes an idle connection.
+    if let Err(error) = &result
+        && error.kind() != io::ErrorKind::UnexpectedEof
+    {
+        shared.failures.log(format_args!("the connection from {ip} failed: {error}"));
+    }
     shared.record_end(result);
     // A closed transport has no table.
     let _ = shared.with_sockets(|sockets| sockets.incoming.clients.remove(&task::id()));

@@ -8,6 +8,7 @@
 //! a new number makes this member reconnect to the client's address. When the listener there
 //! confirms the number, the connections from the previous process are closed too.
 
+mod failure_log;
 mod incoming;
 mod outgoing;
 #[cfg(test)]
@@ -27,6 +28,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::time;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::failure_log::FailureLog;
 use self::incoming::Incoming;
 use self::outgoing::Outgoing;
 use self::wire::Hello;
@@ -84,6 +86,7 @@ struct Shared {
     /// `None` once the [`Endpoint`] has been dropped.
     sockets: Mutex<Option<Sockets>>,
     stats: Mutex<TcpStats>,
+    failures: FailureLog,
 }
 
 #[derive(Debug)]
@@ -175,6 +178,7 @@ impl Endpoint {
             inbox: Inbox::new(),
             sockets: Mutex::new(Some(sockets)),
             stats: Mutex::default(),
+            failures: FailureLog::new(address),
         });
         let task = tokio::spawn(incoming::accept_all(Arc::clone(&shared)));
         Ok(Self { shared, _accept_task: AbortOnDropHandle::new(task) })

@@ -109,6 +109,9 @@ impl Peer {
         let instance = Arc::clone(&sender.instance);
         let task = tokio::spawn(async move {
             let result = sender.run().await;
+            if let Err(error) = &result {
+                sender.shared.failures.log(format_args!("the connection to {to} failed: {error}"));
+            }
             sender.shared.record_end(result);
         });
         Self { queue, instance, used_at: Instant::now(), task: AbortOnDropHandle::new(task) }

@@ -4,13 +4,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use swim_cluster::Cluster;
 use swim_tokio::diagnostics::{Decision, Decisions};
 use swim_tokio::error::Closed;
 use tokio::time::{Instant, sleep_until};
 
 use crate::agent_event::AgentEvent;
 use crate::daemon::{Agent, EventFeed};
-use crate::print::{DecisionFormatter, decision_subject_id};
+use crate::print::NameResolver;
 use crate::unix_time::duration_to_ms;
 
 /// How long the agent waits after refuting an accusation before it reports the refutation as an
@@ -23,7 +24,7 @@ const MIN_REPORTED_STALL: Duration = Duration::from_secs(1);
 /// Logs the local node's decisions.
 pub struct DecisionLogger {
     feed: EventFeed,
-    reasons: DecisionFormatter,
+    swim: Cluster,
     decisions: Decisions,
     /// The latest unreported refutation, and the time when its event is due.
     refuted: Option<(Decision<SocketAddr>, Instant)>,
@@ -38,7 +39,7 @@ impl DecisionLogger {
     pub async fn new(agent: &Agent) -> Result<Self, Closed> {
         let (swim, feed) = (agent.swim.clone(), agent.feed.clone());
         let decisions = swim.diagnostics().decisions().await?;
-        Ok(Self { feed, reasons: DecisionFormatter(swim), decisions, refuted: None })
+        Ok(Self { feed, swim, decisions, refuted: None })
     }
 
     /// Waits for the next refutation or long stall, and logs all decisions in the meantime. Cancel
@@ -68,7 +69,11 @@ impl DecisionLogger {
 
     fn log(&mut self, decision: Decision<SocketAddr>) {
         tracing::debug!("{}", self.format_decision(&decision));
-        if let Some(member) = decision_subject_id(&decision, self.reasons.0.id()) {
+        let subject = match decision {
+            Decision::Refuted { .. } | Decision::Stalled { .. } => Some(self.swim.id()),
+            _ => decision.member(),
+        };
+        if let Some(member) = subject {
             self.feed.record_decision(member, decision);
         }
         if matches!(decision, Decision::Refuted { .. }) {
@@ -83,21 +88,25 @@ impl DecisionLogger {
         let Decision::Refuted { claimed, incarnation, accusers, by } = *decision else {
             return None;
         };
+        let mut accusers: Vec<_> = accusers.into_iter().flatten().collect();
+        if accusers.is_empty() {
+            accusers.push(by);
+        }
         Some(AgentEvent::Refuted {
             epoch: incarnation.epoch(),
             generation: incarnation.generation(),
             incarnation: incarnation.number(),
             claimed,
-            by: self.reasons.accuser_names(&accusers, by),
+            by: accusers.into_iter().map(|id| self.swim.name(id)).collect(),
         })
     }
 
     /// Formats a decision, prefixed with the name of the member that it concerns.
     fn format_decision(&self, decision: &Decision<SocketAddr>) -> String {
-        let text = self.reasons.describe(decision);
-        match (decision, decision_subject_id(decision, self.reasons.0.id())) {
-            (Decision::Refuted { .. }, _) | (_, None) => text,
-            (_, Some(member)) => format!("{}: {text}", self.reasons.name(member)),
+        let text = decision.describe(|id| self.swim.name(id));
+        match decision.member() {
+            Some(member) => format!("{}: {text}", self.swim.name(member)),
+            None => text,
         }
     }
 }

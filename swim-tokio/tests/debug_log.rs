@@ -1,0 +1,102 @@
+//! What `RUST_LOG=swim_tokio=debug` shows. The subscriber is global, so these tests have a process
+//! of their own.
+
+use std::cell::RefCell;
+use std::io;
+use std::time::Duration;
+
+use swim_tokio::encryption::{Key, KeyRing};
+use swim_tokio::testing::TestNetwork;
+use swim_tokio::{Config, Label};
+use tokio::time::sleep;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+thread_local! {
+    static LOG: RefCell<String> = const { RefCell::new(String::new()) };
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_key_and_a_wrong_label_are_named() {
+    let network = start(&["a"]).await;
+    network.builder("b").keys(KeyRing::new(Key::new([1; 32]))).join("a").start().await.unwrap();
+    let config = Config::lan().with_label(Label::new("other"));
+    network.builder("c").config(config).join("a").start().await.unwrap();
+    sleep(5 * SECOND).await;
+    assert_logged("a", &format!("{}: the packet is encrypted with key", network.address("b")));
+    assert_logged("a", &format!("{}: the packet is from a cluster with", network.address("c")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_firewall_in_one_direction_shows_on_the_side_that_it_shields() {
+    let network = start(&["a", "b"]).await;
+    network.block("a", "b");
+    sleep(40 * SECOND).await;
+    assert_logged("b", "packets_received=0");
+    assert_eq!(count("a", "packets_received=0"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_responses_are_reported_as_congestion() {
+    let network = start(&["a", "b", "c", "d"]).await;
+    sleep(20 * SECOND).await;
+    assert_eq!(count("a", "congested"), 0);
+    network.set_delay(4 * SECOND..=5 * SECOND);
+    sleep(60 * SECOND).await;
+    assert_logged("a", "a link may be congested");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_of_rejected_packets_is_limited_and_hides_no_death() {
+    let network = start(&["a", "b"]).await;
+    for number in 0..30 {
+        let config = Config::lan().with_label(Label::new("other"));
+        network.builder(&format!("x{number}")).config(config).join("a").start().await.unwrap();
+    }
+    network.partition(["b"]);
+    sleep(7 * SECOND).await;
+    assert_eq!(count("a", "rejected a packet"), 10);
+    sleep(30 * SECOND).await;
+    assert_logged("a", "the rate limit has suppressed");
+    assert_logged("a", "b: no ack to direct pings");
+    assert_logged("a", "b: declared dead: suspected for");
+}
+
+/// Starts a cluster whose log goes to this thread's [`LOG`].
+async fn start(names: &[&str]) -> TestNetwork {
+    let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG);
+    // Only the first test installs it.
+    let _ = subscriber.with_writer(|| LogWriter).with_ansi(false).try_init();
+    LOG.take();
+    let network = TestNetwork::new(1);
+    for name in names {
+        network.builder(name).join(names[0]).start().await.unwrap();
+    }
+    sleep(2 * SECOND).await;
+    network
+}
+
+#[track_caller]
+fn assert_logged(member: &str, text: &str) {
+    assert!(count(member, text) > 0, "{member} has not logged {text:?}:\n{}", LOG.take());
+}
+
+fn count(member: &str, text: &str) -> usize {
+    let prefix = format!("DEBUG member{{name={member}}}");
+    LOG.with_borrow(|log| {
+        log.lines().filter(|line| line.contains(&prefix) && line.contains(text)).count()
+    })
+}
+
+struct LogWriter;
+
+impl io::Write for LogWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        LOG.with_borrow_mut(|log| log.push_str(&String::from_utf8_lossy(bytes)));
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
