@@ -125,7 +125,7 @@ fn join(cluster: &mut Cluster, node: usize, seeds: Seeds) {
     match seeds {
         Seeds::Name => drop(cluster.join_name(node, NAME)),
         Seeds::Virtual => {
-            drop(cluster.with_node(node, |it, now| it.add_seed(VIRTUAL_ADDRESS, now)))
+            let _ = cluster.with_node(node, |it, now| it.add_seed(VIRTUAL_ADDRESS, now));
         }
     }
 }

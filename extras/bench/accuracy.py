@@ -1,0 +1,225 @@
+"""Counts false deaths, for `peers.py --accuracy FILE`.
+
+Each scenario gets a new cluster, because detectors adapt to earlier faults. Only one runs at a
+time, so that one system's storm does not starve another. Each result is saved in FILE as JSON, and
+is not measured again. The output is a table for docs/comparison.md.
+"""
+import itertools
+import json
+import os
+import random
+import statistics
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+
+from clusters import (LEARN, SERVERS, chitchat, foca, ip, print_row, serf, start, summarize, swim,
+                      wait)
+
+MEMBERS = 32
+# The members that have faults. None of them is a seed.
+TROUBLED = slice(SERVERS, SERVERS + 8)
+# In seconds: the wait before the faults, and the wait for the deaths that they cause.
+SETTLE, AFTERMATH = 15, 20
+DEFAULT_PAUSE_TOLERANCE = 2.5
+# The capacity of the slow link, as a multiple of what the system sends over it when idle.
+LINK_HEADROOM = 6
+# This system comes last, because its `pause_tolerance` follows from the results of the others.
+TOLERANT = 'swim, tolerant'
+SYSTEMS = {'swim': swim, 'Serf': serf, 'foca': foca, 'chitchat': chitchat, TOLERANT: swim}
+DETECTION = 'all others know after, s'
+
+
+def compare(path):
+    path = Path(path)
+    results = json.loads(path.read_text()) if path.exists() else {}
+    for number, (scenario, system) in enumerate(itertools.product(SCENARIOS, SYSTEMS)):
+        found = results.setdefault(scenario, {})
+        if system in found or (scenario == 'slow link' and system not in ('swim', 'Serf')):
+            continue
+        settings = {'PAUSE_TOLERANCE': str(tolerance(results))} if system == TOLERANT else {}
+        members = start(SYSTEMS[system], number, MEMBERS, **settings)
+        found[system] = measure(members, SCENARIOS[scenario])
+        for member in members:
+            member.remove()
+        print(f'{scenario}: {system}: {found[system]}', file=sys.stderr)
+        # An interruption must not leave half a file.
+        new = Path(f'{path}.new')
+        new.write_text(json.dumps(results, indent=1))
+        new.replace(path)
+    print_table(results)
+
+
+def tolerance(results):
+    """Returns the `pause_tolerance` at which swim reports a dead host as late as Serf, to 0.5 s."""
+    ours, theirs = (results['host crash'][name]['figures'][DETECTION] for name in ('swim', 'Serf'))
+    return DEFAULT_PAUSE_TOLERANCE + round(2 * (theirs - ours)) / 2
+
+
+def measure(members, scenario):
+    wait(members, members, True)
+    time.sleep(LEARN if members[0].kind is chitchat else SETTLE)
+    for member in members:
+        member.deaths.clear()
+    samples, is_done = [], threading.Event()
+    threading.Thread(target=sample_load, args=(samples, is_done), daemon=True).start()
+    figures = scenario(members)
+    is_done.set()
+    assert all(member.process.poll() is None for member in members), 'a member has exited'
+    loads, delays = zip(*samples)
+    return {'figures': figures, 'load': max(loads), 'delay_ms': 1000 * max(delays)}
+
+
+def sample_load(samples, is_done):
+    """Samples the load average, and how late a timer fires at the members' priority."""
+    while not is_done.is_set():
+        due = time.monotonic() + 0.05
+        time.sleep(0.05)
+        samples.append((os.getloadavg()[0], time.monotonic() - due))
+
+
+def host_crashes(members):
+    """The troubled members are disconnected for good, one after another."""
+    running, times = list(members), []
+    for member in members[TROUBLED]:
+        time.sleep(1 + random.random())
+        running.remove(member)
+        began = time.monotonic()
+        member.disconnect()
+        times.append(max(wait(running, [member], False)) - began)
+    return {DETECTION: round(statistics.median(times), 1)}
+
+
+def outages(members):
+    """The troubled members are disconnected for 4 s, one after another."""
+    for member in members[TROUBLED]:
+        member.disconnect()
+        time.sleep(4)
+        member.connect()
+        time.sleep(4 + random.random())
+    return count_mistakes(members, faults_each=1)
+
+
+def stalled_machines(members):
+    """The troubled members are stopped and disconnected for 6 s, one after another."""
+    for member in members[TROUBLED]:
+        member.hang()
+        member.disconnect()
+        time.sleep(6)
+        member.connect()
+        member.resume()
+        time.sleep(2 + random.random())
+    return count_mistakes(members, faults_each=1)
+
+
+def starved_processes(members):
+    """All troubled members are stopped for 8 s of every 8.1 s, as in the Lifeguard paper."""
+    rounds = 8
+    for _ in range(rounds):
+        for member in members[TROUBLED]:
+            member.hang()
+        time.sleep(8)
+        for member in members[TROUBLED]:
+            member.resume()
+        time.sleep(0.1)
+    return count_mistakes(members, faults_each=rounds)
+
+
+def packet_loss(members):
+    """All members lose 30% of their incoming packets, for 90 s."""
+    rules = ('add table ip loss; add chain ip loss input { type filter hook input priority 0; }; '
+             'add rule ip loss input numgen random mod 100 < 30 drop')
+    for member in members:
+        subprocess.check_call(['ip', 'netns', 'exec', member.name, 'nft', rules])
+    time.sleep(90)
+    return {'healthy, reported by healthy': count_deaths(members, members)}
+
+
+def slow_link(members):
+    """Two sites share a slow link with a queue of a second, which fails once for 30 s."""
+    bridge = members[0].bridge
+    near, far = f'{bridge}-near', f'{bridge}-far'
+    ip(f'link add {bridge}-site up type bridge')
+    ip(f'link add {near} type veth peer name {far}')
+    ip(f'link set {near} master {bridge} up')
+    ip(f'link set {far} master {bridge}-site up')
+    for member in members[1::2]:
+        ip(f'link set {member.name} master {bridge}-site')
+    time.sleep(5)
+
+    before = link_bytes(near)
+    idle = sent_within(members, 30)
+    kbits = round(LINK_HEADROOM * (link_bytes(near) - before) * 8 / 30_000)
+    for end in near, far:
+        command = f'tc qdisc add dev {end} root tbf rate {kbits}kbit burst 3200 latency 1s'
+        subprocess.check_call(command.split())
+    ip(f'link set {near} nomaster')
+    time.sleep(30)
+    ip(f'link set {near} master {bridge}')
+    time.sleep(150)
+
+    before = count_deaths(members, members)
+    traffic = sent_within(members, 30) / idle
+    missing = sum(not is_up for member in members for is_up, _ in member.known.values())
+    return {
+        'capacity, kbit/s': kbits,
+        'traffic after 150 to 180 s, times idle': round(traffic, 1),
+        'deaths reported in that time': count_deaths(members, members) - before,
+        'members missing from lists at the end': missing,
+    }
+
+
+SCENARIOS = {
+    'host crash': host_crashes,
+    'outage of 4 s': outages,
+    'machine stall of 6 s': stalled_machines,
+    'starved process': starved_processes,
+    '30% loss': packet_loss,
+    'slow link': slow_link,
+}
+
+
+def count_mistakes(members, faults_each):
+    time.sleep(AFTERMATH)
+    troubled = members[TROUBLED]
+    healthy = [member for member in members if member not in troubled]
+    chances = len(healthy) * len(troubled) * faults_each
+    return {
+        'troubled, % of faults': round(100 * count_deaths(healthy, troubled) / chances),
+        'healthy, reported by healthy': count_deaths(healthy, healthy),
+        'healthy, reported by troubled': count_deaths(troubled, healthy),
+    }
+
+
+def count_deaths(observers, subjects):
+    addresses = {subject.address for subject in subjects}
+    return sum(address in addresses for observer in observers for address in observer.deaths)
+
+
+def sent_within(members, seconds):
+    before = sum(member.sent() for member in members)
+    time.sleep(seconds)
+    return sum(member.sent() for member in members) - before
+
+
+def link_bytes(name):
+    """Returns the mean of the bytes that a link has carried in its two directions."""
+    [link] = json.loads(subprocess.check_output(['ip', '-json', '-stats', 'link', 'show', name]))
+    return statistics.mean(link['stats64'][direction]['bytes'] for direction in ('rx', 'tx'))
+
+
+def print_table(results):
+    runs = [run for found in results.values() for run in found.values()]
+    loads, delays = (summarize([run[name] for run in runs]) for name in ('load', 'delay_ms'))
+    print(f'Peak load average of a run on {os.cpu_count()} CPUs: {loads}. '
+          f'Longest delay of a timer, ms: {delays}.\n')
+    tolerant = f'swim, {tolerance(results):g} s tolerance'
+    print_row(f'{MEMBERS} members', [tolerant if name == TOLERANT else name for name in SYSTEMS])
+    print_row('---', ['---'] * len(SYSTEMS))
+    for scenario, found in results.items():
+        for figure in found['swim']['figures']:
+            cells = [f'{found[name]["figures"][figure]:,}' if name in found else ''
+                     for name in SYSTEMS]
+            print_row(f'{scenario}: {figure}', cells)
