@@ -20,7 +20,8 @@ const MAX_RESUME_TIME: Duration = Duration::from_secs(3_600);
 const POLLS_PER_INTERVAL: u32 = 10;
 /// How long the member tables must stay equal to count as settled.
 const MIN_STABLE_INTERVALS: u32 = 3;
-/// Exchanges go to random peers. This is the time for twenty with each, 16 probes apart.
+/// Exchanges go to random peers. This is the time for twenty with each, 16 probes apart. It only
+/// ends the wait for a table that never fills, and is too long to be a useful guarantee.
 const FILL_INTERVALS_PER_MEMBER: u32 = 320;
 
 /// The times from which the limit for convergence counts.
@@ -132,7 +133,8 @@ impl Cluster {
         }
         let members = self.live_nodes().count();
         let mut limit = self.limits.convergence;
-        if !self.live_nodes().all(|node| self.table_can_hold(node, members)) {
+        let has_partial_view = !self.live_nodes().all(|node| self.table_can_hold(node, members));
+        if has_partial_view && self.is_connected() {
             limit += self.max_fill_time();
         }
         let is_in_time = self.time_since(wait.started_at) < limit

@@ -268,12 +268,18 @@ impl Network {
             && (self.blocked.is_empty() || !self.blocked.contains(&(from, to)))
     }
 
-    /// Returns whether packets from node `from` to node `to` are never lost at random, and take
-    /// less than `max_latency`. The link may still be blocked.
-    #[doc(hidden)]
-    pub fn is_reliable(&self, from: usize, to: usize, max_latency: Duration) -> bool {
+    /// Returns whether the link from node `from` to node `to` loses at most `max_loss_permille` of
+    /// its packets, independently, and takes less than `max_latency`. It may still be blocked.
+    pub(super) fn is_within(
+        &self,
+        from: usize,
+        to: usize,
+        max_loss_permille: u16,
+        max_latency: Duration,
+    ) -> bool {
         let link = self.link_between(from, to);
-        link.is_lossless()
+        link.loss_permille <= max_loss_permille
+            && link.burst.is_none()
             && link.max_latency < max_latency
             && !self.bottlenecks.iter().any(|bottleneck| bottleneck.carries(from, to))
             && [from, to].iter().all(|&node| self.faults_of_node(node).loss_permille == 0)

@@ -4,6 +4,9 @@ use core::time::Duration;
 
 use swim_protocol::Config;
 
+/// The packet loss up to which the limits apply.
+pub(super) const MAX_LOSS_PERMILLE: u16 = 20;
+
 /// The longest RTT for which any preset is meant.
 const MAX_RADIO_RTT: Duration = Duration::from_secs(2);
 

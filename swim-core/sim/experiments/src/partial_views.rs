@@ -20,6 +20,8 @@ const SEED: usize = 0;
 const JOIN_TIME: Duration = Duration::from_secs(20);
 /// How long survivors have to reconnect.
 const DEADLINE: Duration = Duration::from_secs(30);
+/// How long to wait for the gateway to list a device that has not joined through it.
+const MAX_LISTING_TIME: Duration = Duration::from_secs(3_600);
 const CRASHES: usize = 10;
 
 /// Measure a fleet of devices whose member tables are smaller than the cluster.
@@ -73,6 +75,11 @@ pub struct PartialViewsExperiment {
     /// Time between two of those leaves.
     #[arg(long, value_name = "TIME", default_value = "0s", value_parser = parse_duration)]
     leave_interval: Duration,
+
+    /// Let this many more devices join through other devices, and measure when the first node lists
+    /// them.
+    #[arg(long, value_name = "N", group = "fault", requires = "servers")]
+    indirect_joins: Option<usize>,
 }
 
 impl Experiment for PartialViewsExperiment {
@@ -98,6 +105,8 @@ impl PartialViewsExperiment {
         fleet.had_fault = self.inject_fault(&mut fleet.testbed)?;
         if let Some(count) = self.leaves {
             fleet.measure_leaves(count, self.leave_interval)?;
+        } else if let Some(count) = self.indirect_joins {
+            fleet.measure_indirect_joins(count, self.rows)?;
         } else if fleet.had_fault {
             fleet.measure_recovery()?;
             measure_layer(&mut fleet)?;
@@ -276,6 +285,24 @@ impl Fleet {
         let dead: BTreeSet<_> = self.testbed.deaths.iter().map(|death| death.subject).collect();
         let misreported = leavers.iter().filter(|leaver| dead.contains(leaver)).count();
         self.record_share("leaves reported as deaths", misreported, leavers.len());
+        Ok(())
+    }
+
+    fn measure_indirect_joins(&mut self, count: usize, rows: u16) -> Result<(), Failure> {
+        let devices = self.devices();
+        let mut times = Vec::new();
+        for _ in 0..count {
+            let joiner = self.testbed.add_node_with_storage(storage::embedded(rows.into(), 16));
+            let seed = devices[self.testbed.rng.below(devices.len())];
+            self.testbed.cluster.join(joiner, seed);
+            let mut elapsed = Duration::ZERO;
+            while elapsed < MAX_LISTING_TIME && !self.testbed.lists_as_live(SEED, joiner) {
+                self.testbed.run_for(SECOND)?;
+                elapsed += SECOND;
+            }
+            times.push((elapsed < MAX_LISTING_TIME).then_some(elapsed));
+        }
+        self.measurements.push(Measurement::from_durations("gateway lists", times));
         Ok(())
     }
 

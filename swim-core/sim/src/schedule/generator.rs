@@ -17,6 +17,7 @@ use super::final_checks::light_loss;
 use super::partial_views::FLEET_ROWS;
 use super::{FinalCheck, Machines, Replacement, Schedule, Setup, Start, Trial, operation};
 use crate::name::Name;
+use crate::time_limits::MAX_LOSS_PERMILLE;
 
 /// XORed into the seed, so that a schedule and its cluster use different random streams.
 const RNG_STREAM: u64 = 0x4157_0129;
@@ -49,6 +50,9 @@ impl Schedule {
         schedule.final_checks = generator.final_checks(&schedule);
         if setup.members <= MAX_SMALL_CLUSTER && generator.one_in(32) {
             schedule.operations.splice(..0, backoff_prelude(setup));
+        }
+        if setup.members <= MAX_SMALL_CLUSTER && generator.one_in(8) {
+            schedule.operations.extend(generator.crash_under_loss(setup));
         }
         schedule
     }
@@ -282,6 +286,21 @@ impl Generator {
             Wait { millis: 500 + self.rng.below(max) as u32 }
         });
         [fault].into_iter().chain(meanwhile).chain([duration, end, recovery]).collect()
+    }
+
+    /// Returns crashes at the highest loss for which the time limits apply, and outlasts them.
+    fn crash_under_loss(&mut self, setup: Setup) -> Vec<Operation> {
+        let [member, other] = [(); 2].map(|()| Name(self.rng.below(setup.members.into())));
+        let operations = vec![
+            SetLoss { loss_permille: MAX_LOSS_PERMILLE, duplication_permille: 0 },
+            if self.one_in(2) {
+                Crash { member }
+            } else {
+                CrashAllBut { survivors: [member, other] }
+            },
+            Wait { millis: 60_000 },
+        ];
+        Schedule { setup, operations, ..Schedule::default() }.stretched().operations
     }
 
     /// Cuts one member off for longer than it may take to notice, as few random faults do.

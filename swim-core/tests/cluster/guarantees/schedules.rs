@@ -182,6 +182,17 @@ fn each_exemption_has_a_schedule_that_needs_it() {
     assert!(unneeded.is_empty(), "remove these, or find new cases with SWIM_REVOKE: {unneeded:?}");
 }
 
+/// Without its exemption, this schedule misses the limit, which a light loss must not excuse.
+#[test]
+fn a_late_crash_report_is_a_failure_at_two_percent_loss() {
+    let text = fs::read_to_string(saved_cases().join("../exemptions/missed_gossip.ron")).unwrap();
+    let mut schedule: Schedule = text.parse().unwrap();
+    let loss = Operation::SetLoss { loss_permille: 20, duplication_permille: 0 };
+    schedule.operations.insert(0, loss);
+    schedule.operations.push(Operation::Wait { millis: 120_000 });
+    assert!(needs(schedule, Exemption::MissedGossip));
+}
+
 /// Also tries the following seeds, because most changes to the core shift its random choices.
 fn needs(mut schedule: Schedule, exemption: Exemption) -> bool {
     for _ in 0..MAX_EXEMPTION_SEEDS {
