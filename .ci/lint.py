@@ -17,10 +17,10 @@ MAX_CORE_DEPENDENCIES = 10
 LAYERED = ["swim-core/src", "swim-tokio/src", "extras/agent/src", "extras/agent/src/commands"]
 # State machines below `node` that can be read and tested without a `Node`.
 STATE_MACHINES = ["detection/prober", "anti_entropy/reconcile", "anti_entropy/sync_schedule"]
-# (source, pattern, document, format): the document has each match of the pattern, in that format.
+# (source, pattern, documents, format): a document has each match of the pattern, in that format.
 QUOTED = [
-    ("swim-core/sim/src/rule.rs", r'"(.+)"', "PROTOCOL.md", "**{}"),
-    ("swim-core/sim/src/exemption.rs", r'"(.+)"', "PROTOCOL.md", "| {} |"),
+    ("swim-core/sim/src/rule.rs", r'"(.+)"', "PROTOCOL.md docs/guarantees.md", "**{}"),
+    ("swim-core/sim/src/exemption.rs", r'"(.+)"', "docs/guarantees.md", "| {} |"),
     ("swim-core/tests/cluster/guide.rs", r"(?s)\n(use .*)", "docs/testing.md", "{}"),
     ("extras/cluster/tests/sockets/readme.rs", r"(?s)async fn greet.*?\n}", "README.md", "{}"),
     ("extras/agent/src/commands/api_routes.rs", r'request: "(.+?)"',
@@ -137,7 +137,7 @@ def quotations():
             if not quotes:
                 yield f"{source}: nothing matches {pattern}"
             for quote in quotes:
-                if form.format(quote) not in Path(document).read_text():
+                if not any(form.format(quote) in page for _, page in files(*document.split())):
                     yield f"{document}: differs from {source}: {quote.splitlines()[0]}"
 
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Shows that the tests of each guarantee in PROTOCOL.md fail if its mechanism is broken.
+"""Shows that the tests of each guarantee in docs/guarantees.md fail if its mechanism is broken.
 
     .ci/mutants.py            builds a mutated copy of the repository, and runs the tests
     .ci/mutants.py --check    only checks that the mutants apply, and cover every named test
@@ -136,7 +136,7 @@ def main():
 
 def read_guarantees():
     """Maps each number to its name. Fails unless the mutants have exactly the named tests."""
-    section = (ROOT / "PROTOCOL.md").read_text().split("\n## Guarantees\n")[1]
+    section = (ROOT / "docs/guarantees.md").read_text()
     names, named_tests = {}, set()
     for digits, name, text in re.findall(r"(?m)^(\d+)\. \*\*(.+?)\.\*\*(.*(?:\n .*)*)", section):
         number = int(digits)
@@ -145,7 +145,7 @@ def read_guarantees():
         if number not in WITHOUT_SCHEDULES:
             named_tests.add((number, SCHEDULES))
     if difference := named_tests ^ {(mutant.guarantee, mutant.test) for mutant in MUTANTS}:
-        sys.exit(f".ci/mutants.py and PROTOCOL.md disagree about {sorted(difference)}")
+        sys.exit(f".ci/mutants.py and docs/guarantees.md disagree about {sorted(difference)}")
     return names
 
 

@@ -54,8 +54,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Returns a [`Failure`] if the tables do not converge in the time that `PROTOCOL.md` allows,
-    /// or if an invariant is violated. Both cases indicate a bug in the protocol core.
+    /// Returns a [`Failure`] if the tables do not converge in the time that `docs/guarantees.md`
+    /// allows, or if an invariant is violated. Both cases indicate a bug in the protocol core.
     pub fn heal_and_converge(&mut self) -> Result<(), Failure> {
         let outer_rule = self.checked_rule.replace(rule::TABLES_CONVERGE);
         self.clear_all_faults()?;

@@ -1,4 +1,4 @@
-//! The exemptions from the guarantees, which `PROTOCOL.md` states under the same names.
+//! The exemptions from the guarantees, which `docs/guarantees.md` states under the same names.
 //!
 //! An oracle that is about to overlook something asks [`Cluster::grants`] first. A test can
 //! therefore revoke one exemption, and show that its saved schedule fails without it.
@@ -15,7 +15,7 @@ macro_rules! exemptions {
         }
 
         impl Exemption {
-            /// Every exemption, with its name in `PROTOCOL.md`.
+            /// Every exemption, with its name in `docs/guarantees.md`.
             pub const ALL: &[(Self, &str)] = &[$((Self::$variant, $name),)+];
         }
     };

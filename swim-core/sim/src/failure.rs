@@ -36,7 +36,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Returns the name that the broken guarantee or rule has in `PROTOCOL.md`. Returns `None` for
+    /// Returns the name that the broken guarantee or rule has in the documents. Returns `None` for
     /// other failures, such as a panic or an [expectation](Cluster::expect) of the test.
     pub fn rule(&self) -> Option<&'static str> {
         self.violation.rule()
@@ -164,9 +164,9 @@ impl Cluster {
         let mut text = format!("at {} s", seconds(self.now));
         text.extend(node.map(|node| format!(", on {} (node {node})", Name(node))));
         text.extend([": ", problem]);
-        text.extend(
-            violation.rule().map(|rule| format!("\nThis breaks \"{rule}\" in PROTOCOL.md.")),
-        );
+        text.extend(violation.rule().map(|rule| {
+            format!("\nThis breaks \"{rule}\"; see docs/guarantees.md or PROTOCOL.md.")
+        }));
         self.write_history(&mut text, node).expect("a string grows");
         Failure { violation, report: Box::new(self.run_summary()), text }
     }

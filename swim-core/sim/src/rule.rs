@@ -1,4 +1,5 @@
-//! The names of the guarantees and rules of `PROTOCOL.md`, by which a failure says what broke.
+//! The names of the guarantees, and of the rules in `PROTOCOL.md`, by which a failure says what
+//! broke.
 
 pub const RECORDS_MOVE_FORWARD: &str = "Records only move forward";
 pub const EVENTS_ADD_UP: &str = "Events add up to the table";

@@ -1,4 +1,4 @@
-//! The time limits of the guarantees, as `PROTOCOL.md` derives them from the configuration.
+//! The time limits of the guarantees, as `docs/guarantees.md` derives them from the configuration.
 
 use core::time::Duration;
 
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn the_limits_are_those_of_the_specification() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../PROTOCOL.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guarantees.md");
         let specification = std::fs::read_to_string(path).unwrap();
         for lan in [Config::lan(), Config::lan_fast(), Config::local()] {
             let columns = [lan, Config::wan(), Config::radio()].map(|it| TimeLimits::new(&it));

@@ -1,7 +1,7 @@
 //! Liveness and accuracy checks: after any fault schedule, a cluster must behave like a new one.
 //!
 //! The oracle checks safety (nothing bad happens), whereas these checks cover liveness (something
-//! good happens in time). `PROTOCOL.md` states their time limits under "Recovery".
+//! good happens in time). `docs/guarantees.md` states their time limits under "Recovery".
 
 use core::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::run_report::NodeEvent;
 
 /// The checks need three members: a prober, a target, and a relay for indirect probes.
 const MIN_MEMBERS: usize = 3;
-/// `PROTOCOL.md` states their time limits for this many.
+/// `docs/guarantees.md` states their time limits for this many.
 const MAX_MEMBERS: usize = 11;
 /// The maximum Lifeguard local health score. It takes this many successful probes to bring the
 /// score from its maximum back to zero.

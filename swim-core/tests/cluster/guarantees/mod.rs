@@ -1,4 +1,4 @@
-//! The guarantees of PROTOCOL.md, under scripted, random and exhaustively injected faults.
+//! The guarantees of docs/guarantees.md, under scripted, random and exhaustively injected faults.
 
 mod commands;
 mod endurance;
