@@ -30,7 +30,9 @@ fn main() -> ExitCode {
 
 fn print_packets() -> Result<()> {
     let keys = match std::env::args().nth(1) {
-        Some(path) => Some(read_keys(&path).map_err(|it| format!("cannot read {path}: {it}"))?),
+        Some(path) => {
+            Some(read_keys(&path).map_err(|error| format!("cannot read {path}: {error}"))?)
+        }
         None => None,
     };
     for (line, number) in io::stdin().lines().zip(1..) {
@@ -58,8 +60,8 @@ fn describe(line: &str, keys: Option<&KeyRing>) -> Result<String> {
 }
 
 fn parse_hex(line: &str) -> Option<Vec<u8>> {
-    let digits = line.chars().filter(|&it| !it.is_whitespace() && it != ':');
-    let digits: Vec<u32> = digits.map(|it| it.to_digit(16)).collect::<Option<_>>()?;
+    let digits = line.chars().filter(|&digit| !digit.is_whitespace() && digit != ':');
+    let digits: Vec<u32> = digits.map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
     let (pairs, []) = digits.as_chunks() else { return None };
     Some(pairs.iter().map(|[high, low]| (high << 4 | low) as u8).collect())
 }

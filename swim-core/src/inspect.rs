@@ -167,18 +167,18 @@ fn write_frame<A: Address>(f: &mut Formatter<'_>, frame: Frame<'_>) -> fmt::Resu
 
 fn write_message<A: Address>(f: &mut Formatter<'_>, message: Message<A>) -> fmt::Result {
     match message {
-        Message::Ping(it) => {
-            write!(f, "Ping seq={:08x} target={}", it.seq, it.target)?;
-            write_known_state(f, it.known_state)?;
-            let Some(digest) = it.digest else { return Ok(()) };
+        Message::Ping(ping) => {
+            write!(f, "Ping seq={:08x} target={}", ping.seq, ping.target)?;
+            write_known_state(f, ping.known_state)?;
+            let Some(digest) = ping.digest else { return Ok(()) };
             write!(f, " members={} fingerprint={:08x}", digest.members, digest.fingerprint)
         }
-        Message::Ack(it) => {
-            write!(f, "Ack seq={:08x}", it.seq)?;
-            if it.introduction == Introduction::UnknownSender {
+        Message::Ack(ack) => {
+            write!(f, "Ack seq={:08x}", ack.seq)?;
+            if ack.introduction == Introduction::UnknownSender {
                 f.write_str(" (asks for the receiver's record)")?;
             }
-            match it.digest_result {
+            match ack.digest_result {
                 DigestComparison::NotCompared | DigestComparison::Other => Ok(()),
                 DigestComparison::Equal => f.write_str(" digest=equal"),
                 DigestComparison::Differs { digest, .. } => {
@@ -186,48 +186,66 @@ fn write_message<A: Address>(f: &mut Formatter<'_>, message: Message<A>) -> fmt:
                 }
             }
         }
-        Message::PingRequest(it) => {
-            write!(f, "PingRequest seq={:08x} target={}", it.seq, it.target)?;
-            write!(f, " address={:?} nack_after_ms={}", it.address, it.nack_after_ms)?;
-            write_known_state(f, it.known_state)
+        Message::PingRequest(request) => {
+            write!(f, "PingRequest seq={:08x} target={}", request.seq, request.target)?;
+            write!(f, " address={:?} nack_after_ms={}", request.address, request.nack_after_ms)?;
+            write_known_state(f, request.known_state)
         }
-        Message::Nack(it) => write!(f, "Nack seq={:08x} reason={:?}", it.seq, it.reason),
-        Message::MonitorPing(it) => {
-            write!(f, "MonitorPing seq={:08x} target={}", it.seq, it.target)
+        Message::Nack(nack) => write!(f, "Nack seq={:08x} reason={:?}", nack.seq, nack.reason),
+        Message::MonitorPing(ping) => {
+            write!(f, "MonitorPing seq={:08x} target={}", ping.seq, ping.target)
         }
-        Message::Join(it) => write!(f, "Join seq={:08x} nonce={:08x}", it.seq, it.nonce),
-        Message::Welcome(it) => {
-            write!(f, "Welcome seq={:08x} members={} table={:?}", it.seq, it.members, it.table)
+        Message::Join(join) => write!(f, "Join seq={:08x} nonce={:08x}", join.seq, join.nonce),
+        Message::Welcome(welcome) => {
+            write!(
+                f,
+                "Welcome seq={:08x} members={} table={:?}",
+                welcome.seq, welcome.members, welcome.table
+            )
         }
-        Message::JoinReject(it) => {
-            write!(f, "JoinReject seq={:08x} reason={:?}", it.seq, it.reason)
+        Message::JoinReject(reject) => {
+            write!(f, "JoinReject seq={:08x} reason={:?}", reject.seq, reject.reason)
         }
         Message::JoinRequired(_) => f.write_str("JoinRequired"),
-        Message::Challenge(it) => {
-            write!(f, "Challenge seq={:08x} nonce={:08x}", it.join.seq, it.join.nonce)?;
-            let Some(holder) = it.holder else { return Ok(()) };
+        Message::Challenge(challenge) => {
+            write!(
+                f,
+                "Challenge seq={:08x} nonce={:08x}",
+                challenge.join.seq, challenge.join.nonce
+            )?;
+            let Some(holder) = challenge.holder else { return Ok(()) };
             write!(f, " holder={:?} incarnation={}", holder.address, holder.incarnation)
         }
-        Message::ChallengeResponse(it) => write!(f, "ChallengeResponse seq={:08x}", it.seq),
-        Message::ObservedAddress(it) => {
-            write!(f, "ObservedAddress seq={:08x} address={:?}", it.join.seq, it.address)
+        Message::ChallengeResponse(response) => {
+            write!(f, "ChallengeResponse seq={:08x}", response.seq)
         }
-        Message::IdQuery(it) => write!(f, "IdQuery seq={:08x}", it.seq),
-        Message::IdStatus(it) => {
-            write!(f, "IdStatus seq={:08x}", it.seq)?;
-            write_known_state(f, it.state)
+        Message::ObservedAddress(report) => {
+            write!(f, "ObservedAddress seq={:08x} address={:?}", report.join.seq, report.address)
+        }
+        Message::IdQuery(query) => write!(f, "IdQuery seq={:08x}", query.seq),
+        Message::IdStatus(status) => {
+            write!(f, "IdStatus seq={:08x}", status.seq)?;
+            write_known_state(f, status.state)
         }
         // The braces copy a field out of a packed struct.
-        Message::Pull(it) => {
-            write!(f, "Pull seq={:08x} from={:016x} last={:016x}", it.seq, { it.from }, { it.last })
+        Message::Pull(pull) => {
+            write!(f, "Pull seq={:08x} from={:016x} last={:016x}", pull.seq, { pull.from }, {
+                pull.last
+            })
         }
-        Message::Page(it) => write!(f, "Page seq={:08x} next={:016x}", it.seq, { it.next }),
-        Message::Sync(it) => write!(f, "Sync seq={:08x} step={}", it.seq, it.step),
-        Message::SyncReply(it) => {
-            write!(f, "SyncReply seq={:08x} step={} members={}", it.seq, it.step, it.members)
+        Message::Page(page) => write!(f, "Page seq={:08x} next={:016x}", page.seq, { page.next }),
+        Message::Sync(sync) => write!(f, "Sync seq={:08x} step={}", sync.seq, sync.step),
+        Message::SyncReply(reply) => {
+            write!(
+                f,
+                "SyncReply seq={:08x} step={} members={}",
+                reply.seq, reply.step, reply.members
+            )
         }
-        Message::Cookie(it) => write!(f, "Cookie seq={:08x} cookie={:08x}", it.seq, it.cookie),
-        Message::Busy(it) => write!(f, "Busy seq={:08x}", it.seq),
+        Message::Cookie(cookie) => {
+            write!(f, "Cookie seq={:08x} cookie={:08x}", cookie.seq, cookie.cookie)
+        }
+        Message::Busy(busy) => write!(f, "Busy seq={:08x}", busy.seq),
     }
 }
 

@@ -45,8 +45,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             return Err("the crash was not detected".into());
         }
         std::thread::sleep(Duration::from_millis(10));
-        let boards = cluster.boards.iter_mut().map(|it| (it.dead(), &it.name));
-        for (dead, name) in cluster.servers.iter().map(|it| (it.dead(), &it.name)).chain(boards) {
+        let boards = cluster.boards.iter_mut().map(|board| (board.dead(), &board.name));
+        for (dead, name) in
+            cluster.servers.iter().map(|server| (server.dead(), &server.name)).chain(boards)
+        {
             if dead.contains(&id) && informed.insert(name.clone()) {
                 println!(
                     "{name:8} reports cellar dead after {:.2} s",

@@ -63,7 +63,7 @@ pub trait Transport {
 
 /// Returns the local address, unless it is a placeholder such as 0.0.0.0.
 pub(crate) fn usable_address<T: Transport>(transport: &T) -> Option<T::Address> {
-    transport.local_address().filter(|&it| T::is_unicast(it))
+    transport.local_address().filter(|&address| T::is_unicast(address))
 }
 
 /// The other end of a datagram.

@@ -78,7 +78,12 @@ impl<A: Copy + Into<SocketAddr>> UdpTransport<'_, A> {
 
     fn is_broadcast(&self, ip: IpAddr) -> bool {
         #[cfg(feature = "proto-ipv4")]
-        if self.stack.config_v4().and_then(|it| it.address.broadcast()).is_some_and(|it| it == ip) {
+        if self
+            .stack
+            .config_v4()
+            .and_then(|config| config.address.broadcast())
+            .is_some_and(|broadcast| broadcast == ip)
+        {
             return true;
         }
         ip.is_multicast() || ip == Ipv4Addr::BROADCAST

@@ -31,7 +31,7 @@ async fn member(name: &str, seeds: &[String]) -> Result {
     tokio::spawn(async move {
         while members.changed().await.is_ok() {
             let mut names: Vec<_> =
-                members.list().iter().map(|it| it.display_name().to_string()).collect();
+                members.list().iter().map(|member| member.display_name().to_string()).collect();
             names.sort();
             // Writing fails only if the demo is gone, and then this member is about to leave.
             let _ = writeln!(io::stdout(), "{}", names.join(" "));
@@ -135,7 +135,9 @@ impl Cluster {
         while self.running.values().any(|process| process.list != expected) {
             let time_left = TIMEOUT.saturating_sub(self.changed_at.elapsed());
             let (id, list) = self.lines.recv_timeout(time_left)?;
-            if let Some(process) = self.running.values_mut().find(|it| it.child.id() == id) {
+            if let Some(process) =
+                self.running.values_mut().find(|process| process.child.id() == id)
+            {
                 process.list = list;
             }
         }

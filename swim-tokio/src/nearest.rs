@@ -74,7 +74,11 @@ impl RttMeasurements {
         let Some(member) = node.member(id) else { return Distance::Silent };
         match member.rtt {
             Some(rtt) => Distance::Measured(rtt),
-            None if self.members.get(&id).is_some_and(|it| it.has_failed(&member)) => {
+            None if self
+                .members
+                .get(&id)
+                .is_some_and(|measurement| measurement.has_failed(&member)) =>
+            {
                 Distance::Silent
             }
             None => Distance::Unmeasured(node.rtt(id)),
@@ -135,9 +139,11 @@ impl RttMeasurements {
         let now = cx.now();
         self.next_burst_at = now;
         for _ in 0..MAX_BURST {
-            let due = self.members.iter_mut().filter(|(_, it)| it.is_due(now));
+            let due = self.members.iter_mut().filter(|(_, measurement)| measurement.is_due(now));
             // The pings that a caller is waiting for go first.
-            let next = due.min_by_key(|(_, it)| (it.waiters.is_none(), it.next_ping_at));
+            let next = due.min_by_key(|(_, measurement)| {
+                (measurement.waiters.is_none(), measurement.next_ping_at)
+            });
             let Some((&id, measurement)) = next else { return };
             // Each attempt is a new ping, because the ack of a retransmission cannot be timed.
             if cx.ping(id, now).is_ok() {
@@ -160,7 +166,7 @@ impl Layer<SocketAddr, Growable> for RttMeasurements {
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
-        self.members.values().map(|it| it.deadline(self.next_burst_at)).min()
+        self.members.values().map(|measurement| measurement.deadline(self.next_burst_at)).min()
     }
 }
 
@@ -265,7 +271,7 @@ mod tests {
                 pings += 1;
             }
             assert!(pings <= 8 + (now - start).as_millis() / 5, "{pings} at {now:?}");
-            let is_waiting = calls.iter().flatten().any(|it| it.has_changed().is_ok());
+            let is_waiting = calls.iter().flatten().any(|call| call.has_changed().is_ok());
             assert_eq!(is_waiting, now < start + MAX_WAIT);
             assert!(now <= start + LIFETIME);
         }

@@ -448,8 +448,9 @@ impl Tracker {
 
     fn update(&mut self, id: NodeId) {
         let member = self.selection.table.member(id);
-        let health =
-            member.as_ref().map_or(MemberHealth::Unavailable, |it| self.selection.health(it));
+        let health = member
+            .as_ref()
+            .map_or(MemberHealth::Unavailable, |member| self.selection.health(member));
         let is_listed = self.health.record_member_health(id, health);
         let previous = match member {
             Some(member) if is_listed => self.listed.insert(id, member),
@@ -534,7 +535,7 @@ mod tests {
     fn the_owners_of_a_key_never_change() {
         let owners = caches(1..=5).owners("user/4711", 3);
         assert_eq!(
-            owners.iter().map(|it| it.name().unwrap()).collect::<Vec<_>>(),
+            owners.iter().map(|owner| owner.name().unwrap()).collect::<Vec<_>>(),
             ["cache-4", "cache-2", "cache-5"]
         );
     }

@@ -69,7 +69,9 @@ impl CacheShard {
     /// Looks up a key at its owner, then at the next member in rendezvous order, and finally
     /// locally.
     pub async fn look_up(&self, caches: &MemberWatch, key: &str) -> String {
-        for cache in caches.owners(key, 2).into_iter().take_while(|it| it.id != self.swim.id()) {
+        for cache in
+            caches.owners(key, 2).into_iter().take_while(|cache| cache.id != self.swim.id())
+        {
             match self.swim.request_within(cache.id, "look up", key, REQUEST_TIMEOUT).await {
                 Ok(response) => return String::from_utf8_lossy(&response).into_owned(),
                 // Probe the cache so that the cluster detects a failure sooner. The call only fails

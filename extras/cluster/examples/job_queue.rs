@@ -34,8 +34,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
 /// Sends a job to the workers in round-robin order until one of them completes it.
 pub async fn dispatch_job(swim: Cluster, number: usize, job: String) {
     for attempt in number.. {
-        let workers =
-            swim.nearest(9, |it| it.tag("role") == Some("worker")).await.unwrap_or_default();
+        let workers = swim
+            .nearest(9, |member| member.tag("role") == Some("worker"))
+            .await
+            .unwrap_or_default();
         if let Some(worker) = workers.get(attempt % workers.len().max(1))
             && let Ok(result) = swim.request(worker.id, "job", &job).await
         {

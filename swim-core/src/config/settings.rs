@@ -33,7 +33,7 @@ const NEVER: &str = "never";
 impl Serialize for Config {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         // The preset stands for the tuning, which is the only part that has no field.
-        let preset = Preset::ALL.into_iter().find(|it| it.config().tuning == self.tuning);
+        let preset = Preset::ALL.into_iter().find(|preset| preset.config().tuning == self.tuning);
         let preset = preset.ok_or_else(|| ser::Error::custom("no preset has this tuning"))?;
         Settings::new(preset, self).serialize(serializer)
     }
@@ -42,7 +42,7 @@ impl Serialize for Config {
 impl<'de> Deserialize<'de> for Config {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let settings = Settings::deserialize(deserializer)?;
-        let mut config = settings.preset.as_ref().map_or(Preset::Lan, |it| it.0).config();
+        let mut config = settings.preset.as_ref().map_or(Preset::Lan, |preset| preset.0).config();
         if let Some(interval) = &settings.probe_interval {
             // This lowers the preset's `probe_timeout` if necessary.
             config = config.with_probe_interval(interval.0.into());
@@ -266,7 +266,7 @@ fn parse_duration(mut text: &str) -> Option<Duration> {
     let mut nanos = 0_u128;
     loop {
         let (number, rest) = text.split_at_checked(text.find(char::is_alphabetic)?)?;
-        let unit_len = rest.find(|it: char| !it.is_alphabetic()).unwrap_or(rest.len());
+        let unit_len = rest.find(|letter: char| !letter.is_alphabetic()).unwrap_or(rest.len());
         let (unit, rest) = rest.split_at_checked(unit_len)?;
         let (_, len) = UNITS.into_iter().find(|&(name, _)| name == unit)?;
         nanos = nanos.checked_add(multiply(number.trim(), len)?)?;

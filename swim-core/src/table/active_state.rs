@@ -126,7 +126,7 @@ impl<S: Storage> ActiveStatePool<S> {
 
     /// Frees an active state.
     pub(super) fn release(&mut self, index: u32) {
-        debug_assert!(self.get(index).is_some_and(|it| it.in_use));
+        debug_assert!(self.get(index).is_some_and(|slot| slot.in_use));
         let Some(active) = self.get_mut(index) else { return };
         *active = ActiveState::new(LastReportedState::default());
         self.in_use = self.in_use.saturating_sub(1);

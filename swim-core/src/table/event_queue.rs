@@ -154,7 +154,11 @@ impl<S: Storage> PendingEventQueue<S> {
 
     #[cfg(feature = "internals")]
     pub(super) fn next_after(&self, active: u32) -> Option<u32> {
-        self.next.as_slice().get(active as usize).map(|it| it.get()).filter(|&it| it != NONE)
+        self.next
+            .as_slice()
+            .get(active as usize)
+            .map(|next| next.get())
+            .filter(|&next| next != NONE)
     }
 
     fn set_next(&mut self, active: u32, next: u32) {

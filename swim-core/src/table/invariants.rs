@@ -30,12 +30,14 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         assert_eq!(self.find_row_index(row.id), Some(index));
         assert_eq!(self.probe_list.is_live(index), row.is_live(), "probe list");
         let active = self.active_states.find_by_row(index);
-        assert!(active.is_none_or(|it| self.active_states.row_of(it) == Some(index)));
-        assert!(!row.has_pending_event() || active.is_some_and(|it| self.events.contains(it)));
+        assert!(active.is_none_or(|active| self.active_states.row_of(active) == Some(index)));
+        assert!(
+            !row.has_pending_event() || active.is_some_and(|active| self.events.contains(active))
+        );
         // Without a timer, a suspicion, a tombstone or a sleep would never end.
         let is_temporary = row.status() != Status::Alive || row.is_asleep();
         assert_eq!(
-            active.is_some_and(|it| self.deadlines.contains(it)),
+            active.is_some_and(|active| self.deadlines.contains(active)),
             is_temporary,
             "timer of a {:?} row",
             row.status()
@@ -69,19 +71,22 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 
     fn assert_queues(&self) {
         let states =
-            || self.indexed_rows().filter_map(|(it, _)| self.active_states.find_by_row(it));
+            || self.indexed_rows().filter_map(|(row, _)| self.active_states.find_by_row(row));
         let len = states().count();
         assert_eq!(self.active_states.in_use(), len, "an active state has leaked");
 
         // The limit ends the walk if a list has a cycle.
         let limit = len.saturating_add(1);
-        let gossip = successors(self.gossip.first(), |&it| self.gossip.next_after(it));
+        let gossip = successors(self.gossip.first(), |&active| self.gossip.next_after(active));
         assert_eq!(gossip.take(limit).count(), self.gossip.len(), "gossip queue");
-        assert_eq!(states().filter(|&it| self.gossip.contains(it)).count(), self.gossip.len());
-        let events = successors(self.events.first(), |&it| self.events.next_after(it));
+        assert_eq!(
+            states().filter(|&active| self.gossip.contains(active)).count(),
+            self.gossip.len()
+        );
+        let events = successors(self.events.first(), |&active| self.events.next_after(active));
         assert_eq!(
             events.take(limit).count(),
-            states().filter(|&it| self.events.contains(it)).count(),
+            states().filter(|&active| self.events.contains(active)).count(),
             "event queue"
         );
         for (active, row) in self.deadlines.checked_entries() {

@@ -587,7 +587,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Returns whether a member sleeps beyond `now`, even if expired deadlines are still unhandled.
     pub(crate) fn is_asleep_at(&self, row: RowId, now: Instant) -> bool {
         let deadline =
-            self.active_states.find_by_row(row).and_then(|it| self.deadlines.deadline(it));
+            self.active_states.find_by_row(row).and_then(|active| self.deadlines.deadline(active));
         deadline > Some(now) && self.record(row).is_some_and(MemberRecord::is_asleep)
     }
 

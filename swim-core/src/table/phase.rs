@@ -311,7 +311,8 @@ mod tests {
 
     #[test]
     fn a_timeout_never_leaves_a_suspect_or_a_tombstone_without_a_timer() {
-        for phase in reachable_phases().into_iter().filter(|it| it.status() != Status::Alive) {
+        for phase in reachable_phases().into_iter().filter(|phase| phase.status() != Status::Alive)
+        {
             let mut timeouts = transitions(phase).filter(|&(input, ..)| input == Input::Timeout);
             assert!(timeouts.all(|(.., action)| action != Action::None), "{phase:?}");
         }

@@ -111,7 +111,9 @@ impl<S: Storage> ProbeList<S> {
     /// Postpones the next probe of a live row to the next rotation.
     pub(super) fn mark_probed(&mut self, row: RowId) {
         let position = self.positions.get(row.0);
-        if let Some(position) = position.filter(|it| (self.cursor..self.live).contains(it)) {
+        if let Some(position) =
+            position.filter(|position| (self.cursor..self.live).contains(position))
+        {
             self.swap(position, self.cursor);
             self.cursor = self.cursor.saturating_add(1);
         }

@@ -36,7 +36,7 @@ fn print_event(swim: Swim, event: &Event<Ipv4Endpoint>) {
     let about = |what| {
         let Some(id) = event.member() else { return };
         let member = swim.member(id);
-        let name = member.as_ref().and_then(|it| it.name()).unwrap_or("-");
+        let name = member.as_ref().and_then(|member| member.name()).unwrap_or("-");
         console_println!("event={what} name={name} id={id} live={live} at_ms={at_ms}");
     };
     match event {

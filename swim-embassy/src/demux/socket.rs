@@ -96,7 +96,8 @@ impl Socket<'_> {
     /// it changes, and that task may be the application's.
     fn refresh_config(&self) -> Option<Ipv4Config> {
         let config = self.stack.config_v4().filter(|_| self.stack.is_link_up());
-        let network = config.map(|it| Ipv4Config { address: it.address, gateway: it.gateway });
+        let network =
+            config.map(|config| Ipv4Config { address: config.address, gateway: config.gateway });
         let mut state = self.shared.state.borrow_mut();
         if state.network != network {
             state.network = network;
@@ -111,11 +112,13 @@ impl Socket<'_> {
         buffer: &mut [u8],
         cx: &mut Context<'_>,
     ) -> Poll<Result<(usize, Remote<Ipv4Endpoint>), TransportError>> {
-        let network = self.refresh_config().map(|it| it.address);
+        let network = self.refresh_config().map(|config| config.address);
         let mut state = self.shared.state.borrow_mut();
         if state.received.is_empty() {
             state.runner_waker.register(cx.waker());
-            return state.pop_receive_error().map_or(Poll::Pending, |it| Poll::Ready(Err(it)));
+            return state
+                .pop_receive_error()
+                .map_or(Poll::Pending, |error| Poll::Ready(Err(error)));
         }
         let end = state.received_len();
         let ReceivedDatagram { from, to, len } = state.received.remove(0);
@@ -285,7 +288,8 @@ impl<'d> SharedSocket<'d> {
             ParsedEthernetFrame::Fragment => state.truncated = state.truncated.saturating_add(1),
             ParsedEthernetFrame::Udp(datagram, mac) => {
                 if let Some(mac) = mac
-                    && let Some(hop) = state.network.and_then(|it| it.next_hop(datagram.from, true))
+                    && let Some(hop) =
+                        state.network.and_then(|network| network.next_hop(datagram.from, true))
                 {
                     memory.arp_cache().record_datagram_sender(hop, mac, now);
                     // A datagram may be forged, so it does not override what ARP has found about
@@ -330,8 +334,8 @@ impl<'d> SharedSocket<'d> {
                     && arp_cache.is_arp_request_due(hop, now)
                 {
                     let Some(token) = driver.transmit(cx) else { return };
-                    token.consume(ARP_FRAME_LEN, |it| {
-                        ethernet_frames::write_arp_request(it, local, from.ip(), hop)
+                    token.consume(ARP_FRAME_LEN, |frame| {
+                        ethernet_frames::write_arp_request(frame, local, from.ip(), hop)
                     });
                     arp_cache.record_request(hop, now);
                 }

@@ -74,11 +74,13 @@ mod system {
         let len = message.bytes;
         let is_unreachable = message.cmsgs()?.any(|control| match control {
             ControlMessageOwned::Ipv4RecvErr(error, sender) => {
-                let sender = sender.map(|it| Ipv4Addr::from_bits(u32::from_be(it.sin_addr.s_addr)));
+                let sender =
+                    sender.map(|sender| Ipv4Addr::from_bits(u32::from_be(sender.sin_addr.s_addr)));
                 is_port_unreachable(&error, sender.map(IpAddr::from), to)
             }
             ControlMessageOwned::Ipv6RecvErr(error, sender) => {
-                let sender = sender.map(|it| Ipv6Addr::from(it.sin6_addr.s6_addr).to_canonical());
+                let sender =
+                    sender.map(|sender| Ipv6Addr::from(sender.sin6_addr.s6_addr).to_canonical());
                 is_port_unreachable(&error, sender, to)
             }
             _ => false,

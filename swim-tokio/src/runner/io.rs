@@ -122,7 +122,7 @@ impl Runner {
     fn read_broadcasts(&mut self) {
         for _ in 0..BATCH_LEN {
             let Some(listener) =
-                self.broadcast.as_ref().and_then(|it| it.sockets.listener.as_ref())
+                self.broadcast.as_ref().and_then(|seed| seed.sockets.listener.as_ref())
             else {
                 return;
             };
@@ -349,7 +349,8 @@ mod tests {
                 .std_socket
                 .try_clone()
                 .expect("a second handle");
-            let closed = std::net::UdpSocket::bind("127.0.0.1:0").and_then(|it| it.local_addr());
+            let closed =
+                std::net::UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
             let closed = closed.expect("loopback");
             std::thread::spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
@@ -370,7 +371,7 @@ mod tests {
             friend.add_seeds(&[swim.advertised_addr()]).await.unwrap();
             let all_is_well = async {
                 let knows = |one: &Swim, other: &Swim| {
-                    one.member(other.id()).is_some_and(|it| it.status == Status::Alive)
+                    one.member(other.id()).is_some_and(|member| member.status == Status::Alive)
                 };
                 let is_flooded =
                     || swim.diagnostics().socket_stats().port_unreachable_read > 10_000;
@@ -388,7 +389,8 @@ mod tests {
         #[tokio::test]
         async fn a_socket_that_is_always_ready_does_not_starve_other_tasks() {
             let (_swim, mut runner) = member("flooded").await;
-            let closed = std::net::UdpSocket::bind("127.0.0.1:0").and_then(|it| it.local_addr());
+            let closed =
+                std::net::UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
             let closed = closed.expect("loopback");
             let mut other_task = None;
             for _ in 0..200 {
@@ -418,7 +420,8 @@ mod tests {
             runner.flush_node_output();
             let unknown_node = std::net::UdpSocket::bind("127.0.0.1:0").expect("loopback");
             unknown_node.send_to(b"junk", swim.local_addr()).expect("sent");
-            let closed = std::net::UdpSocket::bind("127.0.0.1:0").and_then(|it| it.local_addr());
+            let closed =
+                std::net::UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
             runner
                 .channel
                 .udp_socket()
@@ -453,8 +456,8 @@ mod tests {
             let (id, address) = (victim.id(), victim.advertised_addr());
             tokio::spawn(victims_runner.run());
             victim.add_seeds(&[swim.advertised_addr()]).await.unwrap();
-            run_until(&mut runner, |it| {
-                let stats = it.node.stats();
+            run_until(&mut runner, |runner| {
+                let stats = runner.node.stats();
                 stats.probes_acked > 0 && stats.probes_acked == stats.probes
             })
             .await;
@@ -482,20 +485,22 @@ mod tests {
             runner.flush_node_output();
 
             let acked_before = runner.node.stats().probes_acked;
-            run_until(&mut runner, |it| it.node.stats().probes_acked > acked_before + 1).await;
+            run_until(&mut runner, |runner| runner.node.stats().probes_acked > acked_before + 1)
+                .await;
             let stats = runner.node.stats();
             assert_eq!(
                 (stats.port_unreachable_received, stats.deaths_declared, stats.died),
                 (1, 0, 0)
             );
-            assert!(swim.member(id).is_some_and(|it| it.status == Status::Alive));
+            assert!(swim.member(id).is_some_and(|member| member.status == Status::Alive));
         }
 
         /// A runner that kept seeing errors that it had already read would spin forever.
         #[tokio::test]
         async fn icmp_errors_that_were_read_do_not_wake_the_runner_again() {
             let (swim, mut runner) = member("alone").await;
-            let closed = std::net::UdpSocket::bind("127.0.0.1:0").and_then(|it| it.local_addr());
+            let closed =
+                std::net::UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
             let closed = closed.expect("loopback");
             runner.channel.try_send(b"ping", closed, &runner.shared.counters);
             let wake = async {

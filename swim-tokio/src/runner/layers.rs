@@ -124,7 +124,8 @@ impl Layers {
     }
 
     fn iter_mut(&mut self) -> impl Iterator<Item = &mut dyn Layer<SocketAddr, Growable>> {
-        let extensions = self.extensions.iter_mut().map(|it| &mut **it as &mut dyn Layer<_, _>);
+        let extensions =
+            self.extensions.iter_mut().map(|extension| &mut **extension as &mut dyn Layer<_, _>);
         let plain = self.plain.iter_mut().map(|layer| &mut **layer as _);
         extensions.chain(plain).chain([&mut self.monitors as _, &mut self.rtts as _])
     }

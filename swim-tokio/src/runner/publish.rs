@@ -155,7 +155,7 @@ impl Runner {
         self.local_state.send_modify(|state| state.is_synchronized = false);
         // A member that has stopped must not go on owning keys in its own watches.
         let id = self.shared.id;
-        if let Some(local) = self.shared.table.member(id).filter(|it| it.status.is_live()) {
+        if let Some(local) = self.shared.table.member(id).filter(|local| local.status.is_live()) {
             let since = self.clock.system_time();
             self.publish_member(id, Some(&MemberInfo { status: Status::Dead, since, ..local }));
         }
@@ -178,7 +178,7 @@ impl Runner {
     fn copy_member(&mut self, id: NodeId) -> Option<MemberInfo> {
         let previous = self.shared.table.member(id);
         let now = self.clock.system_time();
-        let member = self.node.member(id).map(|it| MemberInfo::new(it, previous.as_ref(), now));
+        let member = self.node.member(id).map(|row| MemberInfo::new(row, previous.as_ref(), now));
         self.publish_member(id, member.as_ref());
         member
     }

@@ -48,13 +48,13 @@ fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
     let network = read_network(paths, unit)?;
     let size = u32::try_from(network.host_count())?.try_into()?;
     match benchmark.as_str() {
-        "swim-lan" => detection::run(network, |it| swim_member::start(it, Config::lan())),
-        "swim-wan" => detection::run(network, |it| swim_member::start(it, Config::wan())),
+        "swim-lan" => detection::run(network, |host| swim_member::start(host, Config::lan())),
+        "swim-wan" => detection::run(network, |host| swim_member::start(host, Config::wan())),
         "foca-lan" => {
-            detection::run(network, |it| FocaMember::new(it, foca::Config::new_lan(size)))
+            detection::run(network, |host| FocaMember::new(host, foca::Config::new_lan(size)))
         }
         "foca-wan" => {
-            detection::run(network, |it| FocaMember::new(it, foca::Config::new_wan(size)))
+            detection::run(network, |host| FocaMember::new(host, foca::Config::new_wan(size)))
         }
         "nearest" => nearest::run(network)?,
         _ => return Err(USAGE.into()),

@@ -39,9 +39,9 @@ pub fn run(network: Network) -> Result<(), Box<dyn Error>> {
         calls.extend(runtime.block_on(run_cluster(&network, seed))?);
     }
     println!("calls: {}", calls.len());
-    println!("farther than the best: {:.1?}", mean(calls.iter().map(|it| it.excess_rtt)));
-    println!("for a random pick: {:.1?}", mean(calls.iter().map(|it| it.random_excess_rtt)));
-    println!("duration of a call: {:.1?}", mean(calls.iter().map(|it| it.duration)));
+    println!("farther than the best: {:.1?}", mean(calls.iter().map(|call| call.excess_rtt)));
+    println!("for a random pick: {:.1?}", mean(calls.iter().map(|call| call.random_excess_rtt)));
+    println!("duration of a call: {:.1?}", mean(calls.iter().map(|call| call.duration)));
     Ok(())
 }
 

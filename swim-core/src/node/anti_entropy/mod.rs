@@ -238,7 +238,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let has_no_ranges = step == 1 && packet.sync_entries().next().is_none();
         // If the first response names no differing range, the tables are equal. Records of members
         // that have left are ignored in this check, because digests do not cover them.
-        if has_no_ranges && packet.updates().all(|it| it.state.status == Status::Left) {
+        if has_no_ranges && packet.updates().all(|update| update.state.status == Status::Left) {
             self.sync.sessions.record_digest_match(self.config.min_sync_delay);
             self.close_sync_session(seq);
             return;

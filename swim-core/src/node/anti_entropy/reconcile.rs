@@ -170,7 +170,8 @@ impl<S: Storage> ReplyBuilder<S> {
             self.write_first_fitting_row(table, writer)
         };
         let remaining = writer.remaining();
-        let rows = self.items.as_slice().iter().filter(|it| matches!(it, ReplyItem::SendRow(_)));
+        let rows =
+            self.items.as_slice().iter().filter(|item| matches!(item, ReplyItem::SendRow(_)));
         let rows_to_send = rows.count().saturating_sub(first.is_some().into());
         // Rows vary in length, so any range may turn out not to fit.
         let deferred_len = self.deferred_ranges_len(0, false).min(remaining / 2);
@@ -296,7 +297,7 @@ impl<S: Storage> ReplyBuilder<S> {
                 if let Some(position) = known
                     && table
                         .row(row_index)
-                        .is_some_and(|it| !it.is_live() && !it.is_presumed_dead())
+                        .is_some_and(|row| !row.is_live() && !row.is_presumed_dead())
                 {
                     missing.swap_remove(position);
                     // Cannot fail: each hash adds at most one row.
@@ -467,8 +468,12 @@ impl<S: Storage> ReplyBuilder<S> {
         half: HashHalf,
         mut first: bool,
     ) {
-        let mut left =
-            self.items.as_slice().iter().filter(|it| matches!(it, ReplyItem::Expand(_))).count();
+        let mut left = self
+            .items
+            .as_slice()
+            .iter()
+            .filter(|item| matches!(item, ReplyItem::Expand(_)))
+            .count();
         let mut position = 0usize;
         let max_kept = writer.remaining() / 2;
         while let Some(item) = self.items.as_slice().get(position) {

@@ -225,7 +225,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             .find_by_seq(seq)
             .and_then(|probe| self.unchanged_target_record(probe.target));
         let listens_at = target.and_then(|row| row.address());
-        listens_at != Some(address) && listens_at.and_then(|it| it.closed_port()) == Some(address)
+        listens_at != Some(address)
+            && listens_at.and_then(|listener| listener.closed_port()) == Some(address)
     }
 
     /// Checks whether a rejected datagram shows that another program now has the address `from`.

@@ -115,7 +115,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         // The requester has missed a leave, and a nack would make it report a death.
         if let Some(row) = row
             && row.status() == Status::Left
-            && known_state.is_some_and(|it| it.incarnation <= row.incarnation)
+            && known_state.is_some_and(|known| known.incarnation <= row.incarnation)
         {
             self.reply_with_record(target, context);
             return;
@@ -252,7 +252,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     ) {
         // A successor that checks the target would take an ack to mean that its ID is still in use.
         // The table may list that successor already, so only the packet shows the leave.
-        if context.find_update(relay.target).is_some_and(|it| it.state.status == Status::Left) {
+        if context
+            .find_update(relay.target)
+            .is_some_and(|update| update.state.status == Status::Left)
+        {
             let record = OutgoingPacket::updates(relay.requester).with_record(relay.target);
             self.enqueue(OutgoingPacket { max_len: relay.max_len, ..record.without_gossip() });
             return;

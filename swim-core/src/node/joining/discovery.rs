@@ -241,7 +241,7 @@ impl<A: Address> Discovery<A> {
     /// Removes the offered seed, unless the application has since joined the same address.
     fn remove_offered_seed<S: Storage>(&mut self, node: &mut Node<A, S>) {
         if let Some(seed) = self.seed.take()
-            && node.seeds.find_by_address(seed).is_some_and(|it| it.is_discovered)
+            && node.seeds.find_by_address(seed).is_some_and(|seed| seed.is_discovered)
         {
             node.seeds.remove_address(seed);
         }

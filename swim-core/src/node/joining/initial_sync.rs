@@ -265,7 +265,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns whether a peer's member count forbids completing the initial sync.
     fn lacks_members(&self, has_expected_size: bool) -> bool {
         // While a cluster grows, some peer is always ahead.
-        self.shortfall().is_some_and(|it| it.is_persistent || !has_expected_size)
+        self.shortfall().is_some_and(|shortfall| shortfall.is_persistent || !has_expected_size)
     }
 
     /// Returns the recorded shortfall, if it still holds.

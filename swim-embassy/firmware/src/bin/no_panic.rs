@@ -67,7 +67,8 @@ fn main() -> ! {
         let mut cx = Context::new(node, any());
         let _ = black_box(cx.ping(any(), any()));
         let frame: &[u8] = any();
-        let _ = black_box(cx.write_packet(any(), any(), |it| it.write_frame(any(), &frame)));
+        let _ =
+            black_box(cx.write_packet(any(), any(), |writer| writer.write_frame(any(), &frame)));
         node.members().for_each(|member| _ = black_box(member));
     }
 }

@@ -310,7 +310,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
     pub(super) fn pop_request(&mut self, now: Instant) -> Option<(A, u32)> {
         self.iter_mut().find_map(|seed| {
             let kind = seed.schedule.request_kind();
-            let due = seed.addresses_mut().iter_mut().find(|it| it.is_due)?;
+            let due = seed.addresses_mut().iter_mut().find(|entry| entry.is_due)?;
             due.record_request(kind, now);
             Some((due.address, due.seq))
         })
@@ -382,7 +382,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
     /// must not be dropped, because the seed may be the only known member of another cluster.
     pub(super) fn defer_sync(&mut self, seq: u32) {
         for seed in self.iter_mut() {
-            if let Some(found) = seed.addresses().iter().find(|it| it.seq == seq) {
+            if let Some(found) = seed.addresses().iter().find(|entry| entry.seq == seq) {
                 seed.deferred_sync = Some(found.address);
             }
         }
@@ -441,24 +441,25 @@ impl<A: Address, L: Limits> SeedList<A, L> {
 
     /// Returns whether the pending request with this sequence number comes from a new source port.
     pub(super) fn uses_new_port(&self, seq: u32) -> bool {
-        self.find_pending(&|it| it.seq == seq).is_some_and(|it| it.uses_new_port)
+        self.find_pending(&|entry| entry.seq == seq).is_some_and(|entry| entry.uses_new_port)
     }
 
     /// Returns the addresses of all seeds. For a name, these are the result of its last lookup.
     pub(super) fn all_addresses(&self) -> impl Iterator<Item = A> {
-        self.iter().flat_map(Seed::addresses).map(|it| it.address)
+        self.iter().flat_map(Seed::addresses).map(|entry| entry.address)
     }
 
     /// Returns the addresses that are silent although the local node needs their admission.
     pub(crate) fn unresponsive(&self, now: Instant) -> impl Iterator<Item = A> {
-        let joining = self.iter().filter(|it| it.schedule.request_kind() == RequestKind::Join);
-        let silent = joining.flat_map(Seed::addresses).filter(move |it| it.is_unresponsive(now));
-        silent.map(|it| it.address)
+        let joining = self.iter().filter(|seed| seed.schedule.request_kind() == RequestKind::Join);
+        let silent =
+            joining.flat_map(Seed::addresses).filter(move |entry| entry.is_unresponsive(now));
+        silent.map(|entry| entry.address)
     }
 
     /// Returns whether a join request to `address` may still get a response.
     pub(crate) fn has_pending_request_to(&self, address: A) -> bool {
-        self.find_pending(&|it| it.address == address).is_some()
+        self.find_pending(&|entry| entry.address == address).is_some()
     }
 
     /// Returns whether a seed that has not admitted the local node has yet to respond.
@@ -467,8 +468,9 @@ impl<A: Address, L: Limits> SeedList<A, L> {
     }
 
     fn find_pending(&self, matches: &dyn Fn(&SeedAddress<A>) -> bool) -> Option<&SeedAddress<A>> {
-        self.iter()
-            .find_map(|seed| seed.addresses().iter().find(|it| it.request.is_some() && matches(it)))
+        self.iter().find_map(|seed| {
+            seed.addresses().iter().find(|entry| entry.request.is_some() && matches(entry))
+        })
     }
 
     fn iter(&self) -> impl Iterator<Item = &Seed<A>> {
@@ -522,7 +524,7 @@ impl<A: Address> Seed<A> {
         if self.is_discovered || self.schedule.state != SeedState::New {
             return;
         }
-        let is_silent = self.addresses().iter().any(|it| it.is_unresponsive(now));
+        let is_silent = self.addresses().iter().any(|entry| entry.is_unresponsive(now));
         if is_silent && self.silence_warning == SilenceWarning::NotDue {
             self.silence_warning = SilenceWarning::Due;
         }
@@ -532,11 +534,11 @@ impl<A: Address> Seed<A> {
     fn start_attempt<S: Storage>(&mut self, context: &SeedContext<'_, A, S>) {
         let is_revisit = self.schedule.request_kind() == RequestKind::Revisit;
         let addresses = self.addresses_mut();
-        addresses.iter_mut().for_each(|it| it.is_due = true);
+        addresses.iter_mut().for_each(|entry| entry.is_due = true);
         if is_revisit {
             for member in context.table.iter().filter(|row| row.is_live()) {
                 let found =
-                    addresses.binary_search_by_key(&member.address(), |it| Some(it.address));
+                    addresses.binary_search_by_key(&member.address(), |entry| Some(entry.address));
                 if let Some(found) = found.ok().and_then(|index| addresses.get_mut(index)) {
                     found.skip();
                 }
@@ -555,7 +557,7 @@ impl<A: Address> Seed<A> {
         is_from_same_cluster: bool,
         revisit_at: Instant,
     ) -> bool {
-        let Some(sender) = self.addresses_mut().iter_mut().find(|it| it.seq == seq) else {
+        let Some(sender) = self.addresses_mut().iter_mut().find(|entry| entry.seq == seq) else {
             return false;
         };
         let Some(kind) = sender.request else { return false };
@@ -592,7 +594,7 @@ impl<A: Address> Seed<A> {
     fn pop_event(&mut self) -> Option<Event<A>> {
         if self.silence_warning == SilenceWarning::Due {
             self.silence_warning = SilenceWarning::Reported;
-            if let Some(silent) = self.addresses().iter().min_by_key(|it| it.silent_since) {
+            if let Some(silent) = self.addresses().iter().min_by_key(|entry| entry.silent_since) {
                 return Some(Event::Warning(Warning::SeedUnresponsive { seed: silent.address }));
             }
         }
@@ -605,7 +607,7 @@ impl<A: Address> Seed<A> {
     }
 
     fn find_address(&self, address: A) -> Option<&SeedAddress<A>> {
-        self.addresses().iter().find(|it| it.address == address)
+        self.addresses().iter().find(|entry| entry.address == address)
     }
 
     /// Returns the addresses in ascending order.
@@ -757,7 +759,7 @@ impl<A> SeedAddress<A> {
     /// Forgets any silence, and any admission so that the next one is reported.
     fn restart(&mut self) {
         self.silent_since = Instant::MAX;
-        self.response.take_if(|it| matches!(it, JoinResponse::Admitted { .. }));
+        self.response.take_if(|response| matches!(response, JoinResponse::Admitted { .. }));
     }
 
     fn is_awaiting_response(&self) -> bool {

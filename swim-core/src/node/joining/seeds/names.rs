@@ -288,13 +288,13 @@ impl<A: Address, L: Limits> SeedList<A, L> {
                 count.includes_self |= name.includes_self;
                 count.missing = count.missing.saturating_add((!name.is_resolved).into());
             }
-            let addresses = seed.addresses().iter().map(|it| it.address);
+            let addresses = seed.addresses().iter().map(|entry| entry.address);
             // Count only one family, because a name can list each member with IPv4 and with IPv6.
-            let joined = addresses.clone().find(|it| members.contains_key(it));
-            let family = joined.or(addresses.clone().next()).map(|it| it.family());
-            missing.extend(
-                addresses.filter(|it| Some(it.family()) == family && !members.contains_key(it)),
-            );
+            let joined = addresses.clone().find(|address| members.contains_key(address));
+            let family = joined.or(addresses.clone().next()).map(|address| address.family());
+            missing.extend(addresses.filter(|address| {
+                Some(address.family()) == family && !members.contains_key(address)
+            }));
         }
         count.joined = members.values().collect::<BTreeSet<_>>().len();
         let has_stopped_discovery = self.has_removed_seed && self.removed.is_empty();
@@ -313,12 +313,12 @@ impl<A: Address, L: Limits> SeedList<A, L> {
     ) -> BTreeMap<A, NodeId> {
         let mut addresses = BTreeSet::new();
         let mut members = BTreeMap::new();
-        for it in self.configured().flat_map(Seed::addresses) {
-            addresses.insert(it.address);
-            if let Some(JoinResponse::Admitted { by }) = it.response
+        for entry in self.configured().flat_map(Seed::addresses) {
+            addresses.insert(entry.address);
+            if let Some(JoinResponse::Admitted { by }) = entry.response
                 && table.is_live(by)
             {
-                members.insert(it.address, by);
+                members.insert(entry.address, by);
             }
         }
         let peers = table.live_peers();
@@ -336,14 +336,16 @@ impl<A: Address> Seed<A> {
         if let SeedState::Admitted(by) = self.schedule.state {
             return JoinStatus::Admitted(by);
         }
-        let mut is_silent = self.addresses().iter().any(|it| it.is_unresponsive(now));
+        let mut is_silent = self.addresses().iter().any(|entry| entry.is_unresponsive(now));
         if let Target::Name(name) = &self.target {
             is_silent |= now.compact_since(name.dropped_silent_since) >= RESPONSE_TIMEOUT;
         }
         let mut status = if is_silent { JoinStatus::NoResponse } else { JoinStatus::Pending };
         let is_current =
-            |it: &&SeedAddress<A>| now.compact_since(it.silent_since) < RESPONSE_LIFETIME;
-        for response in self.addresses().iter().filter(is_current).filter_map(|it| it.response) {
+            |entry: &&SeedAddress<A>| now.compact_since(entry.silent_since) < RESPONSE_LIFETIME;
+        for response in
+            self.addresses().iter().filter(is_current).filter_map(|entry| entry.response)
+        {
             match response {
                 JoinResponse::Rejected(reason) => {
                     let is_awaiting_others =
@@ -393,7 +395,7 @@ impl<A: Address> SeedName<A> {
         let mut left = MAX_REQUESTS_PER_ATTEMPT.checked_div(members).unwrap_or(0).max(1);
         let first = self.cursor.checked_rem(self.addresses.len()).unwrap_or(0);
         for index in (first..self.addresses.len()).chain(0..first) {
-            let Some(address) = self.addresses.get_mut(index).filter(|it| it.is_due) else {
+            let Some(address) = self.addresses.get_mut(index).filter(|entry| entry.is_due) else {
                 continue;
             };
             if left == 0 {
@@ -427,15 +429,15 @@ impl<A: Address> SeedName<A> {
     /// Replaces the addresses. Those that the name already had keep their state.
     fn replace_addresses(&mut self, mut found: Vec<SeedAddress<A>>, local: A) {
         self.is_resolved = true;
-        self.includes_self = found.iter().any(|it| it.address == local);
-        found.retain(|it| it.address != local);
+        self.includes_self = found.iter().any(|entry| entry.address == local);
+        found.retain(|entry| entry.address != local);
         // The sequence numbers are random, so this takes a random sample.
-        found.sort_by_key(|it| it.seq);
+        found.sort_by_key(|entry| entry.seq);
         found.truncate(MAX_ADDRESSES_PER_NAME);
-        found.sort_by_key(|it| it.address);
-        found.dedup_by_key(|it| it.address);
+        found.sort_by_key(|entry| entry.address);
+        found.dedup_by_key(|entry| entry.address);
         for known in &self.addresses {
-            let index = found.binary_search_by_key(&known.address, |it| it.address);
+            let index = found.binary_search_by_key(&known.address, |entry| entry.address);
             match index.ok().and_then(|index| found.get_mut(index)) {
                 Some(kept) => *kept = *known,
                 None => {
