@@ -246,7 +246,7 @@ pub struct IdHolder {
     /// The holder's address at the time of the conflict.
     pub address: SocketAddr,
     /// The time from the loss of the ID until the holder last responded, or another member last
-    /// listed it as alive. It does not grow while no node responds.
+    /// considered it alive. It does not grow while no node responds.
     pub confirmed_for: Duration,
     /// Whether this member has asked in vain about the holder for 2 minutes. That time
     /// [scales with the configuration](swim_protocol::IdHolder::is_unreachable).
@@ -258,7 +258,7 @@ impl IdHolder {
     pub const MAX_HANDOVER: Duration = swim_protocol::IdHolder::<SocketAddr>::MAX_HANDOVER;
 
     /// Returns `true` if the holder has been confirmed for [`MAX_HANDOVER`](Self::MAX_HANDOVER).
-    /// This member is then probably a copy or has been replaced, and should exit.
+    /// This member is then probably a duplicate or has been replaced, and should exit.
     pub fn is_staying(&self) -> bool {
         self.confirmed_for >= Self::MAX_HANDOVER
     }

@@ -196,7 +196,7 @@ impl MemberWatch {
     /// ```no_run
     /// # fn route(swim: swim_tokio::Swim) {
     /// let caches = swim.watch(|member| member.tag("role") == Some("cache"));
-    /// if let Some(cache) = caches.owner("user/4711") {
+    /// if let Some(cache) = caches.owner("user/42") {
     ///     println!("ask {cache}");
     /// }
     /// # }
@@ -240,7 +240,7 @@ impl MemberWatch {
     ///     MemberInfo::named("cache-1", &[("http", "10.0.0.1:80")])?,
     ///     MemberInfo::named("cache-2", &[("http", "10.0.0.2:80")])?,
     /// ]);
-    /// assert_eq!(caches.owners("user/4711", 5).len(), 2);
+    /// assert_eq!(caches.owners("user/42", 5).len(), 2);
     /// # Ok::<(), swim_tokio::error::TagsError>(())
     /// ```
     #[cfg(feature = "testing")]

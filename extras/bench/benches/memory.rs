@@ -11,7 +11,7 @@
 //! - `settled`: no updates are queued and no member is suspect.
 //! - `filling`: the peak while the members were joining, assuming that every reallocation copies.
 //! - `storm`: the peak while there is an update to gossip about every member at once.
-//! - `calm`: after the table has settled again.
+//! - `idle`: after the table has settled again.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::Range;
@@ -33,7 +33,7 @@ const BATCH_SIZE: u32 = 50;
 fn main() {
     println!(
         "{:>9} {:>9} | {:>10} {:>10} {:>10} {:>10} bytes/row",
-        "members", "metadata", "settled", "filling", "storm", "calm"
+        "members", "metadata", "settled", "filling", "storm", "idle"
     );
     for members in SIZES {
         for metadata_len in METADATA_LENS {
@@ -60,10 +60,10 @@ fn print_heap_per_member(members: u32, metadata_len: usize) {
     bench.receive_alive(1..members, 1);
     let storm = per_row(ALLOCATOR.peak_bytes());
     bench.drain_pending_gossip();
-    let calm = per_row(ALLOCATOR.live_bytes());
+    let idle = per_row(ALLOCATOR.live_bytes());
     println!(
         "{members:>9} {metadata_len:>9} | {settled:>10.1} {filling:>10.1} {storm:>10.1} \
-         {calm:>10.1}"
+         {idle:>10.1}"
     );
 }
 

@@ -211,7 +211,7 @@ enum swim_node_event_kind {
     SWIM_NODE_LEFT_CLUSTER,     /* leaving is complete, so the process may exit */
     SWIM_NODE_ISOLATED,         /* see swim_node_is_isolated; only in a cluster of three or more */
     SWIM_NODE_ISOLATION_ENDED,
-    SWIM_NODE_DECLARED_DEAD, /* a member had listed this node as dead; the node has refuted that */
+    SWIM_NODE_DECLARED_DEAD, /* a member had considered this node dead; the node has refuted that */
     SWIM_NODE_JOIN_REJECTED, /* a seed refused this node, which retries */
     SWIM_NODE_NAME_DEFENDED, /* another process claimed the name; this node keeps it */
     SWIM_NODE_NAME_REGAINED, /* the process that had won the name is gone */

@@ -194,7 +194,7 @@ static void a_run_with_a_lost_epoch_reaches_a_later_one(void) {
     EXPECT(incarnation_at(0, "pump") > before, true);
 }
 
-static void a_copy_gets_the_name_when_the_member_has_left(void) {
+static void a_duplicate_gets_the_name_when_the_member_has_left(void) {
     start(3, 0, NULL);
     add((struct swim_node_settings){.name = "n2", .epoch = 9}, NULL);
     run(10);
@@ -265,7 +265,7 @@ int main(void) {
     keys_and_labels_keep_other_nodes_out();
     events_have_the_numbers_of_the_header();
     a_run_with_a_lost_epoch_reaches_a_later_one();
-    a_copy_gets_the_name_when_the_member_has_left();
+    a_duplicate_gets_the_name_when_the_member_has_left();
     an_isolated_node_reports_no_death_before_its_timeout();
     a_paused_node_learns_that_it_was_declared_dead();
     a_cluster_larger_than_its_tables_survives_damaged_datagrams();

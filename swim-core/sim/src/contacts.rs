@@ -139,9 +139,10 @@ impl Cluster {
     /// Returns whether a tombstone could replace the record of `member` at `incarnation`, or
     /// another member has had its address. Either ends the search there without an event.
     fn may_be_superseded(&self, member: usize, incarnation: Incarnation) -> bool {
-        let has_copy = (0..self.len()).any(|it| it != member && self.id(it) == self.id(member));
+        let has_duplicate =
+            (0..self.len()).any(|it| it != member && self.id(it) == self.id(member));
         let process = &self.processes[member];
-        has_copy
+        has_duplicate
             || process.left_at >= Some(incarnation)
             || process.lost_addresses.contains(&process.address)
     }

@@ -43,7 +43,7 @@ exemptions! {
     UninformedRelays = "Uninformed relays",
     LeaveInIsolation = "Leave in an isolation",
     Strangers = "Strangers",
-    CopiesAsSeeds = "Copies as seeds",
+    DuplicatesAsSeeds = "Duplicates as seeds",
     Search = "Search",
     TooManyLostPeers = "Too many lost peers",
     SupersededPeer = "Superseded peer",

@@ -53,7 +53,7 @@ pub enum EpochSource {
     Typical,
     /// The Unix time in seconds, so two starts within a second have the same epoch.
     Clock,
-    /// The number of starts of this node. A copy on another machine counts its own.
+    /// The number of starts of this node. A duplicate on another machine counts its own.
     BootCounter,
     /// A number that exceeds every epoch that any process has reached.
     Increasing,

@@ -12,6 +12,7 @@ use crate::node::joining::admission::AddressCheck;
 use crate::node::joining::advertised_address::{AddressPolicy, AddressSource};
 use crate::node::joining::seeds::{Seeds, SeedsMut};
 use crate::node::packets::outbox::Transmit;
+use crate::node::records::Spread;
 use crate::node::{AcceptedPacket, Identity, Lifecycle, Node, Setup};
 use crate::stats::Stats;
 use crate::storage::{Limits, Storage};
@@ -313,7 +314,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return Err(RemoveError::Alive);
         }
         let left = MemberState::new(member.incarnation, Status::Left);
-        self.merge_state(id, left, true);
+        self.merge_state(id, left, Spread::Gossip);
         Ok(())
     }
 }
@@ -473,7 +474,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let Ok(packet) = crate::wire::Packet::parse(packet) else { return };
         let id = self.id();
         for update in packet.updates().filter(|update| update.id != id) {
-            self.merge_update(&update, false);
+            self.merge_update(&update, Spread::LocalOnly);
         }
     }
 

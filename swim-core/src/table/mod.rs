@@ -32,6 +32,7 @@ pub(crate) use nearest::Newcomer;
 pub use nearest::RingPosition;
 pub(crate) use phase::{Action, Facts, Input, Phase};
 pub(crate) use row::{MemberRecord, Row, RowMut};
+pub(crate) use selection::Candidates;
 
 use core::cmp::Ordering;
 

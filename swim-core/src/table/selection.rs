@@ -29,22 +29,29 @@ const MAX_BUCKET_SCAN: usize = 256;
 /// Maximum number of rows scanned in one range. A range with more rows must be split first.
 const MAX_RANGE_SCAN: usize = 256;
 
+/// The rows from which members are picked.
+#[derive(Clone, Copy)]
+pub(crate) enum Candidates {
+    Live,
+    /// Tombstones too, without lowering the chance that a live member is picked.
+    All,
+}
+
 impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Picks up to `wanted` (at most `N`) distinct random members that are awake, have a known
     /// address, and satisfy `filter`, and returns their row indices.
     ///
-    /// If `tombstones` is `true`, dead and left members are candidates too, without lowering the
-    /// chance that a live member is picked. A small table is searched exhaustively; in a large
-    /// table the search is bounded and can miss matching rows.
+    /// A small table is searched exhaustively; in a large table the search is bounded and can miss
+    /// matching rows.
     pub(crate) fn pick_random<const N: usize>(
         &self,
         wanted: usize,
-        tombstones: bool,
+        candidates: Candidates,
         rng: &mut Rng,
         filter: impl Fn(&Row<'_, A>) -> bool,
     ) -> heapless::Vec<RowId, N> {
         let mut picked = heapless::Vec::new();
-        self.pick_random_into(&mut picked, wanted.min(N), tombstones, rng, &filter);
+        self.pick_random_into(&mut picked, wanted.min(N), candidates, rng, &filter);
         picked
     }
 
@@ -54,12 +61,15 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         &self,
         picked: &mut heapless::VecView<RowId>,
         wanted: usize,
-        tombstones: bool,
+        candidates: Candidates,
         rng: &mut Rng,
         filter: &dyn Fn(&Row<'_, A>) -> bool,
     ) {
         let live = self.probe_list.live_rows();
-        let rows = if tombstones { self.probe_list.all() } else { live };
+        let rows = match candidates {
+            Candidates::Live => live,
+            Candidates::All => self.probe_list.all(),
+        };
         let mut consider = |row: Option<&S::RowIndex>| -> bool {
             let Some(row) = row.map(RowId::load) else { return false };
             let matches =
@@ -98,7 +108,7 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     ) -> heapless::Vec<RowId, N> {
         let len = self.probe_list.all().len();
         if len > MAX_EXHAUSTIVE_ROWS {
-            return self.pick_random(wanted, true, rng, filter);
+            return self.pick_random(wanted, Candidates::All, rng, filter);
         }
         // Cast through `u32` so that the stride is the same on 32-bit and 64-bit targets.
         let stride = coprime_stride(len, self.rows.local.id.sort_key() as u32 as usize);
@@ -301,13 +311,13 @@ mod tests {
             assert_ne!(alive(&mut table, id), ApplyResult::TableFull);
         }
         for _ in 0..100 {
-            let mut picked =
-                table.pick_random::<8>(8, false, &mut rng, |row| row.id != NodeId::new(4));
+            let mut picked = table
+                .pick_random::<8>(8, Candidates::Live, &mut rng, |row| row.id != NodeId::new(4));
             picked.sort_unstable();
             assert_eq!(picked.len(), 4);
             assert!(picked.windows(2).all(|pair| pair[0] < pair[1]));
         }
-        assert_eq!(table.pick_random::<2>(8, false, &mut rng, |_| true).len(), 2);
+        assert_eq!(table.pick_random::<2>(8, Candidates::Live, &mut rng, |_| true).len(), 2);
     }
 
     #[test]
@@ -345,13 +355,15 @@ mod tests {
             }
         }
         for _ in 0..1_000 {
-            let picked = table.pick_random::<3>(3, true, &mut rng, |row| row.status().is_live());
+            let picked =
+                table.pick_random::<3>(3, Candidates::All, &mut rng, |row| row.status().is_live());
             assert!(!picked.is_empty());
         }
         let mut without_info = Update::from_state(NodeId::new(501), MemberState::default());
         without_info.state.status = Status::Dead;
         table.apply_update(None, &without_info, Instant::ZERO);
-        let dead = table.pick_random::<3>(3, true, &mut rng, |row| row.status() == Status::Dead);
+        let dead = table
+            .pick_random::<3>(3, Candidates::All, &mut rng, |row| row.status() == Status::Dead);
         assert!(dead.is_empty(), "its address is unknown");
     }
 }

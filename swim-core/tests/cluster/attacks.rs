@@ -105,7 +105,7 @@ fn expect_no_effect_for(
             baseline.run_for(SECOND)?;
             attacked.run_for(SECOND)?;
             attacked
-                .expect("all views are those of a calm run", same_views(&baseline, &attacked))?;
+                .expect("all views are those of the baseline", same_views(&baseline, &attacked))?;
         }
         let raised = attacked.sum_stat(|stats| stats.suspected + stats.refutations);
         attacked.expect("no member was suspected", raised == 0)?;
@@ -197,8 +197,10 @@ fn an_encrypted_cluster_detects_crashes_under_attack() -> Outcome {
             let mut attacked = settled(scenario, 8)?;
             attacked.add_outsider(Outsider::new(attack, SourceAddressChoice::Original, 500));
             let attacked = run_with_churn(attacked)?;
-            attacked
-                .expect("all statuses are as in a calm run", same_statuses(&baseline, &attacked))?;
+            attacked.expect(
+                "all statuses are as in the baseline",
+                same_statuses(&baseline, &attacked),
+            )?;
             let deaths = |cluster: &Cluster| cluster.run_summary().counts.deaths;
             attacked.expect("one died", deaths(&attacked) == deaths(&baseline))?;
         }

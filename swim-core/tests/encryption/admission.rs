@@ -122,7 +122,7 @@ fn an_address_report_counts_for_one_request_only() {
     world.expect_no_unreachable_address();
 }
 
-/// The challenge names no holder, so a copy that responded to it would replace the member.
+/// The challenge names no holder, so a duplicate that responded to it would replace the member.
 #[test]
 fn a_replayed_challenge_evicts_no_member_and_is_not_amplified() {
     let mut world = World::new();
@@ -233,9 +233,9 @@ impl Replayer {
     }
 }
 
-/// Replays fill the copy's table, as if it were a member.
+/// Replays fill the duplicate's table, as if it were a member.
 #[test]
-fn a_copy_that_has_received_replays_still_gives_way_to_the_member() {
+fn a_duplicate_that_has_received_replays_still_gives_way_to_the_member() {
     let mut world = cluster();
     let welcome = find(&world.recorded, |it| matches!(it, Message::Welcome(_))).unwrap();
     world.start_in_epoch(MEMBER, RIVAL, EPOCH + 1);
@@ -247,9 +247,9 @@ fn a_copy_that_has_received_replays_still_gives_way_to_the_member() {
     assert_eq!(world.nodes[&RIVAL].lifecycle(), Lifecycle::IdLost);
 }
 
-/// The copy responds to the member's requests, and its responses carry its own record.
+/// The duplicate responds to the member's requests, and its responses carry its own record.
 #[test]
-fn requests_that_are_redirected_to_a_copy_evict_no_member() {
+fn requests_that_are_redirected_to_a_duplicate_evict_no_member() {
     let mut world = cluster();
     let requests = std::mem::take(&mut world.recorded);
     world.start_in_epoch(MEMBER, RIVAL, EPOCH + 1);
@@ -262,9 +262,9 @@ fn requests_that_are_redirected_to_a_copy_evict_no_member() {
     expect_member_undisturbed(&world);
 }
 
-/// The relay's nack reaches the copy before the response of the distant member.
+/// The relay's nack reaches the duplicate before the response of the distant member.
 #[test]
-fn forged_port_unreachable_messages_do_not_let_a_copy_evict_a_responsive_member() {
+fn forged_port_unreachable_messages_do_not_let_a_duplicate_evict_a_responsive_member() {
     for epoch in RIVAL_EPOCHS {
         let mut world = cluster();
         world.far = Some(MEMBER);
@@ -278,7 +278,7 @@ fn forged_port_unreachable_messages_do_not_let_a_copy_evict_a_responsive_member(
 }
 
 #[test]
-fn replays_neither_let_a_copy_in_nor_keep_it_out_after_the_member_has_left() {
+fn replays_neither_let_a_duplicate_in_nor_keep_it_out_after_the_member_has_left() {
     for epoch in RIVAL_EPOCHS {
         let (mut world, mut replayer) = (cluster(), Replayer::default());
         world.start_in_epoch(MEMBER, RIVAL, epoch);

@@ -14,7 +14,7 @@ const EPOCH: u32 = 10;
 /// The ID and the address of the member under attack.
 const MEMBER: u16 = 4;
 /// The address of a second process with that ID.
-const COPY: u16 = 104;
+const DUPLICATE: u16 = 104;
 const NEWCOMER: u16 = 200;
 /// A host that does not belong to the cluster.
 const VICTIM: u16 = 777;
@@ -79,11 +79,11 @@ fn detection_seconds(count: u16, run: u16, is_attacked: bool) -> f64 {
 #[ignore = "slow"]
 fn ping_reqs_replayed_from_their_own_source_delay_detection_by_seconds() {
     for count in [8, 16] {
-        let [calm, attacked] = [false, true].map(|is_attacked| {
+        let [baseline, attacked] = [false, true].map(|is_attacked| {
             (0..5).map(|run| detection_seconds(count, run, is_attacked)).collect::<Vec<_>>()
         });
-        println!("{count} members: {calm:?} s, with replays {attacked:?} s");
-        assert!(calm.iter().all(|&seconds| seconds <= 5.0));
+        println!("{count} members: {baseline:?} s, with replays {attacked:?} s");
+        assert!(baseline.iter().all(|&seconds| seconds <= 5.0));
         assert!(attacked.iter().all(|&seconds| seconds <= 10.0));
     }
 }
@@ -130,33 +130,33 @@ fn a_forwarded_cookie_sends_no_table_to_a_spoofed_source() {
     }
 }
 
-/// Starts a copy of the member. The outsider repeats its join request to the newcomer, and delivers
-/// the welcome ahead of the seed's challenge.
-fn redirect_join_of_copy(world: &mut World) {
-    let join = start_and_join(world, MEMBER, COPY);
-    for welcome in world.provoke(NEWCOMER, COPY, &join.bytes) {
-        let _ = world.inject(COPY, NEWCOMER, &welcome.bytes);
+/// Starts a duplicate of the member. The outsider repeats its join request to the newcomer, and
+/// delivers the welcome ahead of the seed's challenge.
+fn redirect_join_of_duplicate(world: &mut World) {
+    let join = start_and_join(world, MEMBER, DUPLICATE);
+    for welcome in world.provoke(NEWCOMER, DUPLICATE, &join.bytes) {
+        let _ = world.inject(DUPLICATE, NEWCOMER, &welcome.bytes);
     }
 }
 
-fn expect_copy_gives_way(world: &mut World) {
+fn expect_duplicate_gives_way(world: &mut World) {
     world.run(15);
-    let lifecycles = [MEMBER, COPY].map(|address| world.nodes[&address].lifecycle());
+    let lifecycles = [MEMBER, DUPLICATE].map(|address| world.nodes[&address].lifecycle());
     assert_eq!(lifecycles, [Lifecycle::Alive, Lifecycle::IdLost]);
     assert!(lists(world, 1, MEMBER, MEMBER));
 }
 
 #[test]
-fn a_redirected_join_of_a_copy_evicts_no_member() {
+fn a_redirected_join_of_a_duplicate_evicts_no_member() {
     for run in 0..RUNS {
         let mut world = cluster(5, run);
         start_and_join(&mut world, NEWCOMER, NEWCOMER);
-        redirect_join_of_copy(&mut world);
-        expect_copy_gives_way(&mut world);
+        redirect_join_of_duplicate(&mut world);
+        expect_duplicate_gives_way(&mut world);
     }
 }
 
-/// The runs cover a whole probe interval, so in some the newcomer probes the copy before the
+/// The runs cover a whole probe interval, so in some the newcomer probes the duplicate before the
 /// challenge arrives.
 #[test]
 fn a_redirected_join_evicts_no_member_if_the_seed_is_far() {
@@ -166,25 +166,25 @@ fn a_redirected_join_evicts_no_member_if_the_seed_is_far() {
             world.far = Some(1);
             world.start_in_epoch(NEWCOMER, NEWCOMER, EPOCH);
             world.run_millis((2_000 + 25 * run).into());
-            redirect_join_of_copy(&mut world);
+            redirect_join_of_duplicate(&mut world);
             if let Some(seed) = newcomer_seed {
                 world.join(NEWCOMER, seed);
             }
-            expect_copy_gives_way(&mut world);
+            expect_duplicate_gives_way(&mut world);
         }
     }
 }
 
-/// The copy has given way and exited. Its join request is replayed to a node that starts later: one
-/// with a clock after a minute, or one without a clock after the replay window.
+/// The duplicate has given way and exited. Its join request is replayed to a node that starts
+/// later: one with a clock after a minute, or one without a clock after the replay window.
 #[test]
-fn the_replayed_join_of_a_rejected_copy_moves_a_member_only_briefly() {
+fn the_replayed_join_of_a_rejected_duplicate_moves_a_member_only_briefly() {
     for (age, is_attacked) in [(60, false), (60, true), (180, true)] {
         let run = |run| {
             let mut world = cluster(5, run);
-            let join = start_and_join(&mut world, MEMBER, COPY);
+            let join = start_and_join(&mut world, MEMBER, DUPLICATE);
             world.run(2);
-            assert_eq!(world.nodes.remove(&COPY).unwrap().lifecycle(), Lifecycle::IdLost);
+            assert_eq!(world.nodes.remove(&DUPLICATE).unwrap().lifecycle(), Lifecycle::IdLost);
             world.run(age);
             world.clear_traffic();
             match age {
@@ -192,7 +192,7 @@ fn the_replayed_join_of_a_rejected_copy_moves_a_member_only_briefly() {
                 _ => world.start_encrypted(NEWCOMER, &[1], 0),
             }
             if is_attacked {
-                world.inject(NEWCOMER, COPY, &join.bytes).unwrap();
+                world.inject(NEWCOMER, DUPLICATE, &join.bytes).unwrap();
             }
             world.join(NEWCOMER, 1);
             let mut millis = 0;
@@ -245,8 +245,8 @@ fn a_replay_revives_a_departed_member_only_briefly_and_only_at_a_newcomer() {
     }
 }
 
-/// Every packet of a history with a death, a restart, a move and a copy is sent to every member,
-/// from its own source and from another, and so is every reply.
+/// Every packet of a history with a death, a restart, a move and a duplicate is sent to every
+/// member, from its own source and from another, and so is every reply.
 #[test]
 fn replays_make_no_settled_member_lose_its_id_or_report_its_death() {
     let is_harm = |(_, event): &(u16, Event<u16>)| {
@@ -266,7 +266,7 @@ fn replays_make_no_settled_member_lose_its_id_or_report_its_death() {
         world.run(5);
         world.nodes.remove(&5);
         start_and_join(&mut world, 5, 105);
-        start_and_join(&mut world, MEMBER, COPY);
+        start_and_join(&mut world, MEMBER, DUPLICATE);
         world.run(10);
         assert!(world.events.iter().any(|it| matches!(it, (3, Event::DeclaredDead { .. }))));
         let recorded = std::mem::take(&mut world.recorded);

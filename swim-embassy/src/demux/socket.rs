@@ -288,8 +288,9 @@ impl<'d> SharedSocket<'d> {
             ParsedEthernetFrame::Fragment => state.truncated = state.truncated.saturating_add(1),
             ParsedEthernetFrame::Udp(datagram, mac) => {
                 if let Some(mac) = mac
-                    && let Some(hop) =
-                        state.network.and_then(|network| network.next_hop(datagram.from, true))
+                    && let Some(hop) = state
+                        .network
+                        .and_then(|network| network.next_hop(datagram.from, state.needs_arp))
                 {
                     memory.arp_cache().record_datagram_sender(hop, mac, now);
                     // A datagram may be forged, so it does not override what ARP has found about

@@ -17,7 +17,7 @@ use crate::error::LeaveError;
 use crate::events::Update;
 use crate::member::{IdHolder, MemberInfo};
 use crate::network::SocketStats;
-use crate::seeds::SeedAddressFilter;
+use crate::seeds::LocalNetwork;
 use crate::seeds::status::JoinFailure;
 use crate::sync::{BroadcastChannel, NonPoisoningMutex};
 use crate::table::{Node, SharedMemberTable};
@@ -28,7 +28,7 @@ pub(crate) struct Shared {
     pub id: NodeId,
     pub clock: Clock,
     pub test_seed: Option<u64>,
-    pub local: Arc<SeedAddressFilter>,
+    pub local: Arc<LocalNetwork>,
     pub table: Arc<SharedMemberTable>,
     pub updates: BroadcastChannel<Update>,
     pub decisions: BroadcastChannel<Decision<SocketAddr>>,

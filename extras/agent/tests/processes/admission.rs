@@ -26,8 +26,8 @@ fn alive_members(machine: &Machine, agent: &str) -> Vec<String> {
 
 #[test]
 #[ignore = "slow"]
-fn a_copy_exits_after_thirty_seconds_and_the_member_stays() {
-    let mut machine = Machine::new("copy-exits");
+fn a_duplicate_exits_after_thirty_seconds_and_the_member_stays() {
+    let mut machine = Machine::new("duplicate-exits");
     let seed = machine.start("a", &[]);
     machine.start("b", &["--join", &seed]);
     machine.wait_for_members("a", 2);
@@ -36,19 +36,19 @@ fn a_copy_exits_after_thirty_seconds_and_the_member_stays() {
     let (_, events) = machine.start_and_read("b", &["--join", &seed, "--no-control"]);
     assert_eq!(next(&events, "conflict")["won"], false);
 
-    let copy = &mut machine.agents[2];
-    assert_eq!(wait(copy).code(), Some(1));
+    let duplicate = &mut machine.agents[2];
+    assert_eq!(wait(duplicate).code(), Some(1));
     assert!(start.elapsed() >= Duration::from_secs(30));
     let mut reason = String::new();
-    copy.stderr.take().unwrap().read_to_string(&mut reason).unwrap();
+    duplicate.stderr.take().unwrap().read_to_string(&mut reason).unwrap();
     assert!(reason.contains("has the same name; choose a different"), "{reason}");
     assert_eq!(alive_members(&machine, "a"), before);
     assert_eq!(alive_members(&machine, "b"), before);
 }
 
 #[test]
-fn a_copy_exits_on_a_signal_without_removing_the_member() {
-    let mut machine = Machine::new("copy-leaves");
+fn a_duplicate_exits_on_a_signal_without_removing_the_member() {
+    let mut machine = Machine::new("duplicate-leaves");
     let seed = machine.start("a", &[]);
     machine.start("b", &["--join", &seed]);
     machine.wait_for_members("a", 2);

@@ -27,7 +27,7 @@ impl Cluster {
     ///
     /// ```no_run
     /// # async fn run(swim: swim_cluster::Cluster) -> Result<(), Box<dyn std::error::Error>> {
-    /// swim.broadcast("user/4711 has changed").await?;
+    /// swim.broadcast("user/42 has changed").await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -108,7 +108,7 @@ impl Cluster {
     /// # use swim_tokio::NodeId;
     /// # async fn assign(swim: swim_cluster::Cluster) -> Result<(), SendError> {
     /// let cache = NodeId::from_name("cache-1");
-    /// match swim.send(cache, "forget", "user/4711").await {
+    /// match swim.send(cache, "forget", "user/42").await {
     ///     Err(SendError::TimedOut) => println!("{cache} may not have received the message"),
     ///     sent => sent?,
     /// }

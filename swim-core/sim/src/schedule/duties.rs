@@ -141,7 +141,7 @@ impl Duties {
         require(rule::EXCHANGES, expected, !must_ping || self.reacted_at == Some(now))
     }
 
-    /// Restarts the wait for each duty that is not owed now. A duty can lapse and arise again
+    /// Restarts the wait for each duty that does not apply now. A duty can lapse and arise again
     /// between two checks, and its timer may have expired in that gap.
     pub fn reset_lapsed(&mut self, node: &SimNode, process: &Process) {
         for (duty, (_, waited)) in DUTIES.iter().zip(&mut self.timed) {

@@ -39,7 +39,7 @@ impl Cluster {
         &mut self,
         checks: &BTreeSet<FinalCheck>,
     ) -> Result<(), Failure> {
-        if self.can_id_circulate() && self.grants(Exemption::CopiesAsSeeds) {
+        if self.can_id_circulate() && self.grants(Exemption::DuplicatesAsSeeds) {
             return self.heal_and_converge();
         }
         let mut trials = Vec::new();
@@ -63,7 +63,7 @@ impl Cluster {
     /// gives way to the next, or whether a member can return the ID to two of them in turn.
     fn can_id_circulate(&self) -> bool {
         let mut nodes: Vec<_> = (0..self.len()).filter(|&node| self.node(node).is_some()).collect();
-        if nodes.iter().any(|&node| self.has_only_copies_as_seeds(node, &nodes)) {
+        if nodes.iter().any(|&node| self.has_only_duplicates_as_seeds(node, &nodes)) {
             return true;
         }
         while let Some(end) = nodes.iter().position(|&node| self.ends_seed_chain(node, &nodes)) {
@@ -73,25 +73,26 @@ impl Cluster {
         ids.clone().any(|id| ids.clone().filter(|&other| other == id).count() >= 3)
     }
 
-    /// Returns whether `node`'s seeds among `nodes` are several, but not all, copies of one ID.
+    /// Returns whether `node`'s seeds among `nodes` are several, but not all, duplicates of one ID.
     /// The nodes that join through `node` can play the part of seeds.
-    fn has_only_copies_as_seeds(&self, node: usize, nodes: &[usize]) -> bool {
+    fn has_only_duplicates_as_seeds(&self, node: usize, nodes: &[usize]) -> bool {
         [false, true].into_iter().any(|with_joiners| {
             let is_contact =
                 |&it: &usize| self.has_seed(node, it) || (with_joiners && self.has_seed(it, node));
             let (contacts, others): (Vec<_>, Vec<_>) =
                 nodes.iter().copied().filter(|&it| it != node).partition(is_contact);
             let [first, _, ..] = contacts[..] else { return false };
-            let is_copy = |&it: &usize| self.id(it) == self.id(first);
-            contacts.iter().all(is_copy) && others.iter().any(is_copy)
+            let is_duplicate = |&it: &usize| self.id(it) == self.id(first);
+            contacts.iter().all(is_duplicate) && others.iter().any(is_duplicate)
         })
     }
 
-    /// Returns whether `node` has none of its copies among `nodes` as a seed, or is a seed of none.
+    /// Returns whether `node` has none of its duplicates among `nodes` as a seed, or is a seed of
+    /// none.
     fn ends_seed_chain(&self, node: usize, nodes: &[usize]) -> bool {
-        let mut copies = nodes.iter().filter(|&&it| it != node && self.id(it) == self.id(node));
-        !copies.clone().any(|&copy| self.has_seed(node, copy))
-            || !copies.any(|&copy| self.has_seed(copy, node))
+        let mut duplicates = nodes.iter().filter(|&&it| it != node && self.id(it) == self.id(node));
+        !duplicates.clone().any(|&duplicate| self.has_seed(node, duplicate))
+            || !duplicates.any(|&duplicate| self.has_seed(duplicate, node))
     }
 
     /// Checks that all temporary state expires, and that only probes and reconnect pings go on.

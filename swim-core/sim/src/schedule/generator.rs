@@ -34,7 +34,7 @@ const CHURN: [Operation; 6] = {
         Restart { member: A, seed: A },
         RestartAtNewAddress { member: A, seed: A },
         RestartAtAddressOf { member: A, former: A, seed: A },
-        AddCopy { original: A, seed: A },
+        AddDuplicate { original: A, seed: A },
         ChangeAddress { member: A },
         Partition { side: Vec::new() },
     ]

@@ -488,7 +488,7 @@ pub(super) fn cluster_events(cluster: &Cluster) -> impl Iterator<Item = &NodeEve
     })
 }
 
-/// Returns whether every member lists every other member as alive, with the same data that the
+/// Returns whether every member considers every other member alive, with the same data that the
 /// listed member has about itself.
 fn are_tables_up_to_date(cluster: &Cluster) -> bool {
     let mut views = cluster.live_nodes().flat_map(|node| cluster.live_members_seen_by(node));

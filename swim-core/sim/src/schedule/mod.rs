@@ -37,8 +37,9 @@ pub use strategy::schedules;
 
 /// The environment variable whose schedule replaces the random ones.
 const REPLAY_VARIABLE: &str = "SWIM_SCHEDULE";
-/// The most copies, and the most new members, that a [limited](Schedule::limited) schedule adds.
-const MAX_COPIES: usize = 4;
+/// The most duplicates, and the most new members, that a [limited](Schedule::limited) schedule
+/// adds.
+const MAX_DUPLICATES: usize = 4;
 const MAX_ADDED_MEMBERS: usize = 24;
 /// The most operations that a fuzzer's input can have. The rest of the input is ignored.
 const MAX_ARBITRARY_OPERATIONS: usize = 48;
@@ -188,7 +189,7 @@ impl Schedule {
         (partial_views::FLEET_ROWS..self.setup.members).contains(&self.setup.rows)
     }
 
-    /// Returns the number of members that the schedule starts, not counting copies.
+    /// Returns the number of members that the schedule starts, not counting duplicates.
     fn id_count(&self) -> usize {
         let added = self.operations.iter().filter(|it| matches!(it, Operation::AddMember { .. }));
         usize::from(self.setup.members) + added.count()
@@ -203,13 +204,13 @@ impl Schedule {
     }
 
     /// Bounds the cost of a run: drops the operations that begin after `time` of waiting (ten times
-    /// that on a radio), those that would add more than 4 copies or 24 members, and the final
+    /// that on a radio), those that would add more than 4 duplicates or 24 members, and the final
     /// checks that do not apply.
     #[must_use]
     pub fn limited(mut self, time: Duration) -> Self {
         let time = time * self.setup.preset.time_scale().into();
         let mut waited = Duration::ZERO;
-        let mut copies = 0..MAX_COPIES;
+        let mut duplicates = 0..MAX_DUPLICATES;
         let mut members = 0..MAX_ADDED_MEMBERS;
         self.operations.retain(|operation| {
             let is_in_time = waited < time;
@@ -220,7 +221,7 @@ impl Schedule {
                 _ => Duration::ZERO,
             };
             match operation {
-                Operation::AddCopy { .. } => is_in_time && copies.next().is_some(),
+                Operation::AddDuplicate { .. } => is_in_time && duplicates.next().is_some(),
                 Operation::AddMember { .. } => is_in_time && members.next().is_some(),
                 _ => is_in_time,
             }

@@ -29,7 +29,7 @@ pub enum Operation {
     /// A new member starts, and joins if it has a seed.
     AddMember { seed: Option<Name> },
     /// A second process with the ID of `original` starts at another address, and joins.
-    AddCopy { original: Name, seed: Name },
+    AddDuplicate { original: Name, seed: Name },
     /// A member gets another seed.
     Join { member: Name, seed: Name },
     /// A member crashes together with its host.
@@ -175,9 +175,9 @@ impl Cluster {
                     self.join(self.len() - 1, seed.0);
                 }
             }
-            AddCopy { original, seed } => {
-                let copy = self.add_node(self.id(original.0));
-                self.join(copy, seed.0);
+            AddDuplicate { original, seed } => {
+                let duplicate = self.add_node(self.id(original.0));
+                self.join(duplicate, seed.0);
             }
             Join { member, seed } => _ = self.join(member.0, seed.0),
             Crash { member } => self.crash_host(member.0),
@@ -261,7 +261,7 @@ impl Cluster {
 
 impl Operation {
     pub(super) fn adds_node(&self) -> bool {
-        matches!(self, Self::AddMember { .. } | Self::AddCopy { .. })
+        matches!(self, Self::AddMember { .. } | Self::AddDuplicate { .. })
     }
 
     /// Multiplies the operation's time by `factor`.
@@ -299,7 +299,7 @@ impl Operation {
             | Wake { member }
             | SetMetadata { member, .. }
             | Mute { member } => vec![member],
-            AddCopy { original: one, seed: other }
+            AddDuplicate { original: one, seed: other }
             | Join { member: one, seed: other }
             | CrashAllBut { survivors: [one, other] }
             | Restart { member: one, seed: other }
@@ -323,7 +323,7 @@ impl fmt::Display for Operation {
             OutlastTombstones => write!(f, "all tombstones expire"),
             AddMember { seed: None } => write!(f, "starts without a seed"),
             AddMember { seed: Some(seed) } => write!(f, "starts, with {seed} as its seed"),
-            AddCopy { original, seed } => {
+            AddDuplicate { original, seed } => {
                 write!(f, "starts with {original}'s ID, and {seed} as its seed")
             }
             Join { member, seed } => write!(f, "{member} joins through {seed}"),

@@ -21,12 +21,13 @@ use crate::address::Address;
 use crate::config::{MIN_DATAGRAM_LEN, ValidatedConfig};
 use crate::member::Status;
 use crate::node::Node;
+use crate::node::anti_entropy::table_pull::RequestStep;
 use crate::node::decisions::Decision;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::receive::PacketContext;
 use crate::rate_limit::RateLimiter;
 use crate::storage::{Counter, List, Storage};
-use crate::table::MemberRecord;
+use crate::table::{Candidates, MemberRecord};
 use crate::time::Instant;
 use crate::wire::{Busy, Cookie, Message, Packet, Pull, Receiver, Sync, SyncReply};
 
@@ -194,7 +195,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             return;
         }
-        let Some(to) = self.accept_table_request(is_first, context) else {
+        let kind = if is_first { RequestStep::First } else { RequestStep::Later };
+        let Some(to) = self.accept_table_request(kind, context) else {
             self.send_busy(seq, context);
             return;
         };
@@ -364,7 +366,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns a random live member as a sync peer.
     fn random_sync_peer(&mut self) -> Option<SyncPeer<A>> {
-        let live = self.table.pick_random::<1>(1, false, &mut self.rng, |_| true);
+        let live = self.table.pick_random::<1>(1, Candidates::Live, &mut self.rng, |_| true);
         to_sync_peer(self.table.record(*live.first()?)?)
     }
 }

@@ -77,7 +77,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Handles an ack that may respond to a reconnect attempt. Returns `true` if the ack matches a
     /// reconnect attempt and this node is alive or leaving. The caller then follows up with the
     /// sender.
-    pub(in crate::node) fn handle_reconnect_ack(&mut self, seq: u32, sender: NodeId) -> bool {
+    pub(in crate::node) fn accept_reconnect_ack(&mut self, seq: u32, sender: NodeId) -> bool {
         let is_acked = self.reconnect.handle_ack(seq);
         if is_acked {
             self.stats.reconnects_acked.inc();

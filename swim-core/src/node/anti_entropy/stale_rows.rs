@@ -30,7 +30,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Counts the sleep that has just ended. A device that sleeps often cannot afford a sweep each
     /// time, but needs one eventually, because its probes may never have time to fail.
-    pub(in crate::node) fn add_up_sleep(&mut self) {
+    pub(in crate::node) fn accumulate_sleep(&mut self) {
         let sleep = self.now.compact_since(self.local.present_at);
         self.local.present_at = self.now;
         self.local.slept = self.local.slept.saturating_add(sleep);

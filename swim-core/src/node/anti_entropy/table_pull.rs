@@ -14,10 +14,18 @@ use crate::node::anti_entropy::{at_least_min_datagram_len, to_sync_peer};
 use crate::node::packets::outbox::{Body, OutgoingPacket};
 use crate::node::packets::receive::PacketContext;
 use crate::storage::{Counter, MAX_SYNC_SESSIONS, Storage};
+use crate::table::Candidates;
 use crate::wire::{Busy, Cookie, Message, Page, Pull};
 
 /// Typical length of an encoded row with an IPv4 address and no metadata, in bytes.
 const TYPICAL_ROW_LEN: usize = 24;
+
+/// The place of a request in its sync. Each Pull counts as a first step.
+#[derive(Clone, Copy)]
+pub(super) enum RequestStep {
+    First,
+    Later,
+}
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Downloads the whole member table, requesting one part from `peer` and the other parts from
@@ -30,10 +38,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         // If this node has already converged, the members that it knows lack the same rows as it
         // does, so pull only from `peer`.
         let wanted = if self.sync.sessions.is_converged() { 0 } else { slices };
-        let others =
-            self.table.pick_random::<MAX_SYNC_SESSIONS>(wanted, false, &mut self.rng, |row| {
-                row.address() != Some(peer.address)
-            });
+        let others = self.table.pick_random::<MAX_SYNC_SESSIONS>(
+            wanted,
+            Candidates::Live,
+            &mut self.rng,
+            |row| row.address() != Some(peer.address),
+        );
         // Pick the slice at random, so that nodes joining through the same seed pull different
         // slices from it.
         let peer_slice = self.rng.below(slices);
@@ -120,7 +130,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.send_cookie_challenge(pull.seq, context);
             return;
         }
-        let Some(to) = self.accept_table_request(true, context) else {
+        let Some(to) = self.accept_table_request(RequestStep::First, context) else {
             self.send_busy(pull.seq, context);
             return;
         };
@@ -142,7 +152,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// of a reconciliation have a rate limit of their own.
     pub(super) fn accept_table_request(
         &mut self,
-        is_first_step: bool,
+        step: RequestStep,
         context: &PacketContext<'_, A>,
     ) -> Option<A> {
         if !self.is_alive() || self.has_partial_view() {
@@ -155,8 +165,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         } else {
             context.from
         };
-        let limiter =
-            if is_first_step { &mut self.sync.page_limiter } else { &mut self.sync.step_limiter };
+        let limiter = match step {
+            RequestStep::First => &mut self.sync.page_limiter,
+            RequestStep::Later => &mut self.sync.step_limiter,
+        };
         limiter.try_acquire(self.now).then_some(to)
     }
 

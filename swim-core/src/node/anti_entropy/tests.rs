@@ -9,6 +9,7 @@ use crate::config::{Config, Label};
 use crate::member::{Incarnation, NodeId};
 use crate::merge::NodeInfo;
 use crate::node::anti_entropy::sync_schedule::SyncPeer;
+use crate::node::records::Spread;
 use crate::node::tests::Small;
 use crate::node::{Identity, Node};
 use crate::rng::Rng;
@@ -59,7 +60,7 @@ fn fill(node: &mut Node<SocketAddrV4, impl Storage>, numbers: Range<u32>, rng: &
         let update = Update::alive(id, info);
         assert!(writer.write_update(&update));
         rows_len += before - writer.remaining();
-        node.merge_update(&update, false);
+        node.merge_update(&update, Spread::LocalOnly);
         while node.poll_event().is_some() {}
     }
     node.table.clear_gossip_queue();
@@ -111,7 +112,7 @@ fn table_transfer_cost(max_len: u16) -> f64 {
     let mut full = server(2, &mut rng, max_len);
     let rows_len = fill(&mut full, 0..10_000, &mut rng);
     let met = Update::alive(full.id(), NodeInfo::new(full.incarnation(), full.address()));
-    empty.merge_update(&met, false);
+    empty.merge_update(&met, Spread::LocalOnly);
     empty.maybe_start_sync(peer(2), 10_001);
     let bytes = exchange_packets(&mut empty, &mut full, START);
     assert_eq!(empty.table.live_count(), 10_002, "they have met as well");
@@ -167,7 +168,7 @@ fn chosen_ids_do_not_fill_the_table() {
     let neighbors: Vec<_> = neighbors.collect();
     for (number, id) in (0..).zip(&neighbors) {
         let info = NodeInfo::new(Incarnation::new(0, 0, 0), address(100 + number));
-        node.merge_update(&Update::alive(*id, info), false);
+        node.merge_update(&Update::alive(*id, info), Spread::LocalOnly);
     }
     assert_eq!((node.live_count(), node.has_partial_view()), (19, false));
     assert!(neighbors.iter().all(|known| node.member(*known).is_some()));

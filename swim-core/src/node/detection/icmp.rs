@@ -12,6 +12,8 @@ use crate::merge::MemberState;
 use crate::node::Node;
 use crate::node::decisions::Decision;
 use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::receive::Dispatch;
+use crate::node::records::Spread;
 use crate::storage::{Counter, List, Storage};
 use crate::time::Instant;
 use crate::wire::{Message, NackReason, Packet, Ping, Update};
@@ -187,7 +189,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             member: target.id,
             by: node.accuser_ids(&accusers),
         });
-        self.merge_state(target.id, state, true)
+        self.merge_state(target.id, state, Spread::Gossip)
     }
 
     /// If `distrust_icmp` is set, downgrades a death that other members inferred from ICMP errors
@@ -240,11 +242,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         // Only these errors indicate another program. The member itself can cause the others, for
         // example after this node restarts.
-        let is_of_other_program = matches!(
+        let is_foreign = matches!(
             rejected,
             PacketError::Malformed(_) | PacketError::OtherCluster | PacketError::UnknownKey(_)
         );
-        if !is_of_other_program {
+        if !is_foreign {
             return;
         }
         let prober = &mut self.detector.prober;
@@ -257,21 +259,23 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Handles a packet that comes from a probe target's address and echoes the probe's sequence
     /// number, but was not sent by the target. This shows that the target is gone rather than
-    /// paused, although its host is up. Returns whether a matching probe exists.
+    /// paused, although its host is up.
     pub(in crate::node) fn handle_reply_from_reused_address(
         &mut self,
         seq: u32,
         sender: NodeId,
         from: A,
-    ) -> bool {
-        let Some(probe) = self.detector.prober.find_by_seq_mut(seq) else { return false };
+    ) -> Dispatch {
+        let Some(probe) = self.detector.prober.find_by_seq_mut(seq) else {
+            return Dispatch::Unmatched;
+        };
         if probe.target.id == sender || !self.table.is_at_address(probe.target.id, from) {
-            return false;
+            return Dispatch::Unmatched;
         }
         // An attacker who sees the ping can echo it, or make another member respond to it.
         if !self.config.distrust_icmp {
             probe.record_address_reuse();
         }
-        true
+        Dispatch::Handled
     }
 }

@@ -12,6 +12,7 @@ use crate::member::Status;
 use crate::merge::MemberState;
 use crate::node::Node;
 use crate::node::packets::receive::PacketContext;
+use crate::node::records::Spread;
 use crate::storage::Storage;
 use crate::table::{Input, Phase, RowChange, RowId};
 use crate::time::{CompactDuration, Instant};
@@ -152,7 +153,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             &mut |node, row| {
                 let Some(member) = node.table.record(row) else { return };
                 let state = MemberState::new(member.incarnation, Status::Dead);
-                node.merge_state(member.id, state, false);
+                node.merge_state(member.id, state, Spread::LocalOnly);
             },
         );
     }
@@ -198,7 +199,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Lists a member as alive again if its death was only presumed. Returns whether it did so.
     pub(super) fn revive_if_presumed_dead(&mut self, row: RowId) -> bool {
         let Some(change) = self.table.revive(row, self.now) else { return false };
-        self.handle_row_change(change, CompactDuration::ZERO, false);
+        self.handle_row_change(change, CompactDuration::ZERO, Spread::LocalOnly);
         true
     }
 

@@ -13,7 +13,7 @@ use crate::node::detection::FailureDetector;
 use crate::node::detection::prober::{Probe, is_first_stage_seq};
 use crate::rng::Rng;
 use crate::storage::{Limits, Storage};
-use crate::table::{MemberTable, Row, RowId};
+use crate::table::{Candidates, MemberTable, Row, RowId};
 use crate::time::{CompactDuration, Instant};
 use crate::wire::PingRequest;
 
@@ -87,8 +87,12 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
                     })
             };
             let missing = wanted.saturating_sub(relays.len());
-            for &row in &table.pick_random::<MAX_INDIRECT_PROBES>(missing, false, rng, is_candidate)
-            {
+            for &row in &table.pick_random::<MAX_INDIRECT_PROBES>(
+                missing,
+                Candidates::Live,
+                rng,
+                is_candidate,
+            ) {
                 // The push cannot fail, because at most `missing` rows are picked.
                 let _ = relays.push(row);
             }

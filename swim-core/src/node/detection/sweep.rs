@@ -18,6 +18,7 @@ use crate::address::Address;
 use crate::member::{Accuser, NodeId, Status};
 use crate::merge::Accusers;
 use crate::node::Node;
+use crate::node::packets::receive::Dispatch;
 use crate::storage::{Counter, List, Storage};
 use crate::table::{Input, Phase, Row};
 use crate::time::{CompactDuration, Instant};
@@ -140,13 +141,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.sweeper.running = Some(sweep);
     }
 
-    /// Handles an ack, and returns whether it responds to a ping of the running sweep.
-    pub(in crate::node) fn handle_sweep_ack(&mut self, seq: u32, sender: NodeId) -> bool {
-        let Some(mut sweep) = self.sweeper.running else { return false };
+    /// Handles an ack if it responds to a ping of the running sweep.
+    pub(in crate::node) fn handle_sweep_ack(&mut self, seq: u32, sender: NodeId) -> Dispatch {
+        let Some(mut sweep) = self.sweeper.running else { return Dispatch::Unmatched };
         if seq != self.derive_ping_seq(sender, sweep.started_at) {
-            return false;
+            return Dispatch::Unmatched;
         }
-        let Some(index) = self.table.find_row_index(sender) else { return true };
+        let Some(index) = self.table.find_row_index(sender) else { return Dispatch::Handled };
         self.revive_if_presumed_dead(index);
         // A node that has left still acks, but cannot be a witness.
         if self.table.record(index).is_some_and(|row| row.is_live()) {
@@ -155,7 +156,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.sweeper.running = Some(sweep);
             self.detector.witnesses.record_response(sender);
         }
-        true
+        Dispatch::Handled
     }
 
     fn is_sweep_target(&self, row: &Row<'_, A>) -> bool {

@@ -30,6 +30,14 @@ pub(crate) struct AddressPolicy<A> {
     translated: Option<A>,
 }
 
+/// How many peers agree on an observed address.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ObservedBy {
+    /// The port may belong to one NAT flow, through which no other member would reach this node.
+    OnePeer,
+    TwoPeers,
+}
+
 impl<A: Address> AddressPolicy<A> {
     pub(crate) const fn new(local: A, source: AddressSource) -> Self {
         Self { local, source, translated: None }
@@ -67,10 +75,7 @@ impl<A: Address> AddressPolicy<A> {
 
     /// Returns the next state to try when peers cannot reach the advertised address, and see
     /// packets come from `observed`. Returns `None` if that suggests no other address.
-    ///
-    /// `is_confirmed` says that two peers agree. Otherwise the port may belong to one NAT flow,
-    /// through which no other member would reach this node.
-    pub(super) fn after_observation(self, observed: A, is_confirmed: bool) -> Option<Self> {
+    pub(super) fn after_observation(self, observed: A, by: ObservedBy) -> Option<Self> {
         if self.source == AddressSource::Explicit || observed.reach() != Reach::Network {
             return None;
         }
@@ -80,7 +85,7 @@ impl<A: Address> AddressPolicy<A> {
         }
         // A forwarded port comes first, because it also lets in members that were never contacted.
         let is_host_known = self.translated.is_some() || forwarded == self.local;
-        let next = if is_confirmed && is_host_known { observed } else { forwarded };
+        let next = if by == ObservedBy::TwoPeers && is_host_known { observed } else { forwarded };
         // A peer has responded, so a later guess must not undo this.
         let source = AddressSource::Route;
         (next != self.advertised()).then_some(Self { source, translated: Some(next), ..self })
@@ -130,8 +135,10 @@ mod tests {
             let address = address.parse().unwrap();
             policy = match input {
                 Offer(source) => policy.after_offer(address, source),
-                OnePeer => policy.after_observation(address, false).unwrap_or(policy),
-                TwoPeers => policy.after_observation(address, true).unwrap_or(policy),
+                OnePeer => policy.after_observation(address, ObservedBy::OnePeer).unwrap_or(policy),
+                TwoPeers => {
+                    policy.after_observation(address, ObservedBy::TwoPeers).unwrap_or(policy)
+                }
             };
             assert_eq!(policy.advertised(), expected.parse().unwrap(), "{why}");
         }

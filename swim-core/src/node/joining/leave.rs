@@ -9,7 +9,7 @@ use crate::address::Address;
 use crate::event::AnnouncementOutcome;
 use crate::member::Status;
 use crate::node::packets::outbox::OutgoingPacket;
-use crate::node::packets::receive::PacketContext;
+use crate::node::packets::receive::{Dispatch, PacketContext};
 use crate::node::{Lifecycle, Node};
 use crate::storage::{List, Storage};
 use crate::table::{LOCAL, Row};
@@ -36,7 +36,7 @@ pub(in crate::node) struct Announcement {
 }
 
 /// Until when other members may need an ack from this node for their own announcements. They get no
-/// gossip, so they would ping this node until their timeout if it went before they have asked.
+/// gossip, so they would ping this node until their timeout if it exited before they asked.
 #[derive(Default)]
 pub(in crate::node) struct Linger {
     for_leavers: Instant,
@@ -117,23 +117,23 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.enqueue(OutgoingPacket::new(to, ping).with_record(self.id()).without_gossip());
     }
 
-    /// Returns whether the ack responds to an announcement, and acts on it if so.
+    /// Handles an ack if it responds to an announcement.
     pub(in crate::node) fn handle_announcement_ack(
         &mut self,
         ack: &Ack,
         context: &PacketContext<'_, A>,
-    ) -> bool {
+    ) -> Dispatch {
         if self.local.announcement.seq != Some(ack.seq) {
-            return false;
+            return Dispatch::Unmatched;
         }
         if self.sender_row(context).is_some_and(|row| is_recipient(&row)) {
             // A member with a full table acks without having stored the record.
             self.local.announcement.is_acked |= ack.introduction == Introduction::NotNeeded;
         } else {
-            // The sender is departing too. If all members are, each has to be asked before it goes.
+            // The sender is departing too. If all members are, each must be asked before it exits.
             self.ping_next_recipient();
         }
-        true
+        Dispatch::Handled
     }
 
     /// Records a packet from a member that leaves or sleeps. That counts before an announcement

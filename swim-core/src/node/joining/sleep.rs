@@ -146,7 +146,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn resume_after_sleep(&mut self) {
         self.cancel_all_probes();
         self.detector.stall.record_wake_up(self.now);
-        self.add_up_sleep();
+        self.accumulate_sleep();
         self.sync_soon();
     }
 }

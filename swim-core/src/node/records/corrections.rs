@@ -61,7 +61,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             && !is_current
         {
             let state = MemberState::new(known.incarnation, known.status);
-            self.handle_record_about_self(&Update::from_state(self.id(), state), context);
+            self.try_refute(&Update::from_state(self.id(), state), context);
             if known.incarnation > self.incarnation()
                 || self.id_conflict.rival_incarnation() == Some(known.incarnation)
             {

@@ -6,7 +6,7 @@
 //! The application is told if the node was declared dead. The node usually learns that from the
 //! record that it refutes. But it may first refute a mere suspicion, which has waited in its socket
 //! or comes from its own side of a partition. That would revive it unnoticed, so members that had
-//! listed it as dead send it a **death notice**.
+//! considered it dead send it a **death notice**.
 
 use crate::address::Address;
 use crate::event::{DeathCause, Event};
@@ -40,7 +40,8 @@ pub(crate) struct RefutationLimiter {
 
 /// The deaths of the local node that other members have reported.
 pub(in crate::node) struct OwnDeaths {
-    /// Tombstones below this incarnation are no news: they were reported, or date from a leave.
+    /// Tombstones below this incarnation are already known: they were reported, or date from a
+    /// leave.
     first_unreported: Incarnation,
     /// The member that has reported a death, until the application has polled the event.
     reported_by: Option<NodeId>,
@@ -49,7 +50,7 @@ pub(in crate::node) struct OwnDeaths {
 impl<A: Address, S: Storage> Node<A, S> {
     /// Handles a record about this node that was received from another node, and returns whether
     /// this node refuted it. Only a record that supersedes the node's own needs a response.
-    pub(in crate::node) fn handle_record_about_self(
+    pub(in crate::node) fn try_refute(
         &mut self,
         update: &Update<'_, A>,
         context: &PacketContext<'_, A>,
@@ -57,7 +58,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let sender = context.packet.header.sender;
         let received = update.state.incarnation;
         let is_own = received.generation() == self.incarnation().generation();
-        // A process that leaves must not take its successor along.
+        // A process that leaves must not mark its successor as left.
         if !is_own && !self.is_alive() {
             return false;
         }

@@ -2,7 +2,7 @@
 //!
 //! - **Table copies**: a death in a peer's table may date from a partition, so it is merged as a
 //!   suspicion that the member can refute.
-//! - **Second-hand records**: a peer that lists a lost member as alive may have missed its death.
+//! - **Second-hand records**: a peer that considers a lost member alive may have missed its death.
 //!   The node pings that member instead of merging the record, and the ack brings a current one.
 
 use crate::address::Address;
@@ -12,6 +12,7 @@ use crate::merge::{Accusers, MemberState, NodeInfo};
 use crate::node::Node;
 use crate::node::packets::outbox::{OutgoingPacket, padded_ping_len};
 use crate::node::packets::receive::PacketContext;
+use crate::node::records::Spread;
 use crate::storage::{Counter, Storage};
 use crate::table::RowId;
 use crate::wire::{KnownTargetState, Message, Ping, Update};
@@ -19,33 +20,35 @@ use crate::wire::{KnownTargetState, Message, Ping, Update};
 impl<A: Address, S: Storage> Node<A, S> {
     /// Merges a member record that was copied from the sender's member table rather than gossiped.
     ///
-    /// A member that the sender lists as dead becomes suspect locally so that it can refute (like
+    /// A member that the sender considers dead becomes suspect locally so that it can refute (like
     /// `mergeState` in memberlist). The death may date from a partition, so that suspicion is not
     /// gossiped. Tombstones of unknown members are ignored. Alive members are gossiped only if
-    /// `is_gossiped` is set, because large batches spread through further anti-entropy.
+    /// `spread` says so, because large batches spread through further anti-entropy.
     pub(super) fn apply_synced_record(
         &mut self,
         update: &mut Update<'_, A>,
         context: &PacketContext<'_, A>,
-        is_gossiped: bool,
+        spread: Spread,
     ) -> bool {
         let known = self.table.find_record(update.id);
         match update.state.status {
-            Status::Dead if update.id == self.id() => self.apply_update(update, context, true),
+            Status::Dead if update.id == self.id() => {
+                self.apply_update(update, context, Spread::Gossip)
+            }
             Status::Alive => {
                 if known.is_some_and(|row| row.is_stale()) {
                     self.confirm_row(update.id);
                 }
                 let is_revived = self.revive_if_listed_by_peer(update, context);
-                self.apply_update(update, context, is_gossiped) || is_revived
+                self.apply_update(update, context, spread) || is_revived
             }
             Status::Dead | Status::Left if known.is_none() => false,
             Status::Dead if known.is_some_and(|row| row.visible_status().is_live()) => {
                 let accusers = Accusers::single(Accuser::from(context.packet.header.sender));
                 update.state = MemberState { status: Status::Suspect, accusers, ..update.state };
-                self.apply_update(update, context, false)
+                self.apply_update(update, context, Spread::LocalOnly)
             }
-            _ => self.apply_update(update, context, true),
+            _ => self.apply_update(update, context, Spread::Gossip),
         }
     }
 

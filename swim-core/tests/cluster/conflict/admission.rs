@@ -1,4 +1,4 @@
-//! Admission of new processes: wrong addresses, copies, and replacements.
+//! Admission of new processes: wrong addresses, duplicates, and replacements.
 
 use std::time::Duration;
 
@@ -109,34 +109,35 @@ fn a_replacement_is_listed_within_a_second_or_two() -> Outcome {
 
 /// The two processes reach all other members.
 #[test]
-fn a_copy_that_cannot_reach_the_member_gives_up() -> Outcome {
+fn a_duplicate_that_cannot_reach_the_member_gives_up() -> Outcome {
     for seed in test_rng_seeds(0..10) {
-        let mut cluster = formed("a_copy_that_cannot_reach_the_member", seed)?;
-        let copy = cluster.add_node(cluster.id(3));
-        cluster.network.block_link(copy, 3);
-        cluster.network.block_link(3, copy);
-        cluster.join(copy, 0);
+        let mut cluster = formed("a_duplicate_that_cannot_reach_the_member", seed)?;
+        let duplicate = cluster.add_node(cluster.id(3));
+        cluster.network.block_link(duplicate, 3);
+        cluster.network.block_link(3, duplicate);
+        cluster.join(duplicate, 0);
         cluster.run_for(100 * SECOND)?;
         let restarts = count(&cluster, |it| matches!(it, Event::MemberRestarted(_)));
         cluster.expect("the member keeps its ID", restarts == 0 && !has_lost(&cluster, 3))?;
-        cluster.expect("the copy gives up", has_lost(&cluster, copy))?;
+        cluster.expect("the duplicate gives up", has_lost(&cluster, duplicate))?;
     }
     Ok(())
 }
 
 #[test]
-fn a_copy_with_saved_peers_gives_up() -> Outcome {
+fn a_duplicate_with_saved_peers_gives_up() -> Outcome {
     for seed in test_rng_seeds(0..10) {
-        let mut cluster = formed("a_copy_with_saved_peers", seed)?;
-        let copy = cluster.add_node(cluster.id(3));
+        let mut cluster = formed("a_duplicate_with_saved_peers", seed)?;
+        let duplicate = cluster.add_node(cluster.id(3));
         for peer in [0, 1, 2, 4] {
             let (id, address) = (cluster.id(peer), cluster.address(peer));
-            cluster.with_node(copy, |node, now| node.seeds_mut().add_lost_peer(id, address, now));
+            cluster
+                .with_node(duplicate, |node, now| node.seeds_mut().add_lost_peer(id, address, now));
         }
         cluster.run_for(30 * SECOND)?;
         let restarts = count(&cluster, |it| matches!(it, Event::MemberRestarted(_)));
         cluster.expect("the member keeps its ID", restarts == 0 && !has_lost(&cluster, 3))?;
-        cluster.expect("the copy gives up", has_lost(&cluster, copy))?;
+        cluster.expect("the duplicate gives up", has_lost(&cluster, duplicate))?;
     }
     Ok(())
 }
@@ -158,9 +159,9 @@ fn a_replaced_process_that_cannot_send_does_not_win() -> Outcome {
 }
 
 #[test]
-fn of_two_lone_copies_that_join_each_other_one_stays() -> Outcome {
+fn of_two_lone_duplicates_that_join_each_other_one_stays() -> Outcome {
     for seed in test_rng_seeds(0..20) {
-        let name = "of_two_lone_copies";
+        let name = "of_two_lone_duplicates";
         let mut cluster = Cluster::new(Scenario::new(name, seed, storage::server(8, 0)));
         cluster.add_nodes(1);
         cluster.add_node(cluster.id(0));
@@ -185,30 +186,31 @@ fn a_process_that_leaves_at_once_does_not_keep_its_predecessor_alive() -> Outcom
     Ok(())
 }
 
-/// The seed may not list the member, in which case the copy is admitted and wins.
+/// The seed may not list the member, in which case the duplicate is admitted and wins.
 #[test]
-fn one_of_two_copies_stays_among_partial_views() -> Outcome {
+fn one_of_two_duplicates_stays_among_partial_views() -> Outcome {
     for seed in test_rng_seeds(0..4) {
-        let name = "one_of_two_copies_stays_among_partial_views";
+        let name = "one_of_two_duplicates_stays_among_partial_views";
         let scenario = Scenario::new(name, seed, storage::server(12, 0));
         let mut cluster = Cluster::new(Scenario { false_deaths_forbidden: false, ..scenario });
         cluster.add_nodes(24);
         cluster.join_all(0);
         cluster.run_for(20 * SECOND)?;
-        let copy = cluster.add_node(cluster.id(3));
-        cluster.join(copy, 0);
+        let duplicate = cluster.add_node(cluster.id(3));
+        cluster.join(duplicate, 0);
         cluster.run_for(20 * SECOND)?;
-        cluster.expect("one gives up", has_lost(&cluster, 3) != has_lost(&cluster, copy))?;
+        cluster.expect("one gives up", has_lost(&cluster, 3) != has_lost(&cluster, duplicate))?;
     }
     Ok(())
 }
 
-/// Starts a copy of member 3, and returns it once it has lost the ID.
+/// Starts a duplicate of member 3, and returns it once it has lost the ID.
 fn add_loser(cluster: &mut Cluster) -> Outcome<usize> {
-    let copy = cluster.add_node(cluster.id(3));
-    cluster.join(copy, 0);
-    cluster.expect_within(SECOND, "the copy gives up", |cluster| has_lost(cluster, copy))?;
-    Ok(copy)
+    let duplicate = cluster.add_node(cluster.id(3));
+    cluster.join(duplicate, 0);
+    cluster
+        .expect_within(SECOND, "the duplicate gives up", |cluster| has_lost(cluster, duplicate))?;
+    Ok(duplicate)
 }
 
 #[test]
@@ -237,7 +239,7 @@ fn a_replaced_member_owns_nothing() -> Outcome {
 fn a_loser_takes_the_id_soon_after_the_winner_is_listed_as_gone() -> Outcome {
     for seed in test_rng_seeds(0..12) {
         let mut cluster = formed("a_loser_takes_the_id_soon", seed)?;
-        let copy = add_loser(&mut cluster)?;
+        let duplicate = add_loser(&mut cluster)?;
         cluster.run_for(2 * SECOND)?;
         match seed % 3 {
             0 => cluster.leave(3),
@@ -245,12 +247,13 @@ fn a_loser_takes_the_id_soon_after_the_winner_is_listed_as_gone() -> Outcome {
             _ => cluster.crash_host(3),
         }
         cluster.expect_within(10 * SECOND, "the seed notices", |cluster| {
-            cluster.status_seen_by(0, 3).is_some_and(|it| !it.is_live()) || !has_lost(cluster, copy)
+            cluster.status_seen_by(0, 3).is_some_and(|it| !it.is_live())
+                || !has_lost(cluster, duplicate)
         })?;
-        cluster.expect_within(3 * SECOND, "the copy is a member", |cluster| {
-            cluster.is_running_member(copy)
+        cluster.expect_within(3 * SECOND, "the duplicate is a member", |cluster| {
+            cluster.is_running_member(duplicate)
                 && cluster.all_tables_agree()
-                && cluster.node(copy).is_some_and(Node::is_synchronized)
+                && cluster.node(duplicate).is_some_and(Node::is_synchronized)
         })?;
     }
     Ok(())
@@ -259,37 +262,37 @@ fn a_loser_takes_the_id_soon_after_the_winner_is_listed_as_gone() -> Outcome {
 #[test]
 fn silence_does_not_return_the_id() -> Outcome {
     let mut cluster = formed("silence_does_not_return_the_id", 0)?;
-    let copy = add_loser(&mut cluster)?;
-    cluster.network.partition(&[&[copy]]);
+    let duplicate = add_loser(&mut cluster)?;
+    cluster.network.partition(&[&[duplicate]]);
     cluster.run_for(1_500 * SECOND)?;
-    cluster.expect("it waits while it is cut off", has_lost(&cluster, copy))?;
+    cluster.expect("it waits while it is cut off", has_lost(&cluster, duplicate))?;
     cluster.network.heal_partitions();
-    cluster.network.block_link(copy, 3);
+    cluster.network.block_link(duplicate, 3);
     cluster.run_for(60 * SECOND)?;
-    cluster.expect("it waits while the winner is listed", has_lost(&cluster, copy))
+    cluster.expect("it waits while the winner is listed", has_lost(&cluster, duplicate))
 }
 
 #[test]
 fn a_loser_that_has_missed_the_winners_tombstone_takes_the_id() -> Outcome {
     let mut cluster = formed("a_loser_that_has_missed_the_winners_tombstone", 0)?;
-    let copy = add_loser(&mut cluster)?;
-    cluster.network.partition(&[&[copy]]);
+    let duplicate = add_loser(&mut cluster)?;
+    cluster.network.partition(&[&[duplicate]]);
     cluster.kill_process(3);
     cluster.run_for(700 * SECOND)?;
     cluster.network.heal_partitions();
-    cluster.expect_within(5 * SECOND, "the copy is a member", |cluster| {
-        cluster.is_running_member(copy) && cluster.all_tables_agree()
+    cluster.expect_within(5 * SECOND, "the duplicate is a member", |cluster| {
+        cluster.is_running_member(duplicate) && cluster.all_tables_agree()
     })
 }
 
 #[test]
-fn a_seed_that_is_leaving_does_not_let_a_copy_in() -> Outcome {
+fn a_seed_that_is_leaving_does_not_let_a_duplicate_in() -> Outcome {
     for seed in test_rng_seeds(0..4) {
-        let mut cluster = formed("a_seed_that_is_leaving_does_not_let_a_copy_in", seed)?;
+        let mut cluster = formed("a_seed_that_is_leaving_does_not_let_a_duplicate_in", seed)?;
         cluster.set_epoch_source(EpochSource::Increasing);
-        let copy = cluster.add_node(cluster.id(3));
+        let duplicate = cluster.add_node(cluster.id(3));
         cluster.leave(1);
-        cluster.join(copy, 1);
+        cluster.join(duplicate, 1);
         cluster.run_for(10 * SECOND)?;
         let restarts = count(&cluster, |it| matches!(it, Event::MemberRestarted(_)));
         cluster.expect("the member keeps its ID", restarts == 0 && !has_lost(&cluster, 3))?;
@@ -300,30 +303,31 @@ fn a_seed_that_is_leaving_does_not_let_a_copy_in() -> Outcome {
 #[test]
 fn a_loser_that_has_left_stays_out() -> Outcome {
     let mut cluster = formed("a_loser_that_has_left_stays_out", 0)?;
-    let copy = add_loser(&mut cluster)?;
-    cluster.leave(copy);
+    let duplicate = add_loser(&mut cluster)?;
+    cluster.leave(duplicate);
     cluster.kill_process(3);
-    let sent = cluster.node_traffic(copy).packets_out;
-    cluster.join(1, copy);
+    let sent = cluster.node_traffic(duplicate).packets_out;
+    cluster.join(1, duplicate);
     cluster.run_for(20 * SECOND)?;
-    assert_eq!(cluster.node(copy).unwrap().lifecycle(), Lifecycle::Left);
-    assert_eq!(cluster.node_traffic(copy).packets_out, sent);
+    assert_eq!(cluster.node(duplicate).unwrap().lifecycle(), Lifecycle::Left);
+    assert_eq!(cluster.node_traffic(duplicate).packets_out, sent);
     Ok(())
 }
 
 #[test]
-fn copies_that_join_through_each_other_all_give_up() -> Outcome {
-    let mut cluster = formed("copies_that_join_through_each_other", 0)?;
+fn duplicates_that_join_through_each_other_all_give_up() -> Outcome {
+    let mut cluster = formed("duplicates_that_join_through_each_other", 0)?;
     cluster.set_epoch_source(EpochSource::Increasing);
-    let copies = [0; 3].map(|_| cluster.add_node(cluster.id(3)));
-    for copy in copies {
-        cluster.join(copy, copies[0]);
-        cluster.join(copy, 0);
+    let duplicates = [0; 3].map(|_| cluster.add_node(cluster.id(3)));
+    for duplicate in duplicates {
+        cluster.join(duplicate, duplicates[0]);
+        cluster.join(duplicate, 0);
     }
     cluster.run_for(5 * SECOND)?;
     cluster.take_events();
     cluster.run_for(20 * SECOND)?;
-    cluster.expect("they wait", copies.iter().all(|&copy| has_lost(&cluster, copy)))?;
+    cluster
+        .expect("they wait", duplicates.iter().all(|&duplicate| has_lost(&cluster, duplicate)))?;
     cluster.expect("nothing is reported", cluster.events().is_empty())
 }
 

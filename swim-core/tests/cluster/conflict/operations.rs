@@ -1,4 +1,5 @@
-//! What operators do to IDs and addresses: overlapping restarts, copies during faults, lost seeds.
+//! What operators do to IDs and addresses: overlapping restarts, duplicates during faults, lost
+//! seeds.
 
 use std::time::Duration;
 
@@ -180,31 +181,31 @@ cases! {
 }
 
 fn add_loser(cluster: &mut Cluster, of: usize, seed: usize) -> Outcome<usize> {
-    let copy = cluster.add_node(cluster.id(of));
-    cluster.join(copy, seed);
-    within(cluster, 5 * SECOND, "the copy gives up", |it| has_lost(it, copy))?;
-    Ok(copy)
+    let duplicate = cluster.add_node(cluster.id(of));
+    cluster.join(duplicate, seed);
+    within(cluster, 5 * SECOND, "the duplicate gives up", |it| has_lost(it, duplicate))?;
+    Ok(duplicate)
 }
 
 fn loser_outlives_its_seeds(scenario: Scenario, seeds: Seeds) -> Outcome {
     let mut cluster = formed(scenario, 5)?;
     publish(&mut cluster, &[1]);
-    let copy = cluster.add_node(cluster.id(3));
-    join(&mut cluster, copy, seeds);
-    within(&mut cluster, 5 * SECOND, "the copy gives up", |it| has_lost(it, copy))?;
+    let duplicate = cluster.add_node(cluster.id(3));
+    join(&mut cluster, duplicate, seeds);
+    within(&mut cluster, 5 * SECOND, "the duplicate gives up", |it| has_lost(it, duplicate))?;
     cluster.crash_host(1);
     publish(&mut cluster, &[0, 2]);
     cluster.crash_host(3);
-    within(&mut cluster, 2 * MINUTE, "it takes the ID", |it| is_member(it, copy))
+    within(&mut cluster, 2 * MINUTE, "it takes the ID", |it| is_member(it, duplicate))
 }
 
-/// Checks that member 3 keeps its ID against a copy that `start` lets join.
+/// Checks that member 3 keeps its ID against a duplicate that `start` lets join.
 fn member_stays(mut cluster: Cluster, start: impl Fn(&mut Cluster, usize) -> Outcome) -> Outcome {
-    let copy = cluster.add_node(cluster.id(3));
-    start(&mut cluster, copy)?;
+    let duplicate = cluster.add_node(cluster.id(3));
+    start(&mut cluster, duplicate)?;
     cluster.run_for(MINUTE)?;
     cluster.expect("the member stays", !has_lost(&cluster, 3))?;
-    cluster.expect("the copy gives up", has_lost(&cluster, copy))
+    cluster.expect("the duplicate gives up", has_lost(&cluster, duplicate))
 }
 
 cases! {
@@ -212,14 +213,14 @@ cases! {
     a_loser_follows_a_virtual_address, 6: |it| loser_outlives_its_seeds(it, Seeds::Virtual);
     a_loser_whose_seed_restarts_takes_the_id, 6: |it| {
         let mut cluster = formed(it, 5)?;
-        let copy = add_loser(&mut cluster, 3, 0)?;
+        let duplicate = add_loser(&mut cluster, 3, 0)?;
         cluster.kill_process(0);
         stop(&mut cluster, &[3])?;
         cluster.run_for(5 * SECOND)?;
         cluster.restart(0);
         cluster.join(0, 1);
         // The seed has no tombstone, so the loser waits until one would have expired.
-        within(&mut cluster, 11 * MINUTE, "it takes the ID", |it| is_member(it, copy))
+        within(&mut cluster, 11 * MINUTE, "it takes the ID", |it| is_member(it, duplicate))
     };
     a_successor_of_the_only_seed_takes_the_id, 20: |it| {
         let mut cluster = formed(it, 5)?;
@@ -233,10 +234,10 @@ cases! {
         cluster.add_nodes(24);
         cluster.join_all(0);
         cluster.run_for(20 * SECOND)?;
-        let copy = cluster.add_node(cluster.id(3));
-        cluster.join(copy, 0);
+        let duplicate = cluster.add_node(cluster.id(3));
+        cluster.join(duplicate, 0);
         cluster.run_for(MINUTE)?;
-        let (loser, winner) = if has_lost(&cluster, 3) { (3, copy) } else { (copy, 3) };
+        let (loser, winner) = if has_lost(&cluster, 3) { (3, duplicate) } else { (duplicate, 3) };
         cluster.expect("one gives up", has_lost(&cluster, loser))?;
         stop(&mut cluster, &[winner])?;
         // Partial views may drop the tombstone before the loser asks.
@@ -244,60 +245,61 @@ cases! {
     };
     of_three_waiting_successors_one_takes_the_id, 20: |it| {
         let mut cluster = formed(it, 5)?;
-        let copies = [0, 1, 2].map(|seed| add_loser(&mut cluster, 3, seed).unwrap());
+        let duplicates = [0, 1, 2].map(|seed| add_loser(&mut cluster, 3, seed).unwrap());
         stop(&mut cluster, &[3])?;
         cluster.run_for(10 * SECOND)?;
-        let losers = copies.iter().filter(|&&it| has_lost(&cluster, it)).count();
+        let losers = duplicates.iter().filter(|&&it| has_lost(&cluster, it)).count();
         cluster.expect("one has it", losers == 2 && cluster.all_tables_agree())
     };
-    a_copy_gives_up_at_ten_percent_loss, 100: |it| {
+    a_duplicate_gives_up_at_ten_percent_loss, 100: |it| {
         let mut cluster = formed(it, 5)?;
         cluster.network.link = Link::lan().with_loss(100);
-        member_stays(cluster, |it, copy| join_through(it, copy, 0))
+        member_stays(cluster, |it, duplicate| join_through(it, duplicate, 0))
     };
-    a_copy_gives_up_if_a_member_joins_it, 20: |it| {
-        member_stays(formed(it, 5)?, |it, copy| join_through(it, 1, copy))
+    a_duplicate_gives_up_if_a_member_joins_it, 20: |it| {
+        member_stays(formed(it, 5)?, |it, duplicate| join_through(it, 1, duplicate))
     };
-    a_copy_gives_up_among_multi_homed_members, 20: |it| {
-        member_stays(formed(it, 5)?, |it, copy| {
+    a_duplicate_gives_up_among_multi_homed_members, 20: |it| {
+        member_stays(formed(it, 5)?, |it, duplicate| {
             (0..6).for_each(|node| it.make_multi_homed(node));
-            join_through(it, copy, 0)
+            join_through(it, duplicate, 0)
         })
     };
-    a_copy_gives_up_just_after_the_member_has_moved, 20: |it| {
-        member_stays(formed(it, 5)?, |it, copy| {
+    a_duplicate_gives_up_just_after_the_member_has_moved, 20: |it| {
+        member_stays(formed(it, 5)?, |it, duplicate| {
             it.change_address(3);
             it.run_for(SECOND / 10)?;
-            join_through(it, copy, 0)
+            join_through(it, duplicate, 0)
         })
     };
-    a_copy_that_advertises_the_members_address_is_told, 10: |it| {
+    a_duplicate_that_advertises_the_members_address_is_told, 10: |it| {
         let mut cluster = formed(it, 5)?;
-        let (copy, taken) = (cluster.add_node(cluster.id(3)), cluster.address(3));
-        cluster.with_node(copy, |node, now| node.set_address(taken, now));
-        (0..5).for_each(|seed| _ = cluster.join(copy, seed));
+        let (duplicate, taken) = (cluster.add_node(cluster.id(3)), cluster.address(3));
+        cluster.with_node(duplicate, |node, now| node.set_address(taken, now));
+        (0..5).for_each(|seed| _ = cluster.join(duplicate, seed));
         cluster.run_for(MINUTE)?;
         let mut events = cluster.events().iter();
         let restarts = events.any(|it| matches!(it.event, Event::MemberRestarted(_)));
         cluster.expect("the member stays", !has_lost(&cluster, 3) && !restarts)?;
-        cluster.expect("the copy is told", is_told(&cluster) || has_lost(&cluster, copy))
+        cluster.expect("the duplicate is told", is_told(&cluster) || has_lost(&cluster, duplicate))
     };
 }
 
-/// A copy is admitted on the other side of a partition, and `end` happens just before that heals.
-fn copy_in_partition(scenario: Scenario, end: fn(&mut Cluster, usize) -> Outcome) -> Outcome {
+/// A duplicate is admitted on the other side of a partition, and `end` happens just before that
+/// heals.
+fn duplicate_in_partition(scenario: Scenario, end: fn(&mut Cluster, usize) -> Outcome) -> Outcome {
     let mut cluster = formed(scenario, 6)?;
     if scenario.seed % 4 >= 2 {
         cluster.set_epoch_source(EpochSource::Constant(5));
     }
-    let copy = cluster.add_node(cluster.id(3));
-    cluster.network.partition(&[&[0, 1, 2, copy]]);
-    cluster.join(copy, 0);
+    let duplicate = cluster.add_node(cluster.id(3));
+    cluster.network.partition(&[&[0, 1, 2, duplicate]]);
+    cluster.join(duplicate, 0);
     cluster.run_for([3, 20, 90][scenario.seed as usize % 3] * SECOND)?;
-    end(&mut cluster, copy)?;
+    end(&mut cluster, duplicate)?;
     cluster.network.heal_partitions();
     let is_settled = |it: &Cluster| {
-        is(it, 3, Lifecycle::Alive) != is(it, copy, Lifecycle::Alive) && it.all_tables_agree()
+        is(it, 3, Lifecycle::Alive) != is(it, duplicate, Lifecycle::Alive) && it.all_tables_agree()
     };
     within(&mut cluster, 45 * SECOND, "one has the ID", is_settled)?;
     cluster.run_for(MINUTE)?;
@@ -305,20 +307,20 @@ fn copy_in_partition(scenario: Scenario, end: fn(&mut Cluster, usize) -> Outcome
 }
 
 cases! {
-    a_partition_heals_with_both, 24: |it| copy_in_partition(it, |_, _| Ok(()));
-    a_partition_heals_after_the_copy_left, 24: |it| {
-        copy_in_partition(it, |it, copy| stop(it, &[copy]))
+    a_partition_heals_with_both, 24: |it| duplicate_in_partition(it, |_, _| Ok(()));
+    a_partition_heals_after_the_duplicate_left, 24: |it| {
+        duplicate_in_partition(it, |it, duplicate| stop(it, &[duplicate]))
     };
-    a_partition_heals_after_the_member_left, 24: |it| copy_in_partition(it, |it, _| stop(it, &[3]));
-    a_partition_heals_after_the_copy_crashed, 24: |it| {
-        copy_in_partition(it, |it, copy| {
-            it.crash_host(copy);
+    a_partition_heals_after_the_member_left, 24: |it| duplicate_in_partition(it, |it, _| stop(it, &[3]));
+    a_partition_heals_after_the_duplicate_crashed, 24: |it| {
+        duplicate_in_partition(it, |it, duplicate| {
+            it.crash_host(duplicate);
             Ok(())
         })
     };
-    a_partition_heals_while_the_copy_sleeps, 24: |it| {
-        copy_in_partition(it, |it, copy| {
-            it.sleep(copy, 20 * SECOND);
+    a_partition_heals_while_the_duplicate_sleeps, 24: |it| {
+        duplicate_in_partition(it, |it, duplicate| {
+            it.sleep(duplicate, 20 * SECOND);
             it.run_for(2 * SECOND)
         })
     };
@@ -426,9 +428,9 @@ cases! {
     };
     a_loser_in_a_cluster_that_was_suspended_takes_the_id, 8: |it| {
         let mut cluster = formed(mixed(it), 5)?;
-        let copy = add_loser(&mut cluster, 3, 0)?;
+        let duplicate = add_loser(&mut cluster, 3, 0)?;
         let mut cluster = all_are_suspended(cluster, |it| it.crash_host(3))?;
-        within(&mut cluster, 30 * SECOND, "it takes the ID", |it| is_member(it, copy))
+        within(&mut cluster, 30 * SECOND, "it takes the ID", |it| is_member(it, duplicate))
     };
     a_node_that_joins_a_returned_pair_revives_no_other, 12: |it| {
         let mut cluster = formed(mixed(it), 8)?;
@@ -537,12 +539,12 @@ fn fill_metadata(cluster: &mut Cluster, node: usize) {
 cases! {
     a_copied_device_gives_up_and_later_takes_the_id, 12: |it| {
         let mut cluster = devices(it)?;
-        let copy = cluster.add_node(cluster.id(3));
-        fill_metadata(&mut cluster, copy);
-        cluster.join(copy, 0);
-        within(&mut cluster, MINUTE, "the copy gives up", |it| has_lost(it, copy))?;
+        let duplicate = cluster.add_node(cluster.id(3));
+        fill_metadata(&mut cluster, duplicate);
+        cluster.join(duplicate, 0);
+        within(&mut cluster, MINUTE, "the duplicate gives up", |it| has_lost(it, duplicate))?;
         cluster.crash_host(3);
-        within(&mut cluster, 10 * MINUTE, "it takes the ID", |it| is_member(it, copy))
+        within(&mut cluster, 10 * MINUTE, "it takes the ID", |it| is_member(it, duplicate))
     };
     a_replaced_multi_homed_device_is_listed, 12: |it| {
         let mut cluster = devices(it)?;

@@ -28,7 +28,7 @@ const SCENARIOS: [&[Operation]; 5] = [
     &[SETTLE, Leave { member: C }],
     &[SETTLE, Restart { member: C, seed: A }],
     &[SETTLE, Kill { member: C }],
-    &[SETTLE, AddCopy { original: C, seed: A }],
+    &[SETTLE, AddDuplicate { original: C, seed: A }],
 ];
 
 /// One packet is lost, delayed or duplicated.
@@ -118,7 +118,7 @@ fn apply(cluster: &mut Cluster, operation: &Operation) -> Result<(), Failure> {
     cluster.apply(operation)?;
     let joined = match operation {
         Join { member, .. } | Restart { member, .. } => member.0,
-        AddCopy { .. } => cluster.len() - 1,
+        AddDuplicate { .. } => cluster.len() - 1,
         _ => return Ok(()),
     };
     for seed in (0..cluster.len()).filter(|&seed| seed != joined) {

@@ -30,7 +30,7 @@ proptest! {
         let time = 30 * scenario.config.probe_interval;
         sleep(&mut cluster, time)?;
         pause_until_dead(&mut cluster, time)?;
-        start_copy_and_leave(&mut cluster, time)?;
+        start_duplicate_and_leave(&mut cluster, time)?;
         join_dead_seed(&mut cluster, time)?;
         if setup.is_encrypted {
             miss_key(&mut cluster, time)?;
@@ -126,16 +126,16 @@ fn pause_until_dead(cluster: &mut Cluster, time: Duration) -> Outcome {
     cluster.expect("a member learns that it was declared dead", is_told)
 }
 
-fn start_copy_and_leave(cluster: &mut Cluster, time: Duration) -> Outcome {
-    let copy = cluster.add_node(cluster.id(1));
-    cluster.join(copy, 0);
+fn start_duplicate_and_leave(cluster: &mut Cluster, time: Duration) -> Outcome {
+    let duplicate = cluster.add_node(cluster.id(1));
+    cluster.join(duplicate, 0);
     cluster.run_for(time)?;
-    expect_once(cluster, copy, Event::IdLost { other_address: cluster.address(1) })?;
-    expect_once(cluster, 1, Event::IdDefended { other_address: cluster.address(copy) })?;
+    expect_once(cluster, duplicate, Event::IdLost { other_address: cluster.address(1) })?;
+    expect_once(cluster, 1, Event::IdDefended { other_address: cluster.address(duplicate) })?;
     cluster.leave(1);
     cluster.run_for(time / 3)?;
     expect_once(cluster, 1, Event::LeftCluster(AnnouncementOutcome::Acknowledged))?;
-    expect_once(cluster, copy, Event::IdRegained { other_address: cluster.address(1) })
+    expect_once(cluster, duplicate, Event::IdRegained { other_address: cluster.address(1) })
 }
 
 fn join_dead_seed(cluster: &mut Cluster, time: Duration) -> Outcome {

@@ -74,26 +74,26 @@ async fn a_member_that_takes_its_id_back_works_again() {
 async fn joining_with_the_id_of_a_member_reports_the_conflict_at_once() {
     let network = TestNetwork::new(2);
     let [_, db] = cluster(&network, ["a", "db"]).await;
-    let copy = twin(&network, &db).start().await.unwrap();
+    let duplicate = twin(&network, &db).start().await.unwrap();
     let conflict = JoinFailure::IdLost { other_address: db.local_addr() };
     for _ in 0..2 {
-        let results = timeout(SECOND, join(&copy, ["a"])).await.unwrap();
+        let results = timeout(SECOND, join(&duplicate, ["a"])).await.unwrap();
         assert_eq!(results[0].1, Err(conflict.clone()));
     }
-    assert_eq!(copy.seeds()[0].last_error, Some(conflict));
+    assert_eq!(duplicate.seeds()[0].last_error, Some(conflict));
     assert_eq!(db.lifecycle(), Lifecycle::Alive);
 
     db.leave().await.unwrap();
-    assert_eq!(timeout(5 * SECOND, copy.wait_synchronized()).await, Ok(Ok(())));
+    assert_eq!(timeout(5 * SECOND, duplicate.wait_synchronized()).await, Ok(Ok(())));
 }
 
 #[tokio::test(start_paused = true)]
 async fn waiting_for_the_member_list_fails_once_the_holder_is_staying() {
     let network = TestNetwork::new(3);
     let [_, db] = cluster(&network, ["a", "db"]).await;
-    let copy = twin(&network, &db).join("a").start().await.unwrap();
+    let duplicate = twin(&network, &db).join("a").start().await.unwrap();
     let started_at = Instant::now();
-    let result = timeout(IdHolder::MAX_HANDOVER + 3 * SECOND, copy.wait_synchronized()).await;
+    let result = timeout(IdHolder::MAX_HANDOVER + 3 * SECOND, duplicate.wait_synchronized()).await;
     assert_eq!(result, Ok(Err(SyncError::IdLost { other_address: db.local_addr() })));
     assert!(started_at.elapsed() >= IdHolder::MAX_HANDOVER);
 }
@@ -103,14 +103,14 @@ async fn waiting_for_the_member_list_fails_once_the_holder_is_staying() {
 async fn silence_ends_the_wait_but_neither_confirms_the_holder_nor_returns_the_id() {
     let network = TestNetwork::new(4);
     let [_, db] = cluster(&network, ["a", "db"]).await;
-    let copy = twin(&network, &db).join("a").start().await.unwrap();
+    let duplicate = twin(&network, &db).join("a").start().await.unwrap();
     sleep(5 * SECOND).await;
     network.partition(["twin"]);
-    assert!(timeout(115 * SECOND, copy.wait_synchronized()).await.is_err());
-    let result = timeout(10 * SECOND, copy.wait_synchronized()).await;
+    assert!(timeout(115 * SECOND, duplicate.wait_synchronized()).await.is_err());
+    let result = timeout(10 * SECOND, duplicate.wait_synchronized()).await;
     assert_eq!(result, Ok(Err(SyncError::IdLost { other_address: db.local_addr() })));
     sleep(600 * SECOND).await;
-    assert!(copy.id_holder().unwrap().confirmed_for <= 5 * SECOND);
+    assert!(duplicate.id_holder().unwrap().confirmed_for <= 5 * SECOND);
 }
 
 #[tokio::test(start_paused = true)]

@@ -427,7 +427,7 @@ impl Model {
             Input::QuotedPortUnreachable { address, quoted, is_accepted } => {
                 self.handle_quoted_port_unreachable(address, quoted, is_accepted);
             }
-            Input::ProbeNow(id) if self.is_probing() => self.start_extra_probe(id),
+            Input::ProbeNow(id) if self.is_probing() => self.start_unscheduled_probe(id),
             Input::Remove(id) => self.remove(id),
             Input::Leave if self.is_active => self.leave(),
             Input::Rejoin if !self.is_active => self.rejoin(node.local.incarnation),
@@ -469,7 +469,7 @@ impl Model {
         use Message::*;
         let sender = packet.header.sender;
         if let Some(JoinReject(reject)) = packet.message
-            && self.handle_join_response(reject.seq, JoinResponse::Rejected(reject.reason), false)
+            && self.accept_join_response(reject.seq, JoinResponse::Rejected(reject.reason), false)
         {
             return;
         }
@@ -527,10 +527,10 @@ impl Model {
         use PacketError::*;
         match (error, packet.message) {
             (OtherCluster | LocalId | SentBySelf, Some(Message::JoinReject(reject))) => {
-                self.handle_join_response(reject.seq, JoinResponse::Rejected(reject.reason), false);
+                self.accept_join_response(reject.seq, JoinResponse::Rejected(reject.reason), false);
             }
             (SentBySelf, Some(Message::Join(join))) => {
-                self.handle_join_response(join.seq, JoinResponse::Hairpin, false);
+                self.accept_join_response(join.seq, JoinResponse::Hairpin, false);
             }
             (LocalId | SentBySelf, Some(Message::Join(_) | Message::ChallengeResponse(_))) => {
                 if let Some(own) = packet.updates().find(|update| update.id == LOCAL.id()) {

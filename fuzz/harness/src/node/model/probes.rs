@@ -34,7 +34,7 @@ pub struct Probe {
     has_host_response: bool,
     is_address_reused: bool,
     is_postponed: bool,
-    is_extra: bool,
+    is_unscheduled: bool,
 }
 
 struct Relay {
@@ -96,7 +96,7 @@ impl Model {
                 Some(index) if self.is_outdated(&self.probes[index]) => {
                     let target = self.probes[index].target;
                     self.cancel_probes(target);
-                    self.start_extra_probe(target);
+                    self.start_unscheduled_probe(target);
                 }
                 Some(index) if self.probes[index].stage < 3 => self.start_stage(index),
                 Some(index) => self.fail_probe(index),
@@ -118,7 +118,7 @@ impl Model {
         self.next_probe_at = self.now + self.timers.probe_interval;
         self.update_backoff();
         self.age_partial_view();
-        let has_space = self.probes.iter().any(|it| !it.is_running() || it.is_extra);
+        let has_space = self.probes.iter().any(|it| !it.is_running() || it.is_unscheduled);
         if self.is_alone() {
             return;
         }
@@ -150,25 +150,25 @@ impl Model {
     }
 
     /// Starts a probe outside the rotation. Only one runs at a time, and it leaves a slot free.
-    pub(super) fn start_extra_probe(&mut self, target: NodeId) {
+    pub(super) fn start_unscheduled_probe(&mut self, target: NodeId) {
         let running = self.probes.iter().filter(|probe| probe.is_running());
         let has_space = running.clone().count() + 1 < self.limits.probes;
         let is_awake = self.members.get(&target).is_some_and(Member::is_awake);
-        if is_awake && has_space && running.clone().all(|probe| !probe.is_extra) {
-            self.start_probe("Probes: an extra probe", target, true);
+        if is_awake && has_space && running.clone().all(|probe| !probe.is_unscheduled) {
+            self.start_probe("Probes: an unscheduled probe", target, true);
         }
     }
 
-    fn start_probe(&mut self, rule: &'static str, target: NodeId, is_extra: bool) {
+    fn start_probe(&mut self, rule: &'static str, target: NodeId, is_unscheduled: bool) {
         if self.probes.len() == self.limits.probes {
             let failed = self.probes.iter().position(|probe| !probe.is_running());
-            let extra = self.probes.iter().position(|probe| probe.is_extra);
-            self.probes.remove(failed.or(extra).expect("there is space"));
+            let unscheduled = self.probes.iter().position(|probe| probe.is_unscheduled);
+            self.probes.remove(failed.or(unscheduled).expect("there is space"));
         }
         let ping = self.expect_probe_ping(rule, target);
         let seq = self.first_seq(ping);
         if let Some(ping) = ping
-            && !is_extra
+            && !is_unscheduled
         {
             let has_digest = self.config.tuning_values().anti_entropy && !self.has_partial_view();
             let members = ping.digest.map(|digest| digest.members as usize);
@@ -183,7 +183,7 @@ impl Model {
             incarnation: member.info_incarnation(),
             ack_timeout,
             pinged_at: [self.now; 4],
-            is_extra,
+            is_unscheduled,
             ..Probe::default()
         });
         if member.has_capability(UNSTABLE_FLAG) {
@@ -237,7 +237,7 @@ impl Model {
         probe.step_at = Some(end);
         probe.has_host_response = false;
         probe.is_postponed = true;
-        probe.is_extra = false;
+        probe.is_unscheduled = false;
         let postponed = self.running_probes_of(target).filter(|at| self.probes[*at].is_postponed);
         if postponed.count() > 1 {
             self.probes.remove(index);
@@ -494,7 +494,7 @@ impl Model {
             }
         }
         if let Some(relay) = exited_relay {
-            self.start_extra_probe(relay);
+            self.start_unscheduled_probe(relay);
         }
     }
 

@@ -175,7 +175,7 @@ impl Model {
             let target = relayed.request.target;
             let is_probed = self.probes.iter().any(|it| it.is_running() && it.target == target);
             if relayed.requester_lacks_icmp && !is_probed {
-                self.start_extra_probe(target);
+                self.start_unscheduled_probe(target);
             }
         }
     }

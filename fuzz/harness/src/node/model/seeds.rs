@@ -186,7 +186,7 @@ impl Model {
     pub(super) fn handle_welcome(&mut self, welcome: Welcome, header: &Header, was_listed: bool) {
         let is_same_cluster = self.has_partial_view() || (was_listed && self.is_from_live(header));
         let response = JoinResponse::Admitted(header.sender);
-        if !self.is_active || !self.handle_join_response(welcome.seq, response, is_same_cluster) {
+        if !self.is_active || !self.accept_join_response(welcome.seq, response, is_same_cluster) {
             return;
         }
         self.record_contact(header);
@@ -200,7 +200,7 @@ impl Model {
     }
 
     /// Returns whether a response counts. A revisit that finds the node's own cluster does not.
-    pub(super) fn handle_join_response(
+    pub(super) fn accept_join_response(
         &mut self,
         seq: u32,
         response: JoinResponse,

@@ -329,7 +329,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
 
     /// Handles the response to a join request. `is_from_same_cluster` says whether its sender was
     /// a member already. Returns whether the node has to act on the response.
-    pub(super) fn handle_response(
+    pub(super) fn accept_response(
         &mut self,
         seq: u32,
         response: JoinResponse,
@@ -337,7 +337,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
         revisit_at: Instant,
     ) -> bool {
         self.iter_mut()
-            .any(|seed| seed.handle_response(seq, response, is_from_same_cluster, revisit_at))
+            .any(|seed| seed.accept_response(seq, response, is_from_same_cluster, revisit_at))
     }
 
     /// Handles a request of the local node that has come back from `from`. If that is also where it
@@ -507,7 +507,7 @@ impl<A: Address> Seed<A> {
         if context.table.local_record().is_live() {
             self.detect_silence(context.now);
         }
-        if !self.schedule.advance(context) {
+        if !self.schedule.poll_attempt(context) {
             return;
         }
         #[cfg(feature = "alloc")]
@@ -550,7 +550,7 @@ impl<A: Address> Seed<A> {
         }
     }
 
-    fn handle_response(
+    fn accept_response(
         &mut self,
         seq: u32,
         response: JoinResponse,
@@ -634,7 +634,10 @@ impl Schedule {
     }
 
     /// Restarts the expired timer, and returns whether to make an attempt now.
-    fn advance<A: Address, S: Storage>(&mut self, context: &mut SeedContext<'_, A, S>) -> bool {
+    fn poll_attempt<A: Address, S: Storage>(
+        &mut self,
+        context: &mut SeedContext<'_, A, S>,
+    ) -> bool {
         let live = self.state.member().filter(|&id| context.table.is_live(id));
         if let Some(id) = live {
             // A lost member may have returned by itself.
