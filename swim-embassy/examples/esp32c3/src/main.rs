@@ -6,11 +6,12 @@
 
 #[path = "../../shared/button.rs"]
 mod button;
+#[path = "../../shared/output.rs"]
+mod output;
 #[path = "../../shared/saved_epoch.rs"]
 mod saved_epoch;
 
 use embassy_executor::Spawner;
-use embassy_futures::yield_now;
 use embassy_net::{Ipv4Address, StackResources};
 use embassy_time::{Duration, Timer};
 use esp_hal::clock::CpuClock;
@@ -52,6 +53,7 @@ esp_bootloader_esp_idf::esp_app_desc!();
 #[esp_rtos::main]
 async fn main(spawner: Spawner) {
     let chip = esp_hal::init(esp_hal::Config::default().with_cpu_clock(CpuClock::max()));
+    println!("saving the epoch");
     let mut saved_epoch = SavedEpoch::load(FlashStorage::new(chip.FLASH), EPOCH_SECTOR);
     let epoch = saved_epoch.start_run();
     // The Wi-Fi driver needs a heap and a scheduler; SWIM needs neither. The first heap region
@@ -60,6 +62,7 @@ async fn main(spawner: Spawner) {
     esp_alloc::heap_allocator!(size: 36 * 1024);
     esp_rtos::start(TimerGroup::new(chip.TIMG0).timer0, chip.FROM_CPU_INTR0);
 
+    println!("starting the radio");
     let password = PASSWORD.try_into().expect("a valid password");
     let station = StationConfig::default()
         .with_ssid(NETWORK.try_into().expect("a valid network name"))
@@ -76,6 +79,8 @@ async fn main(spawner: Spawner) {
     let dhcp = embassy_net::Config::dhcpv4(Default::default());
     let (stack, runner) = embassy_net::new(device, dhcp, sockets, hardware_random_u64());
     spawner.spawn(run_network_stack(runner).expect("it runs once"));
+    stack.wait_link_up().await;
+    println!("waiting for DHCP");
 
     let socket = socket.bind(stack, 7946);
     let secret = u128::from(hardware_random_u64()) << 64 | u128::from(hardware_random_u64());
@@ -95,7 +100,8 @@ async fn main(spawner: Spawner) {
     let pin = Input::new(chip.GPIO9, InputConfig::default().with_pull(Pull::Up));
     spawner.spawn(leave_on_press(swim, pin).expect("it runs once"));
     swim.add_seed(SEED).expect("a valid seed");
-    print_events(swim).await
+    // Replace this call with your application.
+    output::print_events(swim).await
 }
 
 /// Returns a hardware random number. Call this only while the radio is on, because the generator is
@@ -106,28 +112,12 @@ fn hardware_random_u64() -> u64 {
     u64::from_le_bytes(bytes)
 }
 
-/// Prints every cluster event. Replace this function with your application.
-async fn print_events(swim: Swim<'static, 32, 32>) -> ! {
-    let mut events = swim.events().expect("the first subscriber");
-    loop {
-        match events.next().await {
-            Ok(event) => match event.member().and_then(|id| swim.member(id)) {
-                Some(member) => println!("{}", event.describe(member.display_name())),
-                None => println!("{event}"),
-            },
-            Err(lagged) => println!("{lagged}"),
-        }
-        // Printing blocks for a few milliseconds. Yield so that the runner can ack pings during a
-        // burst of events.
-        yield_now().await;
-    }
-}
-
 /// Connects to the access point, and reconnects whenever the connection is lost. DHCP and SWIM
 /// resume automatically once the link is back up.
 #[embassy_executor::task]
 async fn maintain_wifi_connection(mut radio: WifiController<'static>) -> ! {
     loop {
+        println!("connecting to {NETWORK}");
         match radio.connect_async().await {
             Ok(_) => {
                 println!("connected to {NETWORK}");
@@ -168,7 +158,7 @@ async fn save_epochs(
 #[embassy_executor::task]
 async fn leave_on_press(swim: Swim<'static, 32, 32>, pin: Input<'static>) {
     button::wait_for_press(|| pin.is_low()).await;
-    let _ = swim.leave().await;
+    output::print_leave_result(swim.leave().await);
 }
 
 #[panic_handler]

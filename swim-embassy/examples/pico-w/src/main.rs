@@ -1,18 +1,21 @@
-//! Joins a Raspberry Pi Pico W to a cluster over Wi-Fi. The LED is on while the board is a member
-//! and at least one other member is alive. See README.md for instructions.
+//! Joins a Raspberry Pi Pico W to a cluster over Wi-Fi. It shows its state on the LED and prints
+//! cluster events on a serial port. See README.md for instructions.
 
 #![no_std]
 #![no_main]
 
 #[path = "../../shared/button.rs"]
 mod button;
+#[path = "../../shared/console.rs"]
+mod console;
+#[path = "../../shared/output.rs"]
+mod output;
 #[path = "../../shared/saved_epoch.rs"]
 mod saved_epoch;
 
 use cyw43::{JoinOptions, PowerManagementMode, aligned_bytes};
 use cyw43_pio::{DEFAULT_CLOCK_DIVIDER, PioSpi};
 use embassy_executor::Spawner;
-use embassy_futures::select::select;
 use embassy_net::{Ipv4Address, Stack, StackResources};
 use embassy_rp::bootsel::is_bootsel_pressed;
 use embassy_rp::clocks::RoscRng;
@@ -20,13 +23,15 @@ use embassy_rp::flash::{self, Flash};
 use embassy_rp::gpio::{Level, Output};
 use embassy_rp::peripherals::{BOOTSEL, DMA_CH0, FLASH, PIO0};
 use embassy_rp::pio::{self, Pio};
+use embassy_rp::uart::{self, UartTx};
 use embassy_rp::{Peri, bind_interrupts, dma};
-use embassy_time::{Duration, Timer};
+use embassy_time::{Duration, Instant, Timer, with_timeout};
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
 use swim_embassy::swim_protocol::Lifecycle;
 use swim_embassy::{Builder, Ipv4Endpoint, Resources, Swim};
 
+use console::println;
 use saved_epoch::SavedEpoch;
 
 const NETWORK: &str = "my-network";
@@ -37,14 +42,22 @@ const NAME: &str = "pico-1";
 const FLASH_LEN: usize = 2 * 1024 * 1024;
 /// The offset of the last flash sector, which holds the epoch. `memory.x` keeps it free.
 const EPOCH_SECTOR: u32 = (FLASH_LEN - flash::ERASE_SIZE) as u32;
-/// How long to wait for an IP address before reconnecting to the access point.
+/// How long to wait for the access point, and then for an IP address, before trying again.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to go without a peer before reconnecting to the access point. cyw43 0.7 can keep
+/// reporting the link as up after the access point has dropped the board.
+const NO_PEER_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pin of the Wi-Fi chip that drives the LED.
+const LED_PIN: u8 = 0;
+const FAST_BLINK: Duration = Duration::from_millis(100);
+const SLOW_BLINK: Duration = Duration::from_millis(500);
 
 /// Memory for 32 members (including this one), each with up to 32 bytes of name and tags.
 static MEMBERS: ConstStaticCell<Resources<32, 32>> = ConstStaticCell::new(Resources::new());
 static BUFFERS: ConstStaticCell<demux::Buffers> = ConstStaticCell::new(demux::Buffers::new());
 
 type Device = Demux<'static, cyw43::NetDriver<'static>>;
+type SerialPort = UartTx<'static, uart::Blocking>;
 type Storage = Flash<'static, FLASH, flash::Blocking, FLASH_LEN>;
 type Radio = cyw43::SpiBus<Output<'static>, PioSpi<'static, PIO0, 0>>;
 
@@ -56,8 +69,12 @@ bind_interrupts!(struct Interrupts {
 #[embassy_executor::main(executor = "embassy_rp::executor::Executor", entry = "cortex_m_rt::entry")]
 async fn main(spawner: Spawner) {
     let chip = embassy_rp::init(Default::default());
+    console::init(SerialPort::new_blocking(chip.UART0, chip.PIN_0, Default::default()));
+    println!("saving the epoch");
     let mut saved_epoch = SavedEpoch::load(Storage::new_blocking(chip.FLASH), EPOCH_SECTOR);
     let epoch = saved_epoch.start_run();
+
+    println!("starting the radio");
     let mut pio = Pio::new(chip.PIO0, Interrupts);
     let spi = PioSpi::new(
         &mut pio.common,
@@ -92,38 +109,93 @@ async fn main(spawner: Spawner) {
     let secret = u128::from(RoscRng.next_u64()) << 64 | u128::from(RoscRng.next_u64());
     let builder = Builder::new(NAME, epoch, secret);
     let (swim, runner) = builder.start(MEMBERS.take(), socket).await.expect("valid settings");
+    if let Some(address) = swim.local().address {
+        println!("{NAME} has address {address}, joining {SEED}");
+    }
     spawner.spawn(run_swim_node(runner).expect("it runs once"));
     spawner.spawn(save_epochs(swim, saved_epoch).expect("it runs once"));
     spawner.spawn(leave_on_press(swim, chip.BOOTSEL).expect("it runs once"));
     swim.add_seed(SEED).expect("a valid seed");
+    spawner.spawn(maintain_wifi_connection(control, stack, swim).expect("it runs once"));
+    // Replace this call with your application.
+    output::print_events(swim).await
+}
 
-    let mut events = swim.events().expect("the first subscriber");
+/// Reconnects whenever the connection seems lost. SWIM resumes automatically, even if DHCP assigns
+/// a different address.
+#[embassy_executor::task]
+async fn maintain_wifi_connection(
+    mut control: cyw43::Control<'static>,
+    stack: Stack<'static>,
+    swim: Swim<'static, 32, 32>,
+) -> ! {
     loop {
-        let has_left = swim.lifecycle() == Lifecycle::Left;
-        control.gpio_set(0, !has_left && swim.live_count() > 1).await;
-        // An error only means that events were missed. The member table is still up to date.
-        select(events.next(), stack.wait_link_down()).await;
-        if !stack.is_link_up() {
-            control.gpio_set(0, false).await;
-            // SWIM resumes automatically, even if DHCP assigns a different address.
-            connect_wifi(&mut control, stack).await;
-        }
+        monitor_connection(&mut control, stack, swim).await;
+        // cyw43 panics if `join` is called while the chip is still associated.
+        control.leave().await;
+        connect_wifi(&mut control, stack).await;
     }
 }
 
-/// Joins the access point and waits for an IP address, retrying until both succeed.
-async fn connect_wifi(control: &mut cyw43::Control<'_>, stack: Stack<'_>) {
-    loop {
-        let attempt = async {
-            if control.join(NETWORK, JoinOptions::new(PASSWORD.as_bytes())).await.is_ok() {
-                stack.wait_config_up().await;
-            }
-        };
-        select(attempt, Timer::after(CONNECT_TIMEOUT)).await;
-        if stack.is_config_up() {
+/// Shows on the LED whether the board has a peer. Returns when it is time to reconnect.
+async fn monitor_connection(
+    control: &mut cyw43::Control<'_>,
+    stack: Stack<'_>,
+    swim: Swim<'_, 32, 32>,
+) {
+    let mut deadline = Instant::now() + NO_PEER_TIMEOUT;
+    let mut is_led_on = false;
+    // The stack drops its DHCP configuration when the link goes down or the lease expires.
+    while stack.is_config_up() {
+        // An isolated node keeps listing its peers for a while, although none of them responds.
+        let has_peer = swim.live_count() > 1 && !swim.is_isolated();
+        if swim.lifecycle() == Lifecycle::Left {
+            // A board that has left expects no peers, so the deadline does not apply.
+            is_led_on = false;
+        } else if has_peer {
+            is_led_on = true;
+            deadline = Instant::now() + NO_PEER_TIMEOUT;
+        } else if Instant::now() < deadline {
+            is_led_on = !is_led_on;
+        } else {
+            println!("no peer for {} s", NO_PEER_TIMEOUT.as_secs());
             return;
         }
+        control.gpio_set(LED_PIN, is_led_on).await;
+        Timer::after(SLOW_BLINK).await;
+    }
+    println!("disconnected from {NETWORK}");
+}
+
+/// Joins the access point and waits for an IP address, retrying until both succeed. The chip must
+/// not be associated.
+async fn connect_wifi(control: &mut cyw43::Control<'_>, stack: Stack<'_>) {
+    loop {
+        println!("connecting to {NETWORK}");
+        // The LED cannot blink during the attempt, because `join` borrows `control`.
+        blink_three_times(control).await;
+        let join = control.join(NETWORK, JoinOptions::new(PASSWORD.as_bytes()));
+        match with_timeout(CONNECT_TIMEOUT, join).await {
+            Ok(Ok(())) => {
+                println!("waiting for DHCP");
+                if with_timeout(CONNECT_TIMEOUT, stack.wait_config_up()).await.is_ok() {
+                    println!("connected to {NETWORK}");
+                    return;
+                }
+                println!("DHCP timed out");
+            }
+            Ok(Err(error)) => println!("cannot connect to {NETWORK}: {error:?}"),
+            Err(_) => println!("cannot connect to {NETWORK}: timed out"),
+        }
+        // A failed attempt can leave the chip associated.
         control.leave().await;
+    }
+}
+
+async fn blink_three_times(control: &mut cyw43::Control<'_>) {
+    for is_led_on in [false, true, false, true, false, true, false] {
+        control.gpio_set(LED_PIN, is_led_on).await;
+        Timer::after(FAST_BLINK).await;
     }
 }
 
@@ -154,10 +226,5 @@ async fn save_epochs(swim: Swim<'static, 32, 32>, mut saved: SavedEpoch<Storage>
 #[embassy_executor::task]
 async fn leave_on_press(swim: Swim<'static, 32, 32>, mut pin: Peri<'static, BOOTSEL>) {
     button::wait_for_press(|| is_bootsel_pressed(pin.reborrow())).await;
-    let _ = swim.leave().await;
-}
-
-#[panic_handler]
-fn restart_on_panic(_: &core::panic::PanicInfo<'_>) -> ! {
-    cortex_m::peripheral::SCB::sys_reset()
+    output::print_leave_result(swim.leave().await);
 }

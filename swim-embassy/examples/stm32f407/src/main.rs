@@ -6,13 +6,14 @@
 
 #[path = "../../shared/button.rs"]
 mod button;
+#[path = "../../shared/console.rs"]
+mod console;
+#[path = "../../shared/output.rs"]
+mod output;
 #[path = "../../shared/saved_epoch.rs"]
 mod saved_epoch;
 
-use core::fmt::{self, Write};
-
 use embassy_executor::Spawner;
-use embassy_futures::yield_now;
 use embassy_net::{Ipv4Address, StackResources};
 use embassy_stm32::eth::{self, Ethernet, GenericPhy, PacketQueue, Sma};
 use embassy_stm32::flash::{self, Flash};
@@ -27,6 +28,7 @@ use swim_embassy::demux::{self, Demux};
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
 use swim_embassy::{Builder, Ipv4Endpoint, Resources, Swim};
 
+use console::println;
 use saved_epoch::SavedEpoch;
 
 /// The address of any cluster member, such as a server or another microcontroller.
@@ -46,6 +48,7 @@ static MEMBERS: ConstStaticCell<Resources<32, 32>> = ConstStaticCell::new(Resour
 static BUFFERS: ConstStaticCell<demux::Buffers> = ConstStaticCell::new(demux::Buffers::new());
 
 type Device = Demux<'static, Ethernet<'static, ETH, GenericPhy<Sma<'static, ETH_SMA>>>>;
+type SerialPort = UartTx<'static, Blocking>;
 
 bind_interrupts!(struct Interrupts {
     ETH => eth::InterruptHandler;
@@ -55,12 +58,16 @@ bind_interrupts!(struct Interrupts {
 #[embassy_executor::main]
 async fn main(spawner: Spawner) {
     let chip = embassy_stm32::init(clock_config());
+    let port = SerialPort::new_blocking(chip.USART3, chip.PD8, Default::default());
+    console::init(port.expect("a valid baud rate"));
+    println!("saving the epoch");
     let mut saved_epoch = SavedEpoch::load(Flash::new_blocking(chip.FLASH), EPOCH_SECTOR);
     let epoch = saved_epoch.start_run();
-    let uart = UartTx::new_blocking(chip.USART3, chip.PD8, Default::default());
-    let mut console = SerialConsole(uart.expect("a valid baud rate"));
+    println!("starting the random number generator");
     let mut rng = Rng::new(chip.RNG, Interrupts);
 
+    // `Ethernet::new` hangs without the reference clock, and panics if no PHY responds.
+    println!("starting Ethernet");
     static PACKETS: StaticCell<PacketQueue<4, 4>> = StaticCell::new();
     let device = Ethernet::new(
         PACKETS.init_with(PacketQueue::new),
@@ -86,14 +93,16 @@ async fn main(spawner: Spawner) {
     let dhcp = embassy_net::Config::dhcpv4(Default::default());
     let (stack, runner) = embassy_net::new(device, dhcp, sockets, rng.next_u64());
     spawner.spawn(run_network_stack(runner).expect("it runs once"));
-    console.print("waiting for DHCP");
+    println!("waiting for the link");
+    stack.wait_link_up().await;
+    println!("waiting for DHCP");
 
     let socket = socket.bind(stack, 7946);
     let secret = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
     let builder = Builder::new(NAME, epoch, secret);
     let (swim, runner) = builder.start(MEMBERS.take(), socket).await.expect("valid settings");
     if let Some(address) = swim.local().address {
-        console.print(format_args!("{NAME} has address {address}, joining {SEED}"));
+        println!("{NAME} has address {address}, joining {SEED}");
     }
     if let Some(text) = KEYS {
         let keys = KeyRing::from_text(text).expect("one Base64 key per line");
@@ -106,11 +115,13 @@ async fn main(spawner: Spawner) {
     let pin = Input::new(chip.PA0, Pull::Down);
     spawner.spawn(leave_on_press(swim, pin).expect("it runs once"));
     swim.add_seed(SEED).expect("a valid seed");
-    print_events(swim, &mut console).await
+    // Replace this call with your application.
+    output::print_events(swim).await
 }
 
 /// Configures 168 MHz for the CPU and 48 MHz for the random number generator. The clock source is
-/// the internal oscillator, because crystals differ between boards.
+/// the internal oscillator, because crystals differ between boards. With a key, use the crystal
+/// instead, as README.md explains.
 fn clock_config() -> embassy_stm32::Config {
     let mut config = embassy_stm32::Config::default();
     config.rcc.pll_src = rcc::PllSource::HSI;
@@ -127,23 +138,6 @@ fn clock_config() -> embassy_stm32::Config {
     config
 }
 
-/// Prints every cluster event. Replace this function with your application.
-async fn print_events(swim: Swim<'static, 32, 32>, console: &mut SerialConsole) -> ! {
-    let mut events = swim.events().expect("the first subscriber");
-    loop {
-        match events.next().await {
-            Ok(event) => match event.member().and_then(|id| swim.member(id)) {
-                Some(member) => console.print(event.describe(member.display_name())),
-                None => console.print(event),
-            },
-            Err(lagged) => console.print(lagged),
-        }
-        // Printing blocks for a few milliseconds. Yield so that the runner can ack pings during a
-        // burst of events.
-        yield_now().await;
-    }
-}
-
 #[embassy_executor::task]
 async fn run_network_stack(mut runner: embassy_net::Runner<'static, Device>) -> ! {
     runner.run().await
@@ -152,22 +146,6 @@ async fn run_network_stack(mut runner: embassy_net::Runner<'static, Device>) -> 
 #[embassy_executor::task]
 async fn run_swim_node(runner: swim_embassy::Runner<'static, demux::Socket<'static>, 32, 32>) -> ! {
     runner.run().await
-}
-
-/// Text output on a serial port, at 115 200 baud.
-struct SerialConsole(UartTx<'static, Blocking>);
-
-impl SerialConsole {
-    fn print(&mut self, line: impl fmt::Display) {
-        // Ignore write errors, because the console is the only way to report them.
-        let _ = write!(self, "{line}\r\n");
-    }
-}
-
-impl Write for SerialConsole {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        self.0.blocking_write(text.as_bytes()).map_err(|_| fmt::Error)
-    }
 }
 
 /// Saves the epoch whenever the node has had to take a greater one.
@@ -185,10 +163,5 @@ async fn save_epochs(
 #[embassy_executor::task]
 async fn leave_on_press(swim: Swim<'static, 32, 32>, pin: Input<'static>) {
     button::wait_for_press(|| pin.is_high()).await;
-    let _ = swim.leave().await;
-}
-
-#[panic_handler]
-fn restart_on_panic(_: &core::panic::PanicInfo<'_>) -> ! {
-    cortex_m::peripheral::SCB::sys_reset()
+    output::print_leave_result(swim.leave().await);
 }
