@@ -29,7 +29,8 @@ proptest! {
     #[should_panic(expected = "expected: the peers are the running members")] // test only
     #[test]
     fn peers_are_the_running_members(schedule in schedules(3..=5)) {
-        let cluster = schedule.run_with(|cluster| cluster.set_layer_factory(|_, _| Peers::default()))?;
+        let cluster =
+            schedule.run_with(|cluster| cluster.set_layer_factory(|_, _| Peers::default()))?;
         for node in cluster.live_nodes() {
             let others = cluster.live_nodes().filter(|&other| other != node);
             let running: BTreeSet<_> = others.map(|other| cluster.id(other)).collect();

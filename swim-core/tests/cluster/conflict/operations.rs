@@ -311,7 +311,8 @@ cases! {
     a_partition_heals_after_the_duplicate_left, 24: |it| {
         duplicate_in_partition(it, |it, duplicate| stop(it, &[duplicate]))
     };
-    a_partition_heals_after_the_member_left, 24: |it| duplicate_in_partition(it, |it, _| stop(it, &[3]));
+    a_partition_heals_after_the_member_left, 24:
+        |it| duplicate_in_partition(it, |it, _| stop(it, &[3]));
     a_partition_heals_after_the_duplicate_crashed, 24: |it| {
         duplicate_in_partition(it, |it, duplicate| {
             it.crash_host(duplicate);
