@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Prints the corpus's line coverage of the protocol, and fails below 95 %. Writes the annotated
+# Prints the corpus's line coverage of the protocol, and fails below 95%. Writes the annotated
 # source to target/coverage/lines.txt. Requires `rustup component add llvm-tools`.
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -10,7 +10,7 @@ import time
 BENCH = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.dirname(os.path.dirname(BENCH))
 SERVERS = 3
-# All namespaces share one ARP cache of 1 024 entries, so larger clusters get static entries.
+# All namespaces share one ARP cache of 1,024 entries, so larger clusters get static entries.
 MAX_MEMBERS_WITH_ARP = 8
 # In seconds.
 LEARN, LIMIT = 100, 90

@@ -651,7 +651,7 @@ def blocking_queries(fixture):
 
 
 def cost_of_lists(fixture):
-    """Measures the agent's CPU time for listing 1 000 services, cached and after a change."""
+    """Measures the agent's CPU time for listing 1,000 services, cached and after a change."""
     one, two = fixture.agents('one', 'two')
     for number in range(1000):
         one.put('service/register', {

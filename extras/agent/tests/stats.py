@@ -196,7 +196,7 @@ def check_traffic(phase, capture, requester, agents):
         for unit, captured in capture.rates(agents, is_layer, end).items():
             reported = stats['traffic'][kind][unit]
             print(f'{phase}, {kind}, {unit}: {reported:.1f}, captured {captured:.1f}')
-            # The layers are almost idle, so the packets of the query itself can exceed 10 %.
+            # The layers are almost idle, so the packets of the query itself can exceed 10%.
             assert is_layer or abs(reported - captured) <= TRAFFIC_TOLERANCE * captured
 
 

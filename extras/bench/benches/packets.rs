@@ -1,9 +1,9 @@
-//! Measures the cost of handling one packet or timer in clusters of 100 to 100 000 members. This
+//! Measures the cost of handling one packet or timer in clusters of 100 to 100,000 members. This
 //! crate and foca do the same work in the same run.
 //!
 //! ```text
 //! cargo bench --bench packets                 full run: a few minutes
-//! cargo bench --bench packets -- --quick      fewer rounds, up to 10 000 members
+//! cargo bench --bench packets -- --quick      fewer rounds, up to 10,000 members
 //! ```
 //!
 //! Both libraries run without encryption, with LAN timings and IPv4 addresses. Each uses its native

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! All members run in this process, on loopback, with their default settings. Short entries are 50
-//! bytes, and long entries 10 000. Traffic is measured on the loopback interface, including all
+//! bytes, and long entries 10,000. Traffic is measured on the loopback interface, including all
 //! headers.
 
 use std::fs;

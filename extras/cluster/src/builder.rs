@@ -94,7 +94,7 @@ impl Builder {
     ///
     /// The member keeps its [`Snapshot`](swim_tokio::Snapshot) there and restores it at the next
     /// start, so it can rejoin without seeds if any of its peers is still running. It also saves
-    /// its [Lamport clock](swim_messages#ordering), which skips up to 10 000 values after a crash.
+    /// its [Lamport clock](swim_messages#ordering), which skips up to 10,000 values after a crash.
     /// State entries are not saved, so set them again on every start.
     ///
     /// Members can share a directory, because each ID has its own files. A file that cannot be

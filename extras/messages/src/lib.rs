@@ -21,7 +21,7 @@
 //!    an absence below 30 s, some member must still have the sender's log: see [limits](#limits).
 //! 3. A broadcast that no surviving member has heard of is lost without a report.
 //! 4. A process that started later gets neither the broadcast nor a report, outside a margin: 10 ms
-//!    and the network delay for each hop, 10 ms more, and 0.1 % of the broadcast's age. A delayed
+//!    and the network delay for each hop, 10 ms more, and 0.1% of the broadcast's age. A delayed
 //!    packet adds at most 0.5 s per hop (2 s on devices), or 8 s if all responses are slow.
 //! 5. A report without a loss follows only an absence beyond the retention period, or an eviction
 //!    by this member or, while it was absent, by a peer.
@@ -30,7 +30,7 @@
 //!    long time: a member that has evicted that sender's log can then deliver the broadcast again.
 //!
 //! This assumes a new secret for each process, round trips below 8 s, clock rates that differ by
-//! less than 0.1 %, and clocks that keep running while a process is suspended.
+//! less than 0.1%, and clocks that keep running while a process is suspended.
 //!
 //! # Ordering
 //!
@@ -141,7 +141,7 @@
 //! | unconfirmed direct messages | [`Memory`] | [`SendError::TooManyOpen`] |
 //! | direct messages per recipient | half of what others leave free | [`SendError::TooManyOpen`] |
 //! | queued frames | [`Memory`] | dropped and counted; later frames make up for them |
-//! | open queries | 1 024 | [`SendError::TooManyOpen`] |
+//! | open queries | 1,024 | [`SendError::TooManyOpen`] |
 //!
 //! # Cargo features
 //!

@@ -26,7 +26,7 @@ pub struct Queries<C>(BTreeMap<u32, Query<C>>);
 /// A query that has been sent, with the members that have not responded to it.
 ///
 /// The query completes as soon as every member has either responded or been reported dead or left
-/// by the membership protocol. A query to 1 000 members therefore takes as long as the slowest
+/// by the membership protocol. A query to 1,000 members therefore takes as long as the slowest
 /// response, rather than a fixed time.
 #[derive(Clone, Debug)]
 pub struct Query<C> {
@@ -54,7 +54,7 @@ impl<C> Queries<C> {
     ///
     /// # Errors
     ///
-    /// Returns [`SendError::TooManyOpen`] if 1 024 queries are already awaiting responses.
+    /// Returns [`SendError::TooManyOpen`] if 1,024 queries are already awaiting responses.
     pub fn check_capacity(&self) -> Result<(), SendError> {
         let open = self.0.values().filter(|query| query.sink.is_some()).count();
         if open < MAX_OPEN_QUERIES { Ok(()) } else { Err(SendError::TooManyOpen) }

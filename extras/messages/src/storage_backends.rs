@@ -101,7 +101,7 @@ mod heap {
     pub struct HeapMemory {
         /// Maximum number of remote logs. A member needs one log if it has sent a broadcast, and
         /// another if it has sent a direct message to this node. When the limit is exceeded, the
-        /// log that has been idle the longest is evicted. Default: 16 384.
+        /// log that has been idle the longest is evicted. Default: 16,384.
         pub max_logs: usize,
         /// Maximum size of one log in bytes, which also limits the size of a message. When a log is
         /// full, its oldest messages are evicted. Default: 4 MiB.
@@ -141,7 +141,7 @@ mod heap {
     }
 
     impl Default for HeapMemory {
-        /// Returns limits of 16 384 logs, 4 MiB per log and 16 MiB in total.
+        /// Returns limits of 16,384 logs, 4 MiB per log and 16 MiB in total.
         fn default() -> Self {
             Self::new()
         }

@@ -28,7 +28,7 @@
 //!   delays the later packets to the same peer. Idle connections close after two minutes, so above
 //!   about 120 members, most pings need a new one.
 //! - **Bandwidth.** Each packet is acknowledged, by this transport and by TCP. Eight members at an
-//!   RTT of 80 ms sent about three times as many bytes as over UDP, and five times at 5 % loss.
+//!   RTT of 80 ms sent about three times as many bytes as over UDP, and five times at 5% loss.
 //! - **Quick recovery from a firewall restart.** If a firewall forgets its connections, each of
 //!   them loses packets for one [`Tcp::timeout`]. Many members are then briefly suspected.
 //! - **Discovery by broadcast**, and following a change of the host's address.

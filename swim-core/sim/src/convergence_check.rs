@@ -147,7 +147,7 @@ impl Cluster {
         FILL_INTERVALS_PER_MEMBER * self.live_nodes().count() as u32 * self.limits.interval
     }
 
-    /// Once its tombstones have expired, a node pings its lost peers in turn, with 50 % jitter.
+    /// Once its tombstones have expired, a node pings its lost peers in turn, with 50% jitter.
     fn max_search_time(&self) -> Duration {
         let config = &self.scenario.config;
         config.tombstone_timeout + config.reconnect_interval * MAX_LOST_PEERS as u32 * 3 / 2

@@ -91,9 +91,9 @@ impl fmt::Display for Coverage {
         for (number, name) in GUARANTEES {
             let runs = self.runs_of(name);
             let percent = runs * 100 / self.runs.max(1);
-            writeln!(f, "{number:4}. {name:28} {runs:7} {percent:4} %")?;
+            writeln!(f, "{number:4}. {name:28} {runs:7} {percent:4}%")?;
         }
-        writeln!(f, "The ordinary time limits applied throughout {} %.", self.ordinary_percent())?;
+        writeln!(f, "The ordinary time limits applied throughout {}%.", self.ordinary_percent())?;
         writeln!(f, "Each capacity was exceeded in:")?;
         for ((name, _), runs) in CAPACITIES.iter().zip(self.runs_by_capacity) {
             writeln!(f, "      {name:28} {runs:7}")?;

@@ -686,7 +686,7 @@ mod tests {
             times.collect::<Vec<_>>()
         };
         let times = arrivals(1, 0);
-        // 1 000 bytes take 8 ms.
+        // 1,000 bytes take 8 ms.
         assert_eq!(times.len(), 13);
         assert!(times[12] > Duration::from_millis(104), "{times:?}");
         assert_eq!(arrivals(0, 1).len(), 20);

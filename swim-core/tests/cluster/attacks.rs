@@ -432,10 +432,10 @@ fn response_to_junk(member: &mut Member, now: Instant) -> Option<Vec<u8>> {
         .map(|(sent, packet)| packet[..sent.len].to_vec())
 }
 
-/// The links have latencies of 1 to 50 ms. An outsider that knows the victim's address sends 2 500
+/// The links have latencies of 1 to 50 ms. An outsider that knows the victim's address sends 2,500
 /// forged port unreachable messages per second to each of the other members, quoting the latest
 /// packet that it could elicit from that member. After 20 s the victim pauses for 1.5 s, and after
-/// 25 s the network starts to lose 30 % of all packets.
+/// 25 s the network starts to lose 30% of all packets.
 #[test]
 fn ten_thousand_forged_port_unreachable_messages_a_second_cause_no_death() -> Result<(), Failure> {
     const VICTIM: usize = 4;

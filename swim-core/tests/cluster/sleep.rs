@@ -10,7 +10,7 @@ type Outcome = Result<(), Failure>;
 type Sleepers = Cluster;
 
 const NODES: usize = 20;
-/// The loss rates to test, in permille. At 30 % loss, about one sleep in 1 500 is mistaken for a
+/// The loss rates to test, in permille. At 30% loss, about one sleep in 1,500 is mistaken for a
 /// crash.
 const LOSSES: [u16; 3] = [0, 100, 200];
 /// The maximum time from the end of the announced sleep to the first death event: the margin plus

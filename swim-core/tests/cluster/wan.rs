@@ -1,4 +1,4 @@
-//! One cluster across eight regions, 20 to 328 ms apart, with the `wan` profile. Packet loss is 1 %
+//! One cluster across eight regions, 20 to 328 ms apart, with the `wan` profile. Packet loss is 1%
 //! unless stated otherwise.
 
 use std::ops::Range;
@@ -108,7 +108,7 @@ fn nightly_no_member_is_suspected_in_a_quiet_cluster_in_ten_hours() -> Outcome {
     check_idle_clusters(name, seconds(1_800), test_rng_seeds(301..321))
 }
 
-/// Runs with 5 % packet loss.
+/// Runs with 5% packet loss.
 #[test]
 fn members_survive_pauses_of_three_seconds() -> Outcome {
     for_each_seed(test_rng_seeds(1..5), |seed| {
@@ -172,7 +172,7 @@ fn no_member_is_suspected_when_routes_become_longer() -> Outcome {
 }
 
 /// The adaptations for distant members must not affect a LAN, where the `lan` profile detects a
-/// crash after 3.9 s and declares 15 % of the members that pause for 3.5 s dead.
+/// crash after 3.9 s and declares 15% of the members that pause for 3.5 s dead.
 #[test]
 #[ignore = "a minute"]
 fn nightly_lan_detection_is_unaffected_by_wan_support() {

@@ -308,7 +308,7 @@ fn named_devices_can_encrypt_127_byte_datagrams() {
     test_rng_seeds(0..2).for_each(|seed| form_partition_and_crash(seed, link));
 }
 
-/// Runs 16 named devices at 5 % loss. Odd seeds have boot counters that take three bytes, which
+/// Runs 16 named devices at 5% loss. Odd seeds have boot counters that take three bytes, which
 /// leaves no byte to spare in the shortest datagrams.
 fn form_partition_and_crash(seed: u64, link: FrameLimit) {
     let (first, boots) = (1, if seed.is_multiple_of(2) { 3 } else { 20_000 });

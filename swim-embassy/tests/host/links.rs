@@ -104,7 +104,7 @@ fn link_local_addresses_work() {
     world.run_until(secs(10), || members.iter().all(|swim| swim.live_count() == 3));
 }
 
-/// At 115 200 baud, one full frame occupies the link for longer than an ARP timeout.
+/// At 115,200 baud, one full frame occupies the link for longer than an ARP timeout.
 #[test]
 #[ignore = "slow"]
 fn an_upload_over_ppp_costs_few_datagrams() {
@@ -223,7 +223,7 @@ fn link_flaps_do_not_kill_the_member() {
 #[test]
 #[ignore = "slow"]
 fn lost_broadcasts_do_not_affect_a_settled_cluster() {
-    let outcome = over_seeds("90 % of broadcasts lost", |mut world| {
+    let outcome = over_seeds("90% of broadcasts lost", |mut world| {
         let peers = world.cluster(12, Config::lan());
         let (_, swim) = join::<32>(&mut world, Config::lan());
         world.run_for(secs(30));

@@ -215,7 +215,7 @@ fn a_device_and_a_tokio_member_form_one_cluster_over_ipv6() {
     assert_eq!(server.member(device.id()).unwrap().status, Status::Dead);
 }
 
-/// A 9 600 baud radio without collisions.
+/// A 9,600 baud radio without collisions.
 struct Radio {
     address: u16,
     /// The receive queue of each address.

@@ -8,7 +8,7 @@ use swim_bench::ALLOCATOR;
 
 use super::{Datagram, LibraryAdapter};
 
-/// The number of updates in a full packet: as many as fit in 1 400 bytes in the least compact of
+/// The number of updates in a full packet: as many as fit in 1,400 bytes in the least compact of
 /// the three encodings.
 const UPDATES_PER_PACKET: usize = 50;
 /// The number of members that send pings, spread evenly over the table. The workload never updates

@@ -45,9 +45,9 @@ pub struct BroadcastExperiment {
 enum Workload {
     /// Random members send 256-byte messages, 10 per second for 20 s.
     Steady,
-    /// One member sends 1 000 messages of 100 bytes at once.
+    /// One member sends 1,000 messages of 100 bytes at once.
     Burst,
-    /// Random members send 1 000 messages of 100 bytes at once.
+    /// Random members send 1,000 messages of 100 bytes at once.
     Bursts,
     /// One member sends a 1 MiB message.
     Large,

@@ -68,7 +68,7 @@ impl CoordinatesExperiment {
     }
 }
 
-/// Returns the relative error for each pair of hosts. A missing coordinate counts as 100 %.
+/// Returns the relative error for each pair of hosts. A missing coordinate counts as 100%.
 fn sorted_errors(cluster: &Cluster, trial: &Trial) -> Vec<f64> {
     let coordinate = |node| cluster.layer::<Vivaldi>(node)?.coordinate();
     let lan_rtt = Link::lan().min_latency + Link::lan().max_latency;

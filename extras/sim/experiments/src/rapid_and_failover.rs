@@ -47,9 +47,9 @@ enum InjectedFault {
     Crash,
     /// The faulty members lose all inbound packets for 20 s out of every 40 s.
     FlipFlop,
-    /// The faulty members lose 80 % of their inbound packets.
+    /// The faulty members lose 80% of their inbound packets.
     LossyIn,
-    /// The faulty members lose 80 % of their outbound packets.
+    /// The faulty members lose 80% of their outbound packets.
     LossyOut,
 }
 

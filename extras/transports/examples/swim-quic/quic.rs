@@ -20,7 +20,7 @@ use swim_tokio::net::Inbox;
 use tokio::sync::mpsc;
 use tokio::time;
 
-/// The maximum packet length in bytes. A datagram on a new connection holds 1 162 bytes, including
+/// The maximum packet length in bytes. A datagram on a new connection holds 1,162 bytes, including
 /// the port prefix.
 pub const MAX_PACKET_LEN: u16 = 1_150;
 /// The number of packets that are queued per peer during the handshake. Further packets are

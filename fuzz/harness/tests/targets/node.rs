@@ -55,7 +55,7 @@ pub fn check_compared_share(outcomes: &[Outcome]) {
     println!("steps without the model: {skipped:#?}");
     for (name, compared, steps) in groups {
         let percent = 100 * compared / steps.max(1);
-        println!("{name}: {percent} % of {steps} steps are compared with the model");
+        println!("{name}: {percent}% of {steps} steps are compared with the model");
         assert!(percent >= MIN_COMPARED_PERCENT, "the model stops too often for {name}");
     }
 }

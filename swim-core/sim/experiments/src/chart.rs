@@ -128,7 +128,7 @@ fn parse_x(option: &str, value: &str) -> Option<(f64, String)> {
 
 fn describe_setting((option, value): &(String, String)) -> String {
     match value.parse::<f64>() {
-        Ok(permille) if is_permille(option) => format!("{option} {} %", permille / 10.0),
+        Ok(permille) if is_permille(option) => format!("{option} {}%", permille / 10.0),
         _ => format!("{} {value}", option.replace('-', " ")),
     }
 }

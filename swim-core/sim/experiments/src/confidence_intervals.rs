@@ -1,4 +1,4 @@
-//! Estimates of means, quantiles and proportions over many runs, with 95 % confidence intervals.
+//! Estimates of means, quantiles and proportions over many runs, with 95% confidence intervals.
 
 use swim_protocol::internals::Rng;
 
@@ -9,7 +9,7 @@ const SEED: u64 = 0x5eed;
 /// The minimum number of runs for a bootstrap confidence interval. With fewer runs, the interval
 /// would be too narrow, because the runs may be similar by chance.
 const MIN_BOOTSTRAP_RUNS: usize = 5;
-/// The probability in each tail outside a 95 % confidence interval.
+/// The probability in each tail outside a 95% confidence interval.
 const TAIL_PROBABILITY: f64 = 0.025;
 /// The 97.5th percentile of the standard normal distribution.
 const Z_CRITICAL: f64 = 1.959_964;
@@ -20,7 +20,7 @@ const T_CRITICAL: [f64; 30] = [
     2.052, 2.048, 2.045, 2.042,
 ];
 
-/// A point estimate and its 95 % confidence interval. A bound is infinite if the sample is too
+/// A point estimate and its 95% confidence interval. A bound is infinite if the sample is too
 /// small to determine it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Estimate {
@@ -115,7 +115,7 @@ fn quantile_of_sorted(sorted: &[f64], q: f64) -> f64 {
     sorted.get(rank.max(1) - 1).copied().unwrap_or(f64::NAN)
 }
 
-/// Returns the narrowest pair of order statistics that encloses the `q`-quantile with 95 %
+/// Returns the narrowest pair of order statistics that encloses the `q`-quantile with 95%
 /// probability. The probability follows from the binomial distribution of the number of independent
 /// samples below the quantile.
 fn order_statistic_interval(sorted: &[f64], q: f64) -> (f64, f64) {
@@ -154,7 +154,7 @@ fn wilson_interval(hits: f64, total: f64) -> (f64, f64) {
     (((center - margin) / scale).max(0.0), ((center + margin) / scale).min(1.0))
 }
 
-/// Returns the 95 % percentile bootstrap interval of `statistic`, resampling `runs` with
+/// Returns the 95% percentile bootstrap interval of `statistic`, resampling `runs` with
 /// replacement.
 fn bootstrap_interval<R>(runs: &[R], statistic: impl Fn(&[&R]) -> f64) -> (f64, f64) {
     let mut rng = Rng::new(SEED);

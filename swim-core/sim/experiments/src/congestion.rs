@@ -103,7 +103,7 @@ enum Fault {
     Kill,
     /// The remote members lose power, and start again together.
     Restart,
-    /// The link loses 90 % of its rate.
+    /// The link loses 90% of its rate.
     Slowdown,
     /// The seed crashes. The idle traffic includes the retries to it, as with --dead-seed.
     SeedCrash,

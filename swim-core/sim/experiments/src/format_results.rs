@@ -12,7 +12,7 @@ const MAX_WIDTH: usize = 100;
 const COLUMN_GAP: usize = 2;
 
 const LEGEND: &str = "\
-[a, b], ±: 95 % confidence interval; 0 (< b): did not happen, less than b with 95 % confidence";
+[a, b], ±: 95% confidence interval; 0 (< b): did not happen, less than b with 95% confidence";
 
 /// Formats a table with one row per metric and one column per combination of option values.
 pub(crate) fn format_table(columns: &[ExperimentResult]) -> String {
@@ -96,9 +96,9 @@ impl core::fmt::Display for Metric {
                 format_seconds(low),
                 format_seconds(high)
             ),
-            Unit::Proportion if low == high => write!(f, "{} %", percent(value)),
+            Unit::Proportion if low == high => write!(f, "{}%", percent(value)),
             Unit::Proportion => {
-                write!(f, "{} % [{}, {}]", percent(value), percent(low), percent(high))
+                write!(f, "{}% [{}, {}]", percent(value), percent(low), percent(high))
             }
             Unit::Number if value == 0.0 => write!(f, "0 (< {})", format_significant_digits(high)),
             Unit::Number if high.is_infinite() => f.write_str(&format_significant_digits(value)),
@@ -192,7 +192,7 @@ mod tests {
         assert_eq!(format_metric(Unit::Seconds, 2.911, 2.85, 2.99), "2.91 [2.85, 2.99]");
         assert_eq!(format_metric(Unit::Seconds, 2.911, 2.85, f64::INFINITY), "2.91 [≥ 2.85]");
         assert_eq!(format_metric(Unit::Seconds, f64::INFINITY, 2.85, f64::INFINITY), "never");
-        assert_eq!(format_metric(Unit::Proportion, 0.55, 0.398, 0.693), "55 % [40, 69]");
+        assert_eq!(format_metric(Unit::Proportion, 0.55, 0.398, 0.693), "55% [40, 69]");
         assert_eq!(format_metric(Unit::Number, 0.0, 0.0, 0.06), "0 (< 0.060)");
         assert_eq!(format_metric(Unit::Number, 1546.4, 1500.0, 1592.8), "1546 ± 46.4");
         assert_eq!(format_metric(Unit::Number, 5.0, 0.0, f64::INFINITY), "5.00");

@@ -69,12 +69,12 @@ fn format_metric(metric: &Metric) -> String {
         Unit::Seconds if value.is_infinite() => "never".to_owned(),
         Unit::Seconds if value < 1.0 => format!("{:.0} ms", value * 1e3),
         Unit::Seconds => format!("{value:.1} s"),
-        Unit::Proportion => format!("{} %", format_number(value * 100.0)),
+        Unit::Proportion => format!("{}%", format_number(value * 100.0)),
         Unit::Number => format_number(value),
     }
 }
 
-/// Formats `number` with three significant digits, no trailing zeros, and a space as the thousands
+/// Formats `number` with three significant digits, no trailing zeros, and a comma as the thousands
 /// separator.
 fn format_number(number: f64) -> String {
     let mut text = format_significant_digits(number);
@@ -85,7 +85,7 @@ fn format_number(number: f64) -> String {
         return if is_rounded_to_zero { "< 0.001" } else { trimmed }.to_owned();
     }
     for index in (1..text.len().saturating_sub(2)).rev().step_by(3) {
-        text.insert(index, ' ');
+        text.insert(index, ',');
     }
     text
 }
@@ -108,17 +108,17 @@ mod tests {
 
     #[test]
     fn only_measured_cells_change_and_slow_rows_only_on_demand() {
-        let old = document("3 | ", "4 | 5 %");
+        let old = document("3 | ", "4 | 5%");
         let mut cache = ResultCache::new(SWIM_SIM);
         let fast = remeasure_markdown_tables(&old, false, &mut cache).expect("a valid table");
-        assert_eq!(fast.text, document("0 | 0 %", "4 | 5 %"));
+        assert_eq!(fast.text, document("0 | 0%", "4 | 5%"));
         let all = remeasure_markdown_tables(&old, true, &mut cache).expect("a valid table");
-        assert_eq!(all.text, document("0 | 0 %", "0 | 0 %"));
+        assert_eq!(all.text, document("0 | 0%", "0 | 0%"));
     }
 
     #[test]
     fn a_table_that_cannot_be_checked_is_an_error() {
-        let valid = document("0 | 0 %", "0 | 0 %");
+        let valid = document("0 | 0%", "0 | 0%");
         for (from, to, reason) in [
             ("-->\n", "-->\n\n", "expected a table directly below"),
             ("`", "", "expected 2 metrics and a command"),
@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn numbers_are_rounded_and_grouped() {
         let numbers = [0.0, 0.0001, 2.0, 62.98, 100.0, 1_000.0, 11_894_000.4];
-        let expected = ["0", "< 0.001", "2", "63", "100", "1 000", "11 894 000"];
+        let expected = ["0", "< 0.001", "2", "63", "100", "1,000", "11,894,000"];
         assert_eq!(numbers.map(format_number), expected);
     }
 }

@@ -72,7 +72,7 @@ pub enum Unit {
     Seconds,
 }
 
-/// A statistic aggregated over many runs, with its 95 % confidence interval.
+/// A statistic aggregated over many runs, with its 95% confidence interval.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Metric {
     /// The human-readable name, from which the JSON key is derived.

@@ -15,7 +15,7 @@ use crate::metric_aggregation::{Measurement, Metric, aggregate_metrics};
 use crate::{Error, Experiment, Program, Task, Trial};
 
 /// Estimates of a cluster's memory use. Measurements showed 78 bytes per table row in an idle 4
-/// 000-node cluster, and 147 KB per node while 1 000 nodes join.
+/// 000-node cluster, and 147 KB per node while 1,000 nodes join.
 const BYTES_PER_ROW: u64 = 80;
 const BYTES_PER_NODE: u64 = 100_000;
 

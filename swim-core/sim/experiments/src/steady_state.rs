@@ -11,7 +11,7 @@ use crate::{Experiment, Trial};
 
 /// Measure false deaths and traffic under high packet loss on every link.
 ///
-/// By default, 30 % of packets are lost for ten minutes. No member fails.
+/// By default, 30% of packets are lost for ten minutes. No member fails.
 #[derive(clap::Args)]
 pub struct PacketLossExperiment {
     /// How long the cluster is observed.

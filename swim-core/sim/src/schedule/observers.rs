@@ -20,8 +20,8 @@ use crate::process::Process;
 use crate::rule;
 use crate::scenario::{SimAddress, SimNode};
 
-/// The most that a node may send for every seven members. The worst of 4 000 schedules with up to
-/// seven members reached 23 205.
+/// The most that a node may send for every seven members. The worst of 4,000 schedules with up to
+/// seven members reached 23,205.
 const MAX_BYTES_PER_SECOND: u64 = 50_000;
 /// A frozen node that resumes responds at once to every request in its backlog, with up to three
 /// times its size. If the node has been replaced, each response earns a JoinRequired, to which it

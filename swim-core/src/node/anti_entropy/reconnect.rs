@@ -164,7 +164,7 @@ impl ReconnectSchedule {
         is_in_burst
     }
 
-    /// Schedules the next ping after `interval`, ±50 %.
+    /// Schedules the next ping after `interval`, ±50%.
     fn schedule_next(&mut self, interval: CompactDuration, rng: &mut Rng, now: Instant) {
         self.delay_ns = 0;
         self.next_at = now.saturating_add(rng.jittered(interval));

@@ -116,7 +116,7 @@ fn table_transfer_cost(max_len: u16) -> f64 {
     empty.maybe_start_sync(peer(2), 10_001);
     let bytes = exchange_packets(&mut empty, &mut full, START);
     assert_eq!(empty.table.live_count(), 10_002, "they have met as well");
-    println!("a table of 10 000 in {max_len}-byte datagrams: {bytes} bytes for {rows_len}");
+    println!("a table of 10,000 in {max_len}-byte datagrams: {bytes} bytes for {rows_len}");
     bytes as f64 / rows_len as f64
 }
 

@@ -73,7 +73,7 @@ fn affected_member(decision: &Decision<SimAddress>) -> Option<NodeId> {
     }
 }
 
-/// Returns a scenario with 10 % packet loss.
+/// Returns a scenario with 10% packet loss.
 fn lossy(seed: u64) -> Scenario {
     let scenario = Scenario::new("decisions", seed, storage::server(16, 0));
     Scenario { link: Link::lan().with_loss(100), ..scenario }

@@ -520,7 +520,7 @@ fn an_invalid_config_fails_the_run() {
     assert!(failure.to_string().contains("scenario's configuration is invalid"), "{failure}");
 }
 
-/// A burst of changes on embedded devices: a third of them crash, with 20 % packet loss.
+/// A burst of changes on embedded devices: a third of them crash, with 20% packet loss.
 #[test]
 fn fixed_tables_have_capacity_for_a_burst_of_changes() -> Outcome {
     let name = "fixed_tables_have_capacity_for_a_burst_of_changes";

@@ -29,7 +29,7 @@ fn an_unresponsive_seed_is_retried_forever() {
     world.sent();
     world.run(120_000);
     let asked: Vec<_> = world.sent().into_iter().filter(|sent| sent.to == 77).collect();
-    // The backoff doubles from 0.4 s up to 10 s, with a jitter of ±50 %.
+    // The backoff doubles from 0.4 s up to 10 s, with a jitter of ±50%.
     assert!((8..=40).contains(&asked.len()), "{}", asked.len());
     for pair in asked.windows(2) {
         let delay = pair[1].at.saturating_duration_since(pair[0].at);

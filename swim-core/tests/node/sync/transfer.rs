@@ -307,7 +307,7 @@ fn a_node_that_left_requests_no_more_pages() {
 
 // A cluster whose links have different maximum datagram sizes.
 
-/// Creates a cluster in which the `large` nodes use 1 232-byte datagrams and `B` uses 127 bytes.
+/// Creates a cluster in which the `large` nodes use 1,232-byte datagrams and `B` uses 127 bytes.
 /// Larger packets to `B` are lost. All nodes know `common` stub members, the large nodes know
 /// `only_large` more, and `B` knows `only_small` more. All stubs ack pings.
 fn mixed_cluster(large: &[u16], common: u16, only_large: u16, only_small: u16) -> Mixed {

@@ -34,7 +34,7 @@ async fn a_flood_of_junk_does_not_stop_a_member() {
     .await;
 }
 
-/// 40 000 datagrams of all lengths, the empty one included, in bursts.
+/// 40,000 datagrams of all lengths, the empty one included, in bursts.
 async fn flood(target: SocketAddr) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("loopback");
     let mut rng = fastrand::Rng::with_seed(1);

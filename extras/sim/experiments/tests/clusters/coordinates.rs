@@ -77,7 +77,7 @@ fn received(cluster: &Cluster, node: usize) -> &[(u8, Body)] {
     &cluster.layer::<Layers>(node).unwrap().1.received
 }
 
-/// Asserts that the median error of every node's estimates is below 15 %.
+/// Asserts that the median error of every node's estimates is below 15%.
 #[track_caller]
 fn assert_accurate(cluster: &Cluster, topology: Topology) {
     let count = cluster.len() - 1;

@@ -70,7 +70,7 @@ fn a_successor_subtracts_the_lowest_age_in_the_majority() {
 
         successor.pass(LEASE - SECOND + Duration::from_millis(249));
         successor.grant_quorum();
-        assert!(!successor.leads(), "clocks may be wrong by 3 %");
+        assert!(!successor.leads(), "clocks may be wrong by 3%");
         successor.pass(Duration::from_millis(1));
         assert!(successor.leads());
     }

@@ -51,7 +51,7 @@ fn a_successor_waits_for_the_lease_of_a_removed_leader_unless_it_was_released() 
         assert_eq!(successor.leads(), is_released);
         successor.pass(LEASE + Duration::from_millis(249));
         successor.grant_quorum();
-        assert_eq!(successor.leads(), is_released, "clocks may be wrong by 3 %");
+        assert_eq!(successor.leads(), is_released, "clocks may be wrong by 3%");
         successor.pass(Duration::from_millis(1));
         assert!(successor.leads());
     }

@@ -249,7 +249,7 @@ impl Model {
 impl Process {
     /// Returns whether a broadcast was sent after the start of this process, or within the margin.
     fn may_get(&self, broadcast: &Broadcast, path_delay: Duration, now: Instant) -> bool {
-        // The layer allows for 0.1 % of drift, and the clocks here have up to 0.04 %.
+        // The layer allows for 0.1% of drift, and the clocks here have up to 0.04%.
         let drift = now.saturating_duration_since(broadcast.sent_at) / 700;
         let margin = TICK + path_delay + drift;
         self.started_at <= broadcast.sent_at.saturating_add(margin)

@@ -11,7 +11,7 @@ use crate::wire::{
     SyncRangeEntry,
 };
 
-/// 2 000 members with random IDs, and 1 000 with adjacent sort keys.
+/// 2,000 members with random IDs, and 1,000 with adjacent sort keys.
 fn side_with_adjacent_ids(rng: &mut Rng) -> Side<Growable> {
     let mut ids = random_ids(2_000, rng);
     ids.extend((0..1_000).map(|index| id_of_sort_key((1 << 62) + index)));
