@@ -270,7 +270,8 @@ impl Network {
 
     /// Returns whether the link from node `from` to node `to` loses at most `max_loss_permille` of
     /// its packets, independently, and takes less than `max_latency`. It may still be blocked.
-    pub(super) fn is_within(
+    #[doc(hidden)]
+    pub fn is_within(
         &self,
         from: usize,
         to: usize,
