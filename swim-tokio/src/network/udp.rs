@@ -283,7 +283,9 @@ impl EphemeralJoinSocket {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6};
+    #[cfg(target_os = "linux")]
+    use std::net::{IpAddr, Ipv4Addr};
+    use std::net::{Ipv6Addr, SocketAddrV6};
 
     #[cfg(target_os = "linux")]
     use swim_protocol::Instant;
@@ -335,6 +337,12 @@ mod tests {
         assert_eq!(nothing.kind(), io::ErrorKind::WouldBlock);
         let sender = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         sender.send_to(b"late", datagrams.local_addr).unwrap();
+        // Loopback may deliver the datagram after the send has returned.
+        let sent_at = std::time::Instant::now();
+        while let Err(error) = datagrams.std_socket.peek_from(&mut buffer) {
+            assert!(sent_at.elapsed().as_secs() < 30, "nothing arrived: {error}");
+            std::thread::yield_now();
+        }
         // There has been no `await` since the send, so the reactor cannot have noticed the
         // datagram.
         let DatagramInfo { len, from, .. } = datagrams.try_recv(&mut buffer).unwrap();

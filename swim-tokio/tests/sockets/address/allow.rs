@@ -6,7 +6,7 @@ use swim_tokio::Builder;
 use swim_tokio::error::StartError;
 use swim_tokio::net::{IpNet, JoinFailure, SendError};
 
-use crate::common::{Peer, builder, completes, eventually, join};
+use crate::common::{Peer, builder, eventually, join};
 
 fn networks(texts: &[&str]) -> Vec<IpNet> {
     texts.iter().map(|text| text.parse().expect("a network")).collect()
@@ -65,7 +65,7 @@ async fn a_member_in_another_network_is_not_learned_by_gossip() {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };
-    completes("gossip", known).await;
+    crate::common::completes("gossip", known).await;
     assert!(strict.swim.member(unknown_node.id()).is_none());
 }
 

@@ -1,7 +1,7 @@
 //! Where members listen and how they are reached: one port, IPv4, IPv6, both.
 
 use std::error::Error;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
 use swim_test_support::{free_address, lacks_ipv6};
 use swim_tokio::error::StartError;
@@ -62,6 +62,7 @@ async fn a_member_bound_to_all_addresses_advertises_one_of_them() {
 }
 
 /// The public address of a host changes, so its host name resolves to a new address.
+#[cfg(target_os = "linux")] // macOS has only one IPv4 loopback address
 #[tokio::test]
 async fn a_running_member_can_be_given_another_address_to_advertise() {
     let (first, other) = (Peer::named("first").await, Peer::named("other").await);
@@ -81,9 +82,10 @@ async fn a_running_member_can_be_given_another_address_to_advertise() {
     .await;
 }
 
+#[cfg(target_os = "linux")] // macOS has only one IPv4 loopback address
 #[tokio::test]
 async fn what_is_advertised_need_not_be_what_is_bound() {
-    let bind = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+    let bind = SocketAddr::from(([0, 0, 0, 0], 0));
     let advertise = SocketAddr::from(([127, 0, 0, 2], 0));
     let peer = Peer::start(builder("two-addresses").bind(bind).advertise(advertise)).await;
     let port = peer.swim.local_addr().port();
