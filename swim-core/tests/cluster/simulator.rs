@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use swim_experiments::{Error, ExperimentResult, SWIM_SIM};
@@ -312,16 +312,22 @@ fn run(line: &str) -> Result<String, Error> {
     SWIM_SIM.run_command(line.split_whitespace().map(OsString::from))
 }
 
+/// Keeps `path` as one argument, because home directories on Windows often contain spaces.
+fn with_path<'a>(line: &'a str, path: &'a Path) -> impl Iterator<Item = &'a str> {
+    line.split_whitespace().chain([path.to_str().expect("a UTF-8 path")])
+}
+
 #[test]
 fn an_rtt_matrix_sets_the_cluster_size_and_the_latencies() {
     let path = std::env::temp_dir().join(format!("swim-rtts-{}", std::process::id()));
     std::fs::write(&path, "1 1 1 1\n".repeat(4)).unwrap();
-    let line = format!("spread --seeds 1 --rtt-matrix {} --rtt-unit 1ms,400ms", path.display());
-    let columns = run_experiment(&line);
+    let line = "spread --seeds 1 --rtt-unit 1ms,400ms --rtt-matrix";
+    let spread = || SWIM_SIM.run_experiment(with_path(line, &path));
+    let columns = spread().unwrap();
     assert!(columns[0].settings.contains(&("nodes".into(), "4".into())));
     assert!(columns[0].metrics[0].estimate.value < columns[1].metrics[0].estimate.value);
     std::fs::remove_file(&path).unwrap();
-    assert!(matches!(run(&line), Err(Error::Failed(reason)) if reason.contains("swim-rtts")));
+    assert!(matches!(spread(), Err(Error::Failed(reason)) if reason.contains("swim-rtts")));
 }
 
 #[test]
@@ -446,19 +452,19 @@ fn check_fails_if_a_metric_differs_and_writes_new_values_on_demand() {
         )
     };
     fs::write(&file, lines("3")).expect("a folder for tests");
-    let check = format!("check {}", file.display());
-    let difference = run(&check).expect_err("a metric differs").to_string();
+    let run_on_file = |line| SWIM_SIM.run_command(with_path(line, &file).map(OsString::from));
+    let difference = run_on_file("check").expect_err("a metric differs").to_string();
     assert!(difference.contains("seeds 2: false_deaths 3 -> 0\n1 of 2 metrics"), "{difference}");
-    run(&format!("{check} --write")).expect("the file can be written");
+    run_on_file("check --write").expect("the file can be written");
     assert_eq!(fs::read_to_string(&file).expect("the file"), lines("0"));
-    assert!(run(&check).expect("no difference").contains("all 2 metrics match"));
+    assert!(run_on_file("check").expect("no difference").contains("all 2 metrics match"));
     for (line, reason) in [
         ("crush,false_deaths,1", "unrecognized subcommand"),
         ("crash --nodes 6 --seeds 1,joy,1", "has no metric joy; `--json` lists"),
         ("crash", "expected `command,figure,value`"),
     ] {
         fs::write(&file, line).expect("a folder for tests");
-        let error = run(&check).expect_err(line).to_string();
+        let error = run_on_file("check").expect_err(line).to_string();
         assert!(error.contains(reason), "{line}: {error}");
     }
 }

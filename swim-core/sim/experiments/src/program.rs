@@ -116,7 +116,15 @@ impl Program {
     /// Returns [`Error::Usage`] if `line` is not a valid experiment, and [`Error::Failed`] if a
     /// simulator invariant was violated.
     pub fn run_command_line(self, line: &str) -> Result<Vec<ExperimentResult>, Error> {
-        let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
+        self.run_experiment(line.split_whitespace())
+    }
+
+    /// Like [`run_command_line`](Self::run_command_line), for arguments that may contain spaces.
+    pub fn run_experiment<'a>(
+        self,
+        args: impl IntoIterator<Item = &'a str>,
+    ) -> Result<Vec<ExperimentResult>, Error> {
+        let args: Vec<_> = args.into_iter().map(str::to_owned).collect();
         run_planned_experiments(self, expand_option_combinations(self, &args)?)
     }
 }
