@@ -4,6 +4,7 @@
 //! client then sends one packet per frame. The server responds to each with an empty frame.
 
 use std::io;
+use std::time::Duration;
 
 use futures_util::{SinkExt, StreamExt};
 use tokio::net::TcpStream;
@@ -43,7 +44,8 @@ impl Frames {
     pub(super) fn new(stream: TcpStream) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         // After an orderly close, the kernel would keep retransmitting stale packets for minutes.
-        stream.set_zero_linger()?;
+        #[allow(deprecated, reason = "tokio 1.47 lacks `set_zero_linger`, which does the same")]
+        stream.set_linger(Some(Duration::ZERO))?;
         Ok(Self(Framed::new(stream, LengthDelimitedCodec::new())))
     }
 
