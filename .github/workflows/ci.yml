@@ -84,6 +84,7 @@ jobs:
           - .ci/run long_results
           - .ci/run examples sizes chips
           - .ci/run msrv_rest big_endian packages
+          - .ci/run like_macos minimum_versions
           - extras/.ci/run long_clusters long_results
           - extras/.ci/run long_properties
           - extras/.ci/run long_fuzz
@@ -96,7 +97,7 @@ jobs:
           - extras/.ci/run long_soak
           - extras/.ci/run benches raft transports tcp
           - extras/.ci/run platforms renode msrv_rest
-          - extras/.ci/run packages dist
+          - extras/.ci/run minimum_versions packages dist
     runs-on: ubuntu-latest
     timeout-minutes: 360
     container: *privileged
@@ -110,8 +111,6 @@ jobs:
     runs-on: ${{ matrix.os }}
     timeout-minutes: 45
     steps:
-      # Tests compare documents and test vectors byte for byte.
-      - run: git config --global core.autocrlf false
       - uses: actions/checkout@v5
       - uses: dtolnay/rust-toolchain@stable
       - run: cargo test --workspace
