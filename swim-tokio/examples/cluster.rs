@@ -52,8 +52,8 @@ fn main() -> Result {
 }
 
 /// New members need a few seconds to agree on the order of their probes. From then on, each member
-/// is probed once per second, so a killed process is found after half a second in the median, and
-/// within about two.
+/// is probed once per second, so on Linux a killed process is found after half a second in the
+/// median, and within about two.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// How long the members may take to learn of a change before the demo gives up.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -70,6 +70,9 @@ fn demo() -> Result {
     thread::sleep(SETTLE_TIME);
     cluster.kill("node-2")?;
     cluster.report("node-2 is killed")?;
+    if !cfg!(target_os = "linux") {
+        println!("(about 4 s is normal here: only members on Linux detect a kill by ICMP errors)");
+    }
 
     cluster.start("node-2", Some(&seed))?;
     cluster.report("node-2 starts again")?;
