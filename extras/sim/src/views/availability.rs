@@ -80,13 +80,13 @@ impl AvailabilityCheck {
                 cluster.network.is_reachable(from, to)
                     && cluster.network.is_within(from, to, 0, Duration::MAX)
             };
-            nodes().all(|from| nodes().all(|to| from == to || is_within(from, to)))
+            nodes().all(|from| nodes().all(|to| from == to || is_reliable(from, to)))
                 && nodes().filter_map(|node| cluster.views(node)?.view()).any(has_latest_voters)
         };
         let candidates = running.filter(|&node| host(node).candidacy.is_some());
         (0..=voters)
             .filter(|mask| mask & !voters == 0 && mask.count_ones() == quorum)
-            .flat_map(|mask| candidates.clone().map(move |candidate| (candidate, 0, mask)))
+            .flat_map(|mask| candidates.clone().map(move |candidate| (candidate, mask)))
             .filter(|(candidate, mask)| is_connected(mask | (1 << candidate)))
             .collect()
     }
