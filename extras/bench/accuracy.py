@@ -115,7 +115,7 @@ def stalled_machines(members):
 
 
 def starved_processes(members):
-    """All troubled members are stopped for 8 s of every 8.1 s, as in the Lifeguard paper."""
+    """All troubled members are stopped for 8 s of every 8.1 s, after the Lifeguard paper."""
     rounds = 8
     for _ in range(rounds):
         for member in members[TROUBLED]:
@@ -134,7 +134,8 @@ def packet_loss(members):
     for member in members:
         subprocess.check_call(['ip', 'netns', 'exec', member.name, 'nft', rules])
     time.sleep(90)
-    return {'healthy, reported by healthy': count_deaths(members, members)}
+    return {'healthy, reported by healthy': count_deaths(members, members),
+            'missing from lists at the end': count_missing(members)}
 
 
 def slow_link(members):
@@ -162,12 +163,11 @@ def slow_link(members):
 
     before = count_deaths(members, members)
     traffic = sent_within(members, 30) / idle
-    missing = sum(not is_up for member in members for is_up, _ in member.known.values())
     return {
         'capacity, kbit/s': kbits,
         'traffic after 150 to 180 s, times idle': round(traffic, 1),
         'deaths reported in that time': count_deaths(members, members) - before,
-        'members missing from lists at the end': missing,
+        'missing from lists at the end': count_missing(members),
     }
 
 
@@ -175,7 +175,7 @@ SCENARIOS = {
     'host crash': host_crashes,
     'outage of 4 s': outages,
     'machine stall of 6 s': stalled_machines,
-    'starved process': starved_processes,
+    'starved for 8 s': starved_processes,
     '30% loss': packet_loss,
     'slow link': slow_link,
 }
@@ -187,15 +187,20 @@ def count_mistakes(members, faults_each):
     healthy = [member for member in members if member not in troubled]
     chances = len(healthy) * len(troubled) * faults_each
     return {
-        'troubled, % of faults': round(100 * count_deaths(healthy, troubled) / chances),
+        'troubled, per 100 faults': round(100 * count_deaths(healthy, troubled) / chances),
         'healthy, reported by healthy': count_deaths(healthy, healthy),
         'healthy, reported by troubled': count_deaths(troubled, healthy),
+        'missing from lists at the end': count_missing(members),
     }
 
 
 def count_deaths(observers, subjects):
     addresses = {subject.address for subject in subjects}
     return sum(address in addresses for observer in observers for address in observer.deaths)
+
+
+def count_missing(members):
+    return sum(not is_up for member in members for is_up, _ in list(member.known.values()))
 
 
 def sent_within(members, seconds):

@@ -164,7 +164,7 @@ bool swim_node_is_isolated(const swim_node *node);
 bool swim_node_is_synchronized(const swim_node *node);
 /* Returns true while another running process has this node's name. The node then owns nothing: it
  * has forgotten all members and lists itself as left. Keep driving it, and it rejoins as soon as a
- * member lists the other process as dead or left. */
+ * member reports that the other process has died or left. */
 bool swim_node_has_lost_name(const swim_node *node);
 /* Returns the epoch that the node has reached. It rises above the one in the settings if the
  * cluster remembers a later run, so check it after driving the node, and save it if it changed. */
@@ -211,7 +211,7 @@ enum swim_node_event_kind {
     SWIM_NODE_LEFT_CLUSTER,     /* leaving is complete, so the process may exit */
     SWIM_NODE_ISOLATED,         /* see swim_node_is_isolated; only in a cluster of three or more */
     SWIM_NODE_ISOLATION_ENDED,
-    SWIM_NODE_DECLARED_DEAD, /* a member had considered this node dead; the node has refuted that */
+    SWIM_NODE_DECLARED_DEAD, /* a member had declared this node dead; the node has refuted that */
     SWIM_NODE_JOIN_REJECTED, /* a seed refused this node, which retries */
     SWIM_NODE_NAME_DEFENDED, /* another process claimed the name; this node keeps it */
     SWIM_NODE_NAME_REGAINED, /* the process that had won the name is gone */

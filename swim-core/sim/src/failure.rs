@@ -206,7 +206,7 @@ impl Cluster {
         match event {
             LoggedEvent::Process(what) => what.to_owned(),
             LoggedEvent::Reported(Event::DeclaredDead { by }) => {
-                format!("{} had considered this node dead", self.name_of(by))
+                format!("{} had declared this node dead", self.name_of(by))
             }
             LoggedEvent::Reported(event) => {
                 let member = event.member().map(|id| self.name_of(id));

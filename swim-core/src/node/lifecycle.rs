@@ -60,8 +60,8 @@ pub enum Lifecycle {
     Left,
     /// The node has lost its ID to [another process](crate::Node::id_holder), and owns nothing. It
     /// has forgotten all members, lists itself as left, and is not synchronized. It rejoins by
-    /// itself once a member lists the other process as dead or left. If it reaches no member, it
-    /// stays out until [`rejoin`](crate::Node::rejoin) is called.
+    /// itself once a member reports that the other process has died or left. If it reaches no
+    /// member, it stays out until [`rejoin`](crate::Node::rejoin) is called.
     IdLost,
 }
 

@@ -8,10 +8,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use swim_embassy::swim_protocol::AnnouncementOutcome::{Acknowledged, Unacknowledged};
-use swim_embassy::swim_protocol::{Config, Status};
-use swim_embassy::{LeaveError, MAX_WAITERS, SyncError};
+use swim_embassy::swim_protocol::{Config, Identity, Status};
+use swim_embassy::{LeaveError, MAX_WAITERS, Resources, SyncError};
 
-use crate::world::{Board, Handle, World, now, secs};
+use crate::world::{Board, Handle, World, endpoint, id, now, secs};
 
 const LEAVER: usize = 2;
 
@@ -111,6 +111,24 @@ fn the_wait_for_the_member_list_fails_between_a_leave_and_a_rejoin() {
     });
     world.run_for(secs(10));
     assert_eq!(results.get(), Some([Err(SyncError::Left), Ok(())]));
+}
+
+#[test]
+fn every_leave_of_a_duplicate_reports_the_lost_id() {
+    let mut world = World::new(1);
+    world.cluster(3, Config::lan());
+    world.run_for(secs(5));
+    let (_, attachment) = world.attached_stack(4, Resources::<8, 0>::new());
+    let identity = Identity::new(id(3), endpoint(4));
+    let (swim, runner) = attachment.create(identity, Config::lan(), 7).unwrap();
+    world.spawn(4, async move { runner.run().await });
+    swim.add_seed(endpoint(1)).unwrap();
+    world.run_until(secs(10), || swim.id_holder().is_some());
+    let results = Rc::new(Cell::new(None));
+    let noted = Rc::clone(&results);
+    world.spawn(4, async move { noted.set(Some([swim.leave().await, swim.leave().await])) });
+    world.run_for(secs(10));
+    assert_eq!(results.get(), Some([Err(LeaveError::IdLost); 2]));
 }
 
 /// The waiting tasks must not keep waking each other.

@@ -40,6 +40,8 @@ pub(crate) struct RestoredPeers {
     report_at: Option<Instant>,
     /// When to stop waiting, if all peers are departed members.
     start_alone_at: Option<Instant>,
+    /// How many reconnect pings the node had sent when that wait began.
+    earlier_pings: u64,
 }
 
 impl Runner {
@@ -89,7 +91,7 @@ impl Runner {
         }
         // The node pings one at a time. One more ping shows that the last had time to respond.
         let awaited = self.restored.departed.len().min(MAX_AWAITED_DEPARTED);
-        if self.node.stats().reconnects > awaited as u64 {
+        if self.node.stats().reconnects - self.restored.earlier_pings > awaited as u64 {
             self.node.seeds_mut().start_alone();
         } else {
             self.restored.start_alone_at = Some(now + STARTUP_GRACE_PERIOD);
@@ -115,6 +117,7 @@ impl RestoredPeers {
             contact_departed_at: None,
             report_at: None,
             start_alone_at: None,
+            earlier_pings: 0,
         }
     }
 
@@ -125,6 +128,7 @@ impl RestoredPeers {
     /// Keeps a member that has rejoined from waiting indefinitely for departed members.
     pub(super) fn handle_rejoin(&mut self, node: &Node, now: Instant) {
         if !self.departed.is_empty() && self.snapshot(node).peers().next().is_none() {
+            self.earlier_pings = node.stats().reconnects;
             self.start_alone_at = Some(now + STARTUP_GRACE_PERIOD);
         }
     }

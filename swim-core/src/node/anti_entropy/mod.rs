@@ -195,8 +195,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             return;
         }
-        let kind = if is_first { RequestStep::First } else { RequestStep::Later };
-        let Some(to) = self.accept_table_request(kind, context) else {
+        let request_step = if is_first { RequestStep::First } else { RequestStep::Later };
+        let Some(to) = self.accept_table_request(request_step, context) else {
             self.send_busy(seq, context);
             return;
         };

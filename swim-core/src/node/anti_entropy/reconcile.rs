@@ -88,7 +88,7 @@ enum ReplyItem {
 
 /// Whether the rows of a reply are in its packet yet.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Rows {
+enum RowProgress {
     Unwritten,
     Written,
 }
@@ -181,7 +181,7 @@ impl<S: Storage> ReplyBuilder<S> {
             self.items.as_slice().iter().filter(|item| matches!(item, ReplyItem::SendRow(_)));
         let rows_to_send = rows.count().saturating_sub(first.is_some().into());
         // Rows vary in length, so any range may turn out not to fit.
-        let deferred_len = self.deferred_ranges_len(0, Rows::Unwritten).min(remaining / 2);
+        let deferred_len = self.deferred_ranges_len(0, RowProgress::Unwritten).min(remaining / 2);
         // If there are rows to send, limit row requests to half of the remaining space. Otherwise
         // the requests could crowd out the rows, and the peer would have to ask for them again.
         reserve_bytes(writer, if rows_to_send > 0 { remaining / 2 } else { deferred_len });
@@ -486,7 +486,7 @@ impl<S: Storage> ReplyBuilder<S> {
         while let Some(item) = self.items.as_slice().get(position) {
             if let &ReplyItem::Expand(range) = item {
                 let kept = self
-                    .deferred_ranges_len(position.saturating_add(1), Rows::Written)
+                    .deferred_ranges_len(position.saturating_add(1), RowProgress::Written)
                     .min(max_kept);
                 reserve_bytes(writer, if first { 0 } else { kept });
                 let share = writer.remaining().checked_div(left).unwrap_or(0);
@@ -500,7 +500,7 @@ impl<S: Storage> ReplyBuilder<S> {
             }
             position = position.saturating_add(1);
         }
-        for parts in self.deferred_ranges(position, Rows::Written) {
+        for parts in self.deferred_ranges(position, RowProgress::Written) {
             // Ranges that do not fit are rediscovered by the next digest comparison.
             let _ = writer.write_sync_entry(SyncRangeEntry::Differing(parts));
         }
@@ -549,12 +549,16 @@ impl<S: Storage> ReplyBuilder<S> {
     /// Returns the ranges that this packet only lists as differing: the incomplete ranges, and the
     /// ranges from `position` on that have not been described yet. While rows are unwritten,
     /// all ranges with rows to send or request are included too.
-    fn deferred_ranges(&self, position: usize, rows: Rows) -> impl Iterator<Item = SubrangeSet> {
+    fn deferred_ranges(
+        &self,
+        position: usize,
+        rows: RowProgress,
+    ) -> impl Iterator<Item = SubrangeSet> {
         let parts = self.items.as_slice().iter().enumerate();
         let mut ranges = parts
             .filter_map(move |(at, item)| match *item {
                 ReplyItem::IncompleteRange(range) => Some(range),
-                ReplyItem::Range(range) if rows == Rows::Unwritten => Some(range),
+                ReplyItem::Range(range) if rows == RowProgress::Unwritten => Some(range),
                 ReplyItem::Expand(range) if at >= position => Some(range),
                 _ => None,
             })
@@ -567,7 +571,7 @@ impl<S: Storage> ReplyBuilder<S> {
     }
 
     /// Estimates the encoded length of the [deferred ranges](Self::deferred_ranges), in bytes.
-    fn deferred_ranges_len(&self, position: usize, rows: Rows) -> usize {
+    fn deferred_ranges_len(&self, position: usize, rows: RowProgress) -> usize {
         self.deferred_ranges(position, rows).count().saturating_mul(DIFFERING_ENTRY_LEN)
     }
 }

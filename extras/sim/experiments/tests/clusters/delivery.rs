@@ -86,7 +86,7 @@ struct History {
     /// When the last suspension or partition ends.
     faults_end_at: Instant,
     /// From when on all listed members should be running.
-    faults_end_at: Instant,
+    stable_at: Instant,
     checked_requests: usize,
     timeline: Vec<String>,
 }
@@ -127,7 +127,7 @@ impl History {
             memory,
             partitions: Vec::new(),
             faults_end_at: Instant::ZERO,
-            faults_end_at: Instant::ZERO,
+            stable_at: Instant::ZERO,
             checked_requests: 0,
             timeline,
         }
@@ -214,8 +214,8 @@ impl History {
         }
         let is_healthy = self.memory == Memory::Heap
             && self.cluster.network.link.loss_permille == 0
-            && (self.faults_end_at == Instant::ZERO
-                || self.cluster.now() > self.faults_end_at.saturating_add(60 * SECOND));
+            && (self.stable_at == Instant::ZERO
+                || self.cluster.now() > self.stable_at.saturating_add(60 * SECOND));
         if is_healthy {
             self.wait(SECOND + 20 * self.model.max_delay)?;
             self.checked_requests += requests.len();
@@ -285,7 +285,7 @@ impl History {
         self.order.record_start(node);
         self.model.record_start(node, id, self.has_small_memory(node), self.cluster.now());
         if self.partitions.iter().any(|(group, _)| group.contains(&node)) {
-            self.model.record_fault(node, self.faults_end_at, true);
+            self.model.record_fault(node, self.stable_at, true);
         }
         if let Some(seed) = seed {
             self.cluster.join(node, seed);
@@ -332,7 +332,7 @@ impl History {
         let millis = [0, 2, 50][self.rng.below(3)];
         self.wait(Duration::from_millis(millis))?;
         self.stop(node)?;
-        self.faults_end_at = self.faults_end_at.max(self.cluster.now());
+        self.stable_at = self.stable_at.max(self.cluster.now());
         Ok(())
     }
 
@@ -344,7 +344,7 @@ impl History {
         for process in [node, successor] {
             self.model.record_fault(process, Instant::MAX, true);
         }
-        self.faults_end_at = Instant::MAX;
+        self.stable_at = Instant::MAX;
     }
 
     fn suspend(&mut self, node: usize) {
@@ -384,7 +384,7 @@ impl History {
     fn draw_fault(&mut self) -> (Duration, Instant) {
         let duration = Duration::from_millis(FAULT_MILLIS[self.rng.below(self.fault_lengths)]);
         let until = self.cluster.now().saturating_add(duration);
-        self.faults_end_at = self.faults_end_at.max(until);
+        self.stable_at = self.stable_at.max(until);
         self.faults_end_at = self.faults_end_at.max(until);
         (duration, until)
     }
@@ -438,7 +438,7 @@ impl History {
             }
             self.wait(Duration::from_millis(1))?;
         }
-        self.faults_end_at = self.faults_end_at.max(self.cluster.now());
+        self.stable_at = self.stable_at.max(self.cluster.now());
         Ok(false)
     }
 

@@ -112,7 +112,8 @@ impl<A: Address, S: Storage> Seeds<'_, A, S> {
     /// not count.
     ///
     /// Removed seeds still count until the next new seed is added, so that a removal cannot
-    /// turn a minority of the seeds into a majority. To replace seeds, remove them first.
+    /// turn a minority of the seeds into a majority. From then on, only the current list counts,
+    /// even if it is shorter.
     pub fn count(&self) -> SeedCount {
         self.node.seeds.count(&self.node.table)
     }
