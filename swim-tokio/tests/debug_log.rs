@@ -25,6 +25,7 @@ async fn a_wrong_key_and_a_wrong_label_are_named() {
     sleep(5 * SECOND).await;
     assert_logged("a", &format!("{}: the packet is encrypted with key", network.address("b")));
     assert_logged("a", &format!("{}: the packet is from a cluster with", network.address("c")));
+    assert_eq!(count("a", "rejected a packet"), 4, "two for each host");
 }
 
 #[tokio::test(start_paused = true)]
@@ -55,7 +56,7 @@ async fn a_flood_of_rejected_packets_is_limited_and_hides_no_death() {
     }
     network.partition(["b"]);
     sleep(7 * SECOND).await;
-    assert_eq!(count("a", "rejected a packet"), 10);
+    assert_eq!(count("a", "rejected a packet"), 20);
     sleep(30 * SECOND).await;
     assert_logged("a", "the rate limit has suppressed");
     assert_logged("a", "b: no ack to direct pings");

@@ -17,6 +17,8 @@ pub(crate) const COMPLETE: u8 = MIN_LAYER_KIND + 6;
 /// Only the messages layer sends Time, and only the state layer sends Complete.
 pub(crate) const TIME: u8 = COMPLETE;
 pub(crate) const POLL: u8 = MIN_LAYER_KIND + 7;
+/// Only the messages layer sends Poll, and only the state layer sends Fetching.
+pub(crate) const FETCHING: u8 = POLL;
 
 /// The body of a Poll frame, which pays for a response with a [`Have`].
 pub(crate) const POLL_PADDING: &[u8] = &[0; 48];

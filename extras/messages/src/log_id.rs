@@ -85,12 +85,6 @@ impl LogId {
         members.peer(self.owner).is_some_and(|owner| owner.generation == self.generation)
     }
 
-    /// Returns `true` if only bytes that have arrived may be confirmed to `peer`. The sender of a
-    /// direct message then reports its delivery, and the owner of a state may leave.
-    pub(crate) fn needs_receipt<M: Memory>(&self, peer: NodeId) -> bool {
-        self.kind.is_direct() || (self.is_state::<M>() && peer == self.owner)
-    }
-
     /// Returns `true` if the process that owns this log is live.
     pub(crate) fn is_owner_live(&self, members: &dyn Members) -> bool {
         let owner = members.peer(self.owner);

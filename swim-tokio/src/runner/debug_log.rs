@@ -5,7 +5,7 @@
 //! change what the member does.
 
 use std::fmt::Display;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use swim_protocol::driver::Decision;
@@ -19,7 +19,9 @@ const SUMMARY_INTERVAL: Duration = Duration::from_secs(10);
 /// The most deaths between two summaries, and the most other decisions.
 const MAX_DECISIONS: usize = 100;
 /// The most rejections between two summaries. Any host can cause them.
-const MAX_REJECTIONS: usize = 10;
+const MAX_REJECTIONS: usize = 20;
+/// The share of one host, so that its flood does not hide the others.
+const MAX_REJECTIONS_PER_HOST: usize = 2;
 
 /// What has been logged since the last summary.
 #[derive(Debug, Default)]
@@ -28,8 +30,9 @@ pub(super) struct DebugLog {
     baseline: Option<(Instant, Box<Stats>)>,
     deaths: usize,
     other_decisions: usize,
-    /// Each source is logged once, so that a flood from one does not hide the others.
-    rejected_sources: Vec<SocketAddr>,
+    /// The source of each rejection that was logged.
+    rejected_sources: Vec<IpAddr>,
+    rejections: u64,
     suppressed: u64,
 }
 
@@ -46,7 +49,7 @@ impl DebugLog {
             if elapsed < SUMMARY_INTERVAL {
                 return;
             }
-            log_summary(node, before, elapsed);
+            log_summary(node, before, self.rejections, elapsed);
             if self.suppressed > 0 {
                 debug!("the rate limit has suppressed {} lines", self.suppressed);
             }
@@ -83,20 +86,23 @@ impl DebugLog {
         if self.baseline.is_none() {
             return;
         }
-        if self.rejected_sources.len() >= MAX_REJECTIONS || self.rejected_sources.contains(&from) {
+        self.rejections += 1;
+        let from_host = self.rejected_sources.iter().filter(|&&ip| ip == from.ip()).count();
+        if self.rejected_sources.len() >= MAX_REJECTIONS || from_host >= MAX_REJECTIONS_PER_HOST {
             self.suppressed += 1;
             return;
         }
-        self.rejected_sources.push(from);
+        self.rejected_sources.push(from.ip());
         debug!("rejected a packet from {from}: {reason}");
     }
 }
 
-fn log_summary(node: &Node, before: &Stats, elapsed: Duration) {
+fn log_summary(node: &Node, before: &Stats, rejections: u64, elapsed: Duration) {
     let stats = node.stats();
     debug!(
         packets_sent = stats.packets_sent - before.packets_sent,
         packets_received = stats.packets_received - before.packets_received,
+        rejections,
         joins_sent = stats.joins_sent - before.joins_sent,
         joins_accepted = stats.welcomes_sent - before.welcomes_sent,
         probes = stats.probes - before.probes,

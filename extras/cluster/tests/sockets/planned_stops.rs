@@ -77,15 +77,17 @@ async fn a_member_that_misses_a_leave_briefly_gets_the_last_entry_from_the_other
         for number in 0..4 {
             members.push(start(&network, &format!("m{number}"), &["m0"]).await);
         }
+        let leaver = &members[3];
+        leaver.entries().set("offset", "6").await.unwrap();
         sleep(5 * SECOND).await;
         network.partition([format!("m{absent}")]);
-        let leaver = &members[3];
         leaver.entries().set("offset", "7").await.unwrap();
         leaver.leave().await.unwrap();
         leaver.shutdown().await;
         network.heal();
         sleep(20 * SECOND).await;
-        assert!(members[absent].entries().get(leaver.id(), "offset").is_some(), "m{absent}");
+        let offset = members[absent].entries().get(leaver.id(), "offset");
+        assert_eq!(offset.as_deref(), Some(&b"7"[..]), "m{absent}");
     }
 }
 

@@ -85,6 +85,10 @@ impl<M: Memory> Messages<M> {
                 let Confirm { log, end } = frame.read().ok()?;
                 self.handle_confirm(members, (from, self.resolve_log_id(log, from)?), end);
             }
+            frame::FETCHING if self.is_state_layer() => {
+                let Confirm { log, end } = frame.read().ok()?;
+                self.handle_announcement_ack(members, (from, self.resolve_log_id(log, from)?), end);
+            }
             frame::RETRY => self.resend_with_new_cookie(members, from, frame.read().ok()?),
             frame::POLL => self.handle_poll(members, from),
             frame::TIME if !self.is_state_layer() => {
@@ -253,14 +257,32 @@ impl<M: Memory> Messages<M> {
             self.on_broadcast_confirmed();
         }
         self.handle_state_end_confirm(from, id, end);
+        self.handle_announcement_ack(members, (from, id), end);
+        if self.is_local(id) && id.kind.is_direct() {
+            self.report_direct_messages_delivered(id, end);
+        }
+        // Anti-entropy does not repair the state of a member that has left.
+        if id.is_state::<M>()
+            && id.owner != self.id
+            && !id.is_owner_live(members)
+            && self.logs.get_readable(id).is_some_and(|log| log.next_position() < end)
+        {
+            self.start_fetch(members, id, FetchSource { member: from, next: end });
+        }
+    }
+
+    /// Stops retransmitting an announcement, because a peer knows of the log up to `end`.
+    fn handle_announcement_ack(
+        &mut self,
+        members: &dyn Members,
+        (from, id): (NodeId, LogId),
+        end: u64,
+    ) {
         self.on_announcement_confirmed(members, id, (from, end));
         // Only the ring successor and the fallback peers are asked to confirm.
         if let Some(announcement) = self.announcement_mut(id) {
             announcement.is_confirmed_by_fallback |=
                 from != announcement.peer && end >= announcement.end;
-        }
-        if self.is_local(id) && id.kind.is_direct() {
-            self.report_direct_messages_delivered(id, end);
         }
     }
 }

@@ -24,8 +24,8 @@ impl<A: Address, S: Storage, M: Memory> Layer<A, S> for Messages<M> {
     }
 
     fn handle_event(&mut self, cx: &mut Context<'_, A, S>, event: &Event<A>) {
-        // Anti-entropy skips this state from now on, and the leaver's ring successor may not have
-        // received the last change.
+        // Anti-entropy skips this state from now on, so compare it once more. The response to the
+        // announcement shows whether this node has missed the last change.
         if let Event::MemberLeft(owner) = *event
             && self.is_state_layer()
             && let Some(log) = self.logs.state_log_of(owner)

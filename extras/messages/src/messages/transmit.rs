@@ -110,12 +110,17 @@ impl<M: Memory> Messages<M> {
                 self.write_have(log, first, (flags, request_id), writer)
             }
             UnencodedFrame::Confirm(log) => {
-                // Usually, confirm all bytes that are known to exist, because this node will fetch
-                // them without further announcements.
-                let known = self.fetches.get(log).filter(|_| !log.needs_receipt::<M>(to));
+                // For a broadcast or state log, confirm all bytes that are known to exist, because
+                // this node will fetch them without further announcements. A direct message is
+                // confirmed only when its bytes have arrived.
+                let known = self.fetches.get(log).filter(|_| !log.kind.is_direct());
                 let end =
                     known.map_or(0, |fetch| fetch.announced_end).max(self.logs.end_position(log));
-                self.encode_frame(writer, frame::CONFIRM, &Confirm { log: log.into(), end })
+                // The owner of a state must not leave while it alone has the last bytes.
+                let is_fetching =
+                    log.is_state::<M>() && to == log.owner && end > self.logs.end_position(log);
+                let kind = if is_fetching { frame::FETCHING } else { frame::CONFIRM };
+                self.encode_frame(writer, kind, &Confirm { log: log.into(), end })
             }
             UnencodedFrame::Retry(request_id) => {
                 self.encode_frame(writer, frame::RETRY, &response_header(request_id, writer))
