@@ -75,7 +75,7 @@ class Member:
         for line in f'address add {self.address}/24 dev eth0', 'link set eth0 up', 'link set lo up':
             ip(f'-n {self.name} {line}')
         if cluster_size > MAX_MEMBERS_WITH_ARP:
-            lines = [f'neigh add 10.0.0.{other} lladdr {mac(other)} dev eth0\n'
+            lines = [f'neigh replace 10.0.0.{other} lladdr {mac(other)} dev eth0\n'
                      for other in range(1, cluster_size + 1)]
             command = ['ip', '-n', self.name, '-batch', '-']
             subprocess.run(command, input=''.join(lines), text=True, check=True)
