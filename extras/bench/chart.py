@@ -1,23 +1,51 @@
 #!/usr/bin/env python3
-"""Draws docs/comparison.svg from the first table in docs/comparison.md, which `peers.py` prints."""
+"""Draws docs/comparison.svg from the tables in docs/comparison.md, which `peers.py` prints."""
 import re
 from pathlib import Path
+from typing import NamedTuple
 
 DOCS = Path(__file__).resolve().parents[2] / 'docs'
-# The fault as the table names it, the title, how to read the bars, and whether swim needs ICMP.
-PANELS = [
-    ('killed process', 'Killed process detected', 'shorter is better', True),
-    ('dead host', 'Dead host detected', 'shorter is better', False),
-    ('paused process', 'Paused process tolerated', 'swim waits longer on purpose', True),
+
+
+class Panel(NamedTuple):
+    title: str
+    hint: str
+    # A pattern for the headings of table rows. If several match, their cells are added up.
+    rows: str
+    # The format of a value. Panels with the same format share a scale.
+    form: str
+    needs_icmp: bool = False
+
+
+TIME = ': all others know after, s'
+DEATHS = ': troubled, per 100 faults'
+# The title of each section, the heading of its table, and its panels.
+SECTIONS = [
+    ('Speed', '', [
+        Panel('Killed process detected', 'shorter is better', f'killed process{TIME}', '{:.1f} s',
+              needs_icmp=True),
+        Panel('Dead host detected', 'shorter is better', f'dead host{TIME}', '{:.1f} s'),
+        Panel('Paused process tolerated', 'swim waits longer on purpose', f'paused process{TIME}',
+              '{:.1f} s', needs_icmp=True),
+    ]),
+    ('Mistakes', '32 members', [
+        Panel('Outage of 4 s', 'member declared dead', f'outage of 4 s{DEATHS}', '{:.0f}%'),
+        Panel('Machine stall of 6 s', 'member declared dead', f'machine stall of 6 s{DEATHS}',
+              '{:.0f}%'),
+        Panel('Healthy members', 'false death reports †', '[^|]*: healthy, reported by healthy',
+              '{:,.0f}'),
+    ]),
 ]
 CAPTION = [
-    'Time until all others report the member dead. Medians for eight members, default settings.',
+    'Speed: median time until all others know, 8 members. Mistakes: one run of each fault, 32 '
+    'members.',
     '* Needs ICMP errors, which swim-tokio reads on Linux. Without them, the time is that of a '
     'dead host.',
+    '† By other healthy members, during these two faults, CPU starvation and 30% packet loss.',
 ]
 # In pixels.
-WIDTH, HEIGHT, MARGIN = 800, 256, 16
-PANELS_LEFT, PANEL_WIDTH, MAX_BAR_WIDTH = 136, 216, 150
+WIDTH, HEIGHT, SECTION_HEIGHT, MARGIN = 830, 470, 196, 16
+PANELS_LEFT, PANEL_WIDTH, MAX_BAR_WIDTH = 172, 216, 146
 BARS_TOP, ROW_HEIGHT, BAR_HEIGHT, LINE_HEIGHT = 62, 26, 18, 19
 BLUE, GRAY, BLACK, MUTED = '#0072b2', '#a0a8b0', '#1f2328', '#59636e'
 
@@ -34,34 +62,41 @@ def main():
 def draw(document):
     # An opaque background keeps the chart readable on a dark page.
     yield rectangle(0, 0, WIDTH, HEIGHT, 'white')
-    for row, name in enumerate(cells(document, '')):
-        yield bar_label(MARGIN, row, name)
-    times = {fault: medians(document, fault) for fault, *_ in PANELS}
-    scale = MAX_BAR_WIDTH / max(map(max, times.values()))
-    for column, (fault, title, hint, needs_icmp) in enumerate(PANELS):
-        left = PANELS_LEFT + column * PANEL_WIDTH
-        yield text(left, BARS_TOP - 14 - LINE_HEIGHT, title, weight='bold')
-        yield text(left, BARS_TOP - 14, hint, size=13, color=MUTED)
-        for row, seconds in enumerate(times[fault]):
-            is_swim = row == 0
-            width = round(seconds * scale)
-            top = BARS_TOP + row * ROW_HEIGHT
-            yield rectangle(left, top, width, BAR_HEIGHT, BLUE if is_swim else GRAY)
-            footnote = ' *' if is_swim and needs_icmp else ''
-            yield bar_label(left + width + 6, row, f'{seconds:.1f} s{footnote}')
+    for number, (title, heading, panels) in enumerate(SECTIONS):
+        yield f'<g transform="translate(0 {number * SECTION_HEIGHT})">'
+        yield text(MARGIN, BARS_TOP - 14 - LINE_HEIGHT, title, size=18, weight='bold')
+        yield from draw_section(document, cells(document, heading)[0], panels)
+        yield '</g>'
     for number, line in enumerate(CAPTION, 1 - len(CAPTION)):
         yield text(MARGIN, HEIGHT - MARGIN + number * LINE_HEIGHT, line, size=13, color=MUTED)
 
 
-def medians(document, fault):
-    """A cell starts with its median, which a range may follow."""
-    row = cells(document, f'{fault}: all others know after, s')
-    return [float(cell.split()[0]) for cell in row]
+def draw_section(document, names, panels):
+    for row, name in enumerate(names):
+        yield bar_label(MARGIN, row, name)
+    for column, panel in enumerate(panels):
+        longest = max(max(values(document, other)) for other in panels if other.form == panel.form)
+        left = PANELS_LEFT + column * PANEL_WIDTH
+        yield text(left, BARS_TOP - 14 - LINE_HEIGHT, panel.title, weight='bold')
+        yield text(left, BARS_TOP - 14, panel.hint, size=13, color=MUTED)
+        for row, (name, value) in enumerate(zip(names, values(document, panel), strict=True)):
+            is_swim = name.startswith('swim')
+            width = round(MAX_BAR_WIDTH * value / longest) if longest else 0
+            top = BARS_TOP + row * ROW_HEIGHT
+            yield rectangle(left, top, max(width, 1), BAR_HEIGHT, BLUE if is_swim else GRAY)
+            footnote = ' *' if is_swim and panel.needs_icmp else ''
+            yield bar_label(left + width + 6, row, panel.form.format(value) + footnote)
+
+
+def values(document, panel):
+    """A cell starts with its value, which a range may follow."""
+    columns = zip(*cells(document, panel.rows))
+    return [sum(float(cell.split()[0].replace(',', '')) for cell in column) for column in columns]
 
 
 def cells(document, heading):
-    """Returns the cells of the first table row with this heading."""
-    return re.search(rf'^\| *{heading} \| (.*) \|$', document, re.M)[1].split(' | ')
+    """Returns the cells of each table row whose heading matches."""
+    return [row.split(' | ') for row in re.findall(rf'^\| *{heading} \| (.*) \|$', document, re.M)]
 
 
 def bar_label(x, row, content):
