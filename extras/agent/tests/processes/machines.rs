@@ -199,8 +199,11 @@ fn an_agent_on_the_same_machine_does_not_replace_the_route_to_the_seed(
     let first = b.agent("b", &["--join", "10.0.0.1"]);
     let neighbor = b.agent("n", &["--bind", "0.0.0.0:7947", "--join", "127.0.0.1"]);
     wait_until_joined(&[&first, &neighbor]);
-    let moved =
-        neighbor.wait_for(QUIET_TIME, |event| event.to_string().contains("192.168.7.2:7946"));
+    assert!(neighbor.wait_for(TIMEOUT, |event| event["address"] == "10.0.0.2:7946").is_some());
+    // The first record can have that address, if the neighbor joins before the seed is looked up.
+    let moved = neighbor.wait_for(QUIET_TIME, |event| {
+        event["address"] == "192.168.7.2:7946" && event["incarnation"] != 0
+    });
     assert_eq!(moved, None);
     wait_until_joined(&[&a.agent("a", &[]), &first, &neighbor]);
 }
