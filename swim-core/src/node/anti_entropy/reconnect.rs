@@ -21,9 +21,8 @@ use crate::wire::{KnownTargetState, Message, Ping};
 /// attempts.
 const ATTEMPTS_PER_DELAY: u64 = 4;
 
-/// Maximum number of outstanding reconnect pings. A node without live peers sends the next ping
-/// without waiting for an ack, so the oldest ping is forgotten when the limit is reached.
-const MAX_OUTSTANDING_PINGS: usize = 4;
+/// Maximum number of sequence numbers that await an ack. Further pings reuse them round-robin.
+const MAX_OUTSTANDING_SEQS: usize = 4;
 
 /// The schedule of reconnect pings, and the pings that are still waiting for an ack.
 #[derive(Debug)]
@@ -35,7 +34,7 @@ pub(crate) struct ReconnectSchedule {
     /// The current backoff delay during a burst or without live peers, and otherwise zero. Stored
     /// in nanoseconds because the delay grows in small increments.
     delay_ns: u64,
-    outstanding_seqs: heapless::Vec<u32, MAX_OUTSTANDING_PINGS, u8>,
+    outstanding_seqs: heapless::Vec<u32, MAX_OUTSTANDING_SEQS, u8>,
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
@@ -130,8 +129,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         known_state: Option<KnownTargetState>,
     ) {
         self.stats.reconnects.inc();
-        let seq = self.random_seq();
-        self.reconnect.record_ping(seq);
+        let new_seq = self.random_seq();
+        let seq = self.reconnect.record_ping(new_seq);
         let ping = Ping { seq, target, known_state, digest: self.digest(seq) };
         let outgoing = OutgoingPacket::new(address, Message::Ping(ping));
         self.enqueue(outgoing.with_record(self.id()));
@@ -188,17 +187,20 @@ impl ReconnectSchedule {
         self.next_at = now.saturating_add(rng.jittered(delay));
     }
 
-    /// Records the sequence number of a ping that was sent.
-    fn record_ping(&mut self, seq: u32) {
-        if self.outstanding_seqs.is_full() {
-            List::remove(&mut self.outstanding_seqs, 0);
-        }
+    /// Records a ping, and returns its sequence number, which is `new_seq` if a slot is free.
+    fn record_ping(&mut self, new_seq: u32) -> u32 {
+        // On a slow link, an isolated node sends many pings per RTT. If it forgot the oldest, no
+        // ack would ever match, and the node would stay isolated.
+        let is_full = self.outstanding_seqs.is_full();
+        let oldest = if is_full { List::remove(&mut self.outstanding_seqs, 0) } else { None };
+        let seq = oldest.unwrap_or(new_seq);
         // The push cannot fail, because a slot was freed above if necessary.
         let _ = self.outstanding_seqs.push(seq);
+        seq
     }
 
-    /// Handles an ack, and returns whether it matches an outstanding reconnect ping. Each ping
-    /// matches at most one ack.
+    /// Handles an ack, and returns whether it matches an outstanding reconnect ping. Each sequence
+    /// number matches at most one ack.
     fn handle_ack(&mut self, seq: u32) -> bool {
         self.outstanding_seqs.remove_first_matching(|&sent| sent == seq).is_some()
     }
@@ -271,10 +273,13 @@ mod tests {
     }
 
     #[test]
-    fn an_ack_counts_once_and_only_for_recent_pings() {
+    fn an_ack_counts_once_however_many_pings_have_followed() {
         let mut reconnect = ReconnectSchedule::new(Instant::ZERO);
-        (1..=5).for_each(|seq| reconnect.record_ping(seq));
-        assert!(!reconnect.handle_ack(1) && !reconnect.handle_ack(8));
-        assert!(reconnect.handle_ack(3) && !reconnect.handle_ack(3) && reconnect.handle_ack(5));
+        let seqs = [1, 2, 3, 4, 5, 6].map(|seq| reconnect.record_ping(seq));
+        assert_eq!(seqs, [1, 2, 3, 4, 1, 2]);
+        assert!(!reconnect.handle_ack(5));
+        assert!(reconnect.handle_ack(1));
+        assert!(!reconnect.handle_ack(1));
+        assert_eq!(reconnect.record_ping(7), 7);
     }
 }
