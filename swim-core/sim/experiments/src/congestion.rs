@@ -136,15 +136,17 @@ impl Experiment for CongestionExperiment {
     fn run(&self, trial: &Trial) -> Result<Vec<Measurement>, Failure> {
         let interval = trial.config.probe_interval;
         let mut sites = self.form_cluster(trial)?;
-        let idle = if matches!(self.fault, Fault::SeedCrash) {
-            let mut twin = self.form_cluster(trial)?;
-            twin.lose_seed()?;
-            twin.idle_rates()?
-        } else {
-            if self.dead_seed {
-                sites.lose_seed()?;
+        if self.dead_seed && !matches!(self.fault, Fault::SeedCrash) {
+            sites.lose_member(SEED_NODE)?;
+        }
+        // Retries to a dead seed count as idle traffic, at the rate that they have afterward. One
+        // crash can multiply that rate, if it lets the cluster fit into the devices' tables.
+        let idle = match self.fault {
+            Fault::SeedCrash => self.idle_rates_without(&[SEED_NODE], trial)?,
+            Fault::Crash | Fault::Kill if self.dead_seed => {
+                self.idle_rates_without(&[SEED_NODE, sites.victim()], trial)?
             }
-            sites.idle_rates()?
+            _ => sites.idle_rates()?,
         };
         let busiest = idle.iter().copied().fold(0.0, f64::max);
         let rate = self.rate.map_or(self.headroom * busiest, |kbits| kbits * 1e3);
@@ -218,12 +220,21 @@ impl CongestionExperiment {
         Ok(Sites { testbed, remote, directions, probe_interval })
     }
 
+    /// Measures the idle traffic of an identical cluster that has lost `members`.
+    fn idle_rates_without(&self, members: &[usize], trial: &Trial) -> Result<Vec<f64>, Failure> {
+        let mut twin = self.form_cluster(trial)?;
+        for &member in members {
+            twin.lose_member(member)?;
+        }
+        twin.idle_rates()
+    }
+
     /// Returns at the end of the fault.
     fn inject_fault(&self, sites: &mut Sites, rate: u64) -> Result<(), Failure> {
         let duration =
             self.fault_duration.unwrap_or(sites.probe_interval * DEFAULT_FAULT_INTERVALS);
+        let victim = sites.victim();
         let Sites { testbed, remote, .. } = sites;
-        let victim = remote[0];
         match self.fault {
             Fault::Outage if self.channel => {
                 for &node in &*remote {
@@ -267,8 +278,12 @@ impl CongestionExperiment {
 }
 
 impl Sites {
-    fn lose_seed(&mut self) -> Result<(), Failure> {
-        self.crash_host(SEED_NODE);
+    fn victim(&self) -> usize {
+        self.remote[0]
+    }
+
+    fn lose_member(&mut self, member: usize) -> Result<(), Failure> {
+        self.crash_host(member);
         self.testbed.run_for(self.probe_interval * WARM_UP_INTERVALS)
     }
 
