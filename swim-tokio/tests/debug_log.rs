@@ -24,7 +24,8 @@ async fn a_wrong_key_and_a_wrong_label_are_named() {
     network.builder("c").config(config).join("a").start().await.unwrap();
     sleep(5 * SECOND).await;
     assert_logged("a", &format!("{}: the packet is encrypted with key", network.address("b")));
-    assert_logged("a", &format!("{}: the packet is from a cluster with", network.address("c")));
+    let wrong_label = format!("{}: the packet is from a cluster with", network.address("c"));
+    assert_eq!(count("a", &wrong_label), 2, "one line for each packet");
     assert_eq!(count("a", "rejected a packet"), 4, "two for each host");
 }
 

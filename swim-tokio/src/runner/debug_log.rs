@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use swim_protocol::driver::Decision;
-use swim_protocol::{DisplayName, Instant, NodeId, Stats, Status};
+use swim_protocol::{DisplayName, Instant, NodeId, RejectReason, Stats, Status};
 use tracing::{Level, debug, enabled};
 
 use crate::table::Node;
@@ -63,6 +63,8 @@ impl DebugLog {
             return;
         }
         let count = match *decision {
+            // That packet has already been logged, because the node returned an error for it.
+            Decision::JoinRejected { reason: RejectReason::OtherCluster, .. } => return,
             Decision::JoinRejected { from, reason, .. } => return self.log_rejection(from, reason),
             // A storm of suspicions must not hide the deaths that follow from it.
             Decision::SuspicionExpired { .. }
