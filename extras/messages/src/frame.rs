@@ -17,8 +17,6 @@ pub(crate) const COMPLETE: u8 = MIN_LAYER_KIND + 6;
 /// Only the messages layer sends Time, and only the state layer sends Complete.
 pub(crate) const TIME: u8 = COMPLETE;
 pub(crate) const POLL: u8 = MIN_LAYER_KIND + 7;
-/// Only the messages layer sends Poll, and only the state layer sends Fetching.
-pub(crate) const FETCHING: u8 = POLL;
 
 /// The body of a Poll frame, which pays for a response with a [`Have`].
 pub(crate) const POLL_PADDING: &[u8] = &[0; 48];
@@ -153,6 +151,8 @@ pub(crate) struct Confirm {
     /// The end position of the log, as far as the sender knows. For direct messages, the sender has
     /// also received all bytes before this position.
     pub end: u64,
+    /// Whether the sender still lacks some of the bytes before `end`.
+    pub is_fetching: bool,
 }
 
 /// The missing ranges of a log, each encoded as the number of bytes to skip and the number of bytes

@@ -56,15 +56,7 @@ impl<M: Memory> Messages<M> {
     /// latest broadcast, or `None` if it has never broadcast. Each request for the broadcast
     /// extends this time. See [`MessagesConfig::linger`](crate::MessagesConfig::linger).
     pub fn linger_until(&self) -> Option<Instant> {
-        self.broadcast_active_at.map(|at| at.saturating_add(self.config.linger))
-    }
-
-    /// Records that a peer has confirmed the latest broadcast. If the message is large, the peer is
-    /// about to fetch it, so the linger period restarts.
-    pub(super) fn on_broadcast_confirmed(&mut self) {
-        if self.broadcast_unconfirmed_since.take().is_some() {
-            self.broadcast_active_at = Some(self.now);
-        }
+        self.last_record_active_at.map(|at| at.saturating_add(self.config.linger))
     }
 
     /// Appends a message to a local log, and returns the range of positions that the message
@@ -102,8 +94,8 @@ impl<M: Memory> Messages<M> {
         if kind.is_direct() {
             self.direct_end = self.direct_end.max(end);
         } else {
-            self.broadcast_active_at = Some(now);
-            self.broadcast_unconfirmed_since = Some(now);
+            self.last_record_active_at = Some(now);
+            self.last_record_unconfirmed_since = Some(now);
         }
         self.on_log_grown(id, before, None);
         Ok(before..end)

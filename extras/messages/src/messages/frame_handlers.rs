@@ -82,12 +82,9 @@ impl<M: Memory> Messages<M> {
                 self.handle_digest(members, received, &frame.read::<Digest>().ok()?);
             }
             frame::CONFIRM => {
-                let Confirm { log, end } = frame.read().ok()?;
-                self.handle_confirm(members, (from, self.resolve_log_id(log, from)?), end);
-            }
-            frame::FETCHING if self.is_state_layer() => {
-                let Confirm { log, end } = frame.read().ok()?;
-                self.handle_announcement_ack(members, (from, self.resolve_log_id(log, from)?), end);
+                let confirm = frame.read::<Confirm>().ok()?;
+                let id = self.resolve_log_id(confirm.log, from)?;
+                self.handle_confirm(members, (from, id), confirm);
             }
             frame::RETRY => self.resend_with_new_cookie(members, from, frame.read().ok()?),
             frame::POLL => self.handle_poll(members, from),
@@ -252,12 +249,30 @@ impl<M: Memory> Messages<M> {
     }
 
     /// Handles a `Confirm` frame, which acknowledges an announcement.
-    fn handle_confirm(&mut self, members: &dyn Members, (from, id): (NodeId, LogId), end: u64) {
+    fn handle_confirm(
+        &mut self,
+        members: &dyn Members,
+        (from, id): (NodeId, LogId),
+        confirm: Confirm,
+    ) {
+        let Confirm { end, is_fetching, .. } = confirm;
         if id == self.gossiped_log_id() && end == self.logs.end_position(id) {
-            self.on_broadcast_confirmed();
+            // Other peers may be about to fetch the record, so the linger period restarts.
+            if self.last_record_unconfirmed_since.is_some() {
+                self.last_record_active_at = Some(self.now);
+            }
+            // This node must not leave while it alone has the last bytes.
+            if !is_fetching {
+                self.last_record_unconfirmed_since = None;
+            }
         }
         self.handle_state_end_confirm(from, id, end);
-        self.handle_announcement_ack(members, (from, id), end);
+        self.on_announcement_confirmed(members, id, (from, end));
+        // Only the ring successor and the fallback peers are asked to confirm.
+        if let Some(announcement) = self.announcement_mut(id) {
+            announcement.is_confirmed_by_fallback |=
+                from != announcement.peer && end >= announcement.end;
+        }
         if self.is_local(id) && id.kind.is_direct() {
             self.report_direct_messages_delivered(id, end);
         }
@@ -268,21 +283,6 @@ impl<M: Memory> Messages<M> {
             && self.logs.get_readable(id).is_some_and(|log| log.next_position() < end)
         {
             self.start_fetch(members, id, FetchSource { member: from, next: end });
-        }
-    }
-
-    /// Stops retransmitting an announcement, because a peer knows of the log up to `end`.
-    fn handle_announcement_ack(
-        &mut self,
-        members: &dyn Members,
-        (from, id): (NodeId, LogId),
-        end: u64,
-    ) {
-        self.on_announcement_confirmed(members, id, (from, end));
-        // Only the ring successor and the fallback peers are asked to confirm.
-        if let Some(announcement) = self.announcement_mut(id) {
-            announcement.is_confirmed_by_fallback |=
-                from != announcement.peer && end >= announcement.end;
         }
     }
 }

@@ -67,12 +67,13 @@ impl<A: Address, S: Storage, M: Memory> Layer<A, S> for Messages<M> {
         let max_wait = linger.saturating_mul(MAX_LINGER_FACTOR);
         // Unlike a broadcast, a state record is wanted however old it is.
         let is_unconfirmed = self
-            .broadcast_unconfirmed_since
+            .last_record_unconfirmed_since
             .is_some_and(|sent_at| self.is_state_layer() || now < sent_at.saturating_add(max_wait))
             && self.ring_successor(cx).is_some();
         let log = self.gossiped_log_id();
-        // The announcement has ended if the node was alone or partitioned at the time.
-        if is_unconfirmed && self.is_state_layer() && self.announcement_mut(log).is_none() {
+        // The announcement has ended if the node was alone or partitioned at the time, or if its
+        // successor was still fetching.
+        if is_unconfirmed && self.announcement_mut(log).is_none() {
             self.now = now;
             self.on_log_grown(log, 0, None);
         }

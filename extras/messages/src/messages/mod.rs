@@ -68,9 +68,9 @@ pub struct Messages<M: Memory> {
     /// so that no position is ever reused.
     direct_end: u64,
     /// When the latest broadcast or state record was sent, or last requested by a peer.
-    broadcast_active_at: Option<Instant>,
-    /// When the latest broadcast or state record was sent, or `None` once a peer has confirmed it.
-    broadcast_unconfirmed_since: Option<Instant>,
+    last_record_active_at: Option<Instant>,
+    /// When the latest broadcast or state record was sent, or `None` once a peer has all of it.
+    last_record_unconfirmed_since: Option<Instant>,
     lamport: LamportClock,
     time_exchange: TimeExchange,
     outbox: Outbox<M>,
@@ -138,8 +138,8 @@ impl<M: Memory> Messages<M> {
             unconfirmed: Default::default(),
             direct_sent_count: 0,
             direct_end: 0,
-            broadcast_active_at: None,
-            broadcast_unconfirmed_since: None,
+            last_record_active_at: None,
+            last_record_unconfirmed_since: None,
             lamport: LamportClock::default(),
             time_exchange: TimeExchange::default(),
             outbox: Outbox::default(),

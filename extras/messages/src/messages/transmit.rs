@@ -116,11 +116,9 @@ impl<M: Memory> Messages<M> {
                 let known = self.fetches.get(log).filter(|_| !log.kind.is_direct());
                 let end =
                     known.map_or(0, |fetch| fetch.announced_end).max(self.logs.end_position(log));
-                // The owner of a state must not leave while it alone has the last bytes.
-                let is_fetching =
-                    log.is_state::<M>() && to == log.owner && end > self.logs.end_position(log);
-                let kind = if is_fetching { frame::FETCHING } else { frame::CONFIRM };
-                self.encode_frame(writer, kind, &Confirm { log: log.into(), end })
+                let is_fetching = end > self.logs.end_position(log);
+                let confirm = Confirm { log: log.into(), end, is_fetching };
+                self.encode_frame(writer, frame::CONFIRM, &confirm)
             }
             UnencodedFrame::Retry(request_id) => {
                 self.encode_frame(writer, frame::RETRY, &response_header(request_id, writer))

@@ -134,7 +134,12 @@ fn write_random_frame(rng: &mut Rng, layer: LayerKind, log: LogId, writer: &mut 
                 .write_frame(kind(frame::PULL), &Pull { log, proof: cookie, request_id, wanted })
                 .is_ok()
         }
-        5 => writer.write_frame(kind(frame::CONFIRM), &Confirm { log, end: first }).is_ok(),
+        5 => writer
+            .write_frame(
+                kind(frame::CONFIRM),
+                &Confirm { log, end: first, is_fetching: first % 2 == 0 },
+            )
+            .is_ok(),
         6 if layer == LayerKind::Messages && rng.below(2) == 0 => {
             let time = Time {
                 counter: time >> rng.below(16),

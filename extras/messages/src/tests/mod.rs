@@ -4,6 +4,7 @@ mod amplification;
 mod confirmations;
 mod garbage;
 mod joining;
+mod leaving;
 mod losses;
 mod ordering;
 mod pauses;
