@@ -54,7 +54,8 @@ def compare(path):
 
 def tolerance(results):
     """Returns the `pause_tolerance` at which swim reports a dead host as late as Serf, to 0.5 s."""
-    ours, theirs = (results['host crash'][name]['figures'][DETECTION] for name in ('swim', 'Serf'))
+    crashes = results['host crash']
+    ours, theirs = (crashes[name]['measurements'][DETECTION] for name in ('swim', 'Serf'))
     return DEFAULT_PAUSE_TOLERANCE + round(2 * (theirs - ours)) / 2
 
 
@@ -65,11 +66,11 @@ def measure(members, scenario):
         member.deaths.clear()
     samples, is_done = [], threading.Event()
     threading.Thread(target=sample_load, args=(samples, is_done), daemon=True).start()
-    figures = scenario(members)
+    measurements = scenario(members)
     is_done.set()
     assert all(member.process.poll() is None for member in members), 'a member has exited'
     loads, delays = zip(*samples)
-    return {'figures': figures, 'load': max(loads), 'delay_ms': 1000 * max(delays)}
+    return {'measurements': measurements, 'load': max(loads), 'delay_ms': 1000 * max(delays)}
 
 
 def sample_load(samples, is_done):
@@ -224,7 +225,7 @@ def print_table(results):
     print_row(f'{MEMBERS} members', [tolerant if name == TOLERANT else name for name in SYSTEMS])
     print_row('---', ['---'] * len(SYSTEMS))
     for scenario, found in results.items():
-        for figure in found['swim']['figures']:
-            cells = [f'{found[name]["figures"][figure]:,}' if name in found else ''
+        for metric in found['swim']['measurements']:
+            cells = [f'{found[name]["measurements"][metric]:,}' if name in found else ''
                      for name in SYSTEMS]
-            print_row(f'{scenario}: {figure}', cells)
+            print_row(f'{scenario}: {metric}', cells)

@@ -42,9 +42,11 @@ CAPTION = [
     '* Needs ICMP errors, which swim-tokio reads on Linux. Without them, the time is that of a '
     'dead host.',
     '† By other healthy members, during these two faults, CPU starvation and 30% packet loss.',
+    'With 32 members, a dead host is detected after {0:.1f} s by swim, {1:.1f} s by Serf, and '
+    '{4:.1f} s by swim with the higher tolerance.',
 ]
 # In pixels.
-WIDTH, HEIGHT, SECTION_HEIGHT, MARGIN = 830, 470, 196, 16
+WIDTH, HEIGHT, SECTION_HEIGHT, MARGIN = 830, 489, 196, 16
 PANELS_LEFT, PANEL_WIDTH, MAX_BAR_WIDTH = 172, 216, 146
 BARS_TOP, ROW_HEIGHT, BAR_HEIGHT, LINE_HEIGHT = 62, 26, 18, 19
 BLUE, GRAY, BLACK, MUTED = '#0072b2', '#a0a8b0', '#1f2328', '#59636e'
@@ -67,7 +69,9 @@ def draw(document):
         yield text(MARGIN, BARS_TOP - 14 - LINE_HEIGHT, title, size=18, weight='bold')
         yield from draw_section(document, cells(document, heading)[0], panels)
         yield '</g>'
-    for number, line in enumerate(CAPTION, 1 - len(CAPTION)):
+    crash_times = [float(cell) for cell in cells(document, f'host crash{TIME}')[0]]
+    for number, template in enumerate(CAPTION, 1 - len(CAPTION)):
+        line = template.format(*crash_times)
         yield text(MARGIN, HEIGHT - MARGIN + number * LINE_HEIGHT, line, size=13, color=MUTED)
 
 

@@ -54,9 +54,9 @@ def measure_idle(clusters):
     before = {member: member.sent() for member in itertools.chain(*clusters.values())}
     time.sleep(REST)
     measures = {
-        'idle: bytes sent per second': lambda it: (it.sent() - before[it]) / REST,
-        'idle: RSS, MiB': lambda it: it.memory('Rss'),
-        'idle: PSS, MiB': lambda it: it.memory('Pss'),
+        'idle: bytes sent per second': lambda member: (member.sent() - before[member]) / REST,
+        'idle: RSS, MiB': lambda member: member.memory('Rss'),
+        'idle: PSS, MiB': lambda member: member.memory('Pss'),
     }
     rows = {name: [] for name in measures}
     for name, measure in measures.items():
