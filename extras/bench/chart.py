@@ -25,23 +25,24 @@ SECTIONS = [
         Panel('Killed process detected', 'shorter is better', f'killed process{TIME}', '{:.1f} s',
               needs_icmp=True),
         Panel('Dead host detected', 'shorter is better', f'dead host{TIME}', '{:.1f} s'),
-        Panel('Paused process tolerated', 'swim waits longer on purpose', f'paused process{TIME}',
-              '{:.1f} s', needs_icmp=True),
+        Panel('Hung process detected', 'swim waits if the host responds',
+              f'paused process{TIME}', '{:.1f} s', needs_icmp=True),
     ]),
     ('Mistakes', '32 members', [
-        Panel('Outage of 4 s', 'member declared dead', f'outage of 4 s{DEATHS}', '{:.0f}%'),
-        Panel('Machine stall of 6 s', 'member declared dead', f'machine stall of 6 s{DEATHS}',
+        Panel('Link down for 4 s', 'observers that report a death', f'outage of 4 s{DEATHS}',
               '{:.0f}%'),
-        Panel('Healthy members', 'false death reports †', '[^|]*: healthy, reported by healthy',
+        Panel('Host frozen for 6 s', 'observers that report a death',
+              f'machine stall of 6 s{DEATHS}', '{:.0f}%'),
+        Panel('Healthy bystanders', 'false death reports †', '[^|]*: healthy, reported by healthy',
               '{:,.0f}'),
     ]),
 ]
 CAPTION = [
-    'Speed: median time until all others know, 8 members. Mistakes: one run of each fault, 32 '
-    'members.',
+    'Real processes. Speed: median time until all others know, 8 members. Mistakes: one run, 8 of '
+    '32 members have the fault.',
     '* Needs ICMP errors, which swim-tokio reads on Linux. Without them, the time is that of a '
     'dead host.',
-    '† By other healthy members, during these two faults, CPU starvation and 30% packet loss.',
+    '† Summed over healthy observers, during these two faults, CPU starvation and 30% packet loss.',
     'With 32 members, a dead host is detected after {0:.1f} s by swim, {1:.1f} s by Serf, and '
     '{4:.1f} s by swim with the higher tolerance.',
 ]
