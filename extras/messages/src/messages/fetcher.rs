@@ -268,8 +268,7 @@ impl<M: Memory> Messages<M> {
             let known_to = if has_more_than_source { None } else { Some(source.member) };
             self.on_log_grown(id, before, known_to);
         }
-        let is_from_state_owner = id.is_state::<M>() && source.member == id.owner;
-        if (id.kind.is_direct() || is_from_state_owner) && is_fetched {
+        if (id.kind.is_direct() || source.member == id.owner) && is_fetched {
             // The sender of a large record is waiting for this confirmation. The sender of a small
             // one asks for a confirmation with the `CONFIRM` flag instead.
             self.queue_frame(source.member, UnencodedFrame::Confirm(id));

@@ -71,8 +71,8 @@ impl<A: Address, S: Storage, M: Memory> Layer<A, S> for Messages<M> {
             .is_some_and(|sent_at| self.is_state_layer() || now < sent_at.saturating_add(max_wait))
             && self.ring_successor(cx).is_some();
         let log = self.gossiped_log_id();
-        // The announcement has ended if the node was alone or partitioned at the time, or if its
-        // successor was still fetching.
+        // Ask for a new confirmation. The first announcement has ended if the node was alone or
+        // partitioned at the time, or if its successor was still fetching.
         if is_unconfirmed && self.announcement_mut(log).is_none() {
             self.now = now;
             self.on_log_grown(log, 0, None);

@@ -43,6 +43,9 @@ fn a_leave_on_a_healthy_network_waits_only_for_the_linger() {
             let mut cluster = TestCluster::with(layer, false, 8);
             cluster.broadcast(1, &vec![7; len]);
             assert!(cluster.flush(1, 700), "{layer:?}, {len} bytes");
+            cluster.broadcast(1, &vec![8; len]);
+            cluster.pass(700);
+            assert!(cluster.flush(1, 10), "{layer:?}, {len} bytes: the linger is over");
         }
     }
 }
