@@ -13,7 +13,8 @@ use crate::daemon::Agent;
 /// Make the agent leave its cluster gracefully and exit.
 ///
 /// This has the same effect as pressing Ctrl-C in the agent. The command returns once the agent has
-/// left, and fails if it lists live members and none has acknowledged the leave.
+/// left, which can be just before its process exits. It fails if the agent lists live members and
+/// none has acknowledged the leave.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:

@@ -190,19 +190,13 @@ fn services_change_while_the_agent_runs_and_a_restart_keeps_them() {
     let state = ["state", "set", &format!("service/db/{port}=1")];
     assert!(machine.failure(&state, 1).contains("use `swim service`"));
 
-    machine.output(&["leave"]);
-    machine.agents.last_mut().unwrap().wait().unwrap();
-    machine.start("a", &["--data-dir", &data]);
+    machine.restart_last("a", &["--data-dir", &data]);
     assert_eq!(names(&services(&machine, "a")), ["db"]);
     // The configuration takes precedence, now and later.
-    machine.output(&["leave"]);
-    machine.agents.last_mut().unwrap().wait().unwrap();
-    machine.start("a", &["--data-dir", &data, "--service", &format!("db:{port} tag=new")]);
+    machine.restart_last("a", &["--data-dir", &data, "--service", &format!("db:{port} tag=new")]);
     assert_eq!(services(&machine, "a")[0]["tags"][0], "new");
     assert!(machine.failure(&["service", "remove", "db"], 1).contains("change --service instead"));
-    machine.output(&["leave"]);
-    machine.agents.last_mut().unwrap().wait().unwrap();
-    machine.start("a", &["--data-dir", &data]);
+    machine.restart_last("a", &["--data-dir", &data]);
     assert!(services(&machine, "a").is_empty());
 }
 

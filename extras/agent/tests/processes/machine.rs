@@ -93,6 +93,14 @@ impl Machine {
         self.agents[index].wait().unwrap();
     }
 
+    /// Lets the agent that was started last leave, and starts it again with `options`.
+    pub fn restart_last(&mut self, name: &str, options: &[&str]) {
+        self.output(&["leave", "--agent", name]);
+        // The command returns before the process has exited and released its data directory.
+        self.agents.last_mut().unwrap().wait().unwrap();
+        self.start(name, options);
+    }
+
     /// Sends a signal such as `STOP` to the agent at this position in the order of startup.
     pub fn signal(&self, index: usize, name: &str) {
         let pid = self.agents[index].id().to_string();

@@ -112,11 +112,9 @@ fn a_program_that_does_not_return_loses_its_service() {
     machine.output(&["service", "add", "web:1", "remove-after=1s"]);
     wait_for(&machine, "a", "web", Some("absent"));
     machine.output(&["service", "add", "web:1", "remove-after=1s"]);
-    machine.output(&["leave"]);
-    machine.start("a", &data);
+    machine.restart_last("a", &data);
     wait_for(&machine, "a", "web", Some("absent"));
-    machine.output(&["leave"]);
-    machine.start("a", &data);
+    machine.restart_last("a", &data);
     assert!(services(&machine, "a").is_empty());
     let settings = ["agent", "--service", "web:1 remove-after=1s"];
     assert!(machine.failure(&settings, 2).contains("which is only for `swim service add`"));
@@ -152,15 +150,13 @@ fn maintenance_lasts_until_the_service_is_resumed() {
     kill_process(Pid::from_child(&machine.agents[1]), Signal::HUP).unwrap();
     wait_until(|| services(&machine, "a")[0]["tags"][0] == "new");
     assert!(failing(&machine, "a", "web").unwrap().starts_with("maintenance"));
-    machine.output(&["leave", "--agent", "a"]);
-    machine.start("a", &options);
+    machine.restart_last("a", &options);
     assert!(failing(&machine, "a", "web").unwrap().starts_with("maintenance"));
 
     assert!(machine.failure(&["service", "resume", "x", "--agent", "a"], 1).contains("no service"));
     machine.output(&["service", "resume", &format!("web:{port}"), "--agent", "a"]);
     wait_until(|| answer() == found);
-    machine.output(&["leave", "--agent", "a"]);
-    machine.start("a", &options);
+    machine.restart_last("a", &options);
     assert_eq!(failing(&machine, "a", "web"), None);
 }
 
