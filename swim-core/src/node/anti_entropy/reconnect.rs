@@ -77,7 +77,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// reconnect attempt and this node is alive or leaving. The caller then follows up with the
     /// sender.
     pub(in crate::node) fn accept_reconnect_ack(&mut self, seq: u32, sender: NodeId) -> bool {
-        let is_acked = self.reconnect.handle_ack(seq);
+        let is_acked = self.reconnect.take_outstanding_seq(seq);
         if is_acked {
             self.stats.reconnects_acked.inc();
             self.lost_peers.remove(sender, None);
@@ -120,7 +120,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Pings a lost peer, reporting its locally known state so that the peer refutes that state in
-    /// its ack. The ping also carries the local record, because the peer may list this node as
+    /// its ack. The ping also carries the local record, because the peer may consider this node
     /// dead.
     fn send_reconnect_ping(
         &mut self,
@@ -144,7 +144,7 @@ impl ReconnectSchedule {
         Self { next_at: first_at, burst_remaining: 0, delay_ns: 0, outstanding_seqs }
     }
 
-    /// Returns whether any recent reconnect ping is still waiting for an ack.
+    /// Returns whether any reconnect ping is still waiting for an ack.
     pub(crate) fn has_outstanding_pings(&self) -> bool {
         !self.outstanding_seqs.is_empty()
     }
@@ -199,9 +199,8 @@ impl ReconnectSchedule {
         seq
     }
 
-    /// Handles an ack, and returns whether it matches an outstanding reconnect ping. Each sequence
-    /// number matches at most one ack.
-    fn handle_ack(&mut self, seq: u32) -> bool {
+    /// Returns whether `seq` was outstanding. Each sequence number matches at most one ack.
+    fn take_outstanding_seq(&mut self, seq: u32) -> bool {
         self.outstanding_seqs.remove_first_matching(|&sent| sent == seq).is_some()
     }
 }
@@ -273,13 +272,13 @@ mod tests {
     }
 
     #[test]
-    fn an_ack_counts_once_however_many_pings_have_followed() {
+    fn unacked_sequence_numbers_are_reused_and_match_once() {
         let mut reconnect = ReconnectSchedule::new(Instant::ZERO);
         let seqs = [1, 2, 3, 4, 5, 6].map(|seq| reconnect.record_ping(seq));
         assert_eq!(seqs, [1, 2, 3, 4, 1, 2]);
-        assert!(!reconnect.handle_ack(5));
-        assert!(reconnect.handle_ack(1));
-        assert!(!reconnect.handle_ack(1));
+        assert!(!reconnect.take_outstanding_seq(5));
+        assert!(reconnect.take_outstanding_seq(1));
+        assert!(!reconnect.take_outstanding_seq(1));
         assert_eq!(reconnect.record_ping(7), 7);
     }
 }
