@@ -208,9 +208,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn relay_timing(&self, relay: &RelayedProbe<A>, nack_after_ms: u32) -> RelayTiming {
         let requested = CompactDuration::from_millis(nack_after_ms.into());
         let mut time = self.detector.ack_timeout_for_id(relay.target, &self.table, &self.config);
-        // A distant relay's guess for an unlisted target can outlast the requester's probe. Neither
-        // of them would then ever suspect the target.
-        if self.table.find_record(relay.target).is_none() {
+        // The timeout of a relay that is distant or has backed off can outlast the requester's
+        // probe. Unless the relay probes the target itself, neither of them would then suspect it.
+        if !self.table.find_record(relay.target).is_some_and(|row| row.is_live()) {
             time.timeout = time.timeout.min(self.config.probe_timeout);
         }
         RelayTiming {

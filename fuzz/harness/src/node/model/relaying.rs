@@ -84,7 +84,8 @@ impl Model {
         }
         let target = self.members.get(&request.target);
         let rtt = target.and_then(|target| self.timers.rtt(target));
-        let limit = if target.is_some() { Micros::MAX } else { self.timers.probe_timeout };
+        let is_live = target.is_some_and(|target| target.is_live());
+        let limit = if is_live { Micros::MAX } else { self.timers.probe_timeout };
         let ack_timeout = self.timers.ack_timeout(rtt).min(limit);
         let interval = self.timers.probe_interval;
         let requested = Micros::from(request.nack_after_ms) * MILLISECOND;
