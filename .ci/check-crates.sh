@@ -19,9 +19,7 @@ main() {
     rm -rf "$archives" "$target"/debug/.fingerprint/swim-* \
         "${CARGO_HOME:-$HOME/.cargo}"/registry/src/-*
     for workspace in "${@:-.}"; do
-        write_patches >"$project/patches.toml"
-        cargo publish --manifest-path "$workspace/Cargo.toml" --workspace --dry-run --allow-dirty \
-            --target-dir "$target" --config "$project/patches.toml"
+        build_archives "$workspace"
     done
     mkdir -p "$project/src/bin" "$project/tests"
     write_manifest >"$project/Cargo.toml"
@@ -34,6 +32,17 @@ main() {
     cargo check --manifest-path "$project/Cargo.toml" --target-dir "$target/outside" --bins --tests
     check_internals_stay_in_tests
     check_versions "${@:-.}"
+}
+
+# Cargo records the patches in the workspace's lock file, which would fail later `--locked` builds.
+build_archives() {
+    local status=0
+    write_patches >"$project/patches.toml"
+    cp "$1/Cargo.lock" "$project/saved.lock"
+    cargo publish --manifest-path "$1/Cargo.toml" --workspace --dry-run --allow-dirty \
+        --target-dir "$target" --config "$project/patches.toml" || status=$?
+    cp "$project/saved.lock" "$1/Cargo.lock"
+    return "$status"
 }
 
 # The simulator needs the core's `internals`, which must not reach the program that it tests.
