@@ -85,7 +85,7 @@ mod tests {
             for (name, times) in rows {
                 let row = specification.lines().find(|line| line.starts_with(name)).expect(name);
                 let cells = times.map(|time| format!(" {} s |", time.as_secs_f64())).concat();
-                assert!(row.ends_with(&cells), "{row} should end in {cells}");
+                assert!(row.replace(',', "").ends_with(&cells), "{row} should end in {cells}");
             }
         }
     }
