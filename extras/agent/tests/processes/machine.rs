@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::launch::{TIMEOUT, lines_of, member_address, text};
+use crate::launch::{TIMEOUT, lines_of, member_address, text, wait};
 
 /// The agents of one test, and the directory of their sockets.
 pub struct Machine {
@@ -97,7 +97,7 @@ impl Machine {
     pub fn restart_last(&mut self, name: &str, options: &[&str]) {
         self.output(&["leave", "--agent", name]);
         // The command returns before the process has exited and released its data directory.
-        self.agents.last_mut().unwrap().wait().unwrap();
+        wait(self.agents.last_mut().unwrap());
         self.start(name, options);
     }
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 use swim_cluster::Cluster;
 use swim_tokio::Swim;
 
-use crate::launch::{TIMEOUT, free_address, json_lines, lines_of, member_address, text};
+use crate::launch::{TIMEOUT, free_address, json_lines, lines_of, member_address, text, wait};
 use crate::machine::{Machine, next};
 
 impl Machine {
@@ -164,7 +164,7 @@ fn the_monitor_shows_the_log_from_before_its_start_and_then_events() {
     assert_eq!(reason["level"], "debug");
     machine.output(&["leave", "--agent", "a"]);
     next(&lines, "left");
-    monitor.wait().unwrap();
+    wait(&mut monitor);
 }
 
 /// Without a shared limit, each monitor could retain many large events. These events are six times

@@ -43,9 +43,7 @@ fn tags_change_at_run_time_and_survive_a_restart() {
     assert!(machine.failure(&["tags", "--set", &too_long, "--delete", "state"], 1).contains("300"));
     assert_eq!(machine.output(&["tags"]), "state=drain\nzone=us\n", "nothing has changed");
 
-    machine.output(&["leave"]);
-    machine.agents[0].wait().unwrap();
-    machine.start("a", &["--tag", "zone=eu", state[0], state[1]]);
+    machine.restart_last("a", &["--tag", "zone=eu", state[0], state[1]]);
     assert_eq!(machine.output(&["tags"]), "state=drain\nzone=eu\n", "--tag takes precedence");
 
     // A removal fails if the agent creates a file in the directory at the same moment.
@@ -454,7 +452,9 @@ fn a_key_is_not_removed_while_another_member_lets_all_use_it() {
         let rivals = [["--use", "a"], ["--remove", "b"]].map(|[step, agent]| {
             machine.command(&["keys", step, new, "--agent", agent]).spawn().unwrap()
         });
-        rivals.into_iter().for_each(|mut rival| drop(rival.wait()));
+        for mut rival in rivals {
+            wait(&mut rival);
+        }
         let keys = json_lines(&machine.output(&["keys", "--agent", "a", "--json"]))[0].clone();
         let (members, keys) = (&keys["members"], keys["keys"].as_object().unwrap());
         assert_eq!(members, 2);

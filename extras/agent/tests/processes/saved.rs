@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use swim_protocol::NodeId;
 
-use crate::launch::TIMEOUT;
+use crate::launch::{TIMEOUT, wait};
 use crate::machine::Machine;
 
 /// An ID that differs from every real boot ID.
@@ -18,7 +18,7 @@ const FORMER_BOOT: &str = "00000000-0000-0000-0000-000000000000";
 fn stop(machine: &mut Machine) {
     let agent = machine.agents.last_mut().unwrap();
     kill_process(Pid::from_child(agent), Signal::TERM).unwrap();
-    agent.wait().unwrap();
+    wait(agent);
 }
 
 #[test]
