@@ -70,7 +70,7 @@ def draw(document):
         yield text(MARGIN, BARS_TOP - 14 - LINE_HEIGHT, title, size=18, weight='bold')
         yield from draw_section(document, cells(document, heading)[0], panels)
         yield '</g>'
-    crash_times = [float(cell) for cell in cells(document, f'host crash{TIME}')[0]]
+    crash_times = values(document, f'host crash{TIME}')
     for number, template in enumerate(CAPTION, 1 - len(CAPTION)):
         line = template.format(*crash_times)
         yield text(MARGIN, HEIGHT - MARGIN + number * LINE_HEIGHT, line, size=13, color=MUTED)
@@ -80,11 +80,12 @@ def draw_section(document, names, panels):
     for row, name in enumerate(names):
         yield bar_label(MARGIN, row, name)
     for column, panel in enumerate(panels):
-        longest = max(max(values(document, other)) for other in panels if other.form == panel.form)
+        same_scale = [other for other in panels if other.form == panel.form]
+        longest = max(max(values(document, other.rows)) for other in same_scale)
         left = PANELS_LEFT + column * PANEL_WIDTH
         yield text(left, BARS_TOP - 14 - LINE_HEIGHT, panel.title, weight='bold')
         yield text(left, BARS_TOP - 14, panel.hint, size=13, color=MUTED)
-        for row, (name, value) in enumerate(zip(names, values(document, panel), strict=True)):
+        for row, (name, value) in enumerate(zip(names, values(document, panel.rows), strict=True)):
             is_swim = name.startswith('swim')
             width = round(MAX_BAR_WIDTH * value / longest) if longest else 0
             top = BARS_TOP + row * ROW_HEIGHT
@@ -93,9 +94,9 @@ def draw_section(document, names, panels):
             yield bar_label(left + width + 6, row, panel.form.format(value) + footnote)
 
 
-def values(document, panel):
+def values(document, heading):
     """A cell starts with its value, which a range may follow."""
-    columns = zip(*cells(document, panel.rows))
+    columns = zip(*cells(document, heading))
     return [sum(float(cell.split()[0].replace(',', '')) for cell in column) for column in columns]
 
 
