@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use swim_sim::{Bottleneck, BottleneckId, Failure, Link, Scenario, one_key, storage};
+use swim_sim::{Bottleneck, BottleneckId, Cluster, Failure, Link, Scenario, one_key, storage};
 
 use crate::common_options::{ExperimentDefaults, parse_duration};
 use crate::metric_aggregation::Measurement;
@@ -88,6 +88,10 @@ pub struct CongestionExperiment {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(2..))]
     device_rows: Option<u16>,
 
+    /// Count a list as correct if it only lacks the member that would fill the device's table.
+    #[arg(long, requires = "device_rows")]
+    ignore_last_row: bool,
+
     /// Length of each member's name and tags, up to what fits a datagram of the profile.
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     metadata: u8,
@@ -115,6 +119,7 @@ struct Sites {
     remote: Vec<usize>,
     directions: Vec<BottleneckId>,
     probe_interval: Duration,
+    are_tables_complete: fn(&Cluster) -> bool,
 }
 
 /// What happened in one probe interval.
@@ -217,10 +222,18 @@ impl CongestionExperiment {
         // Whether a hold-down is allowed depends on the period number.
         let extra = testbed.rng.duration_below(warm_up);
         testbed.run_for(warm_up + extra)?;
-        Ok(Sites { testbed, remote, directions, probe_interval })
+        let are_tables_complete = if self.ignore_last_row {
+            Cluster::all_tables_complete_except_last_row
+        } else {
+            Cluster::all_tables_complete
+        };
+        Ok(Sites { testbed, remote, directions, probe_interval, are_tables_complete })
     }
 
     /// Measures the idle traffic of an identical cluster that has lost `members`.
+    ///
+    /// If the rest fill the devices' tables exactly, the two clusters can differ by a factor of
+    /// two. Chance then decides which views stop being partial, and retry a dead seed more often.
     fn idle_rates_without(&self, members: &[usize], trial: &Trial) -> Result<Vec<f64>, Failure> {
         let mut twin = self.form_cluster(trial)?;
         for &member in members {
@@ -301,8 +314,8 @@ impl Sites {
             let deaths = self.testbed.deaths.len();
             let rate: f64 = self.offered_rates(self.probe_interval)?.iter().sum();
             // A false death can be refuted between two samples.
-            let are_lists_correct =
-                self.testbed.deaths.len() == deaths && self.testbed.cluster.all_tables_complete();
+            let are_lists_correct = self.testbed.deaths.len() == deaths
+                && (self.are_tables_complete)(&self.testbed.cluster);
             samples.push(Sample { load: rate / idle_rate, are_lists_correct });
         }
         Ok(samples)
