@@ -162,15 +162,15 @@ async fn reports_add_up_whatever_happens_to_the_members() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn reports_add_up_after_many_histories() {
-    for seed in 3..25 {
+    for seed in 3..10 {
         history(seed).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "four minutes"]
+#[ignore = "several minutes"]
 async fn nightly_reports_add_up_after_the_other_histories() {
-    for seed in 25..100 {
+    for seed in 10..100 {
         history(seed).await;
     }
 }

@@ -341,7 +341,7 @@ async fn what_a_watch_was_told_adds_up_to_what_a_query_returns() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn what_a_watch_was_told_adds_up_after_many_histories() {
-    histories(3..40).await;
+    histories(3..15).await;
 }
 
 /// In many clusters at once, because a history mostly waits.

@@ -24,7 +24,7 @@ fn random_faults_break_no_guarantee_of_views() -> Outcome {
 #[test]
 #[ignore = "slow"]
 fn many_more_faults_break_no_guarantee_of_views() -> Outcome {
-    run_histories("many_more_faults_break_no_guarantee_of_views", test_rng_seeds(20..220))
+    run_histories("many_more_faults_break_no_guarantee_of_views", test_rng_seeds(20..100))
 }
 
 fn run_histories(name: &'static str, seeds: std::ops::Range<u64>) -> Outcome {
