@@ -20,7 +20,7 @@ jobs:
         steps:
           - tests slow conformance
           - results
-          - format structure standalone lint
+          - format structure standalone lint features
           - docs
           - systems msrv supply_chain
           - fuzz
