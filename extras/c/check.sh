@@ -61,7 +61,7 @@ check_processes() {
     local library
     library=$(./build.sh)
     if [ -z "${SWIM:-}" ]; then
-        cargo build --package swim-agent --manifest-path ../Cargo.toml
+        cargo build --profile test --package swim-agent --manifest-path ../Cargo.toml
         SWIM=${CARGO_TARGET_DIR:-../../target}/debug/swim
     fi
     echo "-- members and agents on loopback"

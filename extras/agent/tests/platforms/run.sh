@@ -25,8 +25,8 @@ try_arm() {
 # Builds the native agent and the agent for the given target.
 build_agents() {
     rustup target add "$1"
-    cargo build --target-dir "$target" --package swim-agent
-    cargo build --target-dir "$target" --package swim-agent --target "$1"
+    cargo build --profile test --target-dir "$target" --package swim-agent
+    cargo build --profile test --target-dir "$target" --package swim-agent --target "$1"
 }
 
 # Uses separate namespaces, so that the ports are free and no Wine process outlives the test.

@@ -2,7 +2,7 @@
 //! crash, a restart and a leave.
 //!
 //! ```text
-//! cargo run -p swim-tokio --example cluster
+//! cargo run --example cluster
 //! ```
 //!
 //! Each process is this program, started again with a name. `member` is all that they run, and all
