@@ -24,7 +24,7 @@ SCHEDULES = "the_guarantees_hold_for_any_schedule"
 SEEDS = 3000
 # The same for the other tests.
 OTHER_SEEDS = 8
-WITHOUT_SCHEDULES = {9, 11}
+WITHOUT_SCHEDULES = {11}
 TIMEOUT_SECONDS = 900
 
 SWITCH = """
@@ -71,6 +71,9 @@ MUTANTS = [
          "withheld_since.saturating_add(self.config.isolation_timeout",
          ".saturating_mul(if MUTANT { 2 } else { 1 })"),
     ]),
+    Mutant(5, "timers wait for as long as the outbox is full", [
+        ("node/packets/outbox.rs", "(self.undrained_since) > max_wait", "&& !MUTANT"),
+    ]),
     Mutant(5, "a hold-down lasts for as long as members refute", [
         ("node/detection/congestion.rs", "% HOLD_DOWN_CYCLE < HOLD_DOWN_WINDOW", "|| MUTANT"),
     ], "members_that_keep_refuting_do_not_hide_a_crash", "every healthy member reports the crash"),
@@ -98,8 +101,15 @@ MUTANTS = [
          "if MUTANT && is_revisit { return; }"),
     ], "members_with_the_same_seed_become_one_cluster_after_any_history", "expected: one cluster"),
     Mutant(9, "a node is synchronized as soon as it is admitted", [
-        ("node/joining/initial_sync.rs", "InitialSync::Pending { .. } => false", "|| MUTANT"),
+        ("node/joining/readiness.rs", "InitialSync::Pending { .. } => false", "|| MUTANT"),
     ], "a_synchronized_node_lists_all_members", "expected: a synchronized node lists all members"),
+    Mutant(9, "a node waits forever once its departed peers have confirmed their leaves", [
+        ("node/joining/readiness.rs", "if self.waiting_for() == Some(WaitingFor::DepartedPeers)",
+         "&& (!MUTANT || self.has_lost_peers())"),
+    ], message="a node whose peers have all left starts alone"),
+    Mutant(9, "a node waits in silence", [
+        ("node/joining/readiness.rs", "if reason != wait.reported", "&& !MUTANT"),
+    ], message="a node says what it waits for"),
     Mutant(10, "an idle node keeps sweeping", [
         ("node/detection/isolation.rs", "|| self.is_return_overdue(self.now)", "|| MUTANT"),
     ]),

@@ -67,6 +67,7 @@ check_processes() {
     echo "-- members and agents on loopback"
     gcc "${FLAGS[@]}" -std=gnu99 -g examples/member.c "$library" -o "$scratch/member"
     python3 tests/processes.py "$SWIM" "$scratch/member" ${STRICT:+--strict}
+    unshare --map-root-user --net python3 tests/firewall.py "$scratch/member"
 }
 
 check_board() {

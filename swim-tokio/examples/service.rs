@@ -96,7 +96,9 @@ async fn run() -> Result {
         .restore(load_peers(&settings.state_file))
         .start_alone_after(START_ALONE_AFTER)
         .start()
-        .await?;
+        .await
+        // Only `Debug` includes the causes, such as the error of the operating system.
+        .map_err(|error| format!("{error:?}"))?;
 
     tokio::spawn(serve(listener, swim.clone()));
     tokio::select! {

@@ -108,7 +108,8 @@ pub enum Update {
         reason: JoinFailure,
     },
     /// No peer from the [snapshot](crate::Builder::restore) has responded in the first three
-    /// seconds, and neither has a seed. The member keeps trying.
+    /// seconds, and neither has a seed. The member keeps trying. This update takes the place of the
+    /// [warning](swim_protocol::Warning::NotSynchronized) about that wait.
     SavedPeersUnresponsive,
     /// A packet from a public address was dropped, because this member accepts cleartext and has no
     /// [allow list](crate::Builder::allow). This update is reported at most once a minute, and

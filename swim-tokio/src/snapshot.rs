@@ -1,16 +1,18 @@
 //! The [`Snapshot`], with which a restarted member finds its cluster without a seed.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use swim_protocol::NodeId;
+use swim_protocol::driver::SnapshotRecord;
+
+use crate::table::Node;
 
 /// The state that a member needs after a restart: its epoch, and the addresses of its peers.
 ///
-/// Take one with [`Swim::snapshot`](crate::Swim::snapshot) whenever the members change, store it in
-/// any serde format, and pass it to [`Builder::restore`](crate::Builder::restore) at the next
-/// start. The default value is that of a first start.
+/// Take one with [`Swim::snapshot`](crate::Swim::snapshot) whenever the members change, store it
+/// with serde, and pass it to [`Builder::restore`](crate::Builder::restore) at the next start.
+/// The default value is that of a first start.
 ///
 /// ```no_run
 /// use swim_tokio::{Snapshot, Swim};
@@ -32,14 +34,14 @@ use swim_protocol::NodeId;
 /// A snapshot also has the members that had left, so that a cluster forms again after all of its
 /// members were stopped gracefully. See [`departed`](Self::departed).
 ///
-/// Later releases read the snapshots of earlier ones. An outdated snapshot is safe, provided that
-/// the cluster has a [label](crate::Builder::label) or a key of its own: otherwise the member joins
-/// any other cluster that runs a member with a saved ID at the saved address.
+/// Later releases read the snapshots of earlier ones if the format is self-describing, such as JSON
+/// or TOML, but not postcard or bincode. An outdated snapshot is safe, provided that the cluster
+/// has a [label](crate::Builder::label) or a key of its own: otherwise the member joins any other
+/// cluster that runs a member with a saved ID at the saved address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     pub(crate) epoch: u32,
     pub(crate) peers: Vec<SavedPeer>,
-    /// Those that have been contacted are in `peers` too.
     #[serde(default)]
     pub(crate) departed: Vec<SavedPeer>,
 }
@@ -59,7 +61,7 @@ impl Snapshot {
     /// Creates a snapshot from the application's own list of peers, such as a database table.
     ///
     /// Unlike a seed, a saved peer is forgotten once it has left, or has been silent for a day
-    /// while other members respond.
+    /// while other members respond. That day starts over with each restart.
     ///
     /// ```
     /// use swim_tokio::{NodeId, Snapshot, Swim};
@@ -76,17 +78,15 @@ impl Snapshot {
     /// Returns the ID and address of each saved peer. A restored member waits until one of them, or
     /// a seed, responds.
     pub fn peers(&self) -> impl Iterator<Item = (NodeId, SocketAddr)> {
-        let departed: BTreeSet<_> = self.departed.iter().map(|peer| peer.id).collect();
-        let awaited = self.peers.iter().filter(move |peer| !departed.contains(&peer.id));
-        awaited.map(|peer| (peer.id, peer.address))
+        self.peers.iter().map(|peer| (peer.id, peer.address))
     }
 
     /// Returns the ID and address of each member that had left before this one.
     ///
-    /// A restored member starts to ping them within 2 s, unless a peer shows that the cluster has
-    /// kept running. Without seeds and other peers, it is synchronized once it has tried up to 16
-    /// of them, so that a deployment can start its members one by one. That takes a second for a
-    /// few members, and up to 20 s for many.
+    /// A restored member starts to ping them after about 2 s, unless a peer shows that the cluster
+    /// has kept running. Without seeds and other peers, it pings them at once, and starts alone
+    /// after it has tried up to 16, so that a deployment can start its members one by one. That
+    /// takes about a second for a few members, and up to 20 s for many.
     pub fn departed(&self) -> impl Iterator<Item = (NodeId, SocketAddr)> {
         self.departed.iter().map(|peer| (peer.id, peer.address))
     }
@@ -95,6 +95,32 @@ impl Snapshot {
     #[cfg(feature = "extension")]
     pub fn has_live_peers(&self) -> bool {
         self.peers.iter().any(|peer| peer.generation.is_some())
+    }
+
+    pub(crate) fn of(node: &Node) -> Self {
+        let mut snapshot = Self { epoch: node.incarnation().epoch(), ..Self::default() };
+        for record in node.snapshot() {
+            match record {
+                SnapshotRecord::Local { .. } => {}
+                SnapshotRecord::Member { id, address, generation } => {
+                    snapshot.peers.push(SavedPeer { id, address, generation });
+                }
+                SnapshotRecord::Departed { id, address } => {
+                    snapshot.departed.push(SavedPeer::new(id, address));
+                }
+            }
+        }
+        // Equal contents give equal snapshots, so that an application can skip the write.
+        snapshot.peers.sort_by_key(|peer| peer.id);
+        snapshot.departed.sort_by_key(|peer| peer.id);
+        snapshot
+    }
+
+    pub(crate) fn records(&self) -> impl Iterator<Item = SnapshotRecord<SocketAddr>> {
+        let peers = self.peers.iter().map(|&SavedPeer { id, address, generation }| {
+            SnapshotRecord::Member { id, address, generation }
+        });
+        peers.chain(self.departed().map(|(id, address)| SnapshotRecord::Departed { id, address }))
     }
 
     pub(crate) fn merge(&mut self, other: Self) {

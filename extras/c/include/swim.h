@@ -246,7 +246,9 @@ enum swim_node_warning {
     SWIM_NODE_CAUSE_RECORD_TOO_LONG,       /* the record of `member` exceeds a datagram */
     SWIM_NODE_CAUSE_MEMBERS_MISSING,       /* a peer lists members that this node cannot get */
     SWIM_NODE_CAUSE_UNKNOWN_VERSION,       /* a peer uses another version of the wire format */
-    SWIM_NODE_CAUSE_CONGESTION             /* a link seems full, so detection slows down */
+    SWIM_NODE_CAUSE_CONGESTION,            /* a link seems full, so detection slows down */
+    SWIM_NODE_CAUSE_NOT_SYNCHRONIZED,      /* this node is still waiting for the member list */
+    SWIM_NODE_CAUSE_STARTED_ALONE          /* this node has stopped waiting, and has no peer */
 };
 
 struct swim_node_event {

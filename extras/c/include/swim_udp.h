@@ -186,9 +186,9 @@ static inline int swim_node_udp_read_error(int udp, struct swim_node_udp_error *
             return 0;
         }
         if (icmp.type != (is_v4 ? 3 : 1)) return 0;
-        if (error->to.port != SWIM_NODE_UDP_CLOSED_PORT) return icmp.code == (is_v4 ? 3 : 4);
-        /* For the closed port, a firewall's rejection counts too, but only if it comes from the
-         * host itself, because a router also sends errors for a host that is down. */
+        /* For the closed port, any rejection shows that the host runs. */
+        if (error->to.port != SWIM_NODE_UDP_CLOSED_PORT && icmp.code != (is_v4 ? 3 : 4)) return 0;
+        /* A router, or the firewall of this host, knows nothing about the target. */
         memcpy(&address, CMSG_DATA(it) + sizeof icmp,
                is_v4 ? sizeof address.v4 : sizeof address.v6);
         struct swim_node_address sender = swim_node_udp_from_sockaddr(&address);

@@ -183,6 +183,8 @@ fn warning_code(warning: &Warning<PeerAddress>) -> u32 {
         Warning::MembersMissing { .. } => 17,
         Warning::UnknownVersion { .. } => 18,
         Warning::Congestion => 19,
+        Warning::NotSynchronized(_) => 20,
+        Warning::StartedAlone => 21,
         _ => 0,
     }
 }

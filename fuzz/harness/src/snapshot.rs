@@ -3,13 +3,9 @@
 use core::net::SocketAddr;
 use std::collections::BTreeSet;
 
-use swim_protocol::driver::{MAX_SNAPSHOT_RECORD_LEN, SavedPeers, SnapshotRecord};
+use swim_protocol::driver::{MAX_SNAPSHOT_RECORD_LEN, SnapshotRecord};
 use swim_protocol::storage::Growable;
-use swim_protocol::storage::MAX_LOST_PEERS;
 use swim_protocol::{Address, Config, Identity, Instant, Node, NodeId};
-
-/// The maximum number of calls to `add_saved_peers` that a node needs to contact all saved peers.
-const MAX_INPUTS: usize = 8;
 
 /// Decodes `bytes` as the records of a snapshot. Each record must survive a serialization round
 /// trip, and a node must be able to start from the records and save them again.
@@ -24,37 +20,40 @@ pub fn fuzz_snapshot_restore(bytes: &[u8]) {
 
 fn check_restart_from_snapshot<A: Address>(mut bytes: &[u8], address: A) {
     let (mut identity, now) = (Identity::new(NodeId::new(1), address), Instant::ZERO);
-    let mut members = Vec::new();
+    let mut records = Vec::new();
     while let Ok((record, rest)) = postcard::take_from_bytes::<SnapshotRecord<A>>(bytes) {
         bytes = rest;
         check_round_trip(record);
-        match record {
-            SnapshotRecord::Local { id, incarnation } => {
-                identity.id = id;
-                identity.epoch = incarnation.epoch().saturating_add(1);
-            }
-            SnapshotRecord::Member { id, address } => members.push((id, address)),
+        if let SnapshotRecord::Local { id, incarnation } = record {
+            identity.id = id;
+            identity.epoch = incarnation.epoch().saturating_add(1);
         }
+        records.push(record);
     }
     let node = Node::new(identity, Config::lan(), Growable::new(16, 0), 1, now);
     let mut node = node.expect("a node starts with any snapshot");
-    let known: BTreeSet<_> = members.iter().map(|(id, _)| *id).collect();
-    let mut saved_peers = SavedPeers::new(members, 1, now);
-    (0..MAX_INPUTS).for_each(|_| node.seeds_mut().add_saved_peers(&mut saved_peers, now));
+    let mut known: BTreeSet<_> = records.iter().filter_map(peer_id).collect();
+    known.remove(&identity.id);
+    node.seeds_mut().restore(records, now);
+    assert_eq!(node.is_synchronized(), known.is_empty());
     let mut kept = node.snapshot();
     let local = kept.next().expect("the snapshot starts with the local node");
     check_round_trip(local);
     let same = matches!(local, SnapshotRecord::Local { id, incarnation }
         if (id, incarnation) == (identity.id, node.incarnation()));
     assert!(same, "{local:?} of {identity:?}");
-    let mut count = 0;
     for record in kept {
         check_round_trip(record);
-        let is_known = matches!(record, SnapshotRecord::Member { id, .. } if known.contains(&id));
-        assert!(is_known, "unknown record {record:?}");
-        count += 1;
+        assert!(peer_id(&record).is_some_and(|id| known.remove(&id)), "unknown record {record:?}");
     }
-    assert!(count <= known.len().min(MAX_LOST_PEERS));
+    assert!(known.is_empty(), "these peers are not saved again: {known:?}");
+}
+
+fn peer_id<A>(record: &SnapshotRecord<A>) -> Option<NodeId> {
+    match *record {
+        SnapshotRecord::Local { .. } => None,
+        SnapshotRecord::Member { id, .. } | SnapshotRecord::Departed { id, .. } => Some(id),
+    }
 }
 
 /// Checks that a record fits in a maximum-size buffer and deserializes unchanged.

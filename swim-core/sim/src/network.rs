@@ -70,6 +70,8 @@ pub struct Network {
     /// The node that is far from all others, and the latency that this adds in each direction.
     distant: Option<(usize, Duration)>,
     blocked: BTreeSet<(usize, usize)>,
+    /// The nodes whose link is down for sending, and whose drivers know that.
+    unpolled: BTreeSet<usize>,
     groups: Vec<usize>,
     /// Faults indexed by node. Nodes beyond the end of the vector have no faults.
     node_faults: Vec<NodeFaults>,
@@ -97,6 +99,7 @@ impl Network {
             links: BTreeMap::new(),
             distant: None,
             blocked: BTreeSet::new(),
+            unpolled: BTreeSet::new(),
             groups: Vec::new(),
             node_faults: Vec::new(),
             paths: None,
@@ -147,6 +150,18 @@ impl Network {
     /// Blocks packets from node `from` to node `to`. The opposite direction stays open.
     pub fn block_link(&mut self, from: usize, to: usize) {
         self.blocked.insert((from, to));
+    }
+
+    /// Keeps a node from sending until [`heal_partitions`](Self::heal_partitions). Its driver then
+    /// stops polling for packets, like `swim-embassy` while its link is down. To model a pulled
+    /// cable, also [partition](Self::partition) the node.
+    pub fn stop_polling(&mut self, node: usize) {
+        self.unpolled.insert(node);
+    }
+
+    /// Returns whether the driver of a node polls for packets.
+    pub(super) fn is_polling(&self, node: usize) -> bool {
+        !self.unpolled.contains(&node)
     }
 
     /// Limits the bandwidth and the receive queue length of every node. By default, both are
@@ -222,6 +237,7 @@ impl Network {
     /// are not affected.
     pub fn heal_partitions(&mut self) {
         self.blocked.clear();
+        self.unpolled.clear();
         self.groups.clear();
     }
 
@@ -262,7 +278,8 @@ impl Network {
     /// Returns whether datagrams can get from node `from` to node `to`.
     pub fn is_reachable(&self, from: usize, to: usize) -> bool {
         let group = |node| self.groups.get(node).copied().unwrap_or(0);
-        !self.faults_of_node(from).drops_outbound
+        self.is_polling(from)
+            && !self.faults_of_node(from).drops_outbound
             && !self.faults_of_node(to).drops_inbound
             && (self.groups.is_empty() || group(from) == group(to))
             && (self.blocked.is_empty() || !self.blocked.contains(&(from, to)))
@@ -325,6 +342,7 @@ impl Network {
     /// Returns `true` if no packet can be lost or rejected.
     pub(super) fn is_fault_free(&self) -> bool {
         self.blocked.is_empty()
+            && self.unpolled.is_empty()
             && self.groups.is_empty()
             && self.bottlenecks.is_empty()
             && self.tunnels.is_empty()
@@ -393,7 +411,7 @@ impl Network {
             Some(bandwidth) => bandwidth.enqueue_send(from, bytes, now)?,
             None => Duration::ZERO,
         };
-        // The packets of an unplugged node reach no shared link.
+        // The packets of an unpolled node reach no shared link.
         if self.faults_of_node(from).drops_outbound {
             return Some(delay);
         }
@@ -696,7 +714,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unplugged_node_does_not_use_a_shared_channel() {
+    fn an_unpolled_node_does_not_use_a_shared_channel() {
         let mut network = Network::new(Link::lan(), 1);
         let channel = network.add_bottleneck(Bottleneck::new(1_000_000, Duration::from_secs(1)));
         network.drop_outbound(1);

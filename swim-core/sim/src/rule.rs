@@ -26,6 +26,7 @@ pub const LOCAL_HEALTH: &str = "Local health";
 pub const NEAREST_MEMBERS: &str = "Nearest members";
 pub const PARTIAL_VIEWS: &str = "Partial views";
 pub const PIGGYBACKING: &str = "Piggybacking";
+pub const READINESS: &str = "Readiness";
 pub const RECONNECT_PINGS: &str = "Reconnect pings";
 pub const SEED_POLICY: &str = "Seed policy";
 pub const TOMBSTONES: &str = "Tombstones";

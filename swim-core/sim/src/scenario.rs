@@ -62,6 +62,19 @@ pub enum EpochSource {
     Constant(u32),
 }
 
+/// Which drivers read ICMP errors. No board does, nor a server on macOS or Windows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Arbitrary, Serialize, Deserialize)]
+pub enum IcmpReaders {
+    /// All of them.
+    All,
+    /// Those of the nodes that do not have the capacity limits of a microcontroller.
+    Servers,
+    /// Those of the nodes a, c, e and so on.
+    EverySecond,
+    /// None of them.
+    None,
+}
+
 /// A cluster whose members differ in [`Config::max_datagram_len`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MixedDatagrams {
@@ -92,6 +105,8 @@ pub struct Scenario {
     pub keys: Option<fn(usize) -> (KeyRing, EncryptionMode)>,
     /// The source of every process's epoch. Default: [`EpochSource::Typical`].
     pub epochs: EpochSource,
+    /// Which drivers read ICMP errors. Default: [`IcmpReaders::All`].
+    pub icmp: IcmpReaders,
     /// The default link between nodes.
     pub link: Link,
     /// The wide area network to spread the nodes over. If set, it determines all latencies, while
@@ -130,6 +145,7 @@ impl Scenario {
             storage,
             keys: None,
             epochs: EpochSource::Typical,
+            icmp: IcmpReaders::All,
             link: Link::lan(),
             wan: None,
             max_drift_ppm: 0,

@@ -121,5 +121,5 @@ fn join_names(ids: &AccuserIds, names: Names<'_>) -> String {
 }
 
 const fn host_note(host_responded: bool) -> &'static str {
-    if host_responded { "; its host responded, so only the process is unresponsive" } else { "" }
+    if host_responded { "; its host responded" } else { "" }
 }

@@ -32,7 +32,7 @@ pub enum Decision<A> {
         nacks: u8,
         /// Some of the relays that sent a nack.
         nacked_by: AccuserIds,
-        /// Whether the member's host responded, which indicates that only the process is paused.
+        /// Whether the member's host responded, so that its process may only be paused.
         host_responded: bool,
         /// Whether this node now suspects the member. This is `false` if no relay responded,
         /// because this node itself may then be partitioned, while it is isolated, and during the
@@ -51,8 +51,7 @@ pub enum Decision<A> {
         incarnation: Incarnation,
         /// The members that suspect this member, or that got "port unreachable" from its host.
         accusers: AccuserIds,
-        /// For a suspect, whether its host responded, which indicates that only the process is
-        /// paused.
+        /// For a suspect, whether its host responded, so that its process may only be paused.
         host_responded: bool,
         /// The sender of the packet.
         by: NodeId,

@@ -120,7 +120,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 self.detector.prober.schedule_next(self.config.probe_interval, now);
                 self.detector.relays.clear();
                 self.restart_initial_sync();
-                if self.is_alone() && !self.lost_peers.is_empty() {
+                if self.is_alone() && self.has_lost_peers() {
                     self.start_reconnect_burst();
                 }
                 self.announce_local_record();

@@ -608,3 +608,21 @@ fn a_partitioned_member_learns_which_members_have_left() -> Result<(), Failure> 
     }
     Ok(())
 }
+
+/// In a small table, the reply with the missing row looks like the sample of a device.
+#[test]
+fn servers_repair_a_missing_row_without_pulling_the_table() -> Outcome {
+    for seed in test_rng_seeds(0..5) {
+        let mut cluster = Cluster::new(scenario("servers_repair_a_missing_row", seed));
+        cluster.add_nodes(12);
+        cluster.join_all(0);
+        cluster.run_until_formed()?;
+        cluster.run_for(60 * SECOND)?;
+        let pages = cluster.sum_stat(|stats| stats.pages_sent);
+        cluster.forget_member(1, 2);
+        cluster.run_for(30 * SECOND)?;
+        cluster.expect("the row is back", cluster.all_tables_complete())?;
+        cluster.expect("no page is sent", cluster.sum_stat(|stats| stats.pages_sent) == pages)?;
+    }
+    Ok(())
+}

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::time::UNIX_EPOCH;
 
-use swim_protocol::driver::SeedCount;
+use swim_protocol::driver::{SeedCount, WaitingFor};
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_protocol::error::{AddSeedError, BuildError, InitError, PacketError};
 use swim_protocol::storage::Growable;
-use swim_protocol::{Builder, Config, Instant, Node, NodeId};
+use swim_protocol::{Builder, Config, Event, Instant, Node, NodeId, Warning};
 
 const NOW: Instant = Instant::ZERO;
 
@@ -30,7 +30,8 @@ fn join_with_echo(seed: &str, source: &str) -> Node<SocketAddr, Growable> {
             let result = node.handle_datagram(address(source), &mut buffer[..packet.len], now);
             assert_eq!(result.err(), Some(PacketError::SentBySelf));
         }
-        assert_eq!(node.poll_event(), None);
+        let waiting = Event::Warning(Warning::NotSynchronized(WaitingFor::Seed));
+        assert_eq!(node.poll_event().filter(|event| *event != waiting), None);
     }
     node
 }

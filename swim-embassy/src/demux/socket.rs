@@ -300,7 +300,6 @@ impl<'d> SharedSocket<'d> {
                     }
                 }
                 if datagram.payload.len() > memory.send_buffer().len() {
-                    debug!("dropped a datagram of {} bytes", datagram.payload.len());
                     state.truncated = state.truncated.saturating_add(1);
                 } else if state.enqueue_received(datagram, memory.receive_buffer()).is_none() {
                     state.overflowed = state.overflowed.saturating_add(1);

@@ -122,6 +122,36 @@ fn a_link_that_is_down_is_waited_for() {
     assert_no_suspicions(&boards);
 }
 
+#[test]
+fn an_unplugged_board_reports_its_only_peer_as_dead_and_finds_it_again() {
+    for config in [Config::lan(), Config::lan_fast()] {
+        let mut world = World::new(5);
+        let boards = world.cluster(2, config);
+        world.run_for(secs(10));
+        world.hub.set_link(2, false);
+        world.run_for(secs(8));
+        assert_eq!(boards[1].deaths(), [1]);
+        world.run_for(secs(7));
+        world.hub.set_link(2, true);
+        world.run_until(secs(5), || boards.iter().all(|board| board.live().len() == 2));
+    }
+}
+
+#[test]
+fn an_unplugged_board_reports_that_its_seeds_are_silent() {
+    let mut world = World::new(5);
+    let board = world.board(1, Config::lan());
+    world.run_for(secs(1));
+    world.hub.set_link(1, false);
+    for seed in 2..=5 {
+        board.swim.add_seed(endpoint(seed)).unwrap();
+    }
+    world.run_for(secs(10));
+    for seed in (2..=5).map(endpoint) {
+        assert!(board.has_event(Event::Warning(Warning::SeedUnresponsive { seed })));
+    }
+}
+
 /// Long enough for each member to declare all unreachable ones dead.
 #[test]
 #[ignore = "slow"]

@@ -9,7 +9,7 @@ use embassy_futures::poll_once;
 use swim_embassy::swim_protocol::AnnouncementOutcome::Acknowledged;
 use swim_embassy::swim_protocol::error::SleepError;
 use swim_embassy::swim_protocol::{Capabilities, Config, Identity, Status};
-use swim_embassy::{LayerHandle, Resources};
+use swim_embassy::{LayerHandle, LeaveError, Resources};
 
 use crate::reports::Reports;
 use crate::world::{Handle, MEMBERS, METADATA, World, endpoint, id, now, secs};
@@ -73,6 +73,21 @@ fn a_leave_waits_for_the_layer() {
     world.run_for(AT_ONCE);
     assert_eq!(receiver.call(|it, _| it.received.pop_front()), Some((id(1), 7)));
     assert_eq!(other.member(id(1)).unwrap().status, Status::Left);
+}
+
+#[test]
+fn a_leave_fails_if_the_id_is_lost_while_the_layer_flushes() {
+    let (mut world, _) = two_boards();
+    let (_, attachment) = world.attached_stack(3, Resources::<MEMBERS, METADATA>::new());
+    let identity = Identity::new(id(2), endpoint(3));
+    let (swim, runner) = attachment.create(identity, Config::lan(), 3).unwrap();
+    let reports = LayerHandle::new(swim, Box::leak(Box::<RefCell<Reports>>::default()));
+    world.spawn(3, async move { runner.run_with(reports).await });
+    reports.call(|reports, _| reports.send(id(1), 7, swim_embassy::now() + secs(3)));
+    swim.add_seed(endpoint(1)).unwrap();
+    let left = result_of(&mut world, 3, swim.leave());
+    world.run_for(secs(5));
+    assert_eq!(left.get(), Some(Err(LeaveError::IdLost)));
 }
 
 #[test]

@@ -2,16 +2,17 @@
 
 use std::cell::RefCell;
 
+use embassy_time::Timer;
 use swim_embassy::swim_protocol::{Config, Label};
 
-use crate::world::{World, endpoint, secs};
+use crate::world::{PORT, World, endpoint, ip, secs, udp_socket};
 
 thread_local! {
     static LINES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
 #[test]
-fn rejected_packets_are_logged_at_most_once_a_second() {
+fn rejected_and_dropped_packets_are_logged_at_most_once_a_second() {
     log::set_logger(&ThreadLog).unwrap();
     log::set_max_level(log::LevelFilter::Debug);
     let mut world = World::new(1);
@@ -24,6 +25,21 @@ fn rejected_packets_are_logged_at_most_once_a_second() {
     lines.retain(|line| line.contains("10.0.0.2") && line.contains("different label"));
     assert!((1..=3).contains(&lines.len()), "{lines:?}");
     assert!(seed.swim.stats().rejected_label > 3);
+
+    let mut socket = udp_socket(world.stack(9));
+    socket.bind(1_234).unwrap();
+    world.spawn(9, async move {
+        loop {
+            socket.send_to(&[0; 1_472], (ip(1), PORT)).await.unwrap();
+            Timer::after_millis(20).await;
+        }
+    });
+    world.kill(&joiner);
+    world.run_for(secs(3));
+    let mut lines = LINES.take();
+    lines.retain(|line| line.contains("dropped"));
+    assert!((1..=4).contains(&lines.len()), "{lines:?}");
+    assert!(seed.swim.socket_stats().datagrams_truncated > 100);
 }
 
 struct ThreadLog;

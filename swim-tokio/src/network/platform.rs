@@ -92,8 +92,8 @@ mod system {
     /// Returns `true` if an ICMP error means that the port of `to` is closed.
     ///
     /// A ping to a [closed port](Address::closed_port) tests whether the host is up. For such a
-    /// ping, any "destination unreachable" error counts, even one from a firewall. The error must
-    /// come from the host itself, however, because routers also send it for hosts that are down.
+    /// ping, any "destination unreachable" error counts, even one from a firewall. Every error must
+    /// come from the host itself, because a router or this host's firewall knows nothing about it.
     fn is_port_unreachable(
         error: &sock_extended_err,
         sender: Option<IpAddr>,
@@ -104,11 +104,9 @@ mod system {
             libc::SO_EE_ORIGIN_ICMP6 => (DESTINATION_UNREACHABLE_V6, PORT_UNREACHABLE_V6),
             _ => return false,
         };
-        let is_match = match to.filter(|to| to.closed_port() == Some(*to)) {
-            Some(closed_port) => sender == Some(closed_port.ip()),
-            None => error.ee_code == port_unreachable,
-        };
-        error.ee_type == unreachable && is_match
+        let Some(to) = to.filter(|to| sender == Some(to.ip())) else { return false };
+        error.ee_type == unreachable
+            && (error.ee_code == port_unreachable || to.closed_port() == Some(to))
     }
 
     /// Makes the kernel report the destination address of each datagram. Call this before binding

@@ -14,7 +14,6 @@ use tokio::sync::watch;
 
 use super::extension::Extension;
 use super::publish::Shared;
-use super::restore::RestoredPeers;
 use crate::clock::Clock;
 use crate::member::MemberInfo;
 use crate::monitor::Monitors;
@@ -30,7 +29,6 @@ use crate::table::{Context, Node};
 pub struct ExtensionContext<'r> {
     pub(crate) node: &'r mut Node,
     pub(crate) seeds: &'r SeedList,
-    pub(crate) restored: &'r RestoredPeers,
     pub(crate) shared: &'r Shared,
 }
 
@@ -66,16 +64,9 @@ impl ExtensionContext<'_> {
         self.seeds.iter()
     }
 
-    /// Returns `true` if the application has [removed](crate::Swim::remove_seed) a seed, and added
-    /// no new one since. A cluster may exist behind it, so the node still counts it among its
-    /// seeds.
-    pub fn has_removed_seeds(&self) -> bool {
-        self.seeds.has_removed()
-    }
-
     /// Like [`Swim::snapshot`](crate::Swim::snapshot).
     pub fn snapshot(&self) -> Snapshot {
-        self.restored.snapshot(self.node)
+        Snapshot::of(self.node)
     }
 
     /// Returns the random seed of a deterministic member in a test, or `None` for any other member.

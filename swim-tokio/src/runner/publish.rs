@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use swim_protocol::driver::Decision;
+use swim_protocol::driver::{Decision, WaitingFor};
 use swim_protocol::{AnnouncementOutcome, Event, Lifecycle, NodeId, Status, Warning};
 
 use super::Runner;
@@ -78,7 +78,6 @@ impl Runner {
             copy_rtt_to_shared_table(id, &self.node, &self.shared.table);
         }
         // This comes last, so that a task that it wakes finds all members in the table.
-        self.update_expects_seeds();
         self.publish_local_state(self.node.is_synchronized());
     }
 
@@ -105,16 +104,16 @@ impl Runner {
     }
 
     fn handle_event(&mut self, event: Event<SocketAddr>) {
-        // `Update::SeedUnresponsive` replaces this warning. It has the seed's host name, and is
-        // not sent if a better reason is known, such as a failed send or a wrong key.
-        if matches!(event, Event::Warning(Warning::SeedUnresponsive { .. })) {
-            return;
-        }
         let member = event.member().and_then(|id| self.copy_member(id));
-        if let (Event::MemberJoined(_), Some(joined)) = (event, &member) {
-            self.restored.handle_member_joined(joined);
+        match event {
+            // `Update::SeedUnresponsive` replaces this warning. It has the seed's host name, and is
+            // not sent if a better reason is known, such as a failed send or a wrong key.
+            Event::Warning(Warning::SeedUnresponsive { .. }) => {}
+            Event::Warning(Warning::NotSynchronized(WaitingFor::SavedPeer)) => {
+                self.publish_update(Update::SavedPeersUnresponsive);
+            }
+            _ => self.publish_update(Update::Event { event, member }),
         }
-        self.publish_update(Update::Event { event, member });
         match event {
             // A seed has reached this member, so the advertised address is reachable.
             Event::JoinAccepted { .. } => self.seeds.local_error = None,

@@ -46,17 +46,19 @@ pub async fn handle_remove(
     State(Agent { swim, keys, .. }): State<Agent>,
     JsonBody(Args { name }): JsonBody<Args>,
 ) -> Result<Json<Args>, ApiError> {
-    let known = find_member(&swim, &name);
     let id = DisplayName::parse_id(&name);
-    if known.is_ok() {
-        swim.remove(id).await.map_err(|error| match error {
-            CallError::Rejected(RemoveError::Alive) => ApiError::conflict(format!(
+    // A member that is no longer listed can still be getting reconnect pings.
+    let known = match swim.remove(id).await {
+        Ok(()) => Ok(()),
+        Err(CallError::Rejected(RemoveError::NoSuchMember)) => find_member(&swim, &name).map(drop),
+        Err(CallError::Rejected(RemoveError::Alive)) => {
+            return Err(ApiError::conflict(format!(
                 "{name:?} is alive; stop it, or run `swim leave` on its machine"
-            )),
-            // The member has been forgotten in the meantime, or the agent is shutting down.
-            error => ApiError::conflict(error),
-        })?;
-    }
+            )));
+        }
+        // The agent is shutting down.
+        Err(error) => return Err(ApiError::conflict(error)),
+    };
     if keys.has_file() {
         keys.mark_member_removed(id);
         // The announcement fails if the agent is shutting down or has too much to send. In that
@@ -68,7 +70,7 @@ pub async fn handle_remove(
             return Ok(Json(Args { name }));
         }
     }
-    known.map(|_| Json(Args { name }))
+    known.map(|()| Json(Args { name }))
 }
 
 /// Tells all members that key changes no longer have to wait for the member `id`.

@@ -298,7 +298,10 @@ impl UnconsumedJsonFields {
             let is_default =
                 matches!(&*normalized, "namespace" | "partition") && value == "default";
             if !is_go_zero_value(&value) && !is_default {
-                return Err(format!("swim does not support the field {name:?}; omit it"));
+                // Omitting the field would leave the service without a check.
+                let is_check = matches!(&*normalized, "grpc" | "h2ping");
+                let advice = if is_check { "use a TCP check instead" } else { "omit it" };
+                return Err(format!("swim does not support the field {name:?}; {advice}"));
             }
         }
         Ok(())
@@ -394,7 +397,7 @@ mod tests {
             ("Weights", json!({ "Passing": 5 }), "no Weights"),
             ("Namespace", json!("other"), "the field \"Namespace\""),
             ("Check", json!({ "Args": ["id"], "Interval": "1s" }), "only commands from the"),
-            ("Check", json!({ "GRPC": "a:1", "Interval": "1s" }), "the field \"GRPC\""),
+            ("Check", json!({ "GRPC": "a:1", "Interval": "1s" }), "\"GRPC\"; use a TCP check"),
             ("Check", json!({ "HTTP": "https://a", "Interval": "1s" }), "over https"),
             ("Check", json!({ "HTTP": "/\r\nPUT /", "Interval": "1s" }), "a line break"),
             ("Check", json!({ "HTTP": "/", "Interval": 1, "Method": "GET /" }), "invalid method"),

@@ -191,7 +191,9 @@ function drawDetail() {
   if (view.kind !== 'service') {
     columns.unshift(['service', it => link('service', it.service)])
   }
-  drawTable('instances', columns, [...failing, ...healthy])
+  const lost = members.find(it => view.kind === 'member' && it.name === view.name)?.lost_services
+  const emptyText = lost?.length ? `Lost services: ${lost.join(', ')}` : 'No services'
+  drawTable('instances', columns, [...failing, ...healthy], emptyText)
 }
 
 function labelsOf(instance) {

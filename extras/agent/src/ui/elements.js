@@ -75,9 +75,9 @@ export function link(kind, name, text = name) {
  * Draws a table of `entries`. Each column is an array: its title, a function that returns the
  * content of a cell, and optionally a function that returns its CSS classes.
  */
-export function drawTable(id, columns, entries) {
+export function drawTable(id, columns, entries, emptyText = 'none') {
   if (entries.length === 0) {
-    updateChildren(id, createElement('tr', {}, createElement('td', { class: 'muted' }, 'none')))
+    updateChildren(id, createElement('tr', {}, createElement('td', { class: 'muted' }, emptyText)))
     return
   }
   const head = columns.map(([title, , style]) => {

@@ -26,7 +26,7 @@ macro_rules! cases {
     ($($case:ident,)*) => { [$((stringify!($case), $case as Case)),*] };
 }
 
-const CASES: [(&str, Case); 15] = cases![
+const CASES: [(&str, Case); 17] = cases![
     machines_without_a_default_route_advertise_a_reachable_address,
     machines_with_ipv6_only_advertise_a_reachable_address,
     members_reach_each_other_at_link_local_addresses,
@@ -38,6 +38,8 @@ const CASES: [(&str, Case); 15] = cases![
     containers_with_the_same_inner_address_are_reachable_through_their_hosts,
     a_container_that_only_its_seed_can_reach_stays_out_and_reports_the_reason,
     an_isolated_agent_reports_that_it_cannot_detect_failures,
+    an_agent_behind_a_rejecting_firewall_is_isolated_and_reports_no_exit,
+    machines_that_may_bind_any_address_know_which_ones_they_have,
     an_agent_with_ipv6_only_joins_members_that_advertise_ipv4,
     an_agent_with_ipv4_only_joins_members_that_advertise_ipv6,
     agents_without_a_common_ip_version_stay_alive_through_relays_with_both,
@@ -389,6 +391,39 @@ fn an_isolated_agent_reports_that_it_cannot_detect_failures(network: &Network, _
     network.disconnect(&c);
     assert!(third.wait_for(TIMEOUT, |event| event["event"] == "all_probes_failing").is_some());
     assert_eq!(third.events().len(), 1, "it suspects no member");
+}
+
+fn an_agent_behind_a_rejecting_firewall_is_isolated_and_reports_no_exit(
+    network: &Network,
+    _: Duration,
+) {
+    let [a, b, c] = [1, 2, 3].map(|host| network.machine(&format!("10.0.0.{host}/24")));
+    let first = a.agent("a", &[]);
+    let second = b.agent("b", &["--join", "10.0.0.1"]);
+    let third = c.agent("c", &["--join", "10.0.0.1"]);
+    wait_until_joined(&[&first, &second, &third]);
+    let chains = ["input", "output"].map(|hook| {
+        let chain = format!("type filter hook {hook} priority 0; udp dport 7946 reject;");
+        format!("add chain ip f {hook} {{ {chain} }}")
+    });
+    c.run(&format!("nft 'add table ip f; {}'", chains.join("; ")));
+    let is_outcome = |event: &Value| event["event"] == "isolated" || event["cause"] == "exit";
+    assert_eq!(third.wait_for(TIMEOUT, is_outcome).expect("an outcome")["event"], "isolated");
+}
+
+/// Hosts for keepalived or HAProxy often have this setting.
+fn machines_that_may_bind_any_address_know_which_ones_they_have(network: &Network, _: Duration) {
+    let [a, b] = [1, 2].map(|host| network.machine(&format!("fd00::{host}/64")));
+    for machine in [&a, &b] {
+        machine.run("echo 1 >/proc/sys/net/ipv6/ip_nonlocal_bind");
+    }
+    let args = ["--bind", "[::]", "--join", "[fd00::1]", "--join", "[fd00::2]"];
+    let first = a.agent("a", &args);
+    let second = b.agent("b", &args);
+    wait_until_joined(&[&first, &second]);
+    b.run("ip address del fd00::2/64 dev eth0 && ip address add fd00::22/64 dev eth0 nodad");
+    let moved = |event: &Value| event["name"] == "b" && event["address"] == "[fd00::22]:7946";
+    assert!(first.wait_for(TIMEOUT, moved).is_some(), "the new address is not advertised");
 }
 
 fn a_replacement_keeps_its_name_when_the_isolated_agent_returns(network: &Network, _: Duration) {

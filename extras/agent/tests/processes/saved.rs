@@ -91,6 +91,21 @@ fn saved_entries_survive_a_crash_a_damaged_file_and_a_state_that_is_too_long() {
 
 /// A user that can write the data directory cannot run commands as the user of the agent.
 #[test]
+fn a_saved_peer_can_be_removed_although_it_is_not_listed() {
+    let mut machine = Machine::new("remove-saved");
+    let data = machine.runtime.join("data");
+    let options = ["--data-dir", data.to_str().unwrap()];
+    let seed = machine.start("gone", &[]);
+    machine.start("a", &[&options[..], &["--join", &seed]].concat());
+    machine.wait_for_members("a", 2);
+    machine.kill(0);
+    machine.wait_until("a", "dead", 1);
+    machine.restart_last("a", &options);
+    machine.output(&["remove", "gone", "--agent", "a"]);
+    assert!(machine.failure(&["remove", "typo", "--agent", "a"], 1).contains("no member"));
+}
+
+#[test]
 fn a_saved_service_runs_no_command() {
     let mut machine = Machine::new("saved-script");
     let directory = machine.runtime.join("data");

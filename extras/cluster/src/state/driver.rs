@@ -127,12 +127,7 @@ impl StateDriver {
         if member.node().is_alone() && (!self.is_synchronization_awaited || awaits_saved_peers) {
             return None;
         }
-        // The seeds that the node expects just after startup must not delay a seedless bootstrap.
-        Some(if member.seeds().next().is_none() && !member.has_removed_seeds() {
-            SeedCount::default()
-        } else {
-            member.node().seeds().count()
-        })
+        Some(member.node().seeds().count())
     }
 
     /// Calls `change` with the locked replica, and tells the watches what has changed. Returns

@@ -276,7 +276,7 @@ impl Layer<SocketAddr, Growable> for ViewsDriver {
 fn has_missing_seeds(member: &ExtensionContext<'_>) -> bool {
     let live = || member.node().members().filter(|it| it.status.is_live() && !it.withheld);
     // Only the node remembers the addresses of removed seeds.
-    (member.has_removed_seeds() && member.node().seeds().count().missing > 0)
+    (member.node().seeds().has_removed() && member.node().seeds().count().missing > 0)
         || member.seeds().any(|seed| {
             let is_live = live().any(|peer| {
                 seed.admitted_by == Some(peer.id)

@@ -3,7 +3,7 @@
 use core::fmt;
 use core::time::Duration;
 
-use swim_protocol::driver::{AddressPredicate, Decision, JoinStatus, SavedPeers};
+use swim_protocol::driver::{AddressPredicate, Decision, JoinStatus, SnapshotRecord};
 use swim_protocol::encryption::{ENCRYPTION_OVERHEAD, EncryptionMode, MAX_KEYS};
 use swim_protocol::error::PacketError;
 use swim_protocol::internals::PacketCrypto;
@@ -12,8 +12,8 @@ use swim_protocol::limits::MAX_SEED_NAMES;
 use swim_protocol::storage::Storage;
 use swim_protocol::wire::{Message, Packet};
 use swim_protocol::{
-    Capabilities, Event, Identity, Incarnation, Instant, Lifecycle, MemberState, Node, NodeId,
-    Status, Transmit,
+    Capabilities, Config, Event, Identity, Incarnation, Instant, Lifecycle, MemberState, Node,
+    NodeId, Status, Transmit,
 };
 
 use super::failure::{Log, Summary};
@@ -44,6 +44,8 @@ const MAX_TIMEOUT_CALLS: usize = 64;
 /// The number of packets in a flood, which exceeds the outbox capacity and the burst size of every
 /// rate limit.
 const FLOOD_LEN: usize = 52;
+/// How often the timers fire while the link is down.
+const LINK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// An address that appears only as the spoofed source of packets, and never replies.
 const VICTIM: Addr = Addr(1_000);
 
@@ -118,7 +120,7 @@ struct Driver<'l, S: Storage> {
     honest_peer: HonestPeer,
     /// Decrypts packets from the node, and encrypts packets sent to it.
     insider: PacketCrypto,
-    saved_peers: SavedPeers<Addr>,
+    reads_icmp: bool,
     recent: RecentPackets,
     last_packet: Vec<u8>,
     /// The round of the last ping that a layer has requested.
@@ -141,7 +143,9 @@ impl<'l, S: Storage> Driver<'l, S> {
     fn new(case: &Case, storage: S, log: Option<&'l Log>) -> Self {
         let (config, now) = case.setup.config();
         let limits = case.setup.table.limits();
-        let identity = Identity::new(LOCAL.id(), LOCAL).with_capabilities(Capabilities::ICMP);
+        let reads_icmp = !case.setup.lacks_icmp;
+        let icmp = if reads_icmp { Capabilities::ICMP } else { Capabilities::NONE };
+        let identity = Identity::new(LOCAL.id(), LOCAL).with_capabilities(icmp);
         let node = Node::new(identity, config, storage, case.setup.secret.into(), now);
         let mut node = node.expect("every setup is valid");
         node.set_address_filter(AddressPredicate::from_fn(is_address_allowed));
@@ -151,7 +155,8 @@ impl<'l, S: Storage> Driver<'l, S> {
         if let Some(encryption_mode) = encryption_mode {
             enable_encryption(&mut node, encryption_mode, now);
         }
-        let model = Model::new(config, limits, &NodeView::of(&node), now);
+        let modeled = config.with_host_pings(config.host_pings && reads_icmp);
+        let model = Model::new(modeled, limits, &NodeView::of(&node), now);
 
         Self {
             deadline: node.poll_timeout(),
@@ -168,7 +173,7 @@ impl<'l, S: Storage> Driver<'l, S> {
             peers: Peers::new(&case.setup),
             honest_peer: HonestPeer::new(config, encryption_mode, now),
             insider: insider_crypto(now),
-            saved_peers: SavedPeers::none(),
+            reads_icmp,
             recent: RecentPackets::default(),
             last_packet: Vec::new(),
             ping_round: now,
@@ -236,6 +241,7 @@ impl<'l, S: Storage> Driver<'l, S> {
                 }
                 self.receive(from, bytes);
             }
+            Operation::PortUnreachable { .. } if !self.reads_icmp => {}
             Operation::PortUnreachable { address } => {
                 let _ = self.node.handle_port_unreachable(address, None, self.now);
                 self.finish_step(Input::PortUnreachable(address));
@@ -360,6 +366,9 @@ impl<'l, S: Storage> Driver<'l, S> {
     }
 
     fn receive_port_unreachable(&mut self, quoted: &SentPacket) {
+        if !self.reads_icmp {
+            return;
+        }
         let address = quoted.transmit.to;
         self.log(format_args!("from {address:?}: port unreachable"));
         let is_accepted =
@@ -467,8 +476,8 @@ impl<'l, S: Storage> Driver<'l, S> {
                 return Input::Rejoin;
             }
             Command::Remove { member } => {
-                _ = node.remove(member.id(), now);
-                return Input::Remove(member.id());
+                let id = member.id();
+                return Input::Remove { id, is_accepted: node.remove(id, now).is_ok() };
             }
             Command::ProbeNow { member } => {
                 let _ = node.probe_now(member.id(), now);
@@ -547,14 +556,12 @@ impl<'l, S: Storage> Driver<'l, S> {
                 _ = node.seeds_mut().add_lost_peer(member.id(), address, now);
                 None
             }
-            SeedCommand::LoadSavedPeers { count } => {
-                let peers = (1..count.into()).map(|number| (Addr(number).id(), Addr(number)));
-                self.saved_peers = SavedPeers::new(peers, count.into(), now);
-                node.seeds_mut().add_saved_peers(&mut self.saved_peers, now);
+            SeedCommand::Restore { count, departed } => {
+                node.seeds_mut().restore((1..count).map(|it| saved_peer(it, it <= departed)), now);
                 None
             }
-            SeedCommand::AddSavedPeers => {
-                node.seeds_mut().add_saved_peers(&mut self.saved_peers, now);
+            SeedCommand::StartAloneAfter { seconds } => {
+                node.seeds_mut().start_alone_after(Duration::from_secs(seconds.into()));
                 None
             }
         };
@@ -626,10 +633,37 @@ impl<'l, S: Storage> Driver<'l, S> {
                 self.invariants.reset();
                 self.node.forget(member.id());
             }
+            Misuse::Unplug { seconds } => self.unplug(Duration::from_secs(seconds.into())),
         }
         self.finish_step(Input::Other);
         self.buffer.resize(BUFFER_LEN, 0);
         self.is_polling = true;
+    }
+
+    /// Fires the timers like a driver whose link is down. They must keep running, so each peer that
+    /// is awake at first is no longer listed after [`max_time_unplugged`].
+    fn unplug(&mut self, duration: Duration) {
+        let config = self.node.config();
+        let peers = self.node.members().skip(1).filter(|it| it.status.is_live() && !it.asleep);
+        let peers: Vec<_> = peers.map(|it| it.id).collect();
+        let was_probing = self.node.lifecycle() == Lifecycle::Alive
+            && !self.node.local().asleep
+            && self.deadline.is_some_and(|at| at <= self.now + config.probe_interval);
+        let end = self.now + duration;
+        while self.now < end {
+            self.now += (config.probe_interval / 10).min(LINK_POLL_INTERVAL);
+            self.node.handle_timeout(self.now);
+            self.poll_events();
+            self.invariants.check_changes(&mut self.node);
+        }
+        self.work += duration.as_secs() as usize;
+        self.requests.mark_unpolled_packets();
+        if was_probing && duration >= max_time_unplugged(&config) {
+            for member in peers.into_iter().filter_map(|id| self.node.member(id)) {
+                let is_gone = !member.status.is_live() || member.withheld;
+                assert!(is_gone, "Outbox: {} outlasts the timeouts", member.id.number());
+            }
+        }
     }
 
     /// Polls the node's output after an input, and checks it.
@@ -743,6 +777,20 @@ impl<'l, S: Storage> Driver<'l, S> {
         if let Some(log) = self.log {
             log.record_traffic(self.now - self.started_at, line);
         }
+    }
+}
+
+/// Returns a generous bound for a sweep of the largest table, or for the longest suspicion.
+fn max_time_unplugged(config: &Config) -> Duration {
+    16 * config.pause_tolerance + 120 * config.probe_interval.max(Duration::from_secs(1))
+}
+
+fn saved_peer(number: u8, has_departed: bool) -> SnapshotRecord<Addr> {
+    let address = Addr(number.into());
+    if has_departed {
+        SnapshotRecord::Departed { id: address.id(), address }
+    } else {
+        SnapshotRecord::Member { id: address.id(), address, generation: Some(0) }
     }
 }
 

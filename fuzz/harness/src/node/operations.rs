@@ -277,10 +277,14 @@ pub(super) enum SeedCommand {
         member: Addr,
         address: Addr,
     },
-    LoadSavedPeers {
+    /// Restores peers from a snapshot, of which the first `departed` had left.
+    Restore {
         count: u8,
+        departed: u8,
     },
-    AddSavedPeers,
+    StartAloneAfter {
+        seconds: u8,
+    },
 }
 
 #[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
@@ -292,7 +296,7 @@ pub(super) enum KeyCommand {
     SetSalt { salt: u8 },
 }
 
-/// What a correct driver never does, and floods.
+/// What a correct driver never does, floods, and a link that is down.
 #[derive(Clone, Debug, Arbitrary, Serialize, Deserialize)]
 pub(super) enum Misuse {
     /// More copies of a packet arrive than any queue or rate limit admits.
@@ -315,6 +319,10 @@ pub(super) enum Misuse {
     FireTimersWithoutPolling,
     Forget {
         member: Addr,
+    },
+    /// No packet arrives and none is polled, while the timers keep firing.
+    Unplug {
+        seconds: u8,
     },
 }
 

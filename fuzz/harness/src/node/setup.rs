@@ -22,6 +22,9 @@ const CLOSED_PORT: u16 = 1 << 10;
 /// How the node under test starts.
 #[derive(Clone, Debug, Arbitrary, Serialize, Deserialize)]
 pub struct Setup {
+    /// Whether the driver cannot read ICMP errors, as on a board.
+    #[serde(default)]
+    pub(super) lacks_icmp: bool,
     pub(super) table: Table,
     pub(super) preset: Preset,
     #[arbitrary(with = list::<_, 3>)]

@@ -93,10 +93,12 @@ impl Duties {
     ) -> Result<(), Violation> {
         let Some(node) = cluster.node(index) else { return Ok(()) };
         let process = &cluster.processes[index];
-        let is_excused = process.is_frozen()
-            || process.clock.is_catching_up(cluster.now)
-            || node.local().asleep
-            || (self.has_lost_row && node.is_alone());
+        let is_excused =
+            !cluster.are_timers_running(index) || (self.has_lost_row && node.is_alone());
+        let mut margin = cluster.limits.interval;
+        if process.has_stopped_polling {
+            margin += node.config().pause_tolerance.max(node.config().probe_interval);
+        }
         for (duty, (last_progress, waited)) in DUTIES.iter().zip(&mut self.timed) {
             let progress = (duty.progress)(node);
             if is_excused || progress != *last_progress || !(duty.is_owed)(node, process) {
@@ -105,11 +107,7 @@ impl Duties {
                 continue;
             }
             // The duty may have arisen just before its first check, so one interval does not count.
-            require(
-                duty.rule,
-                duty.expected,
-                *waited <= (duty.limit)(node) + cluster.limits.interval,
-            )?;
+            require(duty.rule, duty.expected, *waited <= (duty.limit)(node) + margin)?;
             *waited += elapsed;
         }
         // Light checks see only some of the Joins.
@@ -136,7 +134,9 @@ impl Duties {
                 && update.asleep.is_zero()
                 && node.member(update.id).is_none()
         });
-        let must_ping = names_new_member && is_partial_with_free_row(node, process);
+        let must_ping = names_new_member
+            && is_partial_with_free_row(node, process)
+            && !process.has_stopped_polling;
         let expected = "a partial view pings the members that it is told of";
         require(rule::EXCHANGES, expected, !must_ping || self.reacted_at == Some(now))
     }
@@ -172,11 +172,9 @@ fn direct_acks(node: &SimNode) -> u64 {
     node.stats().probes_acked.saturating_sub(node.stats().probes_indirect)
 }
 
-/// A dead member stops being a lost peer when another member takes its address.
 fn has_lost_peer(node: &SimNode) -> bool {
     node.lifecycle() == Lifecycle::Alive
         && node.members().any(|it| it.status == Status::Dead && it.address.is_some())
-        && node.snapshot().count() > node.live_count()
 }
 
 fn with_jitter(interval: Duration) -> Duration {

@@ -54,6 +54,12 @@ impl Schedule {
         if setup.members <= MAX_SMALL_CLUSTER && generator.one_in(8) {
             schedule.operations.extend(generator.crash_under_loss(setup));
         }
+        if setup.members <= MAX_SMALL_CLUSTER && generator.one_in(16) {
+            schedule.operations.extend(generator.crash_without_polling(setup));
+        }
+        if setup.members <= MAX_SMALL_CLUSTER && generator.one_in(16) {
+            schedule.operations.splice(..0, generator.planned_stop(setup));
+        }
         schedule
     }
 
@@ -266,7 +272,8 @@ impl Generator {
         let fault = match self.rng.below(12) {
             0..3 => Partition { side: (0..members).filter(|_| self.one_in(2)).map(Name).collect() },
             3..6 => Partition { side: vec![member, other] },
-            6..8 => Mute { member },
+            6 => Mute { member },
+            7 => StopPolling { member },
             8 => Sleep { member, seconds: self.within(1..=30).into() },
             9 => CrashAllBut { survivors: [member, other] },
             10 => ChangeAddress { member },
@@ -303,10 +310,46 @@ impl Generator {
         Schedule { setup, operations, ..Schedule::default() }.stretched().operations
     }
 
+    /// Returns the crash of all peers of a member whose link is down, and outlasts the time limits.
+    fn crash_without_polling(&mut self, setup: Setup) -> Vec<Operation> {
+        let member = Name(self.rng.below(setup.members.into()));
+        let operations = vec![
+            StopPolling { member },
+            CrashAllBut { survivors: [member; 2] },
+            Wait { millis: 60_000 },
+        ];
+        Schedule { setup, operations, ..Schedule::default() }.stretched().operations
+    }
+
+    /// Lets all members leave in turn, and restarts them from their snapshots in any order. Some
+    /// keep running after their leave, as a service does while it drains its connections.
+    fn planned_stop(&mut self, setup: Setup) -> Vec<Operation> {
+        let mut members: Vec<_> = (0..setup.members.into()).map(Name).collect();
+        let exit_percent = self.pick(&[0, 50, 100]);
+        let mut operations = Vec::new();
+        for &member in &members {
+            let millis = self.pick(&[1, 300, 2_000]);
+            operations.extend([Leave { member }, Wait { millis }, SaveSnapshot { member }]);
+            if self.rng.below(100) < exit_percent {
+                operations.push(Kill { member });
+            }
+        }
+        while !members.is_empty() {
+            let member = members.swap_remove(self.rng.below(members.len()));
+            let millis = self.pick(&[1, 1_000, 35_000]);
+            operations.extend([RestartFromSnapshot { member }, Wait { millis }]);
+        }
+        Schedule { setup, operations, ..Schedule::default() }.stretched().operations
+    }
+
     /// Cuts one member off for longer than it may take to notice, as few random faults do.
     fn isolation(&mut self) -> [Operation; 2] {
         let member = self.any();
-        let fault = if self.one_in(3) { Mute { member } } else { Partition { side: vec![member] } };
+        let fault = match self.rng.below(4) {
+            0 => Mute { member },
+            1 => StopPolling { member },
+            _ => Partition { side: vec![member] },
+        };
         [fault, Wait { millis: 27_000 + self.rng.below(20_000) as u32 }]
     }
 

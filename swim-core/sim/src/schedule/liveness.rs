@@ -288,9 +288,7 @@ impl GuaranteeChecker<'_> {
         let crashed_at = self.cluster.now();
         self.cluster.crash_host(member);
         self.run_until_failure_reported("time-bounded detection: a crashed member is suspected")?;
-        let limit = self.config.pause_tolerance
-            + self.duration_of_probe_intervals(1)
-            + self.max_gossip_time();
+        let limit = self.max_time_to_report_crash();
         self.expect_status(member, Status::Dead, limit, "time-bounded detection: declared dead")?;
         let earliest = crashed_at.saturating_add(self.config.pause_tolerance);
         let is_early = self.death_events().any(|death| death.at < earliest);
@@ -303,7 +301,9 @@ impl GuaranteeChecker<'_> {
         let [member] = self.pick_random_members();
         self.cluster.kill_process(member);
         self.run_until_failure_reported("a killed process is reported")?;
-        let limit = self.max_gossip_time();
+        let all_read_icmp = self.members.iter().all(|&it| self.cluster.reads_icmp(it));
+        let limit =
+            if all_read_icmp { self.max_gossip_time() } else { self.max_time_to_report_crash() };
         self.expect_status(member, Status::Dead, limit, "a killed process is declared dead")?;
         self.check_rejoin(member)
     }
@@ -430,6 +430,11 @@ impl GuaranteeChecker<'_> {
     /// (Lifeguard, section IV-B).
     fn max_suspicion_time(&self) -> Duration {
         4 * self.config.pause_tolerance
+    }
+
+    /// Returns the maximum time from the first suspicion until all members report the death.
+    fn max_time_to_report_crash(&self) -> Duration {
+        self.config.pause_tolerance + self.duration_of_probe_intervals(1) + self.max_gossip_time()
     }
 
     /// Returns the maximum time that gossip takes to reach all members of a small cluster.

@@ -8,6 +8,7 @@ mod liveness;
 mod observers;
 mod operation;
 mod partial_views;
+mod readiness;
 mod replacement;
 mod reported;
 mod setup;

@@ -11,6 +11,7 @@ use swim_protocol::{Event, Instant, Lifecycle, Member, NodeId, Warning};
 use super::duties::Duties;
 use super::event_sequence::EventImpliedState;
 use super::partial_views::check_eviction;
+use super::readiness::Waits;
 use super::reported::Reported;
 use crate::cluster::Cluster;
 use crate::exemption::Exemption;
@@ -42,6 +43,7 @@ pub(crate) struct Observers {
 struct Observed {
     reported: Reported,
     duties: Duties,
+    waits: Waits,
     /// Whether the node has withheld a death since its last check. Such a row is evicted first.
     may_withhold: bool,
     /// The bytes that the node had sent at the last check.
@@ -75,6 +77,7 @@ impl Observers {
             }
             _ => {}
         }
+        observed.waits.record_event(event);
         observed.duties.reset_lapsed(node, process);
         observed.reported.add(node, event)
     }
@@ -143,6 +146,7 @@ impl Observers {
         let observed = entry_or_default(&mut self.nodes, node);
         observed.reported = Reported::default();
         observed.duties = Duties::default();
+        observed.waits = Waits::default();
     }
 
     pub fn record_rejoin(&mut self, node: usize) {
@@ -171,6 +175,8 @@ impl Cluster {
                 self.record_first_violation(index, outcome);
             }
             let outcome = observed.duties.check(self, index, elapsed);
+            self.record_first_violation(index, outcome);
+            let outcome = observed.waits.check(self, index, elapsed);
             self.record_first_violation(index, outcome);
             let outcome = self.check_table_of(index, observed);
             self.record_first_violation(index, outcome);
@@ -203,7 +209,7 @@ impl Cluster {
             observed.may_withhold = node.members().any(|member| member.withheld);
         }
         observed.reported.check(node)?;
-        check_memory(node, self.processes[index].max_rows)?;
+        check_memory(node, &self.processes[index])?;
         check_exclusion_cap(node, self.id(0))
     }
 }
@@ -229,12 +235,13 @@ fn check_events_add_up(
     Ok(())
 }
 
-fn check_memory(node: &SimNode, max_rows: usize) -> Result<(), Violation> {
+fn check_memory(node: &SimNode, process: &Process) -> Result<(), Violation> {
     let rule = rule::COST_IS_BOUNDED;
-    require(rule, "the table is within its capacity", node.members().count() <= max_rows)?;
-    let remembered = node.snapshot().count();
-    require(rule, "few lost peers are remembered", remembered <= max_rows + MAX_LOST_PEERS)?;
-    require(rule, "the outbox drops no packet", node.stats().outbox_full == 0)
+    require(rule, "the table is within its capacity", node.members().count() <= process.max_rows)?;
+    let max_remembered = process.max_rows + MAX_LOST_PEERS + process.restored.len();
+    require(rule, "few lost peers are remembered", node.snapshot().count() <= max_remembered)?;
+    let drops_none = node.stats().outbox_full == 0 || process.has_stopped_polling;
+    require(rule, "the outbox drops no packet", drops_none)
 }
 
 /// Checks the full healthy list, and the one without the member `filtered`.

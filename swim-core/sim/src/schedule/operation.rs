@@ -94,12 +94,15 @@ pub enum Operation {
     Block { from: Name, to: Name },
     /// All packets from a member are lost, but it still receives.
     Mute { member: Name },
+    /// Like `Mute`, but the member's driver knows that its link is down, and leaves the packets in
+    /// the node, as on a board.
+    StopPolling { member: Name },
     /// The members on `side` are partitioned from all others. This replaces an earlier partition.
     Partition {
         #[arbitrary(with = side)]
         side: Vec<Name>,
     },
-    /// Ends every `Block`, `Mute` and `Partition`.
+    /// Ends every `Block`, `Mute`, `StopPolling` and `Partition`.
     Heal,
     /// All links lose and duplicate packets at these rates.
     SetLoss {
@@ -231,6 +234,7 @@ impl Cluster {
             Forget { member, forgotten } => _ = self.forget_member(member.0, forgotten.0),
             Block { from, to } => self.network.block_link(from.0, to.0),
             Mute { member } => (0..self.len()).for_each(|to| self.network.block_link(member.0, to)),
+            StopPolling { member } => self.network.stop_polling(member.0),
             Partition { ref side } => {
                 let side: Vec<_> = side.iter().map(|name| name.0).collect();
                 self.network.partition(&[&side]);
@@ -298,7 +302,8 @@ impl Operation {
             | Sleep { member, .. }
             | Wake { member }
             | SetMetadata { member, .. }
-            | Mute { member } => vec![member],
+            | Mute { member }
+            | StopPolling { member } => vec![member],
             AddDuplicate { original: one, seed: other }
             | Join { member: one, seed: other }
             | CrashAllBut { survivors: [one, other] }
@@ -362,6 +367,7 @@ impl fmt::Display for Operation {
             Forget { member, forgotten } => write!(f, "{member} loses its row of {forgotten}"),
             Block { from, to } => write!(f, "the link from {from} to {to} fails"),
             Mute { member } => write!(f, "{member} can no longer send"),
+            StopPolling { member } => write!(f, "{member}'s driver stops polling for packets"),
             Partition { side } => write!(f, "a partition separates {side:?} from the others"),
             Heal => write!(f, "all links and partitions heal"),
             SetLoss { loss_permille: loss, duplication_permille: duplication } => {

@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::link::Link;
 use crate::name::Name;
 use crate::rtt_matrix::RttMatrix;
-use crate::scenario::{CheckLevel, EpochSource, MixedDatagrams, Scenario};
+use crate::scenario::{CheckLevel, EpochSource, IcmpReaders, MixedDatagrams, Scenario};
 use crate::storage;
 
 /// In larger clusters, packets and rows are only sampled, to save time.
@@ -65,6 +65,8 @@ pub struct Setup {
     /// With [`Preset::Wan`], latencies are fixed.
     #[arbitrary(with = delay)]
     pub max_delay_millis: u16,
+    /// Which members read ICMP errors.
+    pub icmp: IcmpReaders,
     /// The member whose longest RTT is just below `probe_timeout`, or below 2 s on a radio.
     pub distant: Option<Name>,
     /// The member that sends from another address than the one that it advertises.
@@ -123,6 +125,7 @@ impl Default for Setup {
             epochs: EpochSource::Typical,
             max_drift_ppm: 0,
             max_delay_millis: 0,
+            icmp: IcmpReaders::All,
             distant: None,
             multi_homed: None,
         }
@@ -171,6 +174,7 @@ impl Setup {
             mixed_datagrams: self.mixed_datagrams,
             keys: self.is_encrypted.then_some(one_key),
             epochs: self.epochs,
+            icmp: self.icmp,
             link: self
                 .preset
                 .link()
@@ -280,6 +284,7 @@ impl fmt::Display for Setup {
             (self.epochs != default.epochs).then(|| format!("epochs are {:?}", self.epochs)),
             (self.max_drift_ppm > 0).then(|| "clocks drift".to_owned()),
             (self.max_delay_millis > 0).then(|| "packets are reordered".to_owned()),
+            (self.icmp != default.icmp).then(|| format!("ICMP readers are {:?}", self.icmp)),
             self.distant.map(|member| format!("{member} is distant")),
             self.multi_homed.map(|member| format!("{member} is multi-homed")),
         ];

@@ -166,11 +166,12 @@ fn remove_member(schedule: &mut Schedule, member: Name) {
     }
 }
 
-fn simpler_setups(setup: Setup) -> [Setup; 11] {
+fn simpler_setups(setup: Setup) -> [Setup; 12] {
     let plain = Setup::default();
     [
         Setup { is_encrypted: plain.is_encrypted, ..setup },
         Setup { mixed_datagrams: plain.mixed_datagrams, ..setup },
+        Setup { icmp: plain.icmp, ..setup },
         Setup { distant: plain.distant, ..setup },
         Setup { multi_homed: plain.multi_homed, ..setup },
         Setup { max_delay_millis: plain.max_delay_millis, ..setup },
@@ -193,6 +194,7 @@ fn simpler_operations(operation: &Operation) -> Vec<Operation> {
         | RestartOnNewPort { member, seed }
         | RestartAtAddressOf { member, seed, .. } => vec![Restart { member, seed }],
         RotateKeys { steps } => vec![RotateKeys { steps: steps / 2 }],
+        StopPolling { member } => vec![Mute { member }],
         LeaveAndExit { member } => vec![Leave { member }],
         SetLoss { loss_permille, .. } => vec![SetLoss { loss_permille, duplication_permille: 0 }],
         Partition { ref side } => (0..side.len())

@@ -13,6 +13,8 @@ mod digests;
 pub(crate) mod lost_peers;
 pub(super) mod reconcile;
 pub(super) mod reconnect;
+#[cfg(feature = "alloc")]
+pub(super) mod saved_peers;
 mod stale_rows;
 pub(crate) mod sync_schedule;
 mod table_pull;
@@ -256,9 +258,11 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         self.apply_sync_entries(seq, packet);
-        // Rows without ranges are the sample of a peer that cannot reconcile. If some of them are
-        // outdated, that peer is behind, and correcting them makes it pull.
-        if has_no_ranges && self.sync.reply.is_empty() {
+        // Rows without ranges are either all that this node lacked, or the sample of a peer that
+        // cannot reconcile. If some are outdated, that peer is behind, and correcting them makes it
+        // pull.
+        let is_repaired = learned > 0 && self.reported_live_count() == members;
+        if has_no_ranges && !is_repaired && self.sync.reply.is_empty() {
             self.fall_back_to_pull(seq, members);
             return;
         }

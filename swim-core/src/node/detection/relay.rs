@@ -5,8 +5,8 @@
 //! works. A requester with an outdated record of the target also gets the current one.
 //!
 //! [`RelayedProbes`] holds the requests in flight. Requests beyond its capacity, or beyond one
-//! requester's share, are dropped and counted in `relays_rejected`, unless they can displace a
-//! request that looks like a replay.
+//! requester's share, are dropped, unless they can displace a request that looks like a replay.
+//! `relays_rejected` counts both.
 
 use crate::address::Address;
 use crate::member::{NodeId, Status};
@@ -21,7 +21,7 @@ use crate::wire::{
 
 /// Limits the nack delay that a requester can ask for, and so the time for which its request holds
 /// a slot, in probe intervals.
-const MAX_WAIT_FACTOR: u32 = 9;
+pub(in crate::node) const MAX_WAIT_FACTOR: u32 = 9;
 
 /// Keeps one requester from using all the capacity for relayed probes: it gets at most the capacity
 /// divided by this value. All unlisted requesters together count as one, because a request can be
@@ -192,7 +192,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         let timing = self.relay_timing(&relay, request.nack_after_ms);
+        let running = self.detector.relays.in_flight.len();
         if self.detector.relays.add(relay, timing, self.now) {
+            let has_displaced = self.detector.relays.in_flight.len() == running;
+            self.stats.relays_rejected.inc_if(has_displaced);
             self.stats.relays.inc();
             self.send_relayed_ping(&relay);
         } else {

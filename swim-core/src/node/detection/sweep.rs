@@ -133,9 +133,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.finish_sweep(outcome, sweep.started_at);
             return;
         }
-        // A driver whose link is down may not drain the outbox. The pings are then dropped, because
-        // the node learns of its isolation only when the sweep ends.
-        if self.outbox.is_empty_or_can_fit(self.max_sweep_batch_len()) || self.has_lost_contact() {
+        if self.outbox.is_empty_or_can_fit(self.max_sweep_batch_len()) {
             self.send_sweep_batch(&mut sweep);
         }
         self.sweeper.running = Some(sweep);

@@ -1,6 +1,6 @@
-//! The initial sync, which tells the application when this node has the complete member list.
+//! The initial sync, which tells `readiness` when this node has the complete member list.
 //!
-//! A node is *synchronized* once it has synced its table and lists as many members as its seed
+//! The list is complete once the node has synced its table and lists as many members as its seed
 //! reported, or once several syncs have found nothing more.
 //!
 //! The second condition can mislead, because a sync skips a record that is too long for the
@@ -12,9 +12,9 @@
 use crate::address::Address;
 use crate::event::{Event, Warning};
 use crate::member::NodeId;
+use crate::node::Node;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::receive::PacketContext;
-use crate::node::{Lifecycle, Node};
 use crate::storage::Storage;
 use crate::time::{CompactDuration, Instant};
 use crate::wire::{DigestComparison, Message, Receiver, TableCoverage, Welcome};
@@ -24,7 +24,7 @@ const INTERVALS_BEFORE_PERSISTENT: u32 = 2;
 
 /// A shortfall is reported after this many probe intervals. A peer with stale rows needs time to
 /// find out that those members are dead.
-const INTERVALS_BEFORE_REPORT: u32 = 30;
+pub(super) const INTERVALS_BEFORE_REPORT: u32 = 30;
 
 /// The longest wait for the next count from a peer that is itself missing, in probe intervals.
 const MAX_INTERVALS_FOR_UNLISTED_PEER: u32 = 64;
@@ -37,7 +37,7 @@ const LONG_RECORD_REPORT_INTERVAL: CompactDuration = CompactDuration::from_secs(
 pub(in crate::node) enum InitialSync {
     /// Nothing shows yet that there are other members to fetch.
     NotStarted,
-    /// Like `NotStarted`, but the application has ended the wait for seeds and saved peers.
+    /// Like `NotStarted`, but the node has stopped waiting for seeds and saved peers.
     Alone,
     /// `members` is the cluster size, once a seed with a complete table has reported it.
     Pending {
@@ -58,7 +58,7 @@ pub(in crate::node) struct MissingMembers {
 
 /// A peer has reported more live members than this node listed.
 #[derive(Clone, Copy)]
-struct Shortfall {
+pub(super) struct Shortfall {
     peer: NodeId,
     members: u32,
     since: Instant,
@@ -69,42 +69,7 @@ struct Shortfall {
     is_reported: bool,
 }
 
-/// # Initial synchronization
 impl<A: Address, S: Storage> Node<A, S> {
-    /// Returns whether this node has received the complete member list. A seed's response names
-    /// only a few members, so wait for this before you query all members or assign keys to them.
-    ///
-    /// The result is `false` from the first [`add_seed`](Self::add_seed) of another node until the
-    /// table has been synced, which takes a few round trips after
-    /// [`Event::JoinAccepted`](crate::Event::JoinAccepted). If this node or its seed has a
-    /// [partial view](Self::has_partial_view), the seed's response is enough. A node without seeds
-    /// or saved peers has nothing to wait for. If no seed responds,
-    /// [`start_alone`](crate::driver::SeedsMut::start_alone) ends the wait. Removing the seeds does
-    /// not.
-    ///
-    /// Nodes that reach only each other cannot tell a new cluster from an unreachable one. They
-    /// count as synchronized once their tables have agreed for a second or two.
-    ///
-    /// A node that cannot get the records of some members keeps waiting, and reports
-    /// [`Warning::MembersMissing`](crate::Warning::MembersMissing). That check is off once the
-    /// node's address filter has excluded a member, because peers are then expected to list more.
-    ///
-    /// Check the result after each datagram. It becomes `false` again only if this node has left,
-    /// [rejoins](Self::rejoin) or [loses its ID](crate::Lifecycle::IdLost), or if a seed or the
-    /// first peer to make contact knows members that this node does not. It says nothing about
-    /// [isolation](Self::is_isolated).
-    pub fn is_synchronized(&self) -> bool {
-        // Only members get gossip, so the list of any other node is frozen.
-        if matches!(self.lifecycle(), Lifecycle::Left | Lifecycle::IdLost) {
-            return false;
-        }
-        match self.initial_sync {
-            InitialSync::NotStarted => !self.seeds.has_or_expects_seeds(),
-            InitialSync::Pending { .. } => false,
-            InitialSync::Alone | InitialSync::Complete => true,
-        }
-    }
-
     /// Returns what a welcome from this node says about its table. A new node with no seed but
     /// itself counts as a founder even while it waits, or every new cluster would start slowly.
     pub(super) fn table_coverage(&self) -> TableCoverage {
@@ -170,7 +135,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         self.sync.sessions.reset_failures();
         self.sync_soon();
-        if self.has_awake_peer() || (self.is_alone() && !self.lost_peers.is_empty()) {
+        if self.has_awake_peer() || (self.is_alone() && self.has_lost_peers()) {
             self.expect_peer_table();
         }
     }
@@ -269,7 +234,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Returns the recorded shortfall, if it still holds.
-    fn shortfall(&self) -> Option<Shortfall> {
+    pub(super) fn shortfall(&self) -> Option<Shortfall> {
         let shortfall = self.missing.shortfall?;
         if self.missing.is_filtering || self.is_synchronized() {
             return None;

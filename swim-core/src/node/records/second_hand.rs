@@ -74,6 +74,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !self.has_row_for(update) {
             if update.state.status == Status::Left {
                 self.recent_leaves.add(update.id, update.state.incarnation);
+                self.forget_lost_peer(update.id, None, None);
             }
             return false;
         }

@@ -348,3 +348,36 @@ fn two_rivals_do_not_both_stop_for_good() -> Outcome {
     }
     Ok(())
 }
+
+/// Returns a cluster whose first member, the seed, has backed off by seconds.
+fn backed_off(name: &'static str) -> Outcome<Cluster> {
+    let mut cluster = formed(name, 0)?;
+    cluster.network.link.loss_permille = 600;
+    let has_backed_off = |it: &Cluster| it.node(0).unwrap().congestion_backoff() >= 6 * SECOND;
+    let time = cluster.run_until(1_000 * SECOND, has_backed_off)?;
+    cluster.expect("the seed backs off", time.is_some())?;
+    cluster.heal_and_converge()?;
+    cluster.take_events();
+    Ok(cluster)
+}
+
+#[test]
+fn a_seed_that_has_backed_off_admits_a_replacement_after_one_ack_timeout() -> Outcome {
+    let mut cluster = backed_off("a_seed_that_has_backed_off_admits")?;
+    cluster.crash_host(4);
+    cluster.change_address(4);
+    cluster.restart(4);
+    cluster.join(4, 0);
+    let time = cluster.run_until(60 * SECOND, |it| it.node(4).unwrap().live_count() > 1)?;
+    cluster.expect("it is admitted", time.is_some_and(|time| time < 9 * SECOND))
+}
+
+#[test]
+fn a_duplicate_gives_way_to_a_holder_behind_a_long_queue() -> Outcome {
+    let mut cluster = backed_off("a_duplicate_gives_way_to_a_holder")?;
+    cluster.delay_reads(4, 3 * SECOND..3 * SECOND);
+    let duplicate = cluster.add_node(cluster.id(4));
+    cluster.join(duplicate, 0);
+    cluster.run_for(10 * SECOND)?;
+    cluster.expect("the holder stays", has_lost(&cluster, duplicate) && !has_lost(&cluster, 4))
+}

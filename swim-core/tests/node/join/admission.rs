@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swim_protocol::driver::WaitingFor;
 use swim_protocol::wire::{Challenge, Join, Message, ObservedAddress};
 use swim_protocol::{Config, DeathCause, Event, Identity, Lifecycle, Status, Warning};
 
@@ -32,10 +33,11 @@ fn a_node_with_an_unreachable_address_is_notified_and_not_gossiped() {
     world.join(REAL_ADDRESS, C);
     world.run(60_000);
     let (advertised, observed) = (OTHER_ADDRESS, REAL_ADDRESS);
-    assert_eq!(
-        world.events(REAL_ADDRESS),
-        [Event::Warning(Warning::AddressUnreachable { advertised, observed })]
-    );
+    let warnings = [
+        Warning::AddressUnreachable { advertised, observed },
+        Warning::NotSynchronized(WaitingFor::Seed),
+    ];
+    assert_eq!(world.events(REAL_ADDRESS), warnings.map(Event::Warning));
     for node in [B, C, D] {
         assert_eq!(world.status(node, A), None);
         assert_eq!(world.events(node), []);

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::str::FromStr;
 use std::time::Duration;
 
-use swim_protocol::driver::{AddressPredicate, AddressSource, Reach};
+use swim_protocol::driver::{AddressPredicate, AddressSource, Reach, WaitingFor};
 use swim_protocol::storage::Fixed;
 use swim_protocol::{
     Address, Config, Event, Identity, Instant, Ipv4Endpoint, Node, NodeId, Warning,
@@ -175,10 +175,9 @@ fn a_node_with_another_port_for_each_peer_stays_out_until_it_is_reachable() {
     hosts.run(120);
     assert_eq!(hosts.processes[0].node.members().count(), 2);
     let events = &hosts.processes[2].events;
-    assert!(
-        matches!(events[..], [Event::Warning(Warning::AddressUnreachable { .. })]),
-        "{events:?}"
-    );
+    let [Event::Warning(cause), Event::Warning(wait)] = events[..] else { panic!("{events:?}") };
+    assert!(matches!(cause, Warning::AddressUnreachable { .. }), "{cause}");
+    assert_eq!(wait, Warning::NotSynchronized(WaitingFor::Seed));
 
     hosts.translate = |from, to| Some((from, to));
     hosts.run(90);

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use swim_protocol::AnnouncementOutcome::{Acknowledged, NoPeers, Unacknowledged};
-use swim_protocol::driver::SnapshotRecord;
+use swim_protocol::driver::{SnapshotRecord, WaitingFor};
 use swim_protocol::error::{AddSeedError, RemoveError};
 use swim_protocol::storage::MAX_SEEDS;
 use swim_protocol::wire::{Ack, Introduction, Join, Message, RejectReason};
-use swim_protocol::{Config, Event, Identity, Label, Lifecycle, Status};
+use swim_protocol::{Config, Event, Identity, Label, Lifecycle, Status, Warning};
 
 use crate::harness::*;
 
@@ -54,7 +54,8 @@ fn a_join_from_another_cluster_is_rejected_with_the_reason() {
         assert_eq!((world.events(B), world.events(A)), (vec![refused], vec![]));
         assert_eq!((world.stats(A).rejected_label, world.stats(A).join_rejects_sent), (1, 1));
         world.run(60_000);
-        assert_eq!(world.events(B), [], "reported once, although the join is retried");
+        let waiting = Event::Warning(Warning::NotSynchronized(WaitingFor::Seed));
+        assert_eq!(world.events(B), [waiting], "the retries are not reported");
         assert!(world.stats(B).joins_sent > 5);
     }
     let mut world = world(quiet().with_label(label));
@@ -553,6 +554,11 @@ fn a_node_that_has_left_saves_the_members_that_left_after_it() {
     world.act(A, |twin, now| twin.leave(now));
     world.gossip(A, &[left(C, 0)]);
     let snapshot = world.node(A).snapshot();
-    let records = [B, C, D].map(|address| SnapshotRecord::Member { id: id(address), address });
-    assert_eq!(records.map(|record| snapshot.contains(&record)), [false, true, true]);
+    let records = [
+        SnapshotRecord::Departed { id: id(B), address: B },
+        SnapshotRecord::Member { id: id(C), address: C, generation: None },
+        SnapshotRecord::Member { id: id(D), address: D, generation: Some(0) },
+    ];
+    assert!(records.iter().all(|record| snapshot.contains(record)), "{snapshot:?}");
+    assert_eq!(snapshot.len(), 4);
 }

@@ -96,7 +96,9 @@ fn members_that_left_or_returned_are_not_contacted_as_lost_peers() {
     let mut world = alone_with(short_tombstones(), &[B, C, D]);
     world.report_dead(A, &[B, C]);
     world.gossip(A, &[alive(C, 1), left(B, 0), left(D, 0)]);
-    assert_eq!(world.node(A).snapshot().len(), 2, "itself and C");
+    let has_departed = |record: &_| matches!(record, SnapshotRecord::Departed { .. });
+    let running = world.node(A).snapshot().into_iter().filter(|record| !has_departed(record));
+    assert_eq!(running.count(), 2, "itself and C");
     world.add_stub(C);
     world.run(61_000);
     world.sent();
@@ -113,9 +115,10 @@ fn lost_peers_are_limited_and_the_rest_is_counted() {
     world.introduce(A, &members);
     world.report_dead(A, &members[..40]);
     assert_eq!(world.stats(A).lost_peers_full, 40 - MAX_LOST_PEERS as u64);
-    assert_eq!(world.node(A).snapshot().len(), 1 + 10 + MAX_LOST_PEERS);
+    assert_eq!(world.node(A).snapshot().len(), 1 + 50, "all have a row");
     world.run(70_000);
     assert_eq!(world.stats(A).reaped, 40);
+    assert_eq!(world.node(A).snapshot().len(), 1 + 10 + MAX_LOST_PEERS);
     // With eleven live members, the node makes one attempt every ten seconds on average.
     let reconnect_attempts = world.stats(A).reconnects;
     world.run(1_600_000);
@@ -240,7 +243,7 @@ fn without_a_reconnect_interval_lost_peers_are_contacted_only_for_the_initial_sy
 }
 
 #[test]
-fn a_snapshot_has_the_node_its_live_members_and_its_lost_peers() {
+fn a_snapshot_has_the_node_its_members_and_its_lost_peers() {
     let mut world = world(passive());
     let identity = Identity::new(id(A), A).with_epoch(5);
     world.start_as(A, identity);
@@ -253,10 +256,14 @@ fn a_snapshot_has_the_node_its_live_members_and_its_lost_peers() {
     assert_eq!(records.remove(0), local);
     records.sort_by_key(|record| match record {
         SnapshotRecord::Local { .. } => 0,
-        SnapshotRecord::Member { address, .. } => *address,
+        SnapshotRecord::Member { address, .. } | SnapshotRecord::Departed { address, .. } => {
+            *address
+        }
     });
-    let member = |member| SnapshotRecord::Member { id: id(member), address: member };
-    assert_eq!(records, [B, C, E].map(member));
+    let member =
+        |address, generation| SnapshotRecord::Member { id: id(address), address, generation };
+    let departed = SnapshotRecord::Departed { id: id(D), address: D };
+    assert_eq!(records, [member(B, Some(0)), member(C, None), departed, member(E, None)]);
 }
 
 #[test]

@@ -62,6 +62,9 @@ fn main() -> ! {
         let seeds = &mut node.seeds_mut();
         call! { seeds:
             set_expected(are_expected)
+            expect_until(deadline)
+            start_alone_after(timeout)
+            start_alone()
             add_lost_peer(id, address, now)
         }
         let mut cx = Context::new(node, any());

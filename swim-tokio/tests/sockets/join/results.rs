@@ -1,13 +1,10 @@
 //! The result that is reported for each seed.
 
-use std::time::Duration;
-
 use swim_test_support::free_address;
 use swim_tokio::error::CallError;
 use swim_tokio::net::{JoinFailure, RejectReason, Seed};
-use swim_tokio::{Event, Label, Status, Update};
+use swim_tokio::{Event, Label, Status, Update, WaitingFor, Warning};
 use tokio::net::UdpSocket;
-use tokio::time;
 
 use crate::common::{Peer, builder, completes, event, eventually, fast, join};
 
@@ -41,8 +38,9 @@ async fn an_unresponsive_seed_is_reported_once_until_it_responds() {
     assert_eq!(joiner.swim.add_seeds([address]).await.unwrap(), []);
     let silence = Update::SeedUnresponsive { seed: address.into() };
     assert_eq!(completes("silence", events.next()).await, Some(silence));
-    let next = time::timeout(Duration::from_secs(3), events.next()).await;
-    assert!(next.is_err(), "{next:?}");
+    let next = completes("the wait", events.next()).await;
+    let waiting = Event::Warning(Warning::NotSynchronized(WaitingFor::Seed));
+    assert_eq!(next, Some(Update::Event { event: waiting, member: None }));
 
     let late = Peer::start(builder("late").bind(address)).await;
     event(&mut events, Event::JoinAccepted { seed: address, by: late.id() }).await;

@@ -11,5 +11,6 @@ mod planned_stops;
 #[cfg(target_os = "linux")]
 mod port_unreachable;
 mod runtimes;
+mod saved_peers;
 mod shutdown;
 mod snapshots;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use swim_tokio::net::Resolver;
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{Event, Label, Status, Update};
+use swim_tokio::{Event, Label, Status, Update, WaitingFor, Warning};
 use tokio::time::{sleep, timeout};
 
 use crate::common::{Peer, builder, completes, event, eventually, fast, join};
@@ -115,6 +115,8 @@ async fn a_seed_name_that_does_not_resolve_is_reported_once() {
     swim.add_seeds(["typo"]).await.unwrap();
     let update = completes("the report", events.next()).await.unwrap();
     assert_eq!(update.to_string(), "seed typo is unreachable: cannot resolve: no such host");
+    let update = completes("the wait", events.next()).await.unwrap();
+    assert_eq!(update.to_string(), Warning::<u16>::NotSynchronized(WaitingFor::Seed).to_string());
     assert!(timeout(600 * SECOND, events.next()).await.is_err());
 }
 

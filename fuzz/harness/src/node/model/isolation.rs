@@ -73,7 +73,7 @@ impl Model {
             sweep.rounds_started += 1;
             sweep.cursor = Some(0);
         }
-        if self.has_lost_contact() || !self.is_deferred(self.limits.outbox / 2) {
+        if !self.is_deferred(self.limits.outbox / 2) {
             self.expect_sweep_batch(&mut sweep);
         }
         self.sweep = Some(sweep);

@@ -487,10 +487,17 @@ impl Model {
         }
     }
 
-    pub(super) fn remove(&mut self, id: NodeId) {
-        let Some(member) = self.members.get(&id).filter(|it| !it.is_live()) else { return };
-        let (incarnation, status) = (member.incarnation, Status::Left);
-        self.merge(id, Record { incarnation, status, ..Record::default() }, Spread::Gossiped);
+    /// `is_accepted` decides only for a saved peer, which the model does not know.
+    pub(super) fn remove(&mut self, id: NodeId, is_accepted: bool) {
+        let incarnation = match self.members.get(&id) {
+            Some(member) => (!member.is_live()).then_some(member.incarnation),
+            None => self.lost_at(id).or(is_accepted.then(Incarnation::default)),
+        };
+        assert_eq!(is_accepted, incarnation.is_some(), "Tombstones: is the removal accepted");
+        let Some(incarnation) = incarnation else { return };
+        self.lost.remove(id);
+        let record = Record { incarnation, status: Status::Left, ..Record::default() };
+        self.merge(id, record, Spread::Gossiped);
     }
 
     pub(super) fn tombstone_timeout(&self) -> Micros {

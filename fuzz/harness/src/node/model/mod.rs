@@ -101,7 +101,10 @@ pub(super) enum Input<'a> {
         is_accepted: bool,
     },
     ProbeNow(NodeId),
-    Remove(NodeId),
+    Remove {
+        id: NodeId,
+        is_accepted: bool,
+    },
     Leave,
     Rejoin,
     Sleep {
@@ -126,7 +129,7 @@ pub(super) enum Input<'a> {
 pub(super) struct NodeView<'a> {
     local: swim_protocol::Member<'a, Addr>,
     members: Vec<RowView<'a>>,
-    /// The live members and the lost peers.
+    /// The live and dead members, and the lost peers.
     saved: Vec<NodeId>,
     lifecycle: Lifecycle,
     encryption: Option<EncryptionMode>,
@@ -428,7 +431,7 @@ impl Model {
                 self.handle_quoted_port_unreachable(address, quoted, is_accepted);
             }
             Input::ProbeNow(id) if self.is_probing() => self.start_unscheduled_probe(id),
-            Input::Remove(id) => self.remove(id),
+            Input::Remove { id, is_accepted } => self.remove(id, is_accepted),
             Input::Leave if self.is_active => self.leave(),
             Input::Rejoin if !self.is_active => self.rejoin(node.local.incarnation),
             Input::Sleep { duration, is_accepted } => {

@@ -62,6 +62,7 @@ impl Model {
     pub(super) fn admits(&mut self, id: NodeId, record: &Record, sender: NodeId) -> bool {
         if record.status == Status::Left {
             self.remember_leave(id, record.incarnation);
+            self.lost.remove(id);
         }
         let Some(info) = &record.info else { return !self.has_partial_view() };
         if self.is_table_full() && self.find_replaceable(id, info.address).is_none() {

@@ -25,8 +25,7 @@ use crate::config::{RECONNECT_INTERVAL_PER_MEMBER, ValidatedConfig};
 use crate::error::UnknownSeed;
 use crate::event::{Event, Warning};
 use crate::member::NodeId;
-use crate::node::joining::initial_sync::InitialSync;
-use crate::node::{Lifecycle, Node};
+use crate::node::Node;
 use crate::rng::Rng;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SEEDS, Storage};
 use crate::table::MemberTable;
@@ -198,6 +197,12 @@ impl<'n, A: Address, S: Storage> Seeds<'n, A, S> {
         // A node that has left or lost its ID sends no join requests.
         node.is_alive().then(|| node.seeds.unresponsive(node.now)).into_iter().flatten()
     }
+
+    /// Returns whether a seed has been [removed](Node::remove_seed), and no new one added since. A
+    /// cluster may exist behind it, so the node still counts it among its seeds.
+    pub const fn has_removed(&self) -> bool {
+        self.node.seeds.has_removed_seed
+    }
 }
 
 /// # Removing seeds
@@ -219,26 +224,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         let removed = self.seeds.remove_address(seed).ok_or(UnknownSeed)?;
         self.seeds.record_removal(removed);
         Ok(())
-    }
-}
-
-/// # Waiting for seeds
-impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
-    /// Tells the node whether it will get seeds later, for example from discovery. Until then, it
-    /// does not count as [synchronized](Node::is_synchronized).
-    pub fn set_expected(&mut self, are_expected: bool) {
-        self.node.seeds.are_expected = are_expected;
-    }
-
-    /// Stops waiting for the member list, so that this node is synchronized as a cluster of one.
-    /// Does nothing unless the node is alive and knows no other live member.
-    ///
-    /// Call this when no seed or saved peer has admitted the node for a while. The node keeps
-    /// trying them. If they are only unreachable, there are two clusters until they meet.
-    pub fn start_alone(&mut self) {
-        if self.node.lifecycle() == Lifecycle::Alive && self.node.is_alone() {
-            self.node.initial_sync = InitialSync::Alone;
-        }
     }
 }
 

@@ -1,0 +1,128 @@
+//! The peers of a previous run, which pass round-robin through the short list of `lost_peers`.
+//!
+//! After a planned stop of the whole cluster, the last member knows only *departed* peers, which
+//! had left before it. Those are therefore pinged too, unless a quick response shows that the
+//! cluster has kept running: their addresses may then belong to other nodes.
+//!
+//! Rule in `PROTOCOL.md`: **Saved peers**.
+
+use alloc::collections::BTreeMap;
+
+use crate::address::Address;
+use crate::config::LOST_PEER_TIMEOUT;
+use crate::member::NodeId;
+use crate::node::Node;
+use crate::node::anti_entropy::lost_peers::{LostPeer, SnapshotRecord};
+use crate::node::anti_entropy::reconnect::max_burst_time;
+use crate::node::joining::seeds::SeedsMut;
+use crate::storage::Storage;
+use crate::time::Instant;
+
+/// For how many probe intervals departed peers are held back. A cluster that is still running will
+/// have responded by then.
+const INTERVALS_BEFORE_DEPARTED: u32 = 2;
+
+/// The saved peers that have not had their turn. A node that is alone keeps all of them.
+pub(in crate::node) struct SavedPeers<A> {
+    /// By sort key, each with the generation of its process if that was alive.
+    peers: BTreeMap<u64, (LostPeer<A>, Option<u16>)>,
+    /// The sort key of the peer whose turn was last.
+    cursor: u64,
+    /// Until when departed peers are held back, or `None` afterward.
+    contact_departed_at: Option<Instant>,
+}
+
+/// # Peers from a previous run
+impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
+    /// Makes a new node contact the peers in the [snapshot](Node::snapshot) of its previous run.
+    ///
+    /// The node pings them round-robin for as long as it is alone, and afterward until each has had
+    /// its turn. It is not [synchronized](Node::is_synchronized) until a peer or a seed responds,
+    /// even if it cannot use any of the addresses. If all peers have
+    /// [departed](SnapshotRecord::Departed), it waits only until it has pinged up to 16 of them.
+    /// With [`Config::lan`](crate::Config::lan), that takes a second for two, and at most 20 s.
+    pub fn restore(&mut self, records: impl IntoIterator<Item = SnapshotRecord<A>>, now: Instant) {
+        let node = &mut *self.node;
+        let now = node.advance_clock(now);
+        for record in records {
+            let (id, address, generation) = match record {
+                SnapshotRecord::Local { .. } => continue,
+                SnapshotRecord::Member { id, address, generation } => (id, address, generation),
+                SnapshotRecord::Departed { id, address } => (id, address, None),
+            };
+            let has_departed = matches!(record, SnapshotRecord::Departed { .. });
+            let peer = LostPeer { has_departed, ..LostPeer::new(id, address, now) };
+            node.saved.peers.insert(id.sort_key(), (peer, generation));
+        }
+        // Nodes that restart together begin with different peers.
+        node.saved.cursor = node.id().sort_key();
+        node.saved.peers.remove(&node.saved.cursor);
+        if node.saved.peers.is_empty() {
+            return;
+        }
+        let departed = node.saved.iter().filter(|peer| peer.has_departed).count();
+        let mut timeout = max_burst_time(departed.min(node.lost_peers.max_len()), &node.config);
+        if departed < node.saved.peers.len() {
+            let delay = node.config.probe_interval.saturating_mul(INTERVALS_BEFORE_DEPARTED);
+            node.saved.contact_departed_at = Some(now.saturating_add(delay));
+            // The delay ends with the next reconnect ping, which takes less than that time again.
+            timeout = timeout.saturating_add(delay.saturating_mul(2));
+        }
+        node.readiness.departed_timeout = timeout;
+        node.expect_peer_table();
+        node.start_reconnect_burst();
+        node.rotate_saved_peers();
+    }
+}
+
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Gives the slots of saved peers that have been pinged to the next ones.
+    pub(super) fn rotate_saved_peers(&mut self) {
+        let now = self.now;
+        let is_due = self.saved.contact_departed_at.take_if(|at| *at <= now).is_some();
+        if is_due && self.saved.iter().any(|peer| peer.has_departed) {
+            self.start_reconnect_burst();
+        }
+        let is_holding_back = self.saved.contact_departed_at.is_some();
+        let keeps_peers = self.is_alone() || is_holding_back;
+        for _ in 0..self.saved.peers.len() {
+            let Some(peer) = self.saved.next_peer() else { return };
+            if !self.lost_peers.can_add_saved_peer() {
+                return;
+            }
+            self.saved.cursor = peer.id.sort_key();
+            if !keeps_peers {
+                self.saved.peers.remove(&self.saved.cursor);
+            }
+            let is_expired = !keeps_peers && now - peer.lost_at >= LOST_PEER_TIMEOUT;
+            let is_held_back = peer.has_departed && is_holding_back;
+            if !is_expired && !is_held_back && self.check_lost_peer(peer.id, peer.address).is_ok() {
+                self.lost_peers.add_saved_peer(LostPeer { lost_at: now, ..peer });
+            }
+        }
+    }
+}
+
+impl<A: Copy> SavedPeers<A> {
+    pub(in crate::node) const fn new() -> Self {
+        Self { peers: BTreeMap::new(), cursor: 0, contact_departed_at: None }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &LostPeer<A>> {
+        self.peers.values().map(|(peer, _)| peer)
+    }
+
+    /// Removes a peer that has left, or is alive with `live_generation`.
+    pub(super) fn remove(&mut self, id: NodeId, live_generation: Option<u16>) {
+        let Some((_, saved_generation)) = self.peers.remove(&id.sort_key()) else { return };
+        let has_kept_running = saved_generation.is_some() && saved_generation == live_generation;
+        if has_kept_running && self.contact_departed_at.take().is_some() {
+            self.peers.retain(|_, (peer, _)| !peer.has_departed);
+        }
+    }
+
+    fn next_peer(&self) -> Option<LostPeer<A>> {
+        let mut in_order = self.peers.range(self.cursor.wrapping_add(1)..).chain(&self.peers);
+        in_order.next().map(|(_, (peer, _))| *peer)
+    }
+}
