@@ -119,7 +119,8 @@ impl Cluster {
     /// Delivery means that the recipient's node has the message, even if its application never
     /// reads [messages](Self::messages). Use [`request`](Self::request) to wait for the
     /// application. Dropping the future cancels the message, unless part of it has already been
-    /// sent.
+    /// sent. If the recipient restarts before its acknowledgment has arrived, both of its processes
+    /// may receive the message.
     ///
     /// # Errors
     ///

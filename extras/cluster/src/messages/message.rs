@@ -101,7 +101,7 @@ pub struct IncomingQuery {
 #[non_exhaustive]
 pub enum SendError {
     /// The recipient did not acknowledge the message in time. This error is returned early if
-    /// the recipient dies, leaves or restarts. The message may have arrived, or may still arrive.
+    /// the recipient dies or leaves. The message may have arrived, or may still arrive.
     #[error("the recipient did not acknowledge the message in time")]
     TimedOut,
     /// The message is too long.
