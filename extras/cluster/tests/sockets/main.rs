@@ -2,6 +2,7 @@
 
 mod common;
 
+mod busy_writers;
 mod coordinates;
 mod delivery;
 mod determinism;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use swim_cluster::Cluster;
+use swim_cluster::config::EntryOptions;
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Config, Lifecycle};
 use tokio::time::{sleep, timeout};
@@ -129,5 +130,26 @@ async fn removing_seeds_lets_no_minority_bootstrap_but_replacing_them_does() {
             members[0].join([name]).await.unwrap();
         }
         timeout(30 * SECOND, members[0].entries().wait_synchronized()).await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_that_have_left_do_not_displace_a_live_one() {
+    // One long entry fills the memory for logs first, and short ones the memory for entries.
+    for (count, len) in [(1, 20_000), (150, 1)] {
+        let network = TestNetwork::new(1);
+        let options = EntryOptions::new().with_max_remote_len(90_000);
+        let reader = Cluster::builder(network.builder("a")).entry_options(Some(options));
+        let reader = reader.start().await.unwrap();
+        for number in 0..8 {
+            let pod = start(&network, &format!("pod-{number}"), &["a"]).await;
+            // Each state is a little larger than the previous ones.
+            let entries = (0..count).map(|key| (key.to_string(), Some(vec![0; len + number])));
+            pod.entries().update(entries).await.unwrap();
+            sleep(3 * SECOND).await;
+            assert!(reader.entries().get(pod.id(), "0").is_some(), "pod-{number}, {len} bytes");
+            pod.leave().await.unwrap();
+            pod.shutdown().await;
+        }
     }
 }

@@ -120,3 +120,16 @@ fn a_complete_frame_ends_the_initial_sync_and_a_retry_does_not() {
     assert!(cluster.members[&2].1.is_synchronized());
     assert_eq!(cluster.members[&2].1.stats().malformed, 0);
 }
+
+#[test]
+fn the_state_of_a_dead_member_gives_up_its_slot_to_that_of_a_live_one() {
+    let mut cluster = TestCluster::with(LayerKind::State, false, 4);
+    cluster.set_memory(2, HeapMemory::default().with_max_logs(1));
+    cluster.broadcast(3, b"dead");
+    cluster.pass(2_000);
+    cluster.kill(3);
+    cluster.pass(60_000);
+    cluster.broadcast(4, b"live");
+    cluster.pass(2_000);
+    assert_eq!([b"dead", b"live"].map(|record| cluster.count(2, record)), [1, 1]);
+}

@@ -417,3 +417,32 @@ fn long_logs_that_fill_the_memory_do_not_keep_a_short_one_out() {
     net.pass(30_000);
     assert_eq!((net.count(4, 3), net.count(4, 1) + net.count(4, 2)), (1, 1));
 }
+
+#[test]
+fn a_rejected_state_is_loaded_once_the_member_that_took_its_memory_has_died() {
+    let mut net = Net::new(2);
+    net.start(3, Limits { max_remote_len: 100_000, ..Limits::default() }, ROWS);
+    set_short_entries(&mut net, 2, 300);
+    set_short_entries(&mut net, 1, 600);
+    net.pass(10_000);
+    assert_eq!((net.count(3, 1), net.count(3, 2)), (0, 300));
+    net.members.remove(&2);
+    net.pass(60_000);
+    assert_eq!((net.count(3, 1), net.count(3, 2)), (600, 0));
+    assert_eq!(net.members[&3].1.rejected_members().next(), None);
+}
+
+#[test]
+fn a_reader_with_memory_for_only_the_compacted_log_follows_a_busy_writer() {
+    let mut net = Net::new(1);
+    net.start(2, Limits { max_remote_len: 50_000, ..Limits::default() }, ROWS);
+    net.pass(5_000);
+    net.latency = 100;
+    for turn in 0..100 {
+        net.update(1, &[("map", Some(&[turn; 20_000]))]);
+        net.pass(200);
+        assert_eq!(net.members[&2].1.rejected_members().next(), None, "turn {turn}");
+        let seen = net.get(2, 1, "map").map_or(0, |value| value[0]);
+        assert!(turn - seen < 25, "{seen} in turn {turn}");
+    }
+}
