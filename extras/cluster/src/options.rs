@@ -137,7 +137,8 @@ pub struct EntryOptions {
     ///
     /// Each entry is charged the length of its key and value plus 136 bytes of overhead. The
     /// replication logs can use the same amount of memory again.
-    /// When the limit is reached, the entries of the member that uses the most memory are rejected.
+    /// When the limit is reached, the entries of members that have died or left are dropped, and
+    /// then those of the member that uses the most memory are rejected.
     pub max_remote_len: usize,
     /// How long a member without seeds waits before it bootstraps a new cluster. See
     /// [`Entries::wait_synchronized`](crate::state::Entries::wait_synchronized). Default: 3 s.

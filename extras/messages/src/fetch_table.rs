@@ -16,9 +16,10 @@ const STALLED_AFTER_ATTEMPTS: u8 = 4;
 /// Upper bound of the backoff between two requests, unless the peer's retry timeout is longer.
 const MAX_BACKOFF: CompactDuration = CompactDuration::from_secs(2);
 
-/// Maximum number of out-of-order ranges tracked per log, on embedded targets and on servers.
+/// Maximum number of out-of-order ranges tracked per log, on embedded targets and on servers. A
+/// server has enough for the largest default window with every second packet reordered.
 const MAX_RANGES_EMBEDDED: usize = 2;
-const MAX_RANGES: usize = 32;
+const MAX_RANGES: usize = 128;
 
 pub(crate) type RangeList<M> = <M as Memory>::List<ByteRange, MAX_RANGES_EMBEDDED, MAX_RANGES>;
 
@@ -61,6 +62,7 @@ pub(crate) struct LogFetch<P> {
     pub is_relayed: bool,
     /// The highest end position that any peer has announced.
     pub announced_end: u64,
+    pub started_at: Instant,
     /// The ranges that were received out of order, sorted and non-overlapping.
     out_of_order: P,
     pub flow: FetchWindow,
@@ -82,6 +84,7 @@ impl<P: List<ByteRange> + Default> LogFetch<P> {
             sources: [None; 2],
             is_relayed: false,
             announced_end: 0,
+            started_at: now,
             out_of_order: P::default(),
             flow: FetchWindow::new(),
             request: None,
@@ -299,6 +302,11 @@ impl<M: Memory> FetchTable<M> {
     /// Returns `true` if no fetch is in progress.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns the logs that are being fetched.
+    pub(crate) fn logs(&self) -> impl Iterator<Item = LogId> {
+        self.0.as_slice().iter().map(|fetch| fetch.log)
     }
 
     /// Returns the number of fetches that have an outstanding request.

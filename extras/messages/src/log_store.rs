@@ -204,13 +204,13 @@ impl<M: Memory> LogStore<M> {
     }
 
     /// Returns the next undelivered record from any remote log.
-    pub(crate) fn read_next_record(&mut self) -> Option<(LogId, RecordInfo)> {
+    pub(crate) fn read_next_record(&mut self, now: Instant) -> Option<(LogId, RecordInfo)> {
         let (first, last) = self.unread.take()?;
         let start = self.index_of(first).unwrap_or_else(|position| position);
         let logs = self.remote.as_slice().get(start..)?.iter().take_while(|log| log.id <= last);
         let id = { logs }.find(|log| log.has_unread_record())?.id;
         self.unread = Some((id, last));
-        Some((id, self.update_remote_log(id, Log::read_next_record)??))
+        Some((id, self.update_remote_log(id, |log| log.read_next_record(now))??))
     }
 
     /// Updates which state logs are included in anti-entropy digests. Those whose owner is not live

@@ -9,6 +9,10 @@ use crate::log_buffer::Buffer;
 use crate::log_id::LogId;
 use crate::log_record::{MAX_HEADER_LEN, PayloadKind, RecordHeader, RecordInfo};
 
+/// For how long after they were written the obsolete records of a state log are kept, if there is
+/// room. A reader has this long to fetch a state, however soon its owner compacts the log again.
+pub(crate) const OBSOLETE_STATE_RETENTION: CompactDuration = CompactDuration::from_secs(10);
+
 /// Whether the local node reads a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
@@ -42,6 +46,10 @@ struct AwaitedBytes {
 pub(crate) struct Log<B: ?Sized> {
     pub id: LogId,
     first_position: u64,
+    /// In a state log, where the latest compaction starts. The records before it are obsolete.
+    state_start: u64,
+    /// The latest such position that any peer has announced, which the copy may not reach yet.
+    pub announced_start: u64,
     read_position: u64,
     complete_position: u64,
     next_position: u64,
@@ -66,6 +74,8 @@ impl<B: Buffer> Log<B> {
         Self {
             id,
             first_position: 0,
+            state_start: 0,
+            announced_start: 0,
             read_position: 0,
             complete_position: 0,
             next_position: 0,
@@ -89,6 +99,7 @@ impl<B: Buffer + ?Sized> Log<B> {
         self.bytes.remove_front(usize::MAX);
         (self.first_position, self.read_position) = (position, position);
         (self.complete_position, self.next_position) = (position, position);
+        self.state_start = position;
         self.preceding_write = preceding_write;
         if self.id.kind.is_broadcast() {
             self.last_write = preceding_write;
@@ -124,6 +135,17 @@ impl<B: Buffer + ?Sized> Log<B> {
         self.first_position
     }
 
+    /// Returns the position of the first stored byte that is not obsolete.
+    pub(crate) fn start_position(&self) -> u64 {
+        self.state_start.max(self.first_position)
+    }
+
+    /// Returns `true` if a record of a state log has been read that is not obsolete. The first of
+    /// these records holds a whole state.
+    pub(crate) fn has_read_state(&self) -> bool {
+        self.read_position > self.start_position()
+    }
+
     /// Returns the position up to which all bytes have been received or skipped.
     pub(crate) fn next_position(&self) -> u64 {
         self.next_position
@@ -139,8 +161,16 @@ impl<B: Buffer + ?Sized> Log<B> {
         self.bytes.bytes().len()
     }
 
+    /// Returns how many more bytes the buffer can take if it drops the obsolete records.
+    pub(crate) fn capacity_left(&self) -> usize {
+        let obsolete_len = self.buffer_index(self.start_position());
+        self.bytes.max_len().saturating_sub(self.len().saturating_sub(obsolete_len))
+    }
+
     /// Returns the part of the copy from the record boundary `from` onward, for a `Have` frame.
+    /// Obsolete records are not advertised.
     pub(crate) fn advertised_extent(&self, from: u64, now: Instant) -> LogExtent {
+        let from = from.max(self.start_position());
         let skipped = self.records().take_while(|record| record.end <= from).last();
         let (first, preceding_write) = skipped
             .map_or((self.first_position, self.preceding_write), |it| (it.end, it.timestamp));
@@ -170,9 +200,9 @@ impl<B: Buffer + ?Sized> Log<B> {
             .get(..record.end.saturating_sub(record.payload_start) as usize)
     }
 
-    /// Appends a message to a log that this node owns. If the buffer is full, evicts records older
-    /// than `min_retention`, unless that is `None`. Returns `false` if the message still does not
-    /// fit.
+    /// Appends a message to a log that this node owns. If the buffer is full, evicts obsolete
+    /// records, and those older than `min_retention` unless that is `None`. Returns `false` if the
+    /// message still does not fit.
     pub(crate) fn append(
         &mut self,
         (kind, message): (PayloadKind, &[u8]),
@@ -188,7 +218,7 @@ impl<B: Buffer + ?Sized> Log<B> {
             let is_evictable = min_retention
                 .zip(self.oldest_record_age(now))
                 .is_some_and(|(min, age)| age.max >= min);
-            if !is_evictable || !self.drop_oldest_record() {
+            if !(is_evictable || self.has_obsolete_record()) || !self.drop_oldest_record() {
                 return false;
             }
         }
@@ -221,7 +251,7 @@ impl<B: Buffer + ?Sized> Log<B> {
             return false;
         }
         while end.saturating_sub(self.first_position) > self.bytes.max_len() as u64 {
-            if self.id.kind.is_state() || !self.drop_oldest_record() {
+            if !self.drop_oldest_record() {
                 return false;
             }
         }
@@ -247,6 +277,17 @@ impl<B: Buffer + ?Sized> Log<B> {
         while is_obsolete(self) && self.drop_oldest_record() {}
     }
 
+    /// Marks the records of a state log that end at or before `position` as obsolete. Does nothing
+    /// unless they have all been read.
+    pub(crate) fn compact(&mut self, position: u64, now: Instant) {
+        if position <= self.start_position() || position > self.read_position {
+            return;
+        }
+        let last_obsolete = self.records().take_while(|record| record.end <= position).last();
+        self.state_start = last_obsolete.map_or(self.state_start, |record| record.end);
+        self.drop_older_than(OBSOLETE_STATE_RETENTION, now);
+    }
+
     /// Returns the first record that has not been delivered, if at least its header is stored.
     pub(crate) fn first_unread_record(&self) -> Option<RecordInfo> {
         self.record_at(self.read_position)
@@ -259,7 +300,7 @@ impl<B: Buffer + ?Sized> Log<B> {
 
     /// Returns the next record that has not been delivered to the application. A record that is too
     /// large for the buffer is skipped, and its [payload](Self::payload) is unavailable.
-    pub(crate) fn read_next_record(&mut self) -> Option<RecordInfo> {
+    pub(crate) fn read_next_record(&mut self, now: Instant) -> Option<RecordInfo> {
         let record = self.first_unread_record().filter(|it| self.is_record_readable(it))?;
         if self.exceeds_buffer(&record) {
             self.skip_to(record.end, record.timestamp);
@@ -268,7 +309,7 @@ impl<B: Buffer + ?Sized> Log<B> {
         }
         if self.id.kind.is_state() && record.kind == PayloadKind::Start {
             let position = self.payload(&record).and_then(|it| postcard::from_bytes(it).ok());
-            self.discard_up_to(position.unwrap_or(0));
+            self.compact(position.unwrap_or(0), now);
         }
         Some(record)
     }
@@ -285,6 +326,11 @@ impl<B: Buffer + ?Sized> Log<B> {
         self.clock.age(self.last_write, now)
     }
 
+    /// Returns the age of the newest record that has been discarded or skipped.
+    pub(crate) fn discarded_age(&self, now: Instant) -> Age {
+        self.clock.age(self.preceding_write, now)
+    }
+
     /// Returns the position of the first stored record that may be at most `max_age` old. If all
     /// are older, this is the end of the last record, even if that record is incomplete.
     pub(crate) fn first_position_within_age(&self, max_age: CompactDuration, now: Instant) -> u64 {
@@ -292,10 +338,10 @@ impl<B: Buffer + ?Sized> Log<B> {
         self.records().take_while(is_older).last().map_or(self.first_position, |it| it.end)
     }
 
-    /// Discards delivered messages that are at least `age` old.
+    /// Discards the delivered messages or obsolete state records that are at least `age` old.
     pub(crate) fn drop_older_than(&mut self, age: CompactDuration, now: Instant) {
         let is_older = |log: &Self| log.oldest_record_age(now).is_some_and(|it| it.min >= age);
-        while !self.id.kind.is_state() && is_older(self) && self.drop_oldest_record() {}
+        while is_older(self) && self.drop_oldest_record() {}
     }
 
     /// Records that the bytes up to `end` exist, and are lost unless they arrive by `deadline`. A
@@ -351,8 +397,16 @@ impl<B: Buffer + ?Sized> Log<B> {
         RecordInfo::read(self.bytes_from(position), position, self.id.kind)
     }
 
-    /// Discards the oldest record. Returns `false` if that record has not been delivered yet.
+    fn has_obsolete_record(&self) -> bool {
+        self.first_position < self.state_start
+    }
+
+    /// Discards the oldest record. Returns `false` if that record has not been delivered yet, or is
+    /// part of the current state.
     fn drop_oldest_record(&mut self) -> bool {
+        if self.id.kind.is_state() && !self.has_obsolete_record() {
+            return false;
+        }
         let oldest = self
             .record_at(self.first_position)
             .filter(|_| self.first_position < self.read_position);
@@ -423,15 +477,18 @@ mod tests {
         let (mut owner, mut reader) = (log_at(0), log_at(0));
         assert!(append(&mut owner, b"head", 2) && append(&mut owner, b"trail", 3));
         let bytes = owner.bytes_from(0).to_vec();
-        assert!(reader.store_received(10, &bytes[10..]) && reader.read_next_record().is_none());
+        assert!(
+            reader.store_received(10, &bytes[10..])
+                && reader.read_next_record(Instant::ZERO).is_none()
+        );
         assert!(reader.store_received(0, &bytes[..10]));
         reader.mark_received_up_to(14);
-        let first = reader.read_next_record().unwrap();
+        let first = reader.read_next_record(Instant::ZERO).unwrap();
         assert_eq!((first.timestamp, reader.payload(&first)), (Timestamp(200), Some(&b"head"[..])));
-        assert_eq!(reader.read_next_record(), None);
+        assert_eq!(reader.read_next_record(Instant::ZERO), None);
         assert_eq!(reader.incomplete_record().map(|record| record.end), Some(19));
         reader.mark_received_up_to(19);
-        let second = reader.read_next_record().unwrap();
+        let second = reader.read_next_record(Instant::ZERO).unwrap();
         assert_eq!(reader.payload(&second), Some(&b"trail"[..]));
         assert_eq!(reader.bytes_from(9), &bytes[9..], "the reader passes it on");
     }
@@ -444,7 +501,7 @@ mod tests {
             .write(&mut buffer);
         assert!(reader.store_received(100, header));
         reader.mark_received_up_to(100 + header.len() as u64);
-        let skipped = reader.read_next_record().unwrap();
+        let skipped = reader.read_next_record(Instant::ZERO).unwrap();
         assert_eq!((skipped.len(), reader.payload(&skipped)), (header.len() as u64 + 1_000, None));
         assert_eq!(reader.next_position(), skipped.end);
     }

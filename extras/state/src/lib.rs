@@ -65,8 +65,9 @@ while steps.next().is_some() {
 //!
 //! Each update is a record in the owner's log, which [`swim_messages`] replicates to all members.
 //! When half of the log is obsolete, the owner compacts the log by appending the current entries
-//! again and discarding everything before them. A copy of the log therefore always contains the
-//! whole state, and removed entries need no tombstones. The layer uses only the node's public API.
+//! again as one record. A copy of the log therefore always starts with a whole state, and removed
+//! entries need no tombstones. Earlier records are kept for 10 s if there is room, for readers that
+//! are still fetching them. The layer uses only the node's public API.
 //!
 //! # Synchronization
 //!
@@ -94,7 +95,7 @@ while steps.next().is_some() {
 //! | length of an entry's key | [`MAX_KEY_LEN`] | `UpdateError::KeyLength` |
 //! | local entries | `Limits::max_local_len` | `UpdateError::TooLong` |
 //! | entries of one remote member | the same, but at least 1 MiB | see `State::rejected_members` |
-//! | entries of all remote members | `Limits::max_remote_len` | the largest state is rejected |
+//! | entries of all remote members | `Limits::max_remote_len` | see that field |
 //! | records per second | 20 | changes are coalesced, and the latest value wins |
 //! | published bytes per second | 256 KiB, bursts of 1 MiB | changes are delayed and coalesced |
 //!

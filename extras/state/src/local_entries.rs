@@ -22,7 +22,7 @@ const PUBLISH_BURST_BYTES: u64 = 1 << 20;
 /// Extra bytes that the log may use, beyond twice the size of the current entries, before it is
 /// compacted.
 const COMPACTION_SLACK: u64 = 256;
-/// Values up to this many bytes count as short, and are written first when the log is compacted.
+/// Consecutive batches of up to this many bytes are merged.
 const MAX_SHORT_LEN: usize = 1 << 10;
 
 /// The error returned when an update to the local node's state entries is rejected. The entries are
@@ -183,37 +183,40 @@ impl LocalEntries {
     /// number of bytes appended.
     fn append_pending_changes(&mut self, messages: &mut Messages<HeapMemory>, now: Instant) -> u64 {
         let start = self.log.1;
-        for batch in core::mem::take(&mut self.pending) {
-            let changes = batch.iter().map(|(key, peers_have_key)| {
-                (EntryUpdate { key, value: self.get(key) }, peers_have_key)
-            });
-            // Skip the removal of an entry that peers never received.
-            let changes = changes
-                .filter(|(change, peers_have_key)| change.value.is_some() || **peers_have_key);
-            let changes: Vec<_> = changes.map(|(change, _)| change).collect();
-            if !changes.is_empty()
-                && let Some(end) = append_record(messages, &changes, now)
-            {
-                self.log.1 = end;
+        let pending = core::mem::take(&mut self.pending);
+        let records: Vec<_> = pending.iter().map(|batch| self.changes_in(batch)).collect();
+        let added = records.iter().map(|it| record_len(it) as u64).fold(0, u64::saturating_add);
+        let limit = (self.entries.len() as u64).saturating_mul(2).saturating_add(COMPACTION_SLACK);
+        let compacts = start.saturating_sub(self.log.0).saturating_add(added) > limit;
+        // A compaction carries the new values. But readers drop the entries that it omits only at
+        // the record that follows it, which is too late for an update to be atomic.
+        let has_removals = records.iter().flatten().any(|change| change.value.is_none());
+        let mut end = start;
+        if !compacts || has_removals {
+            for record in records.iter().filter(|record| !record.is_empty()) {
+                end = append_record(messages, record, now).unwrap_or(end);
             }
         }
-        let limit = (self.entries.len() as u64).saturating_mul(2).saturating_add(COMPACTION_SLACK);
-        if self.log.1.saturating_sub(self.log.0) > limit {
+        self.log.1 = end;
+        if compacts {
             self.compact_log(messages, now);
         }
         self.log.1.saturating_sub(start)
     }
 
-    /// Compacts a mostly obsolete log by writing all current entries again. The short entries go
-    /// first, in a single record.
+    /// Returns the changes of a batch, without the removals of entries that peers never received.
+    fn changes_in<'b>(&'b self, batch: &'b PendingBatch) -> Vec<EntryUpdate<'b>> {
+        let keys = batch.iter().filter(|(key, was_set)| **was_set || self.get(key).is_some());
+        keys.map(|(key, _)| EntryUpdate { key, value: self.get(key) }).collect()
+    }
+
+    /// Compacts a mostly obsolete log by writing all current entries again, in a single record so
+    /// that no reader sees part of an update.
     fn compact_log(&mut self, messages: &mut Messages<HeapMemory>, now: Instant) {
         let entries =
             self.entries.iter("").map(|(key, value)| EntryUpdate { key, value: Some(value) });
-        let is_short =
-            |it: &EntryUpdate<'_>| it.value.is_none_or(|value| value.len() <= MAX_SHORT_LEN);
-        let (short, long): (Vec<_>, Vec<_>) = entries.partition(is_short);
-        for record in short.chunks(short.len().max(1)).chain(long.chunks(1)) {
-            append_record(messages, record, now);
+        if !self.entries.is_empty() {
+            append_record(messages, &Vec::from_iter(entries), now);
         }
         // Release the old part of the log. Peers drop the old entries once they have received the
         // new ones.
@@ -236,14 +239,19 @@ impl LocalEntries {
     }
 }
 
+/// Returns an upper bound on the encoded length of `entries`, in bytes.
+fn record_len(entries: &[EntryUpdate<'_>]) -> usize {
+    let lens = entries.iter().map(|it| entry_len(it.key, it.value.unwrap_or_default()));
+    lens.fold(0, usize::saturating_add)
+}
+
 /// Appends one record with `entries` to the log, and returns the position where the record ends.
 fn append_record(
     messages: &mut Messages<HeapMemory>,
     entries: &[EntryUpdate<'_>],
     now: Instant,
 ) -> Option<u64> {
-    let lens = entries.iter().map(|it| entry_len(it.key, it.value.unwrap_or_default()));
-    let mut buffer = alloc::vec![0; lens.fold(0, usize::saturating_add)];
+    let mut buffer = alloc::vec![0; record_len(entries)];
     let record = encode_record(entries.iter().copied(), &mut buffer)?;
     messages.publish(record, now).ok()
 }

@@ -42,8 +42,8 @@ pub struct Limits {
     /// value and 136 bytes of overhead. Default: 64 MiB.
     ///
     /// The members' logs are up to twice as long as their keys and values, and have a separate
-    /// memory budget of the same size. When the limit is reached, the largest member's state is
-    /// rejected.
+    /// memory budget of the same size. When the limit is reached, the states of members that have
+    /// died or left are dropped, and then the largest state is rejected.
     pub max_remote_len: usize,
 }
 
@@ -180,7 +180,7 @@ impl State {
     ) {
         self.messages.set_unpublished(self.local.awaits_first_publish());
         self.messages.handle_frames(members, received, now);
-        self.apply_received_records(now);
+        self.apply_received_records(members, now);
     }
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
@@ -196,7 +196,7 @@ impl State {
     pub fn handle_timeout(&mut self, members: &dyn Members, now: Instant) {
         self.local.publish_if_due(&mut self.messages, now);
         self.messages.handle_timeout(members, now);
-        self.apply_received_records(now);
+        self.apply_received_records(members, now);
         if self.sweep_at <= now {
             self.remove_departed_member_entries(members, now);
             let expiries = self.remote.values().filter_map(RemoteEntries::expires_at);
@@ -364,7 +364,7 @@ impl State {
         self.messages.stats()
     }
 
-    fn apply_received_records(&mut self, now: Instant) {
+    fn apply_received_records(&mut self, members: &dyn Members, now: Instant) {
         if self.remote.is_empty() {
             self.sweep_at = now.saturating_add(SWEEP_INTERVAL);
         }
@@ -396,23 +396,32 @@ impl State {
                     self.memory_usage = self.memory_usage.saturating_sub(copy.memory_usage());
                     copy.apply(&record, self.max_member_len, on_change);
                     self.memory_usage = self.memory_usage.saturating_add(copy.memory_usage());
-                    self.evict_largest_member_states();
+                    self.evict_member_states(members);
                 }
                 Event::Missed { from, bytes: Some(len) } => {
                     self.rejected_members.insert(from, len);
-                    let copy = self.remote.remove(&from).unwrap_or_default();
-                    self.memory_usage = self.memory_usage.saturating_sub(copy.memory_usage());
-                    self.changes.extend(Change::removals_for_member(from, &copy));
+                    self.remove_entries_of(from);
                 }
                 _ => {}
             }
         }
     }
 
-    /// Drops the entries of the members that use the most memory until the memory limit is met, so
-    /// that one member cannot crowd out all the others.
-    fn evict_largest_member_states(&mut self) {
+    fn remove_entries_of(&mut self, member: NodeId) {
+        let copy = self.remote.remove(&member).unwrap_or_default();
+        self.memory_usage = self.memory_usage.saturating_sub(copy.memory_usage());
+        self.changes.extend(Change::removals_for_member(member, &copy));
+    }
+
+    /// Drops entries until the memory limit is met: first those of departed members, and then those
+    /// of the members that use the most memory, so that one cannot crowd out all the others.
+    fn evict_member_states(&mut self, members: &dyn Members) {
         while self.memory_usage > self.max_memory {
+            if let Some(&departed) = self.remote.keys().find(|id| has_departed(members, **id)) {
+                self.remove_entries_of(departed);
+                self.messages.forget_state(departed);
+                continue;
+            }
             let largest = self.remote.iter_mut().max_by_key(|(_, copy)| copy.memory_usage());
             let Some((&member, copy)) = largest.filter(|(_, copy)| copy.memory_usage() > 0) else {
                 return;
@@ -427,7 +436,10 @@ impl State {
     /// the rejection so that they are fetched again.
     fn remove_departed_member_entries(&mut self, members: &dyn Members, now: Instant) {
         self.rejected_members.retain(|member, _| members.peer(*member).is_some());
-        let mut free = self.max_memory.saturating_sub(self.memory_usage);
+        // The entries of departed members do not count, because they are evicted on demand.
+        let live = self.remote.iter().filter(|(member, _)| !has_departed(members, **member));
+        let mut free =
+            live.map(|(_, copy)| copy.memory_usage()).fold(self.max_memory, usize::saturating_sub);
         let Self { changes, messages, .. } = self;
         self.remote.retain(|&member, copy| {
             let on_change = |changed| changes.push_back(Change::for_member(member)(changed));
@@ -460,4 +472,9 @@ impl State {
     pub(crate) const fn schedule_sweep(&mut self) {
         self.sweep_at = Instant::ZERO;
     }
+}
+
+/// Returns `true` if the application no longer lists `member` as live.
+fn has_departed(members: &dyn Members, member: NodeId) -> bool {
+    members.peer(member).is_none_or(|peer| !peer.is_live && !peer.is_withheld)
 }

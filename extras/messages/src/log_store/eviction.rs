@@ -6,7 +6,8 @@ use super::LogStore;
 use crate::clock::{OwnerClock, Timestamp};
 use crate::list::List;
 use crate::log_id::LogId;
-use crate::replicated_log::{Log, Stage};
+use crate::members::Members;
+use crate::replicated_log::{Log, OBSOLETE_STATE_RETENTION, Stage};
 use crate::storage_backends::Memory;
 
 /// How long the end of a broadcast log is advertised after its last message, if its owner is gone.
@@ -62,12 +63,30 @@ impl<M: Memory> LogStore<M> {
         (longest.len() / 2 > len).then_some(longest.id)
     }
 
+    /// Returns a remote state log whose process is not live.
+    pub(crate) fn find_departed_state(&self, members: &dyn Members) -> Option<LogId> {
+        let mut ids = self.remote.as_slice().iter().map(|log| log.id);
+        ids.find(|id| id.is_state::<M>() && !id.is_owner_live(members))
+    }
+
+    /// Discards the obsolete records of all remote state logs.
+    pub(crate) fn drop_obsolete_records(&mut self) {
+        for log in self.remote.as_mut_slice().iter_mut().filter(|log| log.id.is_state::<M>()) {
+            log.discard_up_to(log.start_position());
+        }
+        self.remote_bytes = self.count_remote_bytes();
+    }
+
     /// Discards the expired messages of the local logs. A direct message stays until its recipient
     /// has it, or until it has timed out.
     pub(crate) fn expire_local_logs(&mut self, now: Instant) {
         let retention = self.retention;
-        for log in self.local.as_mut_slice().iter_mut().filter(|log| log.id.kind.is_broadcast()) {
-            log.drop_older_than(retention, now);
+        for log in self.local.as_mut_slice() {
+            if log.id.is_state::<M>() {
+                log.drop_older_than(OBSOLETE_STATE_RETENTION, now);
+            } else if log.id.kind.is_broadcast() {
+                log.drop_older_than(retention, now);
+            }
         }
         self.local.retain(|log| {
             !log.id.kind.is_direct() || log.len() > 0 || log.idle_time(now).min <= retention
@@ -85,6 +104,7 @@ impl<M: Memory> LogStore<M> {
         let retention = self.retention;
         let is_kept = self.update_remote_log(id, |log| {
             if id.is_state::<M>() {
+                log.drop_older_than(OBSOLETE_STATE_RETENTION, now);
                 return is_owner_listed;
             }
             log.drop_older_than(retention, now);

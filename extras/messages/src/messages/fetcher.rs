@@ -24,6 +24,9 @@ const MAX_WINDOWS: u32 = 8;
 /// How far past the first missing byte of a log a request may reach, as a multiple of the flow
 /// control window.
 const MAX_READ_AHEAD_WINDOWS: u64 = 4;
+/// Number of unanswered requests after which a peer is no longer asked for a state until it
+/// announces the state again. The peer may have crashed, and the state grows stale meanwhile.
+const MAX_STATE_SOURCE_ATTEMPTS: u8 = 2;
 
 impl<M: Memory> Messages<M> {
     /// Starts or continues fetching a log, because `source` has bytes that this node lacks. The
@@ -57,6 +60,13 @@ impl<M: Memory> Messages<M> {
             return self.end_fetch(id);
         }
         fetch.retain_sources(|source| source.next > log.next_position());
+        if id.is_state::<M>()
+            && trigger == FetchTrigger::TimedOut
+            && fetch.attempts >= MAX_STATE_SOURCE_ATTEMPTS
+            && let Some(request) = fetch.request
+        {
+            fetch.retain_sources(|source| source.member != request.to);
+        }
 
         let is_owner_live = match id.kind.is_direct() {
             true => can_reach_owner(members, id),
@@ -205,11 +215,14 @@ impl<M: Memory> Messages<M> {
         if !self.update_clock(members, (from, id), data.clock, data.reply.request_id) {
             return self.start_fetch(members, id, source);
         }
-        self.evict_larger_state(id, new_bytes.len());
+        if self.skip_to_fitting_state(id) {
+            return self.start_fetch(members, id, source);
+        }
+        self.make_room_for_state(members, id, new_bytes.len());
         if !self.logs.store_received(id, range.start, new_bytes, self.now) {
             if id.is_state::<M>() {
                 // A state log is only useful in full, and this log does not fit.
-                let first = self.logs.get(id).map_or(0, Log::first_position);
+                let first = self.logs.get(id).map_or(0, Log::start_position);
                 self.drop_oversized_state(id, announced_end.saturating_sub(first));
             } else {
                 // The store is full of incomplete or unread messages. The missing ranges of this

@@ -116,8 +116,9 @@ impl<M: Memory> Messages<M> {
             self.await_broadcasts(id, extent.next);
         }
         let len = extent.next.saturating_sub(extent.first);
-        if self.can_fit_log(id, len) {
+        if self.make_room_for_log(members, id, len) {
             self.apply_advertisement(members, (from, id), have);
+            self.note_compaction(id, extent.first);
         } else {
             self.drop_oversized_state(id, len);
         }
@@ -137,7 +138,10 @@ impl<M: Memory> Messages<M> {
         let source = FetchSource { member: from, next: extent.next };
         let Some(log) = self.logs.get(id) else { return };
         let was_reading = log.stage == Stage::Reading;
-        if !was_reading || extent.first > log.next_position() {
+        // Peers keep more of a state log than they advertise. Skipping at each announcement would
+        // restart the download as often as the owner compacts, so only a response is conclusive.
+        let may_have_more = id.is_state::<M>() && request_id == PullRequestId::default();
+        if !was_reading || (extent.first > log.next_position() && !may_have_more) {
             if log.has_unread_record() {
                 // The skip waits for a later advertisement, or it would discard these messages.
                 return;
@@ -164,7 +168,8 @@ impl<M: Memory> Messages<M> {
     /// Returns `true` if it is no use asking other members for the bytes before those in `have`.
     fn can_skip_to(&self, id: LogId, have: &Have) -> bool {
         let Some(log) = self.logs.get(id) else { return false };
-        if have.flags.contains(FrameFlags::OWNER) || have.extent.first == 0 {
+        // Every copy of a state log starts with a whole state.
+        if have.flags.contains(FrameFlags::OWNER) || have.extent.first == 0 || id.is_state::<M>() {
             return true;
         }
         if !id.kind.is_broadcast() {
@@ -219,6 +224,9 @@ impl<M: Memory> Messages<M> {
                 return self.start_fetch(members, id, FetchSource { member: from, next: end });
             }
             self.skip_to(id, data.position, Timestamp::default());
+        }
+        if data.flags.contains(FrameFlags::OLDEST) {
+            self.note_compaction(id, data.position);
         }
         if stage != Stage::Oversized {
             self.store_fetched_data(members, id, from, data);

@@ -42,6 +42,8 @@ use time_exchange::TimeExchange;
 
 /// Upper bound of a retry timeout that is derived from measured response times.
 const MAX_RETRY_TIMEOUT: CompactDuration = CompactDuration::from_secs(1);
+/// How much older a record is assumed to be than its minimum age, which omits network delays.
+const RECORD_AGE_MARGIN: CompactDuration = CompactDuration::from_secs(1);
 /// Interval between two sweeps that discard expired messages.
 const EXPIRY_INTERVAL: CompactDuration = CompactDuration::from_secs(15);
 
@@ -173,7 +175,7 @@ impl<M: Memory> Messages<M> {
                 }
                 return Some(event);
             }
-            let (id, record) = self.logs.read_next_record()?;
+            let (id, record) = self.logs.read_next_record(self.now)?;
             self.witness(record.counter);
             if id.is_state::<M>() || self.admit_record(id, &record) {
                 break (id, record);
@@ -192,11 +194,18 @@ impl<M: Memory> Messages<M> {
             let time = kind.is_broadcast().then_some(time);
             return Some(Event::Message { from, kind: record.kind, is_direct, time, bytes });
         }
-        let is_latest = record.end == log.next_position() && self.fetches.get(id).is_none();
+        let is_latest = match self.fetches.get(id) {
+            // The fetch of a busy log never ends, but gets past all that existed at its start.
+            Some(fetch) => {
+                let age = log.clock.age(record.timestamp, self.now).min;
+                age.saturating_add(RECORD_AGE_MARGIN) < self.now.compact_since(fetch.started_at)
+            }
+            None => record.end == log.next_position(),
+        };
         // A compaction record contains no entries. It is reported anyway, because the application
         // would treat a gap between two records as a reset of the member's state.
         let bytes = if record.kind == PayloadKind::Start { &[] } else { bytes };
-        let (first, start, end) = (log.first_position(), record.start, record.end);
+        let (first, start, end) = (log.start_position(), record.start, record.end);
         Some(Event::Record { from, generation, instance, first, start, end, is_latest, bytes })
     }
 

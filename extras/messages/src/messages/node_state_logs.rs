@@ -3,6 +3,7 @@
 
 use swim_protocol::{CompactDuration, Instant, NodeId};
 
+use crate::clock::Timestamp;
 use crate::event::SendError;
 use crate::frame::{Complete, DigestBucket, DigestScope, ResponseHeader};
 use crate::layer_kind::LayerKind;
@@ -24,7 +25,8 @@ const MAX_POSITION_LEN: usize = 10;
 pub(super) const MAX_CONCURRENT_STATE_FETCHES: usize = 8;
 /// Timeout for the initial sync. A node may never fully catch up if it is short of memory or the
 /// state keeps changing. After this timeout, it counts as synchronized anyway. Synchronized peers
-/// must first have answered [`MIN_IDLE_COMPARISONS`] digests while it had nothing to download.
+/// must first have answered [`MIN_IDLE_COMPARISONS`] digests while it had nothing to download that
+/// was written before the sync began.
 const INITIAL_SYNC_TIMEOUT: CompactDuration = CompactDuration::from_secs(30);
 const MIN_IDLE_COMPARISONS: u8 = 20;
 /// If the initial sync takes longer than this, the node also asks its peers whether they are
@@ -213,11 +215,11 @@ impl<M: Memory> Messages<M> {
         Ok(self.append_to_local_log(LogKind::State, (PayloadKind::Entries, record), now)?.end)
     }
 
-    /// Compacts this node's state log by discarding everything before `first`, and returns the new
-    /// end of the log.
+    /// Compacts this node's state log by marking everything before `first` as obsolete, and returns
+    /// the new end of the log.
     ///
-    /// `first` must be the end position of an earlier record, and the records after it must contain
-    /// the full state.
+    /// `first` must be the end position of an earlier record, and the record after it must contain
+    /// the full state, unless that is empty.
     ///
     /// # Errors
     ///
@@ -227,15 +229,19 @@ impl<M: Memory> Messages<M> {
         let position = postcard::to_slice(&first, &mut buffer).map_or(&[][..], |written| written);
         let end =
             self.append_to_local_log(LogKind::State, (PayloadKind::Start, position), now)?.end;
-        self.logs.discard_up_to(self.local_log_id(LogKind::State), first);
+        if let Some(log) = self.logs.get_local_mut(self.local_log_id(LogKind::State)) {
+            log.compact(first, now);
+        }
         Ok(end)
     }
 
     /// Returns how many more bytes of state can be published. Each record needs up to 8 bytes for
     /// its header in addition to its payload.
     pub fn state_capacity_left(&self) -> usize {
-        let held = self.logs.buffered_len(self.local_log_id(LogKind::State));
-        self.logs.memory.new_local_buffer().max_len().saturating_sub(held)
+        match self.logs.get(self.local_log_id(LogKind::State)) {
+            Some(log) => log.capacity_left(),
+            None => self.logs.memory.new_local_buffer().max_len(),
+        }
     }
 
     /// Discards the stored state of another member. The state is downloaded again if the member
@@ -262,6 +268,9 @@ impl<M: Memory> Messages<M> {
             return false;
         }
         self.forget_state(id.owner);
+        if self.logs.is_full() {
+            self.evict_departed_state(members, id);
+        }
         true
     }
 
@@ -401,21 +410,29 @@ impl<M: Memory> Messages<M> {
         Complete { cookie, bucket }: Complete,
     ) {
         self.record_cookie_and_rtt(from, ResponseHeader { cookie, ..ResponseHeader::default() });
-        let sync = &mut self.initial_sync;
-        sync.synchronized_peer_at = Some(self.now);
+        self.initial_sync.synchronized_peer_at = Some(self.now);
         // Keep waiting while fetches are in progress, because another peer may have announced bytes
         // that the sender does not have either.
-        if !self.fetches.is_empty() {
+        if !self.fetches.logs().all(|id| self.lacks_only_recent_records(id)) {
             return;
         }
         // Members without state are in no digest, so the member list can still be incomplete.
         if !members.is_synchronized() {
             return;
         }
+        let sync = &mut self.initial_sync;
         sync.idle_comparisons = sync.idle_comparisons.saturating_add(1);
         let is_overdue = sync.time_since_first_peer(self.now) > INITIAL_SYNC_TIMEOUT
             && sync.idle_comparisons >= MIN_IDLE_COMPARISONS;
-        sync.is_done |= bucket == DigestBucket::ALL || is_overdue;
+        sync.is_done |= (bucket == DigestBucket::ALL && self.fetches.is_empty()) || is_overdue;
+    }
+
+    /// Returns `true` if this node has all of a state log that was written before its initial sync
+    /// began. It may never have more than that of a distant member that keeps writing.
+    fn lacks_only_recent_records(&self, id: LogId) -> bool {
+        let sync_time = self.initial_sync.time_since_first_peer(self.now);
+        let log = self.logs.get(id);
+        log.is_some_and(|log| log.has_read_state() && log.idle_time(self.now).min < sync_time)
     }
 
     /// Sets whether this node has local state that it has not started to publish yet. While the
@@ -453,30 +470,95 @@ impl<M: Memory> Messages<M> {
         }
     }
 
-    /// Returns `true` if this node has the capacity for a log with the advertised length.
-    pub(super) fn can_fit_log(&self, id: LogId, len: u64) -> bool {
-        // A state that is already stored is dropped only when received data exceeds the size limit,
-        // because the advertised length may shrink with the next compaction.
-        let is_known = !id.is_state::<M>() || self.logs.buffered_len(id) > 0;
-        let max_len = self.logs.memory.new_buffer().max_len();
-        if is_known {
-            return true;
+    /// Handles the start of a state log that a peer has advertised. Learning of a compaction before
+    /// its start record arrives frees the capacity for the rewritten entries.
+    pub(super) fn note_compaction(&mut self, id: LogId, start: u64) {
+        if !id.is_state::<M>() {
+            return;
         }
-        let Ok(len) = usize::try_from(len) else { return false };
-        len <= max_len && (self.logs.can_fit(len) || self.logs.find_state_to_evict(len).is_some())
+        self.logs.update_remote_log(id, |log| {
+            log.announced_start = log.announced_start.max(start);
+            log.compact(start, self.now);
+        });
     }
 
-    /// Frees capacity for `len` newly received bytes of a member's state, if necessary, by evicting
-    /// another member's much larger state. Otherwise a few large states would lock out the states
-    /// of all members that join later.
-    pub(super) fn evict_larger_state(&mut self, id: LogId, len: usize) {
-        if !id.is_state::<M>() || self.logs.can_fit(len) {
+    /// Skips to the latest compaction of a state log if this node lacks the capacity to read its
+    /// way there. Returns `true` if it has skipped.
+    pub(super) fn skip_to_fitting_state(&mut self, id: LogId) -> bool {
+        if !id.is_state::<M>() {
+            return false;
+        }
+        let Some(end) = self.fetches.get(id).map(|fetch| fetch.announced_end) else { return false };
+        let start = self.logs.get(id).map_or(0, |log| log.announced_start);
+        // The copy may have reached that position since it was announced.
+        self.note_compaction(id, start);
+        let Some(log) = self.logs.get(id) else { return false };
+        // Without a whole state between two skips, the reader would never deliver anything.
+        if start <= log.next_position() || !log.has_read_state() {
+            return false;
+        }
+        let len = usize::try_from(end.saturating_sub(log.next_position())).unwrap_or(usize::MAX);
+        if len <= log.capacity_left() && self.logs.can_fit(len) {
+            return false;
+        }
+        self.skip_to(id, start, Timestamp::default());
+        if let Some(fetch) = self.fetches.get_mut(id) {
+            fetch.request = None;
+        }
+        true
+    }
+
+    /// Returns `true` if this node has the capacity for a log with the advertised length, or can
+    /// [evict a larger state](Self::make_room_for_state) for it.
+    pub(super) fn make_room_for_log(&mut self, members: &dyn Members, id: LogId, len: u64) -> bool {
+        // A state that is already stored is dropped only when received data exceeds the size limit,
+        // because the advertised length may shrink with the next compaction.
+        if !id.is_state::<M>() || self.logs.buffered_len(id) > 0 {
+            return true;
+        }
+        let max_len = self.logs.memory.new_buffer().max_len();
+        let Ok(len) = usize::try_from(len) else { return false };
+        len <= max_len
+            && (self.free_unused_capacity(members, id, len)
+                || self.logs.find_state_to_evict(len).is_some())
+    }
+
+    /// Frees capacity for `len` newly received bytes of a member's state, as a last resort by
+    /// evicting another member's much larger state. Otherwise a few large states would lock out the
+    /// states of all members that join later.
+    pub(super) fn make_room_for_state(&mut self, members: &dyn Members, id: LogId, len: usize) {
+        if !id.is_state::<M>()
+            || self.free_unused_capacity(members, id, len)
+            || !id.is_owner_live(members)
+        {
             return;
         }
         let held = self.logs.buffered_len(id).saturating_add(len);
         if let Some(longest) = self.logs.find_state_to_evict(held) {
             self.drop_oversized_state(longest, self.logs.buffered_len(longest) as u64);
         }
+    }
+
+    /// Discards obsolete records, and then the states of departed members, until `len` more bytes
+    /// of the log `id` fit. Returns `false` if they still do not.
+    fn free_unused_capacity(&mut self, members: &dyn Members, id: LogId, len: usize) -> bool {
+        if !self.logs.can_fit(len) {
+            self.logs.drop_obsolete_records();
+        }
+        while !self.logs.can_fit(len) && self.evict_departed_state(members, id) {}
+        self.logs.can_fit(len)
+    }
+
+    /// Forgets the state of a member that is not live, in favor of the log `id`. Returns `false` if
+    /// there is none.
+    fn evict_departed_state(&mut self, members: &dyn Members, id: LogId) -> bool {
+        // Departed members must not evict each other, or their logs would be fetched over and over.
+        if !id.is_owner_live(members) {
+            return false;
+        }
+        let Some(departed) = self.logs.find_departed_state(members) else { return false };
+        self.forget_state(departed.owner);
+        true
     }
 
     /// Discards a state that is too large for this node, and reports the loss once.

@@ -181,7 +181,7 @@ impl<M: Memory> Messages<M> {
         writer: &mut PacketWriter<'_>,
     ) -> bool {
         let Some(held) = self.logs.get_readable(log) else { return true };
-        let (first, next) = (held.first_position(), held.next_position());
+        let (first, next) = (held.start_position(), held.next_position());
         let len = usize::try_from(next.saturating_sub(since)).unwrap_or(usize::MAX);
         // The recipient would discard bytes that follow a gap, and sending them would prevent the
         // cancellation of the messages in that gap.
