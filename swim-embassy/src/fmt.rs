@@ -8,6 +8,7 @@ macro_rules! trace {
     ($($arg:tt)*) => { log_at_level!(trace, $($arg)*) };
 }
 
+#[cfg(any(feature = "defmt", feature = "log"))]
 macro_rules! debug {
     ($($arg:tt)*) => { log_at_level!(debug, $($arg)*) };
 }

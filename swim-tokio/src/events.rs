@@ -107,9 +107,9 @@ pub enum Update {
         /// Why it is skipped.
         reason: JoinFailure,
     },
-    /// No peer from the [snapshot](crate::Builder::restore) has responded in the first three
-    /// seconds, and neither has a seed. The member keeps trying. This update takes the place of the
-    /// [warning](swim_protocol::Warning::NotSynchronized) about that wait.
+    /// For three probe intervals (at least 3 s), no seed has responded, and no peer from the
+    /// [snapshot](crate::Builder::restore) or from before a rejoin. The member keeps trying. This
+    /// update replaces the [warning](swim_protocol::Warning::NotSynchronized) about that wait.
     SavedPeersUnresponsive,
     /// A packet from a public address was dropped, because this member accepts cleartext and has no
     /// [allow list](crate::Builder::allow). This update is reported at most once a minute, and

@@ -83,10 +83,10 @@ impl Snapshot {
 
     /// Returns the ID and address of each member that had left before this one.
     ///
-    /// A restored member starts to ping them after about 2 s, unless a peer shows that the cluster
-    /// has kept running. Without seeds and other peers, it pings them at once, and starts alone
-    /// after it has tried up to 16, so that a deployment can start its members one by one. That
-    /// takes about a second for a few members, and up to 20 s for many.
+    /// A restored member starts to ping them after two probe intervals, unless a peer shows that
+    /// the cluster has kept running. Without seeds and other peers, it pings them at once, and
+    /// starts alone after it has tried up to 16, so that a deployment can start its members one by
+    /// one. By default, that takes about a second for a few members, and up to 20 s for many.
     pub fn departed(&self) -> impl Iterator<Item = (NodeId, SocketAddr)> {
         self.departed.iter().map(|peer| (peer.id, peer.address))
     }

@@ -3,7 +3,7 @@
 
 use core::time::Duration;
 
-use swim_protocol::driver::SnapshotRecord;
+use swim_protocol::driver::{SnapshotRecord, WaitingFor};
 use swim_protocol::{Event, Warning};
 
 use super::observers::require;
@@ -60,6 +60,13 @@ impl Waits {
         let is_overdue = self.waited > INTERVALS_BEFORE_REPORT * interval;
         require(READINESS, "a node says what it waits for", self.is_reported || !is_overdue)?;
         let has_peer = node.snapshot().any(|it| matches!(it, SnapshotRecord::Member { .. }));
+        let is_reason_true = match node.waiting_for() {
+            Some(WaitingFor::MemberList) => true,
+            Some(WaitingFor::SavedPeer) => node.live_count() == 1 && has_peer,
+            Some(WaitingFor::Seed | WaitingFor::DepartedPeers) => node.live_count() == 1,
+            _ => false,
+        };
+        require(READINESS, "the reason for a wait is true", is_reason_true)?;
         let may_wait = has_peer
             || !process.seeds.is_empty()
             || self.waited <= INTERVALS_BEFORE_START * interval;

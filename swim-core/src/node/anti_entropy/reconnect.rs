@@ -66,7 +66,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             .expire(const { CompactDuration::from_std(LOST_PEER_TIMEOUT) }, self.now);
         self.stats.lost_peers_expired.inc_by(expired);
         #[cfg(feature = "alloc")]
-        self.rotate_saved_peers();
+        self.advance_saved_peers();
         self.schedule_reconnect();
         // Lost peers and tombstones get equal shares, unless one kind has no node to ping.
         let has_pinged = self.rng.below(2) == 0 && self.ping_random_dead_member();
@@ -137,22 +137,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         let outgoing = OutgoingPacket::new(address, Message::Ping(ping));
         self.enqueue(outgoing.with_record(self.id()));
     }
-}
-
-/// Returns the longest time until a burst has sent `pings` pings, and the last could be acked.
-#[cfg(feature = "alloc")]
-pub(super) fn max_burst_time(
-    pings: usize,
-    config: &crate::config::ValidatedConfig,
-) -> CompactDuration {
-    let mut time = config.min_join_retry.saturating_add(config.probe_timeout);
-    let mut gap = config.min_join_retry.div_or_self(ATTEMPTS_PER_DELAY as u32);
-    for _ in 1..pings {
-        // The jitter adds up to half.
-        time = time.saturating_add(gap).saturating_add(gap.div_or_self(2));
-        gap = gap.saturating_add(gap.div_or_self(ATTEMPTS_PER_DELAY as u32));
-    }
-    time
 }
 
 impl ReconnectSchedule {

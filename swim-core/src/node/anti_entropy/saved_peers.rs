@@ -13,7 +13,6 @@ use crate::config::LOST_PEER_TIMEOUT;
 use crate::member::NodeId;
 use crate::node::Node;
 use crate::node::anti_entropy::lost_peers::{LostPeer, SnapshotRecord};
-use crate::node::anti_entropy::reconnect::max_burst_time;
 use crate::node::joining::seeds::SeedsMut;
 use crate::storage::Storage;
 use crate::time::Instant;
@@ -30,6 +29,8 @@ pub(in crate::node) struct SavedPeers<A> {
     cursor: u64,
     /// Until when departed peers are held back, or `None` afterward.
     contact_departed_at: Option<Instant>,
+    /// How many more reconnect pings the departed peers get before the node may start alone.
+    departed_pings_left: usize,
 }
 
 /// # Peers from a previous run
@@ -61,29 +62,35 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
             return;
         }
         let departed = node.saved.iter().filter(|peer| peer.has_departed).count();
-        let mut timeout = max_burst_time(departed.min(node.lost_peers.max_len()), &node.config);
+        if departed > 0 {
+            node.saved.departed_pings_left = departed.min(node.lost_peers.max_len());
+            node.readiness.departed_tried_at = Instant::MAX;
+        }
         if departed < node.saved.peers.len() {
             let delay = node.config.probe_interval.saturating_mul(INTERVALS_BEFORE_DEPARTED);
             node.saved.contact_departed_at = Some(now.saturating_add(delay));
-            // The delay ends with the next reconnect ping, which takes less than that time again.
-            timeout = timeout.saturating_add(delay.saturating_mul(2));
         }
-        node.readiness.departed_timeout = timeout;
         node.expect_peer_table();
         node.start_reconnect_burst();
-        node.rotate_saved_peers();
     }
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
-    /// Gives the slots of saved peers that have been pinged to the next ones.
-    pub(super) fn rotate_saved_peers(&mut self) {
+    /// Prepares a reconnect ping, by giving the slots of pinged saved peers to the next ones.
+    pub(super) fn advance_saved_peers(&mut self) {
         let now = self.now;
         let is_due = self.saved.contact_departed_at.take_if(|at| *at <= now).is_some();
         if is_due && self.saved.iter().any(|peer| peer.has_departed) {
             self.start_reconnect_burst();
         }
         let is_holding_back = self.saved.contact_departed_at.is_some();
+        // A fixed deadline could pass during a pause, before any ping is sent.
+        if !is_holding_back && self.saved.departed_pings_left > 0 {
+            self.saved.departed_pings_left = self.saved.departed_pings_left.saturating_sub(1);
+            if self.saved.departed_pings_left == 0 {
+                self.readiness.departed_tried_at = now.saturating_add(self.config.probe_timeout);
+            }
+        }
         let keeps_peers = self.is_alone() || is_holding_back;
         for _ in 0..self.saved.peers.len() {
             let Some(peer) = self.saved.next_peer() else { return };
@@ -105,7 +112,12 @@ impl<A: Address, S: Storage> Node<A, S> {
 
 impl<A: Copy> SavedPeers<A> {
     pub(in crate::node) const fn new() -> Self {
-        Self { peers: BTreeMap::new(), cursor: 0, contact_departed_at: None }
+        Self {
+            peers: BTreeMap::new(),
+            cursor: 0,
+            contact_departed_at: None,
+            departed_pings_left: 0,
+        }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &LostPeer<A>> {

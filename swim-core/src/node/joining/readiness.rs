@@ -24,8 +24,8 @@ pub(in crate::node) struct Readiness<A> {
     /// Until when a node without seeds waits for some.
     expects_seeds_until: Instant,
     start_alone_after: CompactDuration,
-    /// For how long the node waits for [`WaitingFor::DepartedPeers`].
-    pub departed_timeout: CompactDuration,
+    /// When the last ping that [`WaitingFor::DepartedPeers`] waits for times out.
+    pub departed_tried_at: Instant,
     pub warning: Option<Warning<A>>,
 }
 
@@ -46,8 +46,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// table has been synced, which takes a few round trips after
     /// [`Event::JoinAccepted`](crate::Event::JoinAccepted). If this node or its seed has a
     /// [partial view](Self::has_partial_view), the seed's response is enough. A node without seeds
-    /// or saved peers has nothing to wait for. Any other waits until one of them responds, unless
-    /// it [starts alone](SeedsMut::start_alone_after). Removing the seeds does not end the wait.
+    /// or saved peers has nothing to wait for. Any other waits until one of them responds, or it
+    /// [starts alone](SeedsMut::start_alone_after). Removing the seeds does not end the wait.
     ///
     /// Nodes that reach only each other cannot tell a new cluster from an unreachable one. They
     /// count as synchronized once their tables have agreed for a second or two.
@@ -126,11 +126,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         let Some(Wait { since, is_alone: true, .. }) = self.current_wait() else {
             return Instant::MAX;
         };
-        let mut timeout = self.readiness.start_alone_after;
+        let mut deadline = since.saturating_add(self.readiness.start_alone_after);
         if self.waiting_for() == Some(WaitingFor::DepartedPeers) {
-            timeout = timeout.min(self.readiness.departed_timeout);
+            // Peers that confirm their leave are forgotten, so no ping may be left to wait for.
+            let tried_at = self.has_lost_peers().then_some(self.readiness.departed_tried_at);
+            deadline = deadline.min(tried_at.unwrap_or(self.now));
         }
-        since.saturating_add(timeout)
+        deadline
     }
 
     fn current_wait(&self) -> Option<Wait> {
@@ -158,7 +160,8 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     }
 
     /// Makes the node [start alone](Self::start_alone) whenever it has waited for `timeout` without
-    /// another live member. By default, it waits for as long as it has a seed or a saved peer.
+    /// another live member. By default, it does so only if it has no seed, and no saved peer that
+    /// may still run.
     pub fn start_alone_after(&mut self, timeout: Duration) {
         self.node.readiness.start_alone_after = timeout.into();
     }
@@ -185,7 +188,7 @@ impl<A> Readiness<A> {
             wait: None,
             expects_seeds_until: Instant::ZERO,
             start_alone_after: CompactDuration::MAX,
-            departed_timeout: CompactDuration::ZERO,
+            departed_tried_at: Instant::ZERO,
             warning: None,
         }
     }

@@ -27,6 +27,26 @@ async fn the_last_member_is_ready_although_those_that_left_are_still_draining() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_that_runs_late_pings_departed_peers_before_it_starts_alone() {
+    let network = TestNetwork::new(1);
+    let members = virtual_cluster(&network, 2).await;
+    for member in members.iter().rev() {
+        sleep(5 * SECOND).await;
+        member.leave().await.unwrap();
+    }
+    let saved = members[0].snapshot().await.unwrap();
+    for member in &members {
+        member.shutdown().await;
+    }
+    let _first = network.builder("m1").start().await.unwrap();
+    let (late, runner) = network.builder("m0").restore(saved).build().await.unwrap();
+    sleep(MINUTE).await;
+    tokio::spawn(runner.run());
+    completes("the wait", late.wait_synchronized()).await.unwrap();
+    assert_eq!(late.live_count(), 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_does_not_wait_for_a_saved_peer_that_reports_its_leave() {
     let network = TestNetwork::new(1);
     let members = virtual_cluster(&network, 2).await;
