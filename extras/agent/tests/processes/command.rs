@@ -224,6 +224,7 @@ fn a_paused_agent_suspects_no_member_and_learns_that_it_was_declared_dead() {
     // A response of the host would delay the death.
     let mut other = Agent::start("b", &["--join", &seed, "--no-host-pings"]);
     paused.wait_for("member_joined");
+    other.wait_for("member_joined");
     let pid = paused.process.id().to_string();
     let signal = |name: &str| Command::new("kill").args([name, &pid]).status().unwrap().success();
     assert!(signal("-STOP"));

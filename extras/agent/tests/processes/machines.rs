@@ -251,7 +251,7 @@ fn an_agent_with_a_wrong_advertised_address_is_rejected_with_the_reason(
     assert_eq!(first.events_since(start).len(), 0);
     assert_eq!(second.events_since(start).len(), 0);
     for agent in refused {
-        assert_eq!(agent.events().len(), 2, "that it listens, and why it is rejected");
+        assert_eq!(agent.events().len(), 3, "that it listens, why it is rejected, and its wait");
     }
 }
 

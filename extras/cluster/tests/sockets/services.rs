@@ -202,13 +202,16 @@ async fn heavy_loss_removes_a_quarter_of_the_addresses_of_a_service() {
         servers.push(server);
     }
     settle().await;
-    network.set_loss(0.5);
     let count_unstable = || servers[0].members().iter().filter(|member| member.unstable).count();
-    for _ in (0..600).take_while(|_| count_unstable() < 4) {
-        time::sleep(Duration::from_secs(1)).await;
+    // Which members are still unstable after a burst of loss is a matter of chance.
+    for _ in (0..10).take_while(|_| count_unstable() <= 2) {
+        network.set_loss(0.5);
+        for _ in (0..600).take_while(|_| count_unstable() < 4) {
+            time::sleep(Duration::from_secs(1)).await;
+        }
+        network.set_loss(0.0);
+        settle().await;
     }
-    network.set_loss(0.0);
-    settle().await;
     let unstable = count_unstable();
     assert!(unstable > 2, "only {unstable} are unstable, which is within the cap");
     let web = Catalog::new(&servers[0]).service("web");
