@@ -62,8 +62,8 @@ impl Waits {
         let has_peer = node.snapshot().any(|it| matches!(it, SnapshotRecord::Member { .. }));
         let is_reason_true = match node.waiting_for() {
             Some(WaitingFor::MemberList) => true,
-            Some(WaitingFor::SavedPeer) => node.live_count() == 1 && has_peer,
-            Some(WaitingFor::Seed | WaitingFor::DepartedPeers) => node.live_count() == 1,
+            Some(WaitingFor::SavedPeer) => node.is_alone() && has_peer,
+            Some(WaitingFor::Seed | WaitingFor::DepartedPeers) => node.is_alone(),
             _ => false,
         };
         require(READINESS, "the reason for a wait is true", is_reason_true)?;
