@@ -158,7 +158,8 @@ impl fmt::Display for Update {
                 write!(f, "skipping {address} of seed {seed}: {reason}")
             }
             Self::SavedPeersUnresponsive => f.write_str(
-                "no saved peer is responding; check that one runs with the same label and key",
+                "this member is not synchronized: it waits for a saved peer, and none responds; \
+                 check that one runs with the same label and key",
             ),
             Self::PublicPacketDropped { from } => write!(
                 f,

@@ -8,7 +8,7 @@ use swim_cluster::Cluster;
 use swim_cluster::config::EntryOptions;
 use swim_tokio::Config;
 use swim_tokio::testing::TestNetwork;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -106,6 +106,30 @@ async fn a_distant_member_synchronizes_although_it_never_has_the_last_write() {
     let joiner = start(&network, 3).await;
     timeout(35 * SECOND, joiner.entries().wait_synchronized()).await.unwrap().unwrap();
     assert!(joiner.entries().get(members[1].id(), "load").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_bootstraps_although_distant_members_keep_writing() {
+    for (size, rtt, len, per_second) in [(2, 200, 20, 5), (3, 200, 1_000, 15), (2, 80, 200, 25)] {
+        let network = TestNetwork::new(1);
+        network.set_delay(rtt * MS / 2..=rtt * MS / 2);
+        let mut members = Vec::new();
+        for number in 0..size {
+            let member = network.builder(&name(number)).join(name(0)).join(name(1));
+            members.push(Cluster::builder(member).start().await.unwrap());
+        }
+        for writer in &members[..2] {
+            keep_writing(writer, len, SECOND / per_second);
+        }
+        let deadline = Instant::now() + 60 * SECOND;
+        for member in &members {
+            timeout_at(deadline, member.entries().wait_synchronized()).await.unwrap().unwrap();
+            assert!(members[..2].iter().all(|it| member.entries().get(it.id(), "load").is_some()));
+        }
+        for member in members {
+            member.shutdown().await;
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -371,7 +371,16 @@ impl<M: Memory> Messages<M> {
     fn is_synchronizing(&self, now: Instant) -> bool {
         let responded_at = self.initial_sync.synchronized_peer_at;
         responded_at.is_some_and(|at| now.compact_since(at) < BOOTSTRAP_HOLDOFF)
-            || !self.fetches.is_empty()
+            || !self.fetches.logs().all(|id| self.may_bootstrap_without_end_of(id))
+    }
+
+    fn may_bootstrap_without_end_of(&self, id: LogId) -> bool {
+        self.is_initial_sync_overdue() && self.lacks_only_recent_records(id)
+    }
+
+    fn is_initial_sync_overdue(&self) -> bool {
+        let sync = &self.initial_sync;
+        !sync.is_done && sync.time_since_first_peer(self.now) > INITIAL_SYNC_TIMEOUT
     }
 
     /// If a peer's anti-entropy digest matches this node's, tells the peer that it has finished its
@@ -390,7 +399,11 @@ impl<M: Memory> Messages<M> {
             DigestBucket::NONE if can_tell => {
                 self.queue_frame(member, UnencodedFrame::Complete(bucket))
             }
-            DigestBucket::ALL if self.initial_sync.is_unpublished => {}
+            _ if self.initial_sync.is_unpublished => {}
+            // Among distant members that keep writing, no other digest may ever match.
+            DigestBucket::NONE if self.is_initial_sync_overdue() => {
+                self.queue_frame(member, UnencodedFrame::Confirm(self.local_log_id(LogKind::State)))
+            }
             DigestBucket::ALL if can_tell => {
                 self.queue_frame(member, UnencodedFrame::Complete(bucket))
             }
@@ -420,11 +433,11 @@ impl<M: Memory> Messages<M> {
         if !members.is_synchronized() {
             return;
         }
+        let is_overdue = self.is_initial_sync_overdue();
         let sync = &mut self.initial_sync;
         sync.idle_comparisons = sync.idle_comparisons.saturating_add(1);
-        let is_overdue = sync.time_since_first_peer(self.now) > INITIAL_SYNC_TIMEOUT
-            && sync.idle_comparisons >= MIN_IDLE_COMPARISONS;
-        sync.is_done |= (bucket == DigestBucket::ALL && self.fetches.is_empty()) || is_overdue;
+        let has_timed_out = is_overdue && sync.idle_comparisons >= MIN_IDLE_COMPARISONS;
+        sync.is_done |= (bucket == DigestBucket::ALL && self.fetches.is_empty()) || has_timed_out;
     }
 
     /// Returns `true` if this node has all of a state log that was written before its initial sync
@@ -444,8 +457,10 @@ impl<M: Memory> Messages<M> {
     /// Handles a frame in which a member confirms the end position of its state log. Only an
     /// unsynchronized member sends such a confirmation.
     pub(super) fn handle_state_end_confirm(&mut self, from: NodeId, id: LogId, end: u64) {
-        let is_whole = id.is_state::<M>() && id.owner == from && end <= self.logs.end_position(id);
-        if is_whole {
+        if !id.is_state::<M>() || id.owner != from {
+            return;
+        }
+        if end <= self.logs.end_position(id) || self.may_bootstrap_without_end_of(id) {
             self.initial_sync.add_confirmation(from);
         }
     }
