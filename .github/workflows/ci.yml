@@ -18,7 +18,7 @@ jobs:
       fail-fast: false
       matrix:
         steps:
-          - tests slow conformance
+          - tests slow conformance readme_loop
           - results
           - format structure standalone lint features
           - docs
