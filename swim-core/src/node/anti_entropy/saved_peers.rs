@@ -101,7 +101,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             if !keeps_peers {
                 self.saved.peers.remove(&self.saved.cursor);
             }
-            let is_expired = !keeps_peers && now - peer.lost_at >= LOST_PEER_TIMEOUT;
+            let age = now.saturating_duration_since(peer.lost_at);
+            let is_expired = !keeps_peers && age >= LOST_PEER_TIMEOUT;
             let is_held_back = peer.has_departed && is_holding_back;
             if !is_expired && !is_held_back && self.check_lost_peer(peer.id, peer.address).is_ok() {
                 self.lost_peers.add_saved_peer(LostPeer { lost_at: now, ..peer });
