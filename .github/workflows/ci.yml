@@ -18,7 +18,7 @@ jobs:
       fail-fast: false
       matrix:
         steps:
-          - tests slow conformance readme_loop
+          - tests slow conformance
           - results
           - format structure standalone lint features
           - docs
@@ -48,7 +48,7 @@ jobs:
       fail-fast: false
       matrix:
         steps:
-          - .ci/run thumb boards
+          - .ci/run thumb boards readme_loop
           - extras/.ci/run tests slow results
           - extras/.ci/run ui nginx consul
           - extras/.ci/run boards c
