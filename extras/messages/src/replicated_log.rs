@@ -9,8 +9,8 @@ use crate::log_buffer::Buffer;
 use crate::log_id::LogId;
 use crate::log_record::{MAX_HEADER_LEN, PayloadKind, RecordHeader, RecordInfo};
 
-/// For how long after they were written the obsolete records of a state log are kept, if there is
-/// room. A reader has this long to fetch a state, however soon its owner compacts the log again.
+/// For how long after they were written the obsolete records of a state log are kept, capacity
+/// permitting. A reader has this long to fetch a state, however soon its owner compacts again.
 pub(crate) const OBSOLETE_STATE_RETENTION: CompactDuration = CompactDuration::from_secs(10);
 
 /// Whether the local node reads a log.

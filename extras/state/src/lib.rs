@@ -66,7 +66,7 @@ while steps.next().is_some() {
 //! Each update is a record in the owner's log, which [`swim_messages`] replicates to all members.
 //! When half of the log is obsolete, the owner compacts the log by appending the current entries
 //! again as one record. A copy of the log therefore always starts with a whole state, and removed
-//! entries need no tombstones. Earlier records are kept for 10 s if there is room, for readers that
+//! entries need no tombstones. Earlier records are kept for up to 10 s, for readers that
 //! are still fetching them. The layer uses only the node's public API.
 //!
 //! # Synchronization

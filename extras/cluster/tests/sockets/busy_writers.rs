@@ -204,7 +204,7 @@ impl Workload {
     fn draw(seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed);
         let size = rng.usize(3..=5);
-        // Leave room for the keys and the short entries.
+        // Leave capacity for the keys and the short entries.
         let max_len = EntryOptions::new().max_local_len - 100;
         let value_len = draw_len(&mut rng, max_len);
         Self {

@@ -218,7 +218,7 @@ impl<M: Memory> Messages<M> {
         if self.skip_to_fitting_state(id) {
             return self.start_fetch(members, id, source);
         }
-        self.make_room_for_state(members, id, new_bytes.len());
+        self.free_capacity_for_state(members, id, new_bytes.len());
         if !self.logs.store_received(id, range.start, new_bytes, self.now) {
             if id.is_state::<M>() {
                 // A state log is only useful in full, and this log does not fit.

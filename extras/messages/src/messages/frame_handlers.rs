@@ -116,7 +116,7 @@ impl<M: Memory> Messages<M> {
             self.await_broadcasts(id, extent.next);
         }
         let len = extent.next.saturating_sub(extent.first);
-        if self.make_room_for_log(members, id, len) {
+        if self.free_capacity_for_log(members, id, len) {
             self.apply_advertisement(members, (from, id), have);
             self.note_compaction(id, extent.first);
         } else {

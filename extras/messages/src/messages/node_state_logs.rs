@@ -524,8 +524,13 @@ impl<M: Memory> Messages<M> {
     }
 
     /// Returns `true` if this node has the capacity for a log with the advertised length, or can
-    /// [evict a larger state](Self::make_room_for_state) for it.
-    pub(super) fn make_room_for_log(&mut self, members: &dyn Members, id: LogId, len: u64) -> bool {
+    /// [evict a larger state](Self::free_capacity_for_state) for it.
+    pub(super) fn free_capacity_for_log(
+        &mut self,
+        members: &dyn Members,
+        id: LogId,
+        len: u64,
+    ) -> bool {
         // A state that is already stored is dropped only when received data exceeds the size limit,
         // because the advertised length may shrink with the next compaction.
         if !id.is_state::<M>() || self.logs.buffered_len(id) > 0 {
@@ -541,7 +546,7 @@ impl<M: Memory> Messages<M> {
     /// Frees capacity for `len` newly received bytes of a member's state, as a last resort by
     /// evicting another member's much larger state. Otherwise a few large states would lock out the
     /// states of all members that join later.
-    pub(super) fn make_room_for_state(&mut self, members: &dyn Members, id: LogId, len: usize) {
+    pub(super) fn free_capacity_for_state(&mut self, members: &dyn Members, id: LogId, len: usize) {
         if !id.is_state::<M>()
             || self.free_unused_capacity(members, id, len)
             || !id.is_owner_live(members)

@@ -59,7 +59,7 @@ impl<M: Memory> Messages<M> {
         let (first, next) = (held.first_position(), held.next_position());
         if log.is_state::<M>() && position < first {
             // The reader must start again, and by its next request this state may be gone too. A
-            // node that has no room to keep obsolete records therefore sends all of it now.
+            // node that has no capacity for obsolete records therefore sends all of it now.
             let lacks_room = held.discarded_age(self.now).min < OBSOLETE_STATE_RETENTION;
             let len = if lacks_room { MAX_STATE_BURST_LEN } else { self.initial_window() };
             return self.send_start_of_log((from, log), request_id, CompactDuration::ZERO, len);
