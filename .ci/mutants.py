@@ -63,7 +63,11 @@ MUTANTS = [
         ("node/records/mod.rs", "self.should_downgrade_death(update)", "&& !MUTANT"),
     ]),
     Mutant(4, "a suspect has no time to refute", [
-        ("node/detection/suspicion.rs", "config.pause_tolerance.saturating_add(ack.path_rtt)",
+        ("node/detection/suspicion.rs", "tolerance.saturating_add(ack.path_rtt)",
+         ".div_or_self(if MUTANT { 8 } else { 1 })"),
+    ]),
+    Mutant(4, "the tolerance of the suspect is ignored", [
+        ("config/validated.rs", "self.pause_tolerance.max(member.duration()",
          ".div_or_self(if MUTANT { 8 } else { 1 })"),
     ]),
     Mutant(5, "an isolated node withholds deaths for twice its timeout", [
@@ -75,7 +79,7 @@ MUTANTS = [
         ("node/packets/outbox.rs", "(self.undrained_since) > max_wait", "&& !MUTANT"),
     ]),
     Mutant(5, "a hold-down lasts for as long as members refute", [
-        ("node/detection/congestion.rs", "% HOLD_DOWN_CYCLE < HOLD_DOWN_WINDOW", "|| MUTANT"),
+        ("node/detection/backoff.rs", "% HOLD_DOWN_CYCLE < HOLD_DOWN_WINDOW", "|| MUTANT"),
     ], "members_that_keep_refuting_do_not_hide_a_crash", "every healthy member reports the crash"),
     Mutant(6, "a node never isolates", [
         ("node/detection/isolation.rs", "fn are_enough_members_silent(&self) -> bool {",
@@ -119,7 +123,7 @@ MUTANTS = [
          "+ usize::from(MUTANT)"),
     ], "a_node_keeps_its_invariants_for_any_input", "the number of rows"),
     Mutant(11, "a node never backs off", [
-        ("node/detection/congestion.rs", "congestion.take_signal(target, &self.config, self.now)",
+        ("node/detection/backoff.rs", "let is_signal = is_recent",
          "&& !MUTANT"),
     ], "a_cluster_recovers_on_any_slow_link", "do not recover"),
 ]

@@ -20,6 +20,7 @@
 //! `examples/decode.rs` prints the packets in a hex dump, and `WIRE.md` explains their fields.
 
 use core::fmt::{self, Display, Formatter};
+use core::time::Duration;
 
 use crate::address::Address;
 use crate::config::Label;
@@ -269,11 +270,12 @@ fn write_update<A: Address>(f: &mut Formatter<'_>, update: Update<'_, A>) -> fmt
         write!(f, " accusers={}", state.accusers.count())?;
     }
     if !asleep.is_zero() {
-        write!(f, " remaining={:?}", core::time::Duration::from(asleep))?;
+        write!(f, " remaining={:?}", Duration::from(asleep))?;
     }
     let Some(info) = info else { return Ok(()) };
     write!(f, " address={:?} level={}", info.address, info.level)?;
     write!(f, " capabilities={:02x}", info.capabilities)?;
+    write!(f, " pause_tolerance={:?}", Duration::from(info.pause_tolerance.duration()))?;
     // Names and tags are foreign text, so `Debug` escapes their control characters.
     match Tags::decode(info.metadata) {
         Some(tags) => {

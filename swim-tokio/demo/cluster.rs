@@ -71,7 +71,7 @@ fn demo() -> Result {
     cluster.kill("node-2")?;
     cluster.report("node-2 is killed")?;
     if !cfg!(target_os = "linux") {
-        println!("(about 4 s is normal here: only members on Linux detect a kill by ICMP errors)");
+        println!("(about 6 s is normal here: only members on Linux detect a kill by ICMP errors)");
     }
 
     cluster.start("node-2", Some(&seed))?;

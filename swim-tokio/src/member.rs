@@ -31,6 +31,9 @@ pub struct MemberInfo {
     pub generation: u16,
     /// The protocol level of the member's release, or 0 if unknown. See [`Member::level`].
     pub level: u8,
+    /// The pause tolerance that the member announces, or `None` if only a tombstone has been
+    /// received. See [`Config::pause_tolerance`](crate::Config::pause_tolerance).
+    pub pause_tolerance: Option<Duration>,
     /// The metadata that the member announces: either its name and tags, or arbitrary bytes.
     pub metadata: Arc<[u8]>,
     /// Whether the member has announced that it will be silent for a while, and that time is not
@@ -119,6 +122,7 @@ impl MemberInfo {
             incarnation: Incarnation::default(),
             generation: 0,
             level: 0,
+            pause_tolerance: None,
             metadata: [].into(),
             asleep: false,
             paused: false,
@@ -146,6 +150,8 @@ impl MemberInfo {
             incarnation: member.incarnation,
             generation: member.generation,
             level: previous_info.map_or(member.level, |previous| previous.level),
+            pause_tolerance: previous_info
+                .map_or(member.pause_tolerance, |previous| previous.pause_tolerance),
             metadata: previous_info
                 .map_or_else(|| member.metadata.into(), |previous| Arc::clone(&previous.metadata)),
             asleep: member.asleep,
@@ -164,6 +170,7 @@ impl MemberInfo {
         self.address == other.address
             && self.generation == other.generation
             && self.level == other.level
+            && self.pause_tolerance == other.pause_tolerance
             && self.metadata == other.metadata
             && self.status == other.status
             && self.asleep == other.asleep
@@ -184,6 +191,7 @@ impl MemberInfo {
         let has_same_info = || {
             self.address == member.address
                 && self.level == member.level
+                && self.pause_tolerance == member.pause_tolerance
                 && *self.metadata == *member.metadata
         };
         self.status == member.status
@@ -203,13 +211,13 @@ impl MemberInfo {
 /// {"id": "3309e4392f5ed9", "name": "db-1", "address": "10.0.0.1:7946", "status": "alive",
 ///  "incarnation": "1798700000.03c1.0", "tags": {"role": "db"}, "metadata": null,
 ///  "asleep": false, "paused": false, "unstable": false, "withheld": false, "level": 1,
-///  "since_unix_ms": 1798700000120, "rtt_ms": 0.31}
+///  "pause_tolerance_ms": 5000, "since_unix_ms": 1798700000120, "rtt_ms": 0.31}
 /// ```
 impl Serialize for MemberInfo {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let tags = self.tags();
         let since = self.since.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let mut fields = serializer.serialize_struct("MemberInfo", 14)?;
+        let mut fields = serializer.serialize_struct("MemberInfo", 15)?;
         fields.serialize_field("id", &self.id.to_string())?;
         fields.serialize_field("name", &self.name())?;
         fields.serialize_field("address", &self.address)?;
@@ -222,6 +230,8 @@ impl Serialize for MemberInfo {
         fields.serialize_field("unstable", &self.unstable)?;
         fields.serialize_field("withheld", &self.withheld)?;
         fields.serialize_field("level", &self.level)?;
+        let tolerance = self.pause_tolerance.map(|time| time.as_millis() as u64);
+        fields.serialize_field("pause_tolerance_ms", &tolerance)?;
         fields.serialize_field("since_unix_ms", &(since.as_millis() as u64))?;
         fields.serialize_field("rtt_ms", &self.rtt.map(|rtt| rtt.as_micros() as f64 / 1e3))?;
         fields.end()

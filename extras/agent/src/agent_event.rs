@@ -285,6 +285,9 @@ pub struct MemberRecord {
     /// The protocol level of the member's release, or 0 if it is unknown.
     #[serde(default)]
     pub level: u8,
+    /// The pause tolerance that the member announces, or `null` if it is unknown.
+    #[serde(default)]
+    pub pause_tolerance_ms: Option<u64>,
     /// Whether the member has announced that it is sleeping and will not respond for a while.
     pub asleep: bool,
     /// Whether the member's process appears to be paused: the member was suspected, but its host
@@ -335,6 +338,7 @@ mod tests {
             incarnation: 2,
             generation: 7,
             level: 1,
+            pause_tolerance_ms: Some(5_000),
             asleep: false,
             paused: false,
             unstable: false,
@@ -348,9 +352,9 @@ mod tests {
         let report = TimestampedEvent { t_ms: 42, unix_ms: 1_000, event };
         let member = r#""id":"c0ffee","name":"db-1","address":"10.0.0.1:7946""#;
         let head = r#""t_ms":42,"unix_ms":1000,"event":"member_dead","cause":"exit""#;
-        let state =
-            r#""epoch":9,"incarnation":2,"generation":7,"level":1,"asleep":false,"paused":false"#;
-        let expected = format!("{{{head},{member},{state}}}");
+        let version = r#""epoch":9,"incarnation":2,"generation":7,"level":1"#;
+        let state = r#""pause_tolerance_ms":5000,"asleep":false,"paused":false"#;
+        let expected = format!("{{{head},{member},{version},{state}}}");
         assert_eq!(serde_json::to_string(&report).unwrap(), expected);
     }
 

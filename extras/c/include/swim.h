@@ -181,6 +181,7 @@ struct swim_node_member {
     struct swim_node_address address; /* all zero if unknown */
     uint32_t status;                  /* an enum swim_node_status, or 0 if only the id is known */
     uint32_t level;                   /* the protocol level of its release, or 0 if unknown */
+    uint32_t pause_tolerance_ms;      /* what the member announces, or 0 if unknown */
     /* Unique among the members. If the id is not the hash of the name that the member claims, this
      * is "NAME@ID" (or empty on embedded targets). */
     char name[148];

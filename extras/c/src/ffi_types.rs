@@ -58,6 +58,7 @@ pub struct Member {
     /// An `enum swim_node_status`, or 0 if only the ID is known or iteration has not started yet.
     status: u32,
     level: u32,
+    pause_tolerance_ms: u32,
     name: [u8; NAME_SIZE],
 }
 
@@ -70,11 +71,13 @@ impl Member {
             address: Address::default(),
             status: 0,
             level: 0,
+            pause_tolerance_ms: 0,
             name: [0; NAME_SIZE],
         };
         let Some(known) = known else { return member };
         member.incarnation = known.incarnation.to_bits();
         member.level = known.level.into();
+        member.pause_tolerance_ms = known.pause_tolerance.map_or(0, |time| time.as_millis() as u32);
         member.address = known.address.map(Address::from_socket_addr).unwrap_or_default();
         member.status = match known.status {
             Status::Alive => 1,

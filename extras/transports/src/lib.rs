@@ -22,7 +22,7 @@
 //!
 //! - **Exit detection.** A killed process is detected no sooner than a crashed host.
 //! - **The longer tolerance for paused processes.** Only
-//!   [`pause_tolerance`](swim_tokio::Config::pause_tolerance) applies, 2.5 s instead of 10 s.
+//!   [`pause_tolerance`](swim_tokio::Config::pause_tolerance) applies, 5 s instead of 10 s.
 //! - **Latency.** A ping between members that are not connected takes three round trips, which also
 //!   inflates measured RTTs, so `nearest` and coordinates can misjudge distances. A lost segment
 //!   delays the later packets to the same peer. Idle connections close after two minutes, so above

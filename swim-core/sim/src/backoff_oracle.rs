@@ -3,7 +3,7 @@
 //! The decision rests on the faults alone. If it asked the nodes, a core that backs off without a
 //! reason would excuse itself. It knows only the faults of a schedule, which has no bottlenecks.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use swim_protocol::Instant;
 
@@ -12,13 +12,18 @@ use super::exemption::Exemption;
 use super::rule;
 use super::time_limits::TimeLimits;
 
-const MIN_HEAVY_LOSS_PERMILLE: u16 = 200;
+const MAX_TOLERATED_LOSS_PERMILLE: u16 = 300;
+/// A shorter outage causes no late refutation, because a probe must fail first.
+const MIN_OUTAGE_INTERVALS: u32 = 2;
+/// A backoff takes two signals. The first expires after 64 intervals, and can be 16 late.
+const REPEAT_INTERVALS: u32 = 80;
 
 /// The recent faults that look like congestion.
 #[derive(Debug, Default)]
 pub(super) struct BackoffOracle {
-    /// The pairs of running members of which the first gets no response from the second.
-    outages: BTreeSet<(usize, usize)>,
+    /// The pairs of running members of which the first gets no response from the second, and
+    /// since when.
+    outages: BTreeMap<(usize, usize), Instant>,
     outage_ended_at: Option<Instant>,
     applies_until: Instant,
 }
@@ -26,21 +31,28 @@ pub(super) struct BackoffOracle {
 impl Cluster {
     /// Records the faults that are in effect now, and may last until `until`.
     pub(super) fn record_causes_of_backoff(&mut self, until: Instant) {
-        let mut outages = BTreeSet::new();
+        let before = core::mem::take(&mut self.backoff_oracle.outages);
+        let mut outages = BTreeMap::new();
         for node in self.live_nodes() {
-            let silent = self.live_nodes().filter(|&peer| !self.can_respond(peer, node));
-            outages.extend(silent.map(|peer| (node, peer)));
+            for peer in self.live_nodes().filter(|&peer| !self.can_respond(peer, node)) {
+                let since = before.get(&(node, peer)).copied().unwrap_or(self.now);
+                outages.insert((node, peer), since);
+            }
         }
-        let before = core::mem::replace(&mut self.backoff_oracle.outages, outages);
-        let has_outage_ended = before.iter().any(|&(node, peer)| self.can_respond(peer, node));
+        self.backoff_oracle.outages = outages;
+        let interval = self.scenario.config.probe_interval;
+        let has_outage_ended = before.iter().any(|(&(node, peer), &since)| {
+            self.can_respond(peer, node)
+                && self.time_since(since) >= MIN_OUTAGE_INTERVALS * interval
+        });
 
         let mut is_outage_repeated = false;
         if has_outage_ended {
             let previous = self.backoff_oracle.outage_ended_at.replace(self.now);
-            is_outage_repeated =
-                previous.is_some_and(|at| self.time_since(at) < self.limits.backoff_decay);
+            is_outage_repeated = previous
+                .is_some_and(|at| self.time_since(at) < REPEAT_INTERVALS * self.limits.interval);
         }
-        let is_loss_heavy = self.network.link.loss_permille >= MIN_HEAVY_LOSS_PERMILLE;
+        let is_loss_heavy = self.network.link.loss_permille > MAX_TOLERATED_LOSS_PERMILLE;
         let reads_late = self.processes.iter().any(|process| process.read_delay_range.is_some());
         if is_outage_repeated || is_loss_heavy || reads_late {
             self.backoff_oracle.applies_until = until.saturating_add(self.limits.backoff_decay);

@@ -4,7 +4,6 @@
 //! and they keep counting when it declares them dead, because that is what a node does that fails
 //! to notice its isolation.
 
-use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use swim_protocol::wire::{Message, Packet};
@@ -15,6 +14,7 @@ use super::exemption::Exemption;
 use super::oracle::Violation;
 use super::rule;
 use super::scenario::SimAddress;
+use super::time_limits::lost_contact_time;
 
 /// A single silent peer is declared dead as usual.
 const MIN_SILENT_PEERS: usize = 2;
@@ -127,13 +127,10 @@ impl Cluster {
 
     fn is_death_before_lost_contact(&self, observer: usize, id: NodeId) -> bool {
         let since = self.processes[observer].isolation.silent_peers.get(&id);
+        let lost_contact = lost_contact_time(&self.config_of(observer));
         since.is_some_and(|&at| {
-            self.time_since(at).min(self.time_without_peers(observer)) < self.lost_contact_time()
+            self.time_since(at).min(self.time_without_peers(observer)) < lost_contact
         })
-    }
-
-    fn lost_contact_time(&self) -> Duration {
-        4 * self.scenario.config.pause_tolerance.max(self.scenario.config.probe_interval)
     }
 
     fn may_report_death(&self, observer: usize, id: NodeId, cause: DeathCause) -> bool {

@@ -46,6 +46,7 @@ struct NodeFaults {
     drops_inbound: bool,
     drops_outbound: bool,
     rejects_inbound: bool,
+    held_until: Instant,
     loss_permille: u16,
 }
 
@@ -264,9 +265,15 @@ impl Network {
         entry_or_default(&mut self.node_faults, node).loss_permille = loss_permille;
     }
 
+    /// Holds back the packets to and from a node until `until`, as a cellular link does during a
+    /// gap in its coverage.
+    pub fn hold_packets(&mut self, node: usize, until: Instant) {
+        entry_or_default(&mut self.node_faults, node).held_until = until;
+    }
+
     /// Clears all faults set on a node by [`drop_inbound`](Self::drop_inbound),
-    /// [`drop_outbound`](Self::drop_outbound), [`reject_inbound`](Self::reject_inbound) and
-    /// [`set_node_loss`](Self::set_node_loss).
+    /// [`drop_outbound`](Self::drop_outbound), [`reject_inbound`](Self::reject_inbound),
+    /// [`set_node_loss`](Self::set_node_loss) and [`hold_packets`](Self::hold_packets).
     pub fn clear_node_faults(&mut self, node: usize) {
         *entry_or_default(&mut self.node_faults, node) = NodeFaults::default();
         // Empty the list when no faults remain, so that sending a packet can skip the lookups.
@@ -374,6 +381,9 @@ impl Network {
         if !self.fits_tunnel_mtu(from, to, bytes + HEADERS_LEN) {
             return SendOutcome::Lost;
         }
+        let held_until =
+            self.faults_of_node(from).held_until.max(self.faults_of_node(to).held_until);
+        let sending_time = sending_time.max(held_until.saturating_duration_since(now));
         match self.sample_send_outcome(from, to, now) {
             SendOutcome::Arrives { after, duplicate_after } => SendOutcome::Arrives {
                 after: sending_time + after,

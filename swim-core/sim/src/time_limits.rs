@@ -34,8 +34,8 @@ impl TimeLimits {
     pub fn new(config: &Config) -> Self {
         // The return time and `paused_process_timeout` do not shrink with faster settings.
         let interval = config.probe_interval.max(Config::lan().probe_interval);
-        let tolerance = config.pause_tolerance.max(Config::lan().pause_tolerance);
-        let lost_contact = 4 * tolerance.max(interval);
+        let tolerance = config.pause_tolerance.max(Config::local().pause_tolerance);
+        let lost_contact = lost_contact_time(config).max(lost_contact_time(&Config::lan()));
         let detection = lost_contact + 15 * interval;
         Self {
             interval,
@@ -43,7 +43,7 @@ impl TimeLimits {
             verification: tolerance * 3 / 5,
             recovery: 8 * interval,
             detection,
-            report: detection.saturating_add(config.isolation_timeout),
+            report: detection.saturating_add(config.isolation_timeout.max(4 * tolerance)),
             convergence: 12 * lost_contact.max(config.reconnect_interval),
             backoff_decay: 384 * interval,
         }
@@ -64,6 +64,11 @@ impl TimeLimits {
     }
 }
 
+/// Returns after how long without a response a node has lost contact.
+pub(super) fn lost_contact_time(config: &Config) -> Duration {
+    (2 * config.pause_tolerance).max(10 * config.probe_interval)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -72,8 +77,9 @@ mod tests {
     fn the_limits_are_those_of_the_specification() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guarantees.md");
         let specification = std::fs::read_to_string(path).unwrap();
-        for lan in [Config::lan(), Config::lan_fast(), Config::local()] {
-            let columns = [lan, Config::wan(), Config::radio()].map(|it| TimeLimits::new(&it));
+        for fast in [Config::lan_fast(), Config::local()] {
+            let columns = [Config::lan(), fast, Config::wan(), Config::radio()];
+            let columns = columns.map(|it| TimeLimits::new(&it));
             let rows = [
                 ("| verification time |", columns.map(|it| it.verification)),
                 ("| recovery time |", columns.map(|it| it.recovery)),

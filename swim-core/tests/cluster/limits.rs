@@ -25,7 +25,7 @@ const OBSERVATION_TIME: Duration = Duration::from_secs(30);
 const MINUTE: Duration = Duration::from_secs(60);
 const RADIO_DEVICES: usize = 24;
 /// The longest metadata that fits in a 127-byte datagram.
-const METADATA_LEN: usize = 49;
+const METADATA_LEN: usize = 48;
 /// Longer than any death or return took to propagate in a thousand hours at 30% loss.
 const MAX_PROPAGATION_TIME: Duration = Duration::from_secs(300);
 /// Longer than any restarted device took to fetch the member table in those thousand hours.
@@ -128,7 +128,7 @@ fn a_server_among_devices_learns_what_it_has_slept_through() -> Outcome {
                 cluster.status_seen_by(0, GONE) != Some(Status::Alive)
                     && cluster.status_seen_by(0, cluster.len() - 1) == Some(Status::Alive)
             })?;
-            cluster.expect_within(SECOND * 15, "all agree", Cluster::all_tables_agree)?;
+            cluster.expect_within(SECOND * 25, "all agree", Cluster::all_tables_agree)?;
         }
     }
     Ok(())

@@ -17,7 +17,9 @@ from wire import Comparison, Coverage, Differs, Frame, Introduction, NackReason,
 GOSSIP_INTERVAL = 0.05
 PROBE_INTERVAL = 0.2
 RESPONSE_TIMEOUT = 1
-SUSPICION_TIMEOUT = 10
+
+# The code for 10 s.
+PAUSE_TOLERANCE = 144
 
 FANOUT = 3
 MISMATCHES_BEFORE_PULL = 3
@@ -56,6 +58,7 @@ class Member(asyncio.DatagramProtocol):
             id=self.id,
             incarnation=wire.Incarnation(int(time.time()), secrets.randbits(16), 0),
             capabilities=0,
+            pause_tolerance=PAUSE_TOLERANCE,
             address=self.address,
             metadata=wire.encode_tags(self.name, {"language": "python"}),
             level=self.LEVEL,
@@ -111,7 +114,8 @@ class Member(asyncio.DatagramProtocol):
     async def probe_forever(self):
         while self.local.is_live():
             for row in self.table.peers():
-                is_overdue = time.monotonic() > row.since + SUSPICION_TIMEOUT
+                timeout = wire.tolerated_seconds(max(PAUSE_TOLERANCE, row.info.pause_tolerance))
+                is_overdue = time.monotonic() > row.since + timeout
                 if row.state.status == Status.SUSPECT and is_overdue:
                     self.merge(row.update("Dead"))
             if peers := self.table.peers():

@@ -124,4 +124,5 @@ def precedence(info):
     host, port = info.address
     address = (ip_address(host).version, int(ip_address(host)), port)
     # The fields of later levels come last, so a stripped copy loses to the complete one.
-    return info.incarnation, info.level, info.capabilities, address, info.metadata, info.rest
+    fields = info.level, info.capabilities, info.pause_tolerance, address, info.metadata
+    return info.incarnation, *fields, info.rest

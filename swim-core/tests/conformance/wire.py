@@ -206,7 +206,9 @@ HEADER = Struct(Header, [U8, U8, LE32, VAR64, INCARNATION, LE16])
 # Frames and packets
 
 SUBJECT = dict(id=VAR64, incarnation=INCARNATION)
-ALIVE = dict(SUBJECT, capabilities=U8, address=Address(), metadata=BYTES, level=U8)
+ALIVE = dict(
+    SUBJECT, capabilities=U8, pause_tolerance=U8, address=Address(), metadata=BYTES, level=U8
+)
 PROBE = dict(seq=LE32, target=VAR64)
 MESSAGES = {
     "Ping": (1, dict(PROBE, known_state=KNOWN_STATE, digest=OptionalDigest())),
@@ -385,6 +387,11 @@ def id_of(name):
 
 def label_of(name):
     return (mix(fnv1a(name.encode())) >> 24) % 2**32 | 1 if name else 0
+
+
+def tolerated_seconds(pause_tolerance):
+    decade, quarters = divmod(pause_tolerance, 36)
+    return min((4 + quarters) * 10**decade / 4000, 3600)
 
 
 def accuser_number(member_id):

@@ -138,7 +138,7 @@ fn replayed_acks_hide_no_crash() {
     }
     assert!(has_noticed(&world));
     let noticed_after = world.now.saturating_duration_since(crashed_at);
-    assert!(noticed_after < Duration::from_secs(6), "noticed after {noticed_after:?}");
+    assert!(noticed_after < Duration::from_millis(8_500), "noticed after {noticed_after:?}");
 }
 
 /// An attacker with a leaked key sets the cluster time to the maximum, so that replayed packets

@@ -253,10 +253,10 @@ fn metadata_that_is_too_long_is_rejected_without_effect() {
     assert_eq!((twin.local().metadata, twin.incarnation()), (&[1; 32][..], 0));
     // Metadata that would not fit in a datagram is also rejected.
     let config = passive().with_max_datagram_len(127);
-    let identity = Identity::new(id(A), A).with_metadata(&[1; 55]);
+    let identity = Identity::new(id(A), A).with_metadata(&[1; 54]);
     let made = Twin::<16, 64>::new(identity, config, 1, now);
     let Err(InitError::Metadata(too_long)) = made else { panic!("{:?}", made.err()) };
-    assert_eq!((too_long.len, too_long.max_len), (55, 54));
+    assert_eq!((too_long.len, too_long.max_len), (54, 53));
 }
 
 #[test]
@@ -468,6 +468,7 @@ fn members_and_counters_are_written_as_json() {
         "id": node.id().to_string(), "name": "db-1", "address": "10.0.0.1:7946", "status": "alive",
         "incarnation": node.incarnation().to_string(), "tags": {"role": "db"}, "metadata": null,
         "asleep": false, "paused": false, "unstable": false, "withheld": false, "level": 1,
+        "pause_tolerance_ms": 5_000,
     });
     assert_eq!(json!(node.local()), expected);
 

@@ -284,7 +284,7 @@ fn the_id_returns_after_a_minute_if_members_do_not_know_its_holder() {
 
 #[test]
 fn the_holder_is_unreachable_after_a_silence_that_scales_with_the_preset() {
-    for (config, millis) in [(Config::lan(), 120_000), (Config::radio(), 1_440_000)] {
+    for (config, millis) in [(Config::lan(), 120_000), (Config::radio(), 1_200_000)] {
         let mut world = alone_with(config, &[B]);
         lose_id(&mut world, A);
         // A node that does not run has not asked.

@@ -30,9 +30,49 @@ fn the_ack_timeout_halves_every_64_intervals() {
     let mut world = backed_off();
     world.run(2_000);
     for expected in [FULL_BACKOFF_MS, 3_000, 1_400, 600, 200, 0] {
+        send_unexpected_ack(&mut world);
         assert_eq!(backoff_ms(&world), expected);
         world.run(64_000);
     }
+}
+
+#[test]
+fn sixteen_prompt_acks_suspend_the_backoff() {
+    let mut world = backed_off();
+    world.run(20_000);
+    send_unexpected_ack(&mut world);
+    let acked = world.stats(A).probes_acked;
+    while world.stats(A).probes_acked < acked + 16 {
+        assert!(backoff_ms(&world) > 0);
+        world.run(100);
+    }
+    assert_eq!(backoff_ms(&world), 0);
+}
+
+#[test]
+fn a_retried_ping_resumes_the_backoff_without_another_warning() {
+    let mut world = backed_off();
+    world.run(20_000);
+    world.events(A);
+    assert_eq!(backoff_ms(&world), 0);
+    time_out_a_stage(&mut world, |_| true);
+    assert_eq!(backoff_ms(&world), FULL_BACKOFF_MS);
+    assert_eq!(world.events(A), []);
+}
+
+#[test]
+fn the_backoff_spares_members_that_are_less_tolerant_than_the_late_ones() {
+    const SERVER: u16 = D;
+    let mut world = responsive_cluster();
+    world.gossip(A, &[alive_tolerating(SERVER, 1, TOLERANCE / 2)]);
+    (0..5).for_each(|_| signal(&mut world));
+
+    let ping = world.next(|sent| is_first_ping(sent) && sent.to == SERVER);
+    world.lose(|sent| sent.to == SERVER);
+    send_unexpected_ack(&mut world);
+    assert_eq!(backoff_ms(&world), FULL_BACKOFF_MS);
+    let request = world.next(|sent| sent.request().is_some());
+    assert_eq!(millis(ping.at, request.at), 200);
 }
 
 #[test]
@@ -133,7 +173,10 @@ fn a_node_that_has_backed_off_retries_a_lost_seed_less_often() {
         world.act(SEED, |seed, now| seed.leave(now));
         world.until(A, Event::MemberLeft(id(SEED)));
         world.kill(SEED);
-        world.run(40_000);
+        for _ in 0..4 {
+            send_unexpected_ack(&mut world);
+            world.run(10_000);
+        }
         world.stats(A).joins_sent
     });
     assert!((2..usual / 3).contains(&reduced), "{reduced} joins instead of {usual}");
@@ -183,6 +226,12 @@ fn silence_next_target(world: &mut World, is_target: fn(u16) -> bool) -> u16 {
     let target = world.next(|sent| is_first_ping(sent) && is_target(sent.to)).to;
     world.lose(move |sent| sent.to == target);
     target
+}
+
+/// Resumes a suspended backoff.
+fn send_unexpected_ack(world: &mut World) {
+    let bytes = forge(&world.header(C), ack(7), &[]);
+    world.inject_bytes(A, C, &bytes).unwrap();
 }
 
 fn is_first_ping(sent: &Sent) -> bool {

@@ -59,7 +59,7 @@ impl Address for BusAddress {}
 
 #[test]
 fn the_limit_follows_the_encoded_length_of_any_address_type() {
-    for (datagram_len, has_key, expected) in [(64, false, 6), (127, true, 16), (127, false, 52)] {
+    for (datagram_len, has_key, expected) in [(64, false, 5), (127, true, 16), (127, false, 51)] {
         assert_eq!(max_metadata_len(u16::MAX, 1, datagram_len, has_key), expected);
         assert_eq!(max_metadata_len(BusAddress(u16::MAX), 1, datagram_len, has_key), expected);
     }
@@ -68,9 +68,9 @@ fn the_limit_follows_the_encoded_length_of_any_address_type() {
 #[test]
 fn the_limit_does_not_fall_as_a_boot_counter_grows() {
     for boots in [0, 127, 128, 20_000, 2_000_000] {
-        assert_eq!(max_metadata_len(1, boots, 64, false), 8, "{boots}");
+        assert_eq!(max_metadata_len(1, boots, 64, false), 7, "{boots}");
     }
-    assert_eq!(max_metadata_len(1, 1_800_000_000, 64, false), 4, "a Unix time is longer");
+    assert_eq!(max_metadata_len(1, 1_800_000_000, 64, false), 3, "a Unix time is longer");
 }
 
 #[test]
@@ -80,8 +80,8 @@ fn an_address_that_cannot_fit_is_an_error_that_says_what_would() {
     impl Address for PublicKey {}
 
     let Err(InitError::Datagram(error)) = node(PublicKey([1; 32]), 1, 64) else { panic!() };
-    assert_eq!((error.len, error.min_len), (64, 87));
-    assert!(node(PublicKey([1; 32]), 1, 87).is_ok());
+    assert_eq!((error.len, error.min_len), (64, 88));
+    assert!(node(PublicKey([1; 32]), 1, 88).is_ok());
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn keys_are_refused_if_their_overhead_leaves_too_little() {
 #[test]
 fn a_longer_address_is_refused_if_the_metadata_fills_the_datagram() {
     let mut node = node(1_u16, 1, 64).unwrap();
-    node.set_metadata(&[1; 8], NOW).unwrap();
+    node.set_metadata(&[1; 7], NOW).unwrap();
     assert_eq!(node.set_address(128, NOW), Err(InvalidAddress));
     assert_eq!(node.address(), 1);
     assert_eq!(node.set_address(127, NOW), Ok(()));
@@ -104,7 +104,7 @@ fn a_longer_address_is_refused_if_the_metadata_fills_the_datagram() {
 #[test]
 fn an_ack_gives_up_its_digest_for_a_refutation() {
     let mut node = node(1_u16, 20_000, 64).unwrap();
-    node.set_metadata(&[1; 8], NOW).unwrap();
+    node.set_metadata(&[1; 7], NOW).unwrap();
     let suspected = node.incarnation();
     let known_state = Some(KnownTargetState { incarnation: suspected, status: Status::Suspect });
     let digest = Some(Digest { members: 5, fingerprint: 0 });

@@ -698,8 +698,8 @@ fn poor_local_health_lengthens_the_ack_timeout_but_not_the_probe_interval() {
 /// Deviation: β is 4 instead of 6, and relays that sent a nack count as confirmations.
 #[test]
 fn more_accusers_shorten_a_suspicion_from_four_times_the_minimum() {
-    let config = idle().with_pause_tolerance(Duration::from_millis(1_600));
-    for (confirmations, wait) in [6_400, 4_000, 2_600, 1_600].into_iter().enumerate() {
+    let config = idle().with_pause_tolerance(Duration::from_millis(2_000));
+    for (confirmations, wait) in [8_000, 5_000, 3_250, 2_000].into_iter().enumerate() {
         let mut world = alone_with(config, &others(5));
         let accusers = &[A, C, D, E][..=confirmations];
         assert_eq!(suspicion_duration(&mut world, accusers), wait, "{confirmations} confirmations");

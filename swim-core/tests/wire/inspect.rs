@@ -20,7 +20,10 @@ fn a_join_request_shows_its_sender_with_name_and_tags() {
     };
     assert!(header.starts_with(&format!("from={} incarnation=7.", NodeId::from_name("db-1"))));
     assert!(join.starts_with("  Join seq="), "{join}");
-    let record = format!(r#"address={} level=1 capabilities=00 name="db-1" "role"="db""#, v4());
+    let record = format!(
+        r#"address={} level=1 capabilities=00 pause_tolerance=5s name="db-1" "role"="db""#,
+        v4()
+    );
     assert!(alive.starts_with("  Alive id=") && alive.ends_with(&record), "{alive}");
     assert!(padding.starts_with("  Padding len="), "{padding}");
 }

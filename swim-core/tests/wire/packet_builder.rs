@@ -8,7 +8,7 @@ use swim_protocol::wire::{
 };
 use swim_protocol::{
     Accuser, Accusers, Address, Incarnation, Label, MemberState, NodeId, NodeInfo, PROTOCOL_LEVEL,
-    Status,
+    PauseTolerance, Status,
 };
 
 /// Longer than any packet of these tests.
@@ -58,6 +58,7 @@ pub struct OwnedUpdate<A> {
 #[derive(Clone, Debug)]
 pub struct OwnedInfo<A> {
     pub capabilities: u8,
+    pub pause_tolerance: PauseTolerance,
     pub level: u8,
     pub address: A,
     pub metadata: Vec<u8>,
@@ -194,9 +195,23 @@ impl<A: Address> OwnedUpdate<A> {
         match &self.info {
             None => Update::from_state(self.id, self.state),
             Some(owned) => {
-                let OwnedInfo { capabilities, level, address, ref metadata, asleep } = *owned;
+                let OwnedInfo {
+                    capabilities,
+                    pause_tolerance,
+                    level,
+                    address,
+                    ref metadata,
+                    asleep,
+                } = *owned;
                 let incarnation = self.state.incarnation;
-                let info = NodeInfo { incarnation, capabilities, address, metadata, level };
+                let info = NodeInfo {
+                    incarnation,
+                    capabilities,
+                    pause_tolerance,
+                    address,
+                    metadata,
+                    level,
+                };
                 Update::alive(self.id, info).with_remaining_sleep(asleep)
             }
         }
@@ -223,6 +238,12 @@ impl<A> OwnedUpdate<A> {
         self
     }
 
+    /// The same member, with this code for its pause tolerance.
+    pub fn with_pause_tolerance(mut self, code: u8) -> Self {
+        self.info.as_mut().expect("an Alive").pause_tolerance = PauseTolerance(code);
+        self
+    }
+
     /// The same member, asleep for this many tenths of a second.
     pub fn asleep(mut self, tenths: u32) -> Self {
         let info = self.info.as_mut().expect("an Alive");
@@ -239,7 +260,15 @@ pub fn alive<A>(
 ) -> OwnedUpdate<A> {
     let state = MemberState::new(incarnation, Status::Alive);
     let (metadata, asleep) = (metadata.to_vec(), Duration::ZERO);
-    let info = OwnedInfo { capabilities: 0, level: PROTOCOL_LEVEL, address, metadata, asleep };
+    let pause_tolerance = PauseTolerance::at_least(Duration::from_secs(5).into());
+    let info = OwnedInfo {
+        capabilities: 0,
+        pause_tolerance,
+        level: PROTOCOL_LEVEL,
+        address,
+        metadata,
+        asleep,
+    };
     OwnedUpdate { id, state, info: Some(info) }
 }
 

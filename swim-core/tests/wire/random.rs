@@ -13,7 +13,7 @@ use swim_protocol::wire::{
     PacketWriter, Page, ParseError, Ping, PingRequest, Pull, RejectReason, Sync, SyncReply,
     TableCoverage, Welcome,
 };
-use swim_protocol::{Address, Incarnation, Label, MemberState, NodeId, Status};
+use swim_protocol::{Address, Incarnation, Label, MemberState, NodeId, PauseTolerance, Status};
 
 use super::packet_builder::{
     OwnedEntry, OwnedInfo, OwnedUpdate, PacketBuilder, accusers_of, differing, fingerprints,
@@ -219,8 +219,9 @@ fn owned_update<A: Address>(
     // Sometimes long metadata, for lengths of two bytes.
     let metadata = prop_oneof![9 => vec(any::<u8>(), 0..24), 1 => vec(any::<u8>(), 100..400)];
     let asleep = prop_oneof![3 => Just(0), 1 => 1..1u32 << 28].prop_map(tenths_of);
-    let info = (any::<u8>(), any::<u8>(), address, metadata, asleep).prop_map(
-        |(capabilities, level, address, metadata, asleep)| OwnedInfo {
+    let info = (any::<[u8; 3]>(), address, metadata, asleep).prop_map(
+        |([capabilities, tolerance, level], address, metadata, asleep)| OwnedInfo {
+            pause_tolerance: PauseTolerance(tolerance),
             level,
             capabilities,
             address,

@@ -188,6 +188,7 @@ fn update_packets() -> Vec<Named<SocketAddr>> {
         ("alive-v6", gossip(alive(db_2(), LAST, v6(), b""))),
         ("alive-long", gossip(alive(db_2(), at(0), v4(), &[0x61; 120]))),
         ("alive-capable", gossip(capable.clone())),
+        ("alive-tolerant", gossip(capable.clone().with_pause_tolerance(255))),
         ("alive-level", gossip(capable.with_level(200))),
         ("asleep", gossip(alive(db_2(), at(5), v4(), b"").asleep(300))),
         ("suspect", gossip(state(db_2(), at(3), Status::Suspect, &accusers[..1]))),

@@ -129,9 +129,9 @@ fn an_unplugged_board_reports_its_only_peer_as_dead_and_finds_it_again() {
         let boards = world.cluster(2, config);
         world.run_for(secs(10));
         world.hub.set_link(2, false);
-        world.run_for(secs(8));
+        world.run_for(secs(11));
         assert_eq!(boards[1].deaths(), [1]);
-        world.run_for(secs(7));
+        world.run_for(secs(4));
         world.hub.set_link(2, true);
         world.run_until(secs(5), || boards.iter().all(|board| board.live().len() == 2));
     }

@@ -183,6 +183,7 @@ pub fn to_member_record(member: &MemberInfo) -> MemberRecord {
         incarnation: member.incarnation.number(),
         generation: member.generation,
         level: member.level,
+        pause_tolerance_ms: member.pause_tolerance.map(|time| time.as_millis() as u64),
         asleep: member.asleep,
         paused: member.paused,
         unstable: member.unstable,

@@ -1,6 +1,8 @@
 //! The packets in operations. Their incarnations, sequence numbers and cookies are relative to what
 //! the node lists and has sent, so that most of them get past its validation.
 
+use core::time::Duration;
+
 use arbitrary::{Arbitrary, Result, Unstructured};
 use serde::{Deserialize, Serialize};
 use swim_protocol::internals::mix;
@@ -11,7 +13,9 @@ use swim_protocol::wire::{
     Pull, RejectReason, SortKeyRange, SubrangeSet, Sync, SyncRangeEntry, SyncReply, TableCoverage,
     Update, Welcome,
 };
-use swim_protocol::{Accusers, Incarnation, Label, MemberState, NodeId, NodeInfo, Status};
+use swim_protocol::{
+    Accusers, Incarnation, Label, MemberState, NodeId, NodeInfo, PauseTolerance, Status,
+};
 
 use super::operations::{list, rarely, sleep_duration, up_to};
 use super::recent_packets::RecentPackets;
@@ -167,7 +171,7 @@ impl Record {
 enum Claim {
     Alive {
         moved_to: Option<Addr>,
-        /// Also the level, modulo 3.
+        /// Also the level, modulo 3, and the pause tolerance.
         capabilities: Option<u8>,
         /// Both the length, modulo 21, and the content. The last values are too long for a radio,
         /// or even for any table.
@@ -423,6 +427,7 @@ impl Encoder<'_> {
                 info.address = moved_to.unwrap_or(record.member);
                 info.capabilities = capabilities.unwrap_or(0);
                 info.level = capabilities.map_or(info.level, |bits| bits % 3);
+                info.pause_tolerance = capabilities.map_or(info.pause_tolerance, pause_tolerance);
                 writer.write_update(&Update::alive(id, NodeInfo { metadata: &metadata, ..info }));
                 return;
             }
@@ -550,6 +555,12 @@ impl From<SortKey> for u64 {
             SortKey::OfMember(id) => mix(id.into()),
         }
     }
+}
+
+/// Returns 250 ms to 15 s, which keeps suspicions within the time that the driver waits for them.
+fn pause_tolerance(choice: u8) -> PauseTolerance {
+    let millis = [5_000, 250, 2_500, 15_000][usize::from(choice % 4)];
+    PauseTolerance::at_least(Duration::from_millis(millis).into())
 }
 
 fn metadata_len(value: u8) -> usize {

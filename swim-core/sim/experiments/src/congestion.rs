@@ -22,6 +22,7 @@ const DEFAULT_OBSERVED_INTERVALS: u32 = 600;
 const MAX_DETECTION_INTERVALS: u32 = 300;
 /// During a slowdown, the link's rate is divided by this value.
 const SLOWDOWN_DIVISOR: u64 = 10;
+const TOLERANT_FACTOR: u32 = 3;
 const SEED_NODE: usize = 0;
 
 /// Measure whether a cluster on a slow link recovers from a fault.
@@ -79,6 +80,14 @@ pub struct CongestionExperiment {
     /// Crash the seed before the idle traffic is measured.
     #[arg(long)]
     dead_seed: bool,
+
+    /// Give one member in N three times the pause tolerance of the others.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(2..))]
+    tolerant_one_in: Option<u16>,
+
+    /// Give the remote members three times the pause tolerance of the others.
+    #[arg(long, conflicts_with = "tolerant_one_in")]
+    tolerant_remote: bool,
 
     /// Encrypt all packets.
     #[arg(long)]
@@ -198,6 +207,14 @@ impl CongestionExperiment {
         };
         let first_remote =
             trial.nodes - self.remote.map_or(trial.nodes / 2, |count| count as usize);
+        let tolerance = |node: usize| {
+            let is_tolerant = match self.tolerant_one_in {
+                Some(count) => node.is_multiple_of(count.into()),
+                None => self.tolerant_remote && node >= first_remote,
+            };
+            trial.config.pause_tolerance * if is_tolerant { TOLERANT_FACTOR } else { 1 }
+        };
+        testbed.cluster.set_pause_tolerances(&Vec::from_iter((0..trial.nodes).map(tolerance)));
         for node in 0..trial.nodes {
             if node == first_remote && !self.channel {
                 testbed.cluster.network.start_subnet();

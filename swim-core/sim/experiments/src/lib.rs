@@ -41,6 +41,7 @@ mod flapping_experiment;
 mod format_results;
 mod markdown_tables;
 mod metric_aggregation;
+mod mixed_cluster;
 mod multi_region;
 mod outage;
 mod parallel_runner;
@@ -145,6 +146,7 @@ enum Command {
     Spread(WithCommonOptions<dissemination::DisseminationExperiment>),
     Outage(WithCommonOptions<outage::OutageExperiment>),
     Congestion(WithCommonOptions<congestion::CongestionExperiment>),
+    Mixed(WithCommonOptions<mixed_cluster::MixedClusterExperiment>),
     SeedName(WithCommonOptions<seed_name::SeedNameExperiment>),
     Pauses(WithCommonOptions<process_pauses::PauseExperiment>),
     Flaps(WithCommonOptions<flapping_experiment::FlappingExperiment>),
@@ -166,6 +168,7 @@ impl Command {
             Self::Spread(command) => command.into(),
             Self::Outage(command) => command.into(),
             Self::Congestion(command) => command.into(),
+            Self::Mixed(command) => command.into(),
             Self::SeedName(command) => command.into(),
             Self::Pauses(command) => command.into(),
             Self::Flaps(command) => command.into(),

@@ -107,6 +107,7 @@ impl Cluster {
 struct GuaranteeChecker<'c> {
     cluster: &'c mut Cluster,
     members: Vec<usize>,
+    /// The configuration with the greatest pause tolerance.
     config: Config,
 }
 
@@ -160,14 +161,13 @@ impl GuaranteeChecker<'_> {
             },
         )?;
         self.cluster.checked_rule = Some(rule::CONGESTION_BACKOFF);
-        self.cluster.expect_within(
-            self.cluster.limits.backoff_decay,
-            "the backoff ends",
-            |cluster| {
-                let mut nodes = members.iter().filter_map(|&member| cluster.node(member));
-                nodes.all(|node| node.congestion_backoff().is_zero())
-            },
-        )?;
+        // A suspended backoff is invisible, but the first retried ping of a trial would resume it.
+        if self.cluster.sum_stat(|stats| stats.congestion_signals) > 0 {
+            self.cluster.run_for(self.cluster.limits.backoff_decay)?;
+        }
+        let mut nodes = members.iter().filter_map(|&member| self.cluster.node(member));
+        let has_ended = nodes.all(|node| node.congestion_backoff().is_zero());
+        self.cluster.expect("the backoff ends", has_ended)?;
         self.cluster.checked_rule = Some(rule::FLAP_DAMPING);
         // Probes that were in flight when the faults were cleared can still count toward flagging a
         // member as unstable.
@@ -253,15 +253,16 @@ impl GuaranteeChecker<'_> {
     fn check_short_outage_tolerance(&mut self) -> Result<(), Failure> {
         let [member] = self.pick_random_members();
         self.cluster.network.partition(&[&[member]]);
-        self.cluster.run_for(self.config.pause_tolerance)?;
+        self.cluster.run_for(self.cluster.config_of(member).pause_tolerance)?;
         self.cluster.network.heal_partitions();
         self.expect_refutation(member)
     }
 
     fn check_short_pause_tolerance(&mut self) -> Result<(), Failure> {
         let [member] = self.pick_random_members();
-        self.cluster.freeze(member, self.config.pause_tolerance);
-        self.cluster.run_for(self.config.pause_tolerance)?;
+        let tolerance = self.cluster.config_of(member).pause_tolerance;
+        self.cluster.freeze(member, tolerance);
+        self.cluster.run_for(tolerance)?;
         self.expect_refutation(member)
     }
 
@@ -290,7 +291,7 @@ impl GuaranteeChecker<'_> {
         self.run_until_failure_reported("time-bounded detection: a crashed member is suspected")?;
         let limit = self.max_time_to_report_crash();
         self.expect_status(member, Status::Dead, limit, "time-bounded detection: declared dead")?;
-        let earliest = crashed_at.saturating_add(self.config.pause_tolerance);
+        let earliest = crashed_at.saturating_add(self.cluster.config_of(member).pause_tolerance);
         let is_early = self.death_events().any(|death| death.at < earliest);
         self.cluster.expect("accuracy: no death within the tolerated pause", !is_early)?;
         self.check_rejoin(member)

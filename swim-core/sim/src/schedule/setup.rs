@@ -71,6 +71,9 @@ pub struct Setup {
     pub distant: Option<Name>,
     /// The member that sends from another address than the one that it advertises.
     pub multi_homed: Option<Name>,
+    /// The pause tolerances of the members in turn, as percentages of the preset's.
+    #[arbitrary(with = tolerances)]
+    pub tolerance_percents: [u16; 3],
 }
 
 /// How far the members have joined before the first operation.
@@ -128,6 +131,7 @@ impl Default for Setup {
             icmp: IcmpReaders::All,
             distant: None,
             multi_homed: None,
+            tolerance_percents: [100; 3],
         }
     }
 }
@@ -142,6 +146,17 @@ fn mixed_datagrams(bytes: &mut Unstructured<'_>) -> arbitrary::Result<Option<Mix
     }
     let len = *bytes.choose(&[127, 160, 256, 548])?;
     Ok(Some(MixedDatagrams { len, drops_longer: bytes.int_in_range(0..=3)? == 3 }))
+}
+
+fn tolerances(bytes: &mut Unstructured<'_>) -> arbitrary::Result<[u16; 3]> {
+    let mut percents = [100; 3];
+    if bytes.int_in_range(0..=2)? == 2 {
+        for percent in &mut percents {
+            // The record holds some of the resulting tolerances only rounded.
+            *percent = *bytes.choose(&[100, 100, 50, 140, 300, 110])?;
+        }
+    }
+    Ok(percents)
 }
 
 fn rows(bytes: &mut Unstructured<'_>) -> arbitrary::Result<u8> {
@@ -190,6 +205,8 @@ impl Setup {
     pub fn add_members(&self, cluster: &mut Cluster) -> Result<(), Failure> {
         cluster.narrate(self.to_string());
         cluster.healthy_link = self.preset.link();
+        let usual = cluster.scenario.config.pause_tolerance;
+        cluster.set_pause_tolerances(&self.tolerance_percents.map(|it| usual * it.into() / 100));
         if self.preset == Preset::Wan {
             let rtts = RttMatrix::parse(WAN_RTTS, Duration::from_millis(1));
             cluster.network.set_rtt_matrix(rtts.expect("the matrix is valid"));
@@ -287,6 +304,8 @@ impl fmt::Display for Setup {
             (self.icmp != default.icmp).then(|| format!("ICMP readers are {:?}", self.icmp)),
             self.distant.map(|member| format!("{member} is distant")),
             self.multi_homed.map(|member| format!("{member} is multi-homed")),
+            (self.tolerance_percents != default.tolerance_percents)
+                .then(|| format!("pause tolerances are {:?} percent", self.tolerance_percents)),
         ];
         features.iter().flatten().try_for_each(|feature| write!(f, "; {feature}"))
     }

@@ -126,11 +126,11 @@ fn a_whole_table_costs_a_fifth_more_than_its_rows() {
     assert!(share <= 1.2, "{share}");
 }
 
-/// Four rows fit after the page header, and each page needs its own request.
+/// Three or four rows fit after the page header, and each page needs its own request.
 #[test]
-fn a_whole_table_in_small_datagrams_costs_twice_its_rows() {
+fn a_whole_table_in_small_datagrams_costs_about_twice_its_rows() {
     let share = table_transfer_cost(127);
-    assert!(share <= 2.0, "{share}");
+    assert!(share <= 2.2, "{share}");
 }
 
 /// An embedded node does not reconcile tables by ranges.

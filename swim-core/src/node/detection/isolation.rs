@@ -25,9 +25,12 @@ const MIN_RETURN_TIMEOUT: CompactDuration = CompactDuration::from_secs(15);
 
 const RETURN_PROBE_INTERVALS: u32 = 15;
 
-/// How long a node must be without responses to be isolated, as a multiple of `pause_tolerance` or
-/// of the probe interval, whichever is longer. This equals the longest suspicion timeout.
-const SILENCE_FACTOR: u32 = 4;
+/// A node has lost contact after this multiple of `pause_tolerance` without a response, but not
+/// before [`LOST_CONTACT_PROBE_INTERVALS`]. A tolerated outage of its own link must not suffice.
+const LOST_CONTACT_TOLERANCES: u32 = 2;
+
+/// Time for several probes to fail, so that packet loss does not look like an isolation.
+const LOST_CONTACT_PROBE_INTERVALS: u32 = 10;
 
 /// How many members must be silent before this node assumes that its own network has failed, rather
 /// than those members. One silent member is not enough, because a two-node cluster has no third
@@ -52,8 +55,8 @@ pub(in crate::node) struct IsolationTracker {
 /// # Isolation
 impl<A: Address, S: Storage> Node<A, S> {
     /// Returns whether this node has pinged all awake members, at least two, and none has responded
-    /// for four times `pause_tolerance` (10 s on a LAN). Either they have all failed, or this node
-    /// cannot send or cannot receive.
+    /// for twice `pause_tolerance` or ten probe intervals, whichever is longer (10 s on a LAN).
+    /// Either they have all failed, or this node cannot send or cannot receive.
     ///
     /// An isolated node keeps its member list for
     /// [`isolation_timeout`](crate::Config::isolation_timeout), and then reports the members as
@@ -94,7 +97,8 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns how long this node can be out of contact before its table is in doubt.
     pub(in crate::node) fn silence_timeout(&self) -> CompactDuration {
-        self.config.pause_tolerance.max(self.config.probe_interval).saturating_mul(SILENCE_FACTOR)
+        let by_tolerance = self.config.pause_tolerance.saturating_mul(LOST_CONTACT_TOLERANCES);
+        by_tolerance.max(self.config.probe_interval.saturating_mul(LOST_CONTACT_PROBE_INTERVALS))
     }
 
     /// Returns when the isolation timeout expires, or [`Instant::MAX`] if it is not running.
@@ -159,7 +163,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn start_isolation(&mut self) {
-        // With a short `pause_tolerance`, probing stops before enough probes have failed.
+        // With slow probes, probing stops before enough probes have failed.
         self.detector.witnesses.report_all_probes_failing(self.now);
         self.isolation.set_isolated(true, self.now);
     }

@@ -27,9 +27,9 @@ use crate::time::{CompactDuration, Instant};
 /// up.
 const BACKLOG_DRAIN_TIME: CompactDuration = CompactDuration::from_secs(1);
 
-/// A stall is long enough to cause a suspicion if it lasts `pause_tolerance` divided by this value,
-/// which is about as long as a probe takes to fail.
-const LONG_STALL_DIVISOR: u32 = 3;
+/// A stall is long enough to cause a suspicion if it lasts this many of the least ack timeouts,
+/// which is how long a probe takes to fail.
+const LONG_STALL_ACK_TIMEOUTS: u32 = 4;
 
 /// The highest (worst) local health score.
 const MAX_HEALTH_SCORE: u8 = 8;
@@ -93,7 +93,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.cancel_all_probes();
         self.detector.skip_pause(lateness);
         self.detector.health.worsen();
-        if lateness < self.config.pause_tolerance.div_or_self(LONG_STALL_DIVISOR) {
+        if lateness < self.config.scaled.min_ack_timeout.saturating_mul(LONG_STALL_ACK_TIMEOUTS) {
             self.detector.flaps.record_bad_probe();
         } else {
             self.detector.flaps.record_long_stall();

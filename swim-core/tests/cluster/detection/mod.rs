@@ -6,3 +6,4 @@ mod latency;
 mod monitors;
 mod paused;
 mod reports;
+mod tolerances;

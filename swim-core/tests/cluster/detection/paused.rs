@@ -28,7 +28,12 @@ fn settled_with(members: usize, name: &'static str, seed: u64) -> Result<Cluster
 }
 
 fn scenario(name: &'static str, seed: u64) -> Scenario {
-    Scenario::new(name, seed, storage::server(64, 0))
+    Scenario { config: config(), ..Scenario::new(name, seed, storage::server(64, 0)) }
+}
+
+/// A short tolerance sets the deaths of machines well apart from those of paused processes.
+fn config() -> Config {
+    Config::lan().with_pause_tolerance(Duration::from_millis(2_500))
 }
 
 fn keys(_node: usize) -> (KeyRing, EncryptionMode) {
@@ -36,7 +41,7 @@ fn keys(_node: usize) -> (KeyRing, EncryptionMode) {
 }
 
 fn distrust_icmp_config() -> Config {
-    Config::lan().with_distrust_icmp(true)
+    config().with_distrust_icmp(true)
 }
 
 fn settle(members: usize, scenario: Scenario) -> Result<Cluster, Failure> {

@@ -50,9 +50,9 @@ pub fn first_secret(index: usize) -> u128 {
     FIRST_SECRETS[index % FIRST_SECRETS.len()].into()
 }
 
-/// Returns the LAN configuration without anti-entropy.
+/// Returns the LAN configuration with [`TOLERANCE`], and without anti-entropy.
 pub fn quiet() -> Config {
-    Config::lan().with_tuning(|tuning| tuning.anti_entropy = false)
+    Config::lan().with_pause_tolerance(TOLERANCE).with_tuning(|tuning| tuning.anti_entropy = false)
 }
 
 /// Returns a configuration with one probe per hour, gossip only in responses, and no ping to a
@@ -426,7 +426,9 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
 
     /// Adds members to the table of `node` without queuing any gossip.
     pub fn introduce(&mut self, node: u16, members: &[u16]) {
-        let updates: Vec<_> = members.iter().map(|&member| alive(member, 0)).collect();
+        let tolerance = self.config.pause_tolerance.min(TOLERANCE);
+        let updates: Vec<_> =
+            members.iter().map(|&it| alive_tolerating(it, 0, tolerance)).collect();
         for some in updates.chunks(64) {
             self.inject(node, UNKNOWN_NODE, last_page(0), some).expect("a page");
         }
@@ -445,6 +447,7 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
                     metadata: &metadata,
                     capabilities: capabilities.bits(),
                     level,
+                    pause_tolerance: announced(info.pause_tolerance.expect("a local tolerance")),
                     ..NodeInfo::new(incarnation, address)
                 };
                 let header = self.header(UNKNOWN_NODE);

@@ -1,5 +1,7 @@
 //! Functions that forge packets and inspect sent ones.
 
+use std::time::Duration;
+
 use swim_protocol::wire::{
     Ack, Header, Join, Message, MonitorPing, Nack, NackReason, Packet, PacketWriter, Page, Ping,
     PingRequest,
@@ -7,8 +9,11 @@ use swim_protocol::wire::{
 use swim_protocol::wire::{Pull, Update};
 use swim_protocol::{
     Accuser, Accusers, DeathCause, Event, Incarnation, Instant, MemberState, NodeId, NodeInfo,
-    Status,
+    PauseTolerance, Status,
 };
+
+/// The pause tolerance of forged members, and of nodes unless a test sets another.
+pub const TOLERANCE: Duration = Duration::from_millis(2_500);
 
 pub const A: u16 = 1;
 pub const B: u16 = 2;
@@ -30,7 +35,7 @@ pub fn at(steps: u32) -> Incarnation {
 
 /// Returns the record of a later process of `member`, which runs at `address`.
 pub fn successor(member: u16, address: u16) -> Update<'static, u16> {
-    Update::alive(id(member), NodeInfo::new(Incarnation::new(1, 500, 0), address))
+    Update::alive(id(member), node_info(Incarnation::new(1, 500, 0), address))
 }
 
 pub fn millis(from: Instant, to: Instant) -> u128 {
@@ -45,12 +50,25 @@ pub fn is_same_probe(number: u32, other: u32) -> bool {
     (number ^ other) < 4
 }
 
+pub fn announced(tolerance: Duration) -> PauseTolerance {
+    PauseTolerance::at_least(tolerance.into())
+}
+
+pub fn node_info(incarnation: Incarnation, address: u16) -> NodeInfo<'static, u16> {
+    NodeInfo { pause_tolerance: announced(TOLERANCE), ..NodeInfo::new(incarnation, address) }
+}
+
 pub fn alive(member: u16, incarnation: u32) -> Update<'static, u16> {
     alive_with(member, incarnation, b"")
 }
 
+pub fn alive_tolerating(member: u16, incarnation: u32, time: Duration) -> Update<'static, u16> {
+    let info = NodeInfo { pause_tolerance: announced(time), ..node_info(at(incarnation), member) };
+    Update::alive(id(member), info)
+}
+
 pub fn alive_with(member: u16, incarnation: u32, metadata: &[u8]) -> Update<'_, u16> {
-    let info = NodeInfo { metadata, ..NodeInfo::new(at(incarnation), member) };
+    let info = NodeInfo { metadata, ..node_info(at(incarnation), member) };
     Update::alive(id(member), info)
 }
 

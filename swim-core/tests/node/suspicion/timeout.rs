@@ -188,6 +188,19 @@ fn ten_pings_precede_a_death_and_the_last_one_can_be_acked() {
     );
 }
 
+#[test]
+fn a_suspicion_lasts_for_the_greater_of_both_tolerances() {
+    for (observer, suspect, expected) in [(1, 7, 7_000), (7, 1, 7_000)] {
+        let [observer, suspect] = [observer, suspect].map(Duration::from_secs);
+        let mut world = alone_with(idle().with_pause_tolerance(observer), &others(5));
+        world.gossip(A, &[alive_tolerating(B, 1, suspect)]);
+        assert_eq!(world.node(A).member(B).unwrap().pause_tolerance, Some(suspect));
+        let start = world.now;
+        world.gossip(A, &[accused(B, 1, &[A, C, D, E])]);
+        assert_eq!(millis(start, world.until_dead(A, B)), expected);
+    }
+}
+
 /// With a short tolerance, the pings are closer together.
 #[test]
 fn ten_pings_fit_into_a_short_suspicion() {

@@ -162,6 +162,7 @@ async fn members_and_counters_are_written_as_json() {
         "id": a.id().to_string(), "name": "a", "address": a.advertised_addr(), "status": "alive",
         "incarnation": member.incarnation.to_string(), "tags": {"role": "db"}, "metadata": null,
         "asleep": false, "paused": false, "unstable": false, "withheld": false, "level": 1,
+        "pause_tolerance_ms": 5_000,
     });
     assert_eq!(written, expected);
     assert!(json!(b.diagnostics().socket_stats())["membership_packets_sent"].as_u64() > Some(0));

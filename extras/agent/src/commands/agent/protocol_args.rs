@@ -21,9 +21,9 @@ pub struct ProtocolArgs {
     #[arg(long, value_enum, default_value_t = Profile::Lan)]
     profile: Profile,
 
-    /// The longest pause to expect from a healthy machine, from 1ms to 1h. A member that pauses for
-    /// less than this is not declared dead, but crashes take this much longer to detect. Use the
-    /// same value on all members; otherwise the lowest one wins. [default: from the profile]
+    /// The longest pause to expect from this machine or its link, from 1ms to 1h. The member is not
+    /// declared dead during a shorter pause, but its crash takes this much longer to detect. Each
+    /// member can have its own value. [default: from the profile]
     #[arg(long, value_name = "TIME", value_parser = duration::parse_up_to_hour)]
     pause_tolerance: Option<Duration>,
 

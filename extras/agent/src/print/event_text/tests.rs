@@ -14,6 +14,7 @@ fn a_member_line_has_name_address_event_and_tags() {
         incarnation: 0,
         generation: 7,
         level: 1,
+        pause_tolerance_ms: Some(5_000),
         asleep: false,
         paused: false,
         unstable: false,

@@ -81,6 +81,7 @@ pub struct Info {
     pub incarnation: (u32, u16, u16),
     pub level: u8,
     pub capabilities: u8,
+    pub pause_tolerance: u8,
     pub address: Addr,
     pub metadata: Vec<u8>,
 }
@@ -116,6 +117,7 @@ impl From<&Update<'_, Addr>> for Record {
                 incarnation: rank(info.incarnation),
                 level: info.level,
                 capabilities: info.capabilities,
+                pause_tolerance: info.pause_tolerance.0,
                 address: info.address,
                 metadata: info.metadata.to_vec(),
             }),
@@ -125,6 +127,11 @@ impl From<&Update<'_, Addr>> for Record {
 }
 
 impl Member {
+    /// Returns the code of the member's pause tolerance, or the greatest one if it is unknown.
+    pub fn tolerance(&self) -> u8 {
+        self.info.as_ref().map_or(u8::MAX, |info| info.pause_tolerance)
+    }
+
     pub fn is_live(&self) -> bool {
         matches!(self.state.status(), Status::Alive | Status::Suspect)
     }
@@ -510,7 +517,7 @@ impl Model {
         if !member.has_current_info() || !member.is_live() {
             return false;
         }
-        if self.is_holding_down() {
+        if self.is_holding_down(member) {
             self.note("Hold-down");
             return false;
         }

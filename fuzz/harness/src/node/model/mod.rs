@@ -588,6 +588,9 @@ impl Model {
                 self.handle_digest(ack.digest_result, after);
             }
         } else {
+            if after.acks_unexpected > self.stats.acks_unexpected {
+                self.resume_backoff();
+            }
             self.handle_requested_ack(ack.seq, sender);
         }
     }
@@ -760,12 +763,14 @@ impl Model {
                 row.address.map(|address| (
                     row.level,
                     row.capabilities.bits(),
+                    row.pause_tolerance.map(micros),
                     address,
                     row.metadata
                 )),
                 member.info.as_ref().map(|it| (
                     it.level,
                     it.capabilities,
+                    Some(timers::tolerated_time(it.pause_tolerance)),
                     it.address,
                     &it.metadata[..]
                 )),

@@ -228,7 +228,8 @@ impl Model {
     /// **Postponed probe**
     fn postpone(&mut self, index: usize) -> bool {
         let probe = &mut self.probes[index];
-        let (target, end) = (probe.target, probe.pinged_at[0] + 2 * self.timers.pause_tolerance);
+        let target = probe.target;
+        let end = probe.pinged_at[0] + self.timers.greater_tolerance(&self.members[&target]);
         let is_unstable = self.members[&target].has_capability(UNSTABLE_FLAG);
         if !is_unstable || !probe.is_target_paused() || self.now >= end {
             return false;
@@ -253,8 +254,8 @@ impl Model {
         let prefers_other_subnets = probe.stage == 1 && probe.port_errors == 0;
         let mut candidates = self.ids(|it| matches!(it.state, State::Alive | State::Swept));
         candidates.retain(|id| *id != target && probe.relays.iter().all(|used| used.id != *id));
-        let nack_after =
-            self.timers.least_ack_timeout * (1 + self.timers.health / 2) + self.timers.backoff;
+        let backoff = self.timers.backoff_for(self.members[&target].tolerance());
+        let nack_after = self.timers.least_ack_timeout * (1 + self.timers.health / 2) + backoff;
         let request = Message::PingRequest(PingRequest {
             seq: probe.seq | probe.stage as u32,
             target,
@@ -310,7 +311,8 @@ impl Model {
             has_host_response: probe.is_target_paused(),
             ..Record::default()
         };
-        let credit = self.timers.silence_credit(self.now - probe.pinged_at[1], nacks < asked);
+        let stages = self.now - probe.pinged_at[1];
+        let credit = self.timers.silence_credit(&self.members[&target], stages, nacks < asked);
         self.excess_failures += 1;
         if self.excess_failures >= 3 && self.sweep.is_none() {
             self.start_sweep();
@@ -358,13 +360,15 @@ impl Model {
         }
         // The ack of a process that was paused says nothing about the path.
         let was_paused = probe.is_postponed || (probe.has_host_response && !probe.is_running());
-        if is_direct && !was_paused {
-            let sample = self.now - probe.pinged_at[(seq & PING_BITS) as usize];
-            let member = self.members.get_mut(&sender).expect("a probed member");
-            self.timers.record_rtt(member, sample);
+        let sample = (is_direct && !was_paused)
+            .then(|| self.now - probe.pinged_at[(seq & PING_BITS) as usize]);
+        self.detect_prompt_ack(probe.target, seq & PING_BITS == 0, sample);
+        if let Some(sample) = sample {
             if probe.is_running() {
                 self.detect_late_ack(sender, sample);
             }
+            let member = self.members.get_mut(&sender).expect("a probed member");
+            self.timers.record_rtt(member, sample);
         }
         if probe.is_running() {
             self.timers.health = (self.timers.health - 1).max(0);

@@ -86,7 +86,8 @@ impl Model {
         let rtt = target.and_then(|target| self.timers.rtt(target));
         let is_live = target.is_some_and(|target| target.is_live());
         let limit = if is_live { Micros::MAX } else { self.timers.probe_timeout };
-        let ack_timeout = self.timers.ack_timeout(rtt).min(limit);
+        let ack_timeout =
+            self.timers.ack_timeout(rtt, target.map_or(u8::MAX, |it| it.tolerance())).min(limit);
         let interval = self.timers.probe_interval;
         let requested = Micros::from(request.nack_after_ms) * MILLISECOND;
         let nack_after = (requested > 0).then_some(requested.max(ack_timeout).min(9 * interval));

@@ -18,8 +18,10 @@ pub struct Timers {
     pub stall: Micros,
     pub lost_contact: Micros,
     pub health: Micros,
-    /// B, the congestion backoff.
+    /// B, the congestion backoff, for the members that it applies to.
     pub backoff: Micros,
+    /// The backoff spares members whose pause tolerance has a lower code.
+    pub least_late_tolerance: u8,
     paused_process_timeout: Micros,
     gossip_tick: Micros,
     least_jitter: Micros,
@@ -46,9 +48,10 @@ impl Timers {
             pause_tolerance,
             least_ack_timeout,
             stall: shrink(250 * MILLISECOND, config).max(least_ack_timeout),
-            lost_contact: 4 * pause_tolerance.max(probe_interval),
+            lost_contact: (2 * pause_tolerance).max(10 * probe_interval),
             health: 0,
             backoff: 0,
+            least_late_tolerance: 0,
             paused_process_timeout: micros(config.paused_process_timeout),
             gossip_tick: if gossip_interval == 0 { probe_interval } else { gossip_interval },
             least_jitter: shrink(100 * MILLISECOND, config),
@@ -90,9 +93,26 @@ impl Timers {
         self.subnet_rtts.iter().find(|(known, _)| *known == subnet).map(|(_, rtt)| *rtt)
     }
 
-    /// Returns A for a path with the given RTT.
-    pub fn ack_timeout(&self, rtt: Option<Micros>) -> Micros {
-        self.healthy_ack_timeout(rtt, self.local_delay) * (1 + self.health / 2) + self.backoff
+    /// Returns B for a target whose pause tolerance has this code.
+    pub fn backoff_for(&self, tolerance: u8) -> Micros {
+        if tolerance < self.least_late_tolerance { 0 } else { self.backoff }
+    }
+
+    /// Returns P for a member.
+    pub fn greater_tolerance(&self, member: &Member) -> Micros {
+        self.pause_tolerance.max(tolerated_time(member.tolerance()))
+    }
+
+    /// Returns A for a path with the given RTT, in a probe of a member with this tolerance.
+    pub fn ack_timeout(&self, rtt: Option<Micros>, tolerance: u8) -> Micros {
+        let healthy = self.healthy_ack_timeout(rtt, self.local_delay);
+        healthy * (1 + self.health / 2) + self.backoff_for(tolerance)
+    }
+
+    /// Returns what A would be without local delay and B, and with health 0.
+    pub fn best_ack_timeout(&self, member: &Member) -> Micros {
+        let rtt = self.rtt(member);
+        rtt.map_or(self.least_ack_timeout, |_| self.healthy_ack_timeout(rtt, 0))
     }
 
     fn healthy_ack_timeout(&self, rtt: Option<Micros>, local_delay: Micros) -> Micros {
@@ -113,7 +133,7 @@ impl Timers {
     }
 
     pub fn member_ack_timeout(&self, member: &Member) -> Micros {
-        self.ack_timeout(self.rtt(member))
+        self.ack_timeout(self.rtt(member), member.tolerance())
     }
 
     pub fn confirmation_timeout(&self, member: &Member) -> Micros {
@@ -123,7 +143,8 @@ impl Timers {
 
     pub fn stage_timeout(&self, relay: &Member, target: &Member) -> Micros {
         let between = self.rtt(relay).zip(self.rtt(target)).map(|(one, other)| one + other);
-        self.member_ack_timeout(relay) + self.ack_timeout(between)
+        let timeout = |rtt| self.ack_timeout(rtt, target.tolerance());
+        timeout(self.rtt(relay)) + timeout(between)
     }
 
     pub fn sweep_round(&self) -> Micros {
@@ -132,9 +153,12 @@ impl Timers {
 
     /// Returns M.
     fn minimum_suspicion(&self, member: &Member) -> Micros {
-        let rtt = self.rtt(member);
-        let best = rtt.map_or(self.least_ack_timeout, |_| self.healthy_ack_timeout(rtt, 0));
-        self.pause_tolerance + rtt.unwrap_or(0) + 3 * (self.ack_timeout(rtt) - best)
+        self.greater_tolerance(member) + self.suspicion_margin(member)
+    }
+
+    fn suspicion_margin(&self, member: &Member) -> Micros {
+        let extension = self.member_ack_timeout(member) - self.best_ack_timeout(member);
+        self.rtt(member).unwrap_or(0) + 3 * extension
     }
 
     /// Returns T, in a cluster of `live` members.
@@ -145,7 +169,7 @@ impl Timers {
             member.accusers.len().max(1) + 5_usize.saturating_sub(live)
         };
         let thousandths = [4_000, 2_500, 1_625, 1_000][accusers.min(4) - 1];
-        let margin = 3 * self.backoff;
+        let margin = 3 * self.backoff_for(member.tolerance());
         let mut timeout = (self.minimum_suspicion(member) - margin) * thousandths / 1_000 + margin;
         if member.has_host_response {
             timeout = timeout.max(self.paused_process_timeout);
@@ -170,7 +194,7 @@ impl Timers {
     }
 
     pub fn minimum_age(&self, member: &Member) -> Micros {
-        let minimum = self.minimum_suspicion(member);
+        let minimum = tolerated_time(member.tolerance()) + self.suspicion_margin(member);
         if member.has_host_response {
             minimum.max(self.paused_process_timeout) / 3 * 2
         } else {
@@ -178,10 +202,16 @@ impl Timers {
         }
     }
 
-    pub fn silence_credit(&self, stages: Micros, is_nack_missing: bool) -> Micros {
+    pub fn silence_credit(&self, target: &Member, stages: Micros, is_nack_missing: bool) -> Micros {
         let usual = self.least_ack_timeout * if is_nack_missing { 6 } else { 3 };
-        (stages - usual).clamp(0, self.pause_tolerance / 2)
+        (stages - usual).clamp(0, self.greater_tolerance(target) / 2)
     }
+}
+
+/// Decodes the `pause_tolerance` of an Alive.
+pub fn tolerated_time(code: u8) -> Micros {
+    let quarters = 4 + Micros::from(code % 36);
+    (quarters * MILLISECOND / 4 * Micros::pow(10, (code / 36).into())).min(3_600 * SECOND)
 }
 
 /// Shrinks a constant if both `probe_interval` and `pause_tolerance` are below their preset.
