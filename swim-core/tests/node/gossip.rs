@@ -46,6 +46,31 @@ fn a_node_falsely_declared_dead_is_notified_and_returns() {
     }
 }
 
+/// Eight transmissions do not fill three rounds of three packets.
+#[test]
+fn a_round_ends_when_its_updates_are_used_up() {
+    let config = passive().with_gossip_interval(Duration::from_millis(10));
+    let mut world = alone_with(config, &[B, C, D]);
+    world.gossip(A, &[alive(B, 1)]);
+    world.run(100);
+    let updates = Vec::from_iter(world.sent().iter().map(|sent| sent.updates().len()));
+    assert_eq!(updates, [1; 8]);
+    assert_eq!(world.stats(A).packets_sent, 8);
+    assert_eq!(world.stats(A).send_buffer_too_small, 0);
+}
+
+#[test]
+fn an_update_that_cannot_be_passed_on_causes_no_packet() {
+    let config = passive().with_gossip_interval(Duration::from_millis(10));
+    let mut world = World::<16, 64>::empty(config.with_max_datagram_len(64));
+    world.start(A);
+    world.introduce(A, &[B, C, D]);
+    world.gossip(A, &[alive_with(B, 1, &[7; 64])]);
+    world.run(100);
+    assert!(world.stats(A).updates_too_long > 0);
+    assert_eq!(world.sent().len(), 0);
+}
+
 /// Scenario 41 (PushPull)
 #[test]
 fn anti_entropy_repairs_lost_gossip() {

@@ -30,6 +30,8 @@ pub enum Spread {
 pub struct Gossip {
     /// The latest time for the next round.
     pub round_by: Option<Micros>,
+    /// The rule that the current step breaks, unless its missing packets had no update to carry.
+    pub unsent: Option<&'static str>,
     /// The updates that are certainly queued, each with an upper bound on its transmissions.
     required: BTreeMap<NodeId, u8>,
     /// The updates that may be queued, each with a lower bound on its transmissions.
@@ -112,6 +114,12 @@ impl Model {
             let has_space = step.sent[index].0.len + max_update_len <= max_len;
             self.check_piggybacking(self.sent[index], has_space, packet);
         }
+        if let Some(broken_rule) = self.gossip.unsent.take() {
+            assert!(self.gossip.required.is_empty(), "{broken_rule}");
+        }
+        if is_timeout && self.may_hide_round(packets, node) {
+            self.gossip.idle_since = self.now;
+        }
 
         let interval = micros(self.config.gossip_interval);
         let awake = self.count(Member::is_awake);
@@ -128,6 +136,16 @@ impl Model {
         }
     }
 
+    /// Returns whether a round may have used its tick without sending a packet, because earlier
+    /// packets have used up the updates, or because the updates are not passed on.
+    fn may_hide_round(&self, packets: &[Packet<'_, Addr>], node: &NodeView<'_>) -> bool {
+        let mut queued = self.gossip.allowed.keys().filter_map(|id| self.members.get(id));
+        self.gossip.required.is_empty()
+            && (packets.iter().any(|packet| packet.update_count > 0)
+                || node.stats.updates_too_long > self.stats.updates_too_long
+                || queued.any(|member| !is_passed_on(member)))
+    }
+
     /// Updates that are not passed on still use up their transmissions. Returns a bound on the
     /// length of the others.
     fn drop_unsendable_updates(&mut self, node: &NodeView<'_>) -> usize {
@@ -135,12 +153,7 @@ impl Model {
         if was_alone || node.stats.updates_too_long > self.stats.updates_too_long {
             self.gossip.required.clear();
         }
-        self.gossip.required.retain(|id, _| {
-            self.members.get(id).is_none_or(|member| {
-                let lacks_info = member.is_stale || member.is_metadata_dropped;
-                member.state.gossiped().is_some_and(|status| status != Status::Alive || !lacks_info)
-            })
-        });
+        self.gossip.required.retain(|id, _| self.members.get(id).is_none_or(is_passed_on));
         let lens = node.members.iter().map(|it| it.row.metadata.len());
         MAX_UPDATE_LEN + lens.fold(node.local.metadata.len(), usize::max)
     }
@@ -168,7 +181,9 @@ impl Model {
             sent.has_gossip = true;
             missing -= 1;
         }
-        assert!(missing == 0 || may_miss, "Gossip rounds: {missing} targets are missing");
+        if missing > 0 && !may_miss {
+            self.gossip.unsent = Some("Gossip rounds: a target is missing");
+        }
     }
 
     fn check_piggybacking(&mut self, sent: Sent, has_space: bool, packet: &Packet<'_, Addr>) {
@@ -228,6 +243,11 @@ impl Model {
             );
         }
     }
+}
+
+fn is_passed_on(member: &Member) -> bool {
+    let lacks_info = member.is_stale || member.is_metadata_dropped;
+    member.state.gossiped().is_some_and(|status| status != Status::Alive || !lacks_info)
 }
 
 /// Returns whether the update was in `queue`.

@@ -394,7 +394,10 @@ impl Model {
             (node.stats.send_buffer_too_small - self.stats.send_buffer_too_small) as usize;
         let has_overflowed = node.stats.outbox_full > self.stats.outbox_full;
         if has_overflowed {
-            assert_eq!(self.sent.len() + too_long, self.limits.outbox, "Outbox: it is not full");
+            let unsent = self.limits.outbox.checked_sub(self.sent.len() + too_long);
+            if unsent.expect("Outbox: it exceeds its capacity") > 0 {
+                self.gossip.unsent = Some("Outbox: it is not full");
+            }
         }
         self.has_dropped_packet = has_overflowed || too_long > 0;
     }
