@@ -42,9 +42,13 @@ const ARP_TIMEOUT_INTERVAL: CompactDuration = CompactDuration::from_millis(250);
 const ARP_TIMEOUT_BURST: CompactDuration = CompactDuration::from_secs(1);
 
 /// The memory of a [`Socket`]: an ARP cache of 28 bytes for each of `NEIGHBORS` hosts, and three
-/// buffers of `DATAGRAM` bytes. Use the capacities of the node's [`Resources`](crate::Resources).
-/// Datagrams that are longer than `DATAGRAM` are dropped.
-pub struct Buffers<const NEIGHBORS: usize = 32, const DATAGRAM: usize = 1400> {
+/// buffers of `DATAGRAM` bytes. Longer datagrams are dropped, so use the same `DATAGRAM` as in the
+/// node's [`Resources`](crate::Resources).
+///
+/// `NEIGHBORS` must be at least the capacity of the member table, and twice that if the cluster is
+/// larger than the table. As a relay, the node then also pings members that it does not list, which
+/// would evict the members that it probes. The default suits a table of 32 in any cluster.
+pub struct Buffers<const NEIGHBORS: usize = 64, const DATAGRAM: usize = 1400> {
     state: MaybeUninit<RefCell<SocketState>>,
     memory: RefCell<SizedMemory<NEIGHBORS, DATAGRAM>>,
 }

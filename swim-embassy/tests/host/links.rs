@@ -182,6 +182,36 @@ fn a_small_table_on_wifi_loses_few_datagrams() {
     assert!(outcomes.iter().all(|it| it.suspicions == 0 && it.dropped * 100 < it.sent * 15));
 }
 
+/// A ping that misses the ARP cache is dropped, because the access point delays the ARP request.
+/// Its relays then ping a target that they may not list, which must not evict one that they probe.
+#[test]
+#[ignore = "slow"]
+fn the_default_arp_cache_does_not_thrash_in_a_fleet_larger_than_the_table() {
+    let mut world = World::new(1);
+    world.hub.medium = Some(wifi(3));
+    let fleet = Vec::from_iter((1..=64).map(|number| {
+        let buffers: demux::Buffers = demux::Buffers::new();
+        let (_, socket) = world.demux_socket_with(number, buffers);
+        let resources = Box::leak(Box::new(Resources::<32, 16>::new()));
+        let identity = Identity::new(id(number), endpoint(number));
+        let config = Config::lan().validate().unwrap();
+        let (swim, runner) =
+            swim_embassy::new(resources, socket, identity, config, number.into()).unwrap();
+        world.spawn(number, async move { runner.run().await });
+        swim
+    }));
+    fleet[1..].iter().for_each(|swim| swim.add_seed(endpoint(1)).unwrap());
+    let dropped = || {
+        let stats = fleet.iter().map(|swim| swim.socket_stats());
+        stats.map(|it| it.sends_timed_out + it.sends_unresolved).sum::<u32>()
+    };
+    world.run_for(secs(120));
+    let before = dropped();
+    world.run_for(secs(30));
+    let dropped_while_idle = dropped() - before;
+    assert!(dropped_while_idle < 30, "{dropped_while_idle} datagrams were dropped");
+}
+
 /// Other hosts ask for the board's MAC address 100 times a second.
 #[test]
 #[ignore = "slow"]

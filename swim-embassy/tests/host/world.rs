@@ -110,7 +110,15 @@ impl World {
         &mut self,
         number: u8,
     ) -> (Stack<'static>, demux::Socket<'static>) {
-        let buffers = Box::leak(Box::new(demux::Buffers::<N, DATAGRAM>::new()));
+        self.demux_socket_with(number, demux::Buffers::<N, DATAGRAM>::new())
+    }
+
+    pub fn demux_socket_with<const NEIGHBORS: usize, const DATAGRAM: usize>(
+        &mut self,
+        number: u8,
+        buffers: demux::Buffers<NEIGHBORS, DATAGRAM>,
+    ) -> (Stack<'static>, demux::Socket<'static>) {
+        let buffers = Box::leak(Box::new(buffers));
         let (driver, socket) = demux::attach(self.plug(number), buffers).unwrap();
         let stack = self.start_stack(number, driver);
         let mut socket = socket.bind(stack, PORT);
