@@ -24,6 +24,7 @@ use esp_radio::wifi::{self, AuthenticationMethodConfig, Interface, WifiControlle
 use esp_storage::FlashStorage;
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
+use swim_embassy::swim_protocol::Config;
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, KeyRing, NonceParams};
 use swim_embassy::{Builder, Ipv4Endpoint, Resources, Swim};
 
@@ -42,9 +43,13 @@ const EPOCH_SECTOR: u32 = 0x9000;
 const KEYS: Option<&str> = option_env!("SWIM_KEYS");
 /// The delay between attempts to connect to the access point.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// How long this member may be unreachable before it is declared dead. Wi-Fi can drop out for
+/// longer than the default allows.
+const PAUSE_TOLERANCE: core::time::Duration = core::time::Duration::from_secs(7);
 
 /// Memory for 32 members (including this one), each with up to 32 bytes of name and tags.
 static MEMBERS: ConstStaticCell<Resources<32, 32>> = ConstStaticCell::new(Resources::new());
+/// The default ARP cache has 64 entries. Keep it twice as large as the member table.
 static BUFFERS: ConstStaticCell<demux::Buffers> = ConstStaticCell::new(demux::Buffers::new());
 
 // The bootloader only starts an image that has this descriptor.
@@ -84,7 +89,9 @@ async fn main(spawner: Spawner) {
 
     let socket = socket.bind(stack, 7946);
     let secret = u128::from(hardware_random_u64()) << 64 | u128::from(hardware_random_u64());
-    let builder = Builder::new(NAME, epoch, secret);
+    let config = const { Config::lan().with_pause_tolerance(PAUSE_TOLERANCE).validate() };
+    let config = config.expect("a valid tolerance");
+    let builder = Builder::new(NAME, epoch, secret).config(&config);
     let (swim, runner) = builder.start(MEMBERS.take(), socket).await.expect("valid settings");
     if let Some(address) = swim.local().address {
         println!("{NAME} has address {address}, joining {SEED}");

@@ -28,7 +28,7 @@ use embassy_rp::{Peri, bind_interrupts, dma};
 use embassy_time::{Duration, Instant, Timer, with_timeout};
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
-use swim_embassy::swim_protocol::Lifecycle;
+use swim_embassy::swim_protocol::{Config, Lifecycle};
 use swim_embassy::{Builder, Ipv4Endpoint, Resources, Swim};
 
 use console::println;
@@ -51,9 +51,13 @@ const NO_PEER_TIMEOUT: Duration = Duration::from_secs(60);
 const LED_PIN: u8 = 0;
 const FAST_BLINK: Duration = Duration::from_millis(100);
 const SLOW_BLINK: Duration = Duration::from_millis(500);
+/// How long this member may be unreachable before it is declared dead. Wi-Fi can drop out for
+/// longer than the default allows.
+const PAUSE_TOLERANCE: core::time::Duration = core::time::Duration::from_secs(7);
 
 /// Memory for 32 members (including this one), each with up to 32 bytes of name and tags.
 static MEMBERS: ConstStaticCell<Resources<32, 32>> = ConstStaticCell::new(Resources::new());
+/// The default ARP cache has 64 entries. Keep it twice as large as the member table.
 static BUFFERS: ConstStaticCell<demux::Buffers> = ConstStaticCell::new(demux::Buffers::new());
 
 type Device = Demux<'static, cyw43::NetDriver<'static>>;
@@ -107,7 +111,9 @@ async fn main(spawner: Spawner) {
 
     let socket = socket.bind(stack, 7946);
     let secret = u128::from(RoscRng.next_u64()) << 64 | u128::from(RoscRng.next_u64());
-    let builder = Builder::new(NAME, epoch, secret);
+    let config = const { Config::lan().with_pause_tolerance(PAUSE_TOLERANCE).validate() };
+    let config = config.expect("a valid tolerance");
+    let builder = Builder::new(NAME, epoch, secret).config(&config);
     let (swim, runner) = builder.start(MEMBERS.take(), socket).await.expect("valid settings");
     if let Some(address) = swim.local().address {
         println!("{NAME} has address {address}, joining {SEED}");
