@@ -26,7 +26,7 @@ typedef struct swim_node swim_node;
 
 enum swim_node_error {
     SWIM_NODE_OK = 0,
-    /* A NULL pointer, invalid UTF-8, a missing secret, or a misaligned or unstarted node. */
+    /* A NULL pointer, invalid UTF-8, an invalid setting, or a misaligned or unstarted node. */
     SWIM_NODE_INVALID_ARGUMENT = -1,
     /* The memory is smaller than swim_node_size(8) bytes. */
     SWIM_NODE_TOO_SMALL = -2,
@@ -97,7 +97,12 @@ struct swim_node_settings {
      * that you saved, or the Unix time in seconds. Any value is safe, but with one that does not
      * exceed that of the previous run, the node can appear suspect or left for a moment. */
     uint32_t epoch;
-    uint32_t reserved; /* must be 0 */
+    /* The maximum size of a datagram, from 64 to SWIM_NODE_MAX_DATAGRAM bytes. 0 selects the
+     * preset's value. The node's name and tags must fit in one datagram, also with encryption. */
+    uint32_t max_datagram_len;
+    /* How long this node may be unresponsive before it is declared dead, in microseconds, from 1 ms
+     * to 1 hour. 0 selects the preset's value. Use 7 s on Wi-Fi. */
+    uint64_t pause_tolerance;
 };
 
 /* Returns the number of bytes that a node needs to track `members` members, including itself. The
@@ -147,7 +152,7 @@ int swim_node_handle_port_unreachable(swim_node *node, const struct swim_node_ad
 
 /* Writes the next outgoing datagram to `buffer` and its destination to `to`, and returns its
  * length. After each call above, call this function repeatedly until it returns 0. It always
- * returns 0 if `size` is less than SWIM_NODE_MAX_DATAGRAM (or 127 with SWIM_NODE_RADIO). */
+ * returns 0 if `size` is less than the node's max_datagram_len. SWIM_NODE_MAX_DATAGRAM suffices. */
 size_t swim_node_poll_transmit(swim_node *node, struct swim_node_address *to, void *buffer,
                                size_t size, uint64_t now);
 enum { SWIM_NODE_MAX_DATAGRAM = 1232 };

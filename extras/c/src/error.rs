@@ -2,7 +2,7 @@
 
 use core::ffi::{CStr, c_int};
 
-use swim_protocol::error::{AddSeedError, InitError};
+use swim_protocol::error::{AddSeedError, ConfigError, InitError};
 
 #[derive(Clone, Copy)]
 pub enum Error {
@@ -39,6 +39,12 @@ pub fn error_message(code: c_int) -> &'static CStr {
         // Only `swim_udp.h` returns this code.
         -9 => c"a system call failed; see errno",
         _ => c"unknown error",
+    }
+}
+
+impl From<ConfigError> for Error {
+    fn from(_: ConfigError) -> Self {
+        Self::InvalidArgument
     }
 }
 

@@ -2,6 +2,7 @@
 
 use core::ffi::c_char;
 use core::mem::MaybeUninit;
+use core::time::Duration;
 use core::{ptr, slice};
 
 use swim_protocol::driver::{Setup, ValidatedConfig};
@@ -15,6 +16,9 @@ use crate::pointer_arguments::{borrow_str, to_peer_address};
 /// The values of `enum swim_node_flag`.
 const READS_ICMP: u32 = 1;
 const DISTRUST_ICMP: u32 = 2;
+
+/// `SWIM_NODE_MAX_DATAGRAM`, which is the size of the buffers in applications.
+const MAX_DATAGRAM_LEN: u32 = 1_232;
 
 /// The presets, in the order of `enum swim_node_preset`. Validating them at compile time saves
 /// flash.
@@ -141,7 +145,8 @@ pub struct StartSettings {
     flags: u32,
     isolation_timeout: u64,
     epoch: u32,
-    reserved: u32,
+    max_datagram_len: u32,
+    pause_tolerance: u64,
 }
 
 impl StartSettings {
@@ -156,13 +161,13 @@ impl StartSettings {
         }
         // SAFETY: `known` has the size of the struct, and any bytes are valid for its fields.
         let settings: Self = unsafe { ptr::read_unaligned(known.as_ptr().cast()) };
-        if settings.flags & !(READS_ICMP | DISTRUST_ICMP) != 0 || settings.reserved != 0 {
+        if settings.flags & !(READS_ICMP | DISTRUST_ICMP) != 0 {
             return Err(Error::InvalidArgument);
         }
         Ok(settings)
     }
 
-    /// Builds the protocol configuration from the preset, the cluster label and the flags.
+    /// Builds the protocol configuration from the preset and the settings that override it.
     ///
     /// # Safety
     ///
@@ -177,8 +182,18 @@ impl StartSettings {
             settings = settings.with_distrust_icmp(true);
         }
         if self.isolation_timeout != 0 {
-            let timeout = core::time::Duration::from_micros(self.isolation_timeout);
+            let timeout = Duration::from_micros(self.isolation_timeout);
             settings = settings.with_isolation_timeout(timeout);
+        }
+        if self.pause_tolerance != 0 {
+            let tolerance = Duration::from_micros(self.pause_tolerance);
+            settings = settings.with_pause_tolerance(tolerance)?;
+        }
+        if self.max_datagram_len > MAX_DATAGRAM_LEN {
+            return Err(Error::InvalidArgument);
+        }
+        if self.max_datagram_len != 0 {
+            settings = settings.with_max_datagram_len(self.max_datagram_len as u16)?;
         }
         Ok(settings)
     }

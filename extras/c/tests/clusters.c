@@ -20,6 +20,8 @@ static uint64_t now;
 static bool is_noisy;
 /* ICMP errors quote nothing, as forged ones may. */
 static bool is_quote_empty;
+/* Longer datagrams are lost. */
+static size_t mtu = SIZE_MAX;
 static long accepted;
 static long rejected;
 
@@ -29,7 +31,7 @@ static struct swim_node_address address_of(int i) {
 
 static void deliver(int from, struct swim_node_address to, const void *datagram, size_t size) {
     int fate = is_noisy ? rand() % 16 : -1;
-    if (fate == 0 || to.ip[15] >= count) return;
+    if (fate == 0 || size > mtu || to.ip[15] >= count) return;
     if (to.port != PORT || nodes[to.ip[15]].process == KILLED) {
         if (!nodes[from].gets_icmp) return;
         size_t quoted = is_quote_empty ? 0 : size;
@@ -238,6 +240,32 @@ static void an_isolated_node_reports_no_death_before_its_timeout(void) {
     EXPECT(nodes[0].last_cause, SWIM_NODE_CAUSE_ISOLATION);
 }
 
+static void a_pause_within_the_tolerance_is_not_a_death(void) {
+    stop();
+    while (count < 3) add((struct swim_node_settings){.pause_tolerance = 20 * SECOND}, NULL);
+    run(10);
+    nodes[2].process = PAUSED;
+    run(19);
+    EXPECT(nodes[0].events[SWIM_NODE_MEMBER_DEAD], 0);
+    run(10);
+    EXPECT(nodes[0].events[SWIM_NODE_MEMBER_DEAD], 1);
+}
+
+/* Whether three members find each other over a link that carries up to `len` bytes. */
+static bool joins(struct swim_node_settings settings, const char *keys, size_t len) {
+    stop();
+    mtu = len;
+    while (count < 3) add(settings, keys);
+    run(60);
+    mtu = SIZE_MAX;
+    return known_to(2) == 3;
+}
+
+static void datagrams_can_be_limited_to_the_frames_of_a_link(void) {
+    EXPECT(joins((struct swim_node_settings){0}, NULL, 88), false);
+    EXPECT(joins((struct swim_node_settings){.max_datagram_len = 88}, NULL, 88), true);
+}
+
 static void a_paused_node_learns_that_it_was_declared_dead(void) {
     EXPECT(dies(0, PAUSED, 30), true);
     nodes[2].process = RUNNING;
@@ -267,6 +295,8 @@ int main(void) {
     a_run_with_a_lost_epoch_reaches_a_later_one();
     a_duplicate_gets_the_name_when_the_member_has_left();
     an_isolated_node_reports_no_death_before_its_timeout();
+    a_pause_within_the_tolerance_is_not_a_death();
+    datagrams_can_be_limited_to_the_frames_of_a_link();
     a_paused_node_learns_that_it_was_declared_dead();
     a_cluster_larger_than_its_tables_survives_damaged_datagrams();
     stop();

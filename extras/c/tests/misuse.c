@@ -57,7 +57,11 @@ static void start(swim_node *node, size_t size) {
     EXPECT_START(secret[0] = 0, SWIM_NODE_INVALID_ARGUMENT);
     EXPECT_START(preset = SWIM_NODE_RADIO + 1, SWIM_NODE_INVALID_ARGUMENT);
     EXPECT_START(flags = 8, SWIM_NODE_INVALID_ARGUMENT);
-    EXPECT_START(reserved = 1, SWIM_NODE_INVALID_ARGUMENT);
+    EXPECT_START(max_datagram_len = 63, SWIM_NODE_INVALID_ARGUMENT);
+    EXPECT_START(max_datagram_len = SWIM_NODE_MAX_DATAGRAM + 1, SWIM_NODE_INVALID_ARGUMENT);
+    EXPECT_START(max_datagram_len = 65536 + 100, SWIM_NODE_INVALID_ARGUMENT);
+    EXPECT_START(pause_tolerance = 999, SWIM_NODE_INVALID_ARGUMENT);
+    EXPECT_START(pause_tolerance = UINT64_MAX, SWIM_NODE_INVALID_ARGUMENT);
     EXPECT_START(address.port = 0, SWIM_NODE_INVALID_ADDRESS);
     EXPECT_START(address.ip[12] = 224, SWIM_NODE_INVALID_ADDRESS);
     EXPECT(swim_node_start_sized(node, size, &good, sizeof good - 1, 1),
