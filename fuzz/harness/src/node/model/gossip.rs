@@ -38,6 +38,8 @@ pub struct Gossip {
     allowed: BTreeMap<NodeId, u8>,
     /// Since when the node could have sent rounds, but has not.
     idle_since: Micros,
+    /// Whether a round of the current step may have queued packets that were not sent.
+    may_have_empty_packets: bool,
     /// Whether a round of the current step has found no live peer, which empties the queue.
     was_alone: bool,
 }
@@ -117,7 +119,9 @@ impl Model {
         if let Some(broken_rule) = self.gossip.unsent.take() {
             assert!(self.gossip.required.is_empty(), "{broken_rule}");
         }
-        if is_timeout && self.may_hide_round(packets, node) {
+        self.gossip.may_have_empty_packets = is_timeout && self.may_lack_updates(packets, node);
+        if self.gossip.may_have_empty_packets {
+            // A round uses its tick even if none of its packets is sent.
             self.gossip.idle_since = self.now;
         }
 
@@ -136,9 +140,16 @@ impl Model {
         }
     }
 
-    /// Returns whether a round may have used its tick without sending a packet, because earlier
-    /// packets have used up the updates, or because the updates are not passed on.
-    fn may_hide_round(&self, packets: &[Packet<'_, Addr>], node: &NodeView<'_>) -> bool {
+    /// Returns whether the outbox certainly had a free slot after the timers. An empty packet takes
+    /// a slot, although it is not sent.
+    pub(super) fn had_free_slot(&self) -> bool {
+        let empty = if self.gossip.may_have_empty_packets { self.config.gossip_nodes } else { 0 };
+        self.sent.len() + usize::from(empty) < self.limits.outbox
+    }
+
+    /// Returns whether a round may have had nothing to send, because earlier packets have used up
+    /// the updates, or because the updates are not passed on.
+    fn may_lack_updates(&self, packets: &[Packet<'_, Addr>], node: &NodeView<'_>) -> bool {
         let mut queued = self.gossip.allowed.keys().filter_map(|id| self.members.get(id));
         self.gossip.required.is_empty()
             && (packets.iter().any(|packet| packet.update_count > 0)

@@ -74,7 +74,7 @@ impl Model {
             .max(50 * MILLISECOND * self.limits.rows as Micros)
             .max(micros(self.config.tuning_values().max_join_retry) / 4);
         let is_due = *self.lost.ping_by.get_or_insert(self.now + longest * 3 / 2) <= self.now;
-        let could_send = is_timeout && self.sent.len() < self.limits.outbox;
+        let could_send = is_timeout && self.had_free_slot();
         assert!(!(is_due && could_send), "Reconnect pings: a ping is missing");
     }
 }

@@ -295,7 +295,7 @@ impl Model {
         }
         self.record_joins(true);
         let is_due = self.seeds.deadline().is_some_and(|at| at <= self.now);
-        let could_send = self.sent.len() < self.limits.outbox && self.stop.is_none();
+        let could_send = self.had_free_slot() && self.stop.is_none();
         assert!(!(is_due && could_send), "Seed policy: a Join is missing");
     }
 
