@@ -68,7 +68,7 @@ enum swim_node_preset {
     SWIM_NODE_LAN_FAST,
     SWIM_NODE_WAN,
     SWIM_NODE_LOCAL,
-    SWIM_NODE_RADIO /* 127-byte datagrams: with encryption, names of up to 14 bytes */
+    SWIM_NODE_RADIO /* 114-byte datagrams: with encryption, IPv4 and names of up to 9 bytes */
 };
 
 enum swim_node_flag {
@@ -132,7 +132,8 @@ int swim_node_set_tag(swim_node *node, const char *key, const char *value, uint6
  *
  * `keys` is the contents of a key file from `swim keygen`: the first key encrypts, and all keys
  * decrypt. `salt` must be random and new for every start. `seconds` is the Unix time, or 0 if it is
- * unknown. On error the node is unchanged, so it may still be sending cleartext. */
+ * unknown. On error the node is unchanged, so it may still be sending cleartext.
+ * SWIM_NODE_INVALID_TAG means that max_datagram_len is too small for the name and tags. */
 int swim_node_set_keys(swim_node *node, const char *keys, uint64_t salt, uint32_t seconds,
                        uint64_t now);
 

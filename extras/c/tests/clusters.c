@@ -264,6 +264,12 @@ static bool joins(struct swim_node_settings settings, const char *keys, size_t l
 static void datagrams_can_be_limited_to_the_frames_of_a_link(void) {
     EXPECT(joins((struct swim_node_settings){0}, NULL, 88), false);
     EXPECT(joins((struct swim_node_settings){.max_datagram_len = 88}, NULL, 88), true);
+    EXPECT(joins((struct swim_node_settings){.preset = SWIM_NODE_RADIO}, KEY, 114), true);
+
+    /* The longest name that swim.h promises, with a Unix time as the epoch. */
+    struct swim_node_settings radio = {.name = "pump-1234", .preset = SWIM_NODE_RADIO};
+    radio.epoch = 1800000000;
+    add(radio, KEY);
 }
 
 static void a_paused_node_learns_that_it_was_declared_dead(void) {

@@ -210,5 +210,6 @@ pub use storage_backends::HeapMemory;
 pub use storage_backends::{FixedMemory, Memory};
 pub use swim_protocol::layer::Peer;
 
-/// The smallest `max_datagram_len` with which this layer works. Membership alone needs less.
+/// The smallest `max_datagram_len` with which this layer works, including the overhead of
+/// encryption. Membership alone needs less, so raise the value of `Config::radio` if you use a key.
 pub const MIN_DATAGRAM_LEN: u16 = 127;

@@ -24,8 +24,8 @@ const OBSERVATION_TIME: Duration = Duration::from_secs(30);
 
 const MINUTE: Duration = Duration::from_secs(60);
 const RADIO_DEVICES: usize = 24;
-/// The longest metadata that fits in a 127-byte datagram.
-const METADATA_LEN: usize = 48;
+/// The longest metadata that fits in a 114-byte datagram.
+const METADATA_LEN: usize = 35;
 /// Longer than any death or return took to propagate in a thousand hours at 30% loss.
 const MAX_PROPAGATION_TIME: Duration = Duration::from_secs(300);
 /// Longer than any restarted device took to fetch the member table in those thousand hours.
@@ -251,7 +251,7 @@ fn nightly_a_member_behind_a_tunnel_survives_ten_minutes_of_metadata_changes() -
     Ok(())
 }
 
-// Embedded devices on a radio link: [`Config::radio`], 127-byte datagrams, high loss and
+// Embedded devices on a radio link: [`Config::radio`], 114-byte datagrams, high loss and
 // fixed-size tables. The simulator's oracle checks its invariants, including the length of every
 // packet, after every step.
 

@@ -24,6 +24,10 @@ const LIMIT: u64 = 10 * MINUTE;
 
 const DATAGRAM_LEN: usize = 127;
 
+/// An IEEE 802.15.4 frame has 127 bytes. The MAC header takes 11 with short addresses and both PAN
+/// IDs, and the checksum takes 2.
+const IEEE_802_15_4_PAYLOAD_LEN: usize = 114;
+
 // A cluster of devices with two-byte addresses, short datagrams and fixed-size tables, on a
 // radio link with latency and loss. Each run is determined by its seed.
 
@@ -32,6 +36,8 @@ struct RadioNetwork {
     devices: BTreeMap<u16, Device>,
     in_flight: BTreeMap<(Instant, u64), Datagram>,
     loss_permille: u64,
+    /// Longer datagrams are dropped.
+    mtu: usize,
     /// The addresses on one side of a partition.
     partitioned: Range<u16>,
     now: Instant,
@@ -59,6 +65,7 @@ impl RadioNetwork {
             devices: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             loss_permille,
+            mtu: usize::MAX,
             partitioned: 0..0,
             now: Instant::from_secs(1),
             rng: Rng::with_seed(seed),
@@ -76,9 +83,9 @@ impl RadioNetwork {
         self.devices.insert(address, device.expect("valid settings"));
     }
 
-    /// Starts a device with a name like `fan-12`, and with the ID that this name gives.
+    /// Starts a device with a name like `fan12`, and with the ID that this name gives.
     fn start_named(&mut self, address: u16, link: FrameLimit, boots: u32) {
-        let name = format!("fan-{address}");
+        let name = format!("fan{address}");
         let tags = TagsBuf::<16>::new(&name).expect("a short name");
         let identity = Identity::new(NodeId::from_name(&name), address)
             .with_metadata(tags.as_bytes())
@@ -171,7 +178,7 @@ impl RadioNetwork {
         for flight in flights {
             self.sent += 1;
             self.longest = self.longest.max(flight.bytes.len());
-            if self.rng.u64(..1_000) >= self.loss_permille {
+            if self.rng.u64(..1_000) >= self.loss_permille && flight.bytes.len() <= self.mtu {
                 let latency = Duration::from_millis(10 + self.rng.u64(..LATENCY_MS));
                 self.in_flight.insert((now.saturating_add(latency), self.sent), flight);
             }
@@ -253,7 +260,7 @@ fn run_scenario(seed: u64, loss_permille: u64) -> (RadioNetwork, [u64; 6]) {
 
 #[test]
 #[ignore = "slow"]
-fn devices_with_short_addresses_form_a_cluster_with_127_byte_datagrams() {
+fn devices_with_short_addresses_form_a_cluster_with_short_datagrams() {
     form_clusters(1..2);
 }
 
@@ -295,6 +302,21 @@ fn equal_seeds_give_equal_runs() {
 }
 
 #[test]
+fn the_radio_preset_joins_over_raw_ieee_802_15_4_with_and_without_a_key() {
+    // These addresses and a Unix time as the epoch have the longest encodings.
+    let (addresses, epoch) = (40_001..40_005, 1_800_000_000);
+    for has_key in [false, true] {
+        let link = FrameLimit { len: Config::radio().max_datagram_len, has_key };
+        let mut network = RadioNetwork::new(1, 0);
+        network.mtu = IEEE_802_15_4_PAYLOAD_LEN;
+        addresses.clone().for_each(|address| network.start_named(address, link, epoch));
+        addresses.clone().skip(1).for_each(|address| network.join(address, addresses.start));
+        assert!(network.run_until(RadioNetwork::is_converged).is_some(), "{link:?}");
+        assert!(network.longest <= network.mtu, "{link:?}: {} bytes", network.longest);
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn named_devices_need_only_the_shortest_datagrams() {
     let link = FrameLimit { len: MIN_DATAGRAM_LEN as u16, has_key: false };
@@ -303,8 +325,8 @@ fn named_devices_need_only_the_shortest_datagrams() {
 
 #[test]
 #[ignore = "slow"]
-fn named_devices_can_encrypt_127_byte_datagrams() {
-    let link = FrameLimit { len: 127, has_key: true };
+fn named_devices_can_encrypt_the_datagrams_of_the_radio_preset() {
+    let link = FrameLimit { len: Config::radio().max_datagram_len, has_key: true };
     test_rng_seeds(0..2).for_each(|seed| form_partition_and_crash(seed, link));
 }
 

@@ -92,6 +92,21 @@ fn keys_are_refused_if_their_overhead_leaves_too_little() {
     assert_eq!(set_keys(&mut node(1, 1, 100).unwrap()), Ok(()));
 }
 
+/// The guide to microcontrollers gives these lengths.
+#[test]
+fn the_radio_preset_has_space_for_a_key_except_with_ipv6() {
+    let len = Config::radio().max_datagram_len;
+    assert_eq!(max_metadata_len(1, 1, len, false), 40);
+    assert_eq!(max_metadata_len(1, 1, len, true), 16);
+    assert_eq!(max_metadata_len(u16::MAX, 1_800_000_000, len, true), 15);
+
+    let address: std::net::SocketAddr = "[fe80::1]:7946".parse().unwrap();
+    assert_eq!(max_metadata_len(address, 1, 88, false), 13);
+    let mut node = node(address, 1, len).unwrap();
+    node.set_metadata(&[1; 16], NOW).unwrap();
+    assert_eq!(set_keys(&mut node).map_err(|error| error.min_len), Err(127));
+}
+
 #[test]
 fn a_longer_address_is_refused_if_the_metadata_fills_the_datagram() {
     let mut node = node(1_u16, 1, 64).unwrap();

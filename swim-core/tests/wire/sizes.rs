@@ -21,7 +21,7 @@ use super::specification::table_rows;
 use super::vectors::v6;
 
 /// The datagram length from which IDs, incarnations and IP addresses of any length fit.
-const RADIO_DATAGRAM_LEN: usize = 127;
+const SUFFICIENT_LEN: usize = 127;
 
 const SEQ: u32 = u32::MAX;
 const COOKIE: u32 = u32::MAX;
@@ -254,22 +254,21 @@ fn longest_sync_reply(max_len: u16) -> Message<SocketAddr> {
     Message::SyncReply(SyncReply { seq, step, members, max_len })
 }
 
-/// No message without metadata is longer than a radio frame.
 #[test]
-fn the_largest_messages_fit_a_radio_frame() {
+fn the_largest_messages_without_metadata_fit_a_short_datagram() {
     // A receiver limit above the default needs more bytes.
-    for max_len in [RADIO_DATAGRAM_LEN as u16, u16::MAX] {
+    for max_len in [SUFFICIENT_LEN as u16, u16::MAX] {
         for builder in longest(max_len) {
             let len = builder.bytes().len();
-            assert!(len <= RADIO_DATAGRAM_LEN, "{len}: {builder:?}");
+            assert!(len <= SUFFICIENT_LEN, "{len}: {builder:?}");
         }
     }
 }
 
 /// Every synchronization step makes progress: the specified minimum fits for every range.
 #[test]
-fn the_first_range_of_a_step_fits_a_radio_frame() {
-    for datagram_len in RADIO_DATAGRAM_LEN..=1_500 {
+fn the_first_range_of_a_step_fits_a_short_datagram() {
+    for datagram_len in SUFFICIENT_LEN..=1_500 {
         let count = ((datagram_len - 43) / 8).min(MAX_ENTRY_VALUES);
         let values = vec![u32::MAX; count];
         let powers = &values[..1 << count.ilog2()];

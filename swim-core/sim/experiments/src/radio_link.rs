@@ -21,7 +21,7 @@ const MAX_WAIT: Duration = Duration::from_secs(1_200);
 
 /// Measure detection time and traffic of embedded devices on a lossy radio link.
 ///
-/// Datagrams are limited to 127 bytes and take 20 to 500 ms. Devices crash at regular intervals. Of
+/// Datagrams are limited to 114 bytes and take 20 to 500 ms. Devices crash at regular intervals. Of
 /// every three that crash, the first stays down, the second restarts a minute after all others have
 /// declared it dead, and the third restarts almost immediately.
 #[derive(clap::Args)]

@@ -16,7 +16,7 @@ use crate::name::Name;
 /// also rotate keys, or replace all members. Every table has a row for every member. A failing
 /// schedule shrinks to fewer members, fewer faults and shorter times.
 ///
-/// Schedules use every [`Preset`](super::Preset), and datagrams as short as 127 bytes. If your
+/// Schedules use every [`Preset`](super::Preset), and datagrams as short as 114 bytes. If your
 /// layer needs more, overwrite those fields of the [`Setup`].
 ///
 /// If the environment variable `SWIM_SCHEDULE` is set, as in the command that a

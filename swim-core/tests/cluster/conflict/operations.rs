@@ -522,7 +522,7 @@ cases! {
     };
 }
 
-/// Five devices with 127-byte datagrams, and the longest metadata that fits.
+/// Five devices with 114-byte datagrams, and the longest metadata that fits.
 fn devices(scenario: Scenario) -> Outcome<Cluster> {
     let (config, link, storage) = (Config::radio(), Link::radio(), storage::embedded(16, 64));
     let mut cluster = Cluster::new(Scenario { config, link, storage, ..scenario });

@@ -166,8 +166,8 @@ fn suspects_refute_on_a_lossy_network() -> Outcome {
 }
 
 #[test]
-fn a_cluster_joins_and_detects_crashes_with_127_byte_datagrams() -> Outcome {
-    let name = "a_cluster_joins_and_detects_crashes_with_127_byte_datagrams";
+fn a_cluster_joins_and_detects_crashes_with_short_datagrams() -> Outcome {
+    let name = "a_cluster_joins_and_detects_crashes_with_short_datagrams";
     for seed in test_rng_seeds(1..2) {
         let max_latency = Duration::from_millis(800);
         let link = Link { max_latency, ..Link::lan().with_loss(100) };

@@ -18,7 +18,7 @@ use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 
 type SmallNode = Node<u16, Fixed<32, 0>>;
 
-const MAX_DATAGRAM_LEN: usize = 127;
+const MAX_DATAGRAM_LEN: usize = 114;
 
 const SETTINGS: ValidatedConfig = match Config::radio().validate() {
     Ok(settings) => settings,

@@ -55,7 +55,7 @@ fn a_broadcast_reaches_a_device_that_no_peer_lists() -> Outcome {
 fn a_broadcast_is_split_into_encrypted_radio_packets() -> Outcome {
     let name = "a_broadcast_is_split_into_encrypted_radio_packets";
     let mut scenario = Scenario::new(name, 1, storage::embedded(32, 16));
-    scenario.config = Config::radio();
+    scenario.config = Config::radio().with_max_datagram_len(127);
     scenario.keys = Some(|_| (KeyRing::new(Key::new([7; 32])), EncryptionMode::Require));
     check_broadcasts(&mut with_messages(scenario, 5)?, 4, 2 * SECOND)
 }
