@@ -64,11 +64,11 @@ MUTANTS = [
     ]),
     Mutant(4, "a suspect has no time to refute", [
         ("node/detection/suspicion.rs", "tolerance.saturating_add(ack.path_rtt)",
-         ".div_or_self(if MUTANT { 8 } else { 1 })"),
+         ".divided_by(if MUTANT { 8 } else { 1 })"),
     ]),
     Mutant(4, "the tolerance of the suspect is ignored", [
         ("config/validated.rs", "self.pause_tolerance.max(member.duration()",
-         ".div_or_self(if MUTANT { 8 } else { 1 })"),
+         ".divided_by(if MUTANT { 8 } else { 1 })"),
     ]),
     Mutant(5, "an isolated node withholds deaths for twice its timeout", [
         ("node/detection/isolation.rs",
@@ -88,7 +88,7 @@ MUTANTS = [
     Mutant(6, "an isolated node withholds deaths for half its timeout", [
         ("node/detection/isolation.rs",
          "withheld_since.saturating_add(self.config.isolation_timeout",
-         ".div_or_self(if MUTANT { 2 } else { 1 })"),
+         ".divided_by(if MUTANT { 2 } else { 1 })"),
     ]),
     Mutant(7, "a leave is merged as a death", [
         ("node/records/mod.rs", "let before = self.status_for_log(update.id);",

@@ -217,8 +217,8 @@ fn write_message<A: Address>(f: &mut Formatter<'_>, message: Message<A>) -> fmt:
             let Some(holder) = challenge.holder else { return Ok(()) };
             write!(f, " holder={:?} incarnation={}", holder.address, holder.incarnation)
         }
-        Message::ChallengeResponse(response) => {
-            write!(f, "ChallengeResponse seq={:08x}", response.seq)
+        Message::JoinConfirm(response) => {
+            write!(f, "JoinConfirm seq={:08x}", response.seq)
         }
         Message::ObservedAddress(report) => {
             write!(f, "ObservedAddress seq={:08x} address={:?}", report.join.seq, report.address)

@@ -119,7 +119,7 @@ pub struct SocketStats {
     /// See [`TransportError::Unresolved`].
     pub sends_unresolved: u32,
     /// See [`TransportError::Unroutable`].
-    pub sends_unusable: u32,
+    pub sends_unroutable: u32,
     /// See [`TransportError::Oversized`].
     pub sends_oversized: u32,
     /// See [`TransportError::Truncated`].
@@ -137,7 +137,7 @@ impl SocketStats {
         match error {
             TransportError::TimedOut => &mut self.sends_timed_out,
             TransportError::Unresolved => &mut self.sends_unresolved,
-            TransportError::Unroutable => &mut self.sends_unusable,
+            TransportError::Unroutable => &mut self.sends_unroutable,
             TransportError::Oversized => &mut self.sends_oversized,
             TransportError::Truncated => &mut self.datagrams_truncated,
             TransportError::Overflowed => &mut self.datagrams_overflowed,

@@ -92,7 +92,7 @@ async fn run() -> Result {
         .tag("http_port", &listener.local_addr()?.port().to_string())
         .config(settings.swim)
         .keys(keys)
-        .join_all(settings.seeds)
+        .seeds(settings.seeds)
         .restore(load_peers(&settings.state_file))
         .start_alone_after(START_ALONE_AFTER)
         .start()

@@ -32,7 +32,7 @@ pub enum StartError {
     /// The name passed to [`Swim::builder`](crate::Swim::builder), or one of the tags, is invalid.
     #[error("invalid name or tag")]
     Tags(#[source] TagsError),
-    /// A seed passed to [`Builder::join`](crate::Builder::join) cannot be used.
+    /// A seed passed to [`Builder::seed`](crate::Builder::seed) cannot be used.
     #[error("the seed '{seed}' cannot be used")]
     Seed {
         /// The seed.
@@ -130,7 +130,7 @@ pub struct NotAlive;
 /// The error returned when a seed cannot be added.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum AddSeedError {
+pub enum SeedRejected {
     /// The seed is malformed, or this member cannot or may not contact it.
     #[error(transparent)]
     Refused(JoinFailure),

@@ -12,8 +12,8 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let network = TestNetwork::new(42);
 //! let a = network.builder("a").start().await?;
-//! let _b = network.builder("b").join("a").start().await?;
-//! let _c = network.builder("c").join("a").start().await?;
+//! let _b = network.builder("b").seed("a").start().await?;
+//! let _c = network.builder("c").seed("a").start().await?;
 //! tokio::time::sleep(Duration::from_secs(5)).await;
 //! assert_eq!(a.live_count(), 3);
 //!
@@ -106,7 +106,7 @@ impl TestNetwork {
     }
 
     /// Like [`Swim::builder`], but for a member on this network. You can specify seeds by name, as
-    /// in `.join("db-1")`. Do not call [`Builder::bind`].
+    /// in `.seed("db-1")`. Do not call [`Builder::bind`].
     ///
     /// To simulate a crash, call [`Swim::shutdown`]. To restart the member afterward, build it
     /// again with the same name.

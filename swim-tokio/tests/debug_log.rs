@@ -19,9 +19,9 @@ thread_local! {
 #[tokio::test(start_paused = true)]
 async fn a_wrong_key_and_a_wrong_label_are_named() {
     let network = start(&["a"]).await;
-    network.builder("b").keys(KeyRing::new(Key::new([1; 32]))).join("a").start().await.unwrap();
+    network.builder("b").keys(KeyRing::new(Key::new([1; 32]))).seed("a").start().await.unwrap();
     let config = Config::lan().with_label(Label::new("other"));
-    network.builder("c").config(config).join("a").start().await.unwrap();
+    network.builder("c").config(config).seed("a").start().await.unwrap();
     sleep(5 * SECOND).await;
     assert_logged("a", &format!("{}: the packet is encrypted with key", network.address("b")));
     let wrong_label = format!("{}: the packet is from a cluster with", network.address("c"));
@@ -53,7 +53,7 @@ async fn a_flood_of_rejected_packets_is_limited_and_hides_no_death() {
     let network = start(&["a", "b"]).await;
     for number in 0..30 {
         let config = Config::lan().with_label(Label::new("other"));
-        network.builder(&format!("x{number}")).config(config).join("a").start().await.unwrap();
+        network.builder(&format!("x{number}")).config(config).seed("a").start().await.unwrap();
     }
     network.partition(["b"]);
     sleep(7 * SECOND).await;
@@ -72,7 +72,7 @@ async fn start(names: &[&str]) -> TestNetwork {
     LOG.take();
     let network = TestNetwork::new(1);
     for name in names {
-        network.builder(name).join(names[0]).start().await.unwrap();
+        network.builder(name).seed(names[0]).start().await.unwrap();
     }
     sleep(2 * SECOND).await;
     network

@@ -74,7 +74,7 @@ impl LibraryAdapter for Cluster {
 
     async fn start(number: usize, seed: Option<usize>, entries: Vec<(String, String)>) -> Self {
         let builder = Swim::builder(&node_name(number)).bind(address::<Self>(number));
-        let builder = builder.join_all(seed.map(address::<Self>));
+        let builder = builder.seeds(seed.map(address::<Self>));
         let builder = entries.iter().fold(Cluster::builder(builder), |builder, (key, value)| {
             if value.len() == SHORT_LEN { builder.entry(key, value) } else { builder }
         });

@@ -18,7 +18,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         config = config.with_pause_tolerance(Duration::try_from_secs_f64(seconds.parse()?)?);
     }
     let builder = Swim::builder(&address).bind(&address).config(config);
-    let swim = builder.join_all(arguments).start().await?;
+    let swim = builder.seeds(arguments).start().await?;
     let mut events = swim.events();
     while let Some(update) = events.next().await {
         let Update::Event { event, member } = update else { continue };

@@ -49,7 +49,7 @@ async fn main() -> Result<()> {
     };
     let directory = PathBuf::from(directory);
     std::fs::create_dir_all(&directory)?;
-    let member = Swim::builder(address).bind(address).tag("role", "kv").join_all(initial_nodes);
+    let member = Swim::builder(address).bind(address).tag("role", "kv").seeds(initial_nodes);
     let swim = Cluster::builder(member).data_dir(&directory).start().await?.swim().clone();
 
     let election_timeout = env_u64("ELECTION_MILLIS", 1_000);

@@ -22,7 +22,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let [name, address, seeds @ ..] = &args[..] else {
         return Err("usage: swim-tcp NAME ADDRESS [SEED...]".into());
     };
-    let mut member = Swim::builder(name).join_all(seeds);
+    let mut member = Swim::builder(name).seeds(seeds);
     if let Ok(keys) = env::var("SWIM_KEYS") {
         member = member.keys(KeyRing::from_text(&keys)?);
     }

@@ -18,7 +18,7 @@ async fn a_refused_connection_is_logged_with_its_address() {
 
     let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let tcp = Tcp::new(([127, 0, 0, 1], 0).into());
-    let (builder, _) = tcp.listen(Swim::builder("a").join(closed)).unwrap();
+    let (builder, _) = tcp.listen(Swim::builder("a").seed(closed)).unwrap();
     builder.start().await.unwrap();
     let line = format!("the connection to {closed} failed");
     let logged = async {

@@ -61,7 +61,7 @@ async fn run_member(
         .bind((turmoil::lookup(name), PORT))
         .transport(Transport::new(inbox.clone(), send))
         .deterministic(seed, UNIX_EPOCH + turmoil::since_epoch().unwrap())
-        .join(SocketAddr::new(turmoil::lookup(NAMES[0]), PORT));
+        .seed(SocketAddr::new(turmoil::lookup(NAMES[0]), PORT));
     let swim = Cluster::builder(member).start().await?;
     let (mut events, mut buffer) = (swim.events(), [0; 1_500]);
     observed.borrow_mut().members.insert(name, swim);

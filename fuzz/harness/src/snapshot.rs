@@ -34,7 +34,7 @@ fn check_restart_from_snapshot<A: Address>(mut bytes: &[u8], address: A) {
     let mut node = node.expect("a node starts with any snapshot");
     let mut known: BTreeSet<_> = records.iter().filter_map(peer_id).collect();
     known.remove(&identity.id);
-    node.seeds_mut().restore(records, now);
+    node.restore(records, now);
     assert_eq!(node.is_synchronized(), known.is_empty());
     let mut kept = node.snapshot();
     let local = kept.next().expect("the snapshot starts with the local node");

@@ -81,7 +81,7 @@ class Member(asyncio.DatagramProtocol):
             response = await self.request(seed, join, self.join_frames(), seq=seq)
             is_challenged = response and response.kind == "Challenge"
             if is_challenged and response.nonce == join.nonce and not response.holder:
-                proof = Frame("ChallengeResponse")
+                proof = Frame("JoinConfirm")
                 response = await self.request(seed, proof, self.join_frames(), seq=seq)
         if response.kind == "Welcome":
             await self.pull(seed, response.cookie)
@@ -255,7 +255,7 @@ class Member(asyncio.DatagramProtocol):
                 self.send(source, [ack(message.seq)])
             case "PingRequest":
                 self.spawn(self.relay(message, source))
-            case "Join" | "ChallengeResponse":
+            case "Join" | "JoinConfirm":
                 self.welcome(message, source)
             case "JoinRequired":
                 self.spawn(self.join(source))

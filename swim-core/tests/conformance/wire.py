@@ -231,7 +231,7 @@ MESSAGES = {
     "Challenge": (15, dict(seq=LE32, nonce=LE32, holder=HOLDER)),
     "MonitorPing": (19, PROBE),
     "JoinRequired": (20, {}),
-    "ChallengeResponse": (21, dict(seq=LE32)),
+    "JoinConfirm": (21, dict(seq=LE32)),
     "IdQuery": (22, dict(seq=LE32)),
     "IdStatus": (23, dict(seq=LE32, state=KNOWN_STATE)),
 }

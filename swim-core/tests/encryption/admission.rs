@@ -176,7 +176,7 @@ fn join_requests_that_an_outsider_provokes_neither_move_nor_lock_out_a_node() {
     world.far = Some(RIVAL);
     world.clear_traffic();
     let now = world.now;
-    world.node(RIVAL).seeds_mut().add_lost_peer(id(1), 1, now).unwrap();
+    world.node(RIVAL).add_saved_peer(id(1), 1, now).unwrap();
     while !world.recorded.iter().any(|sent| sent.from == RIVAL) {
         world.run_millis(1);
     }
@@ -352,7 +352,7 @@ fn no_replayed_packet_is_amplified_more_than_threefold_to_a_spoofed_source() {
     race_join(&mut world, 5);
     world.start_in_epoch(6, 6, EPOCH);
     let now = world.now;
-    world.node(6).seeds_mut().add_lost_peer(id(1), SILENT_SEED, now).unwrap();
+    world.node(6).add_saved_peer(id(1), SILENT_SEED, now).unwrap();
     replayer.run(&mut world, 1);
     world.nodes.remove(&3);
     replayer.run(&mut world, 3);

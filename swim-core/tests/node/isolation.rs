@@ -85,10 +85,10 @@ fn a_stall_does_not_count_as_isolation() {
     world.run(MAX_SUSPICION_TIMEOUT.as_millis() as u64);
     let stats = world.stats(A);
     assert_eq!((stats.stalls, stats.suspicions_raised), (1, 0));
-    assert!(stats.suspicions_withheld > 0);
+    assert!(stats.probes_unwitnessed > 0);
 }
 
-/// If all other members crash at once, there is no witness.
+/// If all other members crash at once, no member responds.
 #[test]
 fn the_last_live_node_detects_all_crashes() {
     for count in [2, 3, 4, 8, 16] {

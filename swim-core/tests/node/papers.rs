@@ -617,10 +617,7 @@ fn without_a_nack_no_member_is_suspected_and_local_health_gets_worse() {
     next_probe(&mut world);
     world.run(1_400);
     let stats = world.stats(A);
-    assert_eq!(
-        (stats.probes_failed, stats.suspicions_withheld, stats.suspicions_raised),
-        (1, 1, 0)
-    );
+    assert_eq!((stats.probes_failed, stats.probes_unwitnessed, stats.suspicions_raised), (1, 1, 0));
     assert_eq!((world.node(A).health_score(), world.events(A)), (1, vec![]));
 }
 

@@ -209,7 +209,7 @@ fn without_relays_the_prober_alone_can_suspect() {
     let ping = next_probe(&mut world);
     let suspected = world.until(A, Event::MemberSuspected(id(B)));
     assert_eq!(millis(ping.at, suspected), 800, "four pings");
-    assert_eq!((world.node(A).health_score(), world.stats(A).suspicions_withheld), (0, 0));
+    assert_eq!((world.node(A).health_score(), world.stats(A).probes_unwitnessed), (0, 0));
 }
 
 #[test]

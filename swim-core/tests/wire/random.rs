@@ -7,11 +7,10 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use swim_protocol::wire::{
-    Ack, Busy, Challenge, ChallengeResponse, Cookie, Digest, DigestComparison, Header, Holder,
-    IdQuery, IdStatus, Introduction, Join, JoinReject, JoinRequired, KnownTargetState,
-    MAX_ENTRY_VALUES, Message, MonitorPing, Nack, NackReason, ObservedAddress, Packet,
-    PacketWriter, Page, ParseError, Ping, PingRequest, Pull, RejectReason, Sync, SyncReply,
-    TableCoverage, Welcome,
+    Ack, Busy, Challenge, Cookie, Digest, DigestComparison, Header, Holder, IdQuery, IdStatus,
+    Introduction, Join, JoinConfirm, JoinReject, JoinRequired, KnownTargetState, MAX_ENTRY_VALUES,
+    Message, MonitorPing, Nack, NackReason, ObservedAddress, Packet, PacketWriter, Page,
+    ParseError, Ping, PingRequest, Pull, RejectReason, Sync, SyncReply, TableCoverage, Welcome,
 };
 use swim_protocol::{Address, Incarnation, Label, MemberState, NodeId, PauseTolerance, Status};
 
@@ -152,7 +151,7 @@ fn join_message<A: Address>(
         Just(Message::JoinRequired(JoinRequired)),
         (join(), prop::option::of(holder))
             .prop_map(|(join, holder)| Message::Challenge(Challenge { join, holder })),
-        number().prop_map(|seq| Message::ChallengeResponse(ChallengeResponse { seq })),
+        number().prop_map(|seq| Message::JoinConfirm(JoinConfirm { seq })),
         (join(), address).prop_map(|(join, address)| {
             Message::ObservedAddress(ObservedAddress { join, address })
         }),

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use swim_protocol::internals::MAX_ACCUSERS;
 use swim_protocol::storage::Growable;
 use swim_protocol::wire::{
-    Ack, Busy, Challenge, ChallengeResponse, Cookie, Digest, DigestComparison, Holder, IdQuery,
-    IdStatus, Join, JoinReject, JoinRequired, KnownTargetState, MAX_ENTRY_VALUES, Message, Nack,
+    Ack, Busy, Challenge, Cookie, Digest, DigestComparison, Holder, IdQuery, IdStatus, Join,
+    JoinConfirm, JoinReject, JoinRequired, KnownTargetState, MAX_ENTRY_VALUES, Message, Nack,
     NackReason, ObservedAddress, Page, Ping, PingRequest, Pull, RejectReason, Sync, SyncReply,
     TableCoverage, Welcome,
 };
@@ -156,7 +156,7 @@ fn admission_sizes() -> [(&'static str, usize); 7] {
         ("JoinRequired", Message::JoinRequired(JoinRequired)),
         ("Challenge", Message::Challenge(Challenge { join, holder: None })),
         ("Challenge, IPv4 holder", Message::Challenge(Challenge { join, holder })),
-        ("ChallengeResponse", Message::ChallengeResponse(ChallengeResponse { seq })),
+        ("JoinConfirm", Message::JoinConfirm(JoinConfirm { seq })),
         ("ObservedAddress, IPv4", Message::ObservedAddress(ObservedAddress { join, address })),
         ("IdQuery", Message::IdQuery(IdQuery { seq })),
         ("IdStatus", Message::IdStatus(IdStatus { seq, state })),

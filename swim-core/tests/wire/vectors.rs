@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 
 use swim_protocol::wire::{
-    Ack, Busy, Challenge, ChallengeResponse, Cookie, Digest, DigestComparison, HashHalf, Header,
-    Holder, IdQuery, IdStatus, Introduction, Join, JoinReject, JoinRequired, KnownTargetState,
-    Message, MonitorPing, Nack, NackReason, ObservedAddress, Packet, Page, ParseError, Ping,
-    PingRequest, Pull, ReceiverBinding, ReceiverBindingScope, RejectReason, Sync, SyncReply,
-    TableCoverage, Welcome,
+    Ack, Busy, Challenge, Cookie, Digest, DigestComparison, HashHalf, Header, Holder, IdQuery,
+    IdStatus, Introduction, Join, JoinConfirm, JoinReject, JoinRequired, KnownTargetState, Message,
+    MonitorPing, Nack, NackReason, ObservedAddress, Packet, Page, ParseError, Ping, PingRequest,
+    Pull, ReceiverBinding, ReceiverBindingScope, RejectReason, Sync, SyncReply, TableCoverage,
+    Welcome,
 };
 use swim_protocol::{Address, NodeId, Status, Tags};
 
@@ -104,7 +104,7 @@ fn join_packets() -> Vec<Named<SocketAddr>> {
     let refuses = |reason| packet_with(Message::JoinReject(JoinReject { seq, reason }));
     let join = Join { seq, nonce: NONCE };
     let challenge = |holder| packet_with(Message::Challenge(Challenge { join, holder }));
-    let response = Message::ChallengeResponse(ChallengeResponse { seq });
+    let response = Message::JoinConfirm(JoinConfirm { seq });
     let status = |state| packet_with(Message::IdStatus(IdStatus { seq, state }));
     let welcome = Welcome { seq, members: 1_000, cookie: COOKIE, table: TableCoverage::Complete };
     let syncing = Welcome { table: TableCoverage::Syncing, ..welcome };
@@ -119,7 +119,7 @@ fn join_packets() -> Vec<Named<SocketAddr>> {
         ("join-required", packet_with(Message::JoinRequired(JoinRequired))),
         ("challenge", challenge(None)),
         ("challenge-holder", challenge(Some(Holder { incarnation: at(2), address: v4() }))),
-        ("challenge-response", packet_with(response).with_updates(vec![local()])),
+        ("join-confirm", packet_with(response).with_updates(vec![local()])),
         (
             "observed-address",
             packet_with(Message::ObservedAddress(ObservedAddress { join, address: v4() })),

@@ -8,7 +8,7 @@ use embassy_time::Instant;
 use static_cell::ConstStaticCell;
 use swim_embassy::demux::{self, Demux, UnboundSocket};
 use swim_embassy::swim_protocol::{Config, Identity, NodeId, TagsBuf};
-use swim_embassy::{AddSeedError, InitError, Ipv4Endpoint, Resources, ValidatedConfig};
+use swim_embassy::{SeedError, InitError, Ipv4Endpoint, Resources, ValidatedConfig};
 
 use crate::arguments::Arguments;
 use crate::lan9118::Lan9118;
@@ -98,7 +98,7 @@ enum StartError {
     /// The settings are invalid.
     Init(InitError),
     /// A seed was rejected.
-    Seed(AddSeedError),
+    Seed(SeedError),
 }
 
 impl fmt::Display for StartError {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use swim_embassy::swim_protocol::error::{InvalidAddress, TagsError};
 use swim_embassy::swim_protocol::{self, Config, Event, Identity, Lifecycle, Status, TagsBuf};
-use swim_embassy::{AddSeedError, InitError, Ipv4Endpoint, Resources};
+use swim_embassy::{InitError, Ipv4Endpoint, Resources, SeedError};
 
 use crate::world::{Board, World, endpoint, id, ip, now, secs};
 
@@ -172,7 +172,7 @@ fn a_member_that_leaves_is_listed_as_left_and_can_rejoin() {
     assert!(others.iter().all(|board| !board.deaths().contains(&5)));
 
     // The handle remains usable, and returns errors for operations that are no longer possible.
-    let refused = AddSeedError::Node(swim_protocol::error::AddSeedError::NotAlive);
+    let refused = SeedError::Node(swim_protocol::error::AddSeedError::NotAlive);
     assert_eq!(swim.add_seed(endpoint(1)), Err(refused));
     assert_eq!(swim.live_count(), 5);
     swim.rejoin();
@@ -250,7 +250,7 @@ fn unusable_addresses_are_rejected() {
         Ipv4Endpoint::UNREACHABLE,
     ];
     for seed in unusable {
-        assert_eq!(board.swim.add_seed(seed), Err(AddSeedError::UnusableAddress), "{seed}");
+        assert_eq!(board.swim.add_seed(seed), Err(SeedError::UnusableAddress), "{seed}");
     }
     assert_eq!(board.swim.add_seed(endpoint(1)), Ok(()), "its own address");
 }

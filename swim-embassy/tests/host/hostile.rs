@@ -98,8 +98,8 @@ fn nothing_is_sent_to_unroutable_addresses() {
     // There is no gateway.
     boards[1].swim.add_seed(Ipv4Endpoint::new([10, 0, 1, 1].into(), 7_946)).unwrap();
     world.run_for(secs(30));
-    assert!(boards[0].swim.socket_stats().sends_unusable > 0);
-    assert!(boards[1].swim.socket_stats().sends_unusable > 3);
+    assert!(boards[0].swim.socket_stats().sends_unroutable > 0);
+    assert!(boards[1].swim.socket_stats().sends_unroutable > 3);
     assert!(world.hub.datagrams.iter().all(|sent| sent.to != 0xff));
     assert_eq!(boards[0].status(2), Some(Status::Alive));
 }

@@ -12,7 +12,7 @@ use embassy_time::{Duration, Timer};
 use swim_embassy::swim_protocol::wire::{Header, Message, Packet, PacketWriter, Ping};
 use swim_embassy::swim_protocol::{Config, Incarnation, Label, NodeId, Status};
 use swim_embassy::{
-    AddSeedError, Builder, Remote, Resources, Swim, Transport, TransportError, UdpTransport,
+    Builder, Remote, Resources, SeedError, Swim, Transport, TransportError, UdpTransport,
 };
 
 use crate::world::{PORT, World, endpoint, ip, secs, udp_socket};
@@ -115,19 +115,15 @@ fn unusable_seeds_are_rejected_and_get_no_datagram() {
     let mut world = World::new(1);
     let swim = start(&mut world, 1, Config::lan(), ipv6);
     for seed in ["[ff02::1]:7946", "[::]:7946", "[fd00::2]:0", "255.255.255.255:7946"] {
-        assert_eq!(
-            swim.add_seed(seed.parse().unwrap()),
-            Err(AddSeedError::UnusableAddress),
-            "{seed}"
-        );
+        assert_eq!(swim.add_seed(seed.parse().unwrap()), Err(SeedError::UnusableAddress), "{seed}");
     }
     let swim = start(&mut world, 2, Config::lan(), ipv4);
     swim.add_seed(endpoint(255)).unwrap();
     world.run_for(secs(5));
-    assert!(world.hub.datagrams.is_empty() && swim.socket_stats().sends_unusable > 0);
+    assert!(world.hub.datagrams.is_empty() && swim.socket_stats().sends_unroutable > 0);
 
     let swim = start(&mut world, 3, Config::radio(), |_, _| Radio { address: 0, air: &[] });
-    assert_eq!(swim.start_discovery(), Err(AddSeedError::BroadcastUnsupported));
+    assert_eq!(swim.start_discovery(), Err(SeedError::BroadcastUnsupported));
 }
 
 /// These are the weaknesses that the guide lists. Once this fails, the wrapper may be obsolete.

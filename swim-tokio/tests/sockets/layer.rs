@@ -62,7 +62,7 @@ async fn receive(reports: &LayerHandle<Reports>) -> Option<(NodeId, u32)> {
 
 /// Starts a member with two layers of the same type.
 async fn start(network: &TestNetwork, name: &str) -> (Swim, [LayerHandle<Reports>; 2]) {
-    let builder = network.builder(name).join("a");
+    let builder = network.builder(name).seed("a");
     let (builder, first) = builder.add_layer(Reports::new(REPORT));
     let (builder, second) = builder.add_layer(Reports::new(REPORT + 1));
     let swim = builder.start().await.unwrap();
@@ -188,7 +188,7 @@ impl Extension for Gate {
 async fn a_leave_waits_for_every_extension() {
     let network = TestNetwork::new(1);
     let (a, _) = start(&network, "a").await;
-    let (b, mut runner) = network.builder("b").join("a").build().await.unwrap();
+    let (b, mut runner) = network.builder("b").seed("a").build().await.unwrap();
     let gates = [runner.extend(Gate::default()), runner.extend(Gate::default())];
     tokio::spawn(runner.run());
     sleep(SETTLE).await;
@@ -217,7 +217,7 @@ async fn an_extension_that_is_ready_to_leave_is_not_asked_again() {
 async fn an_extension_sees_every_datagram_and_every_change_of_a_member() {
     let network = TestNetwork::new(1);
     let (a, _) = start(&network, "a").await;
-    let (b, mut runner) = network.builder("b").join("a").build().await.unwrap();
+    let (b, mut runner) = network.builder("b").seed("a").build().await.unwrap();
     let gate = runner.extend(Gate::default());
     tokio::spawn(runner.run());
     sleep(SETTLE).await;
@@ -244,7 +244,7 @@ impl<A: Address, S: Storage> Layer<A, S> for SlowFlush {
 async fn the_pings_of_a_monitor_do_not_end_a_flush() {
     let network = TestNetwork::new(1);
     let (a, _) = start(&network, "a").await;
-    let (builder, _layer) = network.builder("b").join("a").add_layer(SlowFlush);
+    let (builder, _layer) = network.builder("b").seed("a").add_layer(SlowFlush);
     let b = builder.start().await.unwrap();
     b.wait_synchronized().await.unwrap();
     let _monitor = b.monitor(a.id(), Duration::from_millis(100)).await.unwrap();

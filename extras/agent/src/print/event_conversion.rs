@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use swim_cluster::Cluster;
-use swim_tokio::net::{JoinFailure, RejectReason, SendError};
+use swim_tokio::net::{JoinFailure, RejectReason, NotSentReason};
 use swim_tokio::{DeathCause, DisplayName, Event, MemberInfo, NodeId, Tags, Update, Warning};
 
 use crate::agent_event::{AgentEvent, MemberRecord};
@@ -43,7 +43,7 @@ pub fn to_agent_events(update: &Update) -> Vec<AgentEvent> {
         Update::SeedUnreachable { .. } => Vec::new(),
         Update::SeedAddressSkipped { seed, address, reason } => {
             let reason = match reason {
-                JoinFailure::NotSent(SendError::PublicAddress) => format!(
+                JoinFailure::NotSent(NotSentReason::PublicAddress) => format!(
                     "the address is public, and this agent accepts cleartext; \
                      {PUBLIC_ADDRESS_ADVICE}"
                 ),

@@ -56,7 +56,7 @@ async fn run_cluster(network: &Network, seed: u64) -> Result<Vec<Call>, Box<dyn 
             .transport(transport(host, network.clone(), Arc::clone(&inboxes), rng.random()))
             .deterministic(rng.random(), SystemTime::UNIX_EPOCH);
         if host != hosts[0] {
-            builder = builder.join(address_of(hosts[0]));
+            builder = builder.seed(address_of(hosts[0]));
         }
         let others = hosts.iter().copied().filter(|&other| other != host);
         let candidates = sample(others, CANDIDATES, &mut rng);

@@ -30,7 +30,7 @@ async fn a_registered_service_is_listed_while_its_member_is_healthy() {
     let network = TestNetwork::new(1);
     let client = Catalog::new(&start(&network, "client", "client").await);
     let server = Catalog::new(&start(&network, "server", "client").await);
-    let _witness = start(&network, "witness", "client").await;
+    let _observer = start(&network, "observer", "client").await;
     let (web, entry) = (client.service("web"), ServiceEntry::new(8080));
     assert!(server.register("my/web", &entry).await.is_err());
     server.register("Web", &entry).await.unwrap();

@@ -317,7 +317,7 @@ impl<M: Memory> Messages<M> {
             } else {
                 // The end of the response has arrived, but an earlier packet was lost or reordered.
                 // Wait only briefly for that packet.
-                let soon = retry.div_or_self(8);
+                let soon = retry.divided_by(8);
                 fetch.deadline = fetch.deadline.min(self.now.saturating_add(soon));
             }
             return;

@@ -90,7 +90,7 @@ async fn next(frames: &mut Frames) -> Option<Vec<u8>> {
 async fn a_leave_arrives_and_a_shutdown_frees_the_port_and_all_tasks() {
     let (a, _diagnostics) = settings().listen(Swim::builder("a")).unwrap();
     let a = a.start().await.unwrap();
-    let (b, _) = settings().listen(Swim::builder("b").join(a.local_addr())).unwrap();
+    let (b, _) = settings().listen(Swim::builder("b").seed(a.local_addr())).unwrap();
     let b = b.start().await.unwrap();
     until(|| a.live_count() == 2 && b.live_count() == 2).await;
     let same_port = Tcp::new(b.local_addr());

@@ -545,7 +545,7 @@ impl<'l, S: Storage> Driver<'l, S> {
             }
             SeedCommand::StartAlone => {
                 let was_synchronized = node.is_synchronized();
-                node.seeds_mut().start_alone();
+                node.start_alone();
                 Some(SeedInput::StartAlone { was_synchronized })
             }
             SeedCommand::ExpectSeeds(are_expected) => {
@@ -553,15 +553,15 @@ impl<'l, S: Storage> Driver<'l, S> {
                 None
             }
             SeedCommand::AddLostPeer { member, address } => {
-                _ = node.seeds_mut().add_lost_peer(member.id(), address, now);
+                _ = node.add_saved_peer(member.id(), address, now);
                 None
             }
             SeedCommand::Restore { count, departed } => {
-                node.seeds_mut().restore((1..count).map(|it| saved_peer(it, it <= departed)), now);
+                node.restore((1..count).map(|it| saved_peer(it, it <= departed)), now);
                 None
             }
             SeedCommand::StartAloneAfter { seconds } => {
-                node.seeds_mut().start_alone_after(Duration::from_secs(seconds.into()));
+                node.start_alone_after(Duration::from_secs(seconds.into()));
                 None
             }
         };

@@ -7,10 +7,10 @@ use arbitrary::{Arbitrary, Result, Unstructured};
 use serde::{Deserialize, Serialize};
 use swim_protocol::internals::mix;
 use swim_protocol::wire::{
-    Ack, Busy, Challenge, ChallengeResponse, Cookie, Digest, DigestComparison, HashList, Header,
-    Holder, IdQuery, IdStatus, Introduction, Join, JoinReject, JoinRequired, KnownTargetState,
-    Message, MonitorPing, Nack, NackReason, ObservedAddress, PacketWriter, Page, Ping, PingRequest,
-    Pull, RejectReason, SortKeyRange, SubrangeSet, Sync, SyncRangeEntry, SyncReply, TableCoverage,
+    Ack, Busy, Challenge, Cookie, Digest, DigestComparison, HashList, Header, Holder, IdQuery,
+    IdStatus, Introduction, Join, JoinConfirm, JoinReject, JoinRequired, KnownTargetState, Message,
+    MonitorPing, Nack, NackReason, ObservedAddress, PacketWriter, Page, Ping, PingRequest, Pull,
+    RejectReason, SortKeyRange, SubrangeSet, Sync, SyncRangeEntry, SyncReply, TableCoverage,
     Update, Welcome,
 };
 use swim_protocol::{
@@ -91,7 +91,7 @@ pub(super) enum Body {
     Challenge {
         holder: Option<(Version, Addr)>,
     },
-    ChallengeResponse,
+    JoinConfirm,
     ObservedAddress(Addr),
     Welcome {
         members: Count,
@@ -138,13 +138,13 @@ impl Body {
             | (Self::Challenge { .. } | Self::ObservedAddress(_), M::Join(Join { seq, .. }))
             | (
                 Self::Welcome { .. } | Self::JoinReject(_),
-                M::Join(Join { seq, .. }) | M::ChallengeResponse(ChallengeResponse { seq }),
+                M::Join(Join { seq, .. }) | M::JoinConfirm(JoinConfirm { seq }),
             )
             | (Self::Page { .. } | Self::Cookie(_) | Self::Busy, M::Pull(Pull { seq, .. }))
             | (Self::SyncReply { .. } | Self::Cookie(_) | Self::Busy, M::Sync(Sync { seq, .. }))
             | (Self::Sync { .. }, M::SyncReply(SyncReply { seq, .. }))
             | (Self::Pull { .. }, M::Page(Page { seq, .. }) | M::Cookie(Cookie { seq, .. })) => seq,
-            (Self::ChallengeResponse, M::Challenge(challenge)) => challenge.join.seq,
+            (Self::JoinConfirm, M::Challenge(challenge)) => challenge.join.seq,
             (Self::Join, M::JoinRequired(_)) => 0,
             _ => return None,
         })
@@ -317,7 +317,7 @@ impl Encoder<'_> {
                 Body::Sync { entries, .. } | Body::SyncReply { entries, .. } => {
                     entries.iter().for_each(|entry| self.write_sync_entry(*entry, writer));
                 }
-                Body::Join | Body::ChallengeResponse => writer.pad(256),
+                Body::Join | Body::JoinConfirm => writer.pad(256),
                 _ => {}
             }
         });
@@ -386,7 +386,7 @@ impl Encoder<'_> {
                 });
                 Message::Challenge(Challenge { join, holder })
             }
-            Body::ChallengeResponse => Message::ChallengeResponse(ChallengeResponse { seq }),
+            Body::JoinConfirm => Message::JoinConfirm(JoinConfirm { seq }),
             Body::ObservedAddress(address) => {
                 Message::ObservedAddress(ObservedAddress { join, address })
             }

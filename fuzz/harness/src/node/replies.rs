@@ -206,9 +206,9 @@ impl RequestTracker {
             (Join(it), ObservedAddress(report)) if it == report.join => (it.seq, it.seq),
             // A challenge goes to the address that the joining node advertises.
             (Join(it), Challenge(challenge)) => return it == challenge.join,
-            (Challenge(it), ChallengeResponse(response)) => (it.join.seq, response.seq),
-            (ChallengeResponse(it), Welcome(welcome)) => (it.seq, welcome.seq),
-            (ChallengeResponse(it), JoinReject(reject)) => (it.seq, reject.seq),
+            (Challenge(it), JoinConfirm(response)) => (it.join.seq, response.seq),
+            (JoinConfirm(it), Welcome(welcome)) => (it.seq, welcome.seq),
+            (JoinConfirm(it), JoinReject(reject)) => (it.seq, reject.seq),
             (Pull(it), Page(page)) => (it.seq, page.seq),
             (Pull(it), Cookie(cookie)) => (it.seq, cookie.seq),
             (Pull(it), Busy(busy)) => (it.seq, busy.seq),

@@ -226,12 +226,12 @@ mod tests {
         });
         drawn.sort_unstable();
         assert!(
-            drawn[0] >= interval.div_or_self(2)
-                && drawn[0] < interval.saturating_mul(6).div_or_self(10)
+            drawn[0] >= interval.divided_by(2)
+                && drawn[0] < interval.saturating_mul(6).divided_by(10)
         );
         assert!(
-            drawn[99] < interval.saturating_mul(3).div_or_self(2)
-                && drawn[99] > interval.saturating_mul(14).div_or_self(10)
+            drawn[99] < interval.saturating_mul(3).divided_by(2)
+                && drawn[99] > interval.saturating_mul(14).divided_by(10)
         );
     }
 

@@ -13,7 +13,6 @@ use crate::config::LOST_PEER_TIMEOUT;
 use crate::member::NodeId;
 use crate::node::Node;
 use crate::node::anti_entropy::lost_peers::{LostPeer, SnapshotRecord};
-use crate::node::joining::seeds::SeedsMut;
 use crate::storage::Storage;
 use crate::time::Instant;
 
@@ -34,7 +33,7 @@ pub(in crate::node) struct SavedPeers<A> {
 }
 
 /// # Peers from a previous run
-impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
+impl<A: Address, S: Storage> Node<A, S> {
     /// Makes a new node contact the peers in the [snapshot](Node::snapshot) of its previous run.
     ///
     /// The node pings them round-robin for as long as it is alone, and afterward until each has had
@@ -43,8 +42,7 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     /// [departed](SnapshotRecord::Departed), it waits only until it has pinged up to 16 of them.
     /// With [`Config::lan`](crate::Config::lan), that takes a second for two, and at most 20 s.
     pub fn restore(&mut self, records: impl IntoIterator<Item = SnapshotRecord<A>>, now: Instant) {
-        let node = &mut *self.node;
-        let now = node.advance_clock(now);
+        let now = self.advance_clock(now);
         for record in records {
             let (id, address, generation) = match record {
                 SnapshotRecord::Local { .. } => continue,
@@ -53,25 +51,25 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
             };
             let has_departed = matches!(record, SnapshotRecord::Departed { .. });
             let peer = LostPeer { has_departed, ..LostPeer::new(id, address, now) };
-            node.saved.peers.insert(id.sort_key(), (peer, generation));
+            self.saved.peers.insert(id.sort_key(), (peer, generation));
         }
         // Nodes that restart together begin with different peers.
-        node.saved.cursor = node.id().sort_key();
-        node.saved.peers.remove(&node.saved.cursor);
-        if node.saved.peers.is_empty() {
+        self.saved.cursor = self.id().sort_key();
+        self.saved.peers.remove(&self.saved.cursor);
+        if self.saved.peers.is_empty() {
             return;
         }
-        let departed = node.saved.iter().filter(|peer| peer.has_departed).count();
+        let departed = self.saved.iter().filter(|peer| peer.has_departed).count();
         if departed > 0 {
-            node.saved.departed_pings_left = departed.min(node.lost_peers.max_len());
-            node.readiness.departed_tried_at = Instant::MAX;
+            self.saved.departed_pings_left = departed.min(self.lost_peers.max_len());
+            self.readiness.departed_tried_at = Instant::MAX;
         }
-        if departed < node.saved.peers.len() {
-            let delay = node.config.probe_interval.saturating_mul(INTERVALS_BEFORE_DEPARTED);
-            node.saved.contact_departed_at = Some(now.saturating_add(delay));
+        if departed < self.saved.peers.len() {
+            let delay = self.config.probe_interval.saturating_mul(INTERVALS_BEFORE_DEPARTED);
+            self.saved.contact_departed_at = Some(now.saturating_add(delay));
         }
-        node.expect_peer_table();
-        node.start_reconnect_burst();
+        self.expect_peer_table();
+        self.start_reconnect_burst();
     }
 }
 

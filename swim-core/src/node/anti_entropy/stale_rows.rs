@@ -48,7 +48,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns the longest absence that leaves half of a tombstone's life to learn of it.
     fn max_excused_sleep(&self) -> CompactDuration {
-        self.tombstone_timeout().div_or_self(2)
+        self.tombstone_timeout().divided_by(2)
     }
 
     fn mark_rows_stale(&mut self) {

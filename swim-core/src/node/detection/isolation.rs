@@ -75,16 +75,15 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Records a response to one of this node's requests. Other packets do not count as contact,
     /// because they also reach a node that cannot send.
     pub(in crate::node) fn record_contact(&mut self, context: &PacketContext<'_, A>) {
-        // Witness rule: only a live member can be the witness of a suspicion.
         let Some(sender) = self.live_sender(context) else { return };
         self.confirm_row(sender);
-        let was_sweeping_alone = self.has_lost_contact() && self.sweeper.lacks_witness();
+        let was_sweeping_alone = self.has_lost_contact() && self.sweeper.lacks_control();
         self.detector.last_contact_at = self.now;
         self.isolation.has_death_since_contact = false;
         self.sweeper.record_contact();
         if self.is_isolated() || was_sweeping_alone {
             self.end_isolation();
-            // A running sweep has no witness, or has skipped the members that are presumed dead.
+            // A running sweep has no control, or has skipped the members that are presumed dead.
             self.stop_sweep();
             self.start_sweep();
         }
@@ -164,7 +163,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     fn start_isolation(&mut self) {
         // With slow probes, probing stops before enough probes have failed.
-        self.detector.witnesses.report_all_probes_failing(self.now);
+        self.detector.responders.report_all_probes_failing(self.now);
         self.isolation.set_isolated(true, self.now);
     }
 

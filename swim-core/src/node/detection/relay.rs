@@ -217,7 +217,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             time.timeout = time.timeout.min(self.config.probe_timeout);
         }
         RelayTiming {
-            retry_after: time.timeout.saturating_sub(time.path_rtt).div_or_self(2),
+            retry_after: time.timeout.saturating_sub(time.path_rtt).divided_by(2),
             nack_after: match requested {
                 CompactDuration::ZERO => requested,
                 _ => requested.max(time.timeout),

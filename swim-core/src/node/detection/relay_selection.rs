@@ -1,9 +1,9 @@
 //! **Relay selection**: which members are asked to ping a target that has not acked.
 //!
 //! A target is suspected only if some relay responds. After a mass failure, random relays might all
-//! be dead, which would disable the failure detector. So the node remembers *witnesses*, members
-//! that have responded recently, and includes one in each stage after the first. If not even they
-//! respond, it warns the application that all probes are failing.
+//! be dead, which would disable the failure detector. So the node remembers members that have
+//! responded recently, and includes one in each stage after the first. If not even they respond, it
+//! warns the application that all probes are failing.
 
 use crate::address::Address;
 use crate::config::MAX_INDIRECT_PROBES;
@@ -17,8 +17,8 @@ use crate::table::{Candidates, MemberTable, Row, RowId};
 use crate::time::{CompactDuration, Instant};
 use crate::wire::PingRequest;
 
-/// Maximum number of witnesses kept.
-const MAX_WITNESSES: usize = 8;
+/// Maximum number of responders kept.
+const MAX_RESPONDERS: usize = 8;
 
 /// Number of consecutive probes without any response after which the application is notified.
 const MAX_SILENT_PROBES: u8 = 4;
@@ -31,8 +31,8 @@ pub(super) type SelectedRelays = heapless::Vec<RowId, MAX_INDIRECT_PROBES>;
 
 /// The members that most recently responded to a probe or request from the local node.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ReachabilityWitnesses {
-    ids: [Option<NodeId>; MAX_WITNESSES],
+pub(crate) struct RecentResponders {
+    ids: [Option<NodeId>; MAX_RESPONDERS],
     next: u8,
     /// Number of consecutive probes to which neither the target nor any relay responded.
     silent_probes: u8,
@@ -46,8 +46,8 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
     ///
     /// Relays outside the subnets of both the local node and the target are preferred, so that a
     /// single broken switch cannot make all of them fail and accuse the target. After the first
-    /// stage, one relay is a member that has acked recently (witness rule), because the other
-    /// relays could all be dead.
+    /// stage, one relay is a member that has acked recently, because the other relays could
+    /// all be dead.
     ///
     /// If the target's port is unreachable, members that can confirm this by receiving ICMP errors
     /// take priority over all others, for exit detection.
@@ -62,9 +62,9 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
         let mut relays = SelectedRelays::new();
         if wanted > 0
             && !is_first_stage_seq(request.seq)
-            && let Some(witness) = self.select_recently_acked_relay(request, table)
+            && let Some(responder) = self.select_recently_acked_relay(request, table)
         {
-            let _ = relays.push(witness);
+            let _ = relays.push(responder);
         }
         let prefers_icmp =
             self.prober.find_by_seq(request.seq).is_some_and(Probe::is_port_unreachable);
@@ -107,12 +107,12 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
         request: &PingRequest<A>,
         table: &MemberTable<A, S>,
     ) -> Option<RowId> {
-        for id in self.witnesses.iter() {
+        for id in self.responders.iter() {
             if self.is_eligible_relay(request, id)
                 && let Some(row) = table.find_row_index(id)
-                && let Some(witness) = table.record(row)
-                && witness.status() == Status::Alive
-                && !witness.is_asleep()
+                && let Some(responder) = table.record(row)
+                && responder.status() == Status::Alive
+                && !responder.is_asleep()
             {
                 return Some(row);
             }
@@ -126,8 +126,8 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
     }
 }
 
-impl ReachabilityWitnesses {
-    /// Records that the member `id` has responded with a valid sequence number. A new witness
+impl RecentResponders {
+    /// Records that the member `id` has responded with a valid sequence number. A new responder
     /// replaces the oldest entry.
     pub(in crate::node) fn record_response(&mut self, id: NodeId) {
         self.silent_probes = 0;
@@ -179,26 +179,26 @@ mod tests {
 
     #[test]
     fn the_last_members_are_kept_once_each() {
-        let mut witnesses = ReachabilityWitnesses::default();
+        let mut responders = RecentResponders::default();
         for number in [1, 2, 2, 1, 3] {
-            witnesses.record_response(NodeId::new(number));
+            responders.record_response(NodeId::new(number));
         }
-        assert!(witnesses.iter().eq([1, 2, 3].map(NodeId::new)));
+        assert!(responders.iter().eq([1, 2, 3].map(NodeId::new)));
         for number in 4..=10 {
-            witnesses.record_response(NodeId::new(number));
+            responders.record_response(NodeId::new(number));
         }
-        assert!(witnesses.iter().eq([9, 10, 3, 4, 5, 6, 7, 8].map(NodeId::new)));
+        assert!(responders.iter().eq([9, 10, 3, 4, 5, 6, 7, 8].map(NodeId::new)));
     }
 
     #[test]
     fn silence_of_all_members_is_reported_once_in_five_minutes() {
-        let mut witnesses = ReachabilityWitnesses::default();
+        let mut responders = RecentResponders::default();
         let mut silences = |count: usize, secs: u64| {
             (0..count)
-                .for_each(|_| witnesses.record_probe_without_response(Instant::from_secs(secs)));
-            let reported = core::mem::take(&mut witnesses.has_pending_event);
-            witnesses.record_response(NodeId::new(1));
-            (reported, witnesses.has_pending_event)
+                .for_each(|_| responders.record_probe_without_response(Instant::from_secs(secs)));
+            let reported = core::mem::take(&mut responders.has_pending_event);
+            responders.record_response(NodeId::new(1));
+            (reported, responders.has_pending_event)
         };
         assert_eq!(silences(3, 10), (false, false), "packets get lost");
         assert_eq!(silences(4, 20), (true, false));

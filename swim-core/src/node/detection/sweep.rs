@@ -11,7 +11,7 @@
 //! anything else                                          none: the network is unreliable
 //! ```
 //!
-//! The first member to ack is the *witness*. Its acks show that the local network delivered packets
+//! The first member to ack is the *control*. Its acks show that the local network delivered packets
 //! in every round, so a node with a lossy or flapping link does not blame its peers.
 
 use crate::address::Address;
@@ -33,8 +33,8 @@ const MIN_EXCESS_FAILURES: u8 = 3;
 /// 768 packets per probe interval, and a microcontroller 128.
 const BATCHES_PER_PROBE_INTERVAL: u32 = 32;
 
-/// The witness is pinged more than once per round, so that one lost packet does not end the sweep.
-const WITNESS_PINGS: usize = 2;
+/// The control is pinged more than once per round, so that one lost packet does not end the sweep.
+const CONTROL_PINGS: usize = 2;
 
 /// The running sweep, and the evidence that starts the next one.
 #[derive(Default)]
@@ -55,9 +55,9 @@ struct Sweep {
     /// for acks.
     cursor: Option<u64>,
     deadline: Instant,
-    witness: Option<NodeId>,
-    /// Whether the witness has acked in the current round.
-    has_witness_acked: bool,
+    control: Option<NodeId>,
+    /// Whether the control has acked in the current round.
+    has_control_acked: bool,
     /// Whether any member has responded to any request since the sweep started.
     has_contact: bool,
 }
@@ -65,8 +65,8 @@ struct Sweep {
 /// What a sweep has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SweepOutcome {
-    /// The witness acked in every round, so the members that did not ack are unreachable.
-    Witnessed,
+    /// The control acked in every round, so the members that did not ack are unreachable.
+    Conclusive,
     /// No member has responded since the sweep started.
     Silent,
     /// The local node had contact for only a part of the sweep.
@@ -147,12 +147,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         let Some(index) = self.table.find_row_index(sender) else { return Dispatch::Handled };
         self.revive_if_presumed_dead(index);
-        // A node that has left still acks, but cannot be a witness.
+        // A node that has left still acks, but cannot be a control.
         if self.table.record(index).is_some_and(|row| row.is_live()) {
             self.step_member(index, Input::SweepOver);
             sweep.record_ack(sender);
             self.sweeper.running = Some(sweep);
-            self.detector.witnesses.record_response(sender);
+            self.detector.responders.record_response(sender);
         }
         Dispatch::Handled
     }
@@ -166,33 +166,33 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.outbox.max_len() / 2
     }
 
-    /// Pings the next members that have not acked. After the last one, pings the witness.
+    /// Pings the next members that have not acked. After the last one, pings the control.
     fn send_sweep_batch(&mut self, sweep: &mut Sweep) {
         let mut cursor = sweep.cursor;
         let mut packets = 0_usize;
-        while packets.saturating_add(WITNESS_PINGS) <= self.max_sweep_batch_len() {
+        while packets.saturating_add(CONTROL_PINGS) <= self.max_sweep_batch_len() {
             let next = cursor
                 .and_then(|at| self.table.next_matching_peer(at, &|row| self.is_sweep_target(row)));
             let Some((_, target)) = next else {
-                self.send_witness_pings(sweep);
+                self.send_control_pings(sweep);
                 return;
             };
             packets = packets.saturating_add(self.send_sweep_ping(target, sweep));
             cursor = target.sort_key().checked_add(1);
         }
         if cursor.is_none() {
-            self.send_witness_pings(sweep);
+            self.send_control_pings(sweep);
             return;
         }
-        let delay = self.config.probe_interval.div_or_self(BATCHES_PER_PROBE_INTERVAL);
+        let delay = self.config.probe_interval.divided_by(BATCHES_PER_PROBE_INTERVAL);
         sweep.record_batch(cursor, self.now.saturating_add(delay));
     }
 
     /// Sends the last pings of a round, and starts waiting for its acks.
-    fn send_witness_pings(&mut self, sweep: &mut Sweep) {
-        if let Some(witness) = sweep.witness() {
-            for _ in 0..WITNESS_PINGS {
-                self.send_sweep_ping(witness, sweep);
+    fn send_control_pings(&mut self, sweep: &mut Sweep) {
+        if let Some(control) = sweep.control() {
+            for _ in 0..CONTROL_PINGS {
+                self.send_sweep_ping(control, sweep);
             }
         }
         let timeout = self.detector.any_member_ack_timeout(&self.config);
@@ -213,9 +213,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.ping_without_gossip(&request);
 
         // The member may have left, moved or fallen asleep while this node was isolated. If so, the
-        // witness replies with its record.
-        if is_withheld && let Some(witness) = sweep.witness() {
-            self.send_ping_request(witness, request);
+        // control replies with its record.
+        if is_withheld && let Some(control) = sweep.control() {
+            self.send_ping_request(control, request);
             return 2;
         }
         1
@@ -224,7 +224,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn finish_sweep(&mut self, outcome: SweepOutcome, started_at: Instant) {
         let mut excess_failures = 0;
         match outcome {
-            SweepOutcome::Witnessed => {
+            SweepOutcome::Conclusive => {
                 self.record_local_network_healthy();
                 self.suspect_silent_members();
                 self.reveal_deaths_after_isolation(started_at);
@@ -266,8 +266,8 @@ impl Sweeper {
     }
 
     /// Returns whether a sweep is running in whose first round no member has acked.
-    pub(super) fn lacks_witness(&self) -> bool {
-        self.running.is_some_and(|sweep| sweep.witness.is_none())
+    pub(super) fn lacks_control(&self) -> bool {
+        self.running.is_some_and(|sweep| sweep.control.is_none())
     }
 
     pub(super) fn record_contact(&mut self) {
@@ -285,15 +285,15 @@ impl Sweep {
             rounds_finished: 0,
             cursor: Some(0),
             deadline: now,
-            witness: None,
-            has_witness_acked: false,
+            control: None,
+            has_control_acked: false,
             has_contact: false,
         }
     }
 
-    /// Returns the witness, which is known from the second round on.
-    fn witness(&self) -> Option<NodeId> {
-        if self.rounds_finished > 0 { self.witness } else { None }
+    /// Returns the control, which is known from the second round on.
+    fn control(&self) -> Option<NodeId> {
+        if self.rounds_finished > 0 { self.control } else { None }
     }
 
     /// Records that a batch of pings was sent, and where and when the sweep continues.
@@ -304,15 +304,15 @@ impl Sweep {
 
     fn record_ack(&mut self, sender: NodeId) {
         if self.rounds_finished == 0 {
-            self.witness.get_or_insert(sender);
+            self.control.get_or_insert(sender);
         }
-        self.has_witness_acked |= self.witness == Some(sender);
+        self.has_control_acked |= self.control == Some(sender);
     }
 
     /// Ends the current round. Returns `None` if another round follows, which is due immediately.
     fn finish_round(&mut self) -> Option<SweepOutcome> {
-        let outcome = if core::mem::take(&mut self.has_witness_acked) {
-            SweepOutcome::Witnessed
+        let outcome = if core::mem::take(&mut self.has_control_acked) {
+            SweepOutcome::Conclusive
         } else if !self.has_contact {
             SweepOutcome::Silent
         } else {
@@ -349,7 +349,7 @@ mod tests {
 
     #[test]
     fn a_sweep_has_a_result_only_if_all_its_rounds_agree() {
-        assert_eq!(outcome([&[1, 2], &[1], &[3, 1], &[1]]), SweepOutcome::Witnessed);
+        assert_eq!(outcome([&[1, 2], &[1], &[3, 1], &[1]]), SweepOutcome::Conclusive);
         assert_eq!(outcome([&[], &[], &[], &[]]), SweepOutcome::Silent);
         assert_eq!(outcome([&[1], &[1], &[1], &[]]), SweepOutcome::Inconclusive);
         assert_eq!(outcome([&[], &[], &[], &[1]]), SweepOutcome::Inconclusive);

@@ -149,7 +149,7 @@ impl<A: Address> Discovery<A> {
         }
         if packet.kind == KIND_REQUEST && self.offer_at == Instant::MAX {
             self.offer_nonce = packet.nonce;
-            let max_delay = node.config.probe_interval.div_or_self(OFFER_DELAY_DIVISOR);
+            let max_delay = node.config.probe_interval.divided_by(OFFER_DELAY_DIVISOR);
             self.offer_at = now.saturating_add(node.rng.duration_below(max_delay));
         } else if packet.kind == KIND_OFFER && self.pending_nonce == Some(packet.nonce) {
             self.pending_nonce = None;

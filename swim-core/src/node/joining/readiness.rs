@@ -47,7 +47,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// [`Event::JoinAccepted`](crate::Event::JoinAccepted). If this node or its seed has a
     /// [partial view](Self::has_partial_view), the seed's response is enough. A node without seeds
     /// or saved peers has nothing to wait for. Any other waits until one of them responds, or it
-    /// [starts alone](SeedsMut::start_alone_after). Removing the seeds does not end the wait.
+    /// [starts alone](Node::start_alone_after). Removing the seeds does not end the wait.
     ///
     /// Nodes that reach only each other cannot tell a new cluster from an unreachable one. They
     /// count as synchronized once their tables have agreed for a second or two.
@@ -92,6 +92,28 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.seeds.has_or_expects_seeds() || self.now < self.readiness.expects_seeds_until
     }
 
+    /// Makes the node [start alone](Self::start_alone) whenever it has waited for `timeout` without
+    /// another live member. By default, it does so only if it has no seed, and no saved peer that
+    /// may still run.
+    pub fn start_alone_after(&mut self, timeout: Duration) {
+        self.readiness.start_alone_after = timeout.into();
+    }
+
+    /// Stops waiting for the member list, so that this node is synchronized as a cluster of one,
+    /// and reports [`Warning::StartedAlone`]. Does nothing unless the node is alive and knows no
+    /// other live member.
+    ///
+    /// The node keeps trying its seeds and saved peers. If they are only unreachable, there are two
+    /// clusters until they meet.
+    pub fn start_alone(&mut self) {
+        if self.is_alive() && self.is_alone() {
+            if !self.is_synchronized() {
+                self.readiness.warning = Some(Warning::StartedAlone);
+            }
+            self.initial_sync = InitialSync::Alone;
+        }
+    }
+
     /// Notes a wait that the previous input has started or ended. Call this before the clock moves.
     pub(in crate::node) fn update_wait(&mut self) {
         self.readiness.wait = self.current_wait();
@@ -106,7 +128,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     pub(in crate::node) fn run_readiness_timer(&mut self) {
         if self.start_alone_at() <= self.now {
-            self.seeds_mut().start_alone();
+            self.start_alone();
         }
         let Some(wait) = self.current_wait() else { return };
         let delay = if wait.is_alone {
@@ -157,28 +179,6 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     /// `deadline`, so that the application has time to add some.
     pub fn expect_until(&mut self, deadline: Instant) {
         self.node.readiness.expects_seeds_until = deadline;
-    }
-
-    /// Makes the node [start alone](Self::start_alone) whenever it has waited for `timeout` without
-    /// another live member. By default, it does so only if it has no seed, and no saved peer that
-    /// may still run.
-    pub fn start_alone_after(&mut self, timeout: Duration) {
-        self.node.readiness.start_alone_after = timeout.into();
-    }
-
-    /// Stops waiting for the member list, so that this node is synchronized as a cluster of one,
-    /// and reports [`Warning::StartedAlone`]. Does nothing unless the node is alive and knows no
-    /// other live member.
-    ///
-    /// The node keeps trying its seeds and saved peers. If they are only unreachable, there are two
-    /// clusters until they meet.
-    pub fn start_alone(&mut self) {
-        if self.node.is_alive() && self.node.is_alone() {
-            if !self.node.is_synchronized() {
-                self.node.readiness.warning = Some(Warning::StartedAlone);
-            }
-            self.node.initial_sync = InitialSync::Alone;
-        }
     }
 }
 

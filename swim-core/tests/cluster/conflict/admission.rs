@@ -131,8 +131,7 @@ fn a_duplicate_with_saved_peers_gives_up() -> Outcome {
         let duplicate = cluster.add_node(cluster.id(3));
         for peer in [0, 1, 2, 4] {
             let (id, address) = (cluster.id(peer), cluster.address(peer));
-            cluster
-                .with_node(duplicate, |node, now| node.seeds_mut().add_lost_peer(id, address, now));
+            cluster.with_node(duplicate, |node, now| node.add_saved_peer(id, address, now));
         }
         cluster.run_for(30 * SECOND)?;
         let restarts = count(&cluster, |it| matches!(it, Event::MemberRestarted(_)));

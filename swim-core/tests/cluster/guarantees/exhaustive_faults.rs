@@ -14,7 +14,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The time after which every suspicion has expired.
 const SUSPICION_TIME: Duration = Duration::from_secs(6);
 /// Allows for the case in which two of three members crash together and the last one waits for more
-/// witnesses.
+/// accusers.
 const MAX_CONVERGENCE_TIME: Duration = Duration::from_secs(150);
 
 const A: Name = Name(0);

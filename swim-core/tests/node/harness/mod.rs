@@ -211,8 +211,8 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
         both!(self, rtt(id))
     }
 
-    pub fn add_lost_peer(&mut self, member: u16, now: Instant) -> bool {
-        both!(self, seeds_mut().add_lost_peer(id(member), member, now)).is_ok()
+    pub fn add_saved_peer(&mut self, member: u16, now: Instant) -> bool {
+        both!(self, add_saved_peer(id(member), member, now)).is_ok()
     }
 
     pub fn snapshot(&self) -> Vec<SnapshotRecord<u16>> {

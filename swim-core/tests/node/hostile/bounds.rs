@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swim_protocol::error::{AddSeedError, PacketError};
 use swim_protocol::wire::{
-    Busy, ChallengeResponse, Cookie, Digest, IdQuery, JoinReject, JoinRequired, KnownTargetState,
+    Busy, Cookie, Digest, IdQuery, JoinConfirm, JoinReject, JoinRequired, KnownTargetState,
     Message, Ping, Pull, Sync, SyncReply, TableCoverage, Update, Welcome,
 };
 use swim_protocol::{Config, Event, Identity, Incarnation, NodeInfo, RejectReason, Status};
@@ -94,7 +94,7 @@ fn every_message(seq: u32, target: u16) -> Vec<Option<Message<u16>>> {
         nack(seq),
         join(seq),
         Some(Message::JoinRequired(JoinRequired)),
-        Some(Message::ChallengeResponse(ChallengeResponse { seq })),
+        Some(Message::JoinConfirm(JoinConfirm { seq })),
         Some(Message::IdQuery(IdQuery { seq })),
         Some(Message::Welcome(Welcome { seq, members, cookie, table: TableCoverage::Complete })),
         Some(Message::JoinReject(JoinReject { seq, reason: RejectReason::Leaving })),
@@ -233,7 +233,7 @@ fn nodes_at_addresses_that_are_not_allowed_are_not_admitted() {
     }
     world.inject(A, B, elsewhere, &[]).unwrap();
     assert_eq!(world.act(A, |twin, now| twin.add_seed(700, now)), Err(AddSeedError::Forbidden));
-    assert!(!world.act(A, |twin, now| twin.add_lost_peer(700, now)));
+    assert!(!world.act(A, |twin, now| twin.add_saved_peer(700, now)));
     world.run(60_000);
     assert!(world.sent().iter().all(|sent| sent.to < 100));
     let stats = world.stats(A);

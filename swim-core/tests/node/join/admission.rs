@@ -360,7 +360,7 @@ fn only_a_challenge_with_a_recent_nonce_gets_a_response() {
         world.sent();
         let challenge = Message::Challenge(Challenge { join, holder: None });
         world.inject(A, B, Some(challenge), &[]).unwrap();
-        world.sent().iter().any(|it| matches!(it.message(), Some(Message::ChallengeResponse(_))))
+        world.sent().iter().any(|it| matches!(it.message(), Some(Message::JoinConfirm(_))))
     };
     assert!(!is_answered(&mut world, Join { nonce: !first.nonce, ..first }));
     assert!(is_answered(&mut world, first));
@@ -377,7 +377,7 @@ fn a_node_with_long_metadata_is_admitted_without_a_seed() {
     world.start(C);
     world.start_as(REAL_ADDRESS, Identity::new(id(A), OTHER_ADDRESS).with_metadata(&[7; 1_000]));
     world.add_alias(OTHER_ADDRESS, REAL_ADDRESS);
-    assert!(world.act(REAL_ADDRESS, |twin, now| twin.add_lost_peer(C, now)));
+    assert!(world.act(REAL_ADDRESS, |twin, now| twin.add_saved_peer(C, now)));
     world.next(|sent| matches!(sent.message(), Some(Message::JoinRequired(_))));
     assert_eq!(world.status(C, A), None);
     world.run(0);

@@ -391,7 +391,7 @@ fn a_member_that_leaves_while_contacting_saved_peers_is_reported_as_left() {
     let mut world = cluster(quiet(), &[A, B, C]);
     world.run(1_000);
     world.start(B);
-    assert!(world.act(B, |twin, now| twin.add_lost_peer(A, now)));
+    assert!(world.act(B, |twin, now| twin.add_saved_peer(A, now)));
     world.next(|sent| sent.from == B && sent.to == A && sent.ping().is_some());
     leave_and_exit(&mut world);
     for mut events in events_about_b(&mut world) {

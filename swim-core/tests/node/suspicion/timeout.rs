@@ -389,7 +389,7 @@ fn a_leave_is_accepted_at_once() {
     assert_eq!(world.events(A), [Event::MemberLeft(id(B))]);
 }
 
-/// A report of an exit needs no verification, but it needs two witnesses.
+/// A report of an exit needs no verification, but it needs two accusers.
 #[test]
 fn a_death_is_accepted_from_two_live_members_and_not_from_unknown_nodes() {
     let cases: [(&[u16], Status); 6] = [

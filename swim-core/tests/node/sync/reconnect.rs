@@ -132,7 +132,7 @@ fn saved_peers_are_pinged_soon_after_the_start() {
     world.start(B);
     world.events(A);
     assert!(world.node(A).is_alone());
-    assert!(world.act(A, |twin, now| twin.add_lost_peer(B, now)));
+    assert!(world.act(A, |twin, now| twin.add_saved_peer(B, now)));
     let (sent, ping) = next_reconnect_ping(&mut world, B);
     assert!(millis(world.now, sent.at) == 0 && ping.known_state.is_none());
     world.run(1_000);
@@ -150,15 +150,15 @@ fn known_members_are_not_added_to_the_limited_list_of_saved_peers() {
     let mut world = alone_with(passive(), &[B, C]);
     world.gossip(A, &[left(C, 0)]);
     for settled in [A, B, C] {
-        assert!(!world.act(A, |twin, now| twin.add_lost_peer(settled, now)), "{settled}");
+        assert!(!world.act(A, |twin, now| twin.add_saved_peer(settled, now)), "{settled}");
     }
     for member in 0..MAX_LOST_PEERS as u16 {
-        assert!(world.act(A, |twin, now| twin.add_lost_peer(100 + member, now)));
-        assert!(world.act(A, |twin, now| twin.add_lost_peer(100 + member, now)), "as it was");
+        assert!(world.act(A, |twin, now| twin.add_saved_peer(100 + member, now)));
+        assert!(world.act(A, |twin, now| twin.add_saved_peer(100 + member, now)), "as it was");
     }
-    assert!(!world.act(A, |twin, now| twin.add_lost_peer(200, now)), "all have yet to be tried");
+    assert!(!world.act(A, |twin, now| twin.add_saved_peer(200, now)), "all have yet to be tried");
     next_reconnect_ping(&mut world, 100);
-    assert!(world.act(A, |twin, now| twin.add_lost_peer(200, now)));
+    assert!(world.act(A, |twin, now| twin.add_saved_peer(200, now)));
 }
 
 /// The members that are listed as live may all have new addresses, while one that is listed as dead
@@ -190,7 +190,7 @@ fn an_isolated_node_contacts_lost_peers_at_the_join_interval() {
 fn a_node_that_is_alone_contacts_saved_peers_at_the_join_interval() {
     let mut world = world(quiet());
     world.start(A);
-    assert!((100..116).all(|member| world.act(A, |twin, now| twin.add_lost_peer(member, now))));
+    assert!((100..116).all(|member| world.act(A, |twin, now| twin.add_saved_peer(member, now))));
     let early = reconnect_attempts(&mut world, 20_000);
     let mut tried: Vec<u16> = early.iter().take(MAX_LOST_PEERS).map(|sent| sent.to).collect();
     tried.sort_unstable();
@@ -207,7 +207,7 @@ fn a_node_that_is_alone_contacts_saved_peers_at_the_join_interval() {
 #[test]
 fn a_node_with_members_contacts_saved_peers_at_the_reconnect_interval() {
     let mut world = alone_with(passive(), &[B, C]);
-    assert!((100..116).all(|member| world.act(A, |twin, now| twin.add_lost_peer(member, now))));
+    assert!((100..116).all(|member| world.act(A, |twin, now| twin.add_saved_peer(member, now))));
     assert!((15..24).contains(&reconnect_attempts(&mut world, 30_000).len()));
     assert!((7..14).contains(&reconnect_attempts(&mut world, 100_000).len()));
 }
@@ -217,7 +217,7 @@ fn a_node_with_members_contacts_saved_peers_at_the_reconnect_interval() {
 fn saved_peers_expire() {
     let mut world = world(passive());
     world.start(A);
-    assert!(world.act(A, |twin, now| twin.add_lost_peer(B, now)));
+    assert!(world.act(A, |twin, now| twin.add_saved_peer(B, now)));
     world.run(LOST_PEER_TIMEOUT.as_millis() as u64 - 1);
     assert_eq!(world.stats(A).lost_peers_expired, 0);
     world.run(20_000);
@@ -232,7 +232,7 @@ fn without_a_reconnect_interval_lost_peers_are_contacted_only_for_the_initial_sy
     world.start(A);
     world.start(B);
     for peer in [B, C] {
-        assert!(world.act(A, |twin, now| twin.add_lost_peer(peer, now)));
+        assert!(world.act(A, |twin, now| twin.add_saved_peer(peer, now)));
     }
     world.run(5_000);
     assert_eq!((world.node(A).is_synchronized(), world.node(A).live_count()), (true, 2));
@@ -250,7 +250,7 @@ fn a_snapshot_has_the_node_its_members_and_its_lost_peers() {
     world.introduce(A, &[B, C, D]);
     world.report_dead(A, &[C]);
     world.gossip(A, &[left(D, 0)]);
-    assert!(world.act(A, |twin, now| twin.add_lost_peer(E, now)));
+    assert!(world.act(A, |twin, now| twin.add_saved_peer(E, now)));
     let mut records = world.node(A).snapshot();
     let local = SnapshotRecord::Local { id: id(A), incarnation: at(5 << 16) };
     assert_eq!(records.remove(0), local);
@@ -365,7 +365,7 @@ fn a_cluster_that_restarted_at_swapped_addresses_reconverges_through_a_seed() {
             let address = (name + distance - 1) % count + 1;
             world.start_as(address, Identity::new(id(name), address));
             for other in names.clone() {
-                let _ = world.act(address, |twin, now| twin.add_lost_peer(other, now));
+                let _ = world.act(address, |twin, now| twin.add_saved_peer(other, now));
             }
         }
         (2..=count).for_each(|node| world.join(node, 1));

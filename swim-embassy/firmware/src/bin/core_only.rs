@@ -77,7 +77,7 @@ fn call_command_methods(node: &mut SmallNode) {
         5 => drop(black_box(node.set_address(opaque_address(), now()))),
         6 => drop(black_box(node.sleep(black_box(Duration::ZERO), now()))),
         7 => node.wake(now()),
-        _ => drop(black_box(node.seeds_mut().add_lost_peer(opaque_id(), opaque_address(), now()))),
+        _ => drop(black_box(node.add_saved_peer(opaque_id(), opaque_address(), now()))),
     }
 }
 

@@ -63,9 +63,11 @@ fn main() -> ! {
         call! { seeds:
             set_expected(are_expected)
             expect_until(deadline)
+        }
+        call! { node:
             start_alone_after(timeout)
             start_alone()
-            add_lost_peer(id, address, now)
+            add_saved_peer(id, address, now)
         }
         let mut cx = Context::new(node, any());
         let _ = black_box(cx.ping(any(), any()));

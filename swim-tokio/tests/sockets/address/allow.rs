@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use swim_tokio::Builder;
 use swim_tokio::error::StartError;
-use swim_tokio::net::{IpNet, JoinFailure, SendError};
+use swim_tokio::net::{IpNet, JoinFailure, NotSentReason};
 
 use crate::common::{Peer, builder, eventually, join};
 
@@ -73,7 +73,7 @@ async fn a_member_in_another_network_is_not_learned_by_gossip() {
 async fn a_seed_in_another_network_is_not_contacted() {
     let peer = Peer::start(allowing("peer", &["127.0.0.0/8"])).await;
     let outcome = join(&peer.swim, ["203.0.113.1:7946"]).await;
-    assert_eq!(outcome[0].1, Err(JoinFailure::NotSent(SendError::NotAllowed)));
+    assert_eq!(outcome[0].1, Err(JoinFailure::NotSent(NotSentReason::NotAllowed)));
 }
 
 #[tokio::test]
@@ -97,6 +97,6 @@ async fn an_empty_list_makes_a_member_that_stays_alone() {
     friend.swim.add_seeds([alone.addr()]).await.unwrap();
     eventually("denied", || alone.swim.diagnostics().socket_stats().datagrams_denied > 1).await;
     let outcome = join(&alone.swim, [friend.addr()]).await;
-    assert_eq!(outcome[0].1, Err(JoinFailure::NotSent(SendError::NotAllowed)));
+    assert_eq!(outcome[0].1, Err(JoinFailure::NotSent(NotSentReason::NotAllowed)));
     assert_eq!((alone.swim.members().len(), friend.swim.members().len()), (1, 1));
 }

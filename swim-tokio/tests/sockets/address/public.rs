@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use swim_tokio::encryption::{EncryptionMode, Key, KeyRing, SetKeysError};
 use swim_tokio::error::{CallError, StartError};
-use swim_tokio::net::{Inbox, JoinFailure, Resolver, SendError, Transport};
+use swim_tokio::net::{Inbox, JoinFailure, NotSentReason, Resolver, Transport};
 use swim_tokio::{Builder, Update};
 
 use crate::common::{Peer, builder, completes, join};
@@ -44,7 +44,7 @@ async fn a_key_an_allow_list_or_a_custom_transport_lifts_the_restriction() {
         public_member().allow(["0.0.0.0/0".parse().unwrap()]),
         public_member().transport(Transport::new(Inbox::new(), |_, _| Ok(()))),
     ] {
-        let _ = member.join(SocketAddr::new(PUBLIC.ip(), 1)).build().await.unwrap();
+        let _ = member.seed(SocketAddr::new(PUBLIC.ip(), 1)).build().await.unwrap();
     }
 }
 
@@ -62,11 +62,11 @@ async fn a_transport_over_ip_is_restricted_until_encryption_is_required() {
 
 #[tokio::test]
 async fn a_public_ip_address_as_a_seed_fails_the_start() {
-    let error = builder("a").join(PUBLIC).build().await.unwrap_err();
+    let error = builder("a").seed(PUBLIC).build().await.unwrap_err();
     assert!(
         matches!(
             error,
-            StartError::Seed { source: JoinFailure::NotSent(SendError::PublicAddress), .. }
+            StartError::Seed { source: JoinFailure::NotSent(NotSentReason::PublicAddress), .. }
         ),
         "{error}"
     );
@@ -84,7 +84,7 @@ async fn the_public_addresses_of_a_seed_name_are_skipped() {
 async fn each_reason_to_skip_some_addresses_of_a_seed_is_reported_once() {
     let [loopback, v6] = ["[::1]:7", "[fd00::1]:7"].map(|text| text.parse().unwrap());
     let records = vec![PUBLIC, loopback, v6, crate::common::member_address()];
-    let peer = Peer::start(builder("a").resolver(resolver(records)).join("seeds")).await;
+    let peer = Peer::start(builder("a").resolver(resolver(records)).seed("seeds")).await;
     let mut events = peer.swim.events();
     let mut skipped = Vec::new();
     while let Ok(Some(update)) = tokio::time::timeout(crate::common::DEADLINE, events.next()).await
@@ -102,9 +102,9 @@ async fn a_seed_name_with_only_public_addresses_is_reported() {
     let mut events = peer.swim.events();
     assert_eq!(
         join(&peer.swim, ["seeds"]).await[0].1,
-        Err(JoinFailure::NotSent(SendError::PublicAddress))
+        Err(JoinFailure::NotSent(NotSentReason::PublicAddress))
     );
-    let reason = JoinFailure::NotSent(SendError::PublicAddress);
+    let reason = JoinFailure::NotSent(NotSentReason::PublicAddress);
     let skipped = Update::SeedUnreachable { seed: "seeds".into(), reason };
     assert_eq!(completes("the report", events.next()).await, Some(skipped));
 }

@@ -20,7 +20,7 @@ async fn sleep(seconds: u64) {
 async fn start_cluster(network: &TestNetwork) -> Vec<Swim> {
     let mut members = Vec::new();
     for name in NAMES {
-        members.push(network.builder(name).join("a").start().await.unwrap());
+        members.push(network.builder(name).seed("a").start().await.unwrap());
     }
     members
 }
@@ -82,7 +82,7 @@ async fn the_test_network_blocks_one_direction_and_restarts_members_under_their_
     members[2].shutdown().await;
     sleep(30).await;
     assert_eq!(members[4].live_count(), 4);
-    members[2] = network.builder("c").join("a").start().await.unwrap();
+    members[2] = network.builder("c").seed("a").start().await.unwrap();
     sleep(10).await;
     assert_eq!(live_counts(&members), [5; 5]);
     assert_eq!(members[2].advertised_addr(), network.address("c"));
@@ -100,7 +100,7 @@ async fn an_isolated_member_finds_a_cluster_at_new_addresses_through_the_name_of
     });
     let survivor = network.builder("survivor").resolver(resolver);
     let survivor = survivor.config(Config::lan().with_isolation_timeout(Duration::MAX));
-    let survivor = survivor.join("cluster.example.org").start().await.unwrap();
+    let survivor = survivor.seed("cluster.example.org").start().await.unwrap();
     sleep(30).await;
     for swim in old {
         swim.shutdown().await;
@@ -123,7 +123,7 @@ async fn errors_of_a_transport_are_counted_and_its_member_needs_a_complete_addre
     }
     for kind in [io::ErrorKind::WouldBlock, io::ErrorKind::ConnectionRefused] {
         let builder = Swim::builder("a").bind("10.0.0.1:7946").transport(failing(kind));
-        let swim = builder.join(SocketAddr::from(([10, 0, 0, 2], 7946))).start().await.unwrap();
+        let swim = builder.seed(SocketAddr::from(([10, 0, 0, 2], 7946))).start().await.unwrap();
         sleep(1).await;
         let stats = swim.diagnostics().socket_stats();
         let is_full = kind == io::ErrorKind::WouldBlock;

@@ -19,7 +19,7 @@ fn unreachable() -> SocketAddr {
 async fn a_member_behind_nat_adopts_the_address_that_its_seed_observes() {
     let network = TestNetwork::new(1);
     let a = network.builder("a").start().await.unwrap();
-    let b = network.builder("b").bind(unreachable()).join("a").start().await.unwrap();
+    let b = network.builder("b").bind(unreachable()).seed("a").start().await.unwrap();
     timeout(MINUTE / 4, b.wait_synchronized()).await.unwrap().unwrap();
     assert_eq!(b.advertised_addr(), network.address("b"));
     assert_eq!(a.member(b.id()).unwrap().address, Some(network.address("b")));
@@ -29,7 +29,7 @@ async fn a_member_behind_nat_adopts_the_address_that_its_seed_observes() {
 async fn a_configured_address_is_kept_and_reported_and_never_listed() {
     let network = TestNetwork::new(1);
     let a = network.builder("a").start().await.unwrap();
-    let b = network.builder("b").advertise(unreachable()).join("a").start().await.unwrap();
+    let b = network.builder("b").advertise(unreachable()).seed("a").start().await.unwrap();
     sleep(MINUTE).await;
     let (advertised, observed) = (unreachable(), network.address("b"));
     let failure = JoinFailure::AddressUnreachable { advertised, observed };
@@ -42,7 +42,7 @@ async fn a_seed_that_cannot_reach_this_member_is_not_blamed() {
     for seed in 0..20 {
         let network = TestNetwork::new(seed);
         let _a = network.builder("a").start().await.unwrap();
-        let b = network.builder("b").advertise(unreachable()).join("a").start().await.unwrap();
+        let b = network.builder("b").advertise(unreachable()).seed("a").start().await.unwrap();
         let first = b.events().next().await.unwrap();
         let is_cause = matches!(
             first,
@@ -56,7 +56,7 @@ async fn a_seed_that_cannot_reach_this_member_is_not_blamed() {
 async fn port_zero_and_a_wildcard_stand_for_the_bound_address_at_run_time_too() {
     let network = TestNetwork::new(1);
     let a = network.builder("a").start().await.unwrap();
-    let b = network.builder("b").join("a").start().await.unwrap();
+    let b = network.builder("b").seed("a").start().await.unwrap();
     let bound = network.address("b");
     for ip in [bound.ip(), [0, 0, 0, 0].into()] {
         b.set_address((ip, 0).into()).await.unwrap();
@@ -71,7 +71,7 @@ async fn a_wildcard_makes_the_address_automatic_again() {
     let network = TestNetwork::new(1);
     let _a = network.builder("a").start().await.unwrap();
     let builder = network.builder("b").bind(unreachable()).advertise(unreachable());
-    let b = builder.join("a").start().await.unwrap();
+    let b = builder.seed("a").start().await.unwrap();
     b.set_address(([0, 0, 0, 0], 0).into()).await.unwrap();
     timeout(MINUTE, b.wait_synchronized()).await.unwrap().unwrap();
 }

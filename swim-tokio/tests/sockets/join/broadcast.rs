@@ -9,7 +9,7 @@ use swim_protocol::{Identity, Instant, Node, NodeId};
 use swim_test_support::lacks_ipv6;
 use swim_tokio::Builder;
 use swim_tokio::error::StartError;
-use swim_tokio::net::{DiscoveryError, JoinFailure, SeedError};
+use swim_tokio::net::{DiscoveryError, JoinFailure, ParseSeedError};
 use swim_tokio::testing::TestNetwork;
 use tokio::net::UdpSocket;
 
@@ -52,9 +52,9 @@ async fn a_join_to_the_broadcast_address_gets_no_response() {
         let victim = send_join(1, (BROADCAST, port).into()).await;
         // Datagrams are handled in order, so the first has been handled once the second gets a
         // response.
-        let witness = send_join(2, (Ipv4Addr::LOCALHOST, port).into()).await;
+        let observer = send_join(2, (Ipv4Addr::LOCALHOST, port).into()).await;
         let mut buffer = [0; 1_400];
-        completes("an answer to the unicast", witness.recv(&mut buffer)).await.unwrap();
+        completes("an answer to the unicast", observer.recv(&mut buffer)).await.unwrap();
         let answer = victim.into_std().unwrap().recv(&mut buffer);
         assert_eq!(answer.map_err(|error| error.kind()), Err(ErrorKind::WouldBlock), "{ip}");
         assert_eq!(peer.swim.diagnostics().socket_stats().broadcasts_ignored, 1, "{ip}");
@@ -129,7 +129,7 @@ async fn a_member_on_all_addresses_receives_discovery_on_its_own_socket() {
 
     // No other socket can listen there now.
     let other = Peer::named("b").await;
-    let in_use = JoinFailure::Invalid(SeedError::Discovery(DiscoveryError::PortInUse(port)));
+    let in_use = JoinFailure::Invalid(ParseSeedError::Discovery(DiscoveryError::PortInUse(port)));
     assert_eq!(other.swim.add_seeds([seed]).await.unwrap(), [(seed.into(), in_use)]);
 }
 
@@ -150,14 +150,15 @@ async fn the_first_member_waits_and_the_second_finds_it() {
 async fn a_member_has_one_broadcast_seed() {
     let peer = Peer::named("a").await;
     let [seed, other] = [free_seed(), free_seed()];
-    let running = JoinFailure::Invalid(SeedError::Discovery(DiscoveryError::AlreadyRunning(seed)));
+    let running =
+        JoinFailure::Invalid(ParseSeedError::Discovery(DiscoveryError::AlreadyRunning(seed)));
     assert_eq!(peer.swim.add_seeds([seed]).await.unwrap(), []);
     assert_eq!(peer.swim.add_seeds([other]).await.unwrap(), [(other.into(), running)]);
 }
 
 #[tokio::test]
 async fn a_transport_cannot_broadcast() {
-    let error = TestNetwork::new(1).builder("a").join("255.255.255.255").start().await.unwrap_err();
-    let expected = JoinFailure::Invalid(SeedError::Discovery(DiscoveryError::Transport));
+    let error = TestNetwork::new(1).builder("a").seed("255.255.255.255").start().await.unwrap_err();
+    let expected = JoinFailure::Invalid(ParseSeedError::Discovery(DiscoveryError::Transport));
     assert!(matches!(&error, StartError::Seed { source, .. } if *source == expected), "{error}");
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use swim_tokio::error::{CallError, NotAlive, StartError};
-use swim_tokio::net::{JoinFailure, ResolveError, Resolver, Seed, SeedError};
+use swim_tokio::net::{JoinFailure, ParseSeedError, ResolveError, Resolver, Seed};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Builder, NodeId, Status, Swim};
 use tokio::net::UdpSocket;
@@ -168,13 +168,13 @@ async fn a_member_whose_seed_has_no_address_yet_joins_no_other_cluster() {
     for rng_seed in 0..20 {
         let network = TestNetwork::new(rng_seed);
         let other = network.builder("other").start().await.unwrap();
-        let third = network.builder("third").join("other").start().await.unwrap();
-        let previous = network.builder("host").join("other").start().await.unwrap();
+        let third = network.builder("third").seed("other").start().await.unwrap();
+        let previous = network.builder("host").seed("other").start().await.unwrap();
         eventually("a cluster", || other.live_count() == 3).await;
         previous.shutdown().await;
 
         let builder = network.builder("host").id(NodeId::from_name("member"));
-        let member = builder.join("db").start().await.unwrap();
+        let member = builder.seed("db").start().await.unwrap();
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!((member.live_count(), other.live_count()), (1, 2));
         let seed = network.builder("seed").start().await.unwrap();
@@ -192,7 +192,7 @@ async fn a_member_whose_seed_has_no_address_yet_joins_no_other_cluster() {
 async fn a_member_does_not_start_with_a_seed_that_it_can_never_contact() {
     for seed in ["0.0.0.0:7946", "[::1]:7946", "10.0.0.1:7946"] {
         let loopback = "127.0.0.0/8".parse().unwrap();
-        let error = builder("a").allow([loopback]).join(seed).start().await.unwrap_err();
+        let error = builder("a").allow([loopback]).seed(seed).start().await.unwrap_err();
         assert!(matches!(error, StartError::Seed { .. }), "{seed}: {error}");
     }
 }
@@ -252,7 +252,7 @@ async fn a_member_with_peers_looks_for_a_successor_of_its_seed() {
 #[tokio::test]
 async fn a_malformed_seed_is_reported_at_once() {
     let peer = Peer::named("alone").await;
-    let malformed = JoinFailure::Invalid(SeedError::Port);
+    let malformed = JoinFailure::Invalid(ParseSeedError::Port);
     let not_asked = peer.swim.add_seeds(["db:http", "127.0.0.1:9"]).await.unwrap();
     assert_eq!(not_asked, [("db:http".into(), malformed)]);
     let seeds: Vec<Seed> = peer.swim.seeds().into_iter().map(|status| status.seed).collect();
@@ -283,6 +283,6 @@ async fn a_member_that_left_joins_again_when_it_is_back() {
 
 #[tokio::test(start_paused = true)]
 async fn the_seeds_of_the_builder_are_listed_from_the_start() {
-    let swim = TestNetwork::new(1).builder("a").join("10.0.0.9").start().await.unwrap();
+    let swim = TestNetwork::new(1).builder("a").seed("10.0.0.9").start().await.unwrap();
     assert_eq!(swim.seeds().len(), 1);
 }

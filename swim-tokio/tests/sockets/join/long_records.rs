@@ -14,7 +14,7 @@ fn with_short_datagrams(network: &TestNetwork, name: &str) -> Builder {
 }
 
 async fn join_with_long_tag(network: &TestNetwork, name: &str) -> Swim {
-    network.builder(name).tag("x", &"x".repeat(248)).join("a").start().await.unwrap()
+    network.builder(name).tag("x", &"x".repeat(248)).seed("a").start().await.unwrap()
 }
 
 /// Returns the warnings about records, once there has been no event for two minutes.
@@ -44,7 +44,7 @@ async fn a_member_that_cannot_get_a_record_reports_that_and_waits_until_it_fits(
     assert_eq!(warnings(c.events()).await, [Event::Warning(Warning::MembersMissing { count: 1 })]);
     assert!(!c.is_synchronized());
 
-    let _d = with_short_datagrams(&network, "d").join("a").start().await.unwrap();
+    let _d = with_short_datagrams(&network, "d").seed("a").start().await.unwrap();
     sleep(MINUTE).await;
     assert_eq!((c.is_synchronized(), c.live_count()), (false, 3), "d is no substitute for b");
 
@@ -57,7 +57,7 @@ async fn a_member_that_cannot_get_a_record_reports_that_and_waits_until_it_fits(
 async fn tags_that_grow_after_the_join_are_reported_and_awaited_until_their_member_is_gone() {
     let network = TestNetwork::new(1);
     let a = with_short_datagrams(&network, "a").start().await.unwrap();
-    let b = network.builder("b").join("a").start().await.unwrap();
+    let b = network.builder("b").seed("a").start().await.unwrap();
     b.wait_synchronized().await.unwrap();
     let events = a.events();
     b.set_tag("x", &"x".repeat(248)).await.unwrap();

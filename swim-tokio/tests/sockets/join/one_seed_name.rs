@@ -17,7 +17,7 @@ async fn start_pairs(network: &TestNetwork, configure: fn(Builder, usize) -> Bui
         for name in pair {
             network.set_records_for(name, "peers", pair);
             let builder = configure(network.builder(name), number);
-            members.push(builder.join("peers").start().await.unwrap());
+            members.push(builder.seed("peers").start().await.unwrap());
         }
     }
     sleep(60 * SECOND).await;
@@ -56,7 +56,7 @@ async fn groups_with_different_labels_or_keys_stay_apart() {
 #[ignore = "slow"]
 async fn a_zone_whose_pods_were_replaced_during_a_partition_merges() {
     let network = TestNetwork::new(1);
-    let start = async |name| network.builder(name).join("peers").start().await.unwrap();
+    let start = async |name| network.builder(name).seed("peers").start().await.unwrap();
     let mut hosts = ["a", "b", "c", "d", "e", "f"];
     network.set_records("peers", hosts);
     let mut members = Vec::new();

@@ -69,7 +69,7 @@ async fn a_join_ends_with_a_rejection_or_a_leave() {
 async fn removing_a_broadcast_seed_closes_its_port_and_keeps_the_member_waiting() {
     let port = crate::common::member_address().port();
     let seed = format!("127.255.255.255:{port}");
-    let swim = crate::common::builder("a").join(&seed).start().await.unwrap();
+    let swim = crate::common::builder("a").seed(&seed).start().await.unwrap();
     std::net::UdpSocket::bind(&seed).unwrap_err();
     swim.remove_seed(&seed).await.unwrap();
     std::net::UdpSocket::bind(&seed).unwrap();

@@ -13,7 +13,7 @@ use crate::common::{Peer, builder, completes, eventually};
 async fn members_see_names_tags_and_their_changes() {
     let first = builder("cache-1").tag("role", "cache").start().await.expect("it starts");
     let seed = first.advertised_addr();
-    let second = builder("db-1").tag("role", "db").join(seed).start().await.expect("it starts");
+    let second = builder("db-1").tag("role", "db").seed(seed).start().await.expect("it starts");
 
     let role = |member: &Swim| {
         let member = second.member(member.id())?;
@@ -38,18 +38,18 @@ async fn wrong_settings_are_reported_before_anything_starts() {
     assert!(matches!(error, StartError::Tags(TagsError::KeyEmpty)), "{error:?}");
     let error = builder("a").bind("127.0.0.1").start().await.expect_err("no port");
     assert!(matches!(error, StartError::Address(_)), "{error:?}");
-    let error = builder("a").join("db-1:http").start().await.expect_err("no port");
+    let error = builder("a").seed("db-1:http").start().await.expect_err("no port");
     assert_eq!(error.to_string(), "the seed 'db-1:http' cannot be used");
     let cause = "expected HOST or HOST:PORT, with a port from 1 to 65535";
     assert_eq!(format!("{error:?}"), format!("{error}: {cause}"), "what `main` prints");
-    let error = builder("a").join_all(vec!["127.0.0.1:1"; 65]).start().await.expect_err("65");
+    let error = builder("a").seeds(vec!["127.0.0.1:1"; 65]).start().await.expect_err("65");
     assert!(matches!(error, StartError::Seed { .. }), "{error:?}");
 }
 
 #[tokio::test]
 async fn a_runner_can_be_run_by_hand_and_no_event_is_missed() {
     let seed = builder("a").start().await.expect("it starts");
-    let (swim, runner) = builder("b").join(seed.advertised_addr()).build().await.expect("it binds");
+    let (swim, runner) = builder("b").seed(seed.advertised_addr()).build().await.expect("it binds");
     let mut events = swim.events();
     let task = tokio::spawn(async { runner.run().await.unwrap() });
     let first = completes("an event", events.next()).await.expect("it runs").to_string();

@@ -56,13 +56,13 @@ async fn a_member_has_an_rtt_and_a_status_timestamp() {
 #[tokio::test]
 async fn the_dead_are_forgotten_in_time() {
     let config = fast().with_tombstone_timeout(Duration::from_secs(1));
-    let witness = Peer::start(builder("witness").config(config)).await;
+    let observer = Peer::start(builder("observer").config(config)).await;
     let crashed = Peer::named("crashed").await;
-    crashed.join(&witness).await;
+    crashed.join(&observer).await;
     crashed.swim.shutdown().await;
-    eventually("it is dead", || witness.sees(crashed.id(), Status::Dead)).await;
-    eventually("it is forgotten", || witness.swim.member(crashed.id()).is_none()).await;
-    assert_eq!(witness.swim.members().len(), 1);
+    eventually("it is dead", || observer.sees(crashed.id(), Status::Dead)).await;
+    eventually("it is forgotten", || observer.swim.member(crashed.id()).is_none()).await;
+    assert_eq!(observer.swim.members().len(), 1);
 }
 
 #[tokio::test]

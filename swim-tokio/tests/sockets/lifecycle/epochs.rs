@@ -40,7 +40,7 @@ async fn each_restart_is_listed_within_a_second_with_a_greater_incarnation() {
     let mut previous = Incarnation::default();
     // Most of these runs start within the same second as their predecessor.
     for run_time in [SECOND / 5; 10].into_iter().chain([SECOND; 3]) {
-        let b = network.builder("b").join("a").start().await.unwrap();
+        let b = network.builder("b").seed("a").start().await.unwrap();
         sleep(run_time).await;
         let (own, listed) = (b.member(b.id()).unwrap(), a.member(b.id()).unwrap());
         assert_eq!((listed.status, listed.generation), (Status::Alive, own.generation));

@@ -16,7 +16,7 @@ async fn start(count: usize) -> (TestNetwork, Vec<Swim>) {
     let network = TestNetwork::new(1);
     let mut members = Vec::new();
     for number in 0..count {
-        members.push(network.builder(&format!("n{number}")).join("n0").start().await.unwrap());
+        members.push(network.builder(&format!("n{number}")).seed("n0").start().await.unwrap());
     }
     sleep(15 * SECOND).await;
     (network, members)

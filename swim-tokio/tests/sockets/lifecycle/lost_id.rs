@@ -15,7 +15,7 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn cluster<const N: usize>(network: &TestNetwork, names: [&str; N]) -> [Swim; N] {
     let mut members = Vec::new();
     for name in names {
-        members.push(network.builder(name).join(names[0]).start().await.unwrap());
+        members.push(network.builder(name).seed(names[0]).start().await.unwrap());
     }
     sleep(20 * SECOND).await;
     members.try_into().unwrap()
@@ -32,7 +32,7 @@ async fn replace_member(network: &TestNetwork) -> [Swim; 4] {
     let mut events = old.events();
     network.partition(["d"]);
     sleep(5 * SECOND).await;
-    let new = twin(network, &old).join("a").start().await.unwrap();
+    let new = twin(network, &old).seed("a").start().await.unwrap();
     sleep(SECOND).await;
     network.heal();
     event(&mut events, Event::IdLost { other_address: new.local_addr() }).await;
@@ -91,7 +91,7 @@ async fn joining_with_the_id_of_a_member_reports_the_conflict_at_once() {
 async fn waiting_for_the_member_list_fails_once_the_holder_is_staying() {
     let network = TestNetwork::new(3);
     let [_, db] = cluster(&network, ["a", "db"]).await;
-    let duplicate = twin(&network, &db).join("a").start().await.unwrap();
+    let duplicate = twin(&network, &db).seed("a").start().await.unwrap();
     let started_at = Instant::now();
     let result = timeout(IdHolder::MAX_HANDOVER + 3 * SECOND, duplicate.wait_synchronized()).await;
     assert_eq!(result, Ok(Err(SyncError::IdLost { other_address: db.local_addr() })));
@@ -103,7 +103,7 @@ async fn waiting_for_the_member_list_fails_once_the_holder_is_staying() {
 async fn silence_ends_the_wait_but_neither_confirms_the_holder_nor_returns_the_id() {
     let network = TestNetwork::new(4);
     let [_, db] = cluster(&network, ["a", "db"]).await;
-    let duplicate = twin(&network, &db).join("a").start().await.unwrap();
+    let duplicate = twin(&network, &db).seed("a").start().await.unwrap();
     sleep(5 * SECOND).await;
     network.partition(["twin"]);
     assert!(timeout(115 * SECOND, duplicate.wait_synchronized()).await.is_err());
@@ -119,7 +119,7 @@ async fn a_replacement_is_listed_soon_after_its_predecessor_has_left() {
     for seed in 0..10 {
         let network = TestNetwork::new(seed);
         let [a, old] = cluster(&network, ["a", "db"]).await;
-        let new = twin(&network, &old).join("a").start().await.unwrap();
+        let new = twin(&network, &old).seed("a").start().await.unwrap();
         sleep(2 * SECOND).await;
         old.leave().await.unwrap();
         old.shutdown().await;
@@ -136,13 +136,13 @@ async fn a_replacement_is_listed_soon_after_its_predecessor_has_left() {
 async fn overlap(network: &TestNetwork, count: usize, seeds: usize) -> [Vec<Swim>; 2] {
     let [mut old, mut new] = [Vec::new(), Vec::new()];
     for number in 0..count {
-        old.push(network.builder(&format!("old{number}")).join("old0").start().await.unwrap());
+        old.push(network.builder(&format!("old{number}")).seed("old0").start().await.unwrap());
     }
     sleep(5 * SECOND).await;
     for (number, member) in old.iter().enumerate() {
         let names = (0..seeds).flat_map(|it| [format!("old{it}"), format!("new{it}")]);
         let builder = network.builder(&format!("new{number}")).id(member.id());
-        new.push(builder.join_all(names.map(|it| network.address(&it))).start().await.unwrap());
+        new.push(builder.seeds(names.map(|it| network.address(&it))).start().await.unwrap());
         sleep(SECOND * 3 / 10).await;
     }
     sleep(5 * SECOND).await;

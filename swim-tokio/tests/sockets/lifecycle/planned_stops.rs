@@ -23,7 +23,7 @@ async fn a_member_that_has_left_is_not_synchronized_until_it_rejoins() {
     assert!(!leaver.is_synchronized());
     assert_eq!(completes("the wait", leaver.wait_synchronized()).await, Err(SyncError::Left));
 
-    network.builder("new").join("m0").start().await.unwrap();
+    network.builder("new").seed("m0").start().await.unwrap();
     sleep(60 * SECOND).await;
     leaver.rejoin().await.unwrap();
     assert_eq!(completes("the wait", leaver.wait_synchronized()).await, Ok(()));
@@ -64,7 +64,7 @@ async fn the_last_member_to_stop_is_ready_alone_however_often_it_restarts() {
         completes("the wait after a rejoin", last.wait_synchronized()).await.unwrap();
         snapshot = stop(last).await;
     }
-    let seeded = network.builder("m2").join("m0").restore(snapshot).start().await.unwrap();
+    let seeded = network.builder("m2").seed("m0").restore(snapshot).start().await.unwrap();
     timeout(60 * SECOND, seeded.wait_synchronized()).await.unwrap_err();
 }
 

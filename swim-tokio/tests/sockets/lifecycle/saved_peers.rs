@@ -64,7 +64,7 @@ async fn a_snapshot_during_an_outage_keeps_the_running_members() {
     let members = virtual_cluster(&network, 3).await;
     // Far more deaths than the sample of lost peers holds.
     for number in 0..40 {
-        let job = network.builder(&format!("job-{number}")).join("m0").start().await.unwrap();
+        let job = network.builder(&format!("job-{number}")).seed("m0").start().await.unwrap();
         sleep(SECOND).await;
         job.shutdown().await;
     }
@@ -127,7 +127,7 @@ async fn a_member_whose_saved_peers_are_unusable_waits_and_says_so() {
 async fn a_member_whose_seed_is_only_itself_says_that_it_waits_and_then_that_it_starts_alone() {
     let network = TestNetwork::new(1);
     network.set_records("peers", ["a"]);
-    let builder = network.builder("a").join("peers").start_alone_after(30 * SECOND);
+    let builder = network.builder("a").seed("peers").start_alone_after(30 * SECOND);
     let (member, updates) = run_for_a_minute(builder).await;
     let expected = [Warning::NotSynchronized(WaitingFor::Seed), Warning::StartedAlone];
     assert_eq!(

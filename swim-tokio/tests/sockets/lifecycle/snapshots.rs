@@ -72,7 +72,7 @@ async fn a_member_that_returns_alone_is_synchronized_on_request_and_still_finds_
         for member in &members {
             member.shutdown().await;
         }
-        let builder = network.builder("m1").join_all(seed).restore(saved);
+        let builder = network.builder("m1").seeds(seed).restore(saved);
         let restarted = builder.start_alone_after(WAIT).start().await.unwrap();
         assert!(timeout(WAIT - MARGIN, restarted.wait_synchronized()).await.is_err());
         assert_eq!(timeout(2 * MARGIN, restarted.wait_synchronized()).await, Ok(Ok(())));
@@ -91,7 +91,7 @@ async fn a_member_whose_seed_crashes_before_the_sync_starts_alone() {
     let network = TestNetwork::new(1);
     let members = virtual_cluster(&network, 20).await;
     network.set_delay(DELAY..=DELAY);
-    let new = network.builder("new").join("m0").start_alone_after(3 * DELAY).start().await.unwrap();
+    let new = network.builder("new").seed("m0").start_alone_after(3 * DELAY).start().await.unwrap();
     eventually("admitted", || new.live_count() > 1).await;
     for member in &members {
         member.shutdown().await;
@@ -122,7 +122,7 @@ async fn a_member_that_is_fetching_the_list_does_not_start_alone() {
     let network = TestNetwork::new(1);
     let _members = virtual_cluster(&network, 20).await;
     network.set_delay(DELAY..=DELAY);
-    let new = network.builder("new").join("m0").start_alone_after(3 * DELAY).start().await.unwrap();
+    let new = network.builder("new").seed("m0").start_alone_after(3 * DELAY).start().await.unwrap();
     new.wait_synchronized().await.unwrap();
     assert_eq!(new.live_count(), 21);
 }
@@ -150,7 +150,7 @@ async fn the_label_of_the_builder_overrides_a_later_config() {
 async fn members_and_counters_are_written_as_json() {
     let network = TestNetwork::new(1);
     let a = network.builder("a").tag("role", "db").start().await.unwrap();
-    let b = network.builder("b").join("a").start().await.unwrap();
+    let b = network.builder("b").seed("a").start().await.unwrap();
     eventually("an RTT", || b.member(a.id()).is_some_and(|it| it.rtt.is_some())).await;
 
     let member = b.member(a.id()).unwrap();

@@ -14,7 +14,7 @@ use crate::common::{completes, eventually, fast, member_address};
 async fn member(name: &str, role: &str, seed: Option<&Swim>) -> Swim {
     let seed = seed.map(|it| it.advertised_addr());
     let builder = Swim::builder(name).bind(member_address()).config(fast()).tag("role", role);
-    builder.join_all(seed).start().await.expect("it starts")
+    builder.seeds(seed).start().await.expect("it starts")
 }
 
 fn names(caches: &MemberWatch) -> Vec<String> {

@@ -82,7 +82,7 @@ async fn a_paused_member_is_told_that_it_was_declared_dead() {
     for seed in 0..10 {
         let network = TestNetwork::new(seed);
         let a = network.builder("a").start().await.unwrap();
-        let (b, runner) = network.builder("b").join("a").build().await.unwrap();
+        let (b, runner) = network.builder("b").seed("a").build().await.unwrap();
         tokio::spawn(async move {
             let mut run = Box::pin(runner.run());
             let _ = timeout(15 * SECOND, &mut run).await;

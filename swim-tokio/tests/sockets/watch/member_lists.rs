@@ -26,7 +26,7 @@ async fn start(seed: u64, count: usize, config: Config) -> (TestNetwork, Vec<Swi
     let mut members = Vec::new();
     for number in 0..count {
         let builder = network.builder(&format!("n{number}")).config(config);
-        members.push(builder.join("n0").start().await.unwrap());
+        members.push(builder.seed("n0").start().await.unwrap());
     }
     sleep(15 * SECOND).await;
     (network, members)
@@ -121,7 +121,7 @@ async fn a_synchronized_member_has_the_complete_list_despite_loss() {
         let (network, mut members) = start(seed, 20, Config::lan()).await;
         network.set_loss(0.2);
         for number in 20..30 {
-            let new = network.builder(&format!("n{number}")).join("n0").start().await.unwrap();
+            let new = network.builder(&format!("n{number}")).seed("n0").start().await.unwrap();
             new.wait_synchronized().await.unwrap();
             assert!(members[..20].iter().all(|it| new.member(it.id()).is_some()));
             members.push(new);

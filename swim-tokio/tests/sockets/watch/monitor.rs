@@ -60,7 +60,7 @@ async fn a_member_that_has_not_joined_yet_has_the_highest_phi() {
     let (network, [a, _b, _c]) = cluster().await;
     let mut monitor = a.monitor(NodeId::from_name("d"), INTERVAL).await.unwrap();
     assert_eq!(monitor.phi(), 100.0);
-    let _d = network.builder("d").join("a").start().await.unwrap();
+    let _d = network.builder("d").seed("a").start().await.unwrap();
     timeout(SECOND, monitor.below(1.0)).await.unwrap().unwrap();
 }
 
@@ -107,8 +107,8 @@ async fn a_shutdown_of_the_observer_is_an_error_and_not_a_suspicion() {
 async fn cluster() -> (TestNetwork, [Swim; 3]) {
     let network = TestNetwork::new(1);
     let a = network.builder("a").start().await.unwrap();
-    let b = network.builder("b").join("a").start().await.unwrap();
-    let c = network.builder("c").join("a").start().await.unwrap();
+    let b = network.builder("b").seed("a").start().await.unwrap();
+    let c = network.builder("c").seed("a").start().await.unwrap();
     sleep(10 * SECOND).await;
     (network, [a, b, c])
 }

@@ -35,8 +35,8 @@ async fn the_nearest_members_are_measured_filtered_and_without_the_local_one() {
 async fn nearest_excludes_the_same_flapping_member_as_a_watch() {
     let network = TestNetwork::new(1);
     let a = network.builder("a").start().await.unwrap();
-    let b = network.builder("b").join("a").start().await.unwrap();
-    let (c, runner) = network.builder("c").join("a").build().await.unwrap();
+    let b = network.builder("b").seed("a").start().await.unwrap();
+    let (c, runner) = network.builder("c").seed("a").build().await.unwrap();
     let mut runner = Box::pin(runner.run());
     for _ in 0..5 {
         // The member is paused while its runner is not polled.
@@ -89,7 +89,7 @@ async fn a_silent_candidate_comes_last_and_delays_one_call_until_it_restarts() {
     for wait in [1_000 * MS, Duration::ZERO] {
         assert_eq!(nearest(&a).await, (vec![Some(40 * MS), None], wait));
     }
-    let _restarted = network.builder(name).config(rare_probes()).join("a").start().await.unwrap();
+    let _restarted = network.builder(name).config(rare_probes()).seed("a").start().await.unwrap();
     sleep(5_000 * MS).await;
     assert_eq!(nearest(&a).await, (vec![Some(40 * MS); 2], 40 * MS));
 }
@@ -128,8 +128,8 @@ async fn unmeasured_cluster() -> (TestNetwork, Swim, Swim, Swim) {
     let network = TestNetwork::new(1);
     network.set_delay(20 * MS..=20 * MS);
     let a = network.builder("a").config(rare_probes()).start().await.unwrap();
-    let b = network.builder("b").config(rare_probes()).join("a").start().await.unwrap();
-    let c = network.builder("c").config(rare_probes()).join("a").start().await.unwrap();
+    let b = network.builder("b").config(rare_probes()).seed("a").start().await.unwrap();
+    let c = network.builder("c").config(rare_probes()).seed("a").start().await.unwrap();
     sleep(10_000 * MS).await;
     assert_eq!(Vec::from_iter(a.members().iter().map(|member| member.rtt)), [None; 3]);
     (network, a, b, c)

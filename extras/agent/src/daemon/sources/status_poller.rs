@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use swim_cluster::Cluster;
 use swim_cluster::error::DataError;
 use swim_tokio::diagnostics::Stats;
-use swim_tokio::net::{JoinFailure, Seed, SendError};
+use swim_tokio::net::{JoinFailure, Seed, NotSentReason};
 use tokio::time::Interval;
 
 use crate::agent_event::AgentEvent;
@@ -149,7 +149,7 @@ fn seed_failure_event(seed: &Seed, error: &JoinFailure) -> Option<AgentEvent> {
         | JoinFailure::AddressUnreachable { .. }
         | JoinFailure::IdLost { .. }
         | JoinFailure::NoResponse => None,
-        JoinFailure::NotSent(SendError::PublicAddress) => Some(AgentEvent::SeedSkipped {
+        JoinFailure::NotSent(NotSentReason::PublicAddress) => Some(AgentEvent::SeedSkipped {
             seed,
             reason: format!(
                 "its address is public, and this agent accepts cleartext; {PUBLIC_ADDRESS_ADVICE}"
@@ -157,11 +157,11 @@ fn seed_failure_event(seed: &Seed, error: &JoinFailure) -> Option<AgentEvent> {
         }),
         JoinFailure::LocalAddress => Some(AgentEvent::SeedIsSelf { seed }),
         JoinFailure::Hairpin => Some(AgentEvent::SeedHairpin { seed }),
-        JoinFailure::NotSent(SendError::BoundToLoopback(_)) => Some(AgentEvent::SeedSendFailed {
+        JoinFailure::NotSent(NotSentReason::BoundToLoopback(_)) => Some(AgentEvent::SeedSendFailed {
             seed,
             reason: format!("{error}; remove --bind, or set another address"),
         }),
-        JoinFailure::NotSent(SendError::Io(_)) => Some(AgentEvent::SeedSendFailed {
+        JoinFailure::NotSent(NotSentReason::Io(_)) => Some(AgentEvent::SeedSendFailed {
             seed,
             reason: format!("{error}; check this host's routes and firewall"),
         }),

@@ -213,7 +213,7 @@ fn a_majority_of_the_saved_members_bootstraps_after_20_s_without_its_seeds() -> 
         let first = cluster.address(0);
         for node in 0..back {
             cluster.join(node, saved - 1);
-            cluster.with_node(node, |node, now| node.seeds_mut().add_lost_peer(ids[0], first, now));
+            cluster.with_node(node, |node, now| node.add_saved_peer(ids[0], first, now));
             cluster.with_replica(node, |replica, _| replica.set_saved_members(ids.clone()));
         }
         for (time, expected) in

@@ -18,8 +18,8 @@ pub struct Sweep {
     rounds_started: u32,
     /// The sort key at which the next batch continues the round.
     cursor: Option<u64>,
-    witness: Option<NodeId>,
-    has_witness_acked: bool,
+    control: Option<NodeId>,
+    has_control_acked: bool,
     has_contact: bool,
 }
 
@@ -65,11 +65,11 @@ impl Model {
     pub(super) fn run_sweep_timer(&mut self) {
         let Some(mut sweep) = self.sweep.filter(|sweep| sweep.step_at <= self.now) else { return };
         if sweep.cursor.is_none() {
-            let is_inconclusive = sweep.has_contact && !sweep.has_witness_acked;
+            let is_inconclusive = sweep.has_contact && !sweep.has_control_acked;
             if sweep.rounds_started == 4 || (sweep.rounds_started > 0 && is_inconclusive) {
                 return self.finish_sweep(sweep);
             }
-            sweep.has_witness_acked &= sweep.rounds_started == 0;
+            sweep.has_control_acked &= sweep.rounds_started == 0;
             sweep.rounds_started += 1;
             sweep.cursor = Some(0);
         }
@@ -80,14 +80,14 @@ impl Model {
     }
 
     fn expect_sweep_batch(&mut self, sweep: &mut Sweep) {
-        let witness = sweep.witness.filter(|_| sweep.rounds_started > 1);
+        let control = sweep.control.filter(|_| sweep.rounds_started > 1);
         let mut targets = self.sweep_targets();
         targets.retain(|id| Some(id.sort_key()) >= sweep.cursor);
         sort_from(0, &mut targets);
         let mut packets = 0;
         for target in targets {
-            packets += self.expect_sweep_ping(target, witness, sweep.started_at);
-            // Each batch has space for the two pings to the witness, which end the round.
+            packets += self.expect_sweep_ping(target, control, sweep.started_at);
+            // Each batch has space for the two pings to the control, which end the round.
             if packets + 2 > self.limits.outbox / 2 {
                 self.note("Sweep: another batch");
                 sweep.cursor = Some(target.sort_key() + 1);
@@ -95,8 +95,8 @@ impl Model {
                 return;
             }
         }
-        for target in witness.into_iter().chain(witness) {
-            self.expect_sweep_ping(target, witness, sweep.started_at);
+        for target in control.into_iter().chain(control) {
+            self.expect_sweep_ping(target, control, sweep.started_at);
         }
         sweep.cursor = None;
         sweep.step_at = self.now + self.timers.sweep_round();
@@ -106,7 +106,7 @@ impl Model {
     fn expect_sweep_ping(
         &mut self,
         target: NodeId,
-        witness: Option<NodeId>,
+        control: Option<NodeId>,
         since: Micros,
     ) -> usize {
         let Some(member) = self.members.get(&target).filter(|it| it.info.is_some()) else {
@@ -121,11 +121,11 @@ impl Model {
         if let Some(ping) = self.expect_ping("Sweep", target, member.address(), stated, false) {
             self.ping_series.insert((target, since), ping.seq);
         }
-        let Some(witness) = witness.filter(|_| is_withheld) else { return 1 };
-        if self.members.get(&witness).is_some_and(|it| it.info.is_some()) {
-            self.expect("Sweep: the witness is asked about a withheld member", &|sent| {
+        let Some(control) = control.filter(|_| is_withheld) else { return 1 };
+        if self.members.get(&control).is_some_and(|it| it.info.is_some()) {
+            self.expect("Sweep: the control is asked about a withheld member", &|sent| {
                 matches!(sent.message, Some(Message::PingRequest(it)) if it.target == target)
-                    && sent.is_addressed_to(witness)
+                    && sent.is_addressed_to(control)
             });
         }
         2
@@ -133,7 +133,7 @@ impl Model {
 
     fn finish_sweep(&mut self, sweep: Sweep) {
         let is_cut_off = !sweep.has_contact && self.has_lost_contact();
-        if sweep.has_witness_acked {
+        if sweep.has_control_acked {
             self.timers.health = 0;
             self.accuse_swept();
             if self.is_return_overdue(sweep.started_at) {
@@ -145,7 +145,7 @@ impl Model {
             self.accuse_swept();
         }
         self.stop_sweep();
-        if !sweep.has_witness_acked && !is_cut_off {
+        if !sweep.has_control_acked && !is_cut_off {
             self.excess_failures = 2;
         }
     }
@@ -169,9 +169,9 @@ impl Model {
                 member.enter(State::Alive);
             }
             if sweep.rounds_started <= 1 {
-                sweep.witness.get_or_insert(sender);
+                sweep.control.get_or_insert(sender);
             }
-            sweep.has_witness_acked |= sweep.witness == Some(sender);
+            sweep.has_control_acked |= sweep.control == Some(sender);
             self.events.silent_probes = 0;
             self.sweep = Some(sweep);
         }
@@ -185,7 +185,7 @@ impl Model {
         }
         self.member_mut(header.sender).is_stale = false;
         let was_sweeping_alone =
-            self.has_lost_contact() && self.sweep.is_some_and(|sweep| sweep.witness.is_none());
+            self.has_lost_contact() && self.sweep.is_some_and(|sweep| sweep.control.is_none());
         self.isolation.last_contact_at = self.now;
         self.isolation.has_death_since_contact = false;
         if let Some(sweep) = &mut self.sweep {

@@ -538,7 +538,7 @@ impl Model {
             (SentBySelf, Some(Message::Join(join))) => {
                 self.accept_join_response(join.seq, JoinResponse::Hairpin, false);
             }
-            (LocalId | SentBySelf, Some(Message::Join(_) | Message::ChallengeResponse(_))) => {
+            (LocalId | SentBySelf, Some(Message::Join(_) | Message::JoinConfirm(_))) => {
                 if let Some(own) = packet.updates().find(|update| update.id == LOCAL.id()) {
                     self.handle_own_state(own.state.incarnation, own.state.status, LOCAL.id());
                 }

@@ -72,8 +72,8 @@ fn lost_session(sync: &mut Small, rng: &mut Rng, mut now: Instant) -> Instant {
 /// Whether the delay after a session that ended at `now` is `delay`, with its jitter.
 fn is_delay(sync: &Small, now: Instant, delay: CompactDuration) -> bool {
     let free_at = |at: CompactDuration| sync.may_start_session(now.saturating_add(at));
-    !free_at(delay.div_or_self(2).saturating_sub(CompactDuration::from_micros(1)))
-        && free_at(delay.saturating_mul(3).div_or_self(2))
+    !free_at(delay.divided_by(2).saturating_sub(CompactDuration::from_micros(1)))
+        && free_at(delay.saturating_mul(3).divided_by(2))
 }
 
 #[test]

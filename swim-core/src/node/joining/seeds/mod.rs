@@ -64,7 +64,7 @@ pub struct Seeds<'n, A: Address, S: Storage> {
 /// # let mut node = Node::new(identity, Config::lan(), Fixed::<8, 0>::new(), 41, now)?;
 /// node.add_seed(2, now)?;
 /// // Later, if the seed has not responded:
-/// node.seeds_mut().start_alone();
+/// node.start_alone();
 /// assert!(node.is_synchronized());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -211,7 +211,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// requests to it.
     ///
     /// This never makes the node [synchronized](Self::is_synchronized), even if the seed was the
-    /// last one. Add another seed, or call [`start_alone`](SeedsMut::start_alone).
+    /// last one. Add another seed, or call [`start_alone`](Node::start_alone).
     ///
     /// # Errors
     ///
