@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use swim_cluster::Cluster;
 use swim_tokio::error::CallError;
-use swim_tokio::net::{Seed, ParseSeedError};
+use swim_tokio::net::{ParseSeedError, Seed};
 use tokio::time::sleep;
 
 use crate::cli_error::CliError;

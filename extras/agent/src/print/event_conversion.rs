@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use swim_cluster::Cluster;
-use swim_tokio::net::{JoinFailure, RejectReason, NotSentReason};
+use swim_tokio::net::{JoinFailure, NotSentReason, RejectReason};
 use swim_tokio::{DeathCause, DisplayName, Event, MemberInfo, NodeId, Tags, Update, Warning};
 
 use crate::agent_event::{AgentEvent, MemberRecord};

@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Starts a member. It declares no member dead during the outages of these tests.
 async fn start(network: &TestNetwork, number: usize) -> Cluster {
     let config = Config::lan().with_pause_tolerance(60 * SECOND);
-    let member = network.builder(&name(number)).config(config).join(name(0));
+    let member = network.builder(&name(number)).config(config).seed(name(0));
     Cluster::builder(member).start().await.unwrap()
 }
 
@@ -115,7 +115,7 @@ async fn a_new_cluster_bootstraps_although_distant_members_keep_writing() {
         network.set_delay(rtt * MS / 2..=rtt * MS / 2);
         let mut members = Vec::new();
         for number in 0..size {
-            let member = network.builder(&name(number)).join(name(0)).join(name(1));
+            let member = network.builder(&name(number)).seed(name(0)).join(name(1));
             members.push(Cluster::builder(member).start().await.unwrap());
         }
         for writer in &members[..2] {

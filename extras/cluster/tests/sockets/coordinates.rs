@@ -14,7 +14,7 @@ async fn a_member_estimates_the_rtt_between_two_others_while_they_respond() {
     let network = TestNetwork::new(1);
     network.set_delay(RTT / 2..=RTT / 2);
     let start = async |name, enabled| {
-        let member = network.builder(name).join("a");
+        let member = network.builder(name).seed("a");
         Cluster::builder(member).coordinates(enabled).start().await.unwrap()
     };
     let a = start("a", true).await;

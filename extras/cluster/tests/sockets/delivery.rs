@@ -156,7 +156,7 @@ pub fn seeds() -> Range<u64> {
 
 async fn start(network: &TestNetwork, name: &str, seed: &str) -> Cluster {
     let seeds = Some(seed).filter(|seed| *seed != name);
-    Cluster::builder(network.builder(name).join_all(seeds)).start().await.unwrap()
+    Cluster::builder(network.builder(name).seeds(seeds)).start().await.unwrap()
 }
 
 async fn shut_down(members: impl IntoIterator<Item = &Cluster>) {

@@ -18,7 +18,7 @@ async fn sleep(seconds: u64) {
 async fn start_cluster(network: &TestNetwork) -> Vec<Cluster> {
     let mut members = Vec::new();
     for name in NAMES {
-        members.push(Cluster::builder(network.builder(name).join("a")).start().await.unwrap());
+        members.push(Cluster::builder(network.builder(name).seed("a")).start().await.unwrap());
     }
     members
 }

@@ -13,7 +13,7 @@ use crate::common::{completes, fast, member_address};
 async fn member(name: &str, role: &str, seed: Option<&Cluster>) -> Cluster {
     let seed = seed.map(|it| it.advertised_addr());
     let builder = Swim::builder(name).bind(member_address()).config(fast()).tag("role", role);
-    Cluster::builder(builder.join_all(seed)).start().await.expect("it starts")
+    Cluster::builder(builder.seeds(seed)).start().await.expect("it starts")
 }
 
 #[tokio::test]

@@ -31,7 +31,7 @@ async fn a_layer_of_the_member_runs_beside_messages_and_entries() {
     let member = network.builder("a");
     let (member, layer) = member.add_layer(LastSender(None));
     let a = Cluster::builder(member).entry("flag", "on").start().await.unwrap();
-    let b = Cluster::builder(network.builder("b").join("a")).start().await.unwrap();
+    let b = Cluster::builder(network.builder("b").seed("a")).start().await.unwrap();
     sleep(SETTLE).await;
 
     let mut messages = b.messages();

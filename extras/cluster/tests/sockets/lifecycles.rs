@@ -102,7 +102,7 @@ impl History {
     async fn launch(&mut self, name: Name, seed: Option<Name>) -> Cluster {
         let snapshot = self.snapshots.remove(name).unwrap_or_default();
         println!("{name} starts with the seed {seed:?} and {} peers", snapshot.peers().count());
-        let builder = Cluster::builder(self.network.builder(name).join_all(seed).restore(snapshot));
+        let builder = Cluster::builder(self.network.builder(name).seeds(seed).restore(snapshot));
         let member = builder.entry(KEY, self.next_value(name)).start().await.unwrap();
         self.running.insert(name, member.clone());
         member

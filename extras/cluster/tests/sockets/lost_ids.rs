@@ -22,7 +22,7 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
 }
 
 fn member(network: &TestNetwork, name: &str) -> swim_tokio::Builder {
-    network.builder(name).keys(KeyRing::new(Key::new([7; 32]))).join("a")
+    network.builder(name).keys(KeyRing::new(Key::new([7; 32]))).seed("a")
 }
 
 fn builder(network: &TestNetwork, name: &str) -> Builder {

@@ -27,7 +27,7 @@ async fn start(seed: u64, count: usize, config: Config) -> (TestNetwork, Vec<Clu
     let mut members = Vec::new();
     for number in 0..count {
         let builder = network.builder(&format!("n{number}")).config(config);
-        members.push(Cluster::builder(builder.join("n0")).start().await.unwrap());
+        members.push(Cluster::builder(builder.seed("n0")).start().await.unwrap());
     }
     sleep(15 * SECOND).await;
     (network, members)
@@ -61,7 +61,7 @@ async fn a_member_with_all_entries_has_the_complete_list_despite_loss() {
         let (network, mut members) = start(seed, 20, Config::lan()).await;
         network.set_loss(0.2);
         for number in 20..30 {
-            let new = Cluster::builder(network.builder(&format!("n{number}")).join("n0"))
+            let new = Cluster::builder(network.builder(&format!("n{number}")).seed("n0"))
                 .start()
                 .await
                 .unwrap();

@@ -12,7 +12,7 @@ async fn restart(seed: u64, downtime: Duration, new_value: Option<&str>) {
     let network = TestNetwork::new(seed);
     network.set_loss(0.05);
     let observer = Cluster::builder(network.builder("a")).start().await.unwrap();
-    let builder = |run| Cluster::builder(network.builder("b").join("a").tag("run", run));
+    let builder = |run| Cluster::builder(network.builder("b").seed("a").tag("run", run));
     let old = builder("old").entry("ready", "yes").start().await.unwrap();
     let mut watch = observer.entries().watch_members("ready").with_suspected();
     sleep(Duration::from_secs(5)).await;

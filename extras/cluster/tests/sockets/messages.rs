@@ -95,7 +95,7 @@ async fn a_new_member_that_waits_for_the_time_supersedes_earlier_events() {
     let mut messages = a.messages();
     time::sleep(Duration::from_secs(1)).await;
 
-    let b = Cluster::builder(network.builder("b").join("a")).start().await.expect("it starts");
+    let b = Cluster::builder(network.builder("b").seed("a")).start().await.expect("it starts");
     assert_eq!(completes("the time", b.wait_lamport_time()).await, Ok(()));
     let second = b.broadcast_event("deploy", "v2").await.expect("capacity");
     assert_eq!([first.counter, second.counter], [1, 2]);
@@ -110,7 +110,7 @@ async fn messages_of_all_members_at_once_reach_all() {
     let network = TestNetwork::new(1);
     let mut peers = Vec::new();
     for number in 0..40 {
-        let member = network.builder(&format!("n{number}")).join("n0");
+        let member = network.builder(&format!("n{number}")).seed("n0");
         peers.push(Peer::start(Cluster::builder(member)).await);
     }
     all_know_all(&peers.iter().collect::<Vec<_>>()).await;
@@ -224,7 +224,7 @@ async fn no_job_is_lost_when_workers_die() {
     let queue = Peer::named("queue").await;
     let worker = async |name| {
         let builder = swim_tokio::Swim::builder(name).bind(member_address()).tag("role", "worker");
-        Cluster::builder(builder.config(crate::common::fast()).join(queue.addr()))
+        Cluster::builder(builder.config(crate::common::fast()).seed(queue.addr()))
             .start()
             .await
             .expect("it starts")
@@ -299,7 +299,7 @@ async fn a_query_names_the_members_that_have_not_responded() {
     let asker = Peer::start(with_timeout(Duration::from_secs(2), builder("asker"))).await;
     let cache = |name| {
         let builder = swim_tokio::Swim::builder(name).bind(member_address()).tag("role", "cache");
-        Cluster::builder(builder.config(crate::common::fast()).join(asker.addr()))
+        Cluster::builder(builder.config(crate::common::fast()).seed(asker.addr()))
     };
     let other = cache("other").start().await.expect("it starts");
     let mute = cache("mute").start().await.expect("it starts");
@@ -377,8 +377,8 @@ async fn join_after_broadcast(seed: u64, delay: Duration) {
     network.set_delay(delay..=delay);
     let sender = Cluster::builder(network.builder("sender")).start().await.expect("it starts");
     let first =
-        Cluster::builder(network.builder("first").join("sender")).start().await.expect("it starts");
-    let second = Cluster::builder(network.builder("second").join("sender"))
+        Cluster::builder(network.builder("first").seed("sender")).start().await.expect("it starts");
+    let second = Cluster::builder(network.builder("second").seed("sender"))
         .start()
         .await
         .expect("it starts");
@@ -391,7 +391,7 @@ async fn join_after_broadcast(seed: u64, delay: Duration) {
     // The documented limit for three hops, the longest path to the new member.
     time::sleep(Duration::from_millis(30) + 3 * (Duration::from_millis(10) + delay)).await;
     let late =
-        Cluster::builder(network.builder("late").join("second")).start().await.expect("it starts");
+        Cluster::builder(network.builder("late").seed("second")).start().await.expect("it starts");
     let mut late_messages = late.messages();
     time::sleep(Duration::from_secs(5)).await;
     sender.broadcast("after").await.expect("capacity");

@@ -12,7 +12,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 async fn start(network: &TestNetwork, name: &str, seeds: &[&str]) -> Cluster {
     let config = Config::lan().with_pause_tolerance(60 * SECOND);
-    Cluster::builder(network.builder(name).config(config).join_all(seeds)).start().await.unwrap()
+    Cluster::builder(network.builder(name).config(config).seeds(seeds)).start().await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]

@@ -29,7 +29,7 @@ async fn the_greeting_reaches_another_member() {
     let mut messages = listener.messages();
 
     let received = tokio::select! {
-        result = greet(network.builder("b").join("a")) => panic!("stopped: {result:?}"),
+        result = greet(network.builder("b").seed("a")) => panic!("stopped: {result:?}"),
         received = timeout(Duration::from_secs(10), messages.next()) => received.unwrap(),
     };
     let Some(Message::Bytes { bytes, .. }) = received else { panic!("received {received:?}") };

@@ -17,7 +17,7 @@ async fn start(count: usize) -> (TestNetwork, Vec<Cluster>) {
     let mut members = Vec::new();
     for number in 0..count {
         members.push(
-            Cluster::builder(network.builder(&format!("n{number}")).join("n0"))
+            Cluster::builder(network.builder(&format!("n{number}")).seed("n0"))
                 .start()
                 .await
                 .unwrap(),
@@ -59,7 +59,7 @@ async fn a_restarted_member_is_not_listed_with_its_old_entries() {
     for uptime in 15..25 {
         let network = TestNetwork::new(1);
         let router = Cluster::builder(network.builder("router")).start().await.unwrap();
-        let old = Cluster::builder(network.builder("db").join("router"))
+        let old = Cluster::builder(network.builder("db").seed("router"))
             .entry("ready", "yes")
             .start()
             .await
@@ -71,7 +71,7 @@ async fn a_restarted_member_is_not_listed_with_its_old_entries() {
             old.leave().await.unwrap();
         }
         old.shutdown().await;
-        let _new = Cluster::builder(network.builder("db").join("router")).start().await.unwrap();
+        let _new = Cluster::builder(network.builder("db").seed("router")).start().await.unwrap();
         sleep(5 * SECOND).await;
         assert_eq!(router.entries().get(old.id(), "ready"), None, "after {uptime} s");
     }
@@ -149,7 +149,7 @@ async fn a_response_that_can_never_fit_is_too_long() {
         let server = Cluster::builder(network.builder("server")).message_options(Some(options));
         let server = server.start().await.unwrap();
         let client =
-            Cluster::builder(network.builder("client").join("server")).start().await.unwrap();
+            Cluster::builder(network.builder("client").seed("server")).start().await.unwrap();
         let mut messages = server.messages();
         sleep(5 * SECOND).await;
         let _ = client.request_within(server.id(), "dump", "", Duration::from_millis(20)).await;
@@ -185,7 +185,7 @@ async fn a_subscription_ends_once_its_member_has_left_and_has_no_handles() {
 async fn a_send_fails_early_if_the_recipient_restarts_without_messaging() {
     let (network, members) = start(3).await;
     members[1].shutdown().await;
-    let thin = Cluster::builder(network.builder("n1").join("n0"))
+    let thin = Cluster::builder(network.builder("n1").seed("n0"))
         .message_options(None)
         .entry_options(None);
     let (sent, _restarted) = tokio::join!(
@@ -201,8 +201,8 @@ async fn a_member_that_joins_through_a_restarted_seed_waits_for_the_entries_of_t
         let network = TestNetwork::new(seed);
         let old_seed = Cluster::builder(network.builder("seed")).start().await.unwrap();
         let writer =
-            Cluster::builder(network.builder("writer").join("seed")).start().await.unwrap();
-        let _other = Cluster::builder(network.builder("other").join("seed")).start().await.unwrap();
+            Cluster::builder(network.builder("writer").seed("seed")).start().await.unwrap();
+        let _other = Cluster::builder(network.builder("other").seed("seed")).start().await.unwrap();
         sleep(6 * SECOND).await;
         writer.entries().set("mode", "live").await.unwrap();
         old_seed.shutdown().await;
@@ -210,7 +210,7 @@ async fn a_member_that_joins_through_a_restarted_seed_waits_for_the_entries_of_t
 
         let _new_seed = Cluster::builder(network.builder("seed")).start().await.unwrap();
         let reader =
-            Cluster::builder(network.builder("reader").join("seed")).start().await.unwrap();
+            Cluster::builder(network.builder("reader").seed("seed")).start().await.unwrap();
         reader.entries().wait_synchronized().await.unwrap();
         assert!(reader.entries().get(writer.id(), "mode").is_some(), "seed {seed}");
     }

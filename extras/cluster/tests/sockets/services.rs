@@ -11,7 +11,7 @@ use tokio::time;
 
 /// Starts a member called `name` and, unless it is the seed itself, joins the member called `seed`.
 async fn start(network: &TestNetwork, name: &str, seed: &str) -> Cluster {
-    Cluster::builder(network.builder(name).join(seed)).start().await.unwrap()
+    Cluster::builder(network.builder(name).seed(seed)).start().await.unwrap()
 }
 
 /// Waits until the entries of all members have propagated.
@@ -95,7 +95,7 @@ async fn a_service_with_a_rule_has_only_the_instances_of_the_named_members() {
     let db = start(&network, "db-1", "db-1").await;
     let web = start(&network, "web-7", "db-1").await;
     let liar = network.builder("db-2").id(NodeId::new(5));
-    let liar = Cluster::builder(liar.join("db-1")).start().await.unwrap();
+    let liar = Cluster::builder(liar.seed("db-1")).start().await.unwrap();
     register(&db, "db", [1]).await;
     register(&web, "DB", [2]).await;
     register(&web, "web", [3]).await;

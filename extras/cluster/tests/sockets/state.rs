@@ -109,7 +109,7 @@ async fn the_entries_of_a_restarted_member_replace_the_former_ones_without_a_gap
     let config = fast().with_probe_interval(Duration::from_secs(60));
     let seed = Peer::start(with_layers(member("seed").config(config))).await;
     let start = async |entries: &[(&str, &str)]| {
-        let builder = member("db-1").join(seed.addr());
+        let builder = member("db-1").seed(seed.addr());
         let add =
             |builder: swim_cluster::Builder, (key, value): &(&str, &str)| builder.entry(key, value);
         entries.iter().fold(Cluster::builder(builder), add).start().await.unwrap()
@@ -140,7 +140,7 @@ async fn a_member_is_synchronized_when_it_has_what_the_others_had() {
         peers.iter().all(has)
     };
     eventually("the others are complete", everywhere).await;
-    let newcomer = member("new").join(peers[1].addr());
+    let newcomer = member("new").seed(peers[1].addr());
     let newcomer = Cluster::builder(newcomer).start().await.unwrap();
     completes("complete", newcomer.entries().wait_synchronized()).await.unwrap();
     assert!(peers.iter().all(|peer| value(&newcomer, peer.id(), "long").is_some()));
@@ -152,7 +152,7 @@ async fn a_new_member_whose_seed_is_leaving_is_not_synchronized() {
     let seed = Peer::named("seed").await;
     seed.swim.entries().set("grpc", "10.0.0.7:5000").await.unwrap();
     seed.swim.leave().await.unwrap();
-    let newcomer = member("new").join(seed.addr());
+    let newcomer = member("new").seed(seed.addr());
     let newcomer = Cluster::builder(newcomer).start().await.unwrap();
     let state = newcomer.entries();
     let early = tokio::time::timeout(Duration::from_secs(2), state.wait_synchronized()).await;
@@ -249,7 +249,7 @@ async fn a_client_always_has_a_healthy_service() {
 async fn entries_of_a_member_count_while_it_lives() {
     let seed = Peer::named("client").await;
     let start = async |name: &str, port: u16, value: &str| {
-        let builder = Swim::builder(name).bind(("127.0.0.1", port)).join(seed.addr());
+        let builder = Swim::builder(name).bind(("127.0.0.1", port)).seed(seed.addr());
         Cluster::builder(builder.config(fast())).entry("grpc", value).start().await.unwrap()
     };
     let mut watch = seed.swim.entries().watch("grpc").with_suspected();
@@ -292,7 +292,7 @@ async fn starts_complete(count: usize) {
     for start in 0..count {
         let newcomer = member(&format!("new-{start}"));
         let newcomer =
-            Cluster::builder(newcomer.join(peers[start % 3].addr())).start().await.unwrap();
+            Cluster::builder(newcomer.seed(peers[start % 3].addr())).start().await.unwrap();
         completes("complete", newcomer.entries().wait_synchronized()).await.unwrap();
         assert_eq!(newcomer.entries().members_with("grpc").len(), 3, "start {start}");
         newcomer.shutdown().await;
@@ -325,7 +325,7 @@ impl Server {
                 (self.running, self.value) = (Some(swim), Some(value));
             }
             None => {
-                let swim = member(self.name).join(seed);
+                let swim = member(self.name).seed(seed);
                 let swim = Cluster::builder(swim).entry("grpc", "as before").start().await.unwrap();
                 (self.running, self.value) = (Some(swim), Some("as before".to_owned()));
             }

@@ -41,7 +41,7 @@ impl Fixture {
     }
 
     fn voter_from(&self, member: swim_tokio::Builder) -> Builder {
-        Cluster::builder(member.join("a")).data_dir(&self.directory).views(Voting::Voter)
+        Cluster::builder(member.seed("a")).data_dir(&self.directory).views(Voting::Voter)
     }
 
     async fn three_voters(&self) -> [Cluster; 3] {
@@ -112,7 +112,7 @@ async fn a_member_does_not_start_without_what_views_need() {
 async fn a_bootstrap_waits_for_all_seeds() {
     let cluster = Fixture::new("seeds");
     let start = async |name| {
-        cluster.voter_from(cluster.member(name).join_all(["b", "c"])).start().await.unwrap()
+        cluster.voter_from(cluster.member(name).seeds(["b", "c"])).start().await.unwrap()
     };
     let views = start("a").await.views().unwrap();
     start("b").await;
@@ -258,7 +258,7 @@ async fn only_the_keys_that_move_to_a_new_candidate_lose_their_leases() {
     for key in 0..16u8 {
         leases.push(soon(first.own([key])).await.unwrap());
     }
-    let d = Cluster::builder(cluster.member("d").join("a"))
+    let d = Cluster::builder(cluster.member("d").seed("a"))
         .views(Voting::NonVoter)
         .start()
         .await

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use swim_cluster::Cluster;
 use swim_cluster::error::DataError;
 use swim_tokio::diagnostics::Stats;
-use swim_tokio::net::{JoinFailure, Seed, NotSentReason};
+use swim_tokio::net::{JoinFailure, NotSentReason, Seed};
 use tokio::time::Interval;
 
 use crate::agent_event::AgentEvent;
@@ -157,10 +157,12 @@ fn seed_failure_event(seed: &Seed, error: &JoinFailure) -> Option<AgentEvent> {
         }),
         JoinFailure::LocalAddress => Some(AgentEvent::SeedIsSelf { seed }),
         JoinFailure::Hairpin => Some(AgentEvent::SeedHairpin { seed }),
-        JoinFailure::NotSent(NotSentReason::BoundToLoopback(_)) => Some(AgentEvent::SeedSendFailed {
-            seed,
-            reason: format!("{error}; remove --bind, or set another address"),
-        }),
+        JoinFailure::NotSent(NotSentReason::BoundToLoopback(_)) => {
+            Some(AgentEvent::SeedSendFailed {
+                seed,
+                reason: format!("{error}; remove --bind, or set another address"),
+            })
+        }
         JoinFailure::NotSent(NotSentReason::Io(_)) => Some(AgentEvent::SeedSendFailed {
             seed,
             reason: format!("{error}; check this host's routes and firewall"),
