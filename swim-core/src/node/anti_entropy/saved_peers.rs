@@ -41,6 +41,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// even if it cannot use any of the addresses. If all peers have
     /// [departed](SnapshotRecord::Departed), it waits only until it has pinged up to 16 of them.
     /// With [`Config::lan`](crate::Config::lan), that takes a second for two, and at most 20 s.
+    ///
+    /// Peers that the node already lists are skipped, unless they are dead.
     pub fn restore(&mut self, records: impl IntoIterator<Item = SnapshotRecord<A>>, now: Instant) {
         let now = self.advance_clock(now);
         for record in records {
@@ -49,13 +51,15 @@ impl<A: Address, S: Storage> Node<A, S> {
                 SnapshotRecord::Member { id, address, generation } => (id, address, generation),
                 SnapshotRecord::Departed { id, address } => (id, address, None),
             };
+            if self.is_listed_as_live_or_left(id) {
+                continue;
+            }
             let has_departed = matches!(record, SnapshotRecord::Departed { .. });
             let peer = LostPeer { has_departed, ..LostPeer::new(id, address, now) };
             self.saved.peers.insert(id.sort_key(), (peer, generation));
         }
         // Nodes that restart together begin with different peers.
         self.saved.cursor = self.id().sort_key();
-        self.saved.peers.remove(&self.saved.cursor);
         if self.saved.peers.is_empty() {
             return;
         }

@@ -71,10 +71,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         if found.is_some() {
             return true;
         }
+        let has_left = update.state.status == Status::Left;
+        if has_left {
+            // Even a complete view has no row for the tombstone if other tombstones fill its table.
+            self.forget_lost_peer(update.id, None, None);
+        }
         if !self.has_row_for(update) {
-            if update.state.status == Status::Left {
+            if has_left {
                 self.recent_leaves.add(update.id, update.state.incarnation);
-                self.forget_lost_peer(update.id, None, None);
             }
             return false;
         }
