@@ -96,7 +96,7 @@ jobs:
           - extras/.ci/run long_lead
           - extras/.ci/run long_soak
           - extras/.ci/run benches raft transports tcp
-          - extras/.ci/run platforms renode msrv_rest
+          - extras/.ci/run renode msrv_rest
           - extras/.ci/run minimum_versions packages dist
     runs-on: ubuntu-latest
     timeout-minutes: 360
