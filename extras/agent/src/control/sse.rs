@@ -1,17 +1,15 @@
 //! Streaming responses: server-sent events with one JSON object per event.
 
 use std::convert::Infallible;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use hyper::body::Frame;
+use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use crate::agent_event::json_len;
 
@@ -27,7 +25,8 @@ const MAX_LARGE_EVENT_BYTES: usize = 32 << 20;
 static LARGE_EVENT_BUDGET: Semaphore = Semaphore::const_new(MAX_LARGE_EVENT_BYTES);
 type MemoryPermit = SemaphorePermit<'static>;
 
-/// The interval between keep-alive comments, which show the client that the agent is still running.
+/// The idle time before a keep-alive comment is sent. The comment shows the client that the agent
+/// is still running, and writing it detects a client that vanished without closing the connection.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Sends events to one client.
@@ -42,21 +41,14 @@ pub fn sse_response<F: Future<Output = ()> + Send + 'static>(
     write: impl FnOnce(SseSender) -> F,
 ) -> Response {
     let (sender, receiver) = mpsc::channel(MAX_QUEUED_EVENTS);
-    tokio::spawn(send_keep_alives(sender.downgrade()));
     tokio::spawn(write(SseSender(sender)));
-    ([(CONTENT_TYPE, "text/event-stream")], Body::new(SseBody(receiver))).into_response()
-}
-
-/// Sends keep-alive comments until the response is finished. These writes also detect clients that
-/// vanished without closing the connection.
-async fn send_keep_alives(response: mpsc::WeakSender<Bytes>) {
-    loop {
-        sleep(KEEP_ALIVE_INTERVAL).await;
-        let Some(sender) = response.upgrade() else { return };
-        // Skip the keep-alive if the queue is full, because the queued events serve the same
-        // purpose.
-        let _ = sender.try_send(Bytes::from_static(b":\n\n"));
-    }
+    // An event of axum's `Sse` could not hold its memory permit until it has been written.
+    let chunks = stream::unfold(receiver, async |mut receiver| {
+        let event = timeout(KEEP_ALIVE_INTERVAL, receiver.recv()).await;
+        let chunk = event.unwrap_or(Some(Bytes::from_static(b":\n\n")))?;
+        Some((Ok::<_, Infallible>(chunk), receiver))
+    });
+    ([(CONTENT_TYPE, "text/event-stream")], Body::from_stream(chunks.fuse())).into_response()
 }
 
 impl SseSender {
@@ -129,23 +121,10 @@ impl AsRef<[u8]> for QueuedEvent {
     }
 }
 
-struct SseBody(mpsc::Receiver<Bytes>);
-
-impl hyper::body::Body for SseBody {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        self.0.poll_recv(context).map(|event| event.map(|event| Ok(Frame::data(event))))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use http_body_util::BodyExt;
+    use tokio::time::sleep;
 
     use super::*;
 
