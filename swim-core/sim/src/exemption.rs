@@ -1,4 +1,5 @@
 //! The exemptions from the guarantees, which `docs/guarantees.md` states under the same names.
+//! The rare ones are in `proptest-regressions/exemptions/README.md`, beside their schedules.
 //!
 //! An oracle that is about to overlook something asks [`Cluster::grants`] first. A test can
 //! therefore revoke one exemption, and show that its saved schedule fails without it.
@@ -15,7 +16,7 @@ macro_rules! exemptions {
         }
 
         impl Exemption {
-            /// Every exemption, with its name in `docs/guarantees.md`.
+            /// Every exemption, with its name in the documentation.
             pub const ALL: &[(Self, &str)] = &[$((Self::$variant, $name),)+];
         }
     };
