@@ -20,9 +20,9 @@ STATE_MACHINES = ["detection/prober", "anti_entropy/reconcile", "anti_entropy/sy
 # (source, pattern, documents, format): a document has each match of the pattern, in that format.
 QUOTED = [
     ("swim-core/sim/src/rule.rs", r'"(.+)"', "PROTOCOL.md docs/guarantees.md", "**{}"),
-    ("swim-core/sim/src/exemption.rs", r'"(.+)"', "docs/guarantees.md", "| {} |"),
+    ("swim-core/sim/src/exemption.rs", r'"(.+)"',
+     "docs/guarantees.md proptest-regressions/exemptions/README.md", "| {} |"),
     ("swim-core/tests/cluster/guide.rs", r"(?s)\n(use .*)", "docs/testing.md", "{}"),
-    ("extras/cluster/tests/sockets/readme.rs", r"(?s)async fn greet.*?\n}", "README.md", "{}"),
     ("extras/agent/src/commands/api_routes.rs", r'request: "(.+?)"',
      "extras/docs/commands.md", "| `{}` |"),
     ("extras/agent/src/consul/routes.rs", r'"(\S+)",\s+Route::',

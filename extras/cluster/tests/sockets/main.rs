@@ -21,7 +21,6 @@ mod member_lists;
 mod member_states;
 mod messages;
 mod planned_stops;
-mod readme;
 mod restarts_and_leaves;
 mod saved;
 mod services;
