@@ -20,7 +20,7 @@ use crate::time::{Instant, earliest_deadline};
 /// `L` is either a single [`Layer`] or a pair of layers, and pairs can be nested. Each layer has
 /// its own methods for commands and events; call them through [`layers`](Self::layers). The node's
 /// getters are available through `Deref`, and its commands through [`node`](Self::node). See
-/// `docs/embedding.md` in the repository for a complete program.
+/// `docs/embedding.md` in the repository for a complete layer.
 ///
 /// With the layers `(monitor, reports)`, for example, `member.layers.0.phi(now)` reads the
 /// monitor. For a command that needs a [`Context`], pass `Context::new(&mut member.node, now)`.
