@@ -156,7 +156,7 @@ fn a_handler_runs_for_an_event_with_a_very_long_name() {
     let print = r#"echo "${#SERF_USER_EVENT} $(cat)" >>events"#;
     let seed = machine.start_with("a", &[], &[("user", print)]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let program = Cluster::builder(Swim::builder("b").bind(member_address()).join(&*seed)).start();
+    let program = Cluster::builder(Swim::builder("b").bind(member_address()).seed(&*seed)).start();
     let program = runtime.block_on(program).unwrap();
     machine.wait_for_members("a", 2);
     for len in [200 << 10, 3 << 20, 1_024] {

@@ -52,7 +52,7 @@ impl Fixture {
 
     /// Starts a member with any name and any ID.
     fn join(&self, name: &str, id: NodeId) -> Cluster {
-        let builder = Swim::builder(name).bind(member_address()).join(&*self.seed);
+        let builder = Swim::builder(name).bind(member_address()).seed(&*self.seed);
         self.runtime.block_on(Cluster::builder(builder.id(id)).start()).unwrap()
     }
 

@@ -181,7 +181,7 @@ fn monitors_that_do_not_read_share_a_memory_limit() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let programs = ["b", "c", "d"].map(|name| {
         let program =
-            Cluster::builder(Swim::builder(name).bind(member_address()).join(&*seed)).start();
+            Cluster::builder(Swim::builder(name).bind(member_address()).seed(&*seed)).start();
         runtime.block_on(program).unwrap()
     });
     machine.wait_for_members("a", 4);

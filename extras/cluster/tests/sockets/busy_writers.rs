@@ -115,7 +115,7 @@ async fn a_new_cluster_bootstraps_although_distant_members_keep_writing() {
         network.set_delay(rtt * MS / 2..=rtt * MS / 2);
         let mut members = Vec::new();
         for number in 0..size {
-            let member = network.builder(&name(number)).seed(name(0)).join(name(1));
+            let member = network.builder(&name(number)).seed(name(0)).seed(name(1));
             members.push(Cluster::builder(member).start().await.unwrap());
         }
         for writer in &members[..2] {

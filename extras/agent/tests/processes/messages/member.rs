@@ -37,7 +37,7 @@ fn program() {
 
 async fn run(local_address: &str, seed: &str) {
     let messages = Some(MessageOptions::default().with_max_local_len(MEMORY));
-    let builder = Swim::builder(local_address).bind(local_address).join(seed);
+    let builder = Swim::builder(local_address).bind(local_address).seed(seed);
     let builder = Cluster::builder(builder).message_options(messages);
     let swim = builder.start().await.expect("it starts");
     let (mut events, mut messages) = (swim.events(), swim.messages());
