@@ -2,7 +2,7 @@
 
 Each scenario gets a new cluster, because detectors adapt to earlier faults. Only one runs at a
 time, so that one system's storm does not starve another. Each result is saved in FILE as JSON, and
-is not measured again. The output is a table for docs/comparison.md.
+is not measured again. The output is the tables for docs/comparison.md.
 """
 import itertools
 import json
@@ -15,21 +15,21 @@ import threading
 import time
 from pathlib import Path
 
-from clusters import (LEARN, SERVERS, chitchat, foca, ip, print_row, serf, start, summarize, swim,
-                      wait)
+from clusters import (LEARN, MEMBERS, NAMES, SERVERS, chitchat, foca, ip, print_row, serf, start,
+                      summarize, swim, wait, watch)
 
-MEMBERS = 32
 # The members that have faults. None of them is a seed.
-TROUBLED = slice(SERVERS, SERVERS + 8)
+FAULTY = slice(SERVERS, SERVERS + 8)
 # In seconds: the wait before the faults, and the wait for the deaths that they cause.
 SETTLE, AFTERMATH = 15, 20
-DEFAULT_PAUSE_TOLERANCE = 2.5
 # The capacity of the slow link, as a multiple of what the system sends over it when idle.
 LINK_HEADROOM = 6
-# This system comes last, because its `pause_tolerance` follows from the results of the others.
-TOLERANT = 'swim, tolerant'
-SYSTEMS = {'swim': swim, 'Serf': serf, 'foca': foca, 'chitchat': chitchat, TOLERANT: swim}
-DETECTION = 'all others know after, s'
+SYSTEMS = {NAMES[kind]: kind for kind in (swim, watch, serf, foca, chitchat)}
+# The headings of the tables that have a row for each fault.
+FAULTY_DEAD = 'faulty member reported dead, % of observers'
+SEEN_BY_HEALTHY = 'false deaths of healthy members, seen by healthy members'
+SEEN_BY_FAULTY = 'false deaths of healthy members, seen by faulty members'
+MISSING = 'entries still missing from member lists at the end'
 
 
 def compare(path):
@@ -39,8 +39,7 @@ def compare(path):
         found = results.setdefault(scenario, {})
         if system in found or (scenario == 'slow link' and system not in ('swim', 'Serf')):
             continue
-        settings = {'PAUSE_TOLERANCE': str(tolerance(results))} if system == TOLERANT else {}
-        members = start(SYSTEMS[system], number, MEMBERS, **settings)
+        members = start(SYSTEMS[system], number, MEMBERS)
         found[system] = measure(members, SCENARIOS[scenario])
         for member in members:
             member.remove()
@@ -49,14 +48,7 @@ def compare(path):
         new = Path(f'{path}.new')
         new.write_text(json.dumps(results, indent=1))
         new.replace(path)
-    print_table(results)
-
-
-def tolerance(results):
-    """Returns the `pause_tolerance` at which swim reports a dead host as late as Serf, to 0.5 s."""
-    crashes = results['host crash']
-    ours, theirs = (crashes[name]['measurements'][DETECTION] for name in ('swim', 'Serf'))
-    return DEFAULT_PAUSE_TOLERANCE + round(2 * (theirs - ours)) / 2
+    print_tables(results)
 
 
 def measure(members, scenario):
@@ -81,21 +73,9 @@ def sample_load(samples, is_done):
         samples.append((os.getloadavg()[0], time.monotonic() - due))
 
 
-def host_crashes(members):
-    """The troubled members are disconnected for good, one after another."""
-    running, times = list(members), []
-    for member in members[TROUBLED]:
-        time.sleep(1 + random.random())
-        running.remove(member)
-        began = time.monotonic()
-        member.disconnect()
-        times.append(max(wait(running, [member], False)) - began)
-    return {DETECTION: round(statistics.median(times), 1)}
-
-
 def outages(members):
-    """The troubled members are disconnected for 4 s, one after another."""
-    for member in members[TROUBLED]:
+    """The faulty members are disconnected for 4 s, one after another."""
+    for member in members[FAULTY]:
         member.disconnect()
         time.sleep(4)
         member.connect()
@@ -104,8 +84,8 @@ def outages(members):
 
 
 def stalled_machines(members):
-    """The troubled members are stopped and disconnected for 6 s, one after another."""
-    for member in members[TROUBLED]:
+    """The faulty members are stopped and disconnected for 6 s, one after another."""
+    for member in members[FAULTY]:
         member.hang()
         member.disconnect()
         time.sleep(6)
@@ -116,13 +96,13 @@ def stalled_machines(members):
 
 
 def starved_processes(members):
-    """All troubled members are stopped for 8 s of every 8.1 s, after the Lifeguard paper."""
+    """All faulty members are stopped for 8 s of every 8.1 s, after the Lifeguard paper."""
     rounds = 8
     for _ in range(rounds):
-        for member in members[TROUBLED]:
+        for member in members[FAULTY]:
             member.hang()
         time.sleep(8)
-        for member in members[TROUBLED]:
+        for member in members[FAULTY]:
             member.resume()
         time.sleep(0.1)
     return count_mistakes(members, faults_each=rounds)
@@ -135,8 +115,7 @@ def packet_loss(members):
     for member in members:
         subprocess.check_call(['ip', 'netns', 'exec', member.name, 'nft', rules])
     time.sleep(90)
-    return {'healthy, reported by healthy': count_deaths(members, members),
-            'missing from lists at the end': count_missing(members)}
+    return {SEEN_BY_HEALTHY: count_deaths(members, members), MISSING: count_missing(members)}
 
 
 def slow_link(members):
@@ -168,30 +147,29 @@ def slow_link(members):
         'capacity, kbit/s': kbits,
         'traffic after 150 to 180 s, times idle': round(traffic, 1),
         'deaths reported in that time': count_deaths(members, members) - before,
-        'missing from lists at the end': count_missing(members),
+        MISSING: count_missing(members),
     }
 
 
 SCENARIOS = {
-    'host crash': host_crashes,
-    'outage of 4 s': outages,
-    'machine stall of 6 s': stalled_machines,
-    'starved for 8 s': starved_processes,
-    '30% loss': packet_loss,
+    'link down for 4 s': outages,
+    'host frozen for 6 s': stalled_machines,
+    'process starved for 8 s': starved_processes,
+    '30% packet loss': packet_loss,
     'slow link': slow_link,
 }
 
 
 def count_mistakes(members, faults_each):
     time.sleep(AFTERMATH)
-    troubled = members[TROUBLED]
-    healthy = [member for member in members if member not in troubled]
-    chances = len(healthy) * len(troubled) * faults_each
+    faulty = members[FAULTY]
+    healthy = [member for member in members if member not in faulty]
+    chances = len(healthy) * len(faulty) * faults_each
     return {
-        'troubled, per 100 faults': round(100 * count_deaths(healthy, troubled) / chances),
-        'healthy, reported by healthy': count_deaths(healthy, healthy),
-        'healthy, reported by troubled': count_deaths(troubled, healthy),
-        'missing from lists at the end': count_missing(members),
+        FAULTY_DEAD: round(100 * count_deaths(healthy, faulty) / chances),
+        SEEN_BY_HEALTHY: count_deaths(healthy, healthy),
+        SEEN_BY_FAULTY: count_deaths(faulty, healthy),
+        MISSING: count_missing(members),
     }
 
 
@@ -216,16 +194,20 @@ def link_bytes(name):
     return statistics.mean(link['stats64'][direction]['bytes'] for direction in ('rx', 'tx'))
 
 
-def print_table(results):
+def print_tables(results):
     runs = [run for found in results.values() for run in found.values()]
     loads, delays = (summarize([run[name] for run in runs]) for name in ('load', 'delay_ms'))
-    print(f'Peak load average of a run on {os.cpu_count()} CPUs: {loads}. '
-          f'Longest delay of a timer, ms: {delays}.\n')
-    tolerant = f'swim, {tolerance(results):g} s tolerance'
-    print_row(f'{MEMBERS} members', [tolerant if name == TOLERANT else name for name in SYSTEMS])
-    print_row('---', ['---'] * len(SYSTEMS))
+    print(f'{MEMBERS} members. Peak load average of a run on {os.cpu_count()} CPUs: {loads}. '
+          f'Longest delay of a timer, ms: {delays}.')
+    tables = {}
     for scenario, found in results.items():
         for metric in found['swim']['measurements']:
-            cells = [f'{found[name]["measurements"][metric]:,}' if name in found else ''
-                     for name in SYSTEMS]
-            print_row(f'{scenario}: {metric}', cells)
+            tables.setdefault(metric, {})[scenario] = [
+                f'{found[name]["measurements"][metric]:,}' if name in found else ''
+                for name in SYSTEMS]
+    for metric, rows in tables.items():
+        print()
+        print_row(metric, SYSTEMS)
+        print_row('---', ['---'] * len(SYSTEMS))
+        for scenario, cells in rows.items():
+            print_row(scenario, cells)

@@ -9,15 +9,17 @@ import time
 
 BENCH = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.dirname(os.path.dirname(BENCH))
-SERVERS = 3
-# All namespaces share one ARP cache of 1,024 entries, so larger clusters get static entries.
-MAX_MEMBERS_WITH_ARP = 8
+MEMBERS, SERVERS = 32, 3
 # In seconds.
 LEARN, LIMIT = 100, 90
 
 
 def swim(member):
-    return [f'{ROOT}/target/release/examples/swim', *member.sockets()]
+    return [f'{ROOT}/target/release/examples/swim', 'events', *member.sockets()]
+
+
+def watch(member):
+    return [f'{ROOT}/target/release/examples/swim', 'watch', *member.sockets()]
 
 
 def consul(member):
@@ -44,14 +46,17 @@ def chitchat(member):
 # also keep a WAN pool with slower detection, which the patterns exclude.
 LINES = {
     swim: ('^up ', '^down '),
+    watch: ('^up ', '^down '),
     consul: (r'lan: serf: EventMemberJoin: \S+ ', r'lan: serf: EventMemberFailed: \S+ '),
     serf: (r'serf: EventMemberJoin: \S+ ', r'serf: EventMemberFailed: \S+ '),
     foca: ('^up ', '^down '),
     chitchat: ('^up ', '^down '),
 }
-NAMES = {swim: 'swim', consul: 'Consul', serf: 'Serf', foca: 'foca', chitchat: 'chitchat'}
+NAMES = {swim: 'swim', watch: 'swim watch', consul: 'Consul', serf: 'Serf', foca: 'foca',
+         chitchat: 'chitchat'}
 SETTINGS = {
     swim: 'small program, defaults',
+    watch: 'the same, but reports the changes of a default watch',
     consul: f'agent, defaults, {SERVERS} servers',
     serf: 'agent, defaults',
     foca: 'small program, `Config::new_lan`',
@@ -62,8 +67,8 @@ SETTINGS = {
 class Member:
     """A process in its own network namespace, and its view of the other members."""
 
-    def __init__(self, kind, bridge, number, cluster_size, environment):
-        self.bridge, self.cluster_size, self.environment = bridge, cluster_size, environment
+    def __init__(self, kind, bridge, number, cluster_size):
+        self.bridge, self.cluster_size = bridge, cluster_size
         self.kind, self.name, self.address = kind, f'{bridge}-{number}', f'10.0.0.{number}'
         self.seeds = [f'10.0.0.{seed}' for seed in range(1, SERVERS + 1) if seed != number]
         self.role = ''
@@ -74,11 +79,11 @@ class Member:
         ip(f'link set {self.name} master {bridge} up')
         for line in f'address add {self.address}/24 dev eth0', 'link set eth0 up', 'link set lo up':
             ip(f'-n {self.name} {line}')
-        if cluster_size > MAX_MEMBERS_WITH_ARP:
-            lines = [f'neigh replace 10.0.0.{other} lladdr {mac(other)} dev eth0\n'
-                     for other in range(1, cluster_size + 1)]
-            command = ['ip', '-n', self.name, '-batch', '-']
-            subprocess.run(command, input=''.join(lines), text=True, check=True)
+        # All namespaces share one ARP cache of 1,024 entries, so members get static entries.
+        lines = [f'neigh replace 10.0.0.{other} lladdr {mac(other)} dev eth0\n'
+                 for other in range(1, cluster_size + 1)]
+        command = ['ip', '-n', self.name, '-batch', '-']
+        subprocess.run(command, input=''.join(lines), text=True, check=True)
         self.start()
 
     def sockets(self):
@@ -91,8 +96,7 @@ class Member:
         self.deaths = []
         self.process = subprocess.Popen(
             ['ip', 'netns', 'exec', self.name, *self.kind(self)], stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-            env={**os.environ, **self.environment})
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         output = self.process.stdout, self.known, self.deaths
         threading.Thread(target=self.read, args=output, daemon=True).start()
 
@@ -162,11 +166,11 @@ def wait(members, others, is_up):
         time.sleep(0.01)
 
 
-def start(kind, number, size, **environment):
+def start(kind, number, size):
     """Starts a cluster on its own bridge."""
     bridge = f'{kind.__name__}-{number}'
     ip(f'link add {bridge} up type bridge')
-    return [Member(kind, bridge, member, size, environment) for member in range(1, size + 1)]
+    return [Member(kind, bridge, member, size) for member in range(1, size + 1)]
 
 
 def summarize(values):
@@ -178,8 +182,8 @@ def summarize(values):
 
 
 def version(kind):
-    if kind in (swim, foca, chitchat):
-        package = 'swim-tokio' if kind is swim else kind.__name__
+    if kind in (swim, watch, foca, chitchat):
+        package = 'swim-tokio' if kind in (swim, watch) else kind.__name__
         with open(f'{ROOT}/extras/Cargo.lock') as lock:
             return re.search(rf'name = "{package}"\nversion = "(.*)"', lock.read())[1]
     # `serf version` still reports 0.8.2 in later releases.

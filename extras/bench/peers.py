@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares swim with Consul, Serf, foca and chitchat: `peers.py [--rounds 10] [--members 8]`.
+"""Compares swim with Consul, Serf, foca and chitchat: `peers.py [--rounds 10] [--members 32]`.
 
 Runs one cluster of each on this machine, with default settings and without encryption. Each member
 has its own network namespace, attached to its cluster's bridge. In each round, the same fault hits
@@ -21,8 +21,8 @@ import sys
 import time
 
 import accuracy
-from clusters import (BENCH, LEARN, LINES, NAMES, SETTINGS, Member, chitchat, print_row, start,
-                      summarize, version, wait)
+from clusters import (BENCH, LEARN, LINES, MEMBERS, NAMES, SETTINGS, Member, chitchat, print_row,
+                      start, summarize, version, wait)
 
 # In seconds.
 SETTLE, REST = 30, 60
@@ -45,7 +45,7 @@ def inject_fault(clusters, number, fault):
 FAULTS = {
     'killed process': Member.kill,
     'dead host': Member.disconnect,
-    'paused process': Member.hang,
+    'hung process': Member.hang,
 }
 
 
@@ -54,9 +54,9 @@ def measure_idle(clusters):
     before = {member: member.sent() for member in itertools.chain(*clusters.values())}
     time.sleep(REST)
     measures = {
-        'idle: bytes sent per second': lambda member: (member.sent() - before[member]) / REST,
-        'idle: RSS, MiB': lambda member: member.memory('Rss'),
-        'idle: PSS, MiB': lambda member: member.memory('Pss'),
+        'idle member: bytes sent per second': lambda member: (member.sent() - before[member]) / REST,
+        'idle member: memory (RSS), MiB': lambda member: member.memory('Rss'),
+        'idle member: memory (PSS), MiB': lambda member: member.memory('Pss'),
     }
     rows = {name: [] for name in measures}
     for name, measure in measures.items():
@@ -97,9 +97,9 @@ def compare():
             for kind, value in inject_fault(clusters, next(numbers), fault).items():
                 found[kind].append(value)
                 print(f'{name}: {kind.__name__} {max(value):.2f}', file=sys.stderr)
-        rows[f'{name}: all others know after, s'] = [
+        rows[f'{name}: time until all members know, s'] = [
             summarize([max(times) for times in rounds]) for rounds in found.values()]
-        rows[f'{name}: from the first to the last, ms'] = [
+        rows[f'{name}: time between the first and the last report, ms'] = [
             summarize([(max(times) - min(times)) * 1000 for times in rounds])
             for rounds in found.values()]
     print(f'{arguments.members} members, {arguments.rounds} rounds, median (range). '
@@ -112,7 +112,7 @@ def compare():
 
 
 parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-parser.add_argument('--members', type=int, default=8)
+parser.add_argument('--members', type=int, default=MEMBERS)
 parser.add_argument('--rounds', type=int, default=10)
 parser.add_argument('--only', choices=[kind.__name__ for kind in LINES])
 parser.add_argument('--accuracy', metavar='FILE', help='saves each result in FILE, and resumes it')
@@ -120,7 +120,7 @@ arguments = parser.parse_args()
 if arguments.accuracy and arguments != parser.parse_args(['--accuracy', arguments.accuracy]):
     parser.error('--accuracy takes no other option')
 if os.getpid() != 1:
-    features = 'swim' if arguments.only == 'swim' else 'swim,chitchat'
+    features = 'swim' if arguments.only in ('swim', 'watch') else 'swim,chitchat'
     subprocess.check_call(['cargo', 'build', '--release', '--examples', '--features', features,
                            '--package', 'swim-bench'], cwd=BENCH)
     # These namespaces and everything in them are destroyed when their first process exits.
