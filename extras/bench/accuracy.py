@@ -30,6 +30,8 @@ FAULTY_DEAD = 'faulty member reported dead, % of observers'
 SEEN_BY_HEALTHY = 'false deaths of healthy members, seen by healthy members'
 SEEN_BY_FAULTY = 'false deaths of healthy members, seen by faulty members'
 MISSING = 'entries still missing from member lists at the end'
+# This scenario has a table of its own, and only runs swim and Serf.
+SLOW_LINK = 'slow link'
 
 
 def compare(path):
@@ -37,7 +39,7 @@ def compare(path):
     results = json.loads(path.read_text()) if path.exists() else {}
     for number, (scenario, system) in enumerate(itertools.product(SCENARIOS, SYSTEMS)):
         found = results.setdefault(scenario, {})
-        if system in found or (scenario == 'slow link' and system not in ('swim', 'Serf')):
+        if system in found or (scenario == SLOW_LINK and system not in ('swim', 'Serf')):
             continue
         members = start(SYSTEMS[system], number, MEMBERS)
         found[system] = measure(members, SCENARIOS[scenario])
@@ -156,7 +158,7 @@ SCENARIOS = {
     'host frozen for 6 s': stalled_machines,
     'process starved for 8 s': starved_processes,
     '30% packet loss': packet_loss,
-    'slow link': slow_link,
+    SLOW_LINK: slow_link,
 }
 
 
@@ -202,12 +204,13 @@ def print_tables(results):
     tables = {}
     for scenario, found in results.items():
         for metric in found['swim']['measurements']:
-            tables.setdefault(metric, {})[scenario] = [
+            heading, row = (scenario, metric) if scenario == SLOW_LINK else (metric, scenario)
+            tables.setdefault(heading, {})[row] = [
                 f'{found[name]["measurements"][metric]:,}' if name in found else ''
                 for name in SYSTEMS]
-    for metric, rows in tables.items():
+    for heading, rows in tables.items():
         print()
-        print_row(metric, SYSTEMS)
+        print_row(heading, SYSTEMS)
         print_row('---', ['---'] * len(SYSTEMS))
-        for scenario, cells in rows.items():
-            print_row(scenario, cells)
+        for row, cells in rows.items():
+            print_row(row, cells)
