@@ -15,8 +15,8 @@ import threading
 import time
 from pathlib import Path
 
-from clusters import (LEARN, MEMBERS, NAMES, SERVERS, chitchat, foca, ip, print_row, serf, start,
-                      summarize, swim, wait, watch)
+from clusters import (LEARN, MEMBERS, NAMES, SERVERS, chitchat, foca, ip, print_tables, serf,
+                      start, summarize, swim, wait, watch)
 
 # The members that have faults. None of them is a seed.
 FAULTY = slice(SERVERS, SERVERS + 8)
@@ -50,7 +50,7 @@ def compare(path):
         new = Path(f'{path}.new')
         new.write_text(json.dumps(results, indent=1))
         new.replace(path)
-    print_tables(results)
+    report(results)
 
 
 def measure(members, scenario):
@@ -196,7 +196,7 @@ def link_bytes(name):
     return statistics.mean(link['stats64'][direction]['bytes'] for direction in ('rx', 'tx'))
 
 
-def print_tables(results):
+def report(results):
     runs = [run for found in results.values() for run in found.values()]
     loads, delays = (summarize([run[name] for run in runs]) for name in ('load', 'delay_ms'))
     print(f'{MEMBERS} members. Peak load average of a run on {os.cpu_count()} CPUs: {loads}. '
@@ -208,9 +208,4 @@ def print_tables(results):
             tables.setdefault(heading, {})[row] = [
                 f'{found[name]["measurements"][metric]:,}' if name in found else ''
                 for name in SYSTEMS]
-    for heading, rows in tables.items():
-        print()
-        print_row(heading, SYSTEMS)
-        print_row('---', ['---'] * len(SYSTEMS))
-        for row, cells in rows.items():
-            print_row(row, cells)
+    print_tables(SYSTEMS, tables)

@@ -191,5 +191,15 @@ def version(kind):
     return re.search(r'\d+\.\d+\.\d+', subprocess.check_output(command, text=True))[0]
 
 
+def print_tables(columns, tables):
+    """Prints Markdown. `tables` maps each heading to its rows, and each row to its cells."""
+    for heading, rows in tables.items():
+        print()
+        print_row(heading, columns)
+        print_row('---', ['---'] * len(columns))
+        for row, cells in rows.items():
+            print_row(row, cells)
+
+
 def print_row(name, cells):
     print(f'| {" | ".join([name, *cells])} |')

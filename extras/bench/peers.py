@@ -3,7 +3,7 @@
 
 Runs one cluster of each on this machine, with default settings and without encryption. Each member
 has its own network namespace, attached to its cluster's bridge. In each round, the same fault hits
-the same member of every cluster at the same time. The output is a table for docs/comparison.md,
+the same member of every cluster at the same time. The output is tables for docs/comparison.md,
 from which `chart.py` draws the chart.
 
 `peers.py --accuracy FILE` counts false deaths instead, in about an hour. See `accuracy.py`.
@@ -21,11 +21,14 @@ import sys
 import time
 
 import accuracy
-from clusters import (BENCH, LEARN, LINES, MEMBERS, NAMES, SETTINGS, Member, chitchat, print_row,
-                      start, summarize, version, wait)
+from clusters import (BENCH, LEARN, LINES, MEMBERS, NAMES, SETTINGS, Member, chitchat,
+                      print_tables, start, summarize, version, wait)
 
 # In seconds.
 SETTLE, REST = 30, 60
+# The headings of the tables that have a row for each fault.
+TIMES = 'seconds until all members know'
+SPREAD = 'milliseconds from the first report to the last'
 
 
 def inject_fault(clusters, number, fault):
@@ -54,9 +57,9 @@ def measure_idle(clusters):
     before = {member: member.sent() for member in itertools.chain(*clusters.values())}
     time.sleep(REST)
     measures = {
-        'idle member: bytes sent per second': lambda member: (member.sent() - before[member]) / REST,
-        'idle member: memory (RSS), MiB': lambda member: member.memory('Rss'),
-        'idle member: memory (PSS), MiB': lambda member: member.memory('Pss'),
+        'bytes sent per second': lambda member: (member.sent() - before[member]) / REST,
+        'memory (RSS), MiB': lambda member: member.memory('Rss'),
+        'memory (PSS), MiB': lambda member: member.memory('Pss'),
     }
     rows = {name: [] for name in measures}
     for name, measure in measures.items():
@@ -75,7 +78,7 @@ def compare():
     for members in clusters.values():
         wait(members, members, True)
     time.sleep(SETTLE)
-    rows = measure_idle(clusters)
+    tables = {TIMES: {}, SPREAD: {}, 'an idle member': measure_idle(clusters)}
 
     # A chitchat member learns the heartbeat intervals of its peers. After a restart this takes
     # minutes, during which detection is twice as slow, so use several clusters round-robin.
@@ -97,18 +100,16 @@ def compare():
             for kind, value in inject_fault(clusters, next(numbers), fault).items():
                 found[kind].append(value)
                 print(f'{name}: {kind.__name__} {max(value):.2f}', file=sys.stderr)
-        rows[f'{name}: time until all members know, s'] = [
+        tables[TIMES][name] = [
             summarize([max(times) for times in rounds]) for rounds in found.values()]
-        rows[f'{name}: time between the first and the last report, ms'] = [
+        tables[SPREAD][name] = [
             summarize([(max(times) - min(times)) * 1000 for times in rounds])
             for rounds in found.values()]
     print(f'{arguments.members} members, {arguments.rounds} rounds, median (range). '
-          f'Load average on {os.cpu_count()} CPUs: {summarize(loads)}.\n')
-    print_row('', [f'{NAMES[kind]} {version(kind)}' for kind in clusters])
-    print_row('---', ['---'] * len(clusters))
-    print_row('settings', [SETTINGS[kind] for kind in clusters])
-    for name, cells in rows.items():
-        print_row(name, cells)
+          f'Load average on {os.cpu_count()} CPUs: {summarize(loads)}.')
+    for kind in clusters:
+        print(f'- {NAMES[kind]} {version(kind)}: {SETTINGS[kind]}')
+    print_tables([NAMES[kind] for kind in clusters], tables)
 
 
 parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
