@@ -40,7 +40,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         // A real application would load its key with `key_file::read`.
         let keys = KeyRing::new(Key::new([7; 32]));
         let builder =
-            Cluster::builder(network.builder(name).join("a").keys(keys)).data_dir(&directory);
+            Cluster::builder(network.builder(name).seed("a").keys(keys)).data_dir(&directory);
         builder.views(Voting::Voter).start().await
     };
     let members = [start("a").await?, start("b").await?, start("c").await?];

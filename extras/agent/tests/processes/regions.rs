@@ -58,7 +58,7 @@ fn the_nearest_members_are_those_of_the_nearest_regions() {
 
 /// Joins, and waits until `Cluster::nearest` returns the `others` in the order of their regions.
 async fn wait_until_sorted(others: usize) {
-    let observer = Swim::builder("observer").config(Config::wan()).join("10.0.0.1");
+    let observer = Swim::builder("observer").config(Config::wan()).seed("10.0.0.1");
     let swim = observer.start().await.expect("it starts");
     let deadline = Instant::now() + TIMEOUT;
     loop {

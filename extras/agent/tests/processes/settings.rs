@@ -169,7 +169,7 @@ fn options_override_variables_and_variables_override_the_file() {
             "distrust-icmp = true  # SWIM_DISTRUST_ICMP",
             "tag = [\"role=db\", \"zones=eu,us\"]  # SWIM_TAG",
             "bind = \"0.0.0.0:7946\"  # default",
-            "pause-tolerance = \"2s 500ms\"  # profile lan",
+            "pause-tolerance = \"5s\"  # profile lan",
             &format!("name = \"a\"  # {path}:1"),
             &format!("join = [\"db-1\", \"db-2\"]  # {path}:2"),
             &format!("no-control = true  # {path}:5"),

@@ -11,6 +11,7 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
+use procfs::ProcError;
 use tokio::time::sleep;
 
 /// The initial delay between rounds of SIGKILL. The delay doubles up to [`MAX_KILL_INTERVAL`],
@@ -118,39 +119,13 @@ impl ProcessTree {
 /// without the `/proc/PID/task/TID/children` files.
 fn children_by_parent() -> io::Result<BTreeMap<u32, Vec<u32>>> {
     let mut children = BTreeMap::<u32, Vec<u32>>::new();
-    for entry in fs::read_dir("/proc")? {
-        let entry = entry?;
-        let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else {
-            continue;
-        };
-        match fs::read(entry.path().join("stat")) {
-            Ok(stat) => children.entry(parse_parent_pid(&stat).unwrap_or(0)).or_default().push(pid),
-            Err(error) if is_process_inaccessible(&error) => {}
-            Err(error) => return Err(error),
+    for process in procfs::process::all_processes().map_err(io::Error::other)? {
+        match process.and_then(|process| process.stat()) {
+            Ok(stat) => children.entry(stat.ppid as u32).or_default().push(stat.pid as u32),
+            // The process has just exited, or is hidden.
+            Err(ProcError::NotFound(_) | ProcError::PermissionDenied(_)) => {}
+            Err(error) => return Err(io::Error::other(error)),
         }
     }
     Ok(children)
-}
-
-fn is_process_inaccessible(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied)
-        || error.raw_os_error() == Some(Errno::ESRCH as i32)
-}
-
-/// Parses the parent ID from a `stat` file, `PID (NAME) STATE PARENT ...`. The name can contain any
-/// bytes.
-fn parse_parent_pid(stat: &[u8]) -> Option<u32> {
-    let after_name = stat.rsplit(|&byte| byte == b')').next()?;
-    str::from_utf8(after_name).ok()?.split_whitespace().nth(1)?.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_process_cannot_hide_behind_its_name() {
-        assert_eq!(parse_parent_pid(b"42 (sleep) S 7 42 42 0"), Some(7));
-        assert_eq!(parse_parent_pid(b"42 (a) S 1 \xff) S 7 42 42 0"), Some(7));
-    }
 }
