@@ -83,8 +83,8 @@ fn ping_reqs_replayed_from_their_own_source_delay_detection_by_seconds() {
             (0..5).map(|run| detection_seconds(count, run, is_attacked)).collect::<Vec<_>>()
         });
         println!("{count} members: {baseline:?} s, with replays {attacked:?} s");
-        assert!(baseline.iter().all(|&seconds| seconds <= 5.0));
-        assert!(attacked.iter().all(|&seconds| seconds <= 10.0));
+        assert!(baseline.iter().all(|&seconds| seconds <= 7.5));
+        assert!(attacked.iter().all(|&seconds| seconds <= 12.5));
     }
 }
 

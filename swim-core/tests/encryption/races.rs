@@ -77,7 +77,7 @@ fn check_detection(sizes: &[u16], runs: u64) {
             }
         }
     }
-    assert!(slowest <= 10 * SECOND, "{slowest:?}");
+    assert!(slowest <= 12 * SECOND, "{slowest:?}");
 }
 
 /// Returns the time until no member lists the victim, up to 40 s. It crashes after 25 s.

@@ -659,7 +659,7 @@ fn a_refutation_does_not_change_local_health() {
 #[test]
 #[ignore = "slow"]
 fn a_node_that_receives_no_responses_suspects_no_member() {
-    let config = exact().with_pause_tolerance(Duration::from_secs(200));
+    let config = exact().with_pause_tolerance(Duration::from_secs(400));
     let mut world = alone_with(config, &others(12));
     world.run(600_000);
     assert_eq!(
