@@ -123,8 +123,8 @@ MUTANTS = [
          "+ usize::from(MUTANT)"),
     ], "a_node_keeps_its_invariants_for_any_input", "the number of rows"),
     Mutant(11, "a node never backs off", [
-        ("node/detection/backoff.rs", "let is_signal = is_recent",
-         "&& !MUTANT"),
+        ("node/detection/backoff.rs", "now.compact_since(self.late_response_at) > lifetime",
+         "|| MUTANT"),
     ], "a_cluster_recovers_on_any_slow_link", "do not recover"),
 ]
 

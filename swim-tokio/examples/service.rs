@@ -12,7 +12,7 @@
 //! state_file = "a.json"
 //!
 //! [swim] # optional: any field of `Config`
-//! pause_tolerance = "4s"
+//! pause_tolerance = "7s"
 //! ```
 //!
 //! ```sh

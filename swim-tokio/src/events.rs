@@ -107,10 +107,6 @@ pub enum Update {
         /// Why it is skipped.
         reason: JoinFailure,
     },
-    /// For three probe intervals (at least 3 s), no seed has responded, and no peer from the
-    /// [snapshot](crate::Builder::restore) or from before a rejoin. The member keeps trying. This
-    /// update replaces the [warning](swim_protocol::Warning::NotSynchronized) about that wait.
-    SavedPeersUnresponsive,
     /// A packet from a public address was dropped, because this member accepts cleartext and has no
     /// [allow list](crate::Builder::allow). This update is reported at most once a minute, and
     /// [`datagrams_denied`](crate::diagnostics::SocketStats::datagrams_denied) counts all packets.
@@ -157,10 +153,6 @@ impl fmt::Display for Update {
             Self::SeedAddressSkipped { seed, address, reason } => {
                 write!(f, "skipping {address} of seed {seed}: {reason}")
             }
-            Self::SavedPeersUnresponsive => f.write_str(
-                "this member is not synchronized: it waits for a saved peer, and none responds; \
-                 check that one runs with the same label and key",
-            ),
             Self::PublicPacketDropped { from } => write!(
                 f,
                 "dropped a packet from the public address {from}, because cleartext is accepted; \

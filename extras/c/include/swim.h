@@ -30,7 +30,7 @@ enum swim_node_error {
     SWIM_NODE_INVALID_ARGUMENT = -1,
     /* The memory is smaller than swim_node_size(8) bytes. */
     SWIM_NODE_TOO_SMALL = -2,
-    /* A name or tag is empty, too long, or contains control characters. */
+    /* A name or tag is empty, contains control characters, or is too long for max_datagram_len. */
     SWIM_NODE_INVALID_TAG = -3,
     /* The address cannot belong to a member (such as 0.0.0.0), or a seed is this node itself. */
     SWIM_NODE_INVALID_ADDRESS = -4,

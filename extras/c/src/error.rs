@@ -30,7 +30,7 @@ pub fn error_message(code: c_int) -> &'static CStr {
         0 => c"no error",
         -1 => c"an argument or setting is missing or invalid, or the node was not started",
         -2 => c"not enough memory for the node; see swim_node_size",
-        -3 => c"the name or tag is empty, too long, or has control characters",
+        -3 => c"the name or tag is empty, has control characters, or exceeds max_datagram_len",
         -4 => c"the address is not a unicast IP:PORT, or the seed is this node",
         -5 => c"the node has left its cluster, or another node has its name",
         -6 => c"too many seeds are being contacted; retry later",

@@ -54,6 +54,7 @@ impl<
 {
     /// Creates the messaging layer for the node of `swim`. `config` controls when messages are sent
     /// and how long they are retained; [`MessagesConfig::embedded`] suits even a slow radio link.
+    /// The node's `max_datagram_len` must be at least 127, which is more than `Config::radio` has.
     pub fn new(
         resources: &'d mut MessageResources<MessageMemory<LOGS, LEN, LOCAL>>,
         swim: Swim<'d, MEMBERS, METADATA, A>,

@@ -211,5 +211,5 @@ pub use storage_backends::{FixedMemory, Memory};
 pub use swim_protocol::layer::Peer;
 
 /// The smallest `max_datagram_len` with which this layer works, including the overhead of
-/// encryption. Membership alone needs less, so raise the value of `Config::radio` if you use a key.
+/// encryption. Membership alone needs less, so `Config::radio` has too little for this layer.
 pub const MIN_DATAGRAM_LEN: u16 = 127;

@@ -125,7 +125,7 @@ fn kind_of(packet: &Packet<'_, SimAddress>) -> &'static str {
         Some(Message::MonitorPing(_)) => "monitor ping",
         Some(Message::JoinRequired(_)) => "join required",
         Some(Message::Challenge(_)) => "challenge",
-        Some(Message::JoinConfirm(_)) => "challenge response",
+        Some(Message::JoinConfirm(_)) => "join confirm",
         Some(Message::ObservedAddress(_)) => "observed address",
         Some(Message::IdQuery(_)) => "ID query",
         Some(Message::IdStatus(_)) => "ID status",

@@ -1,4 +1,4 @@
-//! Checks that the encrypted firmware fits a chip with 128 KB of flash and 20 KB of RAM.
+//! Checks that the encrypted firmware fits a chip with 128 KiB of flash and 20 KiB of RAM.
 
 use std::net::SocketAddrV4;
 
@@ -9,7 +9,7 @@ use tokio::runtime::Runtime;
 use crate::emulator::{firmware, footprint};
 
 /// The limits, in bytes.
-const MAX_FLASH: usize = 127_000;
+const MAX_FLASH: usize = 129_000;
 const MAX_STATIC_RAM: usize = 16_000;
 const MAX_STACK: usize = 4_000;
 

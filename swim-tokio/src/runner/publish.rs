@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use swim_protocol::driver::{Decision, WaitingFor};
+use swim_protocol::driver::Decision;
 use swim_protocol::{AnnouncementOutcome, Event, Lifecycle, NodeId, Status, Warning};
 
 use super::Runner;
@@ -109,9 +109,6 @@ impl Runner {
             // `Update::SeedUnresponsive` replaces this warning. It has the seed's host name, and is
             // not sent if a better reason is known, such as a failed send or a wrong key.
             Event::Warning(Warning::SeedUnresponsive { .. }) => {}
-            Event::Warning(Warning::NotSynchronized(WaitingFor::SavedPeer)) => {
-                self.publish_update(Update::SavedPeersUnresponsive);
-            }
             _ => self.publish_update(Update::Event { event, member }),
         }
         match event {

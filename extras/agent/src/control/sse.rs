@@ -44,8 +44,11 @@ pub fn sse_response<F: Future<Output = ()> + Send + 'static>(
     tokio::spawn(write(SseSender(sender)));
     // An event of axum's `Sse` could not hold its memory permit until it has been written.
     let chunks = stream::unfold(receiver, async |mut receiver| {
-        let event = timeout(KEEP_ALIVE_INTERVAL, receiver.recv()).await;
-        let chunk = event.unwrap_or(Some(Bytes::from_static(b":\n\n")))?;
+        let chunk = match timeout(KEEP_ALIVE_INTERVAL, receiver.recv()).await {
+            Ok(event) => event?,
+            // An empty comment keeps the connection alive.
+            Err(_) => Bytes::from_static(b":\n\n"),
+        };
         Some((Ok::<_, Infallible>(chunk), receiver))
     });
     ([(CONTENT_TYPE, "text/event-stream")], Body::from_stream(chunks.fuse())).into_response()

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use swim_cluster::Cluster;
 use swim_tokio::error::CallError;
-use swim_tokio::net::{ParseSeedError, Seed};
+use swim_tokio::net::{InvalidSeed, Seed};
 use tokio::time::sleep;
 
 use crate::cli_error::CliError;
@@ -24,9 +24,9 @@ pub enum AdvertiseAddress {
 }
 
 impl FromStr for AdvertiseAddress {
-    type Err = ParseSeedError;
+    type Err = InvalidSeed;
 
-    fn from_str(text: &str) -> Result<Self, ParseSeedError> {
+    fn from_str(text: &str) -> Result<Self, InvalidSeed> {
         match text.parse() {
             Ok(address) => Ok(Self::Address(address)),
             Err(_) => {

@@ -325,7 +325,7 @@ fn format_local_agent_event(event: &AgentEvent) -> String {
             .to_owned(),
         AgentEvent::Congestion => {
             "! probes of running members time out, so this agent backs off and detects crashes \
-             more slowly: check for a congested or unreliable link"
+             more slowly: check for a congested or unreliable link, or hosts that keep pausing"
                 .to_owned()
         }
         AgentEvent::Isolated => {

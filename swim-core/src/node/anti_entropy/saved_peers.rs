@@ -106,7 +106,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             let age = now.saturating_duration_since(peer.lost_at);
             let is_expired = !keeps_peers && age >= LOST_PEER_TIMEOUT;
             let is_held_back = peer.has_departed && is_holding_back;
-            if !is_expired && !is_held_back && self.check_lost_peer(peer.id, peer.address).is_ok() {
+            if !is_expired && !is_held_back && self.check_saved_peer(peer.id, peer.address).is_ok()
+            {
                 self.lost_peers.add_saved_peer(LostPeer { lost_at: now, ..peer });
             }
         }

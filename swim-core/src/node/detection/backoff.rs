@@ -142,9 +142,11 @@ impl CongestionBackoff {
         now: Instant,
     ) -> bool {
         let lifetime = config.probe_interval.saturating_mul(SIGNAL_INTERVALS);
-        let is_recent = now.compact_since(self.late_response_at) <= lifetime;
+        if now.compact_since(self.late_response_at) > lifetime {
+            return false;
+        }
         // One member that fails and refutes says nothing about the network.
-        let is_signal = is_recent && self.late_member.take_if(|it| *it != target).is_some();
+        let is_signal = self.late_member.take_if(|it| *it != target).is_some();
         if is_signal {
             self.add_steps(config, now);
         }

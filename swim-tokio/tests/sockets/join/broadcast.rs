@@ -9,7 +9,7 @@ use swim_protocol::{Identity, Instant, Node, NodeId};
 use swim_test_support::lacks_ipv6;
 use swim_tokio::Builder;
 use swim_tokio::error::StartError;
-use swim_tokio::net::{DiscoveryError, JoinFailure, ParseSeedError};
+use swim_tokio::net::{DiscoveryError, InvalidSeed, JoinFailure};
 use swim_tokio::testing::TestNetwork;
 use tokio::net::UdpSocket;
 
@@ -129,7 +129,7 @@ async fn a_member_on_all_addresses_receives_discovery_on_its_own_socket() {
 
     // No other socket can listen there now.
     let other = Peer::named("b").await;
-    let in_use = JoinFailure::Invalid(ParseSeedError::Discovery(DiscoveryError::PortInUse(port)));
+    let in_use = JoinFailure::Invalid(InvalidSeed::Discovery(DiscoveryError::PortInUse(port)));
     assert_eq!(other.swim.add_seeds([seed]).await.unwrap(), [(seed.into(), in_use)]);
 }
 
@@ -151,7 +151,7 @@ async fn a_member_has_one_broadcast_seed() {
     let peer = Peer::named("a").await;
     let [seed, other] = [free_seed(), free_seed()];
     let running =
-        JoinFailure::Invalid(ParseSeedError::Discovery(DiscoveryError::AlreadyRunning(seed)));
+        JoinFailure::Invalid(InvalidSeed::Discovery(DiscoveryError::AlreadyRunning(seed)));
     assert_eq!(peer.swim.add_seeds([seed]).await.unwrap(), []);
     assert_eq!(peer.swim.add_seeds([other]).await.unwrap(), [(other.into(), running)]);
 }
@@ -159,6 +159,6 @@ async fn a_member_has_one_broadcast_seed() {
 #[tokio::test]
 async fn a_transport_cannot_broadcast() {
     let error = TestNetwork::new(1).builder("a").seed("255.255.255.255").start().await.unwrap_err();
-    let expected = JoinFailure::Invalid(ParseSeedError::Discovery(DiscoveryError::Transport));
+    let expected = JoinFailure::Invalid(InvalidSeed::Discovery(DiscoveryError::Transport));
     assert!(matches!(&error, StartError::Seed { source, .. } if *source == expected), "{error}");
 }

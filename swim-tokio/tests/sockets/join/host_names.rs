@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use swim_tokio::error::{CallError, NotAlive, StartError};
-use swim_tokio::net::{JoinFailure, ParseSeedError, ResolveError, Resolver, Seed};
+use swim_tokio::net::{InvalidSeed, JoinFailure, ResolveError, Resolver, Seed};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Builder, NodeId, Status, Swim};
 use tokio::net::UdpSocket;
@@ -252,7 +252,7 @@ async fn a_member_with_peers_looks_for_a_successor_of_its_seed() {
 #[tokio::test]
 async fn a_malformed_seed_is_reported_at_once() {
     let peer = Peer::named("alone").await;
-    let malformed = JoinFailure::Invalid(ParseSeedError::Port);
+    let malformed = JoinFailure::Invalid(InvalidSeed::Port);
     let not_asked = peer.swim.add_seeds(["db:http", "127.0.0.1:9"]).await.unwrap();
     assert_eq!(not_asked, [("db:http".into(), malformed)]);
     let seeds: Vec<Seed> = peer.swim.seeds().into_iter().map(|status| status.seed).collect();

@@ -116,7 +116,8 @@ async fn a_member_whose_saved_peers_are_unusable_waits_and_says_so() {
         let saved = Snapshot::from_peers([(NodeId::from_name("b"), address)]);
         let (member, updates) = run_for_a_minute(network.builder("a").restore(saved)).await;
         assert!(!member.is_synchronized(), "{address}");
-        assert_eq!(updates, [Update::SavedPeersUnresponsive]);
+        let event = Event::Warning(Warning::NotSynchronized(WaitingFor::SavedPeer));
+        assert_eq!(updates, [Update::Event { event, member: None }]);
         // Otherwise the next restart would be ready at once.
         assert_eq!(member.snapshot().await.unwrap().peers().count(), 1);
         member.shutdown().await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 use swim_tokio::net::{JoinFailure, RejectReason};
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{Config, Snapshot, Update};
+use swim_tokio::{Config, Event, Snapshot, Update, WaitingFor, Warning};
 use tokio::time::{sleep, timeout};
 
 use crate::common::{eventually, join, virtual_cluster};
@@ -56,7 +56,9 @@ async fn a_restored_member_reports_that_no_peer_responds() {
         members[0].shutdown().await;
         let restarted = network.builder("m0").label(label).restore(saved).start().await.unwrap();
         let mut events = restarted.events();
-        let report = async { while events.next().await != Some(Update::SavedPeersUnresponsive) {} };
+        let event = Event::Warning(Warning::NotSynchronized(WaitingFor::SavedPeer));
+        let expected = Some(Update::Event { event, member: None });
+        let report = async { while events.next().await != expected {} };
         assert_eq!(timeout(Duration::from_secs(5), report).await.is_ok(), is_silent);
     }
 }

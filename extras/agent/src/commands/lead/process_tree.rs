@@ -122,9 +122,9 @@ fn children_by_parent() -> io::Result<BTreeMap<u32, Vec<u32>>> {
     for process in procfs::process::all_processes().map_err(io::Error::other)? {
         match process.and_then(|process| process.stat()) {
             Ok(stat) => children.entry(stat.ppid as u32).or_default().push(stat.pid as u32),
-            // The process has just exited, or is hidden.
-            Err(ProcError::NotFound(_) | ProcError::PermissionDenied(_)) => {}
-            Err(error) => return Err(io::Error::other(error)),
+            Err(ProcError::Io(error, _)) => return Err(error),
+            // The process has just exited, or is hidden. It must not keep others from being found.
+            Err(_) => {}
         }
     }
     Ok(children)

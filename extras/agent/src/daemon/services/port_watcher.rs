@@ -21,8 +21,8 @@ const SCAN_INTERVAL: Duration = Duration::from_millis(200);
 /// stops as soon as the restarted instance has opened its port.
 const FAST_SCAN_INTERVAL: Duration = Duration::from_millis(50);
 const FAST_SCAN_PERIOD: Duration = Duration::from_secs(30);
-/// The scan interval when falling back to `/proc/net/tcp`, where each scan takes several
-/// milliseconds.
+/// The scan interval when falling back to `/proc/net/tcp`, where each scan reads all
+/// connections.
 #[cfg(target_os = "linux")]
 const PROC_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 

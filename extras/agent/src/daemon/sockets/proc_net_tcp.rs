@@ -4,7 +4,7 @@
 //! [`sock_diag`]: super::sock_diag
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use procfs::ProcError;
 use procfs::net::{TcpNetEntry, TcpState};
@@ -28,9 +28,6 @@ pub fn listening_sockets() -> io::Result<ListeningSockets> {
 
 /// Looks up the socket that is bound to `local` and connected to `remote`.
 pub fn find_connected_socket(local: SocketAddr, remote: SocketAddr) -> Option<TcpSocketStatus> {
-    // Also match IPv4-mapped addresses, because Java uses IPv6 sockets to connect to IPv4
-    // addresses.
-    let canonical = |address: SocketAddr| (address.ip().to_canonical(), address.port());
     let ends = [local, remote].map(canonical);
     let entry = read_tables()
         .ok()?
@@ -38,6 +35,11 @@ pub fn find_connected_socket(local: SocketAddr, remote: SocketAddr) -> Option<Tc
         .find(|entry| [entry.local_address, entry.remote_address].map(canonical) == ends)?;
     let is_established = entry.state == TcpState::Established;
     Some(TcpSocketStatus { uid: entry.uid, inode: entry.inode, is_established })
+}
+
+/// Unmaps IPv4-mapped addresses, because Java uses IPv6 sockets to connect to IPv4 addresses.
+fn canonical(address: SocketAddr) -> (IpAddr, u16) {
+    (address.ip().to_canonical(), address.port())
 }
 
 fn read_tables() -> Result<Vec<TcpNetEntry>, ProcError> {

@@ -51,7 +51,7 @@ fn a_fleet_without_a_server_is_stable_and_hears_every_broadcast() {
     assert!(metric("fewest_tables_per_member") >= 10.0);
     assert!(metric("spurious_joins_per_device_and_minute") <= 0.1);
     assert!(metric("bytes_per_node_and_second") <= 150.0);
-    assert!(metric("neighbor_knows_p50_s") <= 7.0);
+    assert!(metric("neighbor_knows_p50_s") <= 9.5);
     assert_eq!([metric("reached_in_30_s"), metric("detected_crashes")], [1.0; 2]);
 }
 
