@@ -46,7 +46,7 @@ fn lease_renewals_do_not_keep_a_slow_link_full() -> Outcome {
 
 /// The simulator checks after every input that no two leases overlap.
 #[test]
-fn leases_stay_exclusive_and_fail_over_at_full_backoff() -> Outcome {
+fn leases_stay_exclusive_and_fail_over_after_a_full_backoff() -> Outcome {
     for seed in test_rng_seeds(3..4) {
         for is_crash in [true, false] {
             let mut sites = Sites::new(views(), 10, seed)?;
@@ -214,15 +214,17 @@ fn is_at_full_backoff(cluster: &Cluster) -> bool {
 }
 
 /// Overloads the link until all members have backed off fully, and lets the views settle again.
+/// That can suspend the backoff, until the next fault resumes it.
 fn back_off_fully(sites: &mut Sites) -> Outcome {
     let idle = sites.offered_rate(WINDOW)?;
     for _ in 0..20 {
         sites.set_rate(idle);
         sites.inject(Fault::Outage)?;
         sites.cluster.run_for(WINDOW)?;
+        let is_full = is_at_full_backoff(&sites.cluster);
         sites.set_rate(u64::MAX);
         sites.cluster.expect_within(2 * WINDOW, "the cluster converges", has_converged)?;
-        if is_at_full_backoff(&sites.cluster) {
+        if is_full {
             return Ok(());
         }
     }
