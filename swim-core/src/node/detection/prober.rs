@@ -296,12 +296,18 @@ impl<L: Limits> Prober<L> {
         read_at: Instant,
         now: Instant,
     ) -> bool {
-        // An error that was read before the probe started may refer to the target's previous
-        // process.
-        let mut probes = self.active_probes_mut().filter(|probe| probe.target == target);
-        let Some(probe) = probes.find(|probe| probe.started_at <= read_at) else { return false };
-        probe.handle_port_unreachable(now);
-        true
+        let mut is_probed = false;
+        // A regular and an unscheduled probe can overlap. One that missed the error would take the
+        // process for paused.
+        for probe in self.active_probes_mut() {
+            // An error that was read before the probe started may refer to the target's previous
+            // process.
+            if probe.target == target && probe.started_at <= read_at {
+                probe.handle_port_unreachable(now);
+                is_probed = true;
+            }
+        }
+        is_probed
     }
 
     /// Handles an ICMP port unreachable error for a relay. Returns the target of a probe that was

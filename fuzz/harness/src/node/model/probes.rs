@@ -466,20 +466,22 @@ impl Model {
             return;
         }
         let now = self.now;
-        let probed = self.probes.iter().find(|it| {
+        let first = self.probes.iter().find(|it| {
             it.is_running() && !self.is_outdated(it) && self.members[&it.target].is_at(address)
         });
+        let target = first.map(|it| (it.target, it.incarnation));
         // The error does not apply to a probe that it starts.
-        let probed = probed.map(|it| it.seq);
+        let running = self.probes.iter().filter(|it| it.is_running());
+        let probed = running.filter(|it| Some((it.target, it.incarnation)) == target);
+        let probed: Vec<_> = probed.map(|it| it.seq).collect();
         self.nack_relayed_pings(address);
-        let mut targets = Vec::new();
-        if let Some(probe) = self.probes.iter_mut().find(|it| Some(it.seq) == probed) {
+        let mut targets = Vec::from_iter(target);
+        for probe in self.probes.iter_mut().filter(|it| probed.contains(&it.seq)) {
             probe.port_errors += 1;
             if probe.stage == 0 {
                 probe.port_errors = 1;
                 probe.step_at = Some(now);
             }
-            targets.push((probe.target, probe.incarnation));
         }
         let mut exited_relay = None;
         for probe in self.probes.iter_mut().filter(|probe| probe.is_running()) {
