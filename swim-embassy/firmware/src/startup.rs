@@ -8,7 +8,7 @@ use embassy_time::Instant;
 use static_cell::ConstStaticCell;
 use swim_embassy::demux::{self, Demux, UnboundSocket};
 use swim_embassy::swim_protocol::{Config, Identity, NodeId, TagsBuf};
-use swim_embassy::{SeedError, InitError, Ipv4Endpoint, Resources, ValidatedConfig};
+use swim_embassy::{InitError, Ipv4Endpoint, Resources, SeedError, ValidatedConfig};
 
 use crate::arguments::Arguments;
 use crate::lan9118::Lan9118;
