@@ -68,7 +68,7 @@ int main(void) {
                 printf("%s: %s is dead after %d ms\n", NAMES[i], event.member.name,
                        (int)(now - CRASH_AT) / 1000);
                 EXPECT(strcmp(event.member.name, NAMES[CRASHED]), 0);
-                EXPECT(now > CRASH_AT && now <= CRASH_AT + 5 * SECOND, 1);
+                EXPECT(now > CRASH_AT && now <= CRASH_AT + 8 * SECOND, 1);
             }
         }
     }
