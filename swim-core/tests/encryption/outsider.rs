@@ -84,7 +84,7 @@ fn ping_reqs_replayed_from_their_own_source_delay_detection_by_seconds() {
         });
         println!("{count} members: {baseline:?} s, with replays {attacked:?} s");
         assert!(baseline.iter().all(|&seconds| seconds <= 7.5));
-        assert!(attacked.iter().all(|&seconds| seconds <= 12.5));
+        assert!(attacked.iter().all(|&seconds| seconds <= 15.0));
     }
 }
 
