@@ -53,7 +53,7 @@ impl Model {
         }
     }
 
-    pub(super) fn check_saved_peers(&mut self, node: &NodeView<'_>, is_timeout: bool) {
+    pub(super) fn check_lost_peers(&mut self, node: &NodeView<'_>, is_timeout: bool) {
         self.lost.peers.retain(|peer| {
             let is_kept = node.saved.contains(&peer.id);
             let is_expired = self.now - peer.since >= DAY;

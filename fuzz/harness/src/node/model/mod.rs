@@ -333,7 +333,7 @@ impl Model {
         self.check_unexpected_packets(&covered_before);
         self.check_table(node);
         self.check_gossip(step, &packets, node);
-        self.check_saved_peers(node, matches!(step.input, Input::Timeout { .. }));
+        self.check_lost_peers(node, matches!(step.input, Input::Timeout { .. }));
         self.check_seeds(step.input, node);
         self.check_announcement(
             self.events.is_emitted(|it| matches!(it, Event::LeftCluster(_) | Event::Asleep(_))),
