@@ -130,18 +130,16 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         picked
     }
 
-    /// Returns a random tombstone that satisfies `filter`. Gives up after [`MAX_DRAWS_PER_PICK`]
-    /// draws.
+    /// Returns a random tombstone that satisfies `filter`. This scans all tombstones.
     pub(crate) fn pick_random_tombstone(
         &self,
         rng: &mut Rng,
         filter: impl Fn(&Row<'_, A>) -> bool,
     ) -> Option<RowId> {
-        let tombstones = self.probe_list.tombstones();
-        (0..MAX_DRAWS_PER_PICK).find_map(|_| {
-            let row = RowId::load(tombstones.get(rng.below(tombstones.len()))?);
-            self.row(row).is_some_and(|found| filter(&found)).then_some(row)
-        })
+        let tombstones = self.probe_list.tombstones().iter().map(RowId::load);
+        let mut matching = tombstones.filter(|&row| self.row(row).is_some_and(|it| filter(&it)));
+        let count = matching.clone().count();
+        matching.nth(rng.below(count))
     }
 
     /// Returns up to [`MAX_TOMBSTONES_PER_SCAN`] tombstones, starting at position `first` and

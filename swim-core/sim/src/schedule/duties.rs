@@ -172,13 +172,9 @@ fn direct_acks(node: &SimNode) -> u64 {
     node.stats().probes_acked.saturating_sub(node.stats().probes_indirect)
 }
 
-/// A dead member is no longer a lost peer once another member has had its address.
 fn has_lost_peer(node: &SimNode) -> bool {
-    let is_shared =
-        |address| node.members().any(|it| it.status != Status::Dead && it.address == Some(address));
-    let dead = node.members().filter(|it| it.status == Status::Dead);
     node.lifecycle() == Lifecycle::Alive
-        && dead.filter_map(|it| it.address).any(|it| !is_shared(it))
+        && node.members().any(|it| it.status == Status::Dead && it.address.is_some())
 }
 
 fn with_jitter(interval: Duration) -> Duration {

@@ -130,6 +130,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.isolation.has_death_since_contact = false;
         } else if self.has_lost_contact() || self.is_return_overdue(self.now) {
             self.start_sweep();
+            // A sweep skips suspects, and their timeouts can be longer than the detection limit.
+            if !self.sweeper.is_running() && self.is_every_member_silent() {
+                self.isolate();
+            }
         }
     }
 
