@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use swim_protocol::internals::LOST_PEER_TIMEOUT;
-use swim_protocol::{Config, Event, Node, NodeId, Status};
+use swim_protocol::{Config, Event, Node, NodeId, Status, Warning};
 use swim_sim::{
     CheckLevel, Cluster, Failure, Link, NodeEvent, Scenario, SimAddress, SimStorage, storage,
     test_rng_seeds,
@@ -222,11 +222,14 @@ fn after_the_isolation_timeout_all_but_sleepers_are_dead_and_the_node_stays_isol
     cluster.sleep(5, Duration::from_secs(400));
     cluster.run_for(Duration::from_secs(5))?;
     (1..6).for_each(|node| cluster.crash_host(node));
-    cluster.run_for(Duration::from_secs(300))?;
+    cluster.run_for(Duration::from_secs(350))?;
     let isolated_at = cluster.events().iter().find(|it| it.event == Event::Isolated).unwrap().at;
     let reports = cluster.events().iter().filter(|it| matches!(it.event, Event::MemberDead { .. }));
     let delays = Vec::from_iter(reports.map(|it| it.at.saturating_duration_since(isolated_at)));
     assert_eq!(delays, [config.isolation_timeout; 4]);
+    let warning = Event::Warning(Warning::AllProbesFailing);
+    let warnings = cluster.events().iter().filter(|it| it.event == warning);
+    assert_eq!(warnings.count(), 1, "an isolated node does not probe");
 
     cluster.run_for(OUTAGE)?;
     cluster.expect("the overdue sleeper is dead too", deaths(&cluster, 0) == 5)?;

@@ -131,7 +131,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         } else if self.has_lost_contact() || self.is_return_overdue(self.now) {
             self.start_sweep();
             // A sweep skips suspects, and their timeouts can be longer than the detection limit.
-            if !self.sweeper.is_running() && self.is_every_member_silent() {
+            if !self.is_isolated() && !self.sweeper.is_running() && self.is_every_member_silent() {
                 self.isolate();
             }
         }

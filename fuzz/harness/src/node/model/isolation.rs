@@ -246,7 +246,8 @@ impl Model {
             self.isolation.has_death_since_contact = false;
         } else if self.has_lost_contact() || self.is_return_overdue(self.now) {
             self.start_sweep();
-            if self.sweep.is_none() && self.is_every_member_silent() {
+            if !self.isolation.is_isolated && self.sweep.is_none() && self.is_every_member_silent()
+            {
                 self.isolate();
             }
         }
