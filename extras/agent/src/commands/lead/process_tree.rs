@@ -129,3 +129,28 @@ fn children_by_parent() -> io::Result<BTreeMap<u32, Vec<u32>>> {
     }
     Ok(children)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    #[test]
+    fn a_process_cannot_hide_behind_its_name() {
+        // The name is not UTF-8, and imitates the next fields of `/proc/PID/stat`.
+        let script = r"printf 'a) S 1 \377' >/proc/$$/comm && echo && read line";
+        let mut child = Command::new("sh")
+            .args(["-c", script])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+
+        let children = children_by_parent().unwrap();
+        child.wait().unwrap();
+        assert!(children[&process::id()].contains(&child.id()));
+    }
+}

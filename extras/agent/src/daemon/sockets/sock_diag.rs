@@ -141,3 +141,27 @@ fn read_listeners(
 fn parse_message(bytes: &[u8]) -> io::Result<NetlinkMessage<SockDiagMessage>> {
     NetlinkMessage::deserialize(bytes).map_err(io::Error::other)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixDatagram;
+
+    use netlink_packet_core::{NLMSG_DONE, NLMSG_ERROR};
+    use nix::libc::ENOENT;
+
+    use super::*;
+
+    #[test]
+    fn an_error_from_the_kernel_is_not_an_empty_list() {
+        for kind in [NLMSG_ERROR, NLMSG_DONE] {
+            let (kernel, agent) = UnixDatagram::pair().unwrap();
+            agent.set_nonblocking(true).unwrap();
+            // A 16-byte header, which starts with the length and the type, and the error code.
+            let header = [&20_u32.to_ne_bytes()[..], &kind.to_ne_bytes(), &[0; 10]].concat();
+            kernel.send(&[&header[..], &(-ENOENT).to_ne_bytes()].concat()).unwrap();
+
+            let result = read_listeners(&mut agent.into(), &mut [0; 64], &mut Default::default());
+            assert_eq!(result.unwrap_err().raw_os_error(), Some(ENOENT), "message type {kind}");
+        }
+    }
+}
