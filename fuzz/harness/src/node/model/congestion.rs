@@ -20,8 +20,8 @@ pub struct Congestion {
 
 impl Model {
     /// Call this before merging `record`, which has arrived in a packet of the given period.
-    pub(super) fn detect_late_refutation(&mut self, id: NodeId, record: &Record, period: u16) {
-        let Some(member) = self.members.get(&id) else { return };
+    pub(super) fn is_late_refutation(&self, id: NodeId, record: &Record, period: u16) -> bool {
+        let Some(member) = self.members.get(&id) else { return false };
         let refutes = record.status == Status::Alive
             && rank(record.incarnation) > rank(member.incarnation)
             && record.incarnation.generation() == member.incarnation.generation();
@@ -29,9 +29,7 @@ impl Model {
         let status = member.state.status();
         let is_late = status == Status::Dead || (status == Status::Suspect && intervals > 0);
         let is_old_packet = Micros::from(self.latest_period.wrapping_sub(period)) > intervals;
-        if refutes && is_late && member.info.is_some() && !is_old_packet {
-            self.record_late_response(id);
-        }
+        refutes && is_late && member.info.is_some() && !is_old_packet
     }
 
     pub(super) fn detect_late_ack(&mut self, id: NodeId, rtt: Micros) {
@@ -108,7 +106,7 @@ impl Model {
         self.timers.backoff = self.timers.least_ack_timeout * factor;
     }
 
-    fn record_late_response(&mut self, id: NodeId) {
+    pub(super) fn record_late_response(&mut self, id: NodeId) {
         self.congestion.late_member = Some(id);
         self.congestion.late_response_at = self.now;
         let tolerance = self.members[&id].tolerance();

@@ -356,8 +356,12 @@ impl Model {
             && self.members[&id].is_superseded_by(&record);
         if !is_report || self.is_report_believed(id, &record) {
             let died_at = self.death_to_notify(id, sender);
-            self.detect_late_refutation(id, &record, header.period);
+            let is_late = self.is_late_refutation(id, &record, header.period);
             self.merge(id, record, spread);
+            // The backoff must cover the tolerance that the refutation announces.
+            if is_late {
+                self.record_late_response(id);
+            }
             return self.expect_death_notice(id, died_at);
         }
         self.note("Death reports: merged as a suspicion");
