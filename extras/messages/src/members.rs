@@ -19,7 +19,8 @@ pub trait Members {
     fn stall_queueing_delay(&self, now: Instant) -> Duration;
     /// See [`Context::is_complete`].
     fn is_complete(&self) -> bool;
-    /// See [`Node::is_synchronized`].
+    /// Returns whether the node [has its member list](Node::is_synchronized), and is not
+    /// [fetching that of another cluster](Node::is_syncing).
     fn is_synchronized(&self) -> bool;
     /// See [`Context::check_cookie`].
     fn check_cookie(&mut self, id: NodeId, cookie: u32) -> bool;
@@ -55,7 +56,7 @@ impl<A: Address, S: Storage> Members for Context<'_, A, S> {
     }
 
     fn is_synchronized(&self) -> bool {
-        Node::is_synchronized(self)
+        Node::is_synchronized(self) && !self.is_syncing()
     }
 
     fn check_cookie(&mut self, id: NodeId, cookie: u32) -> bool {

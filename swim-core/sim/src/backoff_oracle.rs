@@ -10,9 +10,8 @@ use swim_protocol::Instant;
 use super::cluster::Cluster;
 use super::exemption::Exemption;
 use super::rule;
-use super::time_limits::TimeLimits;
+use super::time_limits::{MAX_TOLERATED_LOSS_PERMILLE, TimeLimits};
 
-const MAX_TOLERATED_LOSS_PERMILLE: u16 = 300;
 /// A shorter outage causes no late refutation, because a probe must fail first.
 const MIN_OUTAGE_INTERVALS: u32 = 2;
 /// A backoff takes two signals. The first expires after 64 intervals, and can be 16 late.
@@ -53,7 +52,7 @@ impl Cluster {
                 .is_some_and(|at| self.time_since(at) < REPEAT_INTERVALS * self.limits.interval);
         }
         let is_loss_heavy = self.network.link.loss_permille > MAX_TOLERATED_LOSS_PERMILLE;
-        let reads_late = self.processes.iter().any(|process| process.read_delay_range.is_some());
+        let reads_late = self.processes.iter().any(|process| process.is_late());
         if is_outage_repeated || is_loss_heavy || reads_late {
             self.backoff_oracle.applies_until = until.saturating_add(self.limits.backoff_decay);
             self.covered_rules.insert(rule::CONGESTION_BACKOFF);

@@ -177,9 +177,11 @@ impl Cluster {
         self.network.heal_partitions();
         self.network.link = self.healthy_link;
         self.packet_delays = None;
-        for node in 0..self.len() {
-            self.clear_read_delay(node);
+        for process in &mut self.processes {
+            process.read_delay_range = None;
+            process.metadata_interval = None;
         }
+        self.end_late_loops();
         // Packets that a fault has delayed are still on their way.
         self.run_for(self.limits.interval)?;
         self.expect_within(MAX_RESUME_TIME, "all processes run again", |cluster| {

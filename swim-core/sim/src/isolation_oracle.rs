@@ -30,6 +30,8 @@ pub(super) struct IsolationHistory {
     withheld_since: Instant,
     /// Whether deaths were still withheld at the last event outside an isolation.
     has_withheld_deaths: bool,
+    /// Whether the node was synchronized before its current input.
+    pub was_synchronized: bool,
     /// The members that were last reported as left.
     reported_left: BTreeSet<NodeId>,
 }
@@ -55,6 +57,8 @@ impl Cluster {
     /// Checks that a node that has been cut off for long enough is isolated.
     pub(super) fn check_isolation_is_noticed(&mut self, observer: usize) -> Result<(), Violation> {
         let cut_off_for = self.time_without_peers(observer);
+        let is_degraded = self.time_since_degraded(observer) < self.limits.detection;
+        let limit = if is_degraded { self.degraded_limit() } else { self.limits.detection };
         let process = &mut self.processes[observer];
         let Some(node) = &process.node else { return Ok(()) };
         let silent_peers = &mut process.isolation.silent_peers;
@@ -70,7 +74,7 @@ impl Cluster {
             }
         }
         let silences = silent_peers.values().map(|&at| self.now.saturating_duration_since(at));
-        let overdue = silences.filter(|&silence| silence.min(cut_off_for) >= self.limits.detection);
+        let overdue = silences.filter(|&silence| silence.min(cut_off_for) >= limit);
         if overdue.count() < MIN_SILENT_PEERS {
             return Ok(());
         }
@@ -129,7 +133,9 @@ impl Cluster {
         let since = self.processes[observer].isolation.silent_peers.get(&id);
         let lost_contact = lost_contact_time(&self.config_of(observer));
         since.is_some_and(|&at| {
-            self.time_since(at).min(self.time_without_peers(observer)) < lost_contact
+            let silence = self.time_since(at).min(self.time_without_peers(observer));
+            // Stalls delay the loss of contact.
+            silence.min(self.time_since_degraded(observer)) < lost_contact
         })
     }
 
@@ -138,7 +144,14 @@ impl Cluster {
         let history = &self.processes[observer].isolation;
         let now = self.local_time(observer);
         let timeout = node.config().isolation_timeout;
-        if !node.is_isolated() || now >= history.isolated_at.saturating_add(timeout) {
+        // Starting alone ends the timeout. Its warning comes after these events.
+        let is_starting_alone = self.processes[observer].start_alone_after.is_some()
+            && !history.was_synchronized
+            && node.is_synchronized();
+        if !node.is_isolated()
+            || is_starting_alone
+            || now >= history.isolated_at.saturating_add(timeout)
+        {
             return true;
         }
         let exemption = if history.reported_left.contains(&id) {

@@ -48,7 +48,12 @@ impl Cluster {
         match step % STEPS_PER_ROTATION {
             0 => self.key_holder.add_next_key(new_key(step)),
             1 => {}
-            _ => self.run_for(DRAIN_INTERVALS * self.scenario.config.probe_interval)?,
+            _ => {
+                // Packets in the socket of a blocked loop are still in flight.
+                let blocked = self.processes.iter().map(|it| it.blocked_time()).max();
+                let drain_time = DRAIN_INTERVALS * self.scenario.config.probe_interval;
+                self.run_for(drain_time + blocked.unwrap_or_default())?;
+            }
         }
         Ok(())
     }

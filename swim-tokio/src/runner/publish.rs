@@ -40,13 +40,19 @@ pub(crate) struct Shared {
 pub(crate) struct LocalState {
     pub lifecycle: Lifecycle,
     pub id_holder: Option<IdHolder>,
-    /// Whether the handles have the complete member list.
+    /// Whether the handles have the member list.
     pub is_synchronized: bool,
+    /// Whether they have yet to get the list of a cluster that the member has just found.
+    pub is_syncing: bool,
 }
 
 impl LocalState {
-    pub(crate) const STARTING: Self =
-        Self { lifecycle: Lifecycle::Alive, id_holder: None, is_synchronized: false };
+    pub(crate) const STARTING: Self = Self {
+        lifecycle: Lifecycle::Alive,
+        id_holder: None,
+        is_synchronized: false,
+        is_syncing: false,
+    };
 }
 
 /// The progress of a graceful leave, as published to handles.
@@ -78,7 +84,7 @@ impl Runner {
             copy_rtt_to_shared_table(id, &self.node, &self.shared.table);
         }
         // This comes last, so that a task that it wakes finds all members in the table.
-        self.publish_local_state(self.node.is_synchronized());
+        self.publish_local_state(self.node.is_synchronized(), self.node.is_syncing());
     }
 
     /// Makes the local node's current state visible to `Swim` handles. Call this before reporting a
@@ -90,16 +96,30 @@ impl Runner {
         self.shared.table.congestion_backoff_ms.store(backoff_ms, Ordering::Relaxed);
         self.shared.table.is_isolated.store(self.node.is_isolated(), Ordering::Relaxed);
         // Only `publish_node_output` can tell when the handles have all members.
-        let was_synchronized = self.local_state.borrow().is_synchronized;
-        self.publish_local_state(was_synchronized && self.node.is_synchronized());
+        let published = *self.local_state.borrow();
+        self.publish_local_state(
+            published.is_synchronized && self.node.is_synchronized(),
+            published.is_syncing || self.node.is_syncing(),
+        );
         self.copy_member_if_changed(self.node.id());
     }
 
-    fn publish_local_state(&self, is_synchronized: bool) {
+    fn publish_local_state(&self, is_synchronized: bool, is_syncing: bool) {
         let id_holder = self.node.id_holder().map(IdHolder::new);
-        let state = LocalState { lifecycle: self.node.lifecycle(), id_holder, is_synchronized };
-        if *self.local_state.borrow() != state {
-            self.local_state.send_replace(state);
+        let state =
+            LocalState { lifecycle: self.node.lifecycle(), id_holder, is_synchronized, is_syncing };
+        if *self.local_state.borrow() == state {
+            return;
+        }
+        let before = self.local_state.send_replace(state);
+        // A first seed ends a founder's readiness, and no event of the node would wake a task that
+        // must step down. Many members start this way, so the warning is not logged.
+        if before.is_synchronized
+            && state.lifecycle == Lifecycle::Alive
+            && let Some(reason) = self.node.waiting_for()
+        {
+            let event = Event::Warning(Warning::NotSynchronized(reason));
+            self.shared.updates.send(Update::Event { event, member: None });
         }
     }
 
@@ -148,7 +168,10 @@ impl Runner {
     }
 
     pub(super) fn publish_stop(&mut self) {
-        self.local_state.send_modify(|state| state.is_synchronized = false);
+        self.local_state.send_modify(|state| {
+            state.is_synchronized = false;
+            state.is_syncing = false;
+        });
         // A member that has stopped must not go on owning keys in its own watches.
         let id = self.shared.id;
         if let Some(local) = self.shared.table.member(id).filter(|local| local.status.is_live()) {

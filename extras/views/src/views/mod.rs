@@ -435,7 +435,8 @@ impl Views {
             if number > 0 {
                 return Err(BootstrapError::ViewExists { number });
             }
-            if has_missing_seeds || (node.live_count() > 1 && !node.is_synchronized()) {
+            let lacks_members = !node.is_synchronized() || node.is_syncing();
+            if has_missing_seeds || (node.live_count() > 1 && lacks_members) {
                 return Err(BootstrapError::PeersUnknown);
             }
             // A dead member counts too, because it may be running behind a partition.

@@ -484,10 +484,14 @@ impl<'l, S: Storage> Driver<'l, S> {
                 return Input::ProbeNow(member.id());
             }
             Command::SetMetadata { len } => {
+                let was_asleep = node.local().asleep;
                 let is_accepted = node.set_metadata(&vec![len; len.into()], now).is_ok();
                 let fits = usize::from(len) <= self.limits.metadata_len;
                 assert!(fits || !is_accepted, "{command:?} exceeds the storage");
-                is_accepted
+                if is_accepted {
+                    input = Input::SetMetadata { was_asleep };
+                }
+                false
             }
             Command::SetAddress { address } => node.set_address(address, now).is_ok(),
             Command::Sleep { half_secs } => {

@@ -108,7 +108,7 @@ impl Duties {
             }
             // The duty may have arisen just before its first check, so one interval does not count.
             require(duty.rule, duty.expected, *waited <= (duty.limit)(node) + margin)?;
-            *waited += elapsed;
+            *waited += process.timer_progress(elapsed);
         }
         // Light checks see only some of the Joins.
         if !node.has_partial_view() || cluster.uses_light_checks() {

@@ -371,8 +371,11 @@ impl GuaranteeChecker<'_> {
             self.max_gossip_time(),
             "all members see the leave",
         )?;
-        self.cluster.run_for(self.max_suspicion_time())?;
+        // With a long tolerance, a suspicion would outlast the tombstone.
+        let remembered = self.max_suspicion_time().min(self.config.tombstone_timeout / 2);
+        self.cluster.run_for(remembered)?;
         self.expect_status(member, Status::Left, Duration::ZERO, "a leave is remembered")?;
+        self.cluster.run_for(self.max_suspicion_time() - remembered)?;
         let is_accurate = self.death_events().next().is_none();
         self.cluster.expect("accuracy: a member that has left is not dead", is_accurate)
     }

@@ -1,5 +1,6 @@
-//! Faults and commands as data. The fuzzer and the generator draw every variant from its derived
-//! [`Arbitrary`] implementation, so a new variant is tested without further changes.
+//! Faults and commands as data. The fuzzer and the generator draw variants from the derived
+//! [`Arbitrary`] implementation, so a new one is tested without further changes. Those that it
+//! skips span a whole schedule, and only the generator places them.
 
 use core::fmt;
 use core::time::Duration;
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::late_loop::LateLoop;
 use crate::name::Name;
 
 /// One fault or command in a [`Schedule`](super::Schedule).
@@ -118,6 +120,22 @@ pub enum Operation {
         #[arbitrary(with = key_steps)]
         steps: u8,
     },
+    /// A member's event loop runs late until all faults end, also after a restart.
+    #[doc(hidden)]
+    #[arbitrary(skip)]
+    RunLate { member: Name, late_loop: LateLoop },
+    /// A member changes its metadata every `millis` until all faults end, also after a restart.
+    #[doc(hidden)]
+    #[arbitrary(skip)]
+    KeepChangingMetadata { member: Name, millis: u32 },
+    /// A member limits its wait for a first peer, also after a restart.
+    #[doc(hidden)]
+    #[arbitrary(skip)]
+    StartAloneAfter { member: Name, millis: u32 },
+    /// Virtual time passes until all crashes so far are reported, or their time limits have passed.
+    #[doc(hidden)]
+    #[arbitrary(skip)]
+    AwaitReports,
 }
 
 /// Draws a scale first, so that a fault is as likely to fall within a round trip or a suspicion as
@@ -162,7 +180,7 @@ impl Cluster {
     /// Returns a [`Failure`] if an invariant is violated while time passes.
     pub fn apply(&mut self, operation: &Operation) -> Result<(), Failure> {
         use Operation::*;
-        if !matches!(operation, Wait { .. } | OutlastTombstones) {
+        if !matches!(operation, Wait { .. } | OutlastTombstones | AwaitReports) {
             let new = operation.adds_node().then_some(Name(self.len()));
             let subject = new.map(|name| format!("{name} ")).unwrap_or_default();
             self.narrate(format!("{subject}{operation}"));
@@ -245,8 +263,38 @@ impl Cluster {
                 self.network.link.duplication_permille = duplication_permille;
             }
             RotateKeys { steps } => self.rotate_keys(steps)?,
+            RunLate { member, late_loop } => {
+                self.processes[member.0].late_loop = Some(late_loop);
+                self.oracle.allow_false_deaths();
+            }
+            KeepChangingMetadata { member, millis } => {
+                let interval = Duration::from_millis(millis.max(1).into());
+                if self.processes[member.0].metadata_interval.replace(interval).is_none() {
+                    self.keep_changing_metadata(member.0, 0);
+                }
+            }
+            StartAloneAfter { member, millis } => {
+                let timeout = Duration::from_millis(millis.into());
+                self.processes[member.0].start_alone_after = Some(timeout);
+                self.with_node(member.0, |node, _| node.start_alone_after(timeout));
+            }
+            AwaitReports => self.await_crash_reports()?,
         }
         Ok(())
+    }
+
+    fn keep_changing_metadata(&mut self, node: usize, byte: u8) {
+        let Some(interval) = self.processes[node].metadata_interval else { return };
+        self.set_metadata(node, &[byte; 5]);
+        let due = self.now + interval;
+        let at = self.processes[node].late_loop.map_or(due, |it| it.next_run(due));
+        // The values rise and fall, because the merge breaks a tie by content.
+        let next = byte.wrapping_add(101);
+        self.queue.push_callback(
+            at,
+            node,
+            Box::new(move |it| it.keep_changing_metadata(node, next)),
+        );
     }
 
     fn leave_and_exit(&mut self, node: usize) -> Result<(), Failure> {
@@ -271,7 +319,15 @@ impl Operation {
     /// Multiplies the operation's time by `factor`.
     pub(super) fn stretch(&mut self, factor: u16) {
         match self {
-            Self::Wait { millis } | Self::Freeze { millis, .. } => *millis *= u32::from(factor),
+            Self::Wait { millis }
+            | Self::Freeze { millis, .. }
+            | Self::KeepChangingMetadata { millis, .. }
+            | Self::StartAloneAfter { millis, .. } => *millis *= u32::from(factor),
+            Self::RunLate { late_loop, .. } => {
+                late_loop.blocked_millis *= u32::from(factor);
+                late_loop.free_millis *= u32::from(factor);
+                late_loop.phase_millis *= u32::from(factor);
+            }
             Self::JumpClock { millis, .. } => *millis *= i32::from(factor),
             Self::DelayReads { max_millis: time, .. } | Self::Sleep { seconds: time, .. } => {
                 *time *= factor;
@@ -284,9 +340,12 @@ impl Operation {
     pub(super) fn names_mut(&mut self) -> Vec<&mut Name> {
         use Operation::*;
         match self {
-            Wait { .. } | OutlastTombstones | Heal | SetLoss { .. } | RotateKeys { .. } => {
-                Vec::new()
-            }
+            Wait { .. }
+            | OutlastTombstones
+            | Heal
+            | SetLoss { .. }
+            | RotateKeys { .. }
+            | AwaitReports => Vec::new(),
             AddMember { seed } => seed.iter_mut().collect(),
             Crash { member }
             | Kill { member }
@@ -302,6 +361,9 @@ impl Operation {
             | Sleep { member, .. }
             | Wake { member }
             | SetMetadata { member, .. }
+            | RunLate { member, .. }
+            | KeepChangingMetadata { member, .. }
+            | StartAloneAfter { member, .. }
             | Mute { member }
             | StopPolling { member } => vec![member],
             AddDuplicate { original: one, seed: other }
@@ -374,6 +436,14 @@ impl fmt::Display for Operation {
                 write!(f, "links start to lose {loss} and duplicate {duplication} in 1000 packets")
             }
             RotateKeys { steps } => write!(f, "the key rotation advances by {steps} steps"),
+            RunLate { member, late_loop } => write!(f, "{member} starts to run in a {late_loop:?}"),
+            KeepChangingMetadata { member, millis } => {
+                write!(f, "{member} starts to change its metadata every {millis} ms")
+            }
+            StartAloneAfter { member, millis } => {
+                write!(f, "{member} may start alone after {millis} ms")
+            }
+            AwaitReports => write!(f, "time passes until all crashes are reported"),
         }
     }
 }

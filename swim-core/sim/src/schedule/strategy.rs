@@ -166,11 +166,12 @@ fn remove_member(schedule: &mut Schedule, member: Name) {
     }
 }
 
-fn simpler_setups(setup: Setup) -> [Setup; 12] {
+fn simpler_setups(setup: Setup) -> [Setup; 13] {
     let plain = Setup::default();
     [
         Setup { is_encrypted: plain.is_encrypted, ..setup },
         Setup { mixed_datagrams: plain.mixed_datagrams, ..setup },
+        Setup { tolerance_percents: plain.tolerance_percents, ..setup },
         Setup { icmp: plain.icmp, ..setup },
         Setup { distant: plain.distant, ..setup },
         Setup { multi_homed: plain.multi_homed, ..setup },

@@ -5,7 +5,7 @@
 //!
 //! **Stall detection** ([`StallTracker`]): when a process is suspended or starved of CPU, its
 //! timers fire late and its packets are old. Neither says anything about other members, so the node
-//! discards its probes.
+//! delays its probes and nacks.
 //!
 //! **Local health** ([`LocalHealth`]; Lifeguard section IV-A): stalls and probes without any
 //! response raise the score, and acked probes lower it.
@@ -73,7 +73,7 @@ pub(crate) struct FlapDetector {
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Detects that this process stalled, based on an input that arrives long after a timer was
-    /// due. After a stall, all running probes are discarded.
+    /// due.
     #[cold]
     pub(in crate::node) fn detect_stall(&mut self, now: Instant) {
         let Some(due) = self.next_deadline() else { return };
@@ -90,8 +90,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.now = now;
         self.stats.stalls.inc();
         self.log_decision(|_| Decision::Stalled { lateness: lateness.into() });
-        self.cancel_all_probes();
-        self.detector.skip_pause(lateness);
+        // The tolerated part counts as time, so that the node makes progress even if every call is
+        // late.
+        let excess = lateness.saturating_sub(tolerated);
+        self.detector.prober.delay(excess);
+        self.detector.relays.delay(excess);
+        self.detector.skip_pause(excess);
         self.detector.health.worsen();
         if lateness < self.config.scaled.min_ack_timeout.saturating_mul(LONG_STALL_ACK_TIMEOUTS) {
             self.detector.flaps.record_bad_probe();

@@ -149,7 +149,7 @@ pub(super) struct ProbeFailure {
 /// The source of an ack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AckSource {
-    /// The ack came directly from the target. Holds the RTT, or `None` if the target's process was
+    /// The ack came directly from the target. Holds the RTT, or `None` if either process was
     /// paused.
     Target(Option<CompactDuration>),
     /// The ack was forwarded by one of the probe's relays.
@@ -329,6 +329,13 @@ impl<L: Limits> Prober<L> {
     /// another source.
     pub(in crate::node) fn cancel_probes(&mut self, target: NodeId) {
         while self.probes.remove_first_matching(|probe| probe.target.id == target).is_some() {}
+    }
+
+    /// Delays the end of each running stage.
+    pub(super) fn delay(&mut self, by: CompactDuration) {
+        for probe in self.probes.as_mut_slice() {
+            probe.stage_deadline = probe.stage_deadline.map(|at| at.saturating_add(by));
+        }
     }
 
     /// Removes all probes, and returns how many were active.

@@ -397,6 +397,15 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
         None
     }
 
+    /// Delays the timers of all requests.
+    pub(super) fn delay(&mut self, by: CompactDuration) {
+        for entry in self.in_flight.as_mut_slice() {
+            for at in [&mut entry.retry_at, &mut entry.nack_at, &mut entry.expires_at] {
+                *at = at.saturating_add(by);
+            }
+        }
+    }
+
     /// Removes all requests.
     pub(in crate::node) fn clear(&mut self) {
         self.in_flight.reset();

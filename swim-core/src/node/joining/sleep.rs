@@ -142,7 +142,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Restarts probes, suspicions and syncs, as after a stall. An overdue probe starts at once.
+    /// Restarts probes, suspicions and syncs. An overdue probe starts at once.
     fn resume_after_sleep(&mut self) {
         self.cancel_all_probes();
         self.detector.stall.record_wake_up(self.now);

@@ -21,7 +21,7 @@ fn a_timer_that_fires_on_time_is_not_a_stall() {
         next_probe(&mut world);
         stall(&mut world, lateness);
         let stats = world.stats(A);
-        assert_eq!((stats.stalls, stats.probes_discarded), (stalls, stalls), "{lateness} ms late");
+        assert_eq!((stats.stalls, stats.probes_discarded), (stalls, 0), "{lateness} ms late");
         assert_eq!(u64::from(world.node(A).health_score()), stalls);
     }
 }
@@ -51,14 +51,13 @@ fn a_node_that_is_alone_counts_no_stall() {
 #[test]
 fn a_stalled_node_suspects_no_member_because_of_its_stall() {
     let mut world = alone_with(exact(), &others(5));
-    next_probe(&mut world);
+    let probe = next_probe(&mut world);
     world.run(300);
-    world.sent();
     stall(&mut world, 60_000);
+    world.inject(A, probe.to, ack(probe.ping().unwrap().seq), &[]).unwrap();
     let stats = world.stats(A);
-    assert_eq!((stats.stalls, stats.probes_discarded, stats.probes_failed), (1, 1, 0));
+    assert_eq!((stats.stalls, stats.probes_acked, stats.probes_failed), (1, 1, 0));
     assert_eq!(world.events(A), []);
-    assert!(world.sent().iter().all(|sent| sent.request().is_none()), "a void probe has no stages");
 }
 
 /// Packets are read before timers, so a packet can reveal the stall. Its content is still applied.
@@ -83,7 +82,7 @@ fn a_stall_is_detected_after_outputs_were_polled() {
     world.now = due.saturating_add(Duration::from_secs(5));
     world.act(A, |twin, now| assert_eq!(twin.drain(now), (vec![], vec![])));
     world.act(A, |twin, now| twin.handle_timeout(now));
-    assert_eq!((world.stats(A).stalls, world.stats(A).probes_discarded), (1, 1));
+    assert_eq!((world.stats(A).stalls, world.stats(A).probes_discarded), (1, 0));
 }
 
 fn six_with_accused_b() -> World {
@@ -111,17 +110,24 @@ fn suspicions_restart_after_a_stall() {
     }
 }
 
-/// A stalled relay does not respond to requests that have expired.
+/// If all members stall, a probe would otherwise never have a witness.
 #[test]
-fn a_relay_drops_its_requests_after_a_stall() {
+fn a_relay_still_nacks_after_a_stall() {
     let mut world = alone_with(idle(), &[B, C]);
-    world.inject(A, B, request(77, C, 200), &[]).unwrap();
-    let number = world.sent().pop().unwrap().ping().unwrap().seq;
+    world.inject(A, B, request(77, C, 1_000), &[]).unwrap();
     stall(&mut world, 5_000);
-    assert!(world.sent().iter().all(|sent| sent.nack().is_none()));
-    world.inject(A, C, ack(number), &[]).unwrap();
-    assert!(world.sent().iter().all(|sent| sent.ack().is_none()));
-    assert_eq!(world.stats(A).acks_unexpected, 1);
+    assert!(world.sent().iter().all(|sent| sent.nack().is_none()), "the ack may be unread");
+    world.run(1_000);
+    assert!(world.sent().iter().any(|sent| sent.nack().is_some()));
+}
+
+#[test]
+fn a_probe_fails_although_every_timer_is_late() {
+    for lateness in [300, 60_000] {
+        let mut world = alone_with(exact(), &[B]);
+        (0..40).for_each(|_| stall(&mut world, lateness));
+        assert!(world.stats(A).probes_failed > 0, "{lateness} ms late");
+    }
 }
 
 #[test]

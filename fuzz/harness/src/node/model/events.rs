@@ -103,13 +103,13 @@ impl Model {
         }
     }
 
-    /// **Missing members**
+    /// **Long records**
     fn check_long_records(&mut self, node: &NodeView<'_>) {
         let is_due = node.stats.updates_too_long > self.stats.updates_too_long
             && self.now >= self.events.next_record_too_long;
         let is_emitted =
             self.events.is_emitted(|it| matches!(it, Event::Warning(Warning::RecordTooLong(_))));
-        assert_eq!(is_emitted, is_due, "Missing members: is a long record reported");
+        assert_eq!(is_emitted, is_due, "Long records: is a long record reported");
         if is_due {
             self.events.next_record_too_long = self.now + 60 * SECOND;
         }

@@ -558,7 +558,7 @@ impl Model {
     }
 
     /// Makes the member a Suspect, and sets its timer to the first verification ping.
-    fn schedule(&mut self, id: NodeId) {
+    pub(super) fn schedule(&mut self, id: NodeId) {
         let member = &self.members[&id];
         let mut at = self.timers.verification_start(member, self.live_count());
         if member.evidence.is_death_reported && !member.has_host_response {

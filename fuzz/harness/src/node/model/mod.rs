@@ -12,6 +12,7 @@
 //! each call of [`Model::stop`].
 
 mod congestion;
+mod deferred_metadata;
 mod events;
 mod gossip;
 mod isolation;
@@ -43,6 +44,7 @@ use swim_protocol::{
 
 use super::setup::{Addr, LOCAL, Limits};
 use congestion::Congestion;
+use deferred_metadata::DeferredMetadata;
 use events::Events;
 use gossip::Gossip;
 use isolation::{Isolation, Sweep};
@@ -107,6 +109,9 @@ pub(super) enum Input<'a> {
     },
     Leave,
     Rejoin,
+    SetMetadata {
+        was_asleep: bool,
+    },
     Sleep {
         duration: Duration,
         is_accepted: bool,
@@ -252,6 +257,7 @@ pub(super) struct Model {
     /// The sequence number of the pings to a member in the suspicion or sweep that began at a time.
     ping_series: BTreeMap<(NodeId, Micros), u32>,
     congestion: Congestion,
+    metadata: DeferredMetadata,
     excess_failures: u32,
     sweep: Option<Sweep>,
     isolation: Isolation,
@@ -298,6 +304,7 @@ impl Model {
             timed_pings: Vec::new(),
             ping_series: BTreeMap::new(),
             congestion: Congestion::default(),
+            metadata: DeferredMetadata::default(),
             excess_failures: 0,
             sweep: None,
             isolation: Isolation::default(),
@@ -323,8 +330,8 @@ impl Model {
         self.observe(step, &packets, node);
         let covered_before = self.ids(Member::is_covered);
 
-        let has_paused = self.advance_clock(step);
-        self.handle(step.input, has_paused, node);
+        let has_woken = self.advance_clock(step);
+        self.handle(step.input, has_woken, node);
         if self.stop.is_some() {
             return;
         }
@@ -332,6 +339,7 @@ impl Model {
 
         self.check_unexpected_packets(&covered_before);
         self.check_table(node);
+        self.check_deferred_metadata(step.input, node);
         self.check_gossip(step, &packets, node);
         self.check_lost_peers(node, matches!(step.input, Input::Timeout { .. }));
         self.check_seeds(step.input, node);
@@ -402,19 +410,22 @@ impl Model {
         self.has_dropped_packet = has_overflowed || too_long > 0;
     }
 
-    /// Returns whether a sleep or a stall has ended.
+    /// Returns whether a sleep has ended.
     fn advance_clock(&mut self, step: &Step<'_>) -> bool {
         let now = micros(step.now - self.started_at);
         if self.is_asleep() {
             self.isolation.last_contact_at += now - self.now;
         }
         self.now = now;
-        let has_paused = self.wake_if_due() || self.detect_stall(step.was_due_at);
+        let has_woken = self.wake_if_due();
+        if !has_woken {
+            self.detect_stall(step.was_due_at);
+        }
         self.detect_absence();
-        has_paused
+        has_woken
     }
 
-    fn handle(&mut self, input: Input<'_>, has_paused: bool, node: &NodeView<'_>) {
+    fn handle(&mut self, input: Input<'_>, has_woken: bool, node: &NodeView<'_>) {
         match input {
             Input::Timeout { ends_announcement } => self.run_timers(ends_announcement),
             Input::Packet { from, packet, sent_at } => {
@@ -428,8 +439,8 @@ impl Model {
                 }
             }
             Input::PortUnreachable(address) => self.handle_port_unreachable(address),
-            // The pause has discarded the ping.
-            Input::QuotedPortUnreachable { .. } if has_paused => {}
+            // The sleep has discarded the ping.
+            Input::QuotedPortUnreachable { .. } if has_woken => {}
             Input::QuotedPortUnreachable { address, quoted, is_accepted } => {
                 self.handle_quoted_port_unreachable(address, quoted, is_accepted);
             }
@@ -446,7 +457,11 @@ impl Model {
             }
             Input::MonitorRetry => self.discard_repeated_pings(),
             Input::Seeds(input) => self.handle_seed_input(input),
-            Input::ProbeNow(_) | Input::Leave | Input::Rejoin | Input::Other => {}
+            Input::ProbeNow(_)
+            | Input::Leave
+            | Input::Rejoin
+            | Input::SetMetadata { .. }
+            | Input::Other => {}
         }
     }
 
@@ -461,6 +476,7 @@ impl Model {
             self.run_sweep_timer();
             self.run_isolation_timers();
             self.run_probe_timers();
+            self.run_readiness_timer();
         }
     }
 
@@ -493,6 +509,7 @@ impl Model {
         if !is_admitted || self.stop.is_some() {
             return;
         }
+        self.metadata.silent_periods = 0;
         self.observe_period(packet.header.period);
         let was_listed = self.members.contains_key(&sender);
         let is_table_copy =
@@ -614,18 +631,18 @@ impl Model {
     }
 
     /// **Stall detection**
-    fn detect_stall(&mut self, was_due_at: Option<Instant>) -> bool {
+    fn detect_stall(&mut self, was_due_at: Option<Instant>) {
         let lateness = was_due_at.map_or(0, |due| self.now - micros(due - self.started_at));
         if lateness <= self.timers.stall || !self.is_active || self.is_alone() {
-            return false;
+            return;
         }
         self.note("Stall detection");
         self.stall_ended_at = self.now;
-        self.probes.clear();
-        self.relayed.clear();
-        self.isolation.last_contact_at += lateness;
+        let excess = lateness - self.timers.stall;
+        self.probes.iter_mut().flat_map(|it| &mut it.step_at).for_each(|at| *at += excess);
+        self.relayed.iter_mut().for_each(|it| it.delay(excess));
+        self.isolation.last_contact_at += excess;
         self.timers.worsen_health();
-        true
     }
 
     /// **Stale rows**

@@ -118,6 +118,7 @@ impl Model {
         self.next_probe_at = self.now + self.timers.probe_interval;
         self.update_backoff();
         self.age_partial_view();
+        self.metadata.silent_periods += 1;
         let has_space = self.probes.iter().any(|it| !it.is_running() || it.is_unscheduled);
         if self.is_alone() {
             return;
@@ -196,7 +197,8 @@ impl Model {
         let (now, target) = (self.now, self.probes[index].target);
         let probe = &mut self.probes[index];
         probe.stage += 1;
-        probe.pinged_at[probe.stage] = now;
+        // The stored time saturates after a stall of 71 minutes.
+        probe.pinged_at[probe.stage] = now.min(probe.pinged_at[0] + Micros::from(u32::MAX));
         if self.detect_exit(target) {
             return;
         }
@@ -361,7 +363,8 @@ impl Model {
         // The ack of a process that was paused says nothing about the path.
         let was_paused = probe.is_postponed || (probe.has_host_response && !probe.is_running());
         let sample = (is_direct && !was_paused)
-            .then(|| self.now - probe.pinged_at[(seq & PING_BITS) as usize]);
+            .then(|| self.now - probe.pinged_at[(seq & PING_BITS) as usize])
+            .filter(|&sample| sample <= self.now - self.stall_ended_at);
         self.detect_prompt_ack(probe.target, seq & PING_BITS == 0, sample);
         if let Some(sample) = sample {
             if probe.is_running() {

@@ -25,6 +25,11 @@ pub struct RelayedPing {
 }
 
 impl RelayedPing {
+    pub fn delay(&mut self, by: Micros) {
+        self.second_ping_at.iter_mut().chain(&mut self.nack_at).for_each(|at| *at += by);
+        self.expires_at += by;
+    }
+
     pub fn deadline(&self) -> Option<Micros> {
         self.second_ping_at.into_iter().chain(self.nack_at).min()
     }
