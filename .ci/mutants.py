@@ -70,6 +70,16 @@ MUTANTS = [
         ("config/validated.rs", "self.pause_tolerance.max(member.duration()",
          ".divided_by(if MUTANT { 8 } else { 1 })"),
     ]),
+    Mutant(4, "the end of an isolation ignores tolerances", [
+        ("node/detection/isolation.rs", "if is_tolerated", "&& !MUTANT"),
+    ]),
+    Mutant(5, "a stall discards probes", [
+        ("node/detection/local_faults.rs", "self.detector.relays.delay(excess);",
+         "if MUTANT { self.cancel_all_probes(); }"),
+    ]),
+    Mutant(5, "a node that cannot receive announces its metadata", [
+        ("node/records/deferred_metadata.rs", "> MAX_SILENT_INTERVALS", "&& !MUTANT"),
+    ]),
     Mutant(5, "an isolated node withholds deaths for twice its timeout", [
         ("node/detection/isolation.rs",
          "withheld_since.saturating_add(self.config.isolation_timeout",
@@ -105,14 +115,18 @@ MUTANTS = [
          "if MUTANT && is_revisit { return; }"),
     ], "members_with_the_same_seed_become_one_cluster_after_any_history", "expected: one cluster"),
     Mutant(9, "a node is synchronized as soon as it is admitted", [
-        ("node/joining/readiness.rs", "InitialSync::Pending { .. } => false", "|| MUTANT"),
+        ("node/joining/readiness.rs", "if self.is_synchronized() && !self.is_alone()",
+         "|| (MUTANT && !self.is_alone())"),
     ], "a_synchronized_node_lists_all_members", "expected: a synchronized node lists all members"),
     Mutant(9, "a node waits forever once its departed peers have confirmed their leaves", [
         ("node/joining/readiness.rs", "if self.waiting_for() == Some(WaitingFor::DepartedPeers)",
          "&& (!MUTANT || self.has_lost_peers())"),
     ], message="a node whose peers have all left starts alone"),
+    Mutant(9, "only a complete sync ends the wait for the member list", [
+        ("node/joining/initial_sync.rs", "if progress.quiet_intervals < limit", "|| MUTANT"),
+    ], message="a node that lists a live peer becomes synchronized"),
     Mutant(9, "a node waits in silence", [
-        ("node/joining/readiness.rs", "if reason != wait.reported", "&& !MUTANT"),
+        ("node/joining/readiness.rs", "if reason != self.readiness.reported", "&& !MUTANT"),
     ], message="a node says what it waits for"),
     Mutant(10, "an idle node keeps sweeping", [
         ("node/detection/isolation.rs", "|| self.is_return_overdue(self.now)", "|| MUTANT"),

@@ -8,7 +8,9 @@
  * - Pointer arguments must be aligned for their types and must not overlap.
  * - Only one thread at a time may use a node. Nodes share no state. After fork(), only one of the
  *   two processes may keep using a node.
- * - `now` is a monotonic timestamp in microseconds. Strings are NUL-terminated UTF-8.
+ * - `now` is a monotonic timestamp in microseconds. If it wraps, stops or is in a coarser unit, the
+ *   node keeps acking but detects no failure, and does not warn.
+ * - Strings are NUL-terminated UTF-8.
  * - Functions that return int return 0 on success, or a negative enum swim_node_error. A failed
  *   call does not change any member or setting.
  * - Functions that write a string return its full length, like snprintf. The string was truncated
@@ -164,7 +166,7 @@ uint64_t swim_node_poll_timeout(const swim_node *node);
  * network or all other members have failed. The node lists them as suspect for isolation_timeout,
  * and then reports them as dead. It stays isolated until a member responds. */
 bool swim_node_is_isolated(const swim_node *node);
-/* Returns true once the node has received the complete member list, which is a few round trips
+/* Returns true once the node has received the member list, which is usually a few round trips
  * after a seed has admitted it. Check this after each datagram. Returns false again once the node
  * has left or lost its name, because its list then stops following the cluster. */
 bool swim_node_is_synchronized(const swim_node *node);

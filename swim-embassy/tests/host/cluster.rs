@@ -42,6 +42,21 @@ fn a_board_can_wait_for_the_complete_list() {
 }
 
 #[test]
+fn a_board_whose_seed_is_down_starts_alone_after_its_timeout() {
+    let mut world = World::new(1);
+    let swim = world.board(2, Config::lan()).swim;
+    swim.add_seed(endpoint(1)).unwrap();
+    swim.start_alone_after(core::time::Duration::from_secs(5));
+    let outcome = Rc::new(Cell::new(None));
+    let result = Rc::clone(&outcome);
+    world.spawn(2, async move { result.set(Some(swim.wait_synchronized().await)) });
+    world.run_for(secs(4));
+    assert_eq!(outcome.get(), None);
+    world.run_for(secs(2));
+    assert_eq!(outcome.get(), Some(Ok(())));
+}
+
+#[test]
 fn a_board_whose_link_is_down_reports_all_deaths_after_the_isolation_timeout() {
     let mut world = World::new(1);
     let boards = world.cluster(4, Config::lan());

@@ -557,9 +557,10 @@ impl From<SortKey> for u64 {
     }
 }
 
-/// Returns 250 ms to 15 s, which keeps suspicions within the time that the driver waits for them.
+/// Returns 250 ms to 25 s, which keeps suspicions within the time that the driver waits for them.
+/// The greatest outlasts the return time after an isolation.
 fn pause_tolerance(choice: u8) -> PauseTolerance {
-    let millis = [5_000, 250, 2_500, 15_000][usize::from(choice % 4)];
+    let millis = [5_000, 250, 2_500, 25_000][usize::from(choice % 4)];
     PauseTolerance::at_least(Duration::from_millis(millis).into())
 }
 

@@ -2,6 +2,7 @@
 
 mod accuracy;
 mod flapping;
+mod lasting_faults;
 mod latency;
 mod monitors;
 mod paused;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swim_experiments::SWIM_SIM;
-use swim_protocol::Event;
+use swim_protocol::{Event, Status};
 use swim_sim::{Cluster, Failure, Scenario, storage, test_rng_seeds};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -64,6 +64,46 @@ fn patient_members_believe_a_death_report_without_waiting() -> Result<(), Failur
         let mut cluster = formed(name, seed, &tolerances)?;
         cluster.crash_host(4);
         cluster.expect_within(10 * SECOND, "all report the death", Cluster::all_tables_complete)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn the_end_of_an_isolation_gives_each_member_its_own_tolerance() -> Result<(), Failure> {
+    for seed in test_rng_seeds(0..4) {
+        let mut tolerances = [60 * SECOND; 9];
+        tolerances[..2].fill(SERVER_TOLERANCE);
+        let name = "the_end_of_an_isolation_gives_each_member_its_own_tolerance";
+        let mut cluster = formed(name, seed, &tolerances)?;
+        cluster.crash_host(1);
+        cluster.network.partition(&[&[0]]);
+        cluster.run_for(14 * SECOND)?;
+        cluster.expect("the gateway is isolated", cluster.node(0).unwrap().is_isolated())?;
+        cluster.network.partition(&[&[0, 2]]);
+        cluster.run_for(31 * SECOND)?;
+        let status = |member| cluster.status_seen_by(0, member).unwrap();
+        cluster.expect("the crashed server is dead", status(1) == Status::Dead)?;
+        cluster
+            .expect("the devices are suspects", (3..9).all(|it| status(it) == Status::Suspect))?;
+        let healthy = cluster.node(0).unwrap().healthy_members(|_| true).count();
+        cluster.expect("they no longer count as healthy", healthy == 2)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn repeated_isolations_do_not_hide_the_crash_of_a_tolerant_member() -> Result<(), Failure> {
+    for seed in test_rng_seeds(0..4) {
+        let name = "repeated_isolations_do_not_hide_the_crash_of_a_tolerant_member";
+        let mut cluster = formed(name, seed, &[SERVER_TOLERANCE, 600 * SECOND, 60 * SECOND])?;
+        cluster.crash_host(2);
+        for _ in 0..3 {
+            cluster.network.partition(&[&[0]]);
+            cluster.run_for(15 * SECOND)?;
+            cluster.network.heal_partitions();
+            cluster.run_for(25 * SECOND)?;
+        }
+        cluster.expect("it is dead", cluster.status_seen_by(0, 2) == Some(Status::Dead))?;
     }
     Ok(())
 }

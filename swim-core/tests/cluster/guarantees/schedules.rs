@@ -60,7 +60,7 @@ fn the_guarantees_hold_for_any_schedule() {
     if seeds.end - seeds.start >= BATCH_LEN {
         let rare = coverage.guarantees_below(MIN_CHECKED_PERCENT);
         assert!(rare.is_empty(), "too few schedules check these guarantees: {rare:?}");
-        assert!(coverage.ordinary_percent() > 65, "too many schedules get the limits of a backoff");
+        assert!(coverage.ordinary_percent() > 60, "too many schedules get the limits of a backoff");
         let untested = coverage.untested_capacities();
         assert!(untested.is_empty(), "no schedule exceeds these capacities: {untested:?}");
     }

@@ -121,6 +121,21 @@ fn a_relay_still_nacks_after_a_stall() {
     assert!(world.sent().iter().any(|sent| sent.nack().is_some()));
 }
 
+/// A loop that polls for output before its timers leaves packets queued, so its deadline is always
+/// immediate, and all of its time is lateness.
+#[test]
+fn a_node_that_is_always_due_at_once_still_notices_its_isolation() {
+    let mut world = alone_with(exact(), &others(5));
+    world.act(A, |twin, mut now| {
+        for _ in 0..60 {
+            now += Duration::from_secs(1);
+            twin.drain(now);
+            twin.handle_timeout(now);
+        }
+    });
+    assert!(world.node(A).is_isolated());
+}
+
 #[test]
 fn a_probe_fails_although_every_timer_is_late() {
     for lateness in [300, 60_000] {

@@ -1,12 +1,16 @@
 //! The result that is reported for each seed.
 
+use std::time::Duration;
+
 use swim_test_support::free_address;
 use swim_tokio::error::CallError;
 use swim_tokio::net::{JoinFailure, RejectReason, Seed};
+use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Event, Label, Status, Update, WaitingFor, Warning};
 use tokio::net::UdpSocket;
+use tokio::time::timeout;
 
-use crate::common::{Peer, builder, completes, event, eventually, fast, join};
+use crate::common::{Peer, builder, completes, event, eventually, fast, join, virtual_cluster};
 
 #[tokio::test]
 async fn a_seed_that_admits_is_named() {
@@ -99,4 +103,30 @@ async fn a_member_that_has_shut_down_cannot_join() {
     let seed = || Seed::from("127.0.0.1:9");
     peer.swim.shutdown().await;
     assert_eq!(peer.swim.add_seeds([seed()]).await, Err(CallError::Closed));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_synchronized_member_has_the_list_of_a_new_seed_when_its_join_returns() {
+    const DELAY: Duration = Duration::from_millis(100);
+    let network = TestNetwork::new(1);
+    let members = virtual_cluster(&network, 20).await;
+    let swim = network.builder("founder").start().await.unwrap();
+    let peer = network.builder("peer").seed("founder").start().await.unwrap();
+    peer.wait_synchronized().await.unwrap();
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    network.set_delay(DELAY..=DELAY);
+    swim.join([members[0].local_addr()]).await.unwrap();
+    assert_eq!(swim.live_count(), 22);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_seed_that_ends_readiness_wakes_subscribers() {
+    let swim = TestNetwork::new(1).builder("founder").start().await.unwrap();
+    swim.wait_synchronized().await.unwrap();
+    let mut events = swim.events();
+    swim.add_seed("10.9.9.9").await.unwrap();
+    let update = timeout(Duration::from_millis(1), events.next()).await.unwrap();
+    let event = Event::Warning(Warning::NotSynchronized(WaitingFor::Seed));
+    assert_eq!(update, Some(Update::Event { event, member: None }));
+    assert!(!swim.is_synchronized());
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swim_extras_sim::{
-    ConsistentViews, DiskFault, Layers, LeaseTarget, ViewScenario, run_view_history,
+    ConsistentViews, DiskFault, Layers, LeaseTarget, Replication, ViewScenario, run_view_history,
 };
 use swim_protocol::Lifecycle;
 use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing};
@@ -191,6 +191,39 @@ fn a_member_that_has_not_reached_its_seeds_refuses_to_bootstrap() -> Outcome {
     let refused = cluster.bootstrap_views(2, BootstrapMode::First);
     assert_eq!(refused, Some(Err(BootstrapError::PeersUnknown)));
     Ok(())
+}
+
+/// The seed cannot store or pass on the record of node 1, so the sync lasts until it times out.
+#[test]
+fn a_member_that_started_alone_bootstraps_nothing_while_it_merges() -> Outcome {
+    let name = "a_member_that_started_alone_bootstraps_nothing_while_it_merges";
+    let layers =
+        Layers::default().with_lan_messaging().with_state().with_views(ViewScenario::default());
+    let scenario = Scenario::new(name, 0, storage::server(32, 8));
+    let mut cluster = layers.cluster(Scenario { keys: Some(swim_sim::one_key), ..scenario });
+    let id = cluster.random_id();
+    cluster.add_node_with_storage(id, storage::server(32, 0));
+    cluster.add_nodes(3);
+    cluster.set_metadata(1, b"long");
+    // A missing seed keeps nodes 0 and 1 from bootstrapping their state.
+    cluster.crash_host(3);
+    for (node, seed) in [(0, 3), (1, 3), (1, 0)] {
+        cluster.join(node, seed);
+    }
+    cluster.network.partition(&[&[2]]);
+    cluster.join(2, 0);
+    cluster.with_node(2, |node, _| node.start_alone());
+    cluster.run_for(2 * SECOND)?;
+
+    cluster.network.heal_partitions();
+    cluster.network.block_link(1, 2);
+    cluster.run_for(20 * SECOND)?;
+    let node = cluster.node(2).unwrap();
+    assert_eq!((node.is_synchronized(), node.live_count()), (true, 2));
+    let has_state = |cluster: &Cluster| cluster.replica(2).unwrap().is_synchronized();
+    let outcomes = (has_state(&cluster), cluster.bootstrap_views(2, BootstrapMode::First));
+    assert_eq!(outcomes, (false, Some(Err(BootstrapError::PeersUnknown))));
+    cluster.expect_within(20 * SECOND, "the wait ends", has_state)
 }
 
 /// A provisioning script runs the same command on all machines.

@@ -242,7 +242,7 @@ impl Model {
         );
         if sent.status == Status::Alive {
             assert!(!member.is_stale, "Stale rows: {id} is passed on");
-            assert!(!member.is_metadata_dropped, "Missing members: {id} is passed on");
+            assert!(!member.is_metadata_dropped, "Long records: {id} is passed on");
             assert_eq!(sent.info, member.info, "Merge: the node info of {id} in gossip");
             let margin = micros(self.config.sleep_margin);
             let sleep_end = member.timer.filter(|_| member.state == State::Asleep);

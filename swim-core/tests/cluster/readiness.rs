@@ -1,0 +1,84 @@
+//! Waits for the member list that no complete sync can end.
+
+use std::time::Duration;
+
+use swim_protocol::driver::AddressPredicate;
+use swim_protocol::{Event, Warning};
+use swim_sim::{Cluster, Failure, Machines, Name, Operation, Setup, test_rng_seeds};
+
+use crate::support::formed;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[test]
+fn a_gateway_among_partial_views_becomes_ready_although_its_seed_is_dead() -> Result<(), Failure> {
+    let name = "a_gateway_among_partial_views_becomes_ready_although_its_seed_is_dead";
+    for seed in test_rng_seeds(0..3) {
+        let mut cluster = fleet_with_restarted_gateway(name, seed)?;
+        cluster.join(0, 1);
+        cluster.expect_within(40 * SECOND, "it is ready", |it| is_ready(it, 0))?;
+        cluster.expect("it lists all devices", cluster.node(0).unwrap().live_count() == 25)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_dead_seed_does_not_end_the_readiness_of_a_founder_with_peers() -> Result<(), Failure> {
+    let name = "a_dead_seed_does_not_end_the_readiness_of_a_founder_with_peers";
+    let mut cluster = fleet_with_restarted_gateway(name, 0)?;
+    cluster.expect_within(20 * SECOND, "it has a peer", |it| !it.node(0).unwrap().is_alone())?;
+    cluster.join(0, 1);
+    let relapse = cluster.run_until(20 * SECOND, |it| !is_ready(it, 0))?;
+    cluster.expect("it stays ready", relapse.is_none())
+}
+
+#[test]
+fn a_joiner_that_is_cut_off_starts_alone_with_no_other_healthy_member() -> Result<(), Failure> {
+    let name = "a_joiner_that_is_cut_off_starts_alone_with_no_other_healthy_member";
+    let mut cluster = formed(name, Setup { members: 20, ..Setup::default() })?;
+    cluster.add_nodes(1);
+    cluster.apply(&Operation::StartAloneAfter { member: Name(20), millis: 5_000 })?;
+    cluster.join(20, 0);
+    while cluster.node(20).unwrap().is_alone() {
+        cluster.run_for(Duration::from_micros(50))?;
+    }
+    cluster.network.partition(&[&[20]]);
+    cluster.expect_within(20 * SECOND, "it starts alone", |it| is_ready(it, 20))?;
+    let healthy = cluster.node(20).unwrap().healthy_members(|_| true).count();
+    cluster.expect("its cluster has one member", healthy == 1)
+}
+
+#[test]
+fn a_joiner_does_not_wait_for_a_member_that_its_filter_excludes() -> Result<(), Failure> {
+    let name = "a_joiner_does_not_wait_for_a_member_that_its_filter_excludes";
+    for seed in test_rng_seeds(0..3) {
+        let mut cluster = formed(name, Setup { seed, members: 20, ..Setup::default() })?;
+        cluster.add_nodes(1);
+        let excluded = cluster.address(7);
+        let filter = AddressPredicate::from_closure(move |address| *address != excluded);
+        cluster.with_node(20, |node, _| node.set_address_filter(filter));
+        cluster.join(20, 0);
+        cluster.expect_within(3 * SECOND, "it is ready", |it| is_ready(it, 20))?;
+        cluster.expect("it lists all others", cluster.node(20).unwrap().live_count() == 20)?;
+        let mut events = cluster.events().iter().map(|it| it.event);
+        let warns = events.any(|it| matches!(it, Event::Warning(Warning::MembersMissing { .. })));
+        cluster.expect("it reports no missing member", !warns)?;
+    }
+    Ok(())
+}
+
+/// Returns 24 devices with 16 rows, whose gateway has just restarted. Node 1 is down.
+fn fleet_with_restarted_gateway(name: &'static str, seed: u64) -> Result<Cluster, Failure> {
+    let machines = Machines::ServerAndDevices;
+    let mut cluster =
+        formed(name, Setup { seed, members: 26, rows: 16, machines, ..Setup::default() })?;
+    cluster.crash_host(0);
+    cluster.crash_host(1);
+    cluster.run_for(20 * SECOND)?;
+    cluster.restart(0);
+    Ok(cluster)
+}
+
+fn is_ready(cluster: &Cluster, node: usize) -> bool {
+    cluster.node(node).unwrap().is_synchronized()
+}
