@@ -119,7 +119,7 @@ MUTANTS = [
          "|| (MUTANT && !self.is_alone())"),
     ], "a_synchronized_node_lists_all_members", "expected: a synchronized node lists all members"),
     Mutant(9, "a node waits forever once its departed peers have confirmed their leaves", [
-        ("node/joining/readiness.rs", "if self.waiting_for() == Some(WaitingFor::DepartedPeers)",
+        ("node/joining/readiness.rs", "self.wait_reason() == WaitingFor::DepartedPeers",
          "&& (!MUTANT || self.has_lost_peers())"),
     ], message="a node whose peers have all left starts alone"),
     Mutant(9, "only a complete sync ends the wait for the member list", [

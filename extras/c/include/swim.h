@@ -168,7 +168,8 @@ uint64_t swim_node_poll_timeout(const swim_node *node);
 bool swim_node_is_isolated(const swim_node *node);
 /* Returns true once the node has received the member list, which is usually a few round trips
  * after a seed has admitted it. Check this after each datagram. Returns false again once the node
- * has left or lost its name, because its list then stops following the cluster. */
+ * has left or lost its name, because its list then stops following the cluster, and while it
+ * fetches the list of another cluster that it has found. */
 bool swim_node_is_synchronized(const swim_node *node);
 /* Returns true while another running process has this node's name. The node then owns nothing: it
  * has forgotten all members and lists itself as left. Keep driving it, and it rejoins as soon as a

@@ -14,8 +14,9 @@
 //!                                                  +-----------------------> PresumedDead
 //! ```
 //!
-//! The gossiped status changes only through a merge, whether the record comes from another member
-//! or from this node. Most reports of a death are merged as a suspicion: see
+//! `node/detection/isolation.rs` can undo a presumed death, which leads back to Alive or Suspect.
+//! Otherwise, the gossiped status changes only through a merge, whether the record comes from
+//! another member or from this node. Most reports of a death are merged as a suspicion: see
 //! `should_downgrade_death` in `node/detection/suspicion.rs`.
 
 use Phase::*;

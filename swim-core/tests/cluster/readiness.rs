@@ -38,14 +38,22 @@ fn a_joiner_that_is_cut_off_starts_alone_with_no_other_healthy_member() -> Resul
     let mut cluster = formed(name, Setup { members: 20, ..Setup::default() })?;
     cluster.add_nodes(1);
     cluster.apply(&Operation::StartAloneAfter { member: Name(20), millis: 5_000 })?;
-    cluster.join(20, 0);
-    while cluster.node(20).unwrap().is_alone() {
-        cluster.run_for(Duration::from_micros(50))?;
-    }
-    cluster.network.partition(&[&[20]]);
+    cut_off_after_welcome(&mut cluster, 20)?;
     cluster.expect_within(20 * SECOND, "it starts alone", |it| is_ready(it, 20))?;
     let healthy = cluster.node(20).unwrap().healthy_members(|_| true).count();
     cluster.expect("its cluster has one member", healthy == 1)
+}
+
+#[test]
+fn a_merge_that_is_cut_off_lasts_until_the_node_starts_alone_again() -> Result<(), Failure> {
+    let name = "a_merge_that_is_cut_off_lasts_until_the_node_starts_alone_again";
+    let mut cluster = formed(name, Setup { members: 20, ..Setup::default() })?;
+    cluster.add_nodes(1);
+    cluster.apply(&Operation::StartAloneAfter { member: Name(20), millis: 60_000 })?;
+    cluster.with_node(20, |node, _| node.start_alone());
+    cut_off_after_welcome(&mut cluster, 20)?;
+    let time = cluster.run_until(90 * SECOND, |it| !it.node(20).unwrap().is_syncing())?;
+    cluster.expect("the timeout ends the sync", time >= Some(60 * SECOND))
 }
 
 #[test]
@@ -77,6 +85,15 @@ fn fleet_with_restarted_gateway(name: &'static str, seed: u64) -> Result<Cluster
     cluster.run_for(20 * SECOND)?;
     cluster.restart(0);
     Ok(cluster)
+}
+
+fn cut_off_after_welcome(cluster: &mut Cluster, node: usize) -> Result<(), Failure> {
+    cluster.join(node, 0);
+    while cluster.node(node).unwrap().is_alone() {
+        cluster.run_for(Duration::from_micros(50))?;
+    }
+    cluster.network.partition(&[&[node]]);
+    Ok(())
 }
 
 fn is_ready(cluster: &Cluster, node: usize) -> bool {

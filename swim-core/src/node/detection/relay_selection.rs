@@ -11,6 +11,7 @@ use crate::event::{Event, Warning};
 use crate::member::{NodeId, Status};
 use crate::node::detection::FailureDetector;
 use crate::node::detection::prober::{Probe, is_first_stage_seq};
+use crate::rate_limit::ThrottledEvent;
 use crate::rng::Rng;
 use crate::storage::{Limits, Storage};
 use crate::table::{Candidates, MemberTable, Row, RowId};
@@ -30,15 +31,14 @@ const EVENT_INTERVAL: CompactDuration = CompactDuration::from_secs(300);
 pub(super) type SelectedRelays = heapless::Vec<RowId, MAX_INDIRECT_PROBES>;
 
 /// The members that most recently responded to a probe or request from the local node.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Default)]
 pub(crate) struct RecentResponders {
     ids: [Option<NodeId>; MAX_RESPONDERS],
     next: u8,
     /// Number of consecutive probes to which neither the target nor any relay responded.
     silent_probes: u8,
-    /// Whether an `AllProbesFailing` event is waiting to be polled.
-    has_pending_event: bool,
-    quiet_until: Instant,
+    /// The `Warning::AllProbesFailing` that waits to be polled.
+    all_failing: ThrottledEvent<()>,
 }
 
 impl<A: Address, L: Limits> FailureDetector<A, L> {
@@ -153,19 +153,15 @@ impl RecentResponders {
 
     /// Queues an `AllProbesFailing` event, unless there was one recently.
     pub(super) fn report_all_probes_failing(&mut self, now: Instant) {
-        if now >= self.quiet_until {
-            self.has_pending_event = true;
-            self.quiet_until = now.saturating_add(EVENT_INTERVAL);
-        }
+        self.all_failing.record_every(EVENT_INTERVAL, (), now);
     }
 
     pub(in crate::node) const fn has_event(&self) -> bool {
-        self.has_pending_event
+        self.all_failing.is_pending()
     }
 
     pub(in crate::node) fn pop_event<A>(&mut self) -> Option<Event<A>> {
-        let is_pending = core::mem::take(&mut self.has_pending_event);
-        is_pending.then_some(Event::Warning(Warning::AllProbesFailing))
+        self.all_failing.take().map(|()| Event::Warning(Warning::AllProbesFailing))
     }
 
     fn iter(&self) -> impl Iterator<Item = NodeId> {

@@ -3,10 +3,6 @@
 //! Each announcement has a new incarnation, which restarts the probes of other members and refutes
 //! their suspicions. Frequent changes would thus keep an unreachable node in every healthy list.
 
-use crate::address::Address;
-use crate::node::Node;
-use crate::storage::Storage;
-
 /// After this many probe intervals without a packet, a node may be unreachable. It normally gets a
 /// ping and an ack in each.
 const MAX_SILENT_INTERVALS: u8 = 5;
@@ -18,26 +14,19 @@ pub(in crate::node) struct DeferredMetadata {
     is_pending: bool,
 }
 
-impl<A: Address, S: Storage> Node<A, S> {
-    pub(in crate::node) fn announce_or_defer_metadata(&mut self) {
-        if self.deferred_metadata.silent_intervals > MAX_SILENT_INTERVALS {
-            self.deferred_metadata.is_pending = true;
-        } else {
-            self.raise_incarnation(self.incarnation());
-        }
-    }
-
-    /// Records a packet from a peer, and announces the change that has waited for it.
-    pub(in crate::node) fn announce_deferred_metadata(&mut self) {
-        self.deferred_metadata.silent_intervals = 0;
-        // A node that has left announces its record when it rejoins.
-        if self.deferred_metadata.is_pending && self.is_alive() {
-            self.raise_incarnation(self.incarnation());
-        }
-    }
-}
-
 impl DeferredMetadata {
+    /// Records a change, and returns whether its announcement must wait.
+    pub(in crate::node) const fn try_defer(&mut self) -> bool {
+        self.is_pending = self.silent_intervals > MAX_SILENT_INTERVALS;
+        self.is_pending
+    }
+
+    /// Records a packet from a peer, and returns whether a change has waited for it.
+    pub(in crate::node) const fn record_packet(&mut self) -> bool {
+        self.silent_intervals = 0;
+        self.is_pending
+    }
+
     pub(in crate::node) const fn end_interval(&mut self) {
         self.silent_intervals = self.silent_intervals.saturating_add(1);
     }

@@ -87,6 +87,9 @@ fn the_end_of_an_isolation_gives_each_member_its_own_tolerance() -> Result<(), F
             .expect("the devices are suspects", (3..9).all(|it| status(it) == Status::Suspect))?;
         let healthy = cluster.node(0).unwrap().healthy_members(|_| true).count();
         cluster.expect("they no longer count as healthy", healthy == 2)?;
+        let updated = Event::MemberUpdated(cluster.id(3));
+        cluster
+            .expect("an event says so", cluster.events().iter().any(|it| it.event == updated))?;
     }
     Ok(())
 }

@@ -120,6 +120,28 @@ async fn a_synchronized_member_has_the_list_of_a_new_seed_when_its_join_returns(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_join_does_not_succeed_if_its_merge_is_cut_short() {
+    const DELAY: Duration = Duration::from_millis(100);
+    for fault in ["partition", "leave", "shutdown"] {
+        let network = TestNetwork::new(1);
+        let members = virtual_cluster(&network, 20).await;
+        network.set_delay(DELAY..=DELAY);
+        let swim = network.builder("new").start_alone_after(Duration::ZERO).start().await.unwrap();
+        let interrupt = async {
+            eventually("the admission", || swim.live_count() > 1).await;
+            match fault {
+                "partition" => network.partition(["new"]),
+                "leave" => _ = swim.leave().await,
+                _ => swim.shutdown().await,
+            }
+        };
+        let join = timeout(Duration::from_secs(60), swim.join([members[0].local_addr()]));
+        let (outcome, ()) = tokio::join!(join, interrupt);
+        assert!(!matches!(outcome, Ok(Ok(_))), "{fault}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_first_seed_that_ends_readiness_wakes_subscribers() {
     let swim = TestNetwork::new(1).builder("founder").start().await.unwrap();
     swim.wait_synchronized().await.unwrap();

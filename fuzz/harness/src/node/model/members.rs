@@ -186,6 +186,7 @@ impl Member {
 
     pub fn enter(&mut self, state: State) {
         self.is_updated |= (self.state == Asleep) != (state == Asleep);
+        self.is_updated |= (self.state, state) == (Withheld, Suspect);
         self.state = state;
     }
 
