@@ -1,12 +1,13 @@
 //! Prints the packets in a hex dump, which has the payload of one UDP datagram on each line:
 //!
 //! ```text
-//! tshark -l -i any -f 'udp port 7946' -T fields -e udp.payload |
+//! tshark -l -i any -f 'udp port 7946' -T fields -e ip.src -e ip.dst -e udp.payload |
 //!     cargo run -p swim-protocol --features crypto --example decode [KEY_FILE]
 //! ```
 //!
 //! `KEY_FILE` has the cluster's keys in Base64, one per line. Without it, only the header of an
-//! encrypted packet is shown. Spaces and colons in the dump are ignored.
+//! encrypted packet is shown. Spaces and colons in the dump are ignored. If a line has
+//! tab-separated fields, the last one is decoded, and the others are echoed.
 
 use std::error::Error;
 use std::io::{self, Write};
@@ -40,8 +41,10 @@ fn print_packets() -> Result<()> {
         if line.trim().is_empty() {
             continue;
         }
-        let text = describe(&line, keys.as_ref()).unwrap_or_else(|error| format!("error: {error}"));
-        writeln!(io::stdout(), "{number}: {text}")?;
+        let (fields, payload) = line.split_at(line.rfind('\t').map_or(0, |tab| tab + 1));
+        let text =
+            describe(payload, keys.as_ref()).unwrap_or_else(|error| format!("error: {error}"));
+        writeln!(io::stdout(), "{number}: {fields}{text}")?;
     }
     Ok(())
 }

@@ -32,10 +32,21 @@ pub struct Sent {
 impl Sent {
     /// Returns the message in a packet that is encrypted with the first key.
     pub fn message(&self) -> Option<Message<u16>> {
+        self.read(|packet| packet.message)
+    }
+
+    /// Returns whether such a packet has the record of a process at `address`.
+    pub fn has_record_at(&self, address: u16) -> bool {
+        self.read(|packet| {
+            packet.updates().any(|it| it.info.is_some_and(|info| info.address == address))
+        })
+    }
+
+    fn read<T>(&self, read: impl FnOnce(Packet<'_, u16>) -> T) -> T {
         let (mut crypto, mut bytes) = (PacketCrypto::default(), self.bytes.clone());
         let nonces = NonceParams { salt: 0, seconds: 0 };
         crypto.set_keys(ring(&[1]), EncryptionMode::Require, nonces, self.at);
-        Packet::parse(crypto.decrypt(&mut bytes, self.at).unwrap().packet).unwrap().message
+        read(Packet::parse(crypto.decrypt(&mut bytes, self.at).unwrap().packet).unwrap())
     }
 }
 
@@ -247,7 +258,7 @@ impl World {
         std::mem::take(&mut self.recorded)
     }
 
-    fn arrival(&self, sent: &Sent) -> Instant {
+    pub fn arrival(&self, sent: &Sent) -> Instant {
         let is_far = [sent.from, sent.to].iter().any(|&end| self.far == Some(end));
         sent.at.saturating_add(if is_far { FAR_LATENCY } else { self.latency })
     }

@@ -157,21 +157,72 @@ fn a_redirected_join_of_a_duplicate_evicts_no_member() {
 }
 
 /// The runs cover a whole probe interval, so in some the newcomer probes the duplicate before the
-/// challenge arrives.
+/// challenge arrives. If the newcomer has a nearby seed, gossip can also win the race for the ID
+/// that SECURITY.md describes, and only then may the member be evicted.
 #[test]
 fn a_redirected_join_evicts_no_member_if_the_seed_is_far() {
-    for newcomer_seed in [None, Some(1), Some(2)] {
-        for run in 0..40 {
+    for (newcomer_seed, runs) in [(None, 40), (Some(1), 40), (Some(2), 200)] {
+        let mut races = 0;
+        for run in 0..runs {
             let mut world = cluster(5, run);
             world.far = Some(1);
             world.start_in_epoch(NEWCOMER, NEWCOMER, EPOCH);
-            world.run_millis((2_000 + 25 * run).into());
+            world.run_millis((2_000 + 25 * (run % 40)).into());
+            world.recorded.clear();
             redirect_join_of_duplicate(&mut world);
             if let Some(seed) = newcomer_seed {
                 world.join(NEWCOMER, seed);
             }
-            expect_duplicate_gives_way(&mut world);
+            world.run(1);
+            if newcomer_seed == Some(2) && has_record_overtaken_challenge(&world) {
+                races += 1;
+                world.run(15);
+                let lifecycles = [MEMBER, DUPLICATE].map(|it| world.nodes[&it].lifecycle());
+                assert!(
+                    lifecycles.contains(&Lifecycle::Alive)
+                        && lifecycles.contains(&Lifecycle::IdLost)
+                );
+            } else {
+                expect_duplicate_gives_way(&mut world);
+            }
         }
+        println!("seed {newcomer_seed:?}: gossip wins the race in {races} of {runs} runs");
+        assert!(races < runs / 2, "too few runs test the challenge");
+    }
+}
+
+/// Returns whether the duplicate's record has reached the member before the seed's challenge has
+/// reached the duplicate.
+fn has_record_overtaken_challenge(world: &World) -> bool {
+    let mut to_duplicate = world.recorded.iter().filter(|sent| sent.to == DUPLICATE);
+    let challenge = to_duplicate.find(|sent| matches!(sent.message(), Some(Message::Challenge(_))));
+    let challenged_at = world.arrival(challenge.expect("the seed lists the member"));
+    let mut to_member = world.recorded.iter().filter(|sent| sent.to == MEMBER);
+    to_member.any(|sent| world.arrival(sent) < challenged_at && sent.has_record_at(DUPLICATE))
+}
+
+/// The first Join of a member is challenged if it comes from another source, although the member
+/// is listed. The outsider forwards each report, but cannot hold back the challenge.
+#[test]
+fn a_first_join_replayed_from_spoofed_sources_causes_no_warning_and_no_amplification() {
+    for run in 0..RUNS {
+        let mut world = cluster(5, run);
+        world.far = Some(NEWCOMER);
+        let join = start_and_join(&mut world, NEWCOMER, NEWCOMER);
+        for step in 0..100 {
+            let source = [OUTSIDER, VICTIM, MEMBER][step % 3];
+            let mut replies = world.provoke(1 + step as u16 % 2, source, &join.bytes);
+            replies.retain(|reply| reply.to == source);
+            assert!(replies.iter().map(|it| it.bytes.len()).sum::<usize>() <= join.bytes.len());
+            for reply in replies {
+                assert!(matches!(reply.message(), Some(Message::ObservedAddress(_))));
+                let _ = world.inject(NEWCOMER, reply.from, &reply.bytes);
+            }
+            world.run_millis(30);
+        }
+        world.expect_all_alive();
+        world.expect_no_unreachable_address();
+        assert!(lists(&world, 3, NEWCOMER, NEWCOMER));
     }
 }
 

@@ -115,6 +115,11 @@ impl<S: Storage> ReplyBuilder<S> {
         self.seq == seq && !self.is_empty()
     }
 
+    /// Returns `true` if another reconciliation has overwritten the reply for `seq`.
+    pub(crate) fn is_replaced(&self, seq: u32) -> bool {
+        self.supports_reconciliation() && self.seq != seq
+    }
+
     /// Prepares the first packet of a reconciliation, which covers the whole table.
     pub(super) fn start_reconciliation(&mut self, seq: u32) {
         self.reset(seq);

@@ -191,7 +191,12 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.send_relayed_ping(&running);
             return;
         }
-        let timing = self.relay_timing(&relay, request.nack_after_ms);
+        let mut timing = self.relay_timing(&relay, request.nack_after_ms);
+        // In an ID check, a nack evicts the holder, whose RTT can exceed the longest ack timeout.
+        if request.target == context.packet.header.sender && !timing.nack_after.is_zero() {
+            let time = self.detector.ack_timeout_for_id(relay.target, &self.table, &self.config);
+            timing.nack_after = timing.nack_after.max(time.path_rtt.saturating_mul(2));
+        }
         let running = self.detector.relays.in_flight.len();
         if self.detector.relays.add(relay, timing, self.now) {
             let has_displaced = self.detector.relays.in_flight.len() == running;

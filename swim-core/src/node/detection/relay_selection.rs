@@ -192,9 +192,9 @@ mod tests {
         let mut silences = |count: usize, secs: u64| {
             (0..count)
                 .for_each(|_| responders.record_probe_without_response(Instant::from_secs(secs)));
-            let reported = core::mem::take(&mut responders.has_pending_event);
+            let reported = responders.pop_event::<u16>().is_some();
             responders.record_response(NodeId::new(1));
-            (reported, responders.has_pending_event)
+            (reported, responders.has_event())
         };
         assert_eq!(silences(3, 10), (false, false), "packets get lost");
         assert_eq!(silences(4, 20), (true, false));

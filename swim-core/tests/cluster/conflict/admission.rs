@@ -380,3 +380,69 @@ fn a_duplicate_gives_way_to_a_holder_behind_a_long_queue() -> Outcome {
     cluster.run_for(10 * SECOND)?;
     cluster.expect("the holder stays", has_lost(&cluster, duplicate) && !has_lost(&cluster, 4))
 }
+
+#[test]
+fn a_firewalled_port_gets_one_warning_that_names_it() -> Outcome {
+    for seed in test_rng_seeds(0..20) {
+        let mut cluster = formed("a_firewalled_port_gets_one_warning_that_names_it", seed)?;
+        cluster.add_nodes(1);
+        cluster.firewall_port(5, &[0, 1, 2, 3, 4]);
+        cluster.join(5, 0);
+        cluster.join(5, 1);
+        cluster.expect_within(10 * SECOND, "it is told", is_told_of_wrong_address)?;
+        cluster.run_for(100 * SECOND)?;
+        let warnings = count(&cluster, |event| {
+            matches!(event, Event::Warning(Warning::AddressUnreachable { advertised, .. })
+                if *advertised == cluster.address(5))
+        });
+        cluster.expect("it is told once", warnings == 1)?;
+        let admissions = count(&cluster, |it| matches!(it, Event::JoinAccepted { .. }));
+        cluster.expect("it does not believe that it has joined", admissions == 0)?;
+        cluster.firewall_port(5, &[]);
+        cluster.expect_within(
+            30 * SECOND,
+            "it joins once the port is open",
+            Cluster::all_tables_agree,
+        )?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_member_that_one_seed_reaches_only_through_relays_is_not_told_of_a_wrong_address() -> Outcome {
+    for seed in test_rng_seeds(0..20) {
+        let mut cluster = formed("a_member_that_one_seed_reaches_only_through_relays", seed)?;
+        cluster.add_nodes(1);
+        if seed % 4 >= 2 {
+            cluster.make_multi_homed(5);
+        }
+        cluster.firewall_port(5, &[0]);
+        cluster.join(5, 0);
+        cluster.join(5, 1);
+        cluster.run_for(100 * SECOND)?;
+        cluster.expect("it is a member", cluster.all_tables_agree())?;
+        cluster.expect("it gets no warning", !is_told_of_wrong_address(&cluster))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_holder_whose_rtt_exceeds_the_longest_ack_timeout_keeps_its_id() -> Outcome {
+    for seed in test_rng_seeds(0..10) {
+        let mut cluster = formed("a_holder_whose_rtt_exceeds_the_longest_ack_timeout", seed)?;
+        let slow = Link { min_latency: 2 * SECOND, max_latency: 2 * SECOND, ..Link::lan() };
+        for other in 0..6 {
+            cluster.network.set_link(4, other, slow);
+            cluster.network.set_link(other, 4, slow);
+        }
+        cluster.run_for(120 * SECOND)?;
+        let duplicate = cluster.add_node(cluster.id(4));
+        cluster.join(duplicate, 0);
+        cluster.run_for(60 * SECOND)?;
+        cluster.expect(
+            "the duplicate gives way",
+            has_lost(&cluster, duplicate) && !has_lost(&cluster, 4),
+        )?;
+    }
+    Ok(())
+}

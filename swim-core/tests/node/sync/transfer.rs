@@ -434,3 +434,20 @@ fn a_peer_with_an_implausible_limit_gets_the_shortest_datagrams() {
         assert_eq!((said.seq, said.step, said.members, said.max_len), (8, 1, 6, 1_232));
     }
 }
+
+#[test]
+fn a_sync_response_that_another_replaces_is_not_blamed_on_the_send_buffer() {
+    let mut world = cluster(Config::lan(), &[A, B]);
+    let request = |seq, cookie| Some(Message::Sync(Sync { seq, cookie, step: 0, max_len: 1_232 }));
+    world.inject(A, B, request(1, 0), &[]).unwrap();
+    let Some(Message::Cookie(Cookie { cookie, .. })) = world.sent().pop().unwrap().message() else {
+        panic!("a table needs a cookie")
+    };
+    let requests = [2, 3].map(|seq| forge(&world.header(B), request(seq, cookie), &[]));
+    world.act(A, |twin, now| {
+        for bytes in &requests {
+            twin.handle_datagram(B, bytes, now).unwrap();
+        }
+    });
+    assert_eq!((world.stats(A).sync_parts_dropped, world.stats(A).send_buffer_too_small), (1, 0));
+}

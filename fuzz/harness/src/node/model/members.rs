@@ -500,10 +500,10 @@ impl Model {
     }
 
     /// `is_accepted` decides only for a saved peer, which the model does not know.
-    pub(super) fn remove(&mut self, id: NodeId, is_accepted: bool) {
+    pub(super) fn remove(&mut self, id: NodeId, is_accepted: bool, own: Incarnation) {
         let incarnation = match self.members.get(&id) {
             Some(member) => (!member.is_live()).then_some(member.incarnation),
-            None => self.lost_at(id).or(is_accepted.then(Incarnation::default)),
+            None => self.lost_at(id).or(is_accepted.then_some(own)),
         };
         assert_eq!(is_accepted, incarnation.is_some(), "Tombstones: is the removal accepted");
         let Some(incarnation) = incarnation else { return };

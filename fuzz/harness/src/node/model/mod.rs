@@ -445,7 +445,9 @@ impl Model {
                 self.handle_quoted_port_unreachable(address, quoted, is_accepted);
             }
             Input::ProbeNow(id) if self.is_probing() => self.start_unscheduled_probe(id),
-            Input::Remove { id, is_accepted } => self.remove(id, is_accepted),
+            Input::Remove { id, is_accepted } => {
+                self.remove(id, is_accepted, node.local.incarnation)
+            }
             Input::Leave if self.is_active => self.leave(),
             Input::Rejoin if !self.is_active => self.rejoin(node.local.incarnation),
             Input::Sleep { duration, is_accepted } => {

@@ -95,7 +95,9 @@ impl Model {
             self.timers.ack_timeout(rtt, target.map_or(u8::MAX, |it| it.tolerance())).min(limit);
         let interval = self.timers.probe_interval;
         let requested = Micros::from(request.nack_after_ms) * MILLISECOND;
-        let nack_after = (requested > 0).then_some(requested.max(ack_timeout).min(9 * interval));
+        let id_check_wait = if request.target == sender { 2 * rtt.unwrap_or(0) } else { 0 };
+        let wait = requested.max(ack_timeout).max(id_check_wait);
+        let nack_after = (requested > 0).then_some(wait.min(9 * interval));
         let ping = self.expect_relayed_ping(request);
         let seq = self.first_seq(ping);
         self.relayed.push(RelayedPing {

@@ -497,3 +497,20 @@ fn differences_in_the_two_hash_halves_are_distinct() {
     assert!(!note(HashHalf::High, 2_000));
     assert!(note(HashHalf::Low, 2_000));
 }
+
+#[test]
+fn a_pull_resumes_once_where_the_last_one_timed_out() {
+    let mut sync = converged();
+    let mut rng = Rng::new(1);
+    start(&mut sync, 1, SyncKind::WHOLE_TABLE, at(0));
+    sync.record_page(1, 77);
+    while sync.is_running() {
+        sync.poll_action(BACKOFF, &mut rng, sync.deadline());
+    }
+    for (seq, from) in [(2, 77), (3, 0)] {
+        let session = start(&mut sync, seq, SyncKind::WHOLE_TABLE, at(1_000)).unwrap();
+        assert_eq!(session.kind, SyncKind::Pull { from, last: u64::MAX, pages: 0 });
+        assert_eq!(sync.covers_whole_table(), from == 0);
+        sync.finish_session(seq, BACKOFF, &mut rng, at(1_000));
+    }
+}

@@ -306,7 +306,10 @@ impl<A: Address, L: Limits> SeedList<A, L> {
     pub(super) fn record_progress(&mut self, seq: u32, retry_at: Instant) {
         for seed in self.iter_mut() {
             if let Some(address) = seed.addresses_mut().iter_mut().find(|to| to.seq == seq) {
-                address.silent_since = Instant::MAX;
+                // A response at a new port does not show that the usual one works.
+                if !address.uses_new_port {
+                    address.silent_since = Instant::MAX;
+                }
                 seed.schedule.record_progress(retry_at);
             }
         }
