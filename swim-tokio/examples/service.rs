@@ -12,13 +12,14 @@
 //! state_file = "a.json"
 //!
 //! [swim] # optional: any field of `Config`
+//! label = "production"
 //! pause_tolerance = "7s"
 //! ```
 //!
 //! ```sh
 //! (umask 077; head -c 32 /dev/urandom | base64 > swim.key)
 //! cargo run -p swim-tokio --example service a.toml
-//! curl 127.0.0.1:8001/members # or /metrics, or /ready
+//! curl 127.0.0.1:8001/members # or /metrics, /ready or /live
 //! ```
 //!
 //! A copy needs these dependencies besides `swim-tokio`:
@@ -36,7 +37,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use swim_tokio::encryption::KeyRing;
-use swim_tokio::{Config, Snapshot, Swim};
+use swim_tokio::{Config, Lifecycle, Snapshot, Swim};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{self, JoinSet};
@@ -45,6 +46,7 @@ use tokio::{signal, time};
 /// How long to look for the cluster before this member reports that it is ready on its own.
 const START_ALONE_AFTER: Duration = Duration::from_secs(30);
 const NAME_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The limit on concurrent HTTP connections. Further ones wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 64;
 const MAX_REQUEST_LEN: u64 = 8_192;
@@ -101,13 +103,17 @@ async fn run() -> Result {
         .map_err(|error| format!("{error:?}"))?;
 
     tokio::spawn(serve(listener, swim.clone()));
+    let saver = tokio::spawn(save_peers(swim.clone(), settings.state_file));
     tokio::select! {
-        result = save_peers(&swim, &settings.state_file) => result?,
         result = watch_name(&swim) => result?,
         result = termination() => result?,
     }
     if let Err(error) = swim.leave().await {
         tracing::warn!("{error}");
+    }
+    // The last snapshot records which peers have left before this member.
+    if swim.lifecycle() == Lifecycle::Left {
+        saver.await??;
     }
     Ok(())
 }
@@ -133,16 +139,26 @@ fn load_peers(path: &Path) -> Snapshot {
     })
 }
 
-/// Saves the peers whenever they change. Returns only if the member has stopped.
-async fn save_peers(swim: &Swim, path: &Path) -> Result {
-    let mut members = swim.watch(|_| true).with_suspected();
+/// Saves the peers whenever they change, and for the last time once the member has left.
+async fn save_peers(swim: Swim, path: PathBuf) -> Result {
+    let mut events = swim.events();
+    let mut saved = None;
     loop {
-        members.changed().await?;
-        let json = serde_json::to_vec(&swim.snapshot().await?)?;
-        let target = path.to_owned();
-        if let Err(error) = task::spawn_blocking(move || replace_file(&target, &json)).await? {
-            tracing::warn!("cannot write {}: {error}", path.display());
+        let has_left = swim.lifecycle() == Lifecycle::Left;
+        let snapshot = swim.snapshot().await?;
+        if saved.as_ref() != Some(&snapshot) {
+            let json = serde_json::to_vec(&snapshot)?;
+            let target = path.clone();
+            match task::spawn_blocking(move || replace_file(&target, &json)).await? {
+                Ok(()) => saved = Some(snapshot),
+                Err(error) => tracing::warn!("cannot write {}: {error}", path.display()),
+            }
         }
+        if has_left {
+            return Ok(());
+        }
+        // The removal of a peer that is no longer listed has no event.
+        let _ = time::timeout(SAVE_INTERVAL, events.next()).await;
     }
 }
 
@@ -190,11 +206,13 @@ async fn respond(mut stream: TcpStream, swim: Swim) -> Result {
     // Closing a connection with unread headers would reset it.
     while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
 
-    let is_ready = swim.is_synchronized() && !swim.is_isolated();
     let (status, content_type, body) = match request.split(' ').nth(1).unwrap_or_default() {
         "/members" => ("200 OK", "application/json", serde_json::to_string(&swim.members())?),
-        "/metrics" => ("200 OK", "text/plain; version=0.0.4", metrics(&swim).await?),
-        "/ready" if is_ready => ("200 OK", "text/plain", "ready\n".into()),
+        "/metrics" => ("200 OK", "text/plain; version=0.0.4", metrics(&swim)?),
+        // The member's task takes the snapshot, so the request times out if that task is blocked.
+        "/live" => ("200 OK", "text/plain", swim.snapshot().await.map(|_| "live\n")?.into()),
+        // An isolated member stays ready, because it may be the last replica that runs.
+        "/ready" if swim.is_synchronized() => ("200 OK", "text/plain", "ready\n".into()),
         "/ready" => ("503 Service Unavailable", "text/plain", "not ready\n".into()),
         _ => ("404 Not Found", "text/plain", "not found\n".into()),
     };
@@ -202,9 +220,9 @@ async fn respond(mut stream: TcpStream, swim: Swim) -> Result {
     Ok(stream.write_all(response.as_bytes()).await?)
 }
 
-/// Returns all counters and the cluster size in the text format of Prometheus.
-async fn metrics(swim: &Swim) -> Result<String> {
-    let protocol = swim.diagnostics().stats().await?;
+/// Returns all counters and the gauges to alert on, in the text format of Prometheus.
+fn metrics(swim: &Swim) -> Result<String> {
+    let protocol = swim.diagnostics().stats();
     let sockets = swim.diagnostics().socket_stats();
     let mut text = String::new();
     for (name, value, help) in protocol.described().chain(sockets.described()) {
@@ -212,8 +230,18 @@ async fn metrics(swim: &Swim) -> Result<String> {
         writeln!(text, "# TYPE swim_{name}_total counter")?;
         writeln!(text, "swim_{name}_total {value}")?;
     }
-    writeln!(text, "# HELP swim_live_members Members that are alive or suspect.")?;
-    writeln!(text, "# TYPE swim_live_members gauge")?;
-    writeln!(text, "swim_live_members {}", swim.live_count())?;
+    let backoff = swim.diagnostics().congestion_backoff().as_secs_f64();
+    let health_score = swim.diagnostics().health_score().into();
+    for (name, value, help) in [
+        ("live_members", swim.live_count() as f64, "Members that are alive or suspect."),
+        ("synchronized", swim.is_synchronized().into(), "1 if this member has the member list."),
+        ("isolated", swim.is_isolated().into(), "1 if no other member responds."),
+        ("congestion_backoff_seconds", backoff, "The extra wait for each ack."),
+        ("health_score", health_score, "Lifeguard's local health: 0 is best, and 8 worst."),
+    ] {
+        writeln!(text, "# HELP swim_{name} {help}")?;
+        writeln!(text, "# TYPE swim_{name} gauge")?;
+        writeln!(text, "swim_{name} {value}")?;
+    }
     Ok(text)
 }

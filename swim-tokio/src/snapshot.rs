@@ -10,9 +10,10 @@ use crate::table::Node;
 
 /// The state that a member needs after a restart: its epoch, and the addresses of its peers.
 ///
-/// Take one with [`Swim::snapshot`](crate::Swim::snapshot) whenever the members change, store it
-/// with serde, and pass it to [`Builder::restore`](crate::Builder::restore) at the next start.
-/// The default value is that of a first start.
+/// Take one with [`Swim::snapshot`](crate::Swim::snapshot) after each event,
+/// [removal](crate::Swim::remove) and leave, store it with serde, and pass it to
+/// [`Builder::restore`](crate::Builder::restore) at the next start. The default value is that of a
+/// first start.
 ///
 /// ```no_run
 /// use swim_tokio::{Snapshot, Swim};
@@ -21,13 +22,13 @@ use crate::table::Node;
 /// let saved = std::fs::read("swim.json").ok().and_then(|json| serde_json::from_slice(&json).ok());
 /// let builder = Swim::builder("cache-1").restore(saved.unwrap_or_else(Snapshot::default));
 /// let swim = builder.seed("seed.example.org").start().await?;
-/// let mut members = swim.watch(|_| true);
-/// loop {
-///     members.changed().await?;
+/// let mut events = swim.events();
+/// while events.next().await.is_some() {
 ///     // Renaming is atomic, so a crash cannot leave half a file.
 ///     std::fs::write("swim.json.new", serde_json::to_vec(&swim.snapshot().await?)?)?;
 ///     std::fs::rename("swim.json.new", "swim.json")?;
 /// }
+/// # Ok(())
 /// # }
 /// ```
 ///

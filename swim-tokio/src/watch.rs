@@ -225,9 +225,13 @@ impl MemberWatch {
     pub fn owners(&self, key: impl AsRef<[u8]>, count: usize) -> Vec<MemberInfo> {
         let key = KeyHash::new(key.as_ref());
         let list = self.list();
-        let mut members: Vec<_> = list.iter().collect();
-        members.sort_unstable_by_key(|member| Reverse(key.score(member.id)));
-        members.into_iter().take(count).cloned().collect()
+        let mut ranked: Vec<_> = list.iter().map(|it| (Reverse(key.score(it.id)), it)).collect();
+        if count < ranked.len() {
+            ranked.select_nth_unstable_by_key(count, |&(score, _)| score);
+            ranked.truncate(count);
+        }
+        ranked.sort_unstable_by_key(|&(score, _)| score);
+        ranked.into_iter().map(|(_, member)| member.clone()).collect()
     }
 
     /// Creates a watch over a fixed list of members, for tests. The watch needs no socket or

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::io;
 use std::time::Duration;
 
-use swim_tokio::encryption::{Key, KeyRing};
+use swim_tokio::encryption::{EncryptionMode, Key, KeyRing};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Config, Label};
 use tokio::time::sleep;
@@ -27,6 +27,18 @@ async fn a_wrong_key_and_a_wrong_label_are_named() {
     let wrong_label = format!("{}: the packet is from a cluster with", network.address("c"));
     assert_eq!(count("a", &wrong_label), 2, "one line for each packet");
     assert_eq!(count("a", "rejected a packet"), 4, "two for each host");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_logs_its_label_and_key_ids_at_the_start_and_after_a_change() {
+    let swim = start(&[]).await.builder("a").label("shop").start().await.unwrap();
+    let config = serde_json::to_value(Config::lan().with_label(Label::new("shop"))).unwrap();
+    let label = format!("its label is {}; encryption is", config["label"].as_str().unwrap());
+    assert!(LOG.take().contains(&format!("{label} off")));
+    let keys = KeyRing::new(Key::new([1; 32]));
+    let line = format!("{label} required; key IDs, primary first: {}", keys.primary_id());
+    swim.set_keys(keys, EncryptionMode::Require).await.unwrap();
+    assert!(LOG.take().contains(&line));
 }
 
 #[tokio::test(start_paused = true)]

@@ -73,8 +73,8 @@ async fn withstand(key: Option<Key>, duration: Duration) -> f64 {
     let (sent, took) = flood.join().expect("it only sends");
     let growth =
         memory_before.zip(resident_bytes()).map(|(before, after)| after.saturating_sub(before));
-    let stats =
-        completes("the target", peers[0].swim.diagnostics().stats()).await.expect("it runs");
+    let stats = peers[0].swim.diagnostics().stats();
+    completes("the target", peers[0].swim.snapshot()).await.expect("it runs");
     let rejected = [
         stats.rejected_malformed,
         stats.rejected_version,

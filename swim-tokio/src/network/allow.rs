@@ -13,7 +13,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use swim_protocol::driver::{AddressPredicate, is_globally_routable};
 
 use super::normalize_address;
-use super::routes::host_ips;
+use super::routes::{LISTING_MAX_AGE, host_ips, source_ip_for};
 use crate::sync::NonPoisoningMutex;
 
 /// What to do about an address that the default filter rejects.
@@ -22,8 +22,8 @@ pub(crate) const PUBLIC_ADDRESS_HINT: &str =
 /// The prefix length of IPv4-mapped IPv6 addresses (RFC 4291, section 2.5.5.2).
 const IPV4_MAPPED_BITS: u8 = 96;
 const SUBNET_PREFIX_LEN: u8 = 64;
-/// How long the list of local subnets is reused, so that a flood does not cause system calls.
-const SUBNETS_MAX_AGE: Duration = Duration::from_secs(1);
+/// The minimum time between two route lookups, so that a flood does not cause system calls.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The addresses that this member may communicate with. Clones share their state.
 #[derive(Clone, Debug, Default)]
@@ -108,8 +108,15 @@ fn normalize_network(network: IpNet) -> IpNet {
 struct PrivateAddresses {
     /// The address of the socket, which is local even where interfaces cannot be listed.
     bound: IpAddr,
-    /// The host's addresses, and when they were read. Routers can change the prefix at any time.
-    host_ips: NonPoisoningMutex<Option<(Vec<IpAddr>, Instant)>>,
+    host_ips: NonPoisoningMutex<HostIps>,
+}
+
+/// The addresses of this host. Routers can change the prefix at any time.
+#[derive(Debug, Default)]
+struct HostIps {
+    ips: Vec<IpAddr>,
+    listed_at: Option<Instant>,
+    looked_up_at: Option<Instant>,
 }
 
 impl PrivateAddresses {
@@ -121,21 +128,48 @@ impl PrivateAddresses {
         match ip.to_canonical() {
             ip if !is_globally_routable(ip) => true,
             IpAddr::V4(_) => false,
-            IpAddr::V6(ip) => self.is_in_local_subnet(ip),
+            IpAddr::V6(ip) => {
+                share_subnet(self.bound, ip) || self.host_ips.lock().has_subnet_of(ip)
+            }
         }
     }
+}
 
-    fn is_in_local_subnet(&self, ip: Ipv6Addr) -> bool {
-        let mut cache = self.host_ips.lock();
-        cache.take_if(|(_, read_at)| read_at.elapsed() > SUBNETS_MAX_AGE);
-        let (ips, _) = cache.get_or_insert_with(|| (host_ips(), Instant::now()));
-        let subnet = Ipv6Net::new_assert(ip, SUBNET_PREFIX_LEN);
-        ips.iter().chain([&self.bound]).any(|local| match local {
-            // These two would make all of `::/64` local.
-            IpAddr::V6(local) if local.is_unspecified() || local.is_loopback() => false,
-            IpAddr::V6(local) => subnet.contains(local),
-            IpAddr::V4(_) => false,
-        })
+impl HostIps {
+    fn has_subnet_of(&mut self, peer: Ipv6Addr) -> bool {
+        if self.listed_at.is_none_or(|at| at.elapsed() > LISTING_MAX_AGE) {
+            self.listed_at = Some(Instant::now());
+            let ips = host_ips();
+            // Without a free file descriptor, the host seems to have no addresses.
+            if !ips.is_empty() {
+                self.ips = ips;
+            }
+        }
+        self.ips.iter().any(|&local| share_subnet(local, peer)) || self.look_up_route(peer)
+    }
+
+    /// Returns whether the route to `peer` reveals a subnet that is newer than the listing.
+    fn look_up_route(&mut self, peer: Ipv6Addr) -> bool {
+        if self.looked_up_at.is_some_and(|at| at.elapsed() < LOOKUP_INTERVAL) {
+            return false;
+        }
+        self.looked_up_at = Some(Instant::now());
+        // Any port will do, because nothing is sent.
+        let Some(source) = source_ip_for((peer, 9).into()) else { return false };
+        let is_local = share_subnet(source, peer);
+        if is_local {
+            self.ips.push(source);
+        }
+        is_local
+    }
+}
+
+fn share_subnet(local: IpAddr, peer: Ipv6Addr) -> bool {
+    match local {
+        // These two would make all of `::/64` local.
+        IpAddr::V6(local) if local.is_unspecified() || local.is_loopback() => false,
+        IpAddr::V6(local) => Ipv6Net::new_assert(peer, SUBNET_PREFIX_LEN).contains(&local),
+        IpAddr::V4(_) => false,
     }
 }
 

@@ -376,7 +376,7 @@ mod tests {
                 let is_flooded =
                     || swim.diagnostics().socket_stats().port_unreachable_read > 10_000;
                 while !(knows(&swim, &friend) && knows(&friend, &swim) && is_flooded()) {
-                    swim.diagnostics().stats().await.expect("it obeys");
+                    swim.snapshot().await.expect("it obeys");
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
             };

@@ -32,6 +32,7 @@ pub(crate) struct Shared {
     pub table: Arc<SharedMemberTable>,
     pub updates: BroadcastChannel<Update>,
     pub decisions: BroadcastChannel<Decision<SocketAddr>>,
+    pub stats: NonPoisoningMutex<swim_protocol::Stats>,
     pub counters: NonPoisoningMutex<SocketStats>,
 }
 
@@ -165,6 +166,35 @@ impl Runner {
         #[cfg(feature = "tracing")]
         log_update(&update);
         self.shared.updates.send(update);
+    }
+
+    /// Logs the settings that warnings tell an operator to compare between members.
+    #[cfg(feature = "tracing")]
+    pub(crate) fn log_settings(&self) {
+        tracing::info!(
+            "{} listens on {} and advertises {}; its label is hash:{:08x}; encryption is {}",
+            swim_protocol::DisplayName::new(self.node.id(), self.node.local().metadata),
+            self.shared.local.local_addr,
+            self.node.address(),
+            self.node.config().label.0,
+            self.describe_encryption(),
+        );
+    }
+
+    #[cfg(feature = "tracing")]
+    fn describe_encryption(&self) -> String {
+        #[cfg(feature = "crypto")]
+        if let Some(encryption) = self.node.encryption() {
+            use swim_protocol::encryption::EncryptionMode;
+            let mode = match encryption.mode() {
+                EncryptionMode::Require => "required",
+                EncryptionMode::Send => "on, but cleartext is accepted",
+                _ => "accepted, but cleartext is sent",
+            };
+            let ids: Vec<_> = encryption.keys().ids().map(|id| id.to_string()).collect();
+            return format!("{mode}; key IDs, primary first: {}", ids.join(", "));
+        }
+        "off".to_owned()
     }
 
     pub(super) fn publish_stop(&mut self) {

@@ -102,7 +102,7 @@ async fn a_running_cluster_becomes_encrypted_in_three_steps() {
     let mut events = straggler.swim.events();
     straggler.swim.add_seeds([peers[0].addr()]).await.unwrap();
     assert_eq!(unknown_key(&mut events, peers[0].addr()).await, key(1).id());
-    let stats = peers[0].swim.diagnostics().stats().await.expect("it runs");
+    let stats = peers[0].swim.diagnostics().stats();
     assert!(stats.rejected_cleartext > 0, "{stats:?}");
     assert!(peers[0].swim.member(straggler.id()).is_none());
 
@@ -126,7 +126,7 @@ async fn the_key_of_a_running_cluster_is_changed_in_three_steps() {
     no_member_was_suspected(&mut events).await;
     for peer in &peers {
         assert_eq!(peer.swim.diagnostics().key_ids().await.expect("it runs"), [key(2).id()]);
-        let stats = peer.swim.diagnostics().stats().await.expect("it runs");
+        let stats = peer.swim.diagnostics().stats();
         let rejected =
             stats.rejected_cleartext + stats.rejected_unknown_key + stats.rejected_forged;
         assert_eq!(rejected, 0, "{stats:?}");

@@ -25,7 +25,7 @@ pub async fn collect_counters(
     swim: &Cluster,
     stats: &StatsRecorder,
 ) -> Result<Vec<Counter>, ApiError> {
-    let protocol = swim.diagnostics().stats().await?;
+    let protocol = swim.diagnostics().stats();
     let messages = swim.message_stats().await?;
     let counter = |(name, value, doc): (&str, u64, &'static str)| Counter {
         name: name.to_owned(),

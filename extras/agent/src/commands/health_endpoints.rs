@@ -22,7 +22,8 @@ pub async fn handle_healthz(
     if let Some(reason) = feed.readiness.key_rejection_message() {
         return Err(unavailable_error(&reason));
     }
-    match timeout(RESPONSE_TIMEOUT, swim.diagnostics().stats()).await {
+    // The protocol thread answers this call.
+    match timeout(RESPONSE_TIMEOUT, swim.diagnostics().key_ids()).await {
         Ok(Ok(_)) => Ok("ok\n"),
         Ok(Err(_)) => Err(ApiError::shutting_down()),
         Err(_) => {

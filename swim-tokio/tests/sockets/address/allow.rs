@@ -36,7 +36,7 @@ async fn packets_from_other_networks_are_dropped() {
         unknown_node.send_to(b"junk", target).await.expect("sent");
     }
     eventually("denied", || peer.swim.diagnostics().socket_stats().datagrams_denied == 3).await;
-    assert_eq!(peer.swim.diagnostics().stats().await.expect("it runs").rejected_malformed, 0);
+    assert_eq!(peer.swim.diagnostics().stats().rejected_malformed, 0);
 }
 
 #[cfg(target_os = "linux")]
@@ -61,7 +61,7 @@ async fn a_member_in_another_network_is_not_learned_by_gossip() {
     let strict = Peer::start(allowing("strict", &["127.0.0.1/32"])).await;
     strict.join(&liberal).await;
     let known = async {
-        while strict.swim.diagnostics().stats().await.expect("it runs").ignored_forbidden == 0 {
+        while strict.swim.diagnostics().stats().ignored_forbidden == 0 {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };

@@ -2,6 +2,8 @@
 
 mod allow;
 mod bind;
+#[cfg(target_os = "linux")]
+mod host;
 mod public;
 mod transport;
 mod unreachable;

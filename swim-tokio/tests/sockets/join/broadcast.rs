@@ -84,7 +84,7 @@ async fn members_on_one_machine_find_each_other_on_a_dedicated_port() {
     let advertise = (Ipv4Addr::LOCALHOST, 0).into();
     let members = members.map(|(name, ip)| builder_at(name, ip).advertise(advertise));
     for peer in discover(members, free_seed()).await {
-        let stats = peer.swim.diagnostics().stats().await.unwrap();
+        let stats = peer.swim.diagnostics().stats();
         assert_eq!((stats.rejected_malformed, stats.rejected_version), (0, 0));
     }
 }
@@ -124,7 +124,7 @@ async fn a_member_on_all_addresses_receives_discovery_on_its_own_socket() {
     socket.send_to(&request(), seed).await.unwrap();
     socket.send_to(&request(), (Ipv4Addr::LOCALHOST, port)).await.unwrap();
     eventually("the unicast is ignored", || ignored() >= 2).await;
-    let stats = peer.swim.diagnostics().stats().await.unwrap();
+    let stats = peer.swim.diagnostics().stats();
     assert_eq!((ignored(), stats.rejected_malformed, stats.rejected_version), (2, 0, 0));
 
     // No other socket can listen there now.

@@ -1,7 +1,8 @@
-//! Removing seeds, and joins that wait for them.
+//! Removing seeds and members, and joins that wait for them.
 
 use std::time::Duration;
 
+use swim_tokio::Status;
 use swim_tokio::error::{CallError, JoinError, UnknownSeed};
 use swim_tokio::net::{JoinFailure, RejectReason};
 use swim_tokio::testing::TestNetwork;
@@ -27,10 +28,10 @@ async fn a_removed_seed_gets_no_more_packets_or_lookups() {
     assert_eq!(swim.seeds(), []);
 
     let lookups = swim.diagnostics().socket_stats().lookups;
-    let joins = swim.diagnostics().stats().await.unwrap().joins_sent;
+    let joins = swim.diagnostics().stats().joins_sent;
     sleep(MINUTE).await;
     assert_eq!(swim.diagnostics().socket_stats().lookups, lookups);
-    assert_eq!(swim.diagnostics().stats().await.unwrap().joins_sent, joins);
+    assert_eq!(swim.diagnostics().stats().joins_sent, joins);
     assert!(swim.is_synchronized());
 }
 
@@ -74,4 +75,35 @@ async fn removing_a_broadcast_seed_closes_its_port_and_keeps_the_member_waiting(
     swim.remove_seed(&seed).await.unwrap();
     std::net::UdpSocket::bind(&seed).unwrap();
     timeout(MINUTE, swim.wait_synchronized()).await.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_removal_of_a_saved_peer_reaches_members_that_list_it_as_dead() {
+    let network = TestNetwork::new(1);
+    let members = virtual_cluster(&network, 3).await;
+    let saved = members[1].snapshot().await.unwrap();
+    members[1].shutdown().await;
+    members[2].shutdown().await;
+    sleep(MINUTE).await;
+    let restarted = network.builder("m1").restore(saved).start().await.unwrap();
+    restarted.wait_synchronized().await.unwrap();
+    restarted.remove(members[2].id()).await.unwrap();
+    sleep(MINUTE).await;
+    assert_eq!(members[0].member(members[2].id()).unwrap().status, Status::Left);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_welcome_that_the_seeds_leave_overtakes_is_not_an_admission() {
+    let network = TestNetwork::new(1);
+    let seed = network.builder("seed").start().await.unwrap();
+    let delay = Duration::from_millis(100);
+    network.set_delay(delay..=delay);
+    let swim = network.builder("new").seed("seed").start().await.unwrap();
+    sleep(delay * 11 / 10).await;
+    network.set_delay(Duration::ZERO..=Duration::ZERO);
+    seed.leave().await.unwrap();
+    seed.shutdown().await;
+    sleep(MINUTE).await;
+    assert_eq!(swim.member(seed.id()).unwrap().status, Status::Left);
+    assert_eq!(swim.seeds()[0].admitted_by, None);
 }

@@ -22,11 +22,11 @@ async fn a_flood_of_junk_does_not_stop_a_member() {
         friend.swim.set_metadata(vec![round]).await.expect("it is short");
         let seen = || target.swim.member(friend.id()).is_some_and(|it| *it.metadata == [round]);
         eventually("an update gets through", seen).await;
-        completes("a command is obeyed", target.swim.diagnostics().stats()).await.expect("it runs");
+        completes("a command is obeyed", target.swim.snapshot()).await.expect("it runs");
     }
     assert!(round > 0);
     flood.await.expect("it sent everything");
-    let stats = target.swim.diagnostics().stats().await.expect("it runs");
+    let stats = target.swim.diagnostics().stats();
     assert!(stats.rejected_malformed + stats.rejected_version > 1_000, "{stats:?}");
     eventually("they still live", || {
         target.sees(friend.id(), Status::Alive) && friend.sees(target.id(), Status::Alive)

@@ -97,7 +97,7 @@ async fn a_member_that_has_left_a_running_cluster_is_not_contacted() {
     let restarted = restart(&network, 1, &snapshot).await;
     sleep(120 * SECOND).await;
     assert_eq!(restarted.live_count(), 2);
-    assert_eq!(successor.diagnostics().stats().await.unwrap().packets_received, 0);
+    assert_eq!(successor.diagnostics().stats().packets_received, 0);
 }
 
 #[tokio::test(start_paused = true)]

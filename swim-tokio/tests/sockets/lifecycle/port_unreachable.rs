@@ -20,9 +20,7 @@ async fn a_crash_on_a_live_host_is_reported_by_icmp() {
     .await;
     // The rejected datagram may have been gossip, which is not conclusive, so a ping follows.
     let refused = async {
-        while watcher.swim.diagnostics().stats().await.expect("it runs").port_unreachable_received
-            == 0
-        {
+        while watcher.swim.diagnostics().stats().port_unreachable_received == 0 {
             time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -48,7 +46,7 @@ async fn an_application_that_cannot_reach_a_member_can_probe_it_at_once() {
     for _ in 0..20 {
         program.swim.probe_now(healthy.id()).await.expect("it runs");
     }
-    assert_eq!(program.swim.diagnostics().stats().await.expect("it runs").probes_unscheduled, 1);
+    assert_eq!(program.swim.diagnostics().stats().probes_unscheduled, 1);
     completes("the crash", victim.swim.shutdown()).await;
     program.swim.probe_now(victim.id()).await.expect("it runs");
     eventually("all know", || peers[..3].iter().all(|it| it.sees(victim.id(), Status::Dead))).await;

@@ -29,7 +29,7 @@ async fn commands_after_shutdown_return_an_error() {
     let peer = Peer::named("alone").await;
     completes("shutdown", peer.swim.shutdown()).await;
     assert_eq!(peer.swim.leave().await, Err(LeaveError::Closed));
-    assert_eq!(peer.swim.diagnostics().stats().await, Err(Closed));
+    assert_eq!(peer.swim.snapshot().await, Err(Closed));
     assert_eq!(peer.swim.set_metadata(Vec::new()).await, Err(CallError::Closed));
     completes("shutdown again", peer.swim.shutdown()).await;
     assert_eq!(peer.swim.members().len(), 1, "the last view stays");
@@ -57,7 +57,7 @@ async fn a_departed_member_stops_with_its_last_handle() {
     completes("leave", peer.swim.leave()).await.expect("it runs");
     let clone = peer.swim.clone();
     drop(peer.swim);
-    assert!(clone.diagnostics().stats().await.is_ok(), "a handle is left");
+    assert!(clone.snapshot().await.is_ok(), "a handle is left");
     drop(clone);
     completes("the runner", peer.task).await.expect("it did not panic");
 }

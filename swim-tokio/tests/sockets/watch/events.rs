@@ -147,7 +147,7 @@ async fn events_are_logged_and_problems_are_warnings() {
         log.lines().any(|line| line.contains(level) && line.contains(text))
     };
     assert!(has("INFO", &format!("second at {} joined", second.addr())), "{log}");
-    let start = format!("first listens on {0} and advertises {0}; encryption is off", first.addr());
+    let start = format!("first listens on {0} and advertises {0}; its label is", first.addr());
     assert!(has("INFO", &start), "{log}");
     assert!(has("WARN", &other.addr().to_string()), "{log}");
 }

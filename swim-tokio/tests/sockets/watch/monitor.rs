@@ -114,7 +114,7 @@ async fn cluster() -> (TestNetwork, [Swim; 3]) {
 }
 
 async fn packets_in_ten_seconds(swim: &Swim) -> u64 {
-    let before = swim.diagnostics().stats().await.unwrap().packets_sent;
+    let before = swim.diagnostics().stats().packets_sent;
     sleep(10 * SECOND).await;
-    swim.diagnostics().stats().await.unwrap().packets_sent - before
+    swim.diagnostics().stats().packets_sent - before
 }

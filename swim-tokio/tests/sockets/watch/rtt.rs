@@ -53,14 +53,14 @@ async fn nearest_excludes_the_same_flapping_member_as_a_watch() {
 #[tokio::test(start_paused = true)]
 async fn calls_share_one_measurement_even_if_they_are_canceled() {
     let (_network, a, _, _) = unmeasured_cluster().await;
-    let sent = a.diagnostics().stats().await.unwrap().packets_sent;
+    let sent = a.diagnostics().stats().packets_sent;
     timeout(10 * MS, nearest(&a)).await.unwrap_err();
     let (one, other) = tokio::join!(nearest(&a), nearest(&a));
     assert_eq!(one, (vec![Some(40 * MS); 2], 30 * MS));
     assert_eq!(one, other);
     sleep(9_000 * MS).await;
     assert_eq!(nearest(&a).await.1, Duration::ZERO);
-    assert_eq!(a.diagnostics().stats().await.unwrap().packets_sent - sent, 4, "two pings each");
+    assert_eq!(a.diagnostics().stats().packets_sent - sent, 4, "two pings each");
 }
 
 #[tokio::test(start_paused = true)]
@@ -110,13 +110,13 @@ async fn regular_calls_correct_a_late_sample_in_the_background() {
     nearest(&a).await;
     sleep(1_000 * MS).await;
     network.set_delay(MS..=MS);
-    let sent = a.diagnostics().stats().await.unwrap().packets_sent;
+    let sent = a.diagnostics().stats().packets_sent;
     for _ in 0..15 {
         assert_eq!(nearest(&a).await.1, Duration::ZERO);
         sleep(1_000 * MS).await;
     }
     assert_eq!(nearest(&a).await.0, [Some(2 * MS); 2]);
-    assert_eq!(a.diagnostics().stats().await.unwrap().packets_sent - sent, 2, "one ping each");
+    assert_eq!(a.diagnostics().stats().packets_sent - sent, 2, "one ping each");
 }
 
 fn rare_probes() -> Config {

@@ -21,8 +21,8 @@ pub async fn feed_watchdog(swim: Cluster) {
         let mut ticks = tokio::time::interval(timeout / 2);
         loop {
             ticks.tick().await;
-            // Requesting the stats proves that the protocol thread is still responsive.
-            if swim.diagnostics().stats().await.is_err() {
+            // The protocol thread answers this call, which proves that it is still responsive.
+            if swim.diagnostics().key_ids().await.is_err() {
                 return;
             }
             notify("WATCHDOG=1");

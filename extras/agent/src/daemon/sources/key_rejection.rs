@@ -60,10 +60,10 @@ impl KeyRejectionDetector {
     pub async fn next_event(&mut self) -> AgentEvent {
         loop {
             self.poll_timer.tick().await;
-            if self.report.is_none() {
+            if self.report.is_none() || self.agent.swim.is_closed() {
                 continue;
             }
-            let Ok(stats) = self.agent.swim.diagnostics().stats().await else { continue };
+            let stats = self.agent.swim.diagnostics().stats();
             let reason = self.rejection_reason(&stats);
             let was_rejected = self.agent.feed.readiness.set_key_rejection(reason.clone());
             match reason {

@@ -68,7 +68,8 @@ impl StatusPoller {
                 () = self.feed.wait_synchronized(), if !self.feed.is_synchronized() => {}
             }
             reap_orphans();
-            if let Ok(stats) = self.swim.diagnostics().stats().await {
+            if !self.swim.is_closed() {
+                let stats = self.swim.diagnostics().stats();
                 self.detect_changes(&stats);
             }
         }
