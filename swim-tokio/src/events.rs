@@ -82,7 +82,7 @@ pub enum Update {
         member: Option<MemberInfo>,
     },
     /// A seed is not responding. The member keeps retrying, and reports [`Event::JoinAccepted`] if
-    /// the seed admits it. This update is reported once per outage; use
+    /// the seed admits it. This update is repeated only after the seed has had another status; use
     /// [`Swim::seeds`](crate::Swim::seeds) for the status of all seeds.
     SeedUnresponsive {
         /// The seed.
