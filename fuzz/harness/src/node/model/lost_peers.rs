@@ -54,11 +54,13 @@ impl Model {
     }
 
     pub(super) fn check_lost_peers(&mut self, node: &NodeView<'_>, is_timeout: bool) {
+        // The snapshot does not show the expiry of a peer that still has its tombstone.
+        let has_expired_any = node.stats.lost_peers_expired > self.stats.lost_peers_expired;
         self.lost.peers.retain(|peer| {
             let is_kept = node.saved.contains(&peer.id);
             let is_expired = self.now - peer.since >= DAY;
             assert!(is_kept || is_expired, "Reconnect pings: {} is forgotten", peer.id.number());
-            is_kept
+            is_kept && !(is_expired && has_expired_any)
         });
         let interval = micros(self.config.reconnect_interval);
         if interval == 0 || self.lost.peers.is_empty() || !self.is_probing() {
