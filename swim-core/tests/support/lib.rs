@@ -1,11 +1,17 @@
 //! Code that the tests of several crates share.
 
 mod free_address;
+mod panics;
 #[cfg(feature = "proptest")]
 mod random_cases;
+#[cfg(feature = "schedules")]
+pub mod schedules;
+mod search;
 mod skip;
 
 pub use free_address::{free_address, member_address};
+pub use panics::without_panic_messages;
 #[cfg(feature = "proptest")]
 pub use random_cases::random_cases;
+pub use search::{in_parallel, replay_saved_cases, saved_cases, search_seeds, test_rng_seeds};
 pub use skip::{lacks_ipv6, skip};

@@ -6,14 +6,9 @@
 //!
 //! With `SWIM_REVOKE="Shared ID"`, it finds the schedules that need this exemption.
 
-use std::cell::Cell;
 use std::fs;
 use std::mem::discriminant;
-use std::num::NonZero;
-use std::ops::Range;
-use std::path::{Path, PathBuf};
-use std::sync::{Mutex, Once};
-use std::{panic, thread};
+use std::sync::Mutex;
 
 use swim_protocol::AcceptedPacket;
 use swim_protocol::layer::{Context, Layer};
@@ -21,19 +16,19 @@ use swim_sim::{
     Cluster, Coverage, Exemption, Failure, Name, Operation, Schedule, SimAddress, SimStorage,
     test_rng_seeds,
 };
+use swim_test_support::{
+    in_parallel, replay_saved_cases, saved_cases, search_seeds, without_panic_messages,
+};
 
 /// The arguments of `cargo test` that select the search.
 const SEARCH: &str = "--test cluster for_any_schedule";
-/// The search reports its progress after this many seeds, so that it can be resumed from there.
-const BATCH_LEN: u64 = 1_000;
-/// Shrinking takes a hundred runs, so further failures are only listed.
-const MAX_SHRUNK: usize = 10;
-/// A search of at least one batch must check each guarantee in this share of its schedules.
+/// A search of at least this many seeds also checks its own coverage.
+const MIN_COVERAGE_SEEDS: u64 = 1_000;
+/// Such a search must check each guarantee in this share of its schedules.
 const MIN_CHECKED_PERCENT: usize = 10;
 /// How many seeds the saved schedule of an exemption gets to need it.
 const MAX_EXEMPTION_SEEDS: u64 = 300;
 
-/// All seeds run, so that a long search shows how many cases fail.
 #[test]
 fn the_guarantees_hold_for_any_schedule() {
     if let Some(schedule) = Schedule::from_environment() {
@@ -43,21 +38,23 @@ fn the_guarantees_hold_for_any_schedule() {
         return;
     }
     let seeds = test_rng_seeds(0..500);
-    let failed = Mutex::new(Vec::new());
     let coverage = Mutex::new(Coverage::default());
-    for first in seeds.clone().step_by(BATCH_LEN as usize) {
-        let batch = first..seeds.end.min(first + BATCH_LEN);
-        in_parallel(batch.clone(), |seed| match run(&Schedule::from_seed(seed)) {
-            Ok(cluster) => coverage.lock().unwrap().add(&cluster),
-            Err(failure) => report(seed, &failure, &failed),
-        });
-        println!("seeds {}..{}: {} failed", seeds.start, batch.end, failed.lock().unwrap().len());
-    }
+    search_seeds(
+        seeds.clone(),
+        "cluster",
+        |seed| {
+            let cluster = run(&Schedule::from_seed(seed))?;
+            coverage.lock().unwrap().add(&cluster);
+            Ok(())
+        },
+        |seed, failure| {
+            let (schedule, failure) = shrink(Schedule::from_seed(seed), &failure);
+            (format!("{schedule:#?}"), failure)
+        },
+    );
     let coverage = coverage.into_inner().unwrap();
     print!("{coverage}");
-    let failed = failed.into_inner().unwrap();
-    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
-    if seeds.end - seeds.start >= BATCH_LEN {
+    if seeds.end - seeds.start >= MIN_COVERAGE_SEEDS {
         let rare = coverage.guarantees_below(MIN_CHECKED_PERCENT);
         assert!(rare.is_empty(), "too few schedules check these guarantees: {rare:?}");
         assert!(coverage.ordinary_percent() > 60, "too many schedules get the limits of a backoff");
@@ -71,7 +68,7 @@ fn the_guarantees_hold_for_any_schedule() {
 #[ignore = "seconds for each seed"]
 fn nightly_the_guarantees_hold_in_any_fleet() {
     let failed = Mutex::new(Vec::new());
-    in_parallel(test_rng_seeds(0..20), |seed| {
+    in_parallel(test_rng_seeds(0..20), &|seed| {
         if let Err(failure) = run(&Schedule::fleet_from_seed(seed)) {
             println!("seed {seed} fails {failure}");
             failed.lock().unwrap().push(seed);
@@ -79,19 +76,6 @@ fn nightly_the_guarantees_hold_in_any_fleet() {
     });
     let failed = failed.into_inner().unwrap();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
-}
-
-fn report(seed: u64, failure: &Failure, failed: &Mutex<Vec<u64>>) {
-    println!("seed {seed} fails {}", failure.to_string().lines().next().unwrap());
-    let mut failed = failed.lock().unwrap();
-    failed.push(seed);
-    if failed.len() <= MAX_SHRUNK {
-        drop(failed);
-        let (schedule, failure) = shrink(Schedule::from_seed(seed), failure);
-        let name = format!("seed_{seed}.ron");
-        println!("\nseed {seed}, shrunk and saved as {name}: {failure}");
-        fs::write(saved_cases().join(name), format!("{schedule:#?}\n")).unwrap();
-    }
 }
 
 fn run(schedule: &Schedule) -> Result<Cluster, Failure> {
@@ -123,58 +107,20 @@ fn is_same_kind(one: &Failure, other: &Failure) -> bool {
     one.rule() == other.rule() && discriminant(&one.violation) == discriminant(&other.violation)
 }
 
-/// Keeps the many runs that shrink a panic from burying its report. Other threads are not affected.
-fn without_panic_messages<T>(run: impl FnOnce() -> T) -> T {
-    thread_local!(static IS_QUIET: Cell<bool> = const { Cell::new(false) });
-    static HOOK: Once = Once::new();
-    HOOK.call_once(|| {
-        let print = panic::take_hook();
-        panic::set_hook(Box::new(move |info| {
-            if !IS_QUIET.get() {
-                print(info);
-            }
-        }));
-    });
-    IS_QUIET.set(true);
-    let outcome = run();
-    IS_QUIET.set(false);
-    outcome
-}
-
-/// Uses as many threads as the test harness does.
-fn in_parallel(seeds: Range<u64>, run: impl Fn(u64) + Sync) {
-    let asked = std::env::var("RUST_TEST_THREADS").ok().and_then(|count| count.parse().ok());
-    let threads = asked.or(thread::available_parallelism().ok()).map_or(1, NonZero::get);
-    let waiting = Mutex::new(seeds);
-    let next = || waiting.lock().unwrap().next();
-    thread::scope(|scope| {
-        for _ in 0..threads {
-            scope.spawn(|| std::iter::from_fn(next).for_each(&run));
-        }
-    });
-}
-
 #[test]
 fn the_schedules_that_once_failed_pass() {
-    let files = fs::read_dir(saved_cases()).unwrap().map(|entry| entry.unwrap().path());
-    let mut failed = Vec::new();
-    for file in files {
-        let text = fs::read_to_string(&file).unwrap();
-        let schedule = text.parse().unwrap_or_else(|error| panic!("{file:?}: {error}"));
-        if let Err(failure) = run(&schedule) {
-            println!("{file:?}: {failure}");
-            failed.push(file);
-        }
-    }
-    assert!(failed.is_empty(), "these schedules fail: {failed:#?}");
+    replay_saved_cases("cluster", &|text| {
+        let schedule = text.parse().map_err(|error| format!("invalid schedule: {error}"))?;
+        run(&schedule).map(drop).map_err(|failure| failure.to_string())
+    });
 }
 
 #[test]
 fn each_exemption_has_a_schedule_that_needs_it() {
     let mut unneeded = Vec::new();
     for &(exemption, name) in Exemption::ALL {
-        let file = format!("../exemptions/{}.ron", name.to_lowercase().replace(' ', "_"));
-        let text = fs::read_to_string(saved_cases().join(&file)).expect(&file);
+        let file = format!("{}.ron", name.to_lowercase().replace(' ', "_"));
+        let text = fs::read_to_string(saved_cases("exemptions").join(&file)).expect(&file);
         if !needs(text.parse().expect(&file), exemption) {
             unneeded.push(name);
         }
@@ -185,7 +131,7 @@ fn each_exemption_has_a_schedule_that_needs_it() {
 /// Without its exemption, this schedule misses the limit, which a light loss must not excuse.
 #[test]
 fn a_late_crash_report_is_a_failure_at_two_percent_loss() {
-    let text = fs::read_to_string(saved_cases().join("../exemptions/missed_gossip.ron")).unwrap();
+    let text = fs::read_to_string(saved_cases("exemptions").join("missed_gossip.ron")).unwrap();
     let mut schedule: Schedule = text.parse().unwrap();
     let loss = Operation::SetLoss { loss_permille: 20, duplication_permille: 0 };
     schedule.operations.insert(0, loss);
@@ -203,10 +149,6 @@ fn needs(mut schedule: Schedule, exemption: Exemption) -> bool {
         schedule.setup.seed += 1;
     }
     false
-}
-
-fn saved_cases() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proptest-regressions/cluster")
 }
 
 /// Panics on a packet once its node lists four live members.

@@ -12,11 +12,7 @@ use tokio::time::{sleep, timeout};
 const SECOND: Duration = Duration::from_secs(1);
 
 fn seeds() -> Range<u64> {
-    let Ok(text) = std::env::var("SWIM_SEED") else { return 1..2 };
-    match text.split_once("..") {
-        Some((first, end)) => first.parse().unwrap()..end.parse().unwrap(),
-        None => text.parse().map(|seed| seed..seed + 1).unwrap(),
-    }
+    swim_test_support::test_rng_seeds(1..2)
 }
 
 /// Starts a cluster whose members are called `n0`, `n1` and so on.
