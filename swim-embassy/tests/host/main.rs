@@ -1,6 +1,7 @@
 //! Simulates complete boards without hardware, by running embassy-net on a simulated Ethernet in
 //! virtual time.
 
+mod address_filter;
 mod clock;
 mod cluster;
 mod dead_neighbor;
