@@ -4,6 +4,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use embassy_futures::join::join_array;
+use swim_embassy::swim_protocol::AnnouncementOutcome::{self, Acknowledged};
 use swim_embassy::swim_protocol::error::SleepError;
 use swim_embassy::swim_protocol::{Config, Event, Lifecycle, Status};
 
@@ -74,6 +76,17 @@ fn a_sleep_can_be_rejected_or_ended_early() {
     assert_eq!(boards[SLEEPER].swim.lifecycle(), Lifecycle::Alive);
 }
 
+/// The cluster expects the board back after the later sleep, so the first caller must not halt it.
+#[test]
+fn a_sleep_that_another_call_replaces_is_canceled() {
+    assert_eq!(overlapping_sleeps([90, 5]), [Err(SleepError::Canceled), Ok(Acknowledged)]);
+}
+
+#[test]
+fn a_rejected_sleep_cancels_no_other() {
+    assert_eq!(overlapping_sleeps([90, 0]), [Ok(Acknowledged), Err(SleepError::ZeroDuration)]);
+}
+
 /// A member that did not receive the announcement would declare the sleeper dead.
 #[test]
 #[ignore = "slow"]
@@ -108,6 +121,22 @@ fn a_link_that_stays_down_is_not_waited_for_too_long() {
     assert!(!told.get());
     world.run_for(Duration::from_millis(300));
     assert!(told.get());
+}
+
+/// Requests the second sleep while the first is being announced, and returns both results.
+fn overlapping_sleeps(seconds: [u64; 2]) -> [Result<AnnouncementOutcome, SleepError>; 2] {
+    let (mut world, boards) = settled(0);
+    let swim = boards[SLEEPER].swim;
+    let results = Rc::new(Cell::new(None));
+    let noted = Rc::clone(&results);
+    world.spawn(boards[SLEEPER].number, async move {
+        let now = embassy_time::Instant::now();
+        let sleeps =
+            seconds.map(|it| swim.sleep_until(now + embassy_time::Duration::from_secs(it)));
+        noted.set(Some(join_array(sleeps).await));
+    });
+    world.run_until(secs(6), || results.get().is_some());
+    results.get().unwrap()
 }
 
 fn settled(seed: u64) -> (World, Vec<Board>) {
