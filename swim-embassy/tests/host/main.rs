@@ -22,6 +22,7 @@ mod logging;
 mod monitor;
 mod network_conditions;
 mod reports;
+mod schedules;
 mod server;
 mod sleep;
 mod transports;
