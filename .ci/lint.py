@@ -17,6 +17,11 @@ MAX_CORE_DEPENDENCIES = 10
 LAYERED = ["swim-core/src", "swim-tokio/src", "extras/agent/src", "extras/agent/src/commands"]
 # State machines below `node` that can be read and tested without a `Node`.
 STATE_MACHINES = ["detection/prober", "anti_entropy/reconcile", "anti_entropy/sync_schedule"]
+# Each adapter's handle, and the generated test that must call all of its methods.
+GENERATORS = {
+    "swim-tokio/src/handle.rs": "swim-tokio/tests/sockets/schedules",
+    "swim-embassy/src/handle.rs": "swim-embassy/tests/host/schedules",
+}
 # (source, pattern, documents, format): a document has each match of the pattern, in that format.
 QUOTED = [
     ("swim-core/sim/src/rule.rs", r'"(.+)"', "PROTOCOL.md docs/guarantees.md", "**{}"),
@@ -34,7 +39,7 @@ QUOTED = [
 
 def main():
     os.chdir(Path(__file__).resolve().parent.parent)
-    checks = [style, readme_code, layering, state_machines, core_dependencies,
+    checks = [style, readme_code, layering, state_machines, core_dependencies, generated_calls,
               independence_from_extras, fuzz_targets, named_files, named_tests, quotations]
     problems = [problem for check in checks for problem in check()]
     sys.exit("\n".join(problems) or None)
@@ -93,6 +98,19 @@ def core_dependencies():
         for name, _ in dependencies(manifest, "--edges=normal,build,dev", "--all-features"):
             if "tokio" in name or "embassy" in name:
                 yield f"{manifest}: depends on {name}"
+
+
+def generated_calls():
+    """Other types have methods with the same names, so only calls on `swim` count."""
+    for handle, generator in GENERATORS.items():
+        blocks = re.findall(r"(?ms)^impl[^{]*\sSwim\b.*?^}", code(Path(handle).read_text()))
+        methods = re.findall(r"pub (?:\w+ )?fn (\w+)", "".join(blocks))
+        if not methods:
+            yield f"{handle}: has no methods of Swim: update .ci/lint.py"
+        tests = "".join(code(text) for _, text in files(f"{generator}/*.rs"))
+        for method in methods:
+            if not re.search(rf"\bswim\s*\.{method}\(", tests):
+                yield f"{generator}: has no operation or check that calls swim.{method}"
 
 
 def independence_from_extras():

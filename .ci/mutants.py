@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Shows that the tests of each guarantee in docs/guarantees.md fail if its mechanism is broken.
+"""Shows that the tests of each guarantee in docs/guarantees.md fail if its mechanism is broken,
+and that the generated schedules of each adapter find bugs in it.
 
     .ci/mutants.py            builds a mutated copy of the repository, and runs the tests
     .ci/mutants.py --check    only checks that the mutants apply, and cover every named test
@@ -20,6 +21,8 @@ ROOT = Path(__file__).resolve().parent.parent
 # The copy has its own target directory, so that no other build can pick up a mutant.
 COPY = ROOT / "target/mutants"
 SCHEDULES = "the_guarantees_hold_for_any_schedule"
+TOKIO_SCHEDULES = "the_documented_behavior_holds_for_any_schedule"
+EMBASSY_SCHEDULES = "boards_behave_as_documented_for_any_schedule"
 # How many schedules a mutant may survive.
 SEEDS = 3000
 # The same for the other tests.
@@ -37,14 +40,24 @@ fn is_mutant(number: usize) -> bool {
 
 
 class Mutant(NamedTuple):
-    guarantee: int
+    # None for a bug in an adapter.
+    guarantee: int | None
     bug: str
-    # (file in swim-core/src, text that occurs once, code to insert after it). In the code, `MUTANT`
-    # says whether this mutant is selected.
+    # (file in the crate's src, text that occurs once, code to insert after it). In the code,
+    # `MUTANT` says whether this mutant is selected.
     insertions: list
     # The test that must fail, and a part of its message. A schedule names the guarantee.
     test: str = SCHEDULES
     message: str = 'This breaks "{guarantee}"'
+    crate: str = "swim-core"
+
+
+def tokio_mutant(bug, insertions, rule):
+    return Mutant(None, bug, insertions, TOKIO_SCHEDULES, rule, "swim-tokio")
+
+
+def embassy_mutant(bug, insertions, rule):
+    return Mutant(None, bug, insertions, EMBASSY_SCHEDULES, rule, "swim-embassy")
 
 
 OLD_STATUS_WINS = [
@@ -140,6 +153,30 @@ MUTANTS = [
         ("node/detection/backoff.rs", "now.compact_since(self.late_response_at) > lifetime",
          "|| MUTANT"),
     ], "a_cluster_recovers_on_any_slow_link", "do not recover"),
+    tokio_mutant("a rejoin drops a pending leave without a result", [
+        ("runner/commands.rs", "state.result.or(Some(Err(LeaveError::Canceled))",
+         ".filter(|_| !MUTANT)"),
+    ], "Closed means stopped"),
+    tokio_mutant("a first seed ends readiness without an event", [
+        ("runner/publish.rs", "if before.is_synchronized", "&& !MUTANT"),
+    ], "the guide's loop steps down"),
+    tokio_mutant("a join keeps waiting after a leave", [
+        ("handle.rs", "if matches!(self.lifecycle(), Lifecycle::Leaving | Lifecycle::Left)",
+         "&& !MUTANT"),
+    ], "a join waits only for a failing seed"),
+    embassy_mutant("a replaced sleep is acknowledged", [
+        ("handle.rs", "sleep_count.get() != number", "&& !MUTANT"),
+    ], "no member dies without a fault"),
+    embassy_mutant("a new address of the link is not advertised", [
+        ("runner.rs", "if address == self.link_address", "|| MUTANT"),
+    ], "every listed member runs as listed"),
+    embassy_mutant("a command does not wake the runner", [
+        ("shared.rs", "fn wake_runner_and_waiters(&self) {",
+         "if MUTANT { return self.notify_waiters(); }"),
+    ], "a call ends in time"),
+    embassy_mutant("the address filter is ignored", [
+        ("handle.rs", "allows: fn(&A) -> bool) {", "if MUTANT { return; }"),
+    ], "a filtered address gets nothing"),
 ]
 
 
@@ -154,10 +191,11 @@ def main():
     commands = build_tests()
     survivors = 0
     for number, mutant in enumerate(MUTANTS):
-        message = mutant.message.format(guarantee=guarantees[mutant.guarantee])
+        message = mutant.message.format(guarantee=guarantees.get(mutant.guarantee))
         failure = find_failure(commands[mutant.test], number, message)
         survivors += failure is None
-        print(f"{mutant.guarantee:2}. {mutant.bug}: {failure or 'SURVIVED'}", flush=True)
+        subject = mutant.guarantee or mutant.crate
+        print(f"{subject:2}: {mutant.bug}: {failure or 'SURVIVED'}", flush=True)
     if survivors:
         sys.exit(f"{survivors} mutants did not fail with the message of their guarantee")
 
@@ -172,18 +210,19 @@ def read_guarantees():
         named_tests |= {(number, test) for test in re.findall(r"Test:\s+`(\w+)`", text)}
         if number not in WITHOUT_SCHEDULES:
             named_tests.add((number, SCHEDULES))
-    if difference := named_tests ^ {(mutant.guarantee, mutant.test) for mutant in MUTANTS}:
+    covered = {(mutant.guarantee, mutant.test) for mutant in MUTANTS if mutant.guarantee}
+    if difference := named_tests ^ covered:
         sys.exit(f".ci/mutants.py and docs/guarantees.md disagree about {sorted(difference)}")
     return names
 
 
 def mutated_sources():
     """Maps the path of each file that differs in the copy to its text."""
-    library = "swim-core/src/lib.rs"
-    sources = {library: (ROOT / library).read_text() + SWITCH}
+    libraries = {f"{mutant.crate}/src/lib.rs" for mutant in MUTANTS}
+    sources = {library: (ROOT / library).read_text() + SWITCH for library in libraries}
     for number, mutant in enumerate(MUTANTS):
         for file, anchor, code in mutant.insertions:
-            path = f"swim-core/src/{file}"
+            path = f"{mutant.crate}/src/{file}"
             text = sources.get(path) or (ROOT / path).read_text()
             if text.count(anchor) != 1:
                 sys.exit(f"{path}: .ci/mutants.py expects this exactly once: {anchor}")
@@ -208,7 +247,7 @@ def build_tests():
     """Maps the name of each test function to the command that runs it."""
     commands = {}
     for line in output("cargo", "test", "--workspace", "--test=cluster", "--test=targets",
-                       "--no-run", "--target-dir=target",
+                       "--test=sockets", "--test=host", "--no-run", "--target-dir=target",
                        "--message-format=json-render-diagnostics", cwd=COPY):
         artifact = json.loads(line)
         if artifact.get("executable") and artifact["profile"]["test"]:
@@ -222,7 +261,7 @@ def find_failure(command, number, message):
     """Says which test or schedule fails with `message`, and passes without the mutant."""
     test = MUTANTS[number].test
     # Schedules run one at a time, because a search would go on and shrink ten failures.
-    for seed in range(SEEDS if test == SCHEDULES else OTHER_SEEDS):
+    for seed in range(SEEDS if test.endswith("for_any_schedule") else OTHER_SEEDS):
         result = run_test(command, SWIM_MUTANT=str(number), SWIM_SEED=str(seed))
         if result.returncode != 0 and message in result.stdout:
             control = run_test(command, SWIM_SEED=str(seed))

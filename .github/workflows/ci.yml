@@ -18,7 +18,7 @@ jobs:
       fail-fast: false
       matrix:
         steps:
-          - tests slow conformance
+          - tests slow adapters conformance
           - results
           - format structure standalone lint features
           - docs
