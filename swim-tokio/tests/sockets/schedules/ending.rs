@@ -13,7 +13,7 @@ use super::environment::member_id;
 use super::millis;
 use super::process::Process;
 use super::schedule::{Call, Host, MAX_HOSTS, Operation, Target};
-use super::settings::SUFFICIENT_LEAVE_TIMEOUT;
+use super::settings::{SUFFICIENT_LEAVE_TIMEOUT, Setting};
 use super::settled::{Verdict, check_one_cluster, check_settled};
 use super::world::World;
 
@@ -108,6 +108,10 @@ impl World {
             return;
         }
         self.wait(REMOVAL_LIMIT).await;
+        // Anti-entropy does not repair a tombstone that gossip has not delivered.
+        if self.apps().any(|app| app.settings.contains(&Setting::LeastGossip)) {
+            return;
+        }
         for app in self.apps() {
             let snapshot = app.swim.snapshot().await.unwrap();
             let is_kept = snapshot.peers().any(|(id, _)| removed.contains(&id));

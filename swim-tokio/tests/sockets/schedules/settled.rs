@@ -19,7 +19,8 @@ pub type Verdict = Result<(), Violation>;
 pub fn check_one_cluster(world: &World) -> Verdict {
     for process in world.processes.values() {
         let view = View::new(world, process);
-        view.ensure(view.list.len() == world.processes.len(), "a common seed merges", &view.list)?;
+        let lists_all = world.apps().all(|app| view.list.contains_key(&app.swim.id()));
+        view.ensure(lists_all, "a common seed merges", &view.list)?;
     }
     check_settled(world)
 }
