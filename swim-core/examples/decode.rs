@@ -1,13 +1,13 @@
 //! Prints the packets in a hex dump, which has the payload of one UDP datagram on each line:
 //!
 //! ```text
-//! tshark -l -i any -f 'udp port 7946' -T fields -e ip.src -e ip.dst -e udp.payload |
-//!     cargo run -p swim-protocol --features crypto --example decode [KEY_FILE]
+//! cargo run -p swim-protocol --features crypto --example decode [KEY_FILE] < dump.txt
 //! ```
 //!
 //! `KEY_FILE` has the cluster's keys in Base64, one per line. Without it, only the header of an
 //! encrypted packet is shown. Spaces and colons in the dump are ignored. If a line has
-//! tab-separated fields, the last one is decoded, and the others are echoed.
+//! tab-separated fields, the last one is decoded, and the others are echoed. `docs/operations.md`
+//! shows how to capture packets.
 
 use std::error::Error;
 use std::io::{self, Write};

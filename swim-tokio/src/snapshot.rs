@@ -23,12 +23,13 @@ use crate::table::Node;
 /// let builder = Swim::builder("cache-1").restore(saved.unwrap_or_else(Snapshot::default));
 /// let swim = builder.seed("seed.example.org").start().await?;
 /// let mut events = swim.events();
-/// while events.next().await.is_some() {
+/// loop {
 ///     // Renaming is atomic, so a crash cannot leave half a file.
 ///     std::fs::write("swim.json.new", serde_json::to_vec(&swim.snapshot().await?)?)?;
 ///     std::fs::rename("swim.json.new", "swim.json")?;
+///     // The removal of a peer that is no longer listed has no event.
+///     let _ = tokio::time::timeout(std::time::Duration::from_secs(10), events.next()).await;
 /// }
-/// # Ok(())
 /// # }
 /// ```
 ///

@@ -92,6 +92,7 @@ impl Runner {
     /// change, so that handles never read older state.
     pub(super) fn refresh_shared_local_state(&mut self) {
         self.publish_address();
+        self.publish_stats();
         self.shared.table.health_score.store(self.node.health_score(), Ordering::Relaxed);
         let backoff_ms = self.node.congestion_backoff().as_millis().try_into().unwrap_or(u32::MAX);
         self.shared.table.congestion_backoff_ms.store(backoff_ms, Ordering::Relaxed);
@@ -103,6 +104,10 @@ impl Runner {
             published.is_syncing || self.node.is_syncing(),
         );
         self.copy_member_if_changed(self.node.id());
+    }
+
+    pub(super) fn publish_stats(&self) {
+        *self.shared.stats.lock() = *self.node.stats();
     }
 
     fn publish_local_state(&self, is_synchronized: bool, is_syncing: bool) {

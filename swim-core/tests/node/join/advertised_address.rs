@@ -15,6 +15,8 @@ use swim_protocol::{
 struct Process<A: Address> {
     /// The host's IP address, with the bound port.
     socket: A,
+    /// The socket for requests that ask for a new port.
+    temporary: A,
     node: Node<A, Fixed<8, 0>>,
     events: Vec<Event<A>>,
 }
@@ -40,7 +42,7 @@ impl<A: Address> Hosts<A> {
         for seed in seeds {
             node.add_seed(*seed, self.now).unwrap();
         }
-        self.processes.push(Process { socket, node, events: Vec::new() });
+        self.processes.push(Process { socket, temporary: socket, node, events: Vec::new() });
         &mut self.processes[number].node
     }
 
@@ -57,15 +59,17 @@ impl<A: Address> Hosts<A> {
     fn flush(&mut self, sender: usize) {
         let Process { node, events, .. } = &mut self.processes[sender];
         events.extend(iter::from_fn(|| node.poll_event()));
-        let socket = self.processes[sender].socket;
+        let Process { socket, temporary, .. } = self.processes[sender];
         let mut buffer = [0; 1_400];
         while let Some(sent) = self.processes[sender].node.poll_transmit(self.now, &mut buffer) {
             let path = match sent.to.reach() {
                 Reach::Host => Some((socket.with_host_of(sent.to), sent.to.with_host_of(socket))),
+                _ if sent.from_new_port => (self.translate)(temporary, sent.to),
                 _ => (self.translate)(socket, sent.to),
             };
             if let Some((from, to)) = path
-                && let Some(index) = self.processes.iter().position(|it| it.socket == to)
+                && let Some(index) =
+                    self.processes.iter().position(|it| it.socket == to || it.temporary == to)
             {
                 let receiver = &mut self.processes[index].node;
                 let _ = receiver.handle_datagram(from, &mut buffer[..sent.len], self.now);
@@ -119,6 +123,7 @@ const ANY: Ipv4Endpoint = Ipv4Endpoint::new(std::net::Ipv4Addr::UNSPECIFIED, 0);
 const A: Ipv4Endpoint = host(1, 1);
 const B: Ipv4Endpoint = host(2, 2);
 const INNER: Ipv4Endpoint = host(3, 7);
+const INNER_TEMPORARY: Ipv4Endpoint = host(3, 8);
 const GATEWAY: u8 = 4;
 
 #[test]
@@ -154,6 +159,10 @@ fn nat(
         Some((host(GATEWAY, port_for(to)), to))
     } else if to == host(GATEWAY, port_for(from)) {
         Some((from, INNER))
+    } else if from == INNER_TEMPORARY {
+        Some((host(GATEWAY, from.port()), to))
+    } else if to == host(GATEWAY, INNER_TEMPORARY.port()) {
+        Some((from, INNER_TEMPORARY))
     } else {
         (to != INNER).then_some((from, to))
     }
@@ -165,6 +174,7 @@ fn two_seeds_and_a_container() -> Hosts<Ipv4Endpoint> {
     hosts.start(B, B, &[A]);
     let container = hosts.start(INNER, ANY, &[A, B]);
     container.offer_address(INNER, AddressSource::Route, Instant::ZERO).unwrap();
+    hosts.processes[2].temporary = INNER_TEMPORARY;
     hosts
 }
 
@@ -190,4 +200,23 @@ fn a_port_that_two_peers_observe_is_advertised() {
     hosts.translate = |from, to| nat(from, to, |_| 4_000);
     hosts.run(30);
     hosts.assert_all_list(&[A, B, host(GATEWAY, 4_000)]);
+}
+
+#[test]
+fn a_firewalled_node_behind_nat_is_warned_once_and_keeps_its_address() {
+    let mut hosts = two_seeds_and_a_container();
+    hosts.translate = |from, to| nat(from, to, |_| INNER.port());
+    hosts.run(30);
+    let forwarded = host(GATEWAY, INNER.port());
+    hosts.assert_all_list(&[A, B, forwarded]);
+
+    hosts.translate = |from, to| nat(from, to, |_| INNER.port()).filter(|(_, to)| *to != INNER);
+    for _ in 0..120 {
+        hosts.run(1);
+        assert_eq!(hosts.processes[2].node.address(), forwarded);
+    }
+    let events = &hosts.processes[2].events;
+    let warnings =
+        events.iter().filter(|it| matches!(it, Event::Warning(Warning::AddressUnreachable { .. })));
+    assert_eq!(warnings.count(), 1, "{events:?}");
 }

@@ -17,15 +17,17 @@ const SERVICE_ADDRESS: &str = "10.96.0.1";
 const GLOBAL_SEED: &str = "[2606:4700:0:1::1]:7946";
 const WAIT: Duration = Duration::from_secs(4);
 
-/// A LAN with a global IPv6 prefix, and a service address on an interface that is down, as with
-/// IPVS.
+/// A LAN with a global IPv6 prefix, an interface without carrier, and a service address on an
+/// interface that is down, as with IPVS.
 const HOST: &str = r#"
     ip link add lan type veth peer name switch
+    ip link add unplugged type veth
+    ip address add 10.0.1.1/24 dev unplugged
     ip link add ipvs type bridge
     ip address add 10.0.0.1/24 dev lan
     ip address add 2606:4700:0:1::1/64 dev lan nodad
     ip address add 10.96.0.1/32 dev ipvs
-    for link in lo lan switch; do ip link set $link up; done
+    for link in lo lan switch unplugged; do ip link set $link up; done
     ip route add default via 10.0.0.254
     until ip link show lan | grep -q "state UP"; do sleep 0.1; done
     ulimit -n 256
@@ -40,6 +42,15 @@ async fn a_service_address_is_a_seed_and_is_not_advertised() {
     sleep(WAIT).await;
     assert!(swim.diagnostics().stats().joins_sent > 0);
     assert_eq!(swim.advertised_addr().to_string(), "10.0.0.1:7946");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_member_recognizes_itself_as_its_seed_on_an_interface_without_carrier() {
+    let Some(_) = enter_namespace() else { return };
+    let swim = Swim::builder("a").bind("0.0.0.0:7946").seed("10.0.1.1").start().await.unwrap();
+    sleep(WAIT).await;
+    assert!(swim.is_synchronized());
 }
 
 #[tokio::test]
