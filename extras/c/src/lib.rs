@@ -236,7 +236,8 @@ pub unsafe extern "C" fn swim_node_is_isolated(handle: *const NodeHandle) -> boo
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn swim_node_is_synchronized(handle: *const NodeHandle) -> bool {
     // SAFETY: the caller passes a valid node pointer.
-    unsafe { NodeHandle::get(handle) }.is_ok_and(|started| started.node.is_synchronized() && !started.node.is_syncing())
+    unsafe { NodeHandle::get(handle) }
+        .is_ok_and(|started| started.node.is_synchronized() && !started.node.is_syncing())
 }
 
 #[unsafe(no_mangle)]
