@@ -1,7 +1,7 @@
 //! Key rotation, as an operator performs it: each node in turn adds a new key, then each uses it,
 //! and then each removes the old one. A node that is down finds the result in its key file.
 
-use swim_protocol::encryption::{KEY_LEN, Key, KeyError, KeyRing};
+use swim_protocol::encryption::{KEY_LEN, Key, KeyError, KeyRing, NonceParams};
 
 use super::cluster::Cluster;
 use super::failure::Failure;
@@ -26,8 +26,12 @@ impl Cluster {
                 self.prepare_key_step(step)?;
             }
             self.processes[node].key_steps += 1;
-            let outcome = self.with_node(node, |node, _| {
-                node.encryption_mut().is_some_and(|it| take_key_step(it.keys_mut(), step).is_ok())
+            let outcome = self.with_node(node, |node, now| {
+                let Some((ring, mode)) = node.keys() else { return false };
+                let mut ring = ring.clone();
+                let unused = NonceParams { salt: 0, seconds: 0 };
+                take_key_step(&mut ring, step).is_ok()
+                    && node.set_keys(ring, mode, unused, now).is_ok()
             });
             self.expect("a node accepts each step of a key rotation", outcome != Some(false))?;
         }

@@ -30,8 +30,6 @@ pub use key_ring::{KeyError, KeyRing, KeyTextError, MAX_KEYS};
 pub use nonce_timestamps::{NonceParams, REPLAY_WINDOW};
 #[cfg(feature = "crypto")]
 pub use packet_crypto::EncryptionMode;
-#[cfg(feature = "crypto")]
-pub(crate) use packet_crypto::EncryptionState;
 pub use packet_crypto::PacketCrypto;
 #[cfg(feature = "crypto")]
 pub(crate) use packet_crypto::{decrypt_in_place, remove_envelope};

@@ -370,10 +370,10 @@ fn elicit_key_hint(node: &mut Member, now: Instant) -> Vec<u8> {
     hint[..transmit.len].to_vec()
 }
 
-fn set_keys(node: &mut Member) {
+fn set_keys(node: &mut Member, mode: EncryptionMode) {
     let nonces = NonceParams { salt: 77, seconds: 1_000_000 };
     let keys = KeyRing::new(Key::new([7; 32]));
-    node.set_keys(keys, EncryptionMode::Send, nonces, Instant::ZERO).unwrap();
+    node.set_keys(keys, mode, nonces, Instant::ZERO).unwrap();
 }
 
 #[test]
@@ -381,7 +381,7 @@ fn a_port_unreachable_message_is_accepted_if_it_quotes_a_pending_ping() {
     for is_encrypted in [true, false] {
         let mut node = node();
         if is_encrypted {
-            set_keys(&mut node);
+            set_keys(&mut node, EncryptionMode::Send);
         }
         introduce(&mut node);
         let (ping, now) = ping(&mut node);
@@ -401,10 +401,10 @@ fn a_port_unreachable_message_is_accepted_if_it_quotes_a_pending_ping() {
 #[test]
 fn a_port_unreachable_message_with_any_other_quote_is_ignored() {
     let mut node = node();
-    set_keys(&mut node);
+    set_keys(&mut node, EncryptionMode::Send);
     introduce(&mut node);
     let (_, now) = ping(&mut node);
-    node.encryption_mut().unwrap().set_mode(EncryptionMode::Require).unwrap();
+    set_keys(&mut node, EncryptionMode::Require);
     let hint = elicit_key_hint(&mut node, now);
     assert!(node.handle_port_unreachable(MEMBER, Some(&hint), now).is_err(), "a hint");
     // The hint's plaintext is known, so the attacker can recover its keystream.

@@ -157,15 +157,16 @@ fn a_new_key_starts_with_the_current_time_of_the_members() {
     assert_eq!(world.events.iter().filter(|event| behind(event)).count(), 1);
     world.nodes.remove(&9);
     for member in 1..=3 {
-        let keys = world.node(member).encryption_mut().unwrap().keys_mut();
-        keys.add(key(2)).unwrap();
+        world.change_keys(member, |keys| {
+            keys.add(key(2)).unwrap();
+        });
     }
     for member in 1..=3 {
-        world.node(member).encryption_mut().unwrap().keys_mut().use_key(key(2).id()).unwrap();
+        world.change_keys(member, |keys| keys.use_key(key(2).id()).unwrap());
         world.run(10);
     }
     for member in 1..=3 {
-        world.node(member).encryption_mut().unwrap().keys_mut().remove(key(1).id()).unwrap();
+        world.change_keys(member, |keys| keys.remove(key(1).id()).unwrap());
     }
     world.run(120);
     world.clear_traffic();
@@ -191,7 +192,7 @@ fn a_key_change_loses_no_member_with_a_wrong_clock() {
         world.join_all();
         let mut step = |change: fn(&mut swim_protocol::encryption::KeyRing)| {
             for member in order {
-                change(world.node(member).encryption_mut().unwrap().keys_mut());
+                world.change_keys(member, change);
                 world.run(7);
             }
             world.run(60);
@@ -218,10 +219,11 @@ fn packets_replayed_from_the_former_key_lock_out_no_member() {
         let recording = world.recorded.last().unwrap().clone();
         world.run(600);
         for member in 1..=3 {
-            let keys = world.node(member).encryption_mut().unwrap().keys_mut();
-            keys.add(key(2)).unwrap();
-            keys.use_key(key(2).id()).unwrap();
-            keys.remove(key(1).id()).unwrap();
+            world.change_keys(member, |keys| {
+                keys.add(key(2)).unwrap();
+                keys.use_key(key(2).id()).unwrap();
+                keys.remove(key(1).id()).unwrap();
+            });
         }
         world.start_encrypted(4, &[2, 1], 0);
         assert_eq!(world.inject(4, OUTSIDER, &recording.bytes), Ok(()));

@@ -22,7 +22,7 @@ fn the_first_node_that_encrypts_needs_no_clock() {
             .unwrap();
     }
     world.run(10);
-    assert_eq!(world.node(5).encryption_mut().unwrap().set_mode(EncryptionMode::Send), Ok(()));
+    world.set_mode(5, EncryptionMode::Send);
     world.run(60);
     let stale: Vec<_> = (1..=5).map(|member| world.stats(member).rejected_stale).collect();
     let dead = world
@@ -56,10 +56,7 @@ fn a_cluster_with_different_clocks_changes_to_encryption_without_a_suspicion() {
             EncryptionMode::Accept,
         ] {
             for member in order {
-                assert_eq!(
-                    world.node(member).encryption_mut().unwrap().set_mode(encryption_mode),
-                    Ok(())
-                );
+                world.set_mode(member, encryption_mode);
                 world.run(7);
             }
             world.run(60);

@@ -195,6 +195,24 @@ impl World {
         self.nodes.get_mut(&member).unwrap()
     }
 
+    pub fn change_keys(&mut self, member: u16, change: impl FnOnce(&mut KeyRing)) {
+        let (ring, mode) = self.node(member).keys().unwrap();
+        let mut ring = ring.clone();
+        change(&mut ring);
+        self.replace_keys(member, ring, mode);
+    }
+
+    pub fn set_mode(&mut self, member: u16, mode: EncryptionMode) {
+        let ring = self.node(member).keys().unwrap().0.clone();
+        self.replace_keys(member, ring, mode);
+    }
+
+    fn replace_keys(&mut self, member: u16, ring: KeyRing, mode: EncryptionMode) {
+        let unused = NonceParams { salt: 0, seconds: 0 };
+        let now = self.now;
+        self.node(member).set_keys(ring, mode, unused, now).unwrap();
+    }
+
     pub fn stats(&self, member: u16) -> &Stats {
         self.nodes[&member].stats()
     }

@@ -33,7 +33,7 @@ fn a_node_that_still_sends_cleartext_is_reported_on_both_sides() {
     // Members 1 and 2 complete all steps, but member 3 is left out.
     for encryption_mode in [EncryptionMode::Send, EncryptionMode::Require] {
         for member in [1, 2] {
-            world.node(member).encryption_mut().unwrap().set_mode(encryption_mode).unwrap();
+            world.set_mode(member, encryption_mode);
         }
         world.run(1);
     }
@@ -64,12 +64,13 @@ fn a_node_that_still_sends_cleartext_is_reported_on_both_sides() {
 fn a_node_that_encrypts_with_a_removed_key_gets_a_hint() {
     let mut world = World::encrypted(3);
     for member in 1..=3 {
-        world.node(member).encryption_mut().unwrap().keys_mut().add(key(2)).unwrap();
+        world.change_keys(member, |keys| keys.add(key(2)).unwrap());
     }
     for member in [1, 2] {
-        let keys = world.node(member).encryption_mut().unwrap().keys_mut();
-        keys.use_key(key(2).id()).unwrap();
-        keys.remove(key(1).id()).unwrap();
+        world.change_keys(member, |keys| {
+            keys.use_key(key(2).id()).unwrap();
+            keys.remove(key(1).id()).unwrap();
+        });
     }
     world.run(20);
     assert!((1..=3).contains(&count_events(&world, 3, packets_rejected)));
@@ -93,12 +94,12 @@ fn a_correct_key_change_reports_no_key_mismatch() {
     let mut world = World::encrypted(6);
     let now = world.now;
     for member in 1..=6 {
-        world.node(member).encryption_mut().unwrap().keys_mut().add(key(2)).unwrap();
+        world.change_keys(member, |keys| keys.add(key(2)).unwrap());
         world.node(member).set_metadata(&[member as u8; 20], now).unwrap();
         world.run(3);
     }
     for member in 1..=6 {
-        world.node(member).encryption_mut().unwrap().keys_mut().use_key(key(2).id()).unwrap();
+        world.change_keys(member, |keys| keys.use_key(key(2).id()).unwrap());
         for change in 0..20 {
             let now = world.now;
             world.node(member).set_metadata(&[change; 10], now).unwrap();
@@ -148,8 +149,8 @@ fn a_node_that_left_sends_no_key_hints() {
 #[test]
 fn packets_with_fake_keys_do_not_suppress_reports_of_the_missing_key() {
     let mut world = World::encrypted(3);
-    world.node(1).encryption_mut().unwrap().keys_mut().add(key(2)).unwrap();
-    world.node(1).encryption_mut().unwrap().keys_mut().use_key(key(2).id()).unwrap();
+    world.change_keys(1, |keys| keys.add(key(2)).unwrap());
+    world.change_keys(1, |keys| keys.use_key(key(2).id()).unwrap());
     world.clear_traffic();
     let template = World::encrypted(2).recorded[0].bytes.clone();
     let mut forged = template;

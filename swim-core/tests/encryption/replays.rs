@@ -133,9 +133,10 @@ fn a_device_rejects_replays_from_a_removed_key() {
     let mut world = World::encrypted(3);
     let old = world.recorded.last().unwrap().clone();
     for member in 1..=3 {
-        let keys = world.node(member).encryption_mut().unwrap().keys_mut();
-        keys.add(key(2)).unwrap();
-        keys.use_key(key(2).id()).unwrap();
+        world.change_keys(member, |keys| {
+            keys.add(key(2)).unwrap();
+            keys.use_key(key(2).id()).unwrap();
+        });
     }
     world.run(600);
     world.start_encrypted(4, &[2, 1], 0);
@@ -143,7 +144,7 @@ fn a_device_rejects_replays_from_a_removed_key() {
     world.run(10);
     world.expect_all_alive();
     assert_eq!(world.inject(4, old.from, &old.bytes), Ok(()), "it knows no time of that key");
-    world.node(4).encryption_mut().unwrap().keys_mut().remove(key(1).id()).unwrap();
+    world.change_keys(4, |keys| keys.remove(key(1).id()).unwrap());
     let unknown = Err(PacketError::UnknownKey(key(1).id()));
     assert_eq!(world.inject(4, old.from, &old.bytes), unknown);
 }

@@ -70,7 +70,7 @@ fn public_addresses_need_keys_or_an_opt_out() {
     assert_eq!(open.add_seed(seed, NOW), Ok(()));
     let mut encrypted = public.keys(KeyRing::new(Key::new([1; 32]))).build(NOW).unwrap();
     assert_eq!(encrypted.add_seed(seed, NOW), Ok(()));
-    assert_eq!(encrypted.encryption().unwrap().mode(), EncryptionMode::Require);
+    assert_eq!(encrypted.keys().unwrap().1, EncryptionMode::Require);
 }
 
 #[test]

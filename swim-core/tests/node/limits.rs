@@ -88,7 +88,7 @@ fn an_address_that_cannot_fit_is_an_error_that_says_what_would() {
 fn keys_are_refused_if_their_overhead_leaves_too_little() {
     let mut short = node(1, 1, 99).unwrap();
     assert_eq!(set_keys(&mut short).map_err(|error| error.min_len), Err(100));
-    assert!(short.encryption().is_none());
+    assert!(short.keys().is_none());
     assert_eq!(set_keys(&mut node(1, 1, 100).unwrap()), Ok(()));
 }
 

@@ -189,14 +189,14 @@ impl Runner {
     #[cfg(feature = "tracing")]
     fn describe_encryption(&self) -> String {
         #[cfg(feature = "crypto")]
-        if let Some(encryption) = self.node.encryption() {
+        if let Some((keys, mode)) = self.node.keys() {
             use swim_protocol::encryption::EncryptionMode;
-            let mode = match encryption.mode() {
+            let mode = match mode {
                 EncryptionMode::Require => "required",
                 EncryptionMode::Send => "on, but cleartext is accepted",
                 _ => "accepted, but cleartext is sent",
             };
-            let ids: Vec<_> = encryption.keys().ids().map(|id| id.to_string()).collect();
+            let ids: Vec<_> = keys.ids().map(|id| id.to_string()).collect();
             return format!("{mode}; key IDs, primary first: {}", ids.join(", "));
         }
         "off".to_owned()

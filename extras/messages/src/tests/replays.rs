@@ -161,10 +161,11 @@ fn a_replayed_request_gets_no_response_after_a_key_rotation() {
     cluster.kill(5);
     cluster.pass(5_000);
     let change = |cluster: &mut TestCluster, step: &dyn Fn(&mut KeyRing)| {
-        cluster
-            .members
-            .values_mut()
-            .for_each(|(node, _)| step(node.encryption_mut().unwrap().keys_mut()));
+        for (node, _) in cluster.members.values_mut() {
+            let mut ring = node.keys().unwrap().0.clone();
+            step(&mut ring);
+            node.set_keys(ring, EncryptionMode::Require, nonces, cluster.now).unwrap();
+        }
         cluster.pass(1_000);
     };
     change(&mut cluster, &|ring| ring.add(Key::new([8; 32])).unwrap());

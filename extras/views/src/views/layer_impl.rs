@@ -25,7 +25,7 @@ impl<A: Address, S: Storage> Layer<A, S> for Views {
         let now = cx.now();
         self.track_id_loss(cx, now);
         let Some(frame) = received.frames().find(|frame| frame.kind == FRAME_KIND) else { return };
-        let is_authentic = cx.encryption().map(|it| it.mode()) == Some(EncryptionMode::Require)
+        let is_authentic = cx.keys().map(|(_, mode)| mode) == Some(EncryptionMode::Require)
             && received.sender != self.id;
         let (Ok(frame), true) = (frame.read::<Frame>(), is_authentic) else {
             self.stats.frames_rejected += 1;
@@ -44,7 +44,7 @@ impl<A: Address, S: Storage> Layer<A, S> for Views {
         let now = cx.now();
         self.advance_clock(now);
         self.track_id_loss(cx, now);
-        if let Some(ring) = cx.encryption().map(|it| it.keys()) {
+        if let Some((ring, _)) = cx.keys() {
             self.record_key_rotation(ring.primary_id());
         }
         self.sync_with_node_lifecycle(cx.is_active());

@@ -222,9 +222,7 @@ impl Views {
         now: Instant,
     ) -> Result<Self, StartError> {
         let config = node.config();
-        let Some((ring, EncryptionMode::Require)) =
-            node.encryption().map(|it| (it.keys(), it.mode()))
-        else {
+        let Some((ring, EncryptionMode::Require)) = node.keys() else {
             return Err(StartError::EncryptionRequired);
         };
         if config.max_datagram_len < MIN_DATAGRAM_LEN {

@@ -4,7 +4,7 @@ use core::fmt;
 use core::time::Duration;
 
 use swim_protocol::driver::{AddressPredicate, Decision, JoinStatus, SnapshotRecord};
-use swim_protocol::encryption::{ENCRYPTION_OVERHEAD, EncryptionMode, MAX_KEYS};
+use swim_protocol::encryption::{ENCRYPTION_OVERHEAD, EncryptionMode, MAX_KEYS, NonceParams};
 use swim_protocol::error::PacketError;
 use swim_protocol::internals::PacketCrypto;
 use swim_protocol::layer::Context;
@@ -337,7 +337,7 @@ impl<'l, S: Storage> Driver<'l, S> {
     fn receive_spoofed(&mut self, packet: &Datagram) {
         let encoder = Encoder { listed: &listed_by(&self.node), recent: &RecentPackets::default() };
         let bytes = encoder.datagram(packet, packet.sender.id(), self.work as u32);
-        self.spoofed_len += bytes.len() + self.node.encryption().map_or(0, |_| ENCRYPTION_OVERHEAD);
+        self.spoofed_len += bytes.len() + self.node.keys().map_or(0, |_| ENCRYPTION_OVERHEAD);
         self.receive(VICTIM, &bytes);
     }
 
@@ -402,7 +402,7 @@ impl<'l, S: Storage> Driver<'l, S> {
             let len = datagram.len();
             let listed = self.node.member(packet.header.sender).and_then(|it| it.address);
             let inbound = InboundPacket { from, listed, len, is_encrypted, is_from_member, packet };
-            self.requests.record_received(&inbound, self.node.encryption().is_some());
+            self.requests.record_received(&inbound, self.node.keys().is_some());
             self.requests.check_ack_counters(packet, &before, &after);
             self.record_rivals(packet);
             if is_merged && after.refutations_deferred == before.refutations_deferred {
@@ -590,19 +590,20 @@ impl<'l, S: Storage> Driver<'l, S> {
     }
 
     fn change_keys(&mut self, command: KeyCommand) {
-        let Some(mut encryption) = self.node.encryption_mut() else { return };
+        let Some((keys, mut mode)) = self.node.keys() else { return };
+        let mut keys = keys.clone();
         match command {
-            KeyCommand::SetMode(mode) => _ = encryption.set_mode(mode.into()),
-            KeyCommand::SetSalt { salt } => encryption.set_salt(salt.into()),
-            KeyCommand::Add { key } => _ = encryption.keys_mut().add(test_key(key.into())),
+            KeyCommand::SetMode(next) => mode = next.into(),
+            KeyCommand::SetSalt { salt } => self.node.set_nonce_salt(salt.into()),
+            KeyCommand::Add { key } => _ = keys.add(test_key(key.into())),
             KeyCommand::Use { key } => {
                 // The harness can decrypt only with the keys that its own ring holds.
-                _ = encryption.keys_mut().use_key(test_key(usize::from(key) % MAX_KEYS).id());
+                _ = keys.use_key(test_key(usize::from(key) % MAX_KEYS).id());
             }
-            KeyCommand::Remove { key } => {
-                _ = encryption.keys_mut().remove(test_key(key.into()).id())
-            }
+            KeyCommand::Remove { key } => _ = keys.remove(test_key(key.into()).id()),
         }
+        // A node that has keys ignores the nonces, and an earlier time leaves its clock unchanged.
+        _ = self.node.set_keys(keys, mode, NonceParams { salt: 0, seconds: 0 }, Instant::ZERO);
     }
 
     fn misuse(&mut self, misuse: &Misuse) {
@@ -755,7 +756,7 @@ impl<'l, S: Storage> Driver<'l, S> {
 
     /// Encrypts a packet if the node expects that, or else if `is_inverted` is set.
     fn encrypt_if_expected(&mut self, packet: Vec<u8>, is_inverted: bool) -> Vec<u8> {
-        let Some(mode) = self.node.encryption().map(|it| it.mode()) else { return packet };
+        let Some((_, mode)) = self.node.keys() else { return packet };
         if (mode >= EncryptionMode::Send) == is_inverted {
             return packet;
         }

@@ -134,7 +134,7 @@ impl Cluster {
     /// Returns whether all running nodes require encryption.
     fn all_require_encryption(&self) -> bool {
         let mut nodes = self.processes.iter().filter_map(|process| process.node.as_ref());
-        nodes.all(|node| node.encryption().map(|it| it.mode()) == Some(EncryptionMode::Require))
+        nodes.all(|node| node.keys().map(|(_, mode)| mode) == Some(EncryptionMode::Require))
     }
 
     /// Returns the ID, address and current state of every running node. Attackers are assumed to

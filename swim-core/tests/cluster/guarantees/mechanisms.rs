@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
+use swim_protocol::encryption::NonceParams;
 use swim_protocol::{AnnouncementOutcome, Event, Node, Warning};
 use swim_sim::{
     CheckLevel, Cluster, Failure, Machines, MixedDatagrams, Operation, Preset, Scenario, Setup,
@@ -149,9 +150,13 @@ fn join_dead_seed(cluster: &mut Cluster, time: Duration) -> Outcome {
 fn miss_key(cluster: &mut Cluster, time: Duration) -> Outcome {
     let nodes = cluster.len() as u8;
     cluster.apply(&Operation::RotateKeys { steps: nodes + 1 })?;
-    let key_id = cluster.node(0).and_then(Node::encryption).unwrap().keys().primary_id();
-    cluster
-        .with_node(2, |node, _| node.encryption_mut().unwrap().keys_mut().remove(key_id).unwrap());
+    let key_id = cluster.node(0).and_then(Node::keys).unwrap().0.primary_id();
+    cluster.with_node(2, |node, now| {
+        let (ring, mode) = node.keys().unwrap();
+        let mut ring = ring.clone();
+        ring.remove(key_id).unwrap();
+        node.set_keys(ring, mode, NonceParams { salt: 0, seconds: 0 }, now).unwrap();
+    });
     let warning = Event::Warning(Warning::UnknownKey { key_id, from: cluster.address(0) });
     cluster.expect_within(time, "a missing key is reported", |cluster| {
         events_of(cluster, 2).any(|it| it == warning)

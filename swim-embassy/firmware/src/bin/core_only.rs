@@ -89,12 +89,9 @@ fn call_key_methods(node: &mut SmallNode) {
     let key = || Key::new(black_box([1; 32]));
     let nonces = NonceParams { salt: black_box(1), seconds: black_box(0) };
     let mode = black_box(EncryptionMode::Require);
-    _ = black_box(node.set_keys(KeyRing::new(key()), mode, nonces, now()));
-    if let Some(mut encryption) = node.encryption_mut() {
-        _ = black_box(encryption.set_mode(black_box(EncryptionMode::Send)));
-        let keys = encryption.keys_mut();
-        _ = black_box((keys.add(key()), keys.use_key(key().id()), keys.remove(key().id())));
-    }
+    let mut keys = KeyRing::new(key());
+    _ = black_box((keys.add(key()), keys.use_key(key().id()), keys.remove(key().id())));
+    _ = black_box(node.set_keys(keys, mode, nonces, now()));
 }
 
 #[cfg(not(feature = "crypto"))]

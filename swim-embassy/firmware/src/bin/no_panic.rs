@@ -51,13 +51,7 @@ fn main() -> ! {
         #[cfg(feature = "crypto")]
         call! { node:
             set_keys(keys, mode, nonces, now)
-        }
-        #[cfg(feature = "crypto")]
-        if let Some(encryption) = &mut node.encryption_mut() {
-            call! { encryption:
-                set_mode(mode)
-                set_salt(salt)
-            }
+            set_nonce_salt(salt)
         }
         let seeds = &mut node.seeds_mut();
         call! { seeds:

@@ -101,9 +101,9 @@ impl Board {
                 self.require(!swim.local().asleep, "waking ends any sleep");
                 self.calls.borrow().iter().for_each(|call| call.overlaps_wake.set(true));
             }
-            Command::SetKeys => self.set_keys(model),
-            Command::AddKey(byte) => self.add_key(model, Key::new([byte; 32])),
-            Command::SetEncryptionMode => self.set_encryption_mode(model),
+            Command::SetKeys => self.set_keys(model, None, EncryptionMode::Require),
+            Command::AddKey(byte) => self.set_keys(model, Some(byte), EncryptionMode::Require),
+            Command::SetEncryptionMode => self.set_keys(model, None, EncryptionMode::Send),
             Command::Subscribe => {
                 let added = Vec::from_iter((0..MAX_SUBSCRIBERS).flat_map(|_| swim.events()));
                 self.require(added.len() == MAX_SUBSCRIBERS - 1, "subscriber slots are reused");
@@ -149,37 +149,18 @@ impl Board {
         }
     }
 
-    fn set_keys(&self, model: &mut Model) {
-        let key = Key::new([0xaa; 32]);
-        model.key_ids = vec![key.id()];
-        let mode = if self.is_encrypted { EncryptionMode::Require } else { EncryptionMode::Accept };
-        let nonces = NonceParams { salt: self.salt, seconds: 0 };
-        self.swim.set_keys(KeyRing::new(key), mode, nonces).unwrap();
-        self.require(self.encryption_mode() == Some(mode), "the encryption mode is set");
-    }
-
-    fn add_key(&self, model: &mut Model, key: Key) {
-        let id = key.id();
-        let result = self.swim.change_keys(|keys| keys.add(key));
-        self.require(result.is_none() == model.key_ids.is_empty(), "a change needs keys");
-        if result == Some(Ok(())) && !model.key_ids.contains(&id) {
-            model.key_ids.push(id);
+    /// Sets keys and a mode with which the board can still communicate with all others.
+    fn set_keys(&self, model: &mut Model, second_key: Option<u8>, mode: EncryptionMode) {
+        let mut keys = KeyRing::new(Key::new([0xaa; 32]));
+        if let Some(byte) = second_key {
+            keys.add(Key::new([byte; 32])).unwrap();
         }
-    }
-
-    /// Sets a mode in which the board can still communicate with all others.
-    fn set_encryption_mode(&self, model: &Model) {
-        let mode = if self.is_encrypted { EncryptionMode::Send } else { EncryptionMode::Accept };
-        let is_set = self.swim.set_encryption_mode(mode).is_ok();
-        self.require(is_set != model.key_ids.is_empty(), "a change needs keys");
-        self.require(
-            self.encryption_mode() == is_set.then_some(mode),
-            "the encryption mode is set",
-        );
-    }
-
-    fn encryption_mode(&self) -> Option<EncryptionMode> {
-        self.swim.with_node(|node| Some(node.encryption()?.mode()))
+        model.key_ids = keys.ids().collect();
+        let mode = if self.is_encrypted { mode } else { EncryptionMode::Accept };
+        let nonces = NonceParams { salt: self.salt, seconds: 0 };
+        self.swim.set_keys(keys, mode, nonces).unwrap();
+        let actual = self.swim.with_node(|node| node.keys().map(|(_, mode)| mode));
+        self.require(actual == Some(mode), "the encryption mode is set");
     }
 }
 

@@ -174,7 +174,7 @@ impl<'a> NodeView<'a> {
             members,
             saved,
             lifecycle: node.lifecycle(),
-            encryption: node.encryption().map(|it| it.mode()),
+            encryption: node.keys().map(|(_, mode)| mode),
             health: node.health_score(),
             backoff: node.congestion_backoff(),
             is_isolated: node.is_isolated(),
