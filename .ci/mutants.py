@@ -91,7 +91,7 @@ MUTANTS = [
          "if MUTANT { self.cancel_all_probes(); }"),
     ]),
     Mutant(5, "a node that cannot receive announces its metadata", [
-        ("node/records/deferred_metadata.rs", "> MAX_SILENT_INTERVALS", "&& !MUTANT"),
+        ("node/api.rs", "if !self.deferred_metadata.try_defer()", "|| MUTANT"),
     ]),
     Mutant(5, "an isolated node withholds deaths for twice its timeout", [
         ("node/detection/isolation.rs",

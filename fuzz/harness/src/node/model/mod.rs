@@ -587,7 +587,9 @@ impl Model {
         let Some(member) = self.members.get(&sender) else { return };
         let listed = (rank(member.incarnation), member.state.status());
         let is_outdated = listed > (rank(incarnation), Status::Alive) && packet.update_count == 0;
-        if is_outdated && self.is_active {
+        // At an unlisted address, an ack with the node's record can use up the amplification limit.
+        let has_record = self.sent.iter().any(|it| it.first_update == Some(LOCAL.id()));
+        if is_outdated && self.is_active && (member.is_at(from) || !has_record) {
             self.expect("Corrections", &|sent| sent.to == from && sent.is_addressed_to(sender));
         }
     }
