@@ -100,7 +100,7 @@ impl Simulation {
         self.had_faults |= self.boards.contains_key(&number) || id_of != number;
         self.executor.kill(number);
         self.boots += 1;
-        // The factor leaves room for the epochs that the previous run has reached.
+        // The factor allows for the epochs that the previous run has reached.
         let epoch = if saves_epoch { 100 * self.boots } else { 0 };
         let metadata = TagsBuf::<METADATA>::new("n").unwrap().as_bytes().to_vec();
         let port = Rc::new(Port::new(number, Rc::clone(&self.network)));
