@@ -29,7 +29,7 @@ fn the_same_alive_twice_is_one_event_and_one_broadcast() {
     world.start(A);
     world.gossip(A, &[alive(B, 3)]);
     // Use up the transmissions of the first broadcast. A second broadcast would reset the count.
-    for _ in 0..8 {
+    for _ in 0..10 {
         assert_eq!(world.poll_gossip(A).updates(), [alive(B, 3)]);
     }
     world.gossip(A, &[alive(B, 3)]);
@@ -132,7 +132,7 @@ fn a_repeated_death_is_reported_once_and_keeps_the_highest_incarnation() {
     let mut world = alone_with(passive(), &[B, C]);
     world.report_dead(A, &[B]);
     world.events(A);
-    for _ in 0..8 {
+    for _ in 0..10 {
         world.poll_gossip(A);
     }
     world.gossip(A, &[dead(B, 0)]);

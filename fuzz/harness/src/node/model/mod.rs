@@ -1,12 +1,13 @@
 //! A model of `PROTOCOL.md`, which shares only the wire format with the core.
 //!
 //! After each input, the model predicts the node's table, its events, its local health, and every
-//! ping, ping-req and nack that concerns a live member, to the microsecond. It also bounds how
-//! often and how soon each update is gossiped. Assertions start with the name of their rule.
+//! ping, ping-req and nack that concerns a live member, to the microsecond. It predicts the
+//! neighbors in gossip rounds and their implicit acks, and bounds how soon an update is gossiped.
+//! Assertions start with the name of their rule.
 //!
 //! The model takes from the node what the protocol leaves open (sequence numbers, relays, the
-//! targets of gossip, random delays, the order of timers that expire together), and what it does
-//! not cover: whether a packet is admitted, the node's own record, and when a sync runs.
+//! other targets of gossip, random delays, the order of timers that expire together), and what it
+//! does not cover: whether a packet is admitted, the node's own record, and when a sync runs.
 //!
 //! Hostile packets are predicted like any other. But the model *stops* for the rest of a case at
 //! each call of [`Model::stop`].
@@ -526,6 +527,7 @@ impl Model {
                 return;
             }
         }
+        self.record_implicit_acks(packet);
         match packet.message {
             Some(Ack(ack)) => self.handle_ack(ack, packet, after),
             Some(Nack(nack)) => self.handle_nack(nack, &packet.header, from),
