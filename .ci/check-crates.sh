@@ -66,8 +66,11 @@ check_versions() {
         return
     fi
     cargo semver-checks --version || cargo install cargo-semver-checks --locked
+    # The feature `unstable` is skipped by name, but `internals` would enable it again.
+    cargo semver-checks -p swim-protocol --only-explicit-features --features std,crypto,defmt
     for workspace in "$@"; do
-        cargo semver-checks --manifest-path "$workspace/Cargo.toml" --workspace
+        cargo semver-checks --manifest-path "$workspace/Cargo.toml" --workspace \
+            --exclude swim-protocol
     done
 }
 

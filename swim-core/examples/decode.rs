@@ -1,7 +1,7 @@
 //! Prints the packets in a hex dump, which has the payload of one UDP datagram on each line:
 //!
 //! ```text
-//! cargo run -p swim-protocol --features crypto --example decode [KEY_FILE] < dump.txt
+//! cargo run -p swim-protocol --features crypto,unstable --example decode [KEY_FILE] < dump.txt
 //! ```
 //!
 //! `KEY_FILE` has the cluster's keys in Base64, one per line. Without it, only the header of an
@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 
 use swim_protocol::encryption::KeyRing;
-use swim_protocol::inspect;
+use swim_protocol::unstable::inspect;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 

@@ -1,9 +1,4 @@
-//! Lists of healthy members, and φ-accrual monitors for single members.
-//!
-//! A [`HealthFilter`] selects the members that should receive work, with flap damping. A
-//! [`Monitor`] watches one member more closely than the cluster does.
-
-pub use crate::monitor::{Monitor, Phi};
+//! Lists of healthy members: those that should receive work, with flap damping.
 
 use crate::address::Address;
 use crate::member::{Member, NodeId, Status};
@@ -19,8 +14,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns the healthy members among those that match `filter`, possibly including this node.
     ///
     /// Suspect and sleeping members are excluded. [Unstable](Member::is_unstable) members are
-    /// excluded too, but only up to a third of the list; see [`HealthFilter`]. The result can
-    /// change with any event about a member or about this node's isolation.
+    /// excluded too, but only up to a third of the list, starting with the lowest IDs. The result
+    /// can change with any event about a member or about this node's isolation.
     ///
     /// ```
     /// # use swim_protocol::{Node, storage::Storage};
@@ -42,7 +37,8 @@ impl<A: Address, S: Storage> Node<A, S> {
 }
 
 impl<A> Member<'_, A> {
-    /// Classifies the member's health for use with a [`HealthFilter`].
+    /// **Unstable.** Classifies the member's health for use with a [`HealthFilter`].
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub fn health(&self) -> MemberHealth {
         let Self { status, asleep, withheld, .. } = *self;
         MemberHealth::new(status, HealthFlags { asleep, unstable: self.is_unstable(), withheld })
@@ -122,8 +118,8 @@ impl MemberHealth {
 /// list changes.
 ///
 /// ```
-/// use swim_protocol::health::MemberHealth::{Healthy, Unstable};
-/// use swim_protocol::health::HealthFilter;
+/// use swim_protocol::unstable::MemberHealth::{Healthy, Unstable};
+/// use swim_protocol::unstable::HealthFilter;
 /// use swim_protocol::NodeId;
 ///
 /// let members = [(1, Unstable), (2, Healthy), (3, Unstable), (4, Healthy)];

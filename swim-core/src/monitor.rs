@@ -5,10 +5,11 @@ use core::fmt;
 use core::time::Duration;
 
 use crate::address::Address;
-use crate::error::{InvalidInterval, PingError};
-use crate::layer::{AckId, Context, Layer};
+use crate::error::InvalidInterval;
+use crate::layer::{Context, Layer};
 use crate::member::NodeId;
 use crate::node::AcceptedPacket;
+use crate::node::layers::{AckId, ContextExt, PingError};
 use crate::storage::Storage;
 use crate::time::{CompactDuration, Instant};
 
@@ -44,7 +45,7 @@ const MIN_ICMP_PROBE_INTERVAL: CompactDuration = CompactDuration::from_secs(1);
 /// ```
 /// use core::time::Duration;
 /// use swim_protocol::storage::Fixed;
-/// use swim_protocol::health::{Monitor, Phi};
+/// use swim_protocol::{Monitor, Phi};
 /// use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
 ///
 /// let now = Instant::ZERO;
@@ -59,6 +60,8 @@ const MIN_ICMP_PROBE_INTERVAL: CompactDuration = CompactDuration::from_secs(1);
 /// assert!(member.layers.phi(now) >= Phi::new(8)); // this node has not joined, so db-1 is unknown
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// `examples/leader.rs` in `swim-tokio` monitors a leader that changes.
 ///
 /// # Model
 ///
@@ -185,12 +188,15 @@ impl Monitor {
         Duration::from_micros(delay.saturating_add(self.rtt.unwrap_or(INITIAL_RTT)).into())
     }
 
-    /// Returns the time at which the next ping is due.
+    /// **Unstable.** Returns the time at which the next ping is due.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub const fn next_ping_at(&self) -> Instant {
         self.next_ping_at
     }
 
-    /// Returns the ID of the ack that would reset φ, or `None` if no ping is outstanding.
+    /// **Unstable.** Returns the ID of the ack that would reset φ, or `None` if no ping is
+    /// outstanding.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub fn awaited_ack(&self) -> Option<AckId> {
         self.round.map(|round| round.ack)
     }

@@ -6,11 +6,10 @@
 use core::cell::RefCell;
 use core::fmt;
 
-use swim_protocol::health::{Monitor, Phi};
 use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Fixed;
 use swim_protocol::{
-    AcceptedPacket, Address, Capabilities, Event, Instant, Ipv4Endpoint, Transmit,
+    AcceptedPacket, Address, Capabilities, Event, Instant, Ipv4Endpoint, Monitor, Phi, Transmit,
 };
 
 use crate::clock;
@@ -90,7 +89,7 @@ impl<'d, L, const MEMBERS: usize, const METADATA: usize, A: Address>
     /// again whenever the layer or the node may have changed.
     ///
     /// The runner is only woken when the wait ends, so `poll` should not queue packets and then
-    /// return `None`. The waiting task counts toward [`MAX_WAITERS`](crate::MAX_WAITERS).
+    /// return `None`. The waiting task counts toward the [limit](crate#limits) of four.
     ///
     /// # Panics
     ///
@@ -114,8 +113,9 @@ impl<'d, L, const MEMBERS: usize, const METADATA: usize, A: Address>
         output
     }
 
-    /// Makes later calls of [`Swim::sleep_until`] wait until `until` before they announce the
-    /// sleep, for example so that other members can request a lost packet again.
+    /// **Unstable.** Makes later calls of [`Swim::sleep_until`] wait until `until` before they
+    /// announce the sleep, for example so that other members can request a lost packet again.
+    #[cfg(feature = "unstable")]
     pub fn delay_sleep(self, until: Instant) {
         self.shared.signals.awake_until.update(|earlier| earlier.max(Some(until)));
     }
@@ -133,7 +133,7 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address>
     /// use core::{cell::RefCell, time::Duration};
     /// use embassy_futures::join::join;
     /// use swim_embassy::swim_protocol::NodeId;
-    /// use swim_embassy::swim_protocol::health::{Monitor, Phi};
+    /// use swim_embassy::swim_protocol::{Monitor, Phi};
     /// use swim_embassy::{LayerHandle, Runner, Swim, demux::Socket, now};
     ///
     /// async fn member(swim: Swim<'_, 32, 16>, runner: Runner<'_, Socket<'_>, 32, 16>) {
@@ -157,7 +157,7 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address>
     ///
     /// φ is checked at each ping and ack, and rises more slowly while a slow
     /// [`send`](crate::Transport::send) delays the pings. The waiting task counts toward
-    /// [`MAX_WAITERS`](crate::MAX_WAITERS).
+    /// the [limit](crate#limits) of four.
     ///
     /// # Cancel safety
     ///

@@ -222,16 +222,16 @@ async fn respond(mut stream: TcpStream, swim: Swim) -> Result {
 
 /// Returns all counters and the gauges to alert on, in the text format of Prometheus.
 fn metrics(swim: &Swim) -> Result<String> {
-    let protocol = swim.diagnostics().stats();
-    let sockets = swim.diagnostics().socket_stats();
+    let protocol = swim.stats();
+    let sockets = swim.socket_stats();
     let mut text = String::new();
     for (name, value, help) in protocol.described().chain(sockets.described()) {
         writeln!(text, "# HELP swim_{name}_total {help}")?;
         writeln!(text, "# TYPE swim_{name}_total counter")?;
         writeln!(text, "swim_{name}_total {value}")?;
     }
-    let backoff = swim.diagnostics().congestion_backoff().as_secs_f64();
-    let health_score = swim.diagnostics().health_score().into();
+    let backoff = swim.congestion_backoff().as_secs_f64();
+    let health_score = swim.health_score().into();
     for (name, value, help) in [
         ("live_members", swim.live_count() as f64, "Members that are alive or suspect."),
         ("synchronized", swim.is_synchronized().into(), "1 if this member has the member list."),

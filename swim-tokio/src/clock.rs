@@ -46,6 +46,7 @@ impl Clock {
 
     /// Returns the wall-clock time since the Unix epoch, or zero if the clock is set before the
     /// epoch.
+    #[cfg(feature = "unstable")]
     pub fn unix_time(self) -> Duration {
         self.system_time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
     }

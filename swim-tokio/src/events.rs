@@ -1,4 +1,4 @@
-//! Subscriptions to membership events and to the decision log.
+//! Subscriptions to membership events.
 //!
 //! Each is a bounded broadcast channel, so the runner never waits for a subscriber. A subscriber
 //! that falls behind is told how many items it has missed.
@@ -9,10 +9,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use swim_protocol::driver::Decision;
 use swim_protocol::{DisplayName, Event};
 use tokio::sync::broadcast;
-use tokio::sync::broadcast::error::RecvError;
 use tokio_stream::wrappers::BroadcastStream;
 use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
 use tokio_stream::{Stream, StreamExt};
@@ -20,7 +18,7 @@ use tokio_stream::{Stream, StreamExt};
 use crate::member::MemberInfo;
 use crate::network::allow::PUBLIC_ADDRESS_HINT;
 use crate::seeds::Seed;
-use crate::seeds::status::JoinFailure;
+use crate::seeds::status::{SeedError, SeedErrorKind};
 use crate::table::SharedMemberTable;
 
 /// A `Stream` of membership events. Created by [`Swim::events`](crate::Swim::events).
@@ -94,7 +92,7 @@ pub enum Update {
         /// The seed.
         seed: Seed,
         /// Why it cannot be contacted.
-        reason: JoinFailure,
+        reason: SeedError,
     },
     /// This member does not contact some addresses of a seed name, because they are not
     /// [allowed](crate::Builder::allow) or have another IP version than its socket. Members that
@@ -105,11 +103,11 @@ pub enum Update {
         /// The first address that was skipped for this reason.
         address: SocketAddr,
         /// Why it is skipped.
-        reason: JoinFailure,
+        reason: SeedError,
     },
     /// A packet from a public address was dropped, because this member accepts cleartext and has no
     /// [allow list](crate::Builder::allow). This update is reported at most once a minute, and
-    /// [`datagrams_denied`](crate::diagnostics::SocketStats::datagrams_denied) counts all packets.
+    /// [`datagrams_denied`](crate::SocketStats::datagrams_denied) counts all packets.
     PublicPacketDropped {
         /// The source address of the packet.
         from: SocketAddr,
@@ -143,7 +141,9 @@ impl fmt::Display for Update {
             Self::SeedUnreachable { seed, reason } => {
                 write!(f, "seed {seed} is unreachable: {reason}")
             }
-            Self::SeedAddressSkipped { seed, address, reason: JoinFailure::Unresolved(_) } => {
+            Self::SeedAddressSkipped { seed, address, reason }
+                if reason.kind() == SeedErrorKind::Unresolved =>
+            {
                 write!(
                     f,
                     "skipping {address} of seed {seed}: it has another IP version than the bind \
@@ -161,31 +161,6 @@ impl fmt::Display for Update {
             Self::Lagged { missed, members } => {
                 write!(f, "{missed} events were missed; {} members are known", members.len())
             }
-        }
-    }
-}
-
-/// A subscription to this member's decisions and their reasons. Created by
-/// [`Diagnostics::decisions`](crate::diagnostics::Diagnostics::decisions).
-#[derive(Debug)]
-pub struct Decisions(pub(crate) broadcast::Receiver<Decision<SocketAddr>>);
-
-impl Decisions {
-    /// Waits for the next decision. Returns `None` once the member has stopped and all decisions
-    /// have been read. A subscriber that falls behind receives [`Decision::Dropped`] with the
-    /// number of decisions it missed.
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe. If it is used in `select!` and another branch completes first,
-    /// no item is lost.
-    pub async fn next(&mut self) -> Option<Decision<SocketAddr>> {
-        match self.0.recv().await {
-            Ok(decision) => Some(decision),
-            Err(RecvError::Lagged(missed)) => {
-                Some(Decision::Dropped(u32::try_from(missed).unwrap_or(u32::MAX)))
-            }
-            Err(RecvError::Closed) => None,
         }
     }
 }

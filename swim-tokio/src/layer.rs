@@ -35,7 +35,7 @@
 //! layers, as long as they use different frame kinds.
 //!
 //! Few layers need more than that. One that does its own I/O, such as saving to a disk, also
-//! implements `Extension`, which needs the `extension` feature.
+//! implements `Extension`, which needs the `unstable` feature.
 //!
 //! [`Layer`]: swim_protocol::layer::Layer
 
@@ -53,13 +53,7 @@ use crate::runner::commands::{Command, call_runner};
 use crate::runner::layers::LayerSlot;
 use crate::table::SharedMemberTable;
 
-pub use crate::clock::Clock;
-#[cfg(feature = "extension")]
-pub use crate::runner::extension::{Closing, Extension};
-#[cfg(feature = "extension")]
-pub use crate::runner::layers::ExtensionContext;
-pub use crate::sync::run_on_thread;
-pub use crate::table::{Context, Node};
+pub use crate::table::Context;
 
 /// A handle to a layer that runs in a member's task. Returned by
 /// [`Builder::add_layer`](crate::Builder::add_layer).
@@ -153,29 +147,6 @@ impl<L: Send + 'static> LayerHandle<L> {
     }
 }
 
-#[cfg(feature = "extension")]
-impl<E: Extension> LayerHandle<E> {
-    /// Like [`call`](Self::call), but with the context that the hooks of an [`Extension`] get.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`Closed`] if the member has stopped.
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is not cancel safe. If the future is dropped, `act` may still run.
-    pub async fn call_extension<T: Send + 'static>(
-        &self,
-        act: impl FnOnce(&mut E, &mut ExtensionContext<'_>) -> T + Send + 'static,
-    ) -> Result<T, Closed> {
-        let slot = Arc::clone(&self.slot);
-        let command = move |runner: &mut Runner| {
-            Ok(act(slot.lock().as_mut().ok_or(Closed)?, &mut runner.context()))
-        };
-        call_runner(&self.commands, command).await?
-    }
-}
-
 impl<L> Clone for LayerHandle<L> {
     fn clone(&self) -> Self {
         Self {
@@ -190,32 +161,5 @@ impl<L> Clone for LayerHandle<L> {
 impl<L> fmt::Debug for LayerHandle<L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LayerHandle").finish_non_exhaustive()
-    }
-}
-
-/// # Extensions
-#[cfg(feature = "extension")]
-impl Runner {
-    /// Returns the member as an [`Extension`] sees it, for creating one from the node.
-    pub fn context(&mut self) -> ExtensionContext<'_> {
-        self.layers_and_context().1
-    }
-
-    /// Adds an extension to this member, and returns a handle to it. Extensions are called in the
-    /// order in which they were added, and before the layers from the builder.
-    ///
-    /// The node exists by now, so a new [capability](swim_protocol::layer::Layer::capabilities)
-    /// raises its incarnation. To announce it from the first packet, pass the extension's bits to
-    /// [`Builder::capabilities`](crate::Builder::capabilities) instead.
-    pub fn extend<E: Extension>(&mut self, mut extension: E) -> LayerHandle<E> {
-        for member in self.shared.table.members() {
-            extension.member_changed(member.id, Some(&member));
-        }
-        LayerHandle {
-            has_unpublished_events: self.layers.has_unpublished_events.subscribe(),
-            slot: self.layers.add_extension(extension),
-            commands: self.command_sender.clone(),
-            table: Arc::clone(&self.shared.table),
-        }
     }
 }

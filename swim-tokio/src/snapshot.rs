@@ -11,7 +11,7 @@ use crate::table::Node;
 /// The state that a member needs after a restart: its epoch, and the addresses of its peers.
 ///
 /// Take one with [`Swim::snapshot`](crate::Swim::snapshot) after each event,
-/// [removal](crate::Swim::remove) and leave, store it with serde, and pass it to
+/// [removal](crate::Swim::force_leave) and leave, store it with serde, and pass it to
 /// [`Builder::restore`](crate::Builder::restore) at the next start. The default value is that of a
 /// first start.
 ///
@@ -93,8 +93,8 @@ impl Snapshot {
         self.departed.iter().map(|peer| (peer.id, peer.address))
     }
 
-    /// Returns `true` if any peer was known to be alive when the snapshot was taken.
-    #[cfg(feature = "extension")]
+    /// **Unstable.** Returns `true` if any peer was known to be alive when the snapshot was taken.
+    #[cfg(feature = "unstable")]
     pub fn has_live_peers(&self) -> bool {
         self.peers.iter().any(|peer| peer.generation.is_some())
     }
@@ -103,13 +103,13 @@ impl Snapshot {
         let mut snapshot = Self { epoch: node.incarnation().epoch(), ..Self::default() };
         for record in node.snapshot() {
             match record {
-                SnapshotRecord::Local { .. } => {}
                 SnapshotRecord::Member { id, address, generation } => {
                     snapshot.peers.push(SavedPeer { id, address, generation });
                 }
                 SnapshotRecord::Departed { id, address } => {
                     snapshot.departed.push(SavedPeer::new(id, address));
                 }
+                _ => {}
             }
         }
         // Equal contents give equal snapshots, so that an application can skip the write.

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Bound;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use swim_protocol::NodeId;
@@ -14,9 +14,8 @@ use swim_protocol::storage::Growable;
 use crate::member::MemberInfo;
 use crate::sync::{BroadcastChannel, ChangeNotifier};
 
-/// The number of members to copy, or to look up RTTs for, in one batch. A batch takes well under a
-/// millisecond.
-pub(crate) const PAGE_LEN: usize = 512;
+/// The number of members to copy in one batch, which takes well under a millisecond.
+const PAGE_LEN: usize = 512;
 
 /// The protocol's state machine, as this crate runs it.
 pub type Node = swim_protocol::Node<SocketAddr, Growable>;
@@ -33,9 +32,6 @@ pub(crate) struct SharedMemberTable {
     pub notifier: ChangeNotifier,
     /// The number of live rows, which changes only while `rows` is locked for writing.
     live_count: AtomicUsize,
-    pub health_score: AtomicU8,
-    pub congestion_backoff_ms: AtomicU32,
-    pub is_isolated: AtomicBool,
 }
 
 impl SharedMemberTable {

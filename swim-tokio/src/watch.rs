@@ -10,8 +10,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swim_protocol::health::{HealthFilter, MemberHealth};
 use swim_protocol::ownership::KeyHash;
+use swim_protocol::unstable::{HealthFilter, MemberHealth};
 use swim_protocol::{NodeId, ownership};
 use tokio::sync::broadcast::error::TryRecvError;
 use tokio::sync::{broadcast, watch};
@@ -76,8 +76,7 @@ pub(crate) type MemberFilter = Arc<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
 ///   [`isolation_timeout`](crate::Config::isolation_timeout).
 /// - A flapping member announces that it is [unstable](crate::MemberInfo::unstable), and is
 ///   excluded until it has been stable for a minute. This rule never removes more than a third of
-///   a list, so lists with fewer than three members keep their flapping members. See
-///   [`HealthFilter`](swim_protocol::health::HealthFilter).
+///   a list, so lists with fewer than three members keep their flapping members.
 pub struct MemberWatch {
     selection: Selection,
     /// The list that all clones share. It is only rebuilt after a change.
@@ -609,7 +608,8 @@ mod tests {
             let mut expected = table.members();
             expected.retain(|member| is_selected(member) && member.status.is_live());
             let alive = expected.iter().filter(|member| member.status == Status::Alive).count();
-            MemberInfo::retain_healthy(&mut expected);
+            let filter = HealthFilter::new(expected.iter().map(|it| (it.id, it.health())));
+            expected.retain(|member| filter.includes(member.id, member.health()));
             assert_eq!(numbers(&watch.list()), numbers(&expected), "round {round}");
             exclusions += alive - expected.len();
         }

@@ -50,6 +50,16 @@ async fn a_firewall_in_one_direction_shows_on_the_side_that_it_shields() {
     assert_eq!(count("a", "packets_received=0"), 0);
 }
 
+/// The summary reads these counters by name, and omits one that the core no longer has.
+#[tokio::test(start_paused = true)]
+async fn the_summary_counts_joins_and_late_acks() {
+    let _network = start(&["a", "b"]).await;
+    sleep(40 * SECOND).await;
+    for field in ["joins_sent=", "joins_accepted=", "acks_late="] {
+        assert_logged("a", field);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn late_responses_are_reported_as_congestion() {
     let network = start(&["a", "b", "c", "d"]).await;

@@ -73,7 +73,7 @@ async fn withstand(key: Option<Key>, duration: Duration) -> f64 {
     let (sent, took) = flood.join().expect("it only sends");
     let growth =
         memory_before.zip(resident_bytes()).map(|(before, after)| after.saturating_sub(before));
-    let stats = peers[0].swim.diagnostics().stats();
+    let stats = peers[0].swim.stats();
     completes("the target", peers[0].swim.snapshot()).await.expect("it runs");
     let rejected = [
         stats.rejected_malformed,

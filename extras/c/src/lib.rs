@@ -25,9 +25,10 @@ use core::mem::MaybeUninit;
 use core::net::SocketAddr;
 
 use swim_protocol::ownership::KeyHash;
-use swim_protocol::{Instant, NodeId, TagsBuf};
+use swim_protocol::unstable::NodeExt;
+use swim_protocol::{Instant, NodeId};
 
-use bump_storage::{BYTES_PER_GROUP, MAX_METADATA_LEN, MEMBERS_PER_GROUP};
+use bump_storage::{BYTES_PER_GROUP, MEMBERS_PER_GROUP};
 use error::{Error, run_with_return_code};
 use ffi_types::{Address, Event, Member};
 use node_handle::{NodeHandle, StartSettings};
@@ -102,19 +103,14 @@ pub unsafe extern "C" fn swim_node_set_tag(
     run_with_return_code(|| {
         // SAFETY: the caller passes a valid node pointer and a NUL-terminated string.
         let (node, key) = unsafe { (&mut NodeHandle::get_mut(handle)?.node, borrow_str(key)?) };
-        let tags = TagsBuf::<MAX_METADATA_LEN>::decode(node.local().metadata);
-        let mut tags = tags.ok_or(Error::InvalidTag)?;
-        if value.is_null() {
-            tags.remove(key);
+        let now = Instant::from_micros(now);
+        let result = if value.is_null() {
+            node.remove_tag(key, now)
         } else {
             // SAFETY: the caller passes a NUL-terminated string.
-            let value = unsafe { borrow_str(value) }?;
-            tags.set(key, value).map_err(|_| Error::InvalidTag)?;
-        }
-        if tags.as_bytes() == node.local().metadata {
-            return Ok(());
-        }
-        node.set_metadata(tags.as_bytes(), Instant::from_micros(now)).map_err(|_| Error::InvalidTag)
+            node.set_tag(key, unsafe { borrow_str(value) }?, now)
+        };
+        result.map_err(|_| Error::InvalidTag)
     })
 }
 

@@ -84,11 +84,7 @@ impl CacheShard {
 
     fn load_locally(&self, key: &str) -> String {
         let is_new = self.keys.lock().unwrap().insert(key.to_owned());
-        format!(
-            "{key}: {} by {}",
-            if is_new { "loaded" } else { "cached" },
-            self.swim.advertised_addr()
-        )
+        format!("{key}: {} by {}", if is_new { "loaded" } else { "cached" }, self.swim.address())
     }
 
     /// Serves lookups from other caches, and drops the keys that they invalidate.

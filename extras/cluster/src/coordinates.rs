@@ -13,8 +13,10 @@ pub use swim_coordinates::Coordinate;
 use swim_coordinates::{CAPABILITY, Vivaldi};
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
+use swim_protocol::unstable::ContextExt;
 use swim_protocol::{AcceptedPacket, Instant, NodeId, Transmit};
-use swim_tokio::layer::{Context, Extension};
+use swim_tokio::layer::Context;
+use swim_tokio::unstable::Extension;
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
 

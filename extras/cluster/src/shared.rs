@@ -13,7 +13,7 @@ use crate::views::SharedViews;
 
 pub(crate) use swim_tokio::MemberInfo;
 pub(crate) use swim_tokio::error::{CallError, Closed};
-pub(crate) use swim_tokio::layer::{Clock, Node};
+pub(crate) use swim_tokio::unstable::{Clock, Node};
 
 /// The state that handles can access directly, without sending a command.
 #[derive(Debug)]
@@ -23,6 +23,6 @@ pub(crate) struct Shared {
     pub views: Option<Arc<SharedViews>>,
     pub messaging: SharedMessaging,
     pub rtt_requests: Arc<RttRequests>,
-    pub counters: Mutex<LayerStats>,
+    pub counters: Arc<Mutex<LayerStats>>,
     pub data_error: Mutex<Option<DataError>>,
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use swim_protocol::error::SendError;
 use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Storage;
+use swim_protocol::unstable::ContextExt;
 use swim_protocol::{AcceptedPacket, Address, Capabilities, Instant, NodeId, Transmit};
 
 use crate::coordinate::{Coordinate, Estimator, MAX_RTT};

@@ -11,6 +11,7 @@ use swim_messages::{
 };
 use swim_protocol::layer::Context;
 use swim_protocol::storage::Fixed;
+use swim_protocol::unstable::ContextExt;
 use swim_protocol::{Address, Ipv4Endpoint, Lifecycle, Member, NodeId};
 
 use crate::layer::{MessageMemory, MessageResources};

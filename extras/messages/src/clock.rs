@@ -5,7 +5,8 @@
 //! (RFC 5905, section 4). It widens with each hop, but always contains the true time.
 
 use serde::{Deserialize, Serialize};
-use swim_protocol::{CompactDuration, Instant};
+use swim_protocol::Instant;
+use swim_protocol::unstable::CompactDuration;
 
 /// Resolution of a timestamp, in microseconds.
 const TICK_MICROS: u64 = 10_000;

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use swim_protocol::CompactDuration;
+use swim_protocol::unstable::CompactDuration;
 
 use crate::layer_kind::LayerKind;
 

@@ -1,6 +1,7 @@
 //! Tracks log downloads in progress: the missing byte ranges and the peers that can supply them.
 
-use swim_protocol::{CompactDuration, Instant, NodeId};
+use swim_protocol::unstable::CompactDuration;
+use swim_protocol::{Instant, NodeId};
 
 use crate::clock::Timestamp;
 use crate::fetch_window::FetchWindow;

@@ -4,7 +4,8 @@
 //! long queue would delay the failure detector's pings. If large packets are being lost, the reader
 //! falls back to requesting small packets.
 
-use swim_protocol::{CompactDuration, Instant};
+use swim_protocol::Instant;
+use swim_protocol::unstable::CompactDuration;
 
 use crate::frame::MAX_GAPS;
 

@@ -1,8 +1,8 @@
 //! Wire format of the frames that replicate logs, as specified in `WIRE.md`.
 
 use serde::{Deserialize, Serialize};
-use swim_protocol::layer::MIN_LAYER_KIND;
-use swim_protocol::{CompactDuration, Instant};
+use swim_protocol::Instant;
+use swim_protocol::unstable::{CompactDuration, MIN_LAYER_KIND};
 
 use crate::clock::{ClockReading, Timestamp};
 use crate::log_id::WireLogId;

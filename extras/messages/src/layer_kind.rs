@@ -1,7 +1,7 @@
 //! The two protocol layers that are built on replicated logs: messages and per-node state.
 
 use swim_protocol::Capabilities;
-use swim_protocol::layer::MIN_LAYER_KIND;
+use swim_protocol::unstable::MIN_LAYER_KIND;
 
 /// The [capability bit](LayerKind::capability) that a member advertises if it supports messaging.
 pub const CAPABILITY: Capabilities = LayerKind::Messages.capability();

@@ -1,9 +1,8 @@
 //! Reliable broadcasts, direct messages and queries for the members of a SWIM cluster.
 //!
-//! [`Messages`] is a sans-IO state machine that runs alongside a [`Node`](swim_protocol::Node) and
-//! uses only its public API. It needs no sockets, clock, threads or allocator. `swim-cluster` and
-//! `swim-embassy-messages` already include it, so you only need this crate if you write your own
-//! event loop.
+//! [`Messages`] is a sans-IO state machine that runs alongside a [`Node`](swim_protocol::Node).
+//! It needs no sockets, clock, threads or allocator. `swim-cluster` and `swim-embassy-messages`
+//! already include it, so you only need this crate if you write your own event loop.
 //!
 //! - **Broadcast** ([`Messages::broadcast`]): every member delivers the message once, in the order
 //!   in which it was sent, or reports [`Event::Missed`].
@@ -208,7 +207,7 @@ pub use stats::Stats;
 #[cfg(feature = "alloc")]
 pub use storage_backends::HeapMemory;
 pub use storage_backends::{FixedMemory, Memory};
-pub use swim_protocol::layer::Peer;
+pub use swim_protocol::unstable::Peer;
 
 /// The smallest `max_datagram_len` with which this layer works, including the overhead of
 /// encryption. Membership alone needs less, so `Config::radio` has too little for this layer.

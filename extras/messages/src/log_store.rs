@@ -5,7 +5,8 @@ mod eviction;
 
 pub(crate) use eviction::LOG_LIFETIME;
 
-use swim_protocol::{CompactDuration, Instant, NodeId};
+use swim_protocol::unstable::CompactDuration;
+use swim_protocol::{Instant, NodeId};
 
 use crate::clock::{OwnerClock, Timestamp};
 use crate::delivery_window::DeliveryWindow;

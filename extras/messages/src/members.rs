@@ -2,31 +2,32 @@
 
 use core::time::Duration;
 
-use swim_protocol::layer::{Context, Peer, RingPosition};
+use swim_protocol::layer::Context;
 use swim_protocol::storage::Storage;
+use swim_protocol::unstable::{ContextExt, NodeExt, Peer, RingPosition};
 use swim_protocol::{Address, Capabilities, Instant, Node, NodeId};
 
 /// A [`Context`] without its type parameters, so that the layer is compiled only once for all node
 /// types. Pass a reference to a context wherever a method takes `members`.
 pub trait Members {
-    /// See [`Context::peer`].
+    /// See [`ContextExt::peer`].
     fn peer(&self, id: NodeId) -> Option<Peer>;
     /// See [`Context::next_after`].
     fn next_after(&self, id: NodeId, capability: Capabilities) -> Option<NodeId>;
     /// See [`Node::rtt`].
     fn rtt(&self, id: NodeId) -> Option<Duration>;
-    /// See [`Context::stall_queueing_delay`].
+    /// See [`ContextExt::stall_queueing_delay`].
     fn stall_queueing_delay(&self, now: Instant) -> Duration;
-    /// See [`Context::is_complete`].
+    /// See [`ContextExt::is_complete`].
     fn is_complete(&self) -> bool;
     /// Returns whether the node [has its member list](Node::is_synchronized), and is not
-    /// [fetching that of another cluster](Node::is_syncing).
+    /// [fetching that of another cluster](NodeExt::is_syncing).
     fn is_synchronized(&self) -> bool;
-    /// See [`Context::check_cookie`].
+    /// See [`ContextExt::check_cookie`].
     fn check_cookie(&mut self, id: NodeId, cookie: u32) -> bool;
-    /// See [`Context::ring_position`].
+    /// See [`ContextExt::ring_position`].
     fn ring_position(&self, id: NodeId) -> Option<RingPosition>;
-    /// See [`Context::next_in_ring`].
+    /// See [`ContextExt::next_in_ring`].
     fn next_in_ring(
         &self,
         after: RingPosition,
@@ -36,7 +37,7 @@ pub trait Members {
 
 impl<A: Address, S: Storage> Members for Context<'_, A, S> {
     fn peer(&self, id: NodeId) -> Option<Peer> {
-        Context::peer(self, id)
+        ContextExt::peer(self, id)
     }
 
     fn next_after(&self, id: NodeId, capability: Capabilities) -> Option<NodeId> {
@@ -48,11 +49,11 @@ impl<A: Address, S: Storage> Members for Context<'_, A, S> {
     }
 
     fn stall_queueing_delay(&self, now: Instant) -> Duration {
-        Context::stall_queueing_delay(self, now)
+        ContextExt::stall_queueing_delay(self, now)
     }
 
     fn is_complete(&self) -> bool {
-        Context::is_complete(self)
+        ContextExt::is_complete(self)
     }
 
     fn is_synchronized(&self) -> bool {
@@ -60,11 +61,11 @@ impl<A: Address, S: Storage> Members for Context<'_, A, S> {
     }
 
     fn check_cookie(&mut self, id: NodeId, cookie: u32) -> bool {
-        Context::check_cookie(self, id, cookie)
+        ContextExt::check_cookie(self, id, cookie)
     }
 
     fn ring_position(&self, id: NodeId) -> Option<RingPosition> {
-        Context::ring_position(self, id)
+        ContextExt::ring_position(self, id)
     }
 
     fn next_in_ring(
@@ -72,6 +73,6 @@ impl<A: Address, S: Storage> Members for Context<'_, A, S> {
         after: RingPosition,
         capability: Capabilities,
     ) -> Option<(RingPosition, NodeId)> {
-        Context::next_in_ring(self, after, capability)
+        ContextExt::next_in_ring(self, after, capability)
     }
 }

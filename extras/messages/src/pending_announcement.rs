@@ -1,6 +1,7 @@
 //! Retransmission state for the announcement that a log has new data.
 
-use swim_protocol::{CompactDuration, Instant, NodeId};
+use swim_protocol::unstable::CompactDuration;
+use swim_protocol::{Instant, NodeId};
 
 use crate::log_id::LogId;
 

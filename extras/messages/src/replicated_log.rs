@@ -1,7 +1,8 @@
 //! The local copy of one append-only message log.
 
 use core::ops::Range;
-use swim_protocol::{CompactDuration, Instant};
+use swim_protocol::Instant;
+use swim_protocol::unstable::CompactDuration;
 
 use crate::clock::{Age, OwnerClock, Timestamp};
 use crate::frame::LogExtent;

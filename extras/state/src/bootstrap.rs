@@ -10,7 +10,7 @@ use alloc::collections::BTreeSet;
 use core::time::Duration;
 use swim_messages::Members;
 
-use swim_protocol::driver::SeedCount;
+use swim_protocol::unstable::SeedCount;
 use swim_protocol::{Instant, NodeId};
 
 /// How long a node without seeds waits to be contacted before it bootstraps a cluster. The node may

@@ -67,7 +67,7 @@ while steps.next().is_some() {
 //! When half of the log is obsolete, the owner compacts the log by appending the current entries
 //! again as one record. A copy of the log therefore always starts with a whole state, and removed
 //! entries need no tombstones. Earlier records are kept for up to 10 s, for readers that
-//! are still fetching them. The layer uses only the node's public API.
+//! are still fetching them.
 //!
 //! # Synchronization
 //!
@@ -147,5 +147,5 @@ pub use record_codec::{EntryUpdate, MAX_KEY_LEN, decode_record, encode_record};
 pub use {
     bootstrap::BOOTSTRAP_DELAY,
     replica::{Replica, ReplicaConfig, ReplicaEvent},
-    swim_protocol::driver::SeedCount,
+    swim_protocol::unstable::SeedCount,
 };

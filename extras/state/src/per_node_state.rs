@@ -6,9 +6,9 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 use swim_messages::{Event, HeapMemory, LayerKind, Members, Messages, MessagesConfig, Stats};
-use swim_protocol::driver::SeedCount;
 use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Storage;
+use swim_protocol::unstable::SeedCount;
 use swim_protocol::{AcceptedPacket, Address, Instant, NodeId, Transmit};
 
 use crate::bootstrap::{BootstrapTimer, ClusterSyncStatus};

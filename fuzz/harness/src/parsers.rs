@@ -5,10 +5,10 @@ use core::net::SocketAddr;
 use swim_protocol::driver::Discovery;
 use swim_protocol::encryption::{KeyRing, KeyTextError, MAX_KEYS};
 use swim_protocol::storage::Growable;
+use swim_protocol::unstable::inspect;
 use swim_protocol::wire::{Packet, reencode};
 use swim_protocol::{
     Address, Config, DisplayName, Identity, Instant, Ipv4Endpoint, Node, NodeId, Tags, TagsBuf,
-    inspect,
 };
 
 /// A metadata limit that is larger than any fuzzer input.
@@ -48,7 +48,7 @@ fn check_discovery(bytes: &[u8]) {
         let identity = Identity::new(NodeId::new(number.into()), address);
         let node = Node::new(identity, Config::lan(), Growable::new(2, 0), number.into(), now);
         let mut node = node.expect("a node");
-        let mut discovery = Discovery::new(now);
+        let mut discovery = Discovery::new(&mut node, now);
         discovery.handle_datagram(&mut node, bytes, now);
         assert!(!sends_join(&mut node, now));
         (node, discovery)

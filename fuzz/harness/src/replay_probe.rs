@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
-use swim_protocol::layer::{APPLICATION_FRAME_KINDS, Context, Layer, PacketNumber};
+use swim_protocol::layer::{APPLICATION_FRAME_KINDS, Context, Layer};
 use swim_protocol::storage::Growable;
+use swim_protocol::unstable::PacketNumber;
 use swim_protocol::{AcceptedPacket, Instant, NodeId, Transmit};
 
 use super::replay_attacks::MessageCarrier;

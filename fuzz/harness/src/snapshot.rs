@@ -51,8 +51,8 @@ fn check_restart_from_snapshot<A: Address>(mut bytes: &[u8], address: A) {
 
 fn peer_id<A>(record: &SnapshotRecord<A>) -> Option<NodeId> {
     match *record {
-        SnapshotRecord::Local { .. } => None,
         SnapshotRecord::Member { id, .. } | SnapshotRecord::Departed { id, .. } => Some(id),
+        _ => None,
     }
 }
 

@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use swim_protocol::Instant;
 use swim_protocol::storage::MAX_LOST_PEERS;
+use swim_protocol::unstable::NodeExt;
 
 use super::cluster::Cluster;
 use super::exemption::Exemption;

@@ -2,9 +2,8 @@
 
 use core::time::Duration;
 
-use swim_protocol::health::{Monitor, Phi};
 use swim_protocol::layer::{Context, Layer};
-use swim_protocol::{AcceptedPacket, Instant};
+use swim_protocol::{AcceptedPacket, Instant, Monitor, Phi};
 
 use super::cluster::Cluster;
 use super::process::LayeredNode;

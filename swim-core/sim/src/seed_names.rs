@@ -55,7 +55,7 @@ impl NameServer {
 impl Cluster {
     /// Makes `node` join through a name. Returns `false` if the node is down or frozen.
     pub fn join_name(&mut self, node: usize, name: &str) -> bool {
-        self.with_node(node, |node, now| node.seeds_mut().add_name(name, now).is_ok()) == Some(true)
+        self.with_node(node, |node, now| node.add_seed_name(name, now).is_ok()) == Some(true)
     }
 
     /// Sets the addresses behind [`VIRTUAL_ADDRESS`]. Each new flow goes to a random one of them,
@@ -69,14 +69,14 @@ impl Cluster {
         let process = &mut self.processes[index];
         let now = process.clock.to_local_time(self.now);
         let Some(Layered { node, .. }) = &mut process.node else { return };
-        while let Some(name) = node.seeds_mut().poll_lookup() {
+        while let Some(name) = node.poll_lookup() {
             self.dns.lookups += 1;
             let own = self.dns.overrides.get(&name).and_then(|nodes| nodes.get(&index));
             let mut records = own.or(self.dns.records.get(&name)).cloned().unwrap_or_default();
             while self.dns.max_records.is_some_and(|max| records.len() > max) {
                 records.swap_remove(self.rng.below(records.len()));
             }
-            node.seeds_mut().handle_lookup(&name, (!records.is_empty()).then_some(&records), now);
+            node.handle_lookup(&name, (!records.is_empty()).then_some(&records), now);
         }
     }
 

@@ -13,7 +13,7 @@ use crate::node::{AcceptedPacket, Lifecycle, Node};
 use crate::storage::Storage;
 use crate::time::{Instant, earliest_deadline};
 
-/// A [`Node`] combined with layers, such as [monitors](crate::health::Monitor) or a protocol of
+/// A [`Node`] combined with layers, such as [monitors](crate::Monitor) or a protocol of
 /// your own. It is driven through the same `handle_*` and `poll_*` methods as a bare node, and has
 /// one deadline for all of them.
 ///

@@ -7,9 +7,8 @@
 pub(crate) mod layered;
 
 pub use self::layered::BorrowNode;
-pub use crate::node::layers::{AckId, Context, Peer};
-pub use crate::table::RingPosition;
-pub use crate::wire::{Frame, MIN_LAYER_KIND, PacketNumber, PacketWriter};
+pub use crate::node::layers::Context;
+pub use crate::wire::{Frame, PacketWriter};
 
 use core::ops::RangeInclusive;
 

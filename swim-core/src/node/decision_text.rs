@@ -32,7 +32,8 @@ impl<A: Copy + Display> Decision<A> {
     /// calling `name`, and leaves out the [member](Self::member) that it is about.
     ///
     /// ```
-    /// use swim_protocol::{NodeId, driver::Decision};
+    /// use swim_protocol::NodeId;
+    /// use swim_protocol::unstable::Decision;
     ///
     /// let [member, by] = [1, 2].map(NodeId::new);
     /// let text = Decision::<u16>::DeathDowngraded { member, by }.describe(|_| "db-2".into());

@@ -124,16 +124,11 @@ pub enum Decision<A> {
 /// # Explaining decisions
 #[cfg(feature = "alloc")]
 impl<A: Address, S: Storage> Node<A, S> {
-    /// Starts recording decisions for [`poll_decision`](Self::poll_decision).
-    pub fn record_decisions(&mut self) {
+    pub(crate) fn record_decisions(&mut self) {
         self.decisions.get_or_insert_default();
     }
 
-    /// Returns the oldest decision recorded since [`record_decisions`](Self::record_decisions) was
-    /// called. Call this after every input until it returns `None`. The protocol works the same
-    /// whether or not decisions are polled.
-    #[must_use]
-    pub fn poll_decision(&mut self) -> Option<Decision<A>> {
+    pub(crate) fn poll_decision(&mut self) -> Option<Decision<A>> {
         self.decisions.as_mut()?.pop()
     }
 

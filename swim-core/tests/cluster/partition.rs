@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use swim_protocol::internals::LOST_PEER_TIMEOUT;
+use swim_protocol::unstable::NodeExt;
 use swim_protocol::{Config, Event, Node, NodeId, Status, Warning};
 use swim_sim::{
     CheckLevel, Cluster, Failure, Link, NodeEvent, Scenario, SimAddress, SimStorage, storage,
@@ -236,7 +237,7 @@ fn after_the_isolation_timeout_all_but_sleepers_are_dead_and_the_node_stays_isol
     for member in 1..6 {
         cluster.expect("it is isolated", cluster.node(0).unwrap().is_isolated())?;
         let id = cluster.id(member);
-        assert_eq!(cluster.with_node(0, |node, now| node.remove(id, now)), Some(Ok(())));
+        assert_eq!(cluster.with_node(0, |node, now| node.force_leave(id, now)), Some(Ok(())));
     }
     cluster.expect("the operator has ended it", !cluster.node(0).unwrap().is_isolated())
 }
@@ -269,7 +270,7 @@ fn an_operator_can_remove_the_members_that_a_lone_survivor_withholds() -> Outcom
     cluster.run_for(Duration::from_secs(300))?;
     for id in [cluster.id(1), cluster.id(2)] {
         cluster.expect("it is isolated", cluster.node(0).unwrap().is_isolated())?;
-        assert_eq!(cluster.with_node(0, |node, now| node.remove(id, now)), Some(Ok(())));
+        assert_eq!(cluster.with_node(0, |node, now| node.force_leave(id, now)), Some(Ok(())));
     }
     let node = cluster.node(0).unwrap();
     cluster.expect("it is alone", !node.is_isolated() && node.live_count() == 1)
@@ -586,7 +587,7 @@ fn measure_repair_time(
     cluster.network.partition(&[&[PARTITIONED]]);
     cluster.run_for(partition_time / 4)?;
     let id = cluster.id(DEAD);
-    let removed = cluster.with_node(0, |node, now| node.remove(id, now));
+    let removed = cluster.with_node(0, |node, now| node.force_leave(id, now));
     cluster.expect("the dead member is removed", removed == Some(Ok(())))?;
     cluster.leave(LEAVER);
     cluster.run_for(partition_time * 3 / 4)?;

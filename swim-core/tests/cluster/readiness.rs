@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use swim_protocol::driver::AddressPredicate;
+use swim_protocol::unstable::NodeExt;
 use swim_protocol::{Event, Warning};
 use swim_sim::{Cluster, Failure, Machines, Name, Operation, Setup, test_rng_seeds};
 
@@ -50,7 +51,11 @@ fn a_merge_that_is_cut_off_lasts_until_the_node_starts_alone_again() -> Result<(
     let mut cluster = formed(name, Setup { members: 20, ..Setup::default() })?;
     cluster.add_nodes(1);
     cluster.apply(&Operation::StartAloneAfter { member: Name(20), millis: 60_000 })?;
-    cluster.with_node(20, |node, _| node.start_alone());
+    cluster.network.partition(&[&[20]]);
+    cluster.join(20, 0);
+    cluster.run_for(61 * SECOND)?;
+    cluster.expect("it has started alone", cluster.node(20).unwrap().is_synchronized())?;
+    cluster.network.heal_partitions();
     cut_off_after_welcome(&mut cluster, 20)?;
     let time = cluster.run_until(90 * SECOND, |it| !it.node(20).unwrap().is_syncing())?;
     cluster.expect("the timeout ends the sync", time >= Some(60 * SECOND))

@@ -200,7 +200,7 @@ fn a_member_refutes_after_its_incarnation_number_has_reached_the_maximum() -> Ou
     let epoch = cluster.node(1).unwrap().incarnation().epoch();
     cluster.with_node(1, |node, now| {
         while node.incarnation().number() < u16::MAX {
-            node.set_metadata(b"busy", now).unwrap();
+            node.announce_metadata_again(now);
         }
     });
     cluster.run_for(SECOND)?;

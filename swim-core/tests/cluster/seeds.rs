@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
+use swim_protocol::unstable::NodeExt;
 use swim_sim::{CheckLevel, Cluster, Failure, Scenario, SimAddress, VIRTUAL_ADDRESS, storage};
 use swim_test_support::random_cases;
 
@@ -224,7 +225,7 @@ fn a_cancelled_seed_causes_no_merge() -> Outcome {
     let mut cluster = start_groups(scenario(1), Service::AllRecords, &[2, 2])?;
     for node in 0..4 {
         assert_eq!(
-            cluster.with_node(node, |node, _| node.seeds_mut().remove_name(NAME).is_ok()),
+            cluster.with_node(node, |node, _| node.remove_seed_name(NAME).is_ok()),
             Some(true)
         );
     }

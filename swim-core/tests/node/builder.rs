@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::time::UNIX_EPOCH;
 
-use swim_protocol::driver::{SeedCount, WaitingFor};
+use swim_protocol::driver::WaitingFor;
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_protocol::error::{AddSeedError, BuildError, InitError, PacketError};
 use swim_protocol::storage::Growable;
+use swim_protocol::unstable::{NodeExt, SeedCount};
 use swim_protocol::{Builder, Config, Event, Instant, Node, NodeId, Warning};
 
 const NOW: Instant = Instant::ZERO;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use swim_protocol::health::{Monitor, Phi};
 use swim_protocol::storage::Growable;
+use swim_protocol::unstable::NodeExt;
 use swim_protocol::wire::{
     IdQuery, IdStatus, KnownTargetState, Message, Page, TableCoverage, Welcome,
 };
-use swim_protocol::{Config, Event, Identity, Instant, Layered, Lifecycle, Status};
+use swim_protocol::{Config, Event, Identity, Instant, Layered, Lifecycle, Monitor, Phi, Status};
 
 use crate::harness::*;
 

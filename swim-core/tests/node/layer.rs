@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use swim_protocol::error::{FrameError, PacketError, SendError};
-use swim_protocol::health::{Monitor, Phi};
 use swim_protocol::layer::{APPLICATION_FRAME_KINDS, Context, Layer};
 use swim_protocol::storage::{Fixed, Storage};
+use swim_protocol::unstable::NodeExt;
 use swim_protocol::wire::MIN_LAYER_KIND;
 use swim_protocol::{
-    Capabilities, Config, Identity, Instant, Layered, Lifecycle, Node, NodeId, Status, Transmit,
+    Capabilities, Config, Identity, Instant, Layered, Lifecycle, Monitor, Node, NodeId, Phi,
+    Status, Transmit,
 };
 
 type Table = Fixed<32, 16>;

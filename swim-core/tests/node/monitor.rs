@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use swim_protocol::error::{InvalidInterval, PingError};
-use swim_protocol::health::{Monitor, Phi};
+use swim_protocol::error::InvalidInterval;
 use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Growable;
+use swim_protocol::unstable::{ContextExt, PingError};
 use swim_protocol::wire::{Header, Message, Update};
-use swim_protocol::{Identity, Instant, Node, Status};
+use swim_protocol::{Identity, Instant, Monitor, Node, Phi, Status};
 
 use crate::harness::*;
 use swim_test_support::random_cases;

@@ -19,14 +19,15 @@ fn requests_and_offers_are_as_specified() {
     let vectors = vectors("discovery");
     let mut buffer = [0; 64];
 
-    let mut discovery = Discovery::new(Instant::ZERO);
-    let len = discovery.poll_transmit(&mut node(1), Instant::ZERO, &mut buffer).unwrap();
+    let mut joiner = node(1);
+    let mut discovery = Discovery::new(&mut joiner, Instant::ZERO);
+    let len = discovery.poll_transmit(&mut joiner, Instant::ZERO, &mut buffer).unwrap();
     // The number is random.
     buffer[5..9].copy_from_slice(&0x1234_5678_u32.to_le_bytes());
     assert_eq!(buffer[..len], vectors["request"]);
 
     let mut member = node(2);
-    let mut discovery = Discovery::new(Instant::ZERO);
+    let mut discovery = Discovery::new(&mut member, Instant::ZERO);
     discovery.handle_datagram(&mut member, &vectors["request"], Instant::ZERO);
     let len = discovery.poll_transmit(&mut member, Instant::from_secs(1), &mut buffer).unwrap();
     assert_eq!(buffer[..len], vectors["offer"]);

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_protocol::error::PacketError;
-use swim_protocol::inspect::{decode, decode_with_keys};
 use swim_protocol::storage::Growable;
+use swim_protocol::unstable::inspect::{decode, decode_with_keys};
 use swim_protocol::{Config, Identity, Instant, Node, NodeId, TagsBuf};
 
 use super::specification::vectors;

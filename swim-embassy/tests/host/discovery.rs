@@ -83,7 +83,7 @@ fn no_response_is_sent_to_the_source_of_a_broadcast() {
     let identity = Identity::new(id(OUTSIDER), endpoint(OUTSIDER));
     let mut node = Node::new(identity, Config::lan(), Fixed::<4, 0>::new(), 1, now).unwrap();
     let (mut request, mut join) = (vec![0; 64], vec![0; 256]);
-    let len = Discovery::new(now).poll_transmit(&mut node, now, &mut request).unwrap();
+    let len = Discovery::new(&mut node, now).poll_transmit(&mut node, now, &mut request).unwrap();
     request.truncate(len);
     node.add_seed(SUBNET, now).unwrap();
     node.handle_timeout(now);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use swim_embassy::swim_protocol::AnnouncementOutcome::{Acknowledged, Unacknowledged};
 use swim_embassy::swim_protocol::{Config, Identity, Status};
-use swim_embassy::{LeaveError, MAX_WAITERS, Resources, SyncError};
+use swim_embassy::{LeaveError, Resources, SyncError};
 
 use crate::world::{Board, Handle, World, endpoint, id, now, secs};
 
@@ -138,7 +138,7 @@ fn more_tasks_can_wait_than_there_are_waiter_slots() {
     let boards = world.cluster(3, Config::lan());
     world.run_for(secs(5));
     let polls = Rc::new(Cell::new(0));
-    let left: Vec<_> = (0..2 * MAX_WAITERS).map(|_| Rc::new(Cell::new(None))).collect();
+    let left: Vec<_> = (0..2 * crate::MAX_WAITERS).map(|_| Rc::new(Cell::new(None))).collect();
     for note in &left {
         let (swim, polls, note) = (boards[LEAVER].swim, Rc::clone(&polls), Rc::clone(note));
         world.spawn(3, async move {

@@ -27,3 +27,6 @@ mod server;
 mod sleep;
 mod transports;
 mod world;
+
+/// The documented number of tasks that are woken without polling.
+const MAX_WAITERS: usize = 4;

@@ -5,8 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use embassy_futures::poll_once;
-use swim_embassy::swim_protocol::health::{Monitor, Phi};
-use swim_embassy::swim_protocol::{Config, Identity, Status};
+use swim_embassy::swim_protocol::{Config, Identity, Monitor, Phi, Status};
 use swim_embassy::{LayerHandle, Resources};
 
 use crate::world::{Handle, MEMBERS, METADATA, World, endpoint, id, now, secs};

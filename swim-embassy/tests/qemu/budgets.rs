@@ -1,4 +1,4 @@
-//! Checks that the encrypted firmware fits a chip with 128 KiB of flash and 20 KiB of RAM.
+//! Checks that the encrypted firmware does not grow unnoticed.
 
 use std::net::SocketAddrV4;
 

@@ -8,7 +8,7 @@ use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use swim_protocol::driver::Decision;
+use swim_protocol::unstable::{Decision, NodeExt};
 use swim_protocol::{DisplayName, Instant, NodeId, RejectReason, Stats, Status};
 use tracing::{Level, debug, enabled};
 
@@ -101,16 +101,17 @@ impl DebugLog {
 
 fn log_summary(node: &Node, before: &Stats, rejections: u64, elapsed: Duration) {
     let stats = node.stats();
+    let increase = |name| Some(stats.get(name)? - before.get(name)?);
     debug!(
         packets_sent = stats.packets_sent - before.packets_sent,
         packets_received = stats.packets_received - before.packets_received,
         rejections,
-        joins_sent = stats.joins_sent - before.joins_sent,
-        joins_accepted = stats.welcomes_sent - before.welcomes_sent,
+        joins_sent = increase("joins_sent"),
+        joins_accepted = increase("welcomes_sent"),
         probes = stats.probes - before.probes,
         probes_indirect = stats.probes_indirect - before.probes_indirect,
         probes_failed = stats.probes_failed - before.probes_failed,
-        acks_late = stats.acks_late - before.acks_late,
+        acks_late = increase("acks_late"),
         max_rtt = node.members().filter_map(|member| member.rtt).max().map(tracing::field::debug),
         "traffic in the last {} s:",
         elapsed.as_secs(),

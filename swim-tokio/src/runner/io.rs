@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_protocol::driver::{AddressSource, Discovery};
+use swim_protocol::unstable::{ContextExt, NodeExt};
 use swim_protocol::{AcceptedPacket, Instant, Layered, Transmit};
 use tokio::task;
 
@@ -272,7 +273,7 @@ mod tests {
             runner.handle_datagram(datagram);
             time::advance(DROP_REPORT_INTERVAL * 2 / 3).await;
         }
-        assert_eq!(swim.diagnostics().socket_stats().datagrams_denied, 3);
+        assert_eq!(swim.socket_stats().datagrams_denied, 3);
         assert_eq!(runner.node.stats().rejected_malformed, 0);
         for from in [public(1), public(3)] {
             assert_eq!(events.next().await, Some(Update::PublicPacketDropped { from }));
@@ -304,7 +305,7 @@ mod tests {
         for (from, expected, is_running) in [&admission[..], &attack, &change].concat() {
             seed.recv_buffer[..len].copy_from_slice(&join[..len]);
             seed.handle_datagram(DatagramInfo { len, from, is_broadcast: false });
-            let route = seed.shared.local.routes.observed_source(handle.advertised_addr());
+            let route = seed.shared.local.routes.observed_source(handle.address());
             assert_eq!(route, Some(expected), "after a packet from {from}");
             if is_running {
                 peer.receive_all().await;
@@ -368,13 +369,12 @@ mod tests {
             let flood = flood(&runner, Arc::clone(&stop));
             tokio::spawn(runner.run());
             tokio::spawn(friends_runner.run());
-            friend.add_seeds(&[swim.advertised_addr()]).await.unwrap();
+            friend.add_seeds(&[swim.address()]).await.unwrap();
             let all_is_well = async {
                 let knows = |one: &Swim, other: &Swim| {
                     one.member(other.id()).is_some_and(|member| member.status == Status::Alive)
                 };
-                let is_flooded =
-                    || swim.diagnostics().socket_stats().port_unreachable_read > 10_000;
+                let is_flooded = || swim.socket_stats().port_unreachable_read > 10_000;
                 while !(knows(&swim, &friend) && knows(&friend, &swim) && is_flooded()) {
                     swim.snapshot().await.expect("it obeys");
                     tokio::time::sleep(Duration::from_millis(20)).await;
@@ -383,7 +383,7 @@ mod tests {
             let ended = tokio::time::timeout(Duration::from_secs(60), all_is_well).await;
             stop.store(true, Ordering::Relaxed);
             flood.join().expect("it only sends");
-            ended.unwrap_or_else(|_| panic!("starved: {:?}", swim.diagnostics().socket_stats()));
+            ended.unwrap_or_else(|_| panic!("starved: {:?}", swim.socket_stats()));
         }
 
         #[tokio::test]
@@ -436,7 +436,7 @@ mod tests {
             let rejected_before = runner.node.stats().rejected_malformed;
             runner.receive_all().await;
             assert_eq!(runner.node.stats().rejected_malformed - rejected_before, 1);
-            assert_eq!(swim.diagnostics().socket_stats().port_unreachable_read, 1);
+            assert_eq!(swim.socket_stats().port_unreachable_read, 1);
         }
 
         async fn run_until(runner: &mut Runner, done: impl Fn(&Runner) -> bool) {
@@ -453,9 +453,9 @@ mod tests {
         async fn a_member_that_restarts_before_its_icmp_error_is_read_is_not_declared_dead() {
             let (swim, mut runner) = member("watcher").await;
             let (victim, victims_runner) = member("victim").await;
-            let (id, address) = (victim.id(), victim.advertised_addr());
+            let (id, address) = (victim.id(), victim.address());
             tokio::spawn(victims_runner.run());
-            victim.add_seeds(&[swim.advertised_addr()]).await.unwrap();
+            victim.add_seeds(&[swim.address()]).await.unwrap();
             run_until(&mut runner, |runner| {
                 let stats = runner.node.stats();
                 stats.probes_acked > 0 && stats.probes_acked == stats.probes
@@ -506,7 +506,7 @@ mod tests {
             let wake = async {
                 runner.channel.readable().await.expect("the reactor runs");
                 runner.receive_all().await;
-                swim.diagnostics().socket_stats().port_unreachable_read
+                swim.socket_stats().port_unreachable_read
             };
             let read = tokio::time::timeout(Duration::from_secs(60), wake).await;
             assert_eq!(read, Ok(1));

@@ -6,16 +6,17 @@
 use std::iter;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use swim_protocol::driver::Decision;
+use swim_protocol::driver::WaitingFor;
+use swim_protocol::unstable::{Decision, IdHolder, NodeExt};
 use swim_protocol::{AnnouncementOutcome, Event, Lifecycle, NodeId, Status, Warning};
 
 use super::Runner;
 use crate::clock::Clock;
-use crate::error::LeaveError;
+use crate::error::{LeaveError, SyncError};
 use crate::events::Update;
-use crate::member::{IdHolder, MemberInfo};
+use crate::member::MemberInfo;
 use crate::network::SocketStats;
 use crate::seeds::LocalNetwork;
 use crate::seeds::status::JoinFailure;
@@ -40,20 +41,30 @@ pub(crate) struct Shared {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LocalState {
     pub lifecycle: Lifecycle,
-    pub id_holder: Option<IdHolder>,
-    /// Whether the handles have the member list.
-    pub is_synchronized: bool,
+    pub id_holder: Option<IdHolder<SocketAddr>>,
+    pub sync_error: Option<SyncError>,
+    /// `None` while the handles have the member list.
+    pub waiting_for: Option<WaitingFor>,
     /// Whether they have yet to get the list of a cluster that the member has just found.
     pub is_syncing: bool,
+    pub is_isolated: bool,
+    pub health_score: u8,
+    pub congestion_backoff: Duration,
 }
 
 impl LocalState {
-    pub(crate) const STARTING: Self = Self {
-        lifecycle: Lifecycle::Alive,
-        id_holder: None,
-        is_synchronized: false,
-        is_syncing: false,
-    };
+    pub(super) fn of(node: &Node) -> Self {
+        Self {
+            lifecycle: node.lifecycle(),
+            id_holder: node.id_holder(),
+            sync_error: node.sync_error(),
+            waiting_for: node.waiting_for(),
+            is_syncing: node.is_syncing(),
+            is_isolated: node.is_isolated(),
+            health_score: node.health_score(),
+            congestion_backoff: node.congestion_backoff(),
+        }
+    }
 }
 
 /// The progress of a graceful leave, as published to handles.
@@ -61,8 +72,8 @@ impl LocalState {
 pub(crate) struct LeaveState {
     /// `None` until the leave is complete or canceled.
     pub result: Option<Result<AnnouncementOutcome, LeaveError>>,
-    /// The address of the node that took this member's ID, until the conflict is resolved.
-    pub id_lost_to: Option<SocketAddr>,
+    /// Whether another node has taken this member's ID, and the conflict is not resolved.
+    pub has_lost_id: bool,
 }
 
 impl Runner {
@@ -85,7 +96,7 @@ impl Runner {
             copy_rtt_to_shared_table(id, &self.node, &self.shared.table);
         }
         // This comes last, so that a task that it wakes finds all members in the table.
-        self.publish_local_state(self.node.is_synchronized(), self.node.is_syncing());
+        self.publish_local_state(LocalState::of(&self.node));
     }
 
     /// Makes the local node's current state visible to `Swim` handles. Call this before reporting a
@@ -93,16 +104,12 @@ impl Runner {
     pub(super) fn refresh_shared_local_state(&mut self) {
         self.publish_address();
         self.publish_stats();
-        self.shared.table.health_score.store(self.node.health_score(), Ordering::Relaxed);
-        let backoff_ms = self.node.congestion_backoff().as_millis().try_into().unwrap_or(u32::MAX);
-        self.shared.table.congestion_backoff_ms.store(backoff_ms, Ordering::Relaxed);
-        self.shared.table.is_isolated.store(self.node.is_isolated(), Ordering::Relaxed);
         // Only `publish_node_output` can tell when the handles have all members.
         let published = *self.local_state.borrow();
-        self.publish_local_state(
-            published.is_synchronized && self.node.is_synchronized(),
-            published.is_syncing || self.node.is_syncing(),
-        );
+        let mut state = LocalState::of(&self.node);
+        state.waiting_for = state.waiting_for.or(published.waiting_for);
+        state.is_syncing |= published.is_syncing;
+        self.publish_local_state(state);
         self.copy_member_if_changed(self.node.id());
     }
 
@@ -110,19 +117,16 @@ impl Runner {
         *self.shared.stats.lock() = *self.node.stats();
     }
 
-    fn publish_local_state(&self, is_synchronized: bool, is_syncing: bool) {
-        let id_holder = self.node.id_holder().map(IdHolder::new);
-        let state =
-            LocalState { lifecycle: self.node.lifecycle(), id_holder, is_synchronized, is_syncing };
+    fn publish_local_state(&self, state: LocalState) {
         if *self.local_state.borrow() == state {
             return;
         }
         let before = self.local_state.send_replace(state);
         // A first seed ends a founder's readiness, and no event of the node would wake a task that
         // must step down. Many members start this way, so the warning is not logged.
-        if before.is_synchronized
+        if before.waiting_for.is_none()
             && state.lifecycle == Lifecycle::Alive
-            && let Some(reason) = self.node.waiting_for()
+            && let Some(reason) = state.waiting_for
         {
             let event = Event::Warning(Warning::NotSynchronized(reason));
             self.shared.updates.send(Update::Event { event, member: None });
@@ -150,11 +154,9 @@ impl Runner {
                 self.seeds.local_error =
                     Some(JoinFailure::AddressUnreachable { advertised, observed });
             }
-            Event::IdLost { other_address } => {
-                self.leave_state.send_modify(|state| state.id_lost_to = Some(other_address));
-            }
+            Event::IdLost { .. } => self.leave_state.send_modify(|state| state.has_lost_id = true),
             Event::IdDefended { .. } | Event::IdRegained { .. } => {
-                self.leave_state.send_modify(|state| state.id_lost_to = None);
+                self.leave_state.send_modify(|state| state.has_lost_id = false);
             }
             Event::LeftCluster(outcome) => {
                 let result = match outcome {
@@ -204,7 +206,7 @@ impl Runner {
 
     pub(super) fn publish_stop(&mut self) {
         self.local_state.send_modify(|state| {
-            state.is_synchronized = false;
+            state.waiting_for = Some(WaitingFor::Rejoin);
             state.is_syncing = false;
         });
         // A member that has stopped must not go on owning keys in its own watches.

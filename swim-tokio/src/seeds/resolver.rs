@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use thiserror::Error;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::{task, time};
 
 use super::Seed;
+use super::status::JoinFailure;
 use crate::sync::run_on_thread;
 
 /// The maximum number of concurrent lookups. The system resolver needs one thread per lookup, and
@@ -22,6 +22,8 @@ const MAX_CONCURRENT_LOOKUPS: usize = 8;
 /// The maximum number of lookups that are running or queued. Further lookups are left for the next
 /// join attempt.
 const MAX_PENDING_LOOKUPS: usize = 64;
+
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 type ResolveFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
@@ -48,7 +50,7 @@ pub struct Resolver(Arc<dyn Fn(String, u16) -> ResolveFuture + Send + Sync>);
 impl Resolver {
     /// Creates a resolver from `look_up`, which returns all addresses of a host, with the given
     /// port. The returned future runs on the member's runtime and must not block. It is dropped
-    /// after [`Builder::resolve_timeout`](crate::Builder::resolve_timeout).
+    /// after 5 s.
     pub fn new<F, L>(look_up: F) -> Self
     where
         F: Fn(String, u16) -> L + Send + Sync + 'static,
@@ -71,46 +73,11 @@ impl fmt::Debug for Resolver {
     }
 }
 
-/// The reason why a seed's host name did not resolve to an address that this member can contact.
-/// The lookup is retried.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum ResolveError {
-    /// The resolver returned an error, for example because the host does not exist or no name
-    /// server is available.
-    #[error("cannot resolve: {reason}")]
-    Failed {
-        /// The kind of the I/O error.
-        kind: io::ErrorKind,
-        /// The resolver's error message.
-        reason: String,
-    },
-    /// The resolver did not respond within
-    /// [`Builder::resolve_timeout`](crate::Builder::resolve_timeout).
-    #[error("cannot resolve: the resolver timed out")]
-    TimedOut,
-    /// The host name exists but has no addresses.
-    #[error("has no address")]
-    NoAddress,
-    /// None of the addresses match the IP version of this member's socket: they are IPv6 and the
-    /// socket is IPv4, or vice versa.
-    #[error("has no address with the same IP version as the bind address")]
-    AddressFamilyMismatch,
-}
-
-/// A request to resolve the host name of a seed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct DnsLookupRequest {
-    pub seed: Seed,
-    pub host: String,
-    pub port: u16,
-}
-
 /// The result of resolving the host name of a seed.
 #[derive(Debug)]
 pub(crate) struct DnsLookupResult {
     pub seed: Seed,
-    pub addresses: Result<Vec<SocketAddr>, ResolveError>,
+    pub addresses: Result<Vec<SocketAddr>, JoinFailure>,
 }
 
 /// The host name lookups in progress, each running in its own task. Dropping this value aborts
@@ -118,8 +85,7 @@ pub(crate) struct DnsLookupResult {
 #[derive(Debug)]
 pub(crate) struct DnsLookupTasks {
     resolver: Resolver,
-    timeout: Duration,
-    running: JoinSet<Result<Vec<SocketAddr>, ResolveError>>,
+    running: JoinSet<Result<Vec<SocketAddr>, JoinFailure>>,
     /// The seed that each task resolves, stored outside the task so that it is known even if the
     /// task panics.
     seeds: HashMap<task::Id, Seed>,
@@ -127,17 +93,14 @@ pub(crate) struct DnsLookupTasks {
 }
 
 impl DnsLookupTasks {
-    pub(crate) fn new(resolver: Resolver, timeout: Duration) -> Self {
+    pub(crate) fn new(resolver: Resolver) -> Self {
         let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS));
-        Self { resolver, timeout, running: JoinSet::new(), seeds: HashMap::new(), permits }
+        Self { resolver, running: JoinSet::new(), seeds: HashMap::new(), permits }
     }
 
     /// Starts a lookup. Returns `false` if the seed is already being resolved or too many lookups
     /// are queued.
-    pub(crate) fn start(
-        &mut self,
-        DnsLookupRequest { seed, host, port }: DnsLookupRequest,
-    ) -> bool {
+    pub(crate) fn start(&mut self, seed: Seed, host: String, port: u16) -> bool {
         if self.seeds.len() >= MAX_PENDING_LOOKUPS
             || self.seeds.values().any(|other| *other == seed)
         {
@@ -147,13 +110,13 @@ impl DnsLookupTasks {
         // parse.
         let is_address = host.contains('%');
         let resolver = if is_address { Resolver::system() } else { self.resolver.clone() };
-        let (timeout, permits) = (self.timeout, Arc::clone(&self.permits));
+        let permits = Arc::clone(&self.permits);
         let task = self.running.spawn(async move {
             // This cannot fail, because the semaphore is never closed.
             let _permit = permits.acquire().await;
-            match time::timeout(timeout, (resolver.0)(host, port)).await {
-                Ok(found) => found.map_err(|error| to_resolve_error(&error)),
-                Err(_) => Err(ResolveError::TimedOut),
+            match time::timeout(LOOKUP_TIMEOUT, (resolver.0)(host, port)).await {
+                Ok(found) => found.map_err(|error| JoinFailure::LookupFailed(error.to_string())),
+                Err(_) => Err(JoinFailure::LookupTimedOut),
             }
         });
         self.seeds.insert(task.id(), seed);
@@ -165,23 +128,21 @@ impl DnsLookupTasks {
     pub(crate) async fn next(&mut self) -> Option<DnsLookupResult> {
         let (id, addresses) = match self.running.join_next_with_id().await? {
             Ok(completed) => completed,
-            Err(error) => (error.id(), Err(to_resolve_error(&error.into()))),
+            Err(error) => {
+                (error.id(), Err(JoinFailure::LookupFailed(io::Error::from(error).to_string())))
+            }
         };
         Some(DnsLookupResult { seed: self.seeds.remove(&id)?, addresses })
     }
-}
-
-fn to_resolve_error(error: &io::Error) -> ResolveError {
-    ResolveError::Failed { kind: error.kind(), reason: error.to_string() }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    async fn found(resolver: Resolver) -> Result<Vec<SocketAddr>, ResolveError> {
-        let mut lookups = DnsLookupTasks::new(resolver, Duration::from_millis(50));
-        lookups.start(DnsLookupRequest { seed: "db:7946".into(), host: "db".into(), port: 7946 });
+    async fn found(resolver: Resolver) -> Result<Vec<SocketAddr>, JoinFailure> {
+        let mut lookups = DnsLookupTasks::new(resolver);
+        lookups.start("db:7946".into(), "db".into(), 7946);
         let found = lookups.next().await.unwrap();
         assert_eq!(found.seed, "db:7946".into());
         found.addresses
@@ -196,19 +157,18 @@ mod tests {
         assert_eq!(found(resolver).await, Ok(vec![SocketAddr::from(([10, 0, 0, 1], 7946))]));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_resolver_that_fails_hangs_or_panics_is_reported() {
         let refuses = |_, _| async { Err(io::Error::new(io::ErrorKind::NotFound, "no such host")) };
-        let refused =
-            ResolveError::Failed { kind: io::ErrorKind::NotFound, reason: "no such host".into() };
+        let refused = JoinFailure::LookupFailed("no such host".into());
         assert_eq!(found(Resolver::new(refuses)).await, Err(refused));
         let hangs = Resolver::new(|_, _| std::future::pending());
-        assert_eq!(found(hangs).await, Err(ResolveError::TimedOut));
+        assert_eq!(found(hangs).await, Err(JoinFailure::LookupTimedOut));
         let panics = Resolver::new(|_, port| async move {
             assert_eq!(port, 0, "a fault of the resolver");
             Ok(Vec::new())
         });
-        assert!(matches!(found(panics).await, Err(ResolveError::Failed { .. })));
+        assert!(matches!(found(panics).await, Err(JoinFailure::LookupFailed(_))));
     }
 
     #[tokio::test(start_paused = true)]
@@ -219,14 +179,12 @@ mod tests {
                 _ => std::future::pending().await,
             }
         });
-        let mut lookups = DnsLookupTasks::new(resolver, Duration::from_secs(5));
-        let mut start = |host: &str| {
-            lookups.start(DnsLookupRequest { seed: host.into(), host: host.into(), port: 7946 })
-        };
+        let mut lookups = DnsLookupTasks::new(resolver);
+        let mut start = |host: &str| lookups.start(host.into(), host.into(), 7946);
         assert!((0..MAX_CONCURRENT_LOOKUPS).all(|number| start(&number.to_string())));
         assert_eq!([start("last"), start("last")], [true, false]);
         for _ in 0..MAX_CONCURRENT_LOOKUPS {
-            assert_eq!(lookups.next().await.unwrap().addresses, Err(ResolveError::TimedOut));
+            assert_eq!(lookups.next().await.unwrap().addresses, Err(JoinFailure::LookupTimedOut));
         }
         assert!(lookups.next().await.unwrap().addresses.is_ok());
     }

@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_tokio::encryption::{EncryptionMode, Key, KeyId, KeyRing};
-use swim_tokio::net::JoinFailure;
+use swim_tokio::error::SeedErrorKind;
 use swim_tokio::swim_protocol::encryption::KEY_LEN;
 use swim_tokio::swim_protocol::wire::OuterHeader;
 use swim_tokio::{Builder, Event, Events, Status, Update, Warning};
 use tokio::time;
 
-use crate::common::{DEADLINE, Peer, builder, cluster, completes, eventually};
+use crate::common::{DEADLINE, Failure, Peer, builder, cluster, completes, eventually, last_error};
 
 /// Long enough to probe all members several times, and to report a suspicion.
 const SETTLE_TIME: Duration = Duration::from_millis(1_200);
@@ -102,7 +102,7 @@ async fn a_running_cluster_becomes_encrypted_in_three_steps() {
     let mut events = straggler.swim.events();
     straggler.swim.add_seeds([peers[0].addr()]).await.unwrap();
     assert_eq!(unknown_key(&mut events, peers[0].addr()).await, key(1).id());
-    let stats = peers[0].swim.diagnostics().stats();
+    let stats = peers[0].swim.stats();
     assert!(stats.rejected_cleartext > 0, "{stats:?}");
     assert!(peers[0].swim.member(straggler.id()).is_none());
 
@@ -125,8 +125,8 @@ async fn the_key_of_a_running_cluster_is_changed_in_three_steps() {
     }
     no_member_was_suspected(&mut events).await;
     for peer in &peers {
-        assert_eq!(peer.swim.diagnostics().key_ids().await.expect("it runs"), [key(2).id()]);
-        let stats = peer.swim.diagnostics().stats();
+        assert_eq!(peer.swim.key_ids().await.expect("it runs"), [key(2).id()]);
+        let stats = peer.swim.stats();
         let rejected =
             stats.rejected_cleartext + stats.rejected_unknown_key + stats.rejected_forged;
         assert_eq!(rejected, 0, "{stats:?}");
@@ -147,8 +147,9 @@ async fn a_member_that_missed_a_change_of_keys_learns_which_key_it_lacks() {
     let (mut events, mut events_there) = (late.swim.events(), peers[0].swim.events());
     late.swim.add_seeds([peers[0].addr()]).await.unwrap();
     assert_eq!(unknown_key(&mut events, peers[0].addr()).await, key(2).id());
-    let failure = JoinFailure::UnknownKey(key(2).id());
-    let is_known = || late.swim.seeds().iter().any(|seed| seed.last_error == Some(failure.clone()));
+    let message = format!("encrypts with key {}, which this member lacks", key(2).id());
+    let failure = Failure::new(SeedErrorKind::Rejected, message);
+    let is_known = || last_error(&late.swim) == Some(failure.clone());
     eventually("it knows what is wrong with its seed", is_known).await;
     assert_eq!(unknown_key(&mut events_there, late.addr()).await, key(1).id());
 
@@ -162,9 +163,9 @@ async fn a_member_that_missed_a_change_of_keys_learns_which_key_it_lacks() {
 #[tokio::test]
 async fn a_member_reports_the_ids_of_its_keys() {
     let peer = Peer::named("plain").await;
-    assert_eq!(peer.swim.diagnostics().key_ids().await, Ok(vec![]));
+    assert_eq!(peer.swim.key_ids().await, Ok(vec![]));
     peer.swim.set_keys(ring(2, 1), EncryptionMode::Accept).await.expect("capacity");
-    assert_eq!(peer.swim.diagnostics().key_ids().await, Ok(vec![key(2).id(), key(1).id()]));
+    assert_eq!(peer.swim.key_ids().await, Ok(vec![key(2).id(), key(1).id()]));
 }
 
 /// A virtual machine may have been cloned between two packets.

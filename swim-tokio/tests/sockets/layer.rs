@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use swim_protocol::layer::{APPLICATION_FRAME_KINDS, Context, Layer};
 use swim_protocol::storage::Storage;
-use swim_protocol::{AcceptedPacket, Address, Capabilities, Instant, NodeId, Transmit};
+use swim_protocol::{AcceptedPacket, Address, Capabilities, Instant, Monitor, NodeId, Transmit};
 use swim_tokio::error::Closed;
-use swim_tokio::layer::{Extension, ExtensionContext, LayerHandle};
+use swim_tokio::layer::LayerHandle;
 use swim_tokio::testing::TestNetwork;
+use swim_tokio::unstable::{Extension, ExtensionContext};
 use swim_tokio::{MemberInfo, Status, Swim};
 use tokio::time::{sleep, timeout};
 
@@ -245,9 +246,10 @@ async fn the_pings_of_a_monitor_do_not_end_a_flush() {
     let network = TestNetwork::new(1);
     let (a, _) = start(&network, "a").await;
     let (builder, _layer) = network.builder("b").seed("a").add_layer(SlowFlush);
+    let monitor = Monitor::new(a.id(), Duration::from_millis(100), Instant::ZERO).unwrap();
+    let (builder, _monitor) = builder.add_layer(monitor);
     let b = builder.start().await.unwrap();
     b.wait_synchronized().await.unwrap();
-    let _monitor = b.monitor(a.id(), Duration::from_millis(100)).await.unwrap();
     assert!(timeout(SETTLE / 5, b.leave()).await.is_err());
     assert_eq!(a.member(b.id()).unwrap().status, Status::Alive);
 }

@@ -25,7 +25,7 @@ pub async fn collect_counters(
     swim: &Cluster,
     stats: &StatsRecorder,
 ) -> Result<Vec<Counter>, ApiError> {
-    let protocol = swim.diagnostics().stats();
+    let protocol = swim.stats();
     let messages = swim.message_stats().await?;
     let counter = |(name, value, doc): (&str, u64, &'static str)| Counter {
         name: name.to_owned(),
@@ -33,7 +33,7 @@ pub async fn collect_counters(
         doc,
     };
     let protocol = protocol.described().map(counter);
-    let sockets = swim.diagnostics().socket_stats().described().map(counter);
+    let sockets = swim.socket_stats().described().map(counter);
     let messages = messages.described().map(counter);
     let messages = messages.map(|it| Counter { name: format!("messages_{}", it.name), ..it });
     let layers = swim.layer_stats();
@@ -49,6 +49,16 @@ pub async fn collect_counters(
             "responses_dropped",
             layers.responses_dropped,
             "Responses to queries that did not fit in the send buffer and were never sent.",
+        ),
+        (
+            "monitors_rejected",
+            layers.monitors_rejected,
+            "φ-accrual monitors that were not started because too many were already running.",
+        ),
+        (
+            "rtt_measurements_skipped",
+            layers.rtt_measurements_skipped,
+            "Candidates for the nearest member that were not pinged because there were too many.",
         ),
         (
             "false_suspicions",

@@ -23,7 +23,7 @@ pub async fn handle_healthz(
         return Err(unavailable_error(&reason));
     }
     // The protocol thread answers this call.
-    match timeout(RESPONSE_TIMEOUT, swim.diagnostics().key_ids()).await {
+    match timeout(RESPONSE_TIMEOUT, swim.key_ids()).await {
         Ok(Ok(_)) => Ok("ok\n"),
         Ok(Err(_)) => Err(ApiError::shutting_down()),
         Err(_) => {

@@ -150,8 +150,7 @@ impl AgentInfo {
 /// Describes a local send error that explains why no other member responds, if there is one.
 fn describe_local_send_error(swim: &Cluster) -> Option<String> {
     let others = swim.members().into_iter().filter(|member| member.id != swim.id());
-    let error =
-        |member: MemberInfo| Some((swim.diagnostics().send_error(member.address?)?, member));
+    let error = |member: MemberInfo| Some((swim.send_error(member.address?)?, member));
     let (error, member) = others.into_iter().find_map(error)?;
     Some(format!("this machine cannot send to {member}: {error}; check its routes and firewall"))
 }
@@ -164,7 +163,7 @@ pub async fn handle_info(
     let counters = collect_counters(&swim, &stats).await?;
     let not_ready = feed.readiness.check(&swim).err();
     Ok(Json(AgentInfo {
-        member: MemberRecord { address: Some(swim.advertised_addr()), ..to_member_record(&local) },
+        member: MemberRecord { address: Some(swim.address()), ..to_member_record(&local) },
         bind_address: swim.local_addr(),
         http,
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -180,8 +179,8 @@ pub async fn handle_info(
             .readiness
             .isolation_cause(&swim)
             .or_else(|| describe_local_send_error(&swim)),
-        health_score: swim.diagnostics().health_score(),
-        congestion_backoff_ms: swim.diagnostics().congestion_backoff().as_millis() as u64,
+        health_score: swim.health_score(),
+        congestion_backoff_ms: swim.congestion_backoff().as_millis() as u64,
         keys: keys.key_id_strings(),
         counters: counters.into_iter().map(|it| (it.name, it.value)).collect(),
     }))

@@ -1,7 +1,7 @@
 //! Diagnoses a member's status from its recorded history, for `swim why`.
 
 use serde::{Deserialize, Serialize};
-use swim_tokio::diagnostics::Decision;
+use swim_tokio::unstable::Decision;
 use swim_tokio::{MemberInfo, Status};
 
 use crate::daemon::{HistoryEntry, HistoryEvent};

@@ -66,15 +66,9 @@ fn add_member_metrics(metrics: &mut String, members: &[MemberListEntry]) {
 
 fn add_agent_metrics(metrics: &mut String, Agent { swim, feed, .. }: &Agent) {
     let help = "Local health score: 0 while acks arrive in time, and higher as acks are missed.";
-    add_metric(
-        metrics,
-        "gauge",
-        "swim_health_score",
-        help,
-        [("", swim.diagnostics().health_score())],
-    );
+    add_metric(metrics, "gauge", "swim_health_score", help, [("", swim.health_score())]);
     let help = "How much longer the agent waits for each ack because the network seems congested.";
-    let backoff = swim.diagnostics().congestion_backoff().as_secs_f64();
+    let backoff = swim.congestion_backoff().as_secs_f64();
     add_metric(metrics, "gauge", "swim_congestion_backoff_seconds", help, [("", backoff)]);
     let ready = u8::from(feed.readiness.check(swim).is_ok());
     add_metric(metrics, "gauge", "swim_ready", "1 if /readyz succeeds.", [("", ready)]);

@@ -5,7 +5,7 @@ use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use swim_cluster::Cluster;
 use swim_cluster::messages::{Query, SendError};
-use swim_tokio::error::{CallError, RemoveError};
+use swim_tokio::error::{CallError, ForceLeaveError};
 use swim_tokio::{DisplayName, NodeId};
 
 use super::AgentTarget;
@@ -48,10 +48,12 @@ pub async fn handle_remove(
 ) -> Result<Json<Args>, ApiError> {
     let id = DisplayName::parse_id(&name);
     // A member that is no longer listed can still be getting reconnect pings.
-    let known = match swim.remove(id).await {
+    let known = match swim.force_leave(id).await {
         Ok(()) => Ok(()),
-        Err(CallError::Rejected(RemoveError::NoSuchMember)) => find_member(&swim, &name).map(drop),
-        Err(CallError::Rejected(RemoveError::Alive)) => {
+        Err(CallError::Failed(ForceLeaveError::NoSuchMember)) => {
+            find_member(&swim, &name).map(drop)
+        }
+        Err(CallError::Failed(ForceLeaveError::Alive)) => {
             return Err(ApiError::conflict(format!(
                 "{name:?} is alive; stop it, or run `swim leave` on its machine"
             )));

@@ -42,7 +42,7 @@ pub async fn handle_get_ui_url(
     let reason = "the web UI is disabled; start the agent with --http 127.0.0.1:7380";
     let http = http.ok_or_else(|| ApiError::not_found(reason))?;
     let token = token.map(|it| format!("#{}", percent_encode(it.get().as_str())));
-    let ip = if http.ip().is_unspecified() { swim.advertised_addr().ip() } else { http.ip() };
+    let ip = if http.ip().is_unspecified() { swim.address().ip() } else { http.ip() };
     let address = SocketAddr::new(ip, http.port());
     Ok(Json(UiUrlResponse { url: format!("http://{address}/{}", token.unwrap_or_default()) }))
 }

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use swim_cluster::views::{
     BootstrapError, BootstrapFailure, BootstrapMode, DiskStatus, ProbeReport, View, Views,
 };
-use swim_tokio::net::{JoinFailure, SeedStatus};
+use swim_tokio::error::{SeedError, SeedErrorKind};
+use swim_tokio::net::SeedStatus;
 
 use super::AgentTarget;
 use crate::cli_error::CliError;
@@ -149,7 +150,8 @@ pub async fn handle_bootstrap(
         }
         Err(BootstrapFailure::Rejected(error @ BootstrapError::PeersUnknown)) => {
             let is_missing = |it: &SeedStatus| {
-                it.admitted_by.is_none() && it.last_error != Some(JoinFailure::LocalAddress)
+                let error = it.last_error.as_ref().map(SeedError::kind);
+                it.admitted_by.is_none() && error != Some(SeedErrorKind::LocalAddress)
             };
             let seeds = agent.swim.seeds().into_iter().filter(is_missing);
             let missing: Vec<_> = seeds.map(|it| format!("; waiting for {}", it.seed)).collect();

@@ -68,8 +68,8 @@ pub async fn handle_read(
         // Clients ask for the leader to find out whether the catalog is available. Each agent
         // reports itself as the leader once it is ready.
         NonBlockingEndpoint::Leader if api.wait_for_catalog().await.is_err() => to_json(&json!("")),
-        NonBlockingEndpoint::Leader => to_json(&json!(swim.advertised_addr())),
-        NonBlockingEndpoint::Peers => to_json(&json!([swim.advertised_addr()])),
+        NonBlockingEndpoint::Leader => to_json(&json!(swim.address())),
+        NonBlockingEndpoint::Peers => to_json(&json!([swim.address()])),
         NonBlockingEndpoint::Agent => to_json(&json!({
             "Config": {
                 "Datacenter": api.datacenter,

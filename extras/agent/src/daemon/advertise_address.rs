@@ -5,8 +5,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use swim_cluster::Cluster;
-use swim_tokio::error::CallError;
-use swim_tokio::net::{InvalidSeed, Seed};
+use swim_tokio::error::{CallError, SeedError};
+use swim_tokio::net::Seed;
 use tokio::time::sleep;
 
 use crate::cli_error::CliError;
@@ -24,9 +24,9 @@ pub enum AdvertiseAddress {
 }
 
 impl FromStr for AdvertiseAddress {
-    type Err = InvalidSeed;
+    type Err = SeedError;
 
-    fn from_str(text: &str) -> Result<Self, InvalidSeed> {
+    fn from_str(text: &str) -> Result<Self, SeedError> {
         match text.parse() {
             Ok(address) => Ok(Self::Address(address)),
             Err(_) => {
@@ -75,12 +75,12 @@ pub async fn refresh_advertised_address(swim: Cluster, advertise: AdvertiseAddre
         sleep(LOOKUP_INTERVAL).await;
         // If the lookup fails, keep the current advertised address.
         let found = advertise.resolve(swim.local_addr()).await.ok();
-        let changed = found.filter(|address| *address != swim.advertised_addr());
+        let changed = found.filter(|address| *address != swim.address());
         let Some(address) = changed else { continue };
         match swim.set_address(address).await {
             Ok(()) => last_rejected = None,
             // The name may resolve to a usable address again.
-            Err(CallError::Rejected(error)) => {
+            Err(CallError::Failed(error)) => {
                 if last_rejected.replace(address) != Some(address) {
                     tracing::warn!("cannot advertise {address}; keeping the last address: {error}");
                 }

@@ -86,6 +86,8 @@ pub struct Agent {
     pub coordinates: Option<CoordinateCache>,
     /// Sending on this channel asks the agent to leave the cluster.
     pub leave: mpsc::Sender<()>,
+    /// Whether `--allow` is set.
+    pub has_allow_list: bool,
     /// The TCP address of the control interface, if `--http` is set.
     pub http: Option<SocketAddr>,
     /// The bearer token that TCP clients must present.

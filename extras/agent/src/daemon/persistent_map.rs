@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use swim_cluster::private_file;
 use swim_cluster::state::EntryError;
 use swim_tokio::NodeId;
-use swim_tokio::layer::run_on_thread;
+use swim_tokio::unstable::run_on_thread;
 
 use super::background_writer::BackgroundFileWriter;
 use crate::stderr;

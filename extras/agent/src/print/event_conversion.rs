@@ -3,11 +3,10 @@
 use std::net::SocketAddr;
 
 use swim_cluster::Cluster;
-use swim_tokio::net::{JoinFailure, NotSentReason, RejectReason};
+use swim_tokio::net::RejectReason;
 use swim_tokio::{DeathCause, DisplayName, Event, MemberInfo, NodeId, Tags, Update, Warning};
 
 use crate::agent_event::{AgentEvent, MemberRecord};
-use crate::print::PUBLIC_ADDRESS_ADVICE;
 
 /// Creates the `listening` event, which is the first event that an agent prints.
 pub fn listening_event(swim: &Cluster) -> AgentEvent {
@@ -16,7 +15,7 @@ pub fn listening_event(swim: &Cluster) -> AgentEvent {
         id: swim.id().to_string(),
         name: local.as_ref().map(local_agent_name).unwrap_or_default(),
         address: swim.local_addr(),
-        advertised: swim.advertised_addr(),
+        advertised: swim.address(),
         generation: local.map_or(0, |local| local.generation),
         pid: std::process::id(),
     }
@@ -39,20 +38,8 @@ pub fn to_agent_events(update: &Update) -> Vec<AgentEvent> {
         Update::SeedUnresponsive { seed } => {
             vec![AgentEvent::SeedUnresponsive { seed: seed.to_string() }]
         }
-        // `StatusPoller` reports this, like the other failures of seeds.
-        Update::SeedUnreachable { .. } => Vec::new(),
-        Update::SeedAddressSkipped { seed, address, reason } => {
-            let reason = match reason {
-                JoinFailure::NotSent(NotSentReason::PublicAddress) => format!(
-                    "the address is public, and this agent accepts cleartext; \
-                     {PUBLIC_ADDRESS_ADVICE}"
-                ),
-                JoinFailure::Unresolved(_) => "it has another IP version than --bind".to_owned(),
-                other => other.to_string(),
-            };
-            let seed = seed.to_string();
-            vec![AgentEvent::SeedAddressSkipped { seed, address: *address, reason }]
-        }
+        // `StatusPoller` reports these, like the other failures of seeds.
+        Update::SeedUnreachable { .. } | Update::SeedAddressSkipped { .. } => Vec::new(),
         Update::PublicPacketDropped { from } => {
             vec![AgentEvent::PublicPacketDropped { from: *from }]
         }

@@ -17,7 +17,8 @@ use std::borrow::Cow;
 use std::net::SocketAddr;
 
 use swim_tokio::encryption::EncryptionMode;
-use swim_tokio::{IdHolder, Incarnation, Status};
+use swim_tokio::unstable::IdHolder;
+use swim_tokio::{Incarnation, Status};
 
 use crate::agent_event::{AgentEvent, MemberRecord};
 use crate::terminal::needs_escaping;
@@ -118,7 +119,7 @@ fn format_address_event(event: &AgentEvent) -> Option<String> {
             "! name conflict: the node at {other_address} has this agent's name (names are \
              case-insensitive). This agent serves nothing until that node is gone, and exits if \
              the node keeps responding for {} s or stays unreachable",
-            IdHolder::MAX_HANDOVER.as_secs()
+            IdHolder::<SocketAddr>::MAX_HANDOVER.as_secs()
         ),
         AgentEvent::NameRegained { other_address } => {
             format!("= the node at {other_address} is gone; this agent has its name and rejoins")

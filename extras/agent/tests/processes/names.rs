@@ -111,11 +111,11 @@ fn a_member_with_another_id_is_shown_as_name_and_id() {
     let liar = cluster.join("db", NodeId::new(5));
     cluster.wait_for_handler("member-join db@5");
     assert_eq!(cluster.field(&["members"], "name"), ["a", "db", "db@5"]);
-    assert_eq!(cluster.field(&["why", "db@5"], "address"), [liar.advertised_addr().to_string()]);
+    assert_eq!(cluster.field(&["why", "db@5"], "address"), [liar.address().to_string()]);
     assert_eq!(cluster.field(&["ping", "db"], "name"), ["db"]);
     let own = liar.member(liar.id()).unwrap();
     assert_eq!(own.name(), None);
-    assert_eq!(own.to_string(), format!("db@5 at {}", liar.advertised_addr()));
+    assert_eq!(own.to_string(), format!("db@5 at {}", liar.address()));
 
     cluster.runtime.block_on(liar.entries().set("service/web/80", "80")).unwrap();
     cluster.wait_for_handler("service/web/80 db@5");

@@ -8,6 +8,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use swim_cluster::Cluster;
 use swim_tokio::Swim;
 use swim_tokio::swim_protocol::Config;
 
@@ -59,7 +60,7 @@ fn the_nearest_members_are_those_of_the_nearest_regions() {
 /// Joins, and waits until `Cluster::nearest` returns the `others` in the order of their regions.
 async fn wait_until_sorted(others: usize) {
     let observer = Swim::builder("observer").config(Config::wan()).seed("10.0.0.1");
-    let swim = observer.start().await.expect("it starts");
+    let swim = Cluster::builder(observer).start().await.expect("it starts");
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let mut found = Vec::new();

@@ -7,7 +7,11 @@
 //!
 //! The files are [`RttMatrix`] texts, such as those of
 //! <https://github.com/uofa-rzhu3/NetLatency-Data>. The same arguments give the same results.
+//!
+//! The benchmark `changes` takes no files, because it runs on a LAN with an RTT of 2 ms.
 
+mod changes;
+mod cluster;
 mod detection;
 mod foca_member;
 mod nearest;
@@ -25,9 +29,12 @@ use swim_sim::RttMatrix;
 use foca_member::FocaMember;
 use network::Network;
 
-const USAGE: &str = "usage: rtt_matrix swim-lan|swim-wan|foca-lan|foca-wan|nearest ms|s FILE...";
+const USAGE: &str = "usage: rtt_matrix swim-lan|swim-wan|foca-lan|foca-wan|nearest ms|s FILE...
+       rtt_matrix changes";
 /// Enough for the seeds, the hosts that crash, and some observers.
 const MIN_HOSTS: usize = 20;
+/// A Unix time, which makes a record four bytes longer than the boot counter of a device.
+const SERVER_EPOCH: u32 = 1_800_000_000;
 
 fn main() -> ExitCode {
     let args: Vec<_> = env::args().skip(1).collect();
@@ -39,6 +46,9 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
+    if args == ["changes"] {
+        return compare_changes();
+    }
     let [benchmark, unit, paths @ ..] = args else { return Err(USAGE.into()) };
     let unit = match unit.as_str() {
         "ms" => Duration::from_millis(1),
@@ -48,8 +58,8 @@ fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
     let network = read_network(paths, unit)?;
     let size = u32::try_from(network.host_count())?.try_into()?;
     match benchmark.as_str() {
-        "swim-lan" => detection::run(network, |host| swim_member::start(host, Config::lan())),
-        "swim-wan" => detection::run(network, |host| swim_member::start(host, Config::wan())),
+        "swim-lan" => detection::run(network, |host| swim_member::start(host, 0, Config::lan())),
+        "swim-wan" => detection::run(network, |host| swim_member::start(host, 0, Config::wan())),
         "foca-lan" => {
             detection::run(network, |host| FocaMember::new(host, foca::Config::new_lan(size)))
         }
@@ -58,6 +68,25 @@ fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
         }
         "nearest" => nearest::run(network)?,
         _ => return Err(USAGE.into()),
+    }
+    Ok(())
+}
+
+fn compare_changes() -> Result<(), Box<dyn Error>> {
+    for hosts in [100, 1_000] {
+        let rtts = format!("{}\n", "2 ".repeat(hosts)).repeat(hosts);
+        let lan = Network::new(vec![RttMatrix::parse(&rtts, Duration::from_millis(1))?]);
+        let config = foca::Config::new_lan(u32::try_from(hosts)?.try_into()?);
+        for rate in [1, 5, 50] {
+            println!("swim, {hosts} members, {rate} per second");
+            changes::run(rate, lan.clone(), |host| {
+                swim_member::start(host, SERVER_EPOCH, Config::lan())
+            });
+            println!("foca, {hosts} members, {rate} per second");
+            changes::run(rate, lan.clone(), |host| {
+                FocaMember::new(host, config.clone()).with_known_hosts(hosts)
+            });
+        }
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Measures the first call of [`Swim::nearest`] on each member of a new cluster: how much farther
-//! than the best candidate its pick is, and how long it takes.
+//! Measures the first call of [`Cluster::nearest`] on each member of a new cluster: how much
+//! farther than the best candidate its pick is, and how long it takes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use swim_cluster::Cluster;
 use swim_sim::RttMatrix;
 use swim_tokio::Swim;
 use swim_tokio::net::{Inbox, Transport};
@@ -60,6 +61,7 @@ async fn run_cluster(network: &Network, seed: u64) -> Result<Vec<Call>, Box<dyn 
         }
         let others = hosts.iter().copied().filter(|&other| other != host);
         let candidates = sample(others, CANDIDATES, &mut rng);
+        let builder = Cluster::builder(builder).message_options(None).entry_options(None);
         calls.spawn(call(builder.start().await?, candidates, network.matrix_at(CALL_AT).clone()));
     }
     Ok(calls.join_all().await)
@@ -89,7 +91,7 @@ fn transport(host: usize, network: Network, inboxes: Inboxes, seed: u64) -> Tran
     })
 }
 
-async fn call(swim: Swim, candidates: Vec<usize>, matrix: RttMatrix) -> Call {
+async fn call(swim: Cluster, candidates: Vec<usize>, matrix: RttMatrix) -> Call {
     sleep(CALL_AT).await;
     let called_at = Instant::now();
     let nearest = swim.nearest(1, |member| {

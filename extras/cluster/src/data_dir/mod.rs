@@ -11,7 +11,7 @@ use std::{fs, io};
 
 use swim_protocol::{Event, Instant, NodeId};
 use swim_tokio::Snapshot;
-use swim_tokio::layer::{ExtensionContext, run_on_thread};
+use swim_tokio::unstable::{ExtensionContext, run_on_thread};
 use tokio::task::JoinSet;
 use tokio::time;
 

@@ -12,7 +12,8 @@ use swim_messages::{
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
 use swim_protocol::{AcceptedPacket, Instant, Lifecycle, Member, NodeId, Transmit};
-use swim_tokio::layer::{Context, Extension, ExtensionContext};
+use swim_tokio::layer::Context;
+use swim_tokio::unstable::{Extension, ExtensionContext};
 use tokio::sync::{oneshot, watch};
 
 use super::message::{self, Delivery, Message, SendError};

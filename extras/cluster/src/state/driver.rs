@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::task::{self, Poll};
 use std::time::Duration;
 
-use swim_protocol::driver::SeedCount;
+use swim_protocol::error::SyncError;
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
+use swim_protocol::unstable::{NodeExt, SeedCount};
 use swim_protocol::{AcceptedPacket, Event, Instant, Lifecycle, NodeId, Transmit};
 use swim_state::{EntryUpdate, Replica, ReplicaEvent};
-use swim_tokio::layer::{Closing, Context, Extension, ExtensionContext};
+use swim_tokio::layer::Context;
+use swim_tokio::unstable::{Closing, Extension, ExtensionContext};
 use tokio::sync::watch;
 
 use super::entries::EntryError;
@@ -84,7 +86,7 @@ impl StateDriver {
         &mut self,
         member: &mut ExtensionContext<'_>,
     ) -> Result<bool, EntryError> {
-        if member.node().id_holder().is_some_and(|it| it.is_staying() || it.is_unreachable) {
+        if member.node().sync_error() == Some(SyncError::IdLost) {
             return Err(EntryError::IdLost);
         }
         if member.node().lifecycle() == Lifecycle::Left {

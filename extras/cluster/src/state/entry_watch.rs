@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use swim_protocol::NodeId;
-use swim_protocol::health::{HealthFilter, MemberHealth};
+use swim_protocol::unstable::{HealthFilter, MemberHealth};
 use swim_state::Replica;
 use swim_tokio::Changes;
 use tokio::sync::broadcast::Receiver;

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use swim_protocol::NodeId;
-use swim_protocol::health::MemberHealth;
+use swim_protocol::unstable::MemberHealth;
 use swim_state::{Limits, Replica, ReplicaConfig};
-use swim_tokio::layer::ExtensionContext;
+use swim_tokio::unstable::ExtensionContext;
 use tokio::sync::{broadcast, watch};
 
 use crate::options::Options;

@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
+use swim_protocol::unstable::NodeExt;
 use swim_protocol::{AcceptedPacket, Instant, Transmit};
-use swim_tokio::layer::{Closing, Context, Extension, ExtensionContext, run_on_thread};
-use swim_tokio::net::JoinFailure;
+use swim_tokio::error::{SeedError, SeedErrorKind};
+use swim_tokio::layer::Context;
+use swim_tokio::unstable::{Closing, Extension, ExtensionContext, run_on_thread};
 use swim_views::{BootstrapError, BootstrapMode, DiskStatus, Views};
 use tokio::sync::mpsc;
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -282,6 +284,7 @@ fn has_missing_seeds(member: &ExtensionContext<'_>) -> bool {
                 seed.admitted_by == Some(peer.id)
                     || peer.address.is_some_and(|address| seed.addresses.contains(&address))
             });
-            !is_live && seed.last_error != Some(JoinFailure::LocalAddress)
+            let error = seed.last_error.as_ref().map(SeedError::kind);
+            !is_live && error != Some(SeedErrorKind::LocalAddress)
         })
 }

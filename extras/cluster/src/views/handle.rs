@@ -118,7 +118,7 @@ impl Views {
     pub fn campaign(&self, role: &str) -> Result<Candidate, CallError<CampaignError>> {
         let candidacy = self.shared.modify(|state, now| match state.is_closed {
             true => Err(CallError::Closed),
-            false => state.layer.campaign(role, now).map_err(CallError::Rejected),
+            false => state.layer.campaign(role, now).map_err(CallError::Failed),
         })?;
         Ok(Candidate::new(Arc::clone(&self.shared), candidacy))
     }

@@ -45,6 +45,11 @@ pub fn with_layers(member: swim_tokio::Builder) -> Builder {
     Cluster::builder(member).entry_options(Some(entries))
 }
 
+/// Disables messages and entries, whose packets would disturb a test that counts pings.
+pub fn without_logs(member: swim_tokio::Builder) -> Builder {
+    Cluster::builder(member).message_options(None).entry_options(None)
+}
+
 pub fn builder(name: &str) -> Builder {
     with_layers(member(name))
 }
@@ -70,7 +75,7 @@ impl Peer {
     }
 
     pub fn addr(&self) -> SocketAddr {
-        self.swim.advertised_addr()
+        self.swim.address()
     }
 
     pub fn sees(&self, id: NodeId, status: Status) -> bool {

@@ -11,7 +11,7 @@ use swim_tokio::Swim;
 use crate::common::{completes, fast, member_address};
 
 async fn member(name: &str, role: &str, seed: Option<&Cluster>) -> Cluster {
-    let seed = seed.map(|it| it.advertised_addr());
+    let seed = seed.map(|it| it.address());
     let builder = Swim::builder(name).bind(member_address()).config(fast()).tag("role", role);
     Cluster::builder(builder.seeds(seed)).start().await.expect("it starts")
 }
@@ -34,6 +34,6 @@ async fn the_next_cache_responds_for_one_that_has_failed() {
     let key = { keys }.find(|key| is_of(key, 0, &others[0]) && is_of(key, 1, &others[1])).unwrap();
     for how in ["loaded", "cached"] {
         let answer = completes("an answer", cache.look_up(&caches, &key)).await;
-        assert_eq!(answer, format!("{key}: {how} by {}", others[1].advertised_addr()));
+        assert_eq!(answer, format!("{key}: {how} by {}", others[1].address()));
     }
 }

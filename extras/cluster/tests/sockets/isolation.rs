@@ -56,7 +56,7 @@ impl Server {
             }
         });
         swim.entries().set("grpc", name).await.unwrap();
-        swim.add_seeds(seed.map(|it| it.advertised_addr())).await.unwrap();
+        swim.add_seeds(seed.map(|it| it.address())).await.unwrap();
         Self { swim, is_stopped, task }
     }
 
@@ -151,7 +151,7 @@ async fn members_that_were_replaced_during_an_isolation_are_reported_after_it() 
 async fn a_return_through_a_seed_removes_nothing() {
     for _ in 0..8 {
         let (balancer, servers) = start(2).await;
-        let seed = servers[0].swim.advertised_addr();
+        let seed = servers[0].swim.address();
         balancer.swim.add_seeds([seed]).await.unwrap();
         time::sleep(Duration::from_secs(5)).await;
         let (mut watch, mut list) =

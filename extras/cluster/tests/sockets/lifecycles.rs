@@ -8,7 +8,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use swim_cluster::Cluster;
 use swim_cluster::state::EntryError;
-use swim_tokio::error::SyncError;
+use swim_tokio::error::{CallError, SyncError};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{NodeId, Snapshot};
 use tokio::task::JoinSet;
@@ -139,7 +139,7 @@ impl History {
         let leaver = self.running.remove(name).unwrap();
         leaver.leave().await.unwrap();
         assert!(!leaver.is_synchronized() && !leaver.entries().is_synchronized());
-        assert_eq!(leaver.wait_synchronized().await, Err(SyncError::Left));
+        assert_eq!(leaver.wait_synchronized().await, Err(CallError::Failed(SyncError::Left)));
         assert_eq!(leaver.entries().wait_synchronized().await, Err(EntryError::Left));
 
         let other = self.rng.choice(self.running.keys().copied()).unwrap();

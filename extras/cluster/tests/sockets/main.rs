@@ -20,6 +20,8 @@ mod lost_ids;
 mod member_lists;
 mod member_states;
 mod messages;
+mod monitor;
+mod nearest;
 mod planned_stops;
 mod restarts_and_leaves;
 mod saved;

@@ -269,7 +269,7 @@ async fn a_member_finds_its_cluster_again_without_seeds() {
     let found =
         |peer: &Peer| peer.swim.member(id).is_some_and(|it| it.address == Some(again.addr()));
     eventually("both know where it is", || found(&two) && found(&third)).await;
-    assert_eq!(again.swim.diagnostics().stats().joins_sent, 0);
+    assert_eq!(again.swim.stats().joins_sent, 0);
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use swim_cluster::views::{
 use swim_cluster::{Builder, Cluster};
 use swim_tokio::NodeId;
 use swim_tokio::encryption::{Key, KeyRing};
-use swim_tokio::error::Closed;
+use swim_tokio::error::{CallError, Closed, LeaveError};
 use swim_tokio::testing::TestNetwork;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -241,7 +241,7 @@ async fn a_member_leads_again_after_a_rejoin() {
         a.rejoin().await
     };
     let (left, rejoined) = soon(async { tokio::join!(a.leave(), cancel) }).await;
-    assert_eq!((left, rejoined), (Err(swim_tokio::error::LeaveError::Canceled), Ok(())));
+    assert_eq!((left, rejoined), (Err(CallError::Failed(LeaveError::Canceled)), Ok(())));
     drop(soon(first.lead()).await.unwrap());
 
     soon(a.leave()).await.unwrap();

@@ -13,6 +13,7 @@ use swim_messages::{
 };
 use swim_protocol::layer::Context;
 use swim_protocol::storage::Fixed;
+use swim_protocol::unstable::ContextExt;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 
 use crate::clock;

@@ -1,6 +1,7 @@
 //! Insertion, expiry and eviction of stored logs and messages.
 
-use swim_protocol::{CompactDuration, Instant};
+use swim_protocol::Instant;
+use swim_protocol::unstable::CompactDuration;
 
 use super::LogStore;
 use crate::clock::{OwnerClock, Timestamp};

@@ -9,7 +9,7 @@
 
 use core::mem;
 
-use swim_protocol::layer::RingPosition;
+use swim_protocol::unstable::RingPosition;
 use swim_protocol::{Instant, NodeId};
 
 use crate::frame::FrameFlags;

@@ -1,7 +1,8 @@
 //! Decodes received frames and dispatches them to their handlers.
 
 use swim_protocol::layer::Frame;
-use swim_protocol::{AcceptedPacket, CompactDuration, Instant, NodeId};
+use swim_protocol::unstable::CompactDuration;
+use swim_protocol::{AcceptedPacket, Instant, NodeId};
 
 use crate::clock::{ClockReading, OwnerClock, Timestamp};
 use crate::config::MessagesConfig;

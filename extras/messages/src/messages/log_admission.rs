@@ -1,6 +1,7 @@
 //! Decides which logs this node copies, and which frames it trusts with the owner's clock.
 
-use swim_protocol::{CompactDuration, NodeId};
+use swim_protocol::NodeId;
+use swim_protocol::unstable::CompactDuration;
 
 use crate::clock::{ClockReading, OwnerClock, Timestamp};
 use crate::delivery_window::Recency;

@@ -15,7 +15,8 @@ mod time_exchange;
 mod transmit;
 
 use core::fmt;
-use swim_protocol::{CompactDuration, Instant, NodeId};
+use swim_protocol::unstable::CompactDuration;
+use swim_protocol::{Instant, NodeId};
 
 use crate::config::{ClampedConfig, MessagesConfig};
 use crate::event::Event;
@@ -30,8 +31,7 @@ use crate::members::Members;
 use crate::outbox::{Outbox, QueuedFrame, UnencodedFrame};
 use crate::peer_sessions::PeerSessions;
 use crate::pending_announcement::PendingAnnouncement;
-use crate::stats::Counter;
-use crate::stats::Stats;
+use crate::stats::{Counter, Stats};
 use crate::storage_backends::{Memory, PendingList};
 
 use anti_entropy::{DIGEST_LIMITERS, DigestRateLimiters, SuccessorTracker};
@@ -112,8 +112,8 @@ impl<M: Memory> Messages<M> {
     /// `id` and `generation` must be those of the node: see
     /// [`Node::local`](swim_protocol::Node::local). `secret` must be 64 random bits, generated anew
     /// each time the process starts, such as
-    /// [`Context::secret`](swim_protocol::layer::Context::secret). It identifies this process's
-    /// logs.
+    /// [`ContextExt::secret`](swim_protocol::unstable::ContextExt::secret). It identifies this
+    /// process's logs.
     // Inlining avoids a move, which would put a copy of the whole struct on a microcontroller's
     // stack.
     #[cfg_attr(target_pointer_width = "32", inline(always))]

@@ -1,7 +1,8 @@
 //! The parts that are specific to per-node state: publishing the local state, the initial sync of
 //! all other members' states, and the memory limits for those states.
 
-use swim_protocol::{CompactDuration, Instant, NodeId};
+use swim_protocol::unstable::CompactDuration;
+use swim_protocol::{Instant, NodeId};
 
 use crate::clock::Timestamp;
 use crate::event::SendError;

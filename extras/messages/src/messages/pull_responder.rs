@@ -1,6 +1,7 @@
 //! Responds to pull requests for the bytes of a log.
 
-use swim_protocol::{CompactDuration, NodeId};
+use swim_protocol::NodeId;
+use swim_protocol::unstable::CompactDuration;
 
 use crate::fetch_window;
 use crate::frame::{FrameFlags, MissingRanges, Pull, PullRequestId, WantedBytes};

@@ -5,7 +5,8 @@
 //! ring successor, which forwards it in turn if it was behind, so the greater time spreads when a
 //! partition heals. An idle, stable cluster sends no Time frames.
 
-use swim_protocol::{CompactDuration, Instant, NodeId};
+use swim_protocol::unstable::CompactDuration;
+use swim_protocol::{Instant, NodeId};
 
 use crate::frame::Time;
 use crate::members::Members;

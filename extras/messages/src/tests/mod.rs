@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_protocol::layer::Context;
 use swim_protocol::storage::Growable;
+use swim_protocol::unstable::ContextExt;
 use swim_protocol::wire::{Header, PacketWriter, ReceiverBinding, Update};
 use swim_protocol::{Config, Identity, Incarnation, Instant, Node, NodeId, NodeInfo};
 

@@ -1,6 +1,7 @@
 //! Per-node state: replayed packets, restarts, memory limits and the initial sync.
 
 use super::*;
+use swim_protocol::unstable::ContextExt;
 
 /// Returns `true` if these members have eventually received the record.
 fn have_received(cluster: &TestCluster, members: [u16; 2], record: &[u8]) -> bool {

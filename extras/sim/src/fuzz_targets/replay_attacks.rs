@@ -7,6 +7,7 @@ use swim_messages::{CAPABILITY, Event, HeapMemory, Messages, MessagesConfig, Pay
 use swim_protocol::NodeId;
 use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Growable;
+use swim_protocol::unstable::ContextExt;
 
 const DIRECT_MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use swim_fuzz_harness::FuzzInput;
 use swim_messages::{HeapMemory, LayerKind, Messages, MessagesConfig};
-use swim_protocol::layer::{Context, MIN_LAYER_KIND};
+use swim_protocol::layer::Context;
 use swim_protocol::storage::Growable;
+use swim_protocol::unstable::{ContextExt, MIN_LAYER_KIND};
 use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
 use swim_state::{EntryUpdate, Replica, ReplicaConfig, ReplicaEvent, encode_record};
 

@@ -4,6 +4,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use swim_protocol::Instant;
+use swim_protocol::unstable::NodeExt;
 use swim_sim::{Cluster, Failure};
 use swim_views::View;
 

@@ -7,6 +7,7 @@ use swim_messages::LayerKind;
 use swim_protocol::internals::Rng;
 use swim_protocol::layer::Context;
 use swim_protocol::storage::Growable;
+use swim_protocol::unstable::ContextExt;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 
 use crate::{Change, EntryUpdate, Limits, SeedCount, State};

@@ -19,6 +19,7 @@ use core::time::Duration;
 use swim_protocol::encryption::{EncryptionMode, KeyId};
 use swim_protocol::layer::Context;
 use swim_protocol::storage::Storage;
+use swim_protocol::unstable::NodeExt;
 use swim_protocol::{Address, Instant, Label, Node, NodeId, Status};
 
 use crate::CAPABILITY;

@@ -3,13 +3,14 @@
 use core::fmt;
 use core::time::Duration;
 
-use swim_protocol::driver::{AddressPredicate, Decision, JoinStatus, SnapshotRecord};
+use swim_protocol::driver::{AddressPredicate, Discovery, SnapshotRecord};
 use swim_protocol::encryption::{ENCRYPTION_OVERHEAD, EncryptionMode, MAX_KEYS, NonceParams};
 use swim_protocol::error::PacketError;
 use swim_protocol::internals::PacketCrypto;
 use swim_protocol::layer::Context;
 use swim_protocol::limits::MAX_SEED_NAMES;
 use swim_protocol::storage::Storage;
+use swim_protocol::unstable::{ContextExt, Decision, JoinStatus, NodeExt};
 use swim_protocol::wire::{Message, Packet};
 use swim_protocol::{
     Capabilities, Config, Event, Identity, Incarnation, Instant, Lifecycle, MemberState, Node,
@@ -337,8 +338,14 @@ impl<'l, S: Storage> Driver<'l, S> {
     fn receive_spoofed(&mut self, packet: &Datagram) {
         let encoder = Encoder { listed: &listed_by(&self.node), recent: &RecentPackets::default() };
         let bytes = encoder.datagram(packet, packet.sender.id(), self.work as u32);
-        self.spoofed_len += bytes.len() + self.node.keys().map_or(0, |_| ENCRYPTION_OVERHEAD);
+        let len = bytes.len() + self.node.keys().map_or(0, |_| ENCRYPTION_OVERHEAD);
+        let relays: u64 = self.node.stats().relays.into();
+        self.spoofed_len += len;
         self.receive(VICTIM, &bytes);
+        // A relay's later Ack and Nack each have a limit of their own.
+        if self.node.stats().relays.into() > relays {
+            self.spoofed_len += 2 * len;
+        }
     }
 
     fn add_members(&mut self, to: Receiver, members: Members) {
@@ -477,7 +484,7 @@ impl<'l, S: Storage> Driver<'l, S> {
             }
             Command::Remove { member } => {
                 let id = member.id();
-                return Input::Remove { id, is_accepted: node.remove(id, now).is_ok() };
+                return Input::Remove { id, is_accepted: node.force_leave(id, now).is_ok() };
             }
             Command::ProbeNow { member } => {
                 let _ = node.probe_now(member.id(), now);
@@ -485,10 +492,12 @@ impl<'l, S: Storage> Driver<'l, S> {
             }
             Command::SetMetadata { len } => {
                 let was_asleep = node.local().asleep;
-                let is_accepted = node.set_metadata(&vec![len; len.into()], now).is_ok();
+                let metadata = vec![len; len.into()];
+                let is_change = metadata != node.local().metadata;
+                let is_accepted = node.set_metadata(&metadata, now).is_ok();
                 let fits = usize::from(len) <= self.limits.metadata_len;
                 assert!(fits || !is_accepted, "{command:?} exceeds the storage");
-                if is_accepted {
+                if is_accepted && is_change {
                     input = Input::SetMetadata { was_asleep };
                 }
                 false
@@ -538,22 +547,24 @@ impl<'l, S: Storage> Driver<'l, S> {
             }
             SeedCommand::JoinName { name } => return self.join_name(name),
             SeedCommand::CancelJoinName { name } => {
-                _ = node.seeds_mut().remove_name(&name.to_string());
+                _ = node.remove_seed_name(&name.to_string());
                 Some(SeedInput::CancelJoinName(name))
             }
             SeedCommand::Resolve { name, has_failed, ref addresses } => {
                 let addresses = (!has_failed).then_some(&addresses[..]);
-                _ = node.seeds_mut().poll_lookup();
-                node.seeds_mut().handle_lookup(&name.to_string(), addresses, now);
+                _ = node.poll_lookup();
+                node.handle_lookup(&name.to_string(), addresses, now);
                 Some(SeedInput::Resolved { name, addresses })
             }
             SeedCommand::StartAlone => {
-                let was_synchronized = node.is_synchronized();
-                node.start_alone();
-                Some(SeedInput::StartAlone { was_synchronized })
+                node.start_alone_after(Duration::ZERO);
+                None
             }
             SeedCommand::ExpectSeeds(are_expected) => {
-                node.seeds_mut().set_expected(are_expected);
+                let discovery = Discovery::new(node, now);
+                if !are_expected {
+                    discovery.stop(node);
+                }
                 None
             }
             SeedCommand::AddLostPeer { member, address } => {
@@ -579,7 +590,7 @@ impl<'l, S: Storage> Driver<'l, S> {
         }
         let mut silent = replaceable.clone();
         silent.retain(|name| self.seed_status(*name) == Some(JoinStatus::NoResponse));
-        let is_accepted = self.node.seeds_mut().add_name(&name.to_string(), self.now).is_ok();
+        let is_accepted = self.node.add_seed_name(&name.to_string(), self.now).is_ok();
         let replaced = replaceable.into_iter().find(|name| self.seed_status(*name).is_none());
         let input = SeedInput::JoinName { name, is_accepted, silent: &silent, replaced };
         self.finish_step(Input::Seeds(input));

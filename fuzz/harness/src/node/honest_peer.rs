@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use super::setup::Addr;
 use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::storage::Growable;
+use swim_protocol::unstable::NodeExt;
 use swim_protocol::{Config, Identity, Instant, Node};
 
 use crate::key_fixtures::enable_encryption;

@@ -3,11 +3,11 @@
 use core::time::Duration;
 
 use super::setup::Addr;
-use swim_protocol::health::{Monitor, Phi};
-use swim_protocol::layer::{AckId, Context, Layer};
+use swim_protocol::layer::{Context, Layer};
 use swim_protocol::storage::Storage;
+use swim_protocol::unstable::AckId;
 use swim_protocol::wire::{Message, Packet};
-use swim_protocol::{AcceptedPacket, Instant, Lifecycle, Node, NodeId};
+use swim_protocol::{AcceptedPacket, Instant, Lifecycle, Monitor, Node, NodeId, Phi};
 
 use super::replies::RequestTracker;
 

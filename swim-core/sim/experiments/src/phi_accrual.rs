@@ -4,9 +4,8 @@
 use core::f64::consts::TAU;
 use core::time::Duration;
 
-use swim_protocol::Instant;
-use swim_protocol::health::Monitor;
 use swim_protocol::internals::Rng;
+use swim_protocol::{Instant, Monitor};
 use swim_sim::{Failure, Link};
 
 use crate::common_options::{ExperimentDefaults, parse_duration};

@@ -3,6 +3,7 @@
 
 use core::time::Duration;
 
+use swim_protocol::unstable::NodeExt;
 use swim_protocol::wire::{Message, Packet};
 use swim_protocol::{Instant, Lifecycle, Status};
 

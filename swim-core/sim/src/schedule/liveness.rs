@@ -8,6 +8,7 @@ use core::time::Duration;
 use arbitrary::Arbitrary;
 use serde::{Deserialize, Serialize};
 use swim_protocol::internals::{MAX_TRANSMITS, STABLE_AFTER_PROBES};
+use swim_protocol::unstable::NodeExt;
 use swim_protocol::{Config, Event, Lifecycle, Node, Stats, Status, Warning};
 
 use crate::cluster::Cluster;

@@ -1,7 +1,7 @@
 //! The oracle for tables that are smaller than the cluster: which member a full table evicts, and
 //! what even the smallest tables converge to.
 
-use swim_protocol::layer::RingPosition;
+use swim_protocol::unstable::RingPosition;
 use swim_protocol::{Instant, Member, NodeId, Status};
 
 use super::Operation;

@@ -1,4 +1,4 @@
-//! Measures the RTT of the pings that layers [request](crate::layer::Context::ping).
+//! Measures the RTT of the pings that layers [request](crate::node::layers::ContextExt::ping).
 //!
 //! A sample updates only the estimate for its member. The estimates for subnets and the local delay
 //! set the timeouts of other members, so they must not depend on a layer's targets or its rate.

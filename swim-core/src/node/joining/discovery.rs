@@ -38,9 +38,8 @@ const OFFER_DELAY_DIVISOR: u32 = 2;
 ///
 /// A driver runs this state machine beside the node. It passes received broadcasts to
 /// [`handle_datagram`](Self::handle_datagram), and sends the output of
-/// [`poll_transmit`](Self::poll_transmit) to the broadcast address. It also calls
-/// [`SeedsMut::set_expected`](crate::driver::SeedsMut::set_expected), because a lone node otherwise
-/// joins any cluster that pings its address. Never pass a broadcast to the [`Node`] itself.
+/// [`poll_transmit`](Self::poll_transmit) to the broadcast address. Never pass a broadcast to the
+/// [`Node`] itself.
 ///
 /// An offered address is used as a seed for a few seconds, so discovery needs one free slot in the
 /// node's seed list. Clusters that are larger than their member tables can take minutes to merge.
@@ -55,7 +54,7 @@ const OFFER_DELAY_DIVISOR: u32 = 2;
 ///     let identity = Identity::new(NodeId::new(address.into()), address);
 ///     Node::new(identity, Config::lan(), Fixed::<8, 0>::new(), address.into(), now).unwrap()
 /// });
-/// let (mut of_a, mut of_b) = (Discovery::new(now), Discovery::new(now));
+/// let (mut of_a, mut of_b) = (Discovery::new(&mut a, now), Discovery::new(&mut b, now));
 /// let mut buffer = [0; 64];
 ///
 /// let len = of_a.poll_transmit(&mut a, now, &mut buffer).expect("a request");
@@ -107,8 +106,11 @@ struct DiscoveryPacket<A> {
 }
 
 impl<A: Address> Discovery<A> {
-    /// Starts discovery. The first request is due immediately.
-    pub const fn new(now: Instant) -> Self {
+    /// Starts discovery. The first request is due immediately. As with a seed, a new `node` is not
+    /// [synchronized](Node::is_synchronized) until it has found a peer or started alone.
+    pub const fn new<S: Storage>(node: &mut Node<A, S>, now: Instant) -> Self {
+        // A lone node would otherwise join any cluster that pings its address.
+        node.seeds.are_expected = true;
         Self {
             request_at: now,
             pending_nonce: None,
@@ -198,10 +200,9 @@ impl<A: Address> Discovery<A> {
 
     /// Stops discovery, and cancels any join that discovery started and that is still in progress.
     /// Like [removing a seed](Node::remove_seed), this does not end the wait for the
-    /// member list, provided that seeds are still [expected](crate::driver::SeedsMut::set_expected)
-    /// at the time.
+    /// member list.
     pub fn stop<S: Storage>(mut self, node: &mut Node<A, S>) {
-        node.seeds.has_removed_seed |= node.seeds.are_expected;
+        node.seeds.has_removed_seed |= core::mem::take(&mut node.seeds.are_expected);
         self.remove_offered_seed(node);
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swim_protocol::unstable::NodeExt;
 use swim_protocol::{Event, Lifecycle, Node, Warning};
 use swim_sim::{Cluster, EpochSource, Failure, Link, Scenario, address, storage, test_rng_seeds};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swim_protocol::driver::Decision;
+use swim_protocol::unstable::{Decision, NodeExt};
 use swim_protocol::{Event, Instant, NodeId, Status};
 use swim_sim::{Cluster, Failure, Link, Scenario, SimAddress, one_key, storage, test_rng_seeds};
 
@@ -233,7 +233,7 @@ fn a_member_that_oversleeps_learns_of_its_death_after_a_removal_or_the_tombstone
         cluster.run_for(OUTAGE)?;
         if is_removed {
             let victim = cluster.id(VICTIM);
-            cluster.with_node(0, |node, now| node.remove(victim, now).unwrap());
+            cluster.with_node(0, |node, now| node.force_leave(victim, now).unwrap());
         }
         cluster.run_for(absence)?;
         cluster.expect("all see all again", cluster.all_tables_complete())?;

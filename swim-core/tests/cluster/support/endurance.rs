@@ -119,7 +119,7 @@ impl Model {
             Operation::CrashAndRemove => {
                 cluster.crash_host(node);
                 self.expect_status(node, Status::Dead)?;
-                self.cluster.with_node(0, |it, now| it.remove(id, now).unwrap());
+                self.cluster.with_node(0, |it, now| it.force_leave(id, now).unwrap());
                 self.expect_status(node, Status::Left)?;
                 self.restart(node);
             }

@@ -12,16 +12,17 @@ pub mod probes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use swim_protocol::driver::{AddressPredicate, SnapshotRecord};
+use swim_protocol::driver::{AddressPredicate, Discovery, SnapshotRecord};
 use swim_protocol::error::{
-    AddSeedError, InitError, MetadataTooLong, PacketError, RemoveError, SleepError,
+    AddSeedError, ForceLeaveError, InitError, MetadataTooLong, PacketError, SleepError, TagsError,
 };
 use swim_protocol::internals::MAX_OUTBOX_LEN;
 use swim_protocol::storage::{Fixed, Growable, ServerLimits, WithLimits};
+use swim_protocol::unstable::{IdHolder, NodeExt};
 use swim_protocol::wire::{Header, Message, Update};
 use swim_protocol::{
-    AnnouncementOutcome, Config, DeathCause, Event, IdHolder, Identity, Instant, Lifecycle, Member,
-    Node, NodeId, NodeInfo, Stats, Status, Transmit,
+    AnnouncementOutcome, Config, DeathCause, Event, Identity, Instant, Lifecycle, Member, Node,
+    NodeId, NodeInfo, Stats, Status, Transmit,
 };
 
 pub use packets::*;
@@ -140,8 +141,21 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
         both!(self, remove_seed(seed)).is_ok()
     }
 
-    pub fn expect_seeds(&mut self, are_expected: bool) {
-        both!(self, seeds_mut().set_expected(are_expected));
+    pub fn start_discovery(&mut self, now: Instant) {
+        Discovery::new(&mut self.fixed, now);
+        Discovery::new(&mut self.growable, now);
+    }
+
+    pub fn announce_metadata_again(&mut self, now: Instant) {
+        both!(self, announce_metadata_again(now));
+    }
+
+    pub fn set_tag(&mut self, key: &str, value: &str, now: Instant) -> Result<(), TagsError> {
+        both!(self, set_tag(key, value, now))
+    }
+
+    pub fn remove_tag(&mut self, key: &str, now: Instant) -> Result<(), TagsError> {
+        both!(self, remove_tag(key, now))
     }
 
     pub fn leave(&mut self, now: Instant) {
@@ -168,8 +182,8 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
         both!(self, set_metadata(metadata, now))
     }
 
-    pub fn remove(&mut self, member: u16, now: Instant) -> Result<(), RemoveError> {
-        both!(self, remove(id(member), now))
+    pub fn force_leave(&mut self, member: u16, now: Instant) -> Result<(), ForceLeaveError> {
+        both!(self, force_leave(id(member), now))
     }
 
     pub fn set_address(&mut self, address: u16, now: Instant) {

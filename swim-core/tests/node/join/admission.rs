@@ -281,7 +281,7 @@ fn a_replaced_node_that_returns_loses_its_id() {
     {
         let mut world = cluster(Config::lan(), &[A, B, C, D]);
         // The replaced node may have a higher number than its replacement.
-        (0..seed).for_each(|_| world.act(A, |twin, now| twin.set_metadata(b"", now)).unwrap());
+        (0..seed).for_each(|_| world.act(A, |twin, now| twin.announce_metadata_again(now)));
         world.run(15_000);
         let heals_at = world.now.saturating_add(Duration::from_millis(partition_ms));
         world.lose(move |sent| sent.at < heals_at && (sent.from == A || sent.to == A));

@@ -60,8 +60,8 @@ impl Link {
         self.starts += 1;
         let storage = Growable::new(128, 0);
         let mut node = Node::new(identity, config, storage, self.starts.into(), self.now).unwrap();
-        node.seeds_mut().set_expected(true);
-        let host = Host { node, discovery: Discovery::new(self.now), due: self.now };
+        let discovery = Discovery::new(&mut node, self.now);
+        let host = Host { node, discovery, due: self.now };
         self.hosts.insert(identity.address, host);
     }
 

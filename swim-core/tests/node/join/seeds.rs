@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use swim_protocol::driver::JoinStatus;
 use swim_protocol::error::AddSeedError;
 use swim_protocol::limits::MAX_SEED_NAMES;
 use swim_protocol::storage::Fixed;
+use swim_protocol::unstable::{JoinStatus, NodeExt};
 use swim_protocol::wire::{Header, JoinReject, Message, Packet, TableCoverage, Welcome};
 use swim_protocol::{Config, Event, Identity, Instant, Node, RejectReason, Warning};
 
@@ -40,7 +40,7 @@ impl Driver {
         let now = Instant::ZERO;
         let identity = Identity::new(id(LOCAL), LOCAL);
         let mut node = Node::new(identity, passive(), Fixed::new(), 1, now).unwrap();
-        node.seeds_mut().add_name(NAME, now).unwrap();
+        node.add_seed_name(NAME, now).unwrap();
         Self {
             node,
             now,
@@ -55,12 +55,10 @@ impl Driver {
         let mut requests = Vec::new();
         while let Some(now) = self.node.poll_timeout().filter(|at| *at <= end) {
             self.node.handle_timeout(now);
-            while let Some(name) = self.node.seeds_mut().poll_lookup() {
+            while let Some(name) = self.node.poll_lookup() {
                 match &self.resolver {
-                    Resolver::Finds(records) => {
-                        self.node.seeds_mut().handle_lookup(&name, Some(records), now)
-                    }
-                    Resolver::Fails => self.node.seeds_mut().handle_lookup(&name, None, now),
+                    Resolver::Finds(records) => self.node.handle_lookup(&name, Some(records), now),
+                    Resolver::Fails => self.node.handle_lookup(&name, None, now),
                     Resolver::Hangs => {}
                 }
             }
@@ -178,7 +176,7 @@ fn in_a_full_list_a_name_replaces_one_that_does_not_respond() {
     let mut driver = Driver::new([1]);
     driver.run(2);
     for number in 0..MAX_SEED_NAMES {
-        driver.node.seeds_mut().add_name(&number.to_string(), driver.now).unwrap();
+        driver.node.add_seed_name(&number.to_string(), driver.now).unwrap();
     }
     assert_eq!(driver.node.seeds().status(NAME), None);
 }
@@ -188,15 +186,12 @@ fn in_a_full_list_a_name_replaces_one_that_has_admitted_the_node() {
     let mut driver = Driver::new([1]);
     let request = driver.run(0)[0];
     for number in 1..MAX_SEED_NAMES {
-        driver.node.seeds_mut().add_name(&number.to_string(), driver.now).unwrap();
+        driver.node.add_seed_name(&number.to_string(), driver.now).unwrap();
     }
-    assert_eq!(
-        driver.node.seeds_mut().add_name("last", driver.now),
-        Err(AddSeedError::TooManySeeds)
-    );
-    assert_eq!(driver.node.seeds_mut().add_name("1", driver.now), Ok(()));
+    assert_eq!(driver.node.add_seed_name("last", driver.now), Err(AddSeedError::TooManySeeds));
+    assert_eq!(driver.node.add_seed_name("1", driver.now), Ok(()));
     driver.admit(request);
-    assert_eq!(driver.node.seeds_mut().add_name("last", driver.now), Ok(()));
+    assert_eq!(driver.node.add_seed_name("last", driver.now), Ok(()));
     assert_eq!(driver.node.seeds().status(NAME), None);
 }
 

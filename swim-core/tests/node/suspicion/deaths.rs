@@ -138,7 +138,7 @@ fn a_member_that_was_removed_learns_that_it_was_declared_dead() {
     let mut world = cluster(quiet(), &[A, B, C]);
     world.suspend(C);
     world.until_dead(A, C);
-    world.act(A, |twin, now| twin.remove(C, now)).unwrap();
+    world.act(A, |twin, now| twin.force_leave(C, now)).unwrap();
     world.until(B, Event::MemberLeft(id(C)));
     world.run(60_000);
     world.resume(C);

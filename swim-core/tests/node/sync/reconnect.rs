@@ -255,10 +255,10 @@ fn a_snapshot_has_the_node_its_members_and_its_lost_peers() {
     let local = SnapshotRecord::Local { id: id(A), incarnation: at(5 << 16) };
     assert_eq!(records.remove(0), local);
     records.sort_by_key(|record| match record {
-        SnapshotRecord::Local { .. } => 0,
         SnapshotRecord::Member { address, .. } | SnapshotRecord::Departed { address, .. } => {
             *address
         }
+        _ => 0,
     });
     let member =
         |address, generation| SnapshotRecord::Member { id: id(address), address, generation };
@@ -344,7 +344,7 @@ fn a_new_node_waits_for_its_seed() {
         replace(&mut world, 5_000);
         match is_known {
             true => world.join(C, 99),
-            false => world.act(C, |twin, _| twin.expect_seeds(true)),
+            false => world.act(C, |twin, now| twin.start_discovery(now)),
         }
         world.run(5 * MINUTE);
         assert_eq!(live_counts(&world, [A, B, C]), [2, 2, 1]);

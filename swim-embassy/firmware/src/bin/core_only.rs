@@ -14,6 +14,7 @@ use static_cell::StaticCell;
 use swim_protocol::driver::{Setup, ValidatedConfig};
 use swim_protocol::error::InitError;
 use swim_protocol::storage::Fixed;
+use swim_protocol::unstable::NodeExt;
 use swim_protocol::{Config, Identity, Instant, Node, NodeId};
 
 type SmallNode = Node<u16, Fixed<32, 0>>;

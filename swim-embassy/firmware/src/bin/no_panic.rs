@@ -12,6 +12,7 @@ use cortex_m as _;
 use swim_protocol::Node;
 use swim_protocol::layer::Context;
 use swim_protocol::storage::Fixed;
+use swim_protocol::unstable::{ContextExt, NodeExt};
 
 type TestedNode = Node<SocketAddr, Fixed<32, 16>>;
 
@@ -39,8 +40,10 @@ fn main() -> ! {
             remove_seed(seed)
             leave(now)
             rejoin(now)
-            remove(id, now)
+            force_leave(id, now)
             probe_now(id, now)
+            set_tag(key, value, now)
+            remove_tag(key, now)
             set_metadata(metadata, now)
             set_address(address, now)
             offer_address(address, source, now)
@@ -53,14 +56,9 @@ fn main() -> ! {
             set_keys(keys, mode, nonces, now)
             set_nonce_salt(salt)
         }
-        let seeds = &mut node.seeds_mut();
-        call! { seeds:
-            set_expected(are_expected)
-            expect_until(deadline)
-        }
         call! { node:
             start_alone_after(timeout)
-            start_alone()
+            expect_seeds_until(deadline)
             add_saved_peer(id, address, now)
         }
         let mut cx = Context::new(node, any());

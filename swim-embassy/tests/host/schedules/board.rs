@@ -60,10 +60,6 @@ impl Board {
         self.swim.lifecycle() == Lifecycle::Alive
     }
 
-    pub fn is_synchronized(&self) -> bool {
-        self.swim.with_node(|node| node.is_synchronized())
-    }
-
     /// Fails the run unless `rule` holds.
     pub fn require(&self, holds: bool, rule: &str) {
         if !holds {

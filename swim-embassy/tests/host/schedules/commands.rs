@@ -32,9 +32,9 @@ impl Board {
                 model.discovers |= has_started;
             }
             Command::StopDiscovery => {
-                let was_synchronized = self.is_synchronized();
+                let was_synchronized = self.swim.is_synchronized();
                 swim.stop_discovery();
-                let is_unchanged = self.is_synchronized() == was_synchronized;
+                let is_unchanged = self.swim.is_synchronized() == was_synchronized;
                 self.require(is_unchanged, "stopping discovery does not end the wait");
                 model.discovers = false;
                 model.broadcasts_at_stop = port.broadcasts.get();
@@ -131,13 +131,13 @@ impl Board {
     }
 
     fn remove_seed(&self, model: &mut Model, seed: u16) {
-        let was_synchronized = self.is_synchronized();
+        let was_synchronized = self.swim.is_synchronized();
         let was_seed = model.seeds.remove(&seed);
         let is_removed = self.swim.remove_seed(seed).is_ok();
         // The model tracks neither the node's own address nor the temporary seed of discovery.
         let may_be_seed = was_seed || owner(seed) == self.port.board || model.discovers;
         self.require(if is_removed { may_be_seed } else { !was_seed }, "only a seed is removed");
-        let is_unchanged = self.is_synchronized() == was_synchronized;
+        let is_unchanged = self.swim.is_synchronized() == was_synchronized;
         self.require(is_unchanged, "removing a seed does not end the wait");
     }
 

@@ -97,9 +97,9 @@ impl Simulation {
             ensure(!is_seed, "a board joins its seeds")?;
         }
         ensure(listed == swim.live_count(), "every listed member runs as listed")?;
-        let is_ready = board.is_synchronized() && !swim.is_isolated();
+        let is_ready = board.swim.is_synchronized() && !swim.is_isolated();
         ensure(listed == 1 || is_ready, "a member with peers is ready")?;
-        ensure(board.is_synchronized() || model.has_warned, "a member says what it waits for")
+        ensure(board.swim.is_synchronized() || model.has_warned, "a member says what it waits for")
     }
 }
 

@@ -86,7 +86,7 @@ impl Board {
     pub fn may_keep_waiting(&self) -> bool {
         self.calls.borrow().iter().all(|call| match call.kind {
             AsyncCall::Leave | AsyncCall::Sleep { .. } => false,
-            AsyncCall::WaitSynchronized => self.is_alive() && !self.is_synchronized(),
+            AsyncCall::WaitSynchronized => self.is_alive() && !self.swim.is_synchronized(),
             AsyncCall::WaitEpochAbove => self.swim.epoch() == call.epoch,
         })
     }
@@ -129,7 +129,7 @@ impl Board {
         let result = self.swim.wait_synchronized().await;
         log(self.port.board, format_args!("wait_synchronized returns {result:?}"));
         let is_true = match result {
-            Ok(()) => self.is_synchronized(),
+            Ok(()) => self.swim.is_synchronized(),
             Err(SyncError::Left) => self.swim.lifecycle() == Lifecycle::Left,
             Err(_) => self.swim.id_holder().is_some_and(|it| it.is_staying() || it.is_unreachable),
         };

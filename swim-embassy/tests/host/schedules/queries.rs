@@ -58,7 +58,7 @@ impl Board {
             // The warning may be among the missed events.
             model.has_warned = true;
         }
-        model.has_warned &= !self.is_synchronized();
+        model.has_warned &= !self.swim.is_synchronized();
     }
 
     fn live_peers(&self) -> BTreeMap<NodeId, Status> {
@@ -107,9 +107,11 @@ impl Board {
         if duration_of(is_unplugged, &mut model.unplugged_since) > MAX_TIME_TO_LOSE_PEERS {
             self.require(swim.live_count() == 1, "an unplugged board loses its peers");
         }
+        let has_reason = swim.waiting_for().is_some();
+        self.require(has_reason != swim.is_synchronized(), "only a wait has a reason");
         let Some(timeout) = model.start_alone_after else { return };
         let is_alone = swim.live_count() == 1 || swim.is_isolated();
-        let is_waiting = is_probing && is_alone && !self.is_synchronized();
+        let is_waiting = is_probing && is_alone && !self.swim.is_synchronized();
         let waited = duration_of(is_waiting, &mut model.waiting_alone_since);
         self.require(waited <= timeout + POLLING_DELAY, "a board starts alone in time");
     }

@@ -243,7 +243,7 @@ impl Generator {
     /// Makes later calls fall back to polling, so that they can miss a brief state.
     fn occupy_waiter_slots(&mut self, board: u8) {
         let operation = Operation::Await(AsyncCall::WaitEpochAbove);
-        self.steps.extend([Step { board, operation, pause: 0 }; swim_embassy::MAX_WAITERS]);
+        self.steps.extend([Step { board, operation, pause: 0 }; crate::MAX_WAITERS]);
     }
 
     fn push(&mut self, board: u8, operation: Operation) {

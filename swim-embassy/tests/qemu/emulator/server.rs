@@ -38,7 +38,9 @@ impl Server {
     ) -> Self {
         let heard = Arc::default();
         runtime.spawn(listen(swim.events(), Arc::clone(&heard)));
-        runtime.block_on(swim.add_seeds(seeds.iter().map(|seed| seed.to_string()))).unwrap();
+        for seed in seeds {
+            runtime.block_on(swim.add_seed(seed.to_string())).unwrap();
+        }
         Self { name: name.to_owned(), address, swim, heard }
     }
 

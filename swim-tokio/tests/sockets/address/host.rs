@@ -40,8 +40,8 @@ async fn a_service_address_is_a_seed_and_is_not_advertised() {
     let Some(_) = enter_namespace() else { return };
     let swim = Swim::builder("a").bind("0.0.0.0:7946").seed(SERVICE_ADDRESS).start().await.unwrap();
     sleep(WAIT).await;
-    assert!(swim.diagnostics().stats().joins_sent > 0);
-    assert_eq!(swim.advertised_addr().to_string(), "10.0.0.1:7946");
+    assert!(swim.stats().joins_sent > 0);
+    assert_eq!(swim.address().to_string(), "10.0.0.1:7946");
 }
 
 #[tokio::test]
@@ -59,10 +59,10 @@ async fn a_member_without_a_free_descriptor_keeps_allowing_its_subnet() {
     let Some(_) = enter_namespace() else { return };
     let swim = start_pair(Swim::builder("b")).await;
     let _files: Vec<_> = iter::from_fn(|| File::open("/dev/null").ok()).collect();
-    let acked = swim.diagnostics().stats().probes_acked;
+    let acked = swim.stats().probes_acked;
     // The host's addresses are read again after a minute.
     sleep(Duration::from_secs(70)).await;
-    let stats = swim.diagnostics().stats();
+    let stats = swim.stats();
     assert!(stats.probes_acked > acked && stats.probes_failed == 0, "{stats:?}");
 }
 

@@ -5,11 +5,11 @@ use std::future::ready;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use swim_tokio::encryption::{EncryptionMode, Key, KeyRing, SetKeysError};
-use swim_tokio::error::{CallError, StartError};
-use swim_tokio::net::{Inbox, JoinFailure, NotSentReason, Resolver, Transport};
+use swim_tokio::error::{CallError, SeedErrorKind, SetAddressError, StartError};
+use swim_tokio::net::{Inbox, Resolver, Transport};
 use swim_tokio::{Builder, Update};
 
-use crate::common::{Peer, builder, completes, join};
+use crate::common::{Failure, Peer, builder, completes, join};
 
 const PUBLIC: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::new(11, 0, 0, 1), 7_946));
 
@@ -32,7 +32,8 @@ async fn a_member_at_a_public_address_does_not_start_while_it_accepts_cleartext(
         [public_member(), migrating(EncryptionMode::Accept), migrating(EncryptionMode::Send)]
     {
         let error = member.build().await.unwrap_err();
-        assert!(matches!(error, StartError::PublicAddress { advertised: PUBLIC }), "{error}");
+        let StartError::Advertise(reason) = error else { panic!("{error}") };
+        assert_eq!(reason, SetAddressError::PublicAddress(PUBLIC));
         assert!(error.to_string().contains("require encryption with a key"), "{error}");
     }
 }
@@ -63,13 +64,8 @@ async fn a_transport_over_ip_is_restricted_until_encryption_is_required() {
 #[tokio::test]
 async fn a_public_ip_address_as_a_seed_fails_the_start() {
     let error = builder("a").seed(PUBLIC).build().await.unwrap_err();
-    assert!(
-        matches!(
-            error,
-            StartError::Seed { source: JoinFailure::NotSent(NotSentReason::PublicAddress), .. }
-        ),
-        "{error}"
-    );
+    let StartError::Seed { source, .. } = error else { panic!("{error}") };
+    assert_eq!(Failure::from(source), public_seed());
 }
 
 #[tokio::test]
@@ -100,11 +96,9 @@ async fn each_reason_to_skip_some_addresses_of_a_seed_is_reported_once() {
 async fn a_seed_name_with_only_public_addresses_is_reported() {
     let peer = Peer::start(builder("a").resolver(resolver(vec![PUBLIC]))).await;
     let mut events = peer.swim.events();
-    assert_eq!(
-        join(&peer.swim, ["seeds"]).await[0].1,
-        Err(JoinFailure::NotSent(NotSentReason::PublicAddress))
-    );
-    let reason = JoinFailure::NotSent(NotSentReason::PublicAddress);
+    assert_eq!(join(&peer.swim, ["seeds"]).await[0].1, Err(public_seed()));
+    let reason = peer.swim.seeds()[0].last_error.clone().unwrap();
+    assert_eq!(Failure::from(reason.clone()), public_seed());
     let skipped = Update::SeedUnreachable { seed: "seeds".into(), reason };
     assert_eq!(completes("the report", events.next()).await, Some(skipped));
 }
@@ -122,7 +116,13 @@ async fn the_restriction_follows_the_encryption_mode() {
 #[tokio::test]
 async fn a_member_at_a_public_address_cannot_start_accepting_cleartext() {
     let peer = Peer::start(public_member().keys(keys())).await;
-    let refused = CallError::Rejected(SetKeysError::PublicAddress { advertised: PUBLIC });
+    let refused = CallError::Failed(SetKeysError::PublicAddress { advertised: PUBLIC });
     assert_eq!(peer.swim.set_keys(keys(), EncryptionMode::Send).await, Err(refused));
     assert_eq!(peer.swim.set_keys(keys(), EncryptionMode::Require).await, Ok(()));
+}
+
+fn public_seed() -> Failure {
+    let message = "its address is public, and cleartext is accepted; require encryption with a \
+                   key, or list the allowed networks explicitly";
+    Failure::new(SeedErrorKind::NotAllowed, message)
 }

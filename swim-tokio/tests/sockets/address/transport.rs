@@ -85,7 +85,7 @@ async fn the_test_network_blocks_one_direction_and_restarts_members_under_their_
     members[2] = network.builder("c").seed("a").start().await.unwrap();
     sleep(10).await;
     assert_eq!(live_counts(&members), [5; 5]);
-    assert_eq!(members[2].advertised_addr(), network.address("c"));
+    assert_eq!(members[2].address(), network.address("c"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -109,7 +109,7 @@ async fn an_isolated_member_finds_a_cluster_at_new_addresses_through_the_name_of
     assert!(survivor.is_isolated() && survivor.live_count() == 6);
 
     let new = network.builder("new").start().await.unwrap();
-    *seed.lock().unwrap() = new.advertised_addr();
+    *seed.lock().unwrap() = new.address();
     sleep(90).await;
     assert_eq!((new.live_count(), survivor.live_count(), survivor.is_isolated()), (2, 2, false));
 }
@@ -125,7 +125,7 @@ async fn errors_of_a_transport_are_counted_and_its_member_needs_a_complete_addre
         let builder = Swim::builder("a").bind("10.0.0.1:7946").transport(failing(kind));
         let swim = builder.seed(SocketAddr::from(([10, 0, 0, 2], 7946))).start().await.unwrap();
         sleep(1).await;
-        let stats = swim.diagnostics().socket_stats();
+        let stats = swim.socket_stats();
         let is_full = kind == io::ErrorKind::WouldBlock;
         assert_eq!((stats.datagrams_dropped > 0, stats.send_errors > 0), (is_full, !is_full));
     }

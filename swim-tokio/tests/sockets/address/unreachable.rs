@@ -3,10 +3,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_tokio::net::JoinFailure;
+use swim_tokio::error::SeedErrorKind;
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Event, Update, Warning};
 use tokio::time::{sleep, timeout};
+
+use crate::common::{Failure, last_error};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -21,7 +23,7 @@ async fn a_member_behind_nat_adopts_the_address_that_its_seed_observes() {
     let a = network.builder("a").start().await.unwrap();
     let b = network.builder("b").bind(unreachable()).seed("a").start().await.unwrap();
     timeout(MINUTE / 4, b.wait_synchronized()).await.unwrap().unwrap();
-    assert_eq!(b.advertised_addr(), network.address("b"));
+    assert_eq!(b.address(), network.address("b"));
     assert_eq!(a.member(b.id()).unwrap().address, Some(network.address("b")));
 }
 
@@ -32,8 +34,12 @@ async fn a_configured_address_is_kept_and_reported_and_never_listed() {
     let b = network.builder("b").advertise(unreachable()).seed("a").start().await.unwrap();
     sleep(MINUTE).await;
     let (advertised, observed) = (unreachable(), network.address("b"));
-    let failure = JoinFailure::AddressUnreachable { advertised, observed };
-    assert_eq!((b.advertised_addr(), &b.seeds()[0].last_error), (advertised, &Some(failure)));
+    let message = format!(
+        "cannot reach this member at {advertised}; its packets come from {observed}: open or \
+         forward the port, or advertise a reachable address"
+    );
+    let failure = Failure::new(SeedErrorKind::Rejected, message);
+    assert_eq!((b.address(), last_error(&b)), (advertised, Some(failure)));
     assert_eq!(a.member(b.id()), None);
 }
 
@@ -60,7 +66,7 @@ async fn port_zero_and_a_wildcard_stand_for_the_bound_address_at_run_time_too() 
     let bound = network.address("b");
     for ip in [bound.ip(), [0, 0, 0, 0].into()] {
         b.set_address((ip, 0).into()).await.unwrap();
-        assert_eq!(b.advertised_addr(), bound);
+        assert_eq!(b.address(), bound);
         sleep(MINUTE).await;
         assert_eq!(a.live_count(), 2);
     }
@@ -85,5 +91,5 @@ async fn an_unusable_address_is_rejected_at_the_start_and_at_run_time() {
         assert!(network.builder("b").advertise(address).start().await.is_err(), "{text}");
         assert!(a.set_address(address).await.is_err(), "{text}");
     }
-    assert_eq!(a.advertised_addr(), network.address("a"));
+    assert_eq!(a.address(), network.address("a"));
 }

@@ -8,12 +8,13 @@ use swim_protocol::storage::Growable;
 use swim_protocol::{Identity, Instant, Node, NodeId};
 use swim_test_support::lacks_ipv6;
 use swim_tokio::Builder;
-use swim_tokio::error::StartError;
-use swim_tokio::net::{DiscoveryError, InvalidSeed, JoinFailure};
+use swim_tokio::error::{SeedErrorKind, StartError};
 use swim_tokio::testing::TestNetwork;
 use tokio::net::UdpSocket;
 
-use crate::common::{Peer, builder, completes, eventually, fast, join, member_address};
+use crate::common::{
+    Failure, Peer, add_seeds, builder, completes, eventually, fast, join, member_address,
+};
 
 pub const BROADCAST: Ipv4Addr = Ipv4Addr::new(127, 255, 255, 255);
 
@@ -57,7 +58,7 @@ async fn a_join_to_the_broadcast_address_gets_no_response() {
         completes("an answer to the unicast", observer.recv(&mut buffer)).await.unwrap();
         let answer = victim.into_std().unwrap().recv(&mut buffer);
         assert_eq!(answer.map_err(|error| error.kind()), Err(ErrorKind::WouldBlock), "{ip}");
-        assert_eq!(peer.swim.diagnostics().socket_stats().broadcasts_ignored, 1, "{ip}");
+        assert_eq!(peer.swim.socket_stats().broadcasts_ignored, 1, "{ip}");
     }
 }
 
@@ -84,7 +85,7 @@ async fn members_on_one_machine_find_each_other_on_a_dedicated_port() {
     let advertise = (Ipv4Addr::LOCALHOST, 0).into();
     let members = members.map(|(name, ip)| builder_at(name, ip).advertise(advertise));
     for peer in discover(members, free_seed()).await {
-        let stats = peer.swim.diagnostics().stats();
+        let stats = peer.swim.stats();
         assert_eq!((stats.rejected_malformed, stats.rejected_version), (0, 0));
     }
 }
@@ -105,7 +106,8 @@ fn request() -> Vec<u8> {
     let identity = Identity::new(NodeId::new(7), SocketAddr::from((Ipv4Addr::LOCALHOST, 9)));
     let mut node = Node::new(identity, fast(), Growable::new(8, 0), 1, Instant::ZERO).unwrap();
     let mut packet = [0; 64];
-    let len = Discovery::new(Instant::ZERO).poll_transmit(&mut node, Instant::ZERO, &mut packet);
+    let mut discovery = Discovery::new(&mut node, Instant::ZERO);
+    let len = discovery.poll_transmit(&mut node, Instant::ZERO, &mut packet);
     packet[..len.unwrap()].to_vec()
 }
 
@@ -114,7 +116,7 @@ async fn a_member_on_all_addresses_receives_discovery_on_its_own_socket() {
     let peer = Peer::start(builder_at("a", "0.0.0.0")).await;
     let port = peer.swim.local_addr().port();
     let seed = SocketAddr::from((BROADCAST, port));
-    let ignored = || peer.swim.diagnostics().socket_stats().broadcasts_ignored;
+    let ignored = || peer.swim.socket_stats().broadcasts_ignored;
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     socket.set_broadcast(true).unwrap();
     socket.send_to(&request(), seed).await.unwrap();
@@ -124,20 +126,24 @@ async fn a_member_on_all_addresses_receives_discovery_on_its_own_socket() {
     socket.send_to(&request(), seed).await.unwrap();
     socket.send_to(&request(), (Ipv4Addr::LOCALHOST, port)).await.unwrap();
     eventually("the unicast is ignored", || ignored() >= 2).await;
-    let stats = peer.swim.diagnostics().stats();
+    let stats = peer.swim.stats();
     assert_eq!((ignored(), stats.rejected_malformed, stats.rejected_version), (2, 0, 0));
 
     // No other socket can listen there now.
     let other = Peer::named("b").await;
-    let in_use = JoinFailure::Invalid(InvalidSeed::Discovery(DiscoveryError::PortInUse(port)));
-    assert_eq!(other.swim.add_seeds([seed]).await.unwrap(), [(seed.into(), in_use)]);
+    let message = format!(
+        "UDP port {port} is already in use on this machine; use a different port for the broadcast \
+         address on all members"
+    );
+    let in_use = Failure::new(SeedErrorKind::Invalid, message);
+    assert_eq!(add_seeds(&other.swim, [seed]).await, [(seed.into(), in_use)]);
 }
 
 #[tokio::test]
 async fn the_first_member_waits_and_the_second_finds_it() {
     let seed = free_seed();
     let first = Peer::named("a").await;
-    assert_eq!(join(&first.swim, [seed]).await, [(seed.into(), Err(JoinFailure::NoResponse))]);
+    assert_eq!(join(&first.swim, [seed]).await, [(seed.into(), Err(Failure::no_response()))]);
     let second = Peer::named("b").await;
     assert_eq!(second.swim.add_seeds([seed]).await.unwrap(), []);
     eventually("it is found", || second.swim.seeds()[0].admitted_by == Some(first.id())).await;
@@ -150,15 +156,16 @@ async fn the_first_member_waits_and_the_second_finds_it() {
 async fn a_member_has_one_broadcast_seed() {
     let peer = Peer::named("a").await;
     let [seed, other] = [free_seed(), free_seed()];
-    let running =
-        JoinFailure::Invalid(InvalidSeed::Discovery(DiscoveryError::AlreadyRunning(seed)));
+    let message = format!("discovery is already running on {seed}; use only one broadcast address");
+    let running = Failure::new(SeedErrorKind::Invalid, message);
     assert_eq!(peer.swim.add_seeds([seed]).await.unwrap(), []);
-    assert_eq!(peer.swim.add_seeds([other]).await.unwrap(), [(other.into(), running)]);
+    assert_eq!(add_seeds(&peer.swim, [other]).await, [(other.into(), running)]);
 }
 
 #[tokio::test]
 async fn a_transport_cannot_broadcast() {
     let error = TestNetwork::new(1).builder("a").seed("255.255.255.255").start().await.unwrap_err();
-    let expected = JoinFailure::Invalid(InvalidSeed::Discovery(DiscoveryError::Transport));
-    assert!(matches!(&error, StartError::Seed { source, .. } if *source == expected), "{error}");
+    let StartError::Seed { source, .. } = error else { panic!("{error}") };
+    let message = "a custom transport cannot broadcast; use the address of a member";
+    assert_eq!(Failure::from(source), Failure::new(SeedErrorKind::Invalid, message));
 }

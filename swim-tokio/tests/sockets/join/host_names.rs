@@ -7,13 +7,14 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use swim_tokio::error::{CallError, NotAlive, StartError};
-use swim_tokio::net::{InvalidSeed, JoinFailure, ResolveError, Resolver, Seed};
+use swim_tokio::error::{SeedErrorKind, StartError};
+use swim_tokio::net::{Resolver, Seed};
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{Builder, NodeId, Status, Swim};
+use swim_tokio::{Builder, NodeId, Status};
 use tokio::net::UdpSocket;
+use tokio::time::Instant;
 
-use crate::common::{Peer, builder, completes, eventually, join};
+use crate::common::{Failure, Peer, add_seeds, builder, completes, eventually, join, last_error};
 
 /// A name server with one zone. Names that are not in the zone do not exist.
 #[derive(Clone, Default)]
@@ -54,7 +55,7 @@ impl Zone {
 }
 
 fn using(zone: &Zone, name: &str) -> Builder {
-    builder(name).resolver(zone.resolver()).resolve_timeout(Duration::from_millis(300))
+    builder(name).resolver(zone.resolver())
 }
 
 /// Opens a socket that never responds, like a host whose cluster has moved elsewhere.
@@ -64,13 +65,8 @@ async fn silent() -> (UdpSocket, SocketAddr) {
     (socket, address)
 }
 
-fn last_error(swim: &Swim) -> Option<JoinFailure> {
-    swim.seeds().first().and_then(|status| status.last_error.clone())
-}
-
-fn no_such_host() -> JoinFailure {
-    let (kind, reason) = (io::ErrorKind::NotFound, "no such host".into());
-    JoinFailure::Unresolved(ResolveError::Failed { kind, reason })
+fn no_such_host() -> Failure {
+    Failure::new(SeedErrorKind::Unresolved, "cannot resolve: no such host")
 }
 
 #[tokio::test]
@@ -81,7 +77,7 @@ async fn a_name_can_resolve_to_other_addresses_later() {
     zone.set("db", &[old]);
     let joiner = Peer::start(using(&zone, "joiner")).await;
     let admissions = join(&joiner.swim, ["db:7946"]).await;
-    assert_eq!(admissions, [("db:7946".into(), Err(JoinFailure::NoResponse))]);
+    assert_eq!(admissions, [("db:7946".into(), Err(Failure::no_response()))]);
 
     let seed = Peer::named("seed").await;
     zone.set("db", &[seed.addr()]);
@@ -137,11 +133,11 @@ async fn a_name_that_is_not_there_yet_is_waited_for() {
     let admissions = join(&joiner.swim, ["db:7946"]).await;
     assert_eq!(admissions, [("db:7946".into(), Err(no_such_host()))]);
     assert_eq!(last_error(&joiner.swim), Some(no_such_host()));
-    eventually("a retry", || joiner.swim.diagnostics().socket_stats().lookups_failed > 1).await;
-    let stats = joiner.swim.diagnostics().socket_stats();
+    eventually("a retry", || joiner.swim.socket_stats().lookups_failed > 1).await;
+    let stats = joiner.swim.socket_stats();
     assert!(stats.lookups_failed > 1 && stats.lookups >= stats.lookups_failed, "{stats:?}");
     zone.set("db", &[]);
-    let no_address = Some(JoinFailure::Unresolved(ResolveError::NoAddress));
+    let no_address = Some(Failure::new(SeedErrorKind::Unresolved, "has no address"));
     eventually("it is there, without address", || last_error(&joiner.swim) == no_address).await;
     let seed = Peer::named("seed").await;
     zone.set("db", &[seed.addr()]);
@@ -155,7 +151,7 @@ async fn a_name_of_this_member_alone_is_looked_up_until_there_are_others() {
     let first = Peer::start(using(&zone, "first")).await;
     zone.set("db", &[first.addr()]);
     let admissions = join(&first.swim, ["db:7946"]).await;
-    assert_eq!(admissions, [("db:7946".into(), Err(JoinFailure::LocalAddress))]);
+    assert_eq!(admissions, [("db:7946".into(), Err(Failure::local_address()))]);
     let second = Peer::named("second").await;
     zone.set("db", &[first.addr(), second.addr()]);
     eventually("they know each other", || first.sees(second.id(), Status::Alive)).await;
@@ -197,21 +193,26 @@ async fn a_member_does_not_start_with_a_seed_that_it_can_never_contact() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_resolver_that_hangs_delays_no_other() {
+    let network = TestNetwork::new(1);
     let zone = Zone::default();
     zone.hang("slow");
-    let seed = Peer::named("seed").await;
-    zone.set("db", &[seed.addr()]);
-    let joiner = Peer::start(using(&zone, "joiner")).await;
-    let admissions = join(&joiner.swim, ["slow:7946", "db:7946"]).await;
-    let timed_out = JoinFailure::Unresolved(ResolveError::TimedOut);
-    let expected = [("slow:7946".into(), Err(timed_out)), ("db:7946".into(), Ok(seed.id()))];
-    assert_eq!(admissions, expected);
-    assert!(joiner.sees(seed.id(), Status::Alive));
-    zone.set("slow", &[seed.addr()]);
+    let seed = network.builder("seed").start().await.unwrap();
+    zone.set("db", &[seed.address()]);
+    let joiner = network.builder("joiner").resolver(zone.resolver()).start().await.unwrap();
+    let started_at = Instant::now();
+    assert_eq!(joiner.join(["slow:7946", "db:7946"]).await, Ok(seed.id()));
+    assert_eq!(started_at.elapsed().as_secs(), 0);
+    assert_eq!(joiner.member(seed.id()).unwrap().status, Status::Alive);
+
+    eventually("the lookup fails", || last_error(&joiner).is_some()).await;
+    let timed_out =
+        Failure::new(SeedErrorKind::Unresolved, "cannot resolve: the resolver timed out");
+    assert_eq!((last_error(&joiner), started_at.elapsed().as_secs()), (Some(timed_out), 5));
+    zone.set("slow", &[seed.address()]);
     eventually("the slow name as well", || {
-        joiner.swim.seeds().iter().all(|status| status.admitted_by == Some(seed.id()))
+        joiner.seeds().iter().all(|status| status.admitted_by == Some(seed.id()))
     })
     .await;
 }
@@ -252,8 +253,9 @@ async fn a_member_with_peers_looks_for_a_successor_of_its_seed() {
 #[tokio::test]
 async fn a_malformed_seed_is_reported_at_once() {
     let peer = Peer::named("alone").await;
-    let malformed = JoinFailure::Invalid(InvalidSeed::Port);
-    let not_asked = peer.swim.add_seeds(["db:http", "127.0.0.1:9"]).await.unwrap();
+    let message = "expected HOST or HOST:PORT, with a port from 1 to 65535";
+    let malformed = Failure::new(SeedErrorKind::Invalid, message);
+    let not_asked = add_seeds(&peer.swim, ["db:http", "127.0.0.1:9"]).await;
     assert_eq!(not_asked, [("db:http".into(), malformed)]);
     let seeds: Vec<Seed> = peer.swim.seeds().into_iter().map(|status| status.seed).collect();
     assert_eq!(seeds, ["127.0.0.1:9".into()]);
@@ -266,14 +268,11 @@ async fn a_member_that_left_joins_again_when_it_is_back() {
     let joiner = Peer::start(using(&zone, "joiner")).await;
     assert_eq!(joiner.swim.add_seeds(["db:7946"]).await.unwrap(), []);
     completes("leave", joiner.swim.leave()).await.expect("it runs");
-    let not_alive = Err(CallError::Rejected(NotAlive));
-    assert_eq!(joiner.swim.add_seeds(["10.0.0.1:1"]).await, not_alive);
-    let lookups = joiner.swim.diagnostics().socket_stats().lookups;
+    let refused = add_seeds(&joiner.swim, ["10.0.0.1:1"]).await;
+    assert_eq!(refused, [("10.0.0.1:1".into(), Failure::has_left())]);
+    let lookups = joiner.swim.socket_stats().lookups;
     tokio::time::sleep(Duration::from_secs(3)).await;
-    assert!(
-        joiner.swim.diagnostics().socket_stats().lookups <= lookups + 1,
-        "one may have been under way"
-    );
+    assert!(joiner.swim.socket_stats().lookups <= lookups + 1, "one may have been under way");
 
     let seed = Peer::named("seed").await;
     zone.set("db", &[seed.addr()]);

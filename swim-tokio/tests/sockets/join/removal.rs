@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use swim_tokio::Status;
-use swim_tokio::error::{CallError, JoinError, UnknownSeed};
-use swim_tokio::net::{JoinFailure, RejectReason};
+use swim_tokio::error::{CallError, JoinError, SeedErrorKind, UnknownSeed};
+use swim_tokio::net::Seed;
 use swim_tokio::testing::TestNetwork;
+use swim_tokio::{NodeId, Status};
 use tokio::time::{sleep, timeout};
 
-use crate::common::{completes, virtual_cluster};
+use crate::common::{Failure, completes, virtual_cluster};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -17,21 +17,21 @@ async fn a_removed_seed_gets_no_more_packets_or_lookups() {
     let network = TestNetwork::new(1);
     let members = virtual_cluster(&network, 3).await;
     let (swim, pod) = (&members[0], &members[2]);
-    let by_address = pod.advertised_addr().to_string();
+    let by_address = pod.address().to_string();
     assert_eq!(swim.join(["m2", &by_address]).await, Ok(pod.id()));
     pod.leave().await.unwrap();
     pod.shutdown().await;
     for seed in ["m2:7946", &by_address] {
         swim.remove_seed(seed).await.unwrap();
-        assert_eq!(swim.remove_seed(seed).await, Err(CallError::Rejected(UnknownSeed)));
+        assert_eq!(swim.remove_seed(seed).await, Err(CallError::Failed(UnknownSeed)));
     }
     assert_eq!(swim.seeds(), []);
 
-    let lookups = swim.diagnostics().socket_stats().lookups;
-    let joins = swim.diagnostics().stats().joins_sent;
+    let lookups = swim.socket_stats().lookups;
+    let joins = swim.stats().joins_sent;
     sleep(MINUTE).await;
-    assert_eq!(swim.diagnostics().socket_stats().lookups, lookups);
-    assert_eq!(swim.diagnostics().stats().joins_sent, joins);
+    assert_eq!(swim.socket_stats().lookups, lookups);
+    assert_eq!(swim.stats().joins_sent, joins);
     assert!(swim.is_synchronized());
 }
 
@@ -45,8 +45,8 @@ async fn removing_the_last_seed_ends_a_join_but_not_the_wait_for_the_member_list
             swim.remove_seed(seed).await.unwrap();
         }
     });
-    let failures = ["b", "c"].map(|seed| (seed.into(), JoinFailure::Removed));
-    assert_eq!(joined, Err(JoinError::NotAdmitted(failures.into())));
+    let removed = Failure::new(SeedErrorKind::Invalid, "no longer a seed");
+    assert_eq!(failures(joined), ["b", "c"].map(|seed| (seed.into(), removed.clone())));
     timeout(MINUTE, swim.wait_synchronized()).await.unwrap_err();
 
     let late = network.builder("d").start().await.unwrap();
@@ -59,10 +59,10 @@ async fn a_join_ends_with_a_rejection_or_a_leave() {
     let network = TestNetwork::new(1);
     let swim = network.builder("a").start().await.unwrap();
     network.builder("b").label("other").start().await.unwrap();
-    let rejection = ("b".into(), JoinFailure::Rejected(RejectReason::OtherCluster));
-    assert_eq!(swim.join(["b"]).await, Err(JoinError::NotAdmitted(vec![rejection])));
+    let rejection = ("b".into(), Failure::other_cluster());
+    assert_eq!(failures(swim.join(["b"]).await), [rejection]);
     let (joined, _) = tokio::join!(completes("the join", swim.join(["c"])), swim.leave());
-    assert_eq!(joined, Err(JoinError::NotAlive));
+    assert_eq!(failures(joined), [("c".into(), Failure::has_left())]);
 }
 
 #[cfg(target_os = "linux")]
@@ -87,7 +87,7 @@ async fn the_removal_of_a_saved_peer_reaches_members_that_list_it_as_dead() {
     sleep(MINUTE).await;
     let restarted = network.builder("m1").restore(saved).start().await.unwrap();
     restarted.wait_synchronized().await.unwrap();
-    restarted.remove(members[2].id()).await.unwrap();
+    restarted.force_leave(members[2].id()).await.unwrap();
     sleep(MINUTE).await;
     assert_eq!(members[0].member(members[2].id()).unwrap().status, Status::Left);
 }
@@ -106,4 +106,9 @@ async fn a_welcome_that_the_seeds_leave_overtakes_is_not_an_admission() {
     sleep(MINUTE).await;
     assert_eq!(swim.member(seed.id()).unwrap().status, Status::Left);
     assert_eq!(swim.seeds()[0].admitted_by, None);
+}
+
+fn failures(joined: Result<NodeId, CallError<JoinError>>) -> Vec<(Seed, Failure)> {
+    let Err(CallError::Failed(error)) = joined else { panic!("{joined:?}") };
+    error.failures.into_iter().map(|(seed, error)| (seed, error.into())).collect()
 }

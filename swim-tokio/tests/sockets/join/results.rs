@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use swim_test_support::free_address;
-use swim_tokio::error::CallError;
-use swim_tokio::net::{JoinFailure, RejectReason, Seed};
+use swim_tokio::error::Closed;
+use swim_tokio::net::Seed;
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Event, Label, Status, Update, WaitingFor, Warning};
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
-use crate::common::{Peer, builder, completes, event, eventually, fast, join, virtual_cluster};
+use crate::common::{
+    Failure, Peer, add_seeds, builder, completes, event, eventually, fast, join, virtual_cluster,
+};
 
 #[tokio::test]
 async fn a_seed_that_admits_is_named() {
@@ -27,7 +29,7 @@ async fn a_silent_seed_is_reported_and_contacted_again() {
     let joiner = Peer::named("joiner").await;
     let mut events = joiner.swim.events();
     let admissions = join(&joiner.swim, [address]).await;
-    assert_eq!(admissions, [(address.into(), Err(JoinFailure::NoResponse))]);
+    assert_eq!(admissions, [(address.into(), Err(Failure::no_response()))]);
 
     drop(silent);
     let late = Peer::start(builder("late").bind(address)).await;
@@ -56,7 +58,7 @@ async fn a_seed_of_another_cluster_rejects_the_join() {
     let other = Peer::start(builder("other").config(config)).await;
     let joiner = Peer::named("joiner").await;
     let admissions = join(&joiner.swim, [other.addr()]).await;
-    let refused = JoinFailure::Rejected(RejectReason::OtherCluster);
+    let refused = Failure::other_cluster();
     assert_eq!(admissions, [(other.addr().into(), Err(refused))]);
     assert_eq!(joiner.swim.live_count(), 1);
     assert_eq!(other.swim.live_count(), 1);
@@ -66,9 +68,9 @@ async fn a_seed_of_another_cluster_rejects_the_join() {
 async fn the_local_address_is_not_a_valid_seed() {
     let peer = Peer::named("alone").await;
     let admissions = join(&peer.swim, [peer.addr()]).await;
-    assert_eq!(admissions, [(peer.addr().into(), Err(JoinFailure::LocalAddress))]);
-    let not_asked = peer.swim.add_seeds(&[peer.addr()]).await.unwrap();
-    assert_eq!(not_asked, [(peer.addr().into(), JoinFailure::LocalAddress)]);
+    assert_eq!(admissions, [(peer.addr().into(), Err(Failure::local_address()))]);
+    let not_asked = add_seeds(&peer.swim, [peer.addr()]).await;
+    assert_eq!(not_asked, [(peer.addr().into(), Failure::local_address())]);
 }
 
 #[tokio::test]
@@ -79,9 +81,9 @@ async fn every_seed_gets_its_own_report() {
     let joiner = Peer::named("joiner").await;
     let admissions = join(&joiner.swim, [silent, seed.addr(), joiner.addr()]).await;
     let expected = [
-        (silent.into(), Err(JoinFailure::NoResponse)),
+        (silent.into(), Err(Failure::no_response())),
         (seed.addr().into(), Ok(seed.id())),
-        (joiner.addr().into(), Err(JoinFailure::LocalAddress)),
+        (joiner.addr().into(), Err(Failure::local_address())),
     ];
     assert_eq!(admissions, expected);
 }
@@ -102,7 +104,7 @@ async fn a_member_that_has_shut_down_cannot_join() {
     let peer = Peer::named("alone").await;
     let seed = || Seed::from("127.0.0.1:9");
     peer.swim.shutdown().await;
-    assert_eq!(peer.swim.add_seeds([seed()]).await, Err(CallError::Closed));
+    assert_eq!(peer.swim.add_seeds([seed()]).await, Err(Closed));
 }
 
 #[tokio::test(start_paused = true)]

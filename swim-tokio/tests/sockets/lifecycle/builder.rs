@@ -12,7 +12,7 @@ use crate::common::{Peer, builder, completes, eventually};
 #[tokio::test]
 async fn members_see_names_tags_and_their_changes() {
     let first = builder("cache-1").tag("role", "cache").start().await.expect("it starts");
-    let seed = first.advertised_addr();
+    let seed = first.address();
     let second = builder("db-1").tag("role", "db").seed(seed).start().await.expect("it starts");
 
     let role = |member: &Swim| {
@@ -49,7 +49,7 @@ async fn wrong_settings_are_reported_before_anything_starts() {
 #[tokio::test]
 async fn a_runner_can_be_run_by_hand_and_no_event_is_missed() {
     let seed = builder("a").start().await.expect("it starts");
-    let (swim, runner) = builder("b").seed(seed.advertised_addr()).build().await.expect("it binds");
+    let (swim, runner) = builder("b").seed(seed.address()).build().await.expect("it binds");
     let mut events = swim.events();
     let task = tokio::spawn(async { runner.run().await.unwrap() });
     let first = completes("an event", events.next()).await.expect("it runs").to_string();
@@ -62,7 +62,7 @@ async fn a_runner_can_be_run_by_hand_and_no_event_is_missed() {
 async fn metadata_of_another_form_has_no_tags_to_set() {
     let builder = builder("a").metadata(b"{}".to_vec());
     let peer = Peer::start(builder).await;
-    assert_eq!(peer.swim.set_tag("a", "b").await, Err(CallError::Rejected(TagsError::NoName)));
+    assert_eq!(peer.swim.set_tag("a", "b").await, Err(CallError::Failed(TagsError::NoName)));
 }
 
 #[tokio::test]

@@ -140,7 +140,7 @@ async fn metadata_that_is_too_long_changes_nothing() {
     let peer = Peer::named("alone").await;
     peer.swim.set_metadata(b"old".to_vec()).await.expect("it is short");
     let error = peer.swim.set_metadata(vec![0; 100_000]).await.expect_err("it is long");
-    assert!(matches!(error, CallError::Rejected(_)), "{error}");
+    assert!(matches!(error, CallError::Failed(_)), "{error}");
     assert_eq!(&*peer.swim.member(peer.id()).expect("itself").metadata, b"old");
 }
 
@@ -151,7 +151,7 @@ async fn a_member_knows_itself_before_it_runs() {
     let (swim, _runner) =
         Builder::default().bind(bind).metadata(metadata).build().await.expect("loopback");
     let local = swim.member(swim.id()).expect("itself");
-    assert_eq!(local.address, Some(swim.advertised_addr()));
+    assert_eq!(local.address, Some(swim.address()));
     assert_eq!(&*local.metadata, b"hello");
     assert_eq!(swim.live_count(), 1);
 }

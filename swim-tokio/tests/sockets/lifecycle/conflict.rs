@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use swim_tokio::AnnouncementOutcome::NoPeers;
-use swim_tokio::error::LeaveError;
+use swim_tokio::error::{CallError, LeaveError};
 use swim_tokio::{Event, Events, Status, Update};
 
 use crate::common::{Peer, completes, event, eventually};
@@ -53,7 +53,8 @@ async fn loses(events: &mut Events) {
 #[tokio::test]
 async fn leaving_after_a_lost_conflict_is_an_error_and_final() {
     let ConflictingMembers { loser, mut events_of_loser, winner, .. } = start_conflict().await;
-    let lost = Err(LeaveError::IdLost { other_address: winner.addr() });
+    assert_eq!(loser.swim.id_holder().unwrap().address, winner.addr());
+    let lost = Err(CallError::Failed(LeaveError::IdLost));
     assert_eq!(completes("leave", loser.swim.leave()).await, lost);
     event(&mut events_of_loser, Event::LeftCluster(NoPeers)).await;
     assert_eq!(completes("leave again", loser.swim.leave()).await, lost);

@@ -26,7 +26,7 @@ async fn a_flood_of_junk_does_not_stop_a_member() {
     }
     assert!(round > 0);
     flood.await.expect("it sent everything");
-    let stats = target.swim.diagnostics().stats();
+    let stats = target.swim.stats();
     assert!(stats.rejected_malformed + stats.rejected_version > 1_000, "{stats:?}");
     eventually("they still live", || {
         target.sees(friend.id(), Status::Alive) && friend.sees(target.id(), Status::Alive)

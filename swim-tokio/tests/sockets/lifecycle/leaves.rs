@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swim_tokio::AnnouncementOutcome::Acknowledged;
-use swim_tokio::error::LeaveError;
+use swim_tokio::error::{CallError, LeaveError};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Status, Swim};
 use tokio::task::JoinSet;
@@ -24,7 +24,7 @@ async fn start(count: usize) -> (TestNetwork, Vec<Swim>) {
 
 #[tokio::test(start_paused = true)]
 async fn a_leave_succeeds_only_if_the_cluster_has_learned_of_it() {
-    let unacknowledged = Err(LeaveError::Unacknowledged);
+    let unacknowledged = Err(CallError::Failed(LeaveError::Unacknowledged));
     for (outage, result, status) in
         [(SECOND / 2, Ok(Acknowledged), Status::Left), (6 * SECOND, unacknowledged, Status::Dead)]
     {
@@ -102,6 +102,6 @@ async fn a_leave_that_a_rejoin_cancels_fails_whatever_becomes_of_the_next_one() 
     timeout(Duration::from_millis(1), &mut first).await.unwrap_err();
     swim.rejoin().await.unwrap();
     assert_eq!(swim.leave().await, Ok(Acknowledged));
-    assert_eq!(first.await, Err(LeaveError::Canceled));
+    assert_eq!(first.await, Err(CallError::Failed(LeaveError::Canceled)));
     assert_eq!(swim.live_count(), 3, "the local member still counts");
 }

@@ -1,16 +1,18 @@
 //! What an application sees when two processes have one ID.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_tokio::error::SyncError;
-use swim_tokio::net::JoinFailure;
+use swim_tokio::error::{CallError, SeedErrorKind, SyncError};
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{Builder, Event, IdHolder, Lifecycle, Swim};
+use swim_tokio::unstable::IdHolder;
+use swim_tokio::{Builder, Event, Lifecycle, Swim};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::common::{event, join};
+use crate::common::{Failure, event, join, last_error};
 
 const SECOND: Duration = Duration::from_secs(1);
+const MAX_HANDOVER: Duration = IdHolder::<SocketAddr>::MAX_HANDOVER;
 
 async fn cluster<const N: usize>(network: &TestNetwork, names: [&str; N]) -> [Swim; N] {
     let mut members = Vec::new();
@@ -75,12 +77,15 @@ async fn joining_with_the_id_of_a_member_reports_the_conflict_at_once() {
     let network = TestNetwork::new(2);
     let [_, db] = cluster(&network, ["a", "db"]).await;
     let duplicate = twin(&network, &db).start().await.unwrap();
-    let conflict = JoinFailure::IdLost { other_address: db.local_addr() };
+    let holder = db.local_addr();
+    let message =
+        format!("the node at {holder} has this member's ID; stop it, or use another name");
+    let conflict = Failure::new(SeedErrorKind::Rejected, message);
     for _ in 0..2 {
         let results = timeout(SECOND, join(&duplicate, ["a"])).await.unwrap();
         assert_eq!(results[0].1, Err(conflict.clone()));
     }
-    assert_eq!(duplicate.seeds()[0].last_error, Some(conflict));
+    assert_eq!(last_error(&duplicate), Some(conflict));
     assert_eq!(db.lifecycle(), Lifecycle::Alive);
 
     db.leave().await.unwrap();
@@ -93,9 +98,10 @@ async fn waiting_for_the_member_list_fails_once_the_holder_is_staying() {
     let [_, db] = cluster(&network, ["a", "db"]).await;
     let duplicate = twin(&network, &db).seed("a").start().await.unwrap();
     let started_at = Instant::now();
-    let result = timeout(IdHolder::MAX_HANDOVER + 3 * SECOND, duplicate.wait_synchronized()).await;
-    assert_eq!(result, Ok(Err(SyncError::IdLost { other_address: db.local_addr() })));
-    assert!(started_at.elapsed() >= IdHolder::MAX_HANDOVER);
+    let result = timeout(MAX_HANDOVER + 3 * SECOND, duplicate.wait_synchronized()).await;
+    assert_eq!(result, Ok(Err(CallError::Failed(SyncError::IdLost))));
+    assert_eq!(duplicate.id_holder().unwrap().address, db.local_addr());
+    assert!(started_at.elapsed() >= MAX_HANDOVER);
 }
 
 #[tokio::test(start_paused = true)]
@@ -108,9 +114,11 @@ async fn silence_ends_the_wait_but_neither_confirms_the_holder_nor_returns_the_i
     network.partition(["twin"]);
     assert!(timeout(115 * SECOND, duplicate.wait_synchronized()).await.is_err());
     let result = timeout(10 * SECOND, duplicate.wait_synchronized()).await;
-    assert_eq!(result, Ok(Err(SyncError::IdLost { other_address: db.local_addr() })));
+    assert_eq!(result, Ok(Err(CallError::Failed(SyncError::IdLost))));
+    assert_eq!(duplicate.id_holder().unwrap().address, db.local_addr());
     sleep(600 * SECOND).await;
-    assert!(duplicate.id_holder().unwrap().confirmed_for <= 5 * SECOND);
+    let holder = duplicate.id_holder().unwrap();
+    assert!(holder.confirmed_at <= holder.lost_at + 5 * SECOND);
 }
 
 #[tokio::test(start_paused = true)]

@@ -14,3 +14,4 @@ mod runtimes;
 mod saved_peers;
 mod shutdown;
 mod snapshots;
+mod waiting_for;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swim_tokio::error::SyncError;
+use swim_tokio::error::{CallError, SyncError};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Snapshot, Swim};
 use tokio::time::{sleep, timeout};
@@ -21,7 +21,10 @@ async fn a_member_that_has_left_is_not_synchronized_until_it_rejoins() {
     assert!(leaver.is_synchronized(), "it is still leaving");
     leaver.leave().await.unwrap();
     assert!(!leaver.is_synchronized());
-    assert_eq!(completes("the wait", leaver.wait_synchronized()).await, Err(SyncError::Left));
+    assert_eq!(
+        completes("the wait", leaver.wait_synchronized()).await,
+        Err(CallError::Failed(SyncError::Left))
+    );
 
     network.builder("new").seed("m0").start().await.unwrap();
     sleep(60 * SECOND).await;
@@ -97,14 +100,14 @@ async fn a_member_that_has_left_a_running_cluster_is_not_contacted() {
     let restarted = restart(&network, 1, &snapshot).await;
     sleep(120 * SECOND).await;
     assert_eq!(restarted.live_count(), 2);
-    assert_eq!(successor.diagnostics().stats().packets_received, 0);
+    assert_eq!(successor.stats().packets_received, 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_can_be_built_from_a_list_of_peers() {
     let network = TestNetwork::new(1);
     let members = virtual_cluster(&network, 3).await;
-    let snapshot = Snapshot::from_peers([(members[1].id(), members[1].advertised_addr())]);
+    let snapshot = Snapshot::from_peers([(members[1].id(), members[1].address())]);
     let new = restart(&network, 9, &snapshot).await;
     completes("the wait", new.wait_synchronized()).await.unwrap();
     assert_eq!((new.live_count(), new.seeds().len()), (4, 0));

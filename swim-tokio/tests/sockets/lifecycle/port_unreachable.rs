@@ -12,21 +12,18 @@ use crate::common::{Peer, builder, cluster, completes, eventually};
 async fn a_crash_on_a_live_host_is_reported_by_icmp() {
     let peers = cluster(3).await;
     let [watcher, victim, _] = &peers[..] else { panic!("three peers") };
-    assert_eq!(watcher.swim.diagnostics().socket_stats().port_unreachable_read, 0);
+    assert_eq!(watcher.swim.socket_stats().port_unreachable_read, 0);
     completes("the crash", victim.swim.shutdown()).await;
-    eventually("port unreachable", || {
-        watcher.swim.diagnostics().socket_stats().port_unreachable_read > 0
-    })
-    .await;
+    eventually("port unreachable", || watcher.swim.socket_stats().port_unreachable_read > 0).await;
     // The rejected datagram may have been gossip, which is not conclusive, so a ping follows.
     let refused = async {
-        while watcher.swim.diagnostics().stats().port_unreachable_received == 0 {
+        while watcher.swim.stats().port_unreachable_received == 0 {
             time::sleep(Duration::from_millis(10)).await;
         }
     };
     completes("a refused ping", refused).await;
     eventually("declared", || watcher.sees(victim.id(), Status::Dead)).await;
-    assert_eq!(watcher.swim.diagnostics().socket_stats().send_errors, 0);
+    assert_eq!(watcher.swim.socket_stats().send_errors, 0);
 }
 
 /// The members probe each other once an hour.
@@ -46,7 +43,7 @@ async fn an_application_that_cannot_reach_a_member_can_probe_it_at_once() {
     for _ in 0..20 {
         program.swim.probe_now(healthy.id()).await.expect("it runs");
     }
-    assert_eq!(program.swim.diagnostics().stats().probes_unscheduled, 1);
+    assert_eq!(program.swim.stats().probes_unscheduled, 1);
     completes("the crash", victim.swim.shutdown()).await;
     program.swim.probe_now(victim.id()).await.expect("it runs");
     eventually("all know", || peers[..3].iter().all(|it| it.sees(victim.id(), Status::Dead))).await;
@@ -64,8 +61,5 @@ async fn a_dual_stack_member_learns_it_too() {
     let victim = Peer::named("victim").await;
     victim.join(&both).await;
     completes("the crash", victim.swim.shutdown()).await;
-    eventually("port unreachable", || {
-        both.swim.diagnostics().socket_stats().port_unreachable_read > 0
-    })
-    .await;
+    eventually("port unreachable", || both.swim.socket_stats().port_unreachable_read > 0).await;
 }

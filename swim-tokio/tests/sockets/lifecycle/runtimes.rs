@@ -18,7 +18,7 @@ fn a_runner_outlives_the_runtime_that_has_built_it() {
         let task = tokio::spawn(runner.run());
         let peer = Peer::named("b").await;
         assert_eq!(completes("the join", peer.swim.join([swim.local_addr()])).await, Ok(swim.id()));
-        assert_eq!(swim.diagnostics().socket_stats().receive_errors, 0);
+        assert_eq!(swim.socket_stats().receive_errors, 0);
         swim.shutdown().await;
         task.await.unwrap().unwrap();
     });

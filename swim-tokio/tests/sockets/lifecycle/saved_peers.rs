@@ -86,7 +86,7 @@ async fn a_member_can_be_removed_after_its_tombstone_has_expired() {
     members[2].shutdown().await;
     sleep(11 * MINUTE).await;
     assert_eq!(members[0].member(members[2].id()), None);
-    members[0].remove(members[2].id()).await.unwrap();
+    members[0].force_leave(members[2].id()).await.unwrap();
     sleep(10 * SECOND).await;
     for member in &members[..2] {
         assert_eq!(member.snapshot().await.unwrap().peers().count(), 1);
@@ -102,7 +102,7 @@ async fn removing_all_saved_peers_ends_the_wait_even_if_they_outnumber_the_lost_
     for name in &names {
         sleep(SECOND).await;
         assert!(!member.is_synchronized());
-        member.remove(NodeId::from_name(name)).await.unwrap();
+        member.force_leave(NodeId::from_name(name)).await.unwrap();
     }
     completes("the wait", member.wait_synchronized()).await.unwrap();
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use swim_tokio::error::{CallError, Closed, LeaveError, SyncError};
+use swim_tokio::error::{CallError, Closed};
 use swim_tokio::testing::TestNetwork;
 use tokio::runtime::Handle;
 
@@ -28,7 +28,7 @@ async fn shutdown_stops_every_task_and_frees_the_port() {
 async fn commands_after_shutdown_return_an_error() {
     let peer = Peer::named("alone").await;
     completes("shutdown", peer.swim.shutdown()).await;
-    assert_eq!(peer.swim.leave().await, Err(LeaveError::Closed));
+    assert_eq!(peer.swim.leave().await, Err(CallError::Closed));
     assert_eq!(peer.swim.snapshot().await, Err(Closed));
     assert_eq!(peer.swim.set_metadata(Vec::new()).await, Err(CallError::Closed));
     completes("shutdown again", peer.swim.shutdown()).await;
@@ -40,7 +40,7 @@ async fn a_dropped_runner_stops_the_member() {
     let peer = Peer::named("alone").await;
     peer.task.abort();
     assert!(completes("the runner", peer.task).await.expect_err("aborted").is_cancelled());
-    assert_eq!(peer.swim.leave().await, Err(LeaveError::Closed));
+    assert_eq!(peer.swim.leave().await, Err(CallError::Closed));
     completes("shutdown", peer.swim.shutdown()).await;
     let bind: SocketAddr = peer.swim.local_addr();
     let is_free = async {
@@ -96,7 +96,7 @@ async fn a_stopped_member_is_not_synchronized_and_owns_no_key() {
         completes(cause, swim.closed()).await;
         assert!(swim.is_closed(), "{cause}");
         assert!(!swim.is_synchronized(), "{cause}");
-        assert_eq!(swim.wait_synchronized().await, Err(SyncError::Closed), "{cause}");
+        assert_eq!(swim.wait_synchronized().await, Err(CallError::Closed), "{cause}");
         assert_eq!(members.owner("key"), None, "{cause}");
         assert_eq!(layer.wait_for(|()| Some(())).await, Err(Closed), "{cause}");
     }

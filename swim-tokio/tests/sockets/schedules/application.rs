@@ -7,7 +7,7 @@ use std::rc::Rc;
 use swim_test_support::require;
 use swim_tokio::layer::LayerHandle;
 use swim_tokio::net::Seed;
-use swim_tokio::{Config, Lifecycle, MemberInfo, Monitor, Runner, Snapshot, Swim, TagsBuf};
+use swim_tokio::{Config, Lifecycle, MemberInfo, Runner, Snapshot, Swim, TagsBuf};
 use tokio::time::sleep;
 
 use super::environment::{Environment, host_name, member_id};
@@ -28,7 +28,6 @@ pub struct Application {
     pub settings: Vec<Setting>,
     pub environment: Rc<Environment>,
     pub requested: RefCell<Requested>,
-    pub monitors: RefCell<Vec<Monitor>>,
     /// The list that results from the changes that a watch has reported.
     pub rows_from_changes: RefCell<Rows>,
     pub accepts_writes: Cell<bool>,
@@ -85,7 +84,6 @@ impl Application {
             settings,
             environment,
             requested: RefCell::new(requested),
-            monitors: RefCell::default(),
             rows_from_changes: RefCell::default(),
             accepts_writes: Cell::new(false),
         };

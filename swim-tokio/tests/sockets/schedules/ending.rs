@@ -71,7 +71,7 @@ impl World {
 
         let Some(keys) = self.apps().map(|app| app.requested.borrow().keys).max() else { return };
         for process in self.processes.values_mut() {
-            if process.app.swim.advertised_addr() != process.app.swim.local_addr() {
+            if process.app.swim.address() != process.app.swim.local_addr() {
                 process.call(&Call::SetAddress { is_reachable: true });
             }
             if process.app.requested.borrow().keys != keys {
@@ -99,7 +99,9 @@ impl World {
             if process.app.swim.member(id).is_some_and(|member| member.status == Status::Left) {
                 continue;
             }
-            if process.app.swim.remove(id).await.is_ok() && !self.is_removal_outdated(process, id) {
+            if process.app.swim.force_leave(id).await.is_ok()
+                && !self.is_removal_outdated(process, id)
+            {
                 self.environment.log(format_args!("h{operator} removes {id}"));
                 removed.push(id);
             }
@@ -133,7 +135,6 @@ impl World {
     async fn check_idle_traffic(&mut self) {
         let mut max_per_second = 0.0;
         for app in self.apps() {
-            app.monitors.borrow_mut().clear();
             let interval = app.config.probe_interval.as_secs_f64().min(1.0);
             let seeds: usize = app.swim.seeds().iter().map(|seed| seed.addresses.len()).sum();
             max_per_second += MAX_PACKETS_PER_INTERVAL / interval;
@@ -151,7 +152,7 @@ impl World {
     }
 
     fn packets_sent(&self) -> u64 {
-        self.apps().map(|app| app.swim.diagnostics().socket_stats().membership_packets_sent).sum()
+        self.apps().map(|app| app.swim.socket_stats().membership_packets_sent).sum()
     }
 
     async fn leave_gracefully(&mut self, host: Host) {

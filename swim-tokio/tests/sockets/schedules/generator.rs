@@ -33,17 +33,9 @@ const ROUTINE: &[Kind] = &[
     |draw| Operation::Call(Call::Sleep { ms: draw.millis() }),
     |_| Operation::Call(Call::Wake),
     |draw| Operation::Call(Call::ProbeNow(draw.host())),
-    |draw| {
-        Operation::Call(Call::Monitor {
-            name: draw.host(),
-            interval_ms: draw.pick(&[0, 500, 2_000]),
-        })
-    },
-    |draw| Operation::Call(Call::Remove(draw.host())),
+    |draw| Operation::Call(Call::ForceLeave(draw.host())),
     |draw| Operation::Call(Call::Rtt(draw.host())),
-    |draw| Operation::Call(Call::Nearest(draw.rng.usize(..4))),
     |_| Operation::NextKeys,
-    |_| Operation::DropMonitors,
     |_| Operation::LeaveAndExit,
     |draw| Operation::SetRecords(draw.hosts()),
 ];

@@ -8,9 +8,10 @@ use std::rc::Rc;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use swim_tokio::swim_protocol::health::HealthFilter;
+use swim_tokio::swim_protocol::unstable::HealthFilter;
 use swim_tokio::{
     Event, Events, Incarnation, Lifecycle, MemberInfo, MemberWatch, NodeId, Runner, Update,
+    WaitingFor,
 };
 use tokio::task::{AbortHandle, JoinSet, spawn_local};
 use tokio::time::{Instant, sleep_until};
@@ -41,6 +42,8 @@ pub struct Process {
     selected: MemberWatch,
     with_suspected: MemberWatch,
     rejoins_seen: u32,
+    /// The protocol and socket counters at the previous check.
+    counters: Vec<(&'static str, u64)>,
     /// Since when, and for how many checks, each rule of `require_soon` has not held.
     lagging: BTreeMap<&'static str, (Instant, u32)>,
 }
@@ -71,6 +74,7 @@ impl Process {
             selected: app.swim.watch(is_selected),
             with_suspected: app.swim.watch(|_| true).with_suspected(),
             rejoins_seen: 0,
+            counters: Vec::new(),
             lagging: BTreeMap::new(),
             app,
         }
@@ -109,6 +113,7 @@ impl Process {
         self.check_members(&members);
         self.check_watches(members);
         self.check_readiness();
+        self.check_counters();
         self.check_calls();
     }
 
@@ -158,7 +163,13 @@ impl Process {
         let Self { app, log, .. } = self;
         let lifecycle = app.swim.lifecycle();
         let is_ready = app.swim.is_synchronized();
-        if app.swim.is_closed() || matches!(lifecycle, Lifecycle::Left | Lifecycle::IdLost) {
+        let is_gone =
+            app.swim.is_closed() || matches!(lifecycle, Lifecycle::Left | Lifecycle::IdLost);
+        let reason = app.swim.waiting_for();
+        let is_true =
+            reason.is_none() == is_ready && (reason == Some(WaitingFor::Rejoin)) == is_gone;
+        app.require(is_true, "the result of waiting_for is true", &(reason, lifecycle));
+        if is_gone {
             let owns_keys = self.with_suspected.list().iter().any(|it| it.id == app.swim.id());
             let is_active = owns_keys || is_ready || app.swim.is_syncing();
             app.require(!is_active, "a member that is gone owns nothing", &lifecycle);
@@ -179,6 +190,14 @@ impl Process {
             may_write == self.app.accepts_writes.get(),
             "the guide's loop steps down",
         );
+    }
+
+    fn check_counters(&mut self) {
+        let swim = &self.app.swim;
+        let counters: Vec<_> = swim.stats().into_iter().chain(swim.socket_stats()).collect();
+        let decreased = self.counters.iter().zip(&counters).find(|(old, new)| new.1 < old.1);
+        self.app.require(decreased.is_none(), "counters never decrease", &decreased);
+        self.counters = counters;
     }
 
     fn check_calls(&mut self) {

@@ -39,7 +39,6 @@ pub enum Operation {
     Cancel(Call),
     /// Takes the next step of a correct migration to encryption, or of a key rotation.
     NextKeys,
-    DropMonitors,
     /// Leaves, saves a snapshot, and drops all handles.
     LeaveAndExit,
     /// Sets the DNS records of [`Target::Service`].
@@ -84,14 +83,9 @@ pub enum Call {
     },
     Wake,
     ProbeNow(Host),
-    Monitor {
-        name: Host,
-        interval_ms: u64,
-    },
-    Remove(Host),
+    ForceLeave(Host),
     Rtt(Host),
-    Nearest(usize),
-    /// `LayerHandle::call`, which compares the node's table with the handle's copy.
+    /// `LayerHandle::call`, which compares the node's state with the handle's copy.
     Layer,
 }
 

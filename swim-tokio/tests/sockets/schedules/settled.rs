@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swim_test_support::schedules::Violation;
 use swim_tokio::Lifecycle;
-use swim_tokio::net::JoinFailure;
+use swim_tokio::error::{SeedError, SeedErrorKind};
 
 use super::application::Application;
 use super::event_log::{Row, Rows, live_rows};
@@ -70,8 +70,7 @@ impl<'w> View<'w> {
         if !self.has_small_tables {
             self.check_seeds()?;
         }
-        self.check_list()?;
-        self.check_monitors()
+        self.check_list()
     }
 
     fn check_requests(&self) -> Verdict {
@@ -153,7 +152,8 @@ impl<'w> View<'w> {
                     && status.addresses.contains(&peer.swim.local_addr())
             });
             // A name that no longer resolves keeps its last addresses.
-            let has_error = !matches!(status.last_error, None | Some(JoinFailure::Unresolved(_)));
+            let kind = status.last_error.as_ref().map(SeedError::kind);
+            let has_error = !matches!(kind, None | Some(SeedErrorKind::Unresolved));
             self.ensure(!(is_met && has_error), "the error of a seed is current", &status)?;
         }
         Ok(())
@@ -169,18 +169,6 @@ impl<'w> View<'w> {
             {
                 let other = live_rows(&peer.swim.members());
                 self.ensure(other == self.list, "lists converge", &[&self.list, &other])?;
-            }
-        }
-        Ok(())
-    }
-
-    fn check_monitors(&self) -> Verdict {
-        for monitor in self.app.monitors.borrow().iter() {
-            let phi = monitor.phi();
-            if self.list.contains_key(&monitor.id()) {
-                self.ensure(phi < 8.0, "phi is low for a live member", &phi)?;
-            } else {
-                self.ensure(phi == 100.0, "phi is 100 for any other member", &phi)?;
             }
         }
         Ok(())

@@ -67,7 +67,6 @@ impl World {
             (_, None) => {}
             (Operation::Call(call), Some(process)) => process.call(call),
             (Operation::Cancel(call), Some(process)) => process.call_and_cancel(call),
-            (Operation::DropMonitors, Some(process)) => process.app.monitors.borrow_mut().clear(),
             (Operation::NextKeys, Some(_)) => self.advance_keys(host),
             (Operation::LeaveAndExit, Some(process)) => {
                 process.call(&Call::Leave);

@@ -46,7 +46,7 @@ impl Server {
                 }
             }
         });
-        swim.add_seeds(seed.map(|it| it.advertised_addr())).await.unwrap();
+        swim.add_seeds(seed.map(|it| it.address())).await.unwrap();
         Self { swim, is_stopped, task }
     }
 
@@ -122,7 +122,7 @@ async fn an_isolated_member_keeps_all_members_however_long_it_takes() {
     let deaths = deaths(&mut events).await;
     assert_eq!(deaths.len(), 1);
     let member = deaths[0].as_ref().expect("the member as it was");
-    let address = Some(servers[0].swim.advertised_addr());
+    let address = Some(servers[0].swim.address());
     assert_eq!((member.id, member.address, member.status), (gone, address, Status::Dead));
 }
 
@@ -140,8 +140,7 @@ async fn members_that_were_replaced_during_an_isolation_are_reported_after_it() 
     time::sleep(RETURN).await;
     assert_eq!((follow(&mut watch, &mut list).await, balancer.swim.live_count()), (3, 2));
     assert!(list.contains(&new.swim.id()));
-    let mut addresses: Vec<_> =
-        servers.iter().map(|server| server.swim.advertised_addr()).collect();
+    let mut addresses: Vec<_> = servers.iter().map(|server| server.swim.address()).collect();
     let deaths = deaths(&mut events).await.into_iter().flatten();
     let mut reported: Vec<_> = deaths.filter_map(|member| member.address).collect();
     addresses.sort();
@@ -199,7 +198,7 @@ async fn changes_during_an_isolation_are_reported_after_it() {
             restarted.push((id, member.address));
         }
     }
-    assert_eq!(restarted, [(again.swim.id(), Some(again.swim.advertised_addr()))]);
+    assert_eq!(restarted, [(again.swim.id(), Some(again.swim.address()))]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -234,7 +233,7 @@ async fn a_leave_during_a_long_isolation_is_reported_after_it() {
 async fn a_return_through_a_seed_removes_nothing() {
     for _ in 0..8 {
         let (balancer, servers) = start(2).await;
-        let seed = servers[0].swim.advertised_addr();
+        let seed = servers[0].swim.address();
         balancer.swim.add_seeds([seed]).await.unwrap();
         time::sleep(Duration::from_secs(5)).await;
         let (mut watch, mut list) =
@@ -262,7 +261,6 @@ async fn a_member_that_hangs_leaves_the_list_before_its_death_and_returns_when_i
     hung.stop(true);
     members.wait_for(|members| members.len() == 3).await.unwrap();
     assert_eq!(swim.member(hung.swim.id()).unwrap().status, Status::Suspect);
-    assert_eq!(swim.nearest(9, |_| true).await.unwrap().len(), 2);
     assert_eq!(members.clone().with_suspected().len(), 4);
     hung.stop(false);
     until("it is back", || members.len() == 4).await;

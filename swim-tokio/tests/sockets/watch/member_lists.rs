@@ -125,3 +125,20 @@ async fn a_synchronized_member_has_the_complete_list_despite_loss() {
         shut_down(&members).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_excludes_a_member_that_keeps_pausing() {
+    let network = TestNetwork::new(1);
+    let a = network.builder("a").start().await.unwrap();
+    network.builder("b").seed("a").start().await.unwrap();
+    let (c, runner) = network.builder("c").seed("a").build().await.unwrap();
+    let mut runner = Box::pin(runner.run());
+    for _ in 0..5 {
+        // The member is paused while its runner is not polled.
+        sleep(4 * SECOND).await;
+        timeout(6 * SECOND, &mut runner).await.unwrap_err();
+    }
+    let flapping = a.member(c.id()).unwrap();
+    assert!(flapping.unstable && flapping.health().is_responsive());
+    assert_eq!(a.watch(|_| true).len(), 2);
+}

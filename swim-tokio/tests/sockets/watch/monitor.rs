@@ -1,120 +1,33 @@
-//! φ-accrual monitors, on the in-memory network in virtual time.
+//! The core's φ-accrual monitor as a layer, as in `examples/leader.rs`.
 
 use std::time::Duration;
 
-use swim_tokio::MAX_MONITORS;
-use swim_tokio::error::{CallError, InvalidThreshold, MonitorError};
+use swim_tokio::swim_protocol::{Monitor, Phi};
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{NodeId, Status, Swim};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::sleep;
+
+use crate::common::virtual_cluster;
 
 const INTERVAL: Duration = Duration::from_millis(100);
-const SECOND: Duration = Duration::from_secs(1);
 
 #[tokio::test(start_paused = true)]
-async fn each_reader_learns_of_a_silence_at_its_own_threshold() {
-    let (network, [a, b, _c]) = cluster().await;
-    let mut eager = a.monitor(b.id(), INTERVAL).await.unwrap();
-    let mut patient = eager.clone();
-    assert!(timeout(10 * SECOND, eager.above(1.0)).await.is_err());
-
-    network.partition(["b"]);
-    let start = Instant::now();
-    eager.above(3.0).await.unwrap();
-    assert!(patient.phi() < 8.0);
-    patient.above(8.0).await.unwrap();
-    assert!(start.elapsed() <= Duration::from_millis(350), "{:?}", start.elapsed());
-    assert_eq!(a.member(b.id()).unwrap().status, Status::Alive);
-
-    network.heal();
-    timeout(INTERVAL, patient.below(1.0)).await.unwrap().unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn readers_share_pings_which_end_with_the_last_handle() {
-    let (_network, [a, b, _c]) = cluster().await;
-    let idle = packets_in_ten_seconds(&a).await;
-    let first = a.monitor(b.id(), INTERVAL).await.unwrap();
-    let second = a.monitor(b.id(), INTERVAL).await.unwrap();
-    let monitored = idle + 80..idle + 120;
-    assert!(monitored.contains(&packets_in_ten_seconds(&a).await));
-    drop(first);
-    assert!(monitored.contains(&packets_in_ten_seconds(&a).await));
-    drop(second);
-    assert!(packets_in_ten_seconds(&a).await < idle + 10);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_reader_with_another_interval_has_its_own_monitor() {
-    let (network, [a, b, _c]) = cluster().await;
-    let slow = a.monitor(b.id(), 10 * SECOND).await.unwrap();
-    let mut fast = a.monitor(b.id(), INTERVAL).await.unwrap();
-    sleep(SECOND).await;
-    network.partition(["b"]);
-    timeout(SECOND / 2, fast.above(8.0)).await.unwrap().unwrap();
-    assert_eq!(slow.phi(), 0.0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_member_that_has_not_joined_yet_has_the_highest_phi() {
-    let (network, [a, _b, _c]) = cluster().await;
-    let mut monitor = a.monitor(NodeId::from_name("d"), INTERVAL).await.unwrap();
-    assert_eq!(monitor.phi(), 100.0);
-    let _d = network.builder("d").seed("a").start().await.unwrap();
-    timeout(SECOND, monitor.below(1.0)).await.unwrap().unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn invalid_arguments_and_too_many_monitors_are_rejected() {
-    let (_network, [a, b, _c]) = cluster().await;
-    for interval in [Duration::ZERO, Duration::MAX] {
-        let result = a.monitor(b.id(), interval).await;
-        assert!(matches!(result, Err(CallError::Rejected(MonitorError::Interval(_)))));
-    }
-    let own = a.monitor(a.id(), INTERVAL).await;
-    assert_eq!(own.err(), Some(CallError::Rejected(MonitorError::LocalId)));
-
-    let mut monitors = Vec::new();
-    for number in 0..MAX_MONITORS as u64 {
-        monitors.push(a.monitor(NodeId::new(number), INTERVAL).await.unwrap());
-    }
-    let surplus = a.monitor(b.id(), INTERVAL).await;
-    assert_eq!(surplus.err(), Some(CallError::Rejected(MonitorError::TooMany)));
-    assert_eq!(a.diagnostics().socket_stats().monitors_rejected, 1);
-    assert!(a.monitor(monitors[0].id(), INTERVAL).await.is_ok(), "it is shared");
-    monitors.pop();
-    let mut monitor = a.monitor(b.id(), INTERVAL).await.unwrap();
-
-    for threshold in [f64::NAN, f64::INFINITY, -1.0, 0.0, 100.1] {
-        assert_eq!(monitor.above(threshold).await, Err(CallError::Rejected(InvalidThreshold)));
-        assert_eq!(monitor.below(threshold).await, Err(CallError::Rejected(InvalidThreshold)));
-        assert_eq!(monitor.timeout_for_threshold(threshold), Err(InvalidThreshold));
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_shutdown_of_the_observer_is_an_error_and_not_a_suspicion() {
-    let (_network, [a, b, _c]) = cluster().await;
-    let mut monitor = a.monitor(b.id(), INTERVAL).await.unwrap();
-    sleep(SECOND).await;
-    a.leave().await.unwrap();
-    assert!(timeout(10 * SECOND, monitor.above(8.0)).await.is_err());
-    a.shutdown().await;
-    assert_eq!(monitor.above(8.0).await, Err(CallError::Closed));
-    assert_eq!(monitor.below(8.0).await, Err(CallError::Closed));
-}
-
-async fn cluster() -> (TestNetwork, [Swim; 3]) {
+async fn a_monitor_can_be_started_and_replaced_while_the_member_runs() {
     let network = TestNetwork::new(1);
-    let a = network.builder("a").start().await.unwrap();
-    let b = network.builder("b").seed("a").start().await.unwrap();
-    let c = network.builder("c").seed("a").start().await.unwrap();
-    sleep(10 * SECOND).await;
-    (network, [a, b, c])
-}
+    let peers = virtual_cluster(&network, 2).await;
+    let (builder, layer) = network.builder("a").seed("m0").add_layer(None::<Monitor>);
+    builder.start().await.unwrap().wait_synchronized().await.unwrap();
+    let phi = async || layer.call(|monitor, cx| monitor.unwrap().phi(cx.now())).await.unwrap();
 
-async fn packets_in_ten_seconds(swim: &Swim) -> u64 {
-    let before = swim.diagnostics().stats().packets_sent;
-    sleep(10 * SECOND).await;
-    swim.diagnostics().stats().packets_sent - before
+    for (name, id) in [("m0", peers[0].id()), ("m1", peers[1].id())] {
+        let start = layer.call(move |it, cx| *it = Monitor::new(id, INTERVAL, cx.now()).ok());
+        start.await.unwrap();
+        sleep(10 * INTERVAL).await;
+        assert_eq!(phi().await, Phi::ZERO);
+        network.partition([name]);
+        sleep(Duration::from_millis(350)).await;
+        assert!(phi().await >= Phi::new(8));
+        network.heal();
+        sleep(INTERVAL).await;
+        assert_eq!(phi().await, Phi::ZERO);
+    }
 }

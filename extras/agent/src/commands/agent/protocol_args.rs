@@ -89,19 +89,19 @@ impl ProtocolArgs {
             Some(interval) => preset.with_probe_interval(interval),
             None => preset,
         };
-        preset
+        let mut config = preset
             .with_label(Label::new(&self.label))
             .with_pause_tolerance(self.pause_tolerance.unwrap_or(preset.pause_tolerance))
-            .with_paused_process_timeout(
-                self.paused_process_timeout.unwrap_or(preset.paused_process_timeout),
-            )
-            .with_gossip_interval(self.gossip_interval.unwrap_or(preset.gossip_interval))
-            .with_tombstone_timeout(self.tombstone_timeout.unwrap_or(preset.tombstone_timeout))
-            .with_reconnect_interval(self.reconnect_interval.unwrap_or(preset.reconnect_interval))
-            .with_host_pings(preset.host_pings && !self.no_host_pings)
-            .with_distrust_icmp(self.distrust_icmp)
             .with_isolation_timeout(self.isolation_timeout.unwrap_or(Duration::MAX))
-            .with_max_datagram_len(self.packet_size.unwrap_or(preset.max_datagram_len))
+            .with_max_datagram_len(self.packet_size.unwrap_or(preset.max_datagram_len));
+        config.paused_process_timeout =
+            self.paused_process_timeout.unwrap_or(preset.paused_process_timeout);
+        config.gossip_interval = self.gossip_interval.unwrap_or(preset.gossip_interval);
+        config.tombstone_timeout = self.tombstone_timeout.unwrap_or(preset.tombstone_timeout);
+        config.reconnect_interval = self.reconnect_interval.unwrap_or(preset.reconnect_interval);
+        config.host_pings &= !self.no_host_pings;
+        config.distrust_icmp = self.distrust_icmp;
+        config
     }
 
     /// Returns the effective values of the options whose defaults come from the profile.

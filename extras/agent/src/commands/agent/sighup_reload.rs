@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use clap::FromArgMatches;
 use swim_tokio::TagsBuf;
-use swim_tokio::layer::run_on_thread;
+use swim_tokio::unstable::run_on_thread;
 use tokio::sync::mpsc;
 
 use super::{Args, reject_reserved_state_keys, tag_args};

@@ -22,7 +22,7 @@ pub async fn feed_watchdog(swim: Cluster) {
         loop {
             ticks.tick().await;
             // The protocol thread answers this call, which proves that it is still responsive.
-            if swim.diagnostics().key_ids().await.is_err() {
+            if swim.key_ids().await.is_err() {
                 return;
             }
             notify("WATCHDOG=1");

@@ -88,10 +88,10 @@ pub async fn handle_start_campaign(
 ) -> Result<Json<CampaignId>, ApiError> {
     match agent.campaigns.start(require_views_enabled(&agent)?, &role) {
         Ok(campaign) => Ok(Json(CampaignId { campaign })),
-        Err(CallError::Rejected(error @ CampaignError::InvalidRole)) => {
+        Err(CallError::Failed(error @ CampaignError::InvalidRole)) => {
             Err(ApiError::bad_request(error))
         }
-        Err(CallError::Rejected(error)) => Err(ApiError::conflict(error)),
+        Err(CallError::Failed(error)) => Err(ApiError::conflict(error)),
         Err(_) => Err(ApiError::shutting_down()),
     }
 }

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_cluster::Cluster;
-use swim_tokio::net::JoinFailure;
+use swim_tokio::error::SeedErrorKind;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -131,13 +131,5 @@ impl InitialSyncTracker {
 fn is_rejected_by_seed(swim: &Cluster) -> bool {
     let seeds = swim.seeds();
     let mut errors = seeds.iter().filter_map(|seed| seed.last_error.as_ref());
-    errors.any(|error| {
-        matches!(
-            error,
-            JoinFailure::Rejected(_)
-                | JoinFailure::UnknownKey(_)
-                | JoinFailure::PacketsRejected(_)
-                | JoinFailure::AddressUnreachable { .. }
-        )
-    })
+    errors.any(|error| error.kind() == SeedErrorKind::Rejected)
 }

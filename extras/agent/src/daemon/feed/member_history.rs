@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-use swim_tokio::diagnostics::Decision;
 use swim_tokio::encryption::KeyId;
+use swim_tokio::unstable::Decision;
 use swim_tokio::{Event, NodeId, Status, Update};
 
 use crate::unix_time::now_unix_ms;

@@ -15,7 +15,7 @@ use std::time::Instant;
 use swim_cluster::Cluster;
 use swim_cluster::mailbox::{Receiver, Sender, mailbox};
 use swim_cluster::state::Entry;
-use swim_tokio::diagnostics::Decision;
+use swim_tokio::unstable::Decision;
 use swim_tokio::{Changes, Event, NodeId, Update, Warning};
 
 use super::lock;

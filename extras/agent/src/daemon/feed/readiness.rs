@@ -4,7 +4,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use swim_cluster::Cluster;
-use swim_tokio::net::{JoinFailure, SeedStatus};
+use swim_tokio::error::{SeedError, SeedErrorKind};
+use swim_tokio::net::SeedStatus;
 use swim_tokio::{Event, Status, Update};
 
 use super::initial_state_sync::{InitialSyncTracker, SyncState};
@@ -123,7 +124,9 @@ impl Readiness {
             return None;
         }
         // The first pod of a Kubernetes service finds only itself as a seed, which is no problem.
-        let is_other = |error: &Option<JoinFailure>| *error != Some(JoinFailure::LocalAddress);
+        let is_other = |error: &Option<SeedError>| {
+            error.as_ref().map(SeedError::kind) != Some(SeedErrorKind::LocalAddress)
+        };
         let seeds = swim.seeds().into_iter().filter(|seed| is_other(&seed.last_error));
         let describe = |seed: SeedStatus| match seed.last_error {
             Some(error) => format!("{} ({error})", seed.seed),

@@ -6,10 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
-use swim_cluster::Cluster;
-use swim_cluster::key_file;
+use swim_cluster::{Cluster, key_file};
 use swim_tokio::encryption::{EncryptionMode, KeyId, KeyRing};
-use swim_tokio::layer::run_on_thread;
+use swim_tokio::unstable::run_on_thread;
 use swim_tokio::{NodeId, Status};
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 
@@ -184,7 +183,7 @@ impl KeyStore {
                 self.mark_member_removed(id);
                 // The requesting member may never have heard of the removed member. If the removed
                 // member is alive in the local table, `remove` fails and the error is ignored.
-                let _ = self.0.swim.remove(id).await;
+                let _ = self.0.swim.force_leave(id).await;
             }
             KeyRequest::Change(step) => self.persist_and_activate_step(file, step, by).await?,
         }
@@ -339,7 +338,7 @@ mod tests {
         let install = KeyRequest::Change(KeyRotationStep::Install(line.to_string()));
         store.handle_request(install, swim.id()).await.unwrap();
         assert!(store.key_ids().contains(&new));
-        assert_eq!(swim.diagnostics().key_ids().await.unwrap(), store.key_ids());
+        assert_eq!(swim.key_ids().await.unwrap(), store.key_ids());
 
         // The agent has not loaded this edit, which would isolate it.
         let (_, foreign) = key_file_editing::generate_key().unwrap();
@@ -348,7 +347,7 @@ mod tests {
         let install = KeyRequest::Change(KeyRotationStep::Install(line.to_string()));
         let refused = store.handle_request(install, swim.id()).await.unwrap_err();
         assert!(refused.contains("has changed"), "{refused}");
-        assert_eq!(swim.diagnostics().key_ids().await.unwrap(), store.key_ids());
+        assert_eq!(swim.key_ids().await.unwrap(), store.key_ids());
         std::fs::remove_file(file).unwrap();
     }
 }

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
-use swim_tokio::layer::run_on_thread;
+use swim_tokio::unstable::run_on_thread;
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::definition::{CheckAddress, ServiceDefinition};

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use swim_tokio::layer::run_on_thread;
+use swim_tokio::unstable::run_on_thread;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 

@@ -41,7 +41,7 @@ impl LocalServices {
         let current = self.0.registry.lock().await.find_by_id(&service.id()).map(|current| {
             (current.definition.ip, !matches!(current.overall_health(), HealthState::Unhealthy(_)))
         });
-        let chosen = choose_address(found, current, self.0.swim.advertised_addr().ip()).await;
+        let chosen = choose_address(found, current, self.0.swim.address().ip()).await;
         let ip = chosen.ok_or_else(|| format!("{} has no IP address", escape_unprintable(host)))?;
         // Applications often register their machine's host name, which Debian resolves to
         // 127.0.1.1. Publish the agent's address instead, because a loopback address would make

@@ -510,7 +510,7 @@ impl LocalServices {
     }
 
     fn warn_if_port_is_reused(&self, added: &ServiceDefinition, registry: &Registry) {
-        let agent_ip = self.0.swim.advertised_addr().ip();
+        let agent_ip = self.0.swim.address().ip();
         let Some(failing) = registry.find_unhealthy_service_at_same_address(added, agent_ip) else {
             return;
         };
@@ -603,7 +603,7 @@ impl LocalServices {
     /// of its tags.
     fn is_last_healthy_instance(&self, definition: &ServiceDefinition) -> bool {
         let swim = &self.0.swim;
-        let address = definition.address(swim.advertised_addr().ip());
+        let address = definition.address(swim.address().ip());
         let instances = self.0.catalog.service(&definition.name).list();
         let (local, others): (Vec<_>, Vec<_>) =
             instances.iter().partition(|it| it.member.id == swim.id() && it.address == address);

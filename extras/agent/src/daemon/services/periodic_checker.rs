@@ -93,7 +93,7 @@ impl PeriodicChecker {
         check_index: usize,
     ) -> Self {
         let mut heartbeat = HeartbeatFileTracker::default();
-        let agent_ip = swim.advertised_addr().ip();
+        let agent_ip = swim.address().ip();
         let check = &definition.checks[check_index];
         let two_checks = async {
             match check.run(&definition, agent_ip, &mut heartbeat).await {
@@ -150,7 +150,7 @@ impl PeriodicChecker {
 
     /// Runs the check again. Returns `true` if the state has changed and must be published.
     pub async fn run_check(&mut self, ports: &PortWatcher) -> bool {
-        let agent_ip = self.swim.advertised_addr().ip();
+        let agent_ip = self.swim.address().ip();
         let address = self.definition.address(agent_ip);
         let check = &self.definition.checks[self.check_index];
         let mut result = check.run(&self.definition, agent_ip, &mut self.heartbeat).await;

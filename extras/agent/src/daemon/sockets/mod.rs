@@ -59,7 +59,7 @@ pub async fn is_trusted_client(connection: ConnectionIdentity) -> bool {
     let _reader = TABLE_READER.lock().await;
     let lookup =
         move || Ok(is_owned_by_root_or_agent_user(connection, proc_net_tcp::find_connected_socket));
-    swim_tokio::layer::run_on_thread(lookup).await.unwrap_or(false)
+    swim_tokio::unstable::run_on_thread(lookup).await.unwrap_or(false)
 }
 
 /// Always returns `false`, because this OS does not report which user owns a client's socket.

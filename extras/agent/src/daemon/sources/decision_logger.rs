@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swim_cluster::Cluster;
-use swim_tokio::diagnostics::{Decision, Decisions};
 use swim_tokio::error::Closed;
+use swim_tokio::unstable::{Decision, Decisions};
 use tokio::time::{Instant, sleep_until};
 
 use crate::agent_event::AgentEvent;
@@ -38,7 +38,7 @@ impl DecisionLogger {
     /// Returns [`Closed`] if the node has stopped.
     pub async fn new(agent: &Agent) -> Result<Self, Closed> {
         let (swim, feed) = (agent.swim.clone(), agent.feed.clone());
-        let decisions = swim.diagnostics().decisions().await?;
+        let decisions = swim.decisions().await?;
         Ok(Self { feed, swim, decisions, refuted: None })
     }
 

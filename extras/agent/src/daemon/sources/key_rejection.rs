@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use swim_tokio::diagnostics::Stats;
+use swim_tokio::Stats;
 use tokio::time::{Instant, Interval};
 
 use crate::agent_event::AgentEvent;
@@ -63,7 +63,7 @@ impl KeyRejectionDetector {
             if self.report.is_none() || self.agent.swim.is_closed() {
                 continue;
             }
-            let stats = self.agent.swim.diagnostics().stats();
+            let stats = self.agent.swim.stats();
             let reason = self.rejection_reason(&stats);
             let was_rejected = self.agent.feed.readiness.set_key_rejection(reason.clone());
             match reason {

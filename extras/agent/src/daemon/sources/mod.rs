@@ -55,8 +55,7 @@ impl EventSources {
             pending_names: EventsAwaitingNames::new(agent.feed.clone()),
             key_rejection: KeyRejectionDetector::new(agent),
             decisions: DecisionLogger::new(agent).await?,
-            poller: StatusPoller::start_joining(agent.swim.clone(), agent.feed.clone(), seeds)
-                .await,
+            poller: StatusPoller::start_joining(agent, seeds).await,
         })
     }
 
@@ -81,6 +80,7 @@ impl EventSources {
                 let mut events: Vec<_> =
                     std::iter::from_fn(|| self.pending_names.try_next()).collect();
                 events.extend(to_agent_events(&update));
+                events.extend(self.poller.skipped_address_event(&update));
                 for event in &mut events {
                     encryption_key_events::add_member_name_and_key_ids(event, &self.agent);
                     self.key_rejection.record_event(event);

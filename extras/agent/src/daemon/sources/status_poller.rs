@@ -7,15 +7,20 @@ use std::net::SocketAddr;
 
 use swim_cluster::Cluster;
 use swim_cluster::error::DataError;
-use swim_tokio::diagnostics::Stats;
-use swim_tokio::net::{JoinFailure, NotSentReason, Seed};
+use swim_tokio::error::{SeedError, SeedErrorKind};
+use swim_tokio::net::Seed;
+use swim_tokio::{Stats, Update};
 use tokio::time::Interval;
 
 use crate::agent_event::AgentEvent;
+use crate::daemon::Agent;
 use crate::daemon::feed::EventFeed;
 use crate::daemon::handlers::reap_orphans;
 use crate::daemon::poll_interval::new_poll_interval;
 use crate::print::PUBLIC_ADDRESS_ADVICE;
+
+/// The library's counter of expired tombstones. Its name is not stable, so a test checks it.
+const REAPED_COUNTER: &str = "reaped";
 
 /// Detects changes by comparing the node's status with the last reported status.
 pub struct StatusPoller {
@@ -26,7 +31,8 @@ pub struct StatusPoller {
     poll_timer: Interval,
     pending: VecDeque<AgentEvent>,
     advertised: SocketAddr,
-    seed_errors: BTreeMap<Seed, JoinFailure>,
+    seed_errors: BTreeMap<Seed, SeedError>,
+    advice: SeedAdvice,
     data_errors: ReportedDataErrors,
     /// The number of expired tombstones at the last poll.
     reaped: u64,
@@ -34,24 +40,32 @@ pub struct StatusPoller {
 
 impl StatusPoller {
     /// Starts joining through all seeds in the background, retrying indefinitely.
-    pub async fn start_joining(swim: Cluster, feed: EventFeed, seeds: Vec<Seed>) -> Self {
-        let advertised = swim.advertised_addr();
+    pub async fn start_joining(agent: &Agent, seeds: Vec<Seed>) -> Self {
+        let swim = agent.swim.clone();
+        let advice = SeedAdvice {
+            has_allow_list: agent.has_allow_list,
+            is_bound_to_loopback: swim.local_addr().ip().is_loopback(),
+        };
+        let advertised = swim.address();
         for seed in &seeds {
             tracing::info!("joining {seed}");
         }
-        // This fails only if the agent is already leaving or has stopped, and needs no seeds then.
+        // This fails only if the agent has already stopped, and needs no seeds then.
         let skipped = swim.add_seeds(seeds).await.unwrap_or_default();
-        let pending =
-            skipped.into_iter().filter_map(|(seed, why)| seed_failure_event(&seed, &why)).collect();
+        let pending = skipped
+            .into_iter()
+            .filter_map(|(seed, why)| advice.failure_event(&seed, why.kind(), why.to_string()))
+            .collect();
         let (polls, seed_errors) = (new_poll_interval(), BTreeMap::new());
         Self {
             swim,
-            feed,
+            feed: agent.feed.clone(),
             was_ready: None,
             poll_timer: polls,
             pending,
             advertised,
             seed_errors,
+            advice,
             data_errors: ReportedDataErrors::default(),
             reaped: 0,
         }
@@ -69,21 +83,35 @@ impl StatusPoller {
             }
             reap_orphans();
             if !self.swim.is_closed() {
-                let stats = self.swim.diagnostics().stats();
+                let stats = self.swim.stats();
                 self.detect_changes(&stats);
             }
         }
     }
 
+    /// Returns an event if `update` reports that one of a seed's addresses is skipped.
+    pub fn skipped_address_event(&self, update: &Update) -> Option<AgentEvent> {
+        let Update::SeedAddressSkipped { seed, address, reason } = update else { return None };
+        let reason = match reason.kind() {
+            SeedErrorKind::NotAllowed if !self.advice.has_allow_list => format!(
+                "the address is public, and this agent accepts cleartext; {PUBLIC_ADDRESS_ADVICE}"
+            ),
+            SeedErrorKind::Unresolved => "it has another IP version than --bind".to_owned(),
+            _ => reason.to_string(),
+        };
+        Some(AgentEvent::SeedAddressSkipped { seed: seed.to_string(), address: *address, reason })
+    }
+
     fn detect_changes(&mut self, stats: &Stats) {
-        let address = self.swim.advertised_addr();
+        let address = self.swim.address();
         if address != self.advertised {
             let previous = replace(&mut self.advertised, address);
             self.pending.push_back(AgentEvent::AddressChanged { address, previous });
         }
         let error = self.swim.data_error();
         self.pending.extend(self.data_errors.update(error));
-        let members = stats.reaped - replace(&mut self.reaped, stats.reaped);
+        let reaped = stats.get(REAPED_COUNTER).unwrap_or(0);
+        let members = reaped - replace(&mut self.reaped, reaped);
         if members > 0 {
             self.pending.push_back(AgentEvent::TombstonesExpired { members });
         }
@@ -98,7 +126,9 @@ impl StatusPoller {
                 continue;
             };
             if self.seed_errors.get(&status.seed) != Some(&error) {
-                self.pending.extend(seed_failure_event(&status.seed, &error));
+                let event =
+                    self.advice.failure_event(&status.seed, error.kind(), error.to_string());
+                self.pending.extend(event);
                 self.seed_errors.insert(status.seed, error);
             }
         }
@@ -140,46 +170,45 @@ impl ReportedDataErrors {
     }
 }
 
-fn seed_failure_event(seed: &Seed, error: &JoinFailure) -> Option<AgentEvent> {
-    let seed = seed.to_string();
-    match error {
-        // The library emits its own events for these failures.
-        JoinFailure::Rejected(_)
-        | JoinFailure::UnknownKey(_)
-        | JoinFailure::PacketsRejected(_)
-        | JoinFailure::AddressUnreachable { .. }
-        | JoinFailure::IdLost { .. }
-        | JoinFailure::NoResponse => None,
-        JoinFailure::NotSent(NotSentReason::PublicAddress) => Some(AgentEvent::SeedSkipped {
-            seed,
-            reason: format!(
-                "its address is public, and this agent accepts cleartext; {PUBLIC_ADDRESS_ADVICE}"
-            ),
-        }),
-        JoinFailure::LocalAddress => Some(AgentEvent::SeedIsSelf { seed }),
-        JoinFailure::Hairpin => Some(AgentEvent::SeedHairpin { seed }),
-        JoinFailure::NotSent(NotSentReason::BoundToLoopback(_)) => {
-            Some(AgentEvent::SeedSendFailed {
+/// The options that tell apart the causes of one [`SeedErrorKind`], and so select the advice.
+#[derive(Clone, Copy)]
+struct SeedAdvice {
+    /// Without `--allow`, only public addresses are ever excluded.
+    has_allow_list: bool,
+    is_bound_to_loopback: bool,
+}
+
+impl SeedAdvice {
+    fn failure_event(self, seed: &Seed, kind: SeedErrorKind, reason: String) -> Option<AgentEvent> {
+        let seed = seed.to_string();
+        Some(match kind {
+            // The library emits its own events for these failures.
+            SeedErrorKind::Rejected | SeedErrorKind::NoResponse => return None,
+            SeedErrorKind::NotAllowed if !self.has_allow_list => AgentEvent::SeedSkipped {
                 seed,
-                reason: format!("{error}; remove --bind, or set another address"),
-            })
-        }
-        JoinFailure::NotSent(NotSentReason::Io(_)) => Some(AgentEvent::SeedSendFailed {
-            seed,
-            reason: format!("{error}; check this host's routes and firewall"),
-        }),
-        JoinFailure::Unresolved(why) => {
-            Some(AgentEvent::SeedUnresolved { seed, reason: why.to_string() })
-        }
-        other => Some(AgentEvent::SeedSkipped { seed, reason: other.to_string() }),
+                reason: format!(
+                    "its address is public, and this agent accepts cleartext; \
+                     {PUBLIC_ADDRESS_ADVICE}"
+                ),
+            },
+            SeedErrorKind::LocalAddress => AgentEvent::SeedIsSelf { seed },
+            SeedErrorKind::Hairpin => AgentEvent::SeedHairpin { seed },
+            SeedErrorKind::NotSent if self.is_bound_to_loopback => AgentEvent::SeedSendFailed {
+                seed,
+                reason: format!("{reason}; remove --bind, or set another address"),
+            },
+            SeedErrorKind::NotSent => AgentEvent::SeedSendFailed {
+                seed,
+                reason: format!("{reason}; check this host's routes and firewall"),
+            },
+            SeedErrorKind::Unresolved => AgentEvent::SeedUnresolved { seed, reason },
+            _ => AgentEvent::SeedSkipped { seed, reason },
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use swim_tokio::encryption::KeyId;
-    use swim_tokio::net::{RejectReason, ResolveError};
-
     use super::*;
 
     #[test]
@@ -199,20 +228,39 @@ mod tests {
     #[test]
     fn only_errors_without_a_library_event_are_reported() {
         let seed = Seed::from("db:7946");
-        for (error, event) in [
-            (JoinFailure::Rejected(RejectReason::OtherCluster), None),
-            (JoinFailure::UnknownKey(KeyId(7)), None),
-            (JoinFailure::LocalAddress, Some(AgentEvent::SeedIsSelf { seed: "db:7946".into() })),
-            (JoinFailure::NoResponse, None),
+        let advice = SeedAdvice { has_allow_list: false, is_bound_to_loopback: false };
+        for (kind, event) in [
+            (SeedErrorKind::Rejected, None),
+            (SeedErrorKind::LocalAddress, Some(AgentEvent::SeedIsSelf { seed: "db:7946".into() })),
+            (SeedErrorKind::NoResponse, None),
             (
-                JoinFailure::Unresolved(ResolveError::NoAddress),
+                SeedErrorKind::Unresolved,
                 Some(AgentEvent::SeedUnresolved {
                     seed: "db:7946".into(),
                     reason: "has no address".into(),
                 }),
             ),
         ] {
-            assert_eq!(seed_failure_event(&seed, &error), event);
+            assert_eq!(advice.failure_event(&seed, kind, "has no address".into()), event);
         }
+    }
+
+    #[test]
+    fn the_advice_for_a_seed_depends_on_the_options() {
+        for is_set in [false, true] {
+            let advice = SeedAdvice { has_allow_list: is_set, is_bound_to_loopback: is_set };
+            let [not_allowed, not_sent] =
+                [SeedErrorKind::NotAllowed, SeedErrorKind::NotSent].map(|kind| {
+                    format!("{:?}", advice.failure_event(&"db".into(), kind, String::new()))
+                });
+            assert_eq!(not_allowed.contains("--key-file"), !is_set);
+            assert_eq!(not_sent.contains("--bind"), is_set);
+            assert_eq!(not_sent.contains("firewall"), !is_set);
+        }
+    }
+
+    #[test]
+    fn the_library_counts_expired_tombstones() {
+        assert_eq!(Stats::<u64>::default().get(REAPED_COUNTER), Some(0));
     }
 }

@@ -77,7 +77,7 @@ impl StatsRecorder {
     }
 
     fn traffic_totals(&self) -> TrafficCounters {
-        let counters = self.swim.diagnostics().socket_stats();
+        let counters = self.swim.socket_stats();
         TrafficCounters {
             membership_packets: counters.membership_packets_sent,
             membership_bytes: counters.membership_bytes_sent,

@@ -14,6 +14,7 @@ use swim_extras_sim::{Layers, MessageEventKind, Messaging, MessagingConfigFn};
 use swim_messages::{HeapMemory, MessagesConfig, PayloadKind, SendError};
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_protocol::internals::Rng;
+use swim_protocol::unstable::NodeExt;
 use swim_protocol::{Instant, Lifecycle, NodeId};
 use swim_sim::{CheckLevel, Cluster, EpochSource, Link, Scenario, storage, test_rng_seeds};
 

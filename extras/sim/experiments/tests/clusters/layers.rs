@@ -5,6 +5,7 @@ use std::time::Duration;
 use swim_extras_sim::{Layers, MessageEventKind, Messaging, Replication};
 use swim_messages::PayloadKind;
 use swim_protocol::Lifecycle;
+use swim_protocol::unstable::NodeExt;
 use swim_sim::{CheckLevel, Cluster, Failure, Link, Scenario, storage, test_rng_seeds};
 use swim_state::EntryUpdate;
 

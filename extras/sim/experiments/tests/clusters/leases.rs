@@ -212,7 +212,7 @@ fn a_member_that_started_alone_bootstraps_nothing_while_it_merges() -> Outcome {
     }
     cluster.network.partition(&[&[2]]);
     cluster.join(2, 0);
-    cluster.with_node(2, |node, _| node.start_alone());
+    cluster.with_node(2, |node, _| node.start_alone_after(Duration::ZERO));
     cluster.run_for(2 * SECOND)?;
 
     cluster.network.heal_partitions();

@@ -8,6 +8,7 @@ use swim_extras_sim::{
     MessagingConfigFn,
 };
 use swim_messages::{HeapMemory, MessagesConfig, PayloadKind, Queries, SendError};
+use swim_protocol::unstable::ContextExt;
 use swim_protocol::{Config, NodeId};
 use swim_sim::{Bottleneck, CheckLevel, Cluster, Link, Scenario, storage};
 

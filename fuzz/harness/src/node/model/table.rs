@@ -1,7 +1,7 @@
 //! The section "Partial views", and the rule **Second-hand records**: which unknown members get a
 //! row, and which members make way for them.
 
-use swim_protocol::layer::RingPosition;
+use swim_protocol::unstable::RingPosition;
 use swim_protocol::wire::Message;
 use swim_protocol::{Event, Incarnation, NodeId, Status, Warning};
 

@@ -49,28 +49,10 @@ const CLUSTER_REVISIT_INTERVAL: CompactDuration = CompactDuration::from_millis(2
 /// The cluster interval at which a node skips no attempt.
 const NO_CLUSTER_LIMIT: CompactDuration = CompactDuration::ZERO;
 
-/// The state of a node's seeds, from [`Node::seeds`].
+/// The state of a node's seeds, from [`seeds`](crate::unstable::NodeExt::seeds).
 #[derive(Debug)]
 pub struct Seeds<'n, A: Address, S: Storage> {
     pub(in crate::node) node: &'n Node<A, S>,
-}
-
-/// Changes how a node finds its cluster, beyond [`Node::add_seed`]. Returned by
-/// [`Node::seeds_mut`].
-///
-/// ```
-/// # use swim_protocol::{Config, Identity, Instant, Node, NodeId, storage::Fixed};
-/// # let (identity, now) = (Identity::new(NodeId::new(1), 1_u16), Instant::ZERO);
-/// # let mut node = Node::new(identity, Config::lan(), Fixed::<8, 0>::new(), 41, now)?;
-/// node.add_seed(2, now)?;
-/// // Later, if the seed has not responded:
-/// node.start_alone();
-/// assert!(node.is_synchronized());
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-#[derive(Debug)]
-pub struct SeedsMut<'n, A: Address, S: Storage> {
-    pub(in crate::node) node: &'n mut Node<A, S>,
 }
 
 /// A node's seeds.
@@ -211,7 +193,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// requests to it.
     ///
     /// This never makes the node [synchronized](Self::is_synchronized), even if the seed was the
-    /// last one. Add another seed, or call [`start_alone`](Node::start_alone).
+    /// last one. Add another seed, or call [`start_alone_after`](Node::start_alone_after).
     ///
     /// # Errors
     ///

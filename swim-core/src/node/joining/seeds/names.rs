@@ -15,11 +15,11 @@ use core::mem;
 use crate::address::Address;
 use crate::error::{AddSeedError, UnknownSeed};
 use crate::member::NodeId;
-use crate::node::Lifecycle;
 use crate::node::joining::seeds::{
     CLUSTER_RETRY_INTERVAL, JoinResponse, RESPONSE_TIMEOUT, Seed, SeedAddress, SeedContext,
-    SeedList, SeedState, Seeds, SeedsMut, Target,
+    SeedList, SeedState, Seeds, Target,
 };
+use crate::node::{Lifecycle, Node};
 use crate::rng::Rng;
 use crate::storage::{Limits, Storage};
 use crate::table::MemberTable;
@@ -27,7 +27,7 @@ use crate::time::{CompactDuration, Instant};
 use crate::wire::RejectReason;
 
 /// The maximum number of names that a node has as seeds. See
-/// [`SeedsMut::add_name`].
+/// [`Node::add_seed_name`].
 pub const MAX_SEED_NAMES: usize = 64;
 
 /// If a name has more addresses, each lookup keeps a different random sample.
@@ -75,7 +75,7 @@ pub struct SeedCount {
     pub joined: usize,
     /// Seeds that have not responded, have rejected this node, or were removed.
     pub missing: usize,
-    /// Whether this node is in its own seed list, and so counts toward a majority of the seeds.
+    /// Whether this node is in its own seed list.
     pub includes_self: bool,
 }
 
@@ -107,12 +107,12 @@ impl<A: Address, S: Storage> Seeds<'_, A, S> {
     /// Counts the seeds, in time proportional to the number of members.
     ///
     /// Each address of a name is a seed, but several addresses of one member count once. A name
-    /// that has not resolved counts as one missing seed. So do [expected](SeedsMut::set_expected)
-    /// ones, unless another seed is a member. [Discovered](crate::driver::Discovery) addresses do
+    /// that has not resolved counts as one missing seed. So does discovery,
+    /// unless another seed is a member. [Discovered](crate::driver::Discovery) addresses do
     /// not count.
     ///
-    /// Removed seeds still count until the next new seed is added, so that a removal cannot
-    /// turn a minority of the seeds into a majority. From then on, only the current list counts,
+    /// Removed seeds still count until the next new seed is added, because a cluster may exist
+    /// behind them. From then on, only the current list counts,
     /// even if it is shorter.
     pub fn count(&self) -> SeedCount {
         self.node.seeds.count(&self.node.table)
@@ -120,7 +120,7 @@ impl<A: Address, S: Storage> Seeds<'_, A, S> {
 }
 
 /// # Host names
-impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
+impl<A: Address, S: Storage> Node<A, S> {
     /// Like [`add_seed`](crate::Node::add_seed), but for a name whose addresses may change, such as
     /// a host name. The node does not interpret `name`. It decides when to resolve it and which
     /// addresses to contact, and the driver does the lookups:
@@ -133,13 +133,13 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     /// let now = Instant::ZERO;
     /// let identity = Identity::new(NodeId::new(1), SocketAddr::from(([10, 0, 0, 1], 7946)));
     /// let mut node = Node::new(identity, Config::lan(), Fixed::<8, 0>::new(), 41, now)?;
-    /// node.seeds_mut().add_name("localhost:7947", now)?;
+    /// node.add_seed_name("localhost:7947", now)?;
     ///
     /// node.handle_timeout(now);
-    /// while let Some(name) = node.seeds_mut().poll_lookup() {
+    /// while let Some(name) = node.poll_lookup() {
     ///     // This blocks, so a real event loop does it on another thread.
     ///     let found: Option<Vec<_>> = name.to_socket_addrs().ok().map(Iterator::collect);
-    ///     node.seeds_mut().handle_lookup(&name, found.as_deref(), now);
+    ///     node.handle_lookup(&name, found.as_deref(), now);
     /// }
     /// assert_eq!(node.poll_transmit(now, &mut [0; 1400]).map(|join| join.to.port()), Some(7947));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -150,12 +150,12 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     /// Returns an [`AddSeedError`] if the node is not alive, or if it already has
     /// [`MAX_SEED_NAMES`](crate::limits::MAX_SEED_NAMES) names and can replace none of them. The
     /// node is unchanged. It replaces the newest name that has admitted it or does not respond.
-    pub fn add_name(&mut self, name: &str, now: Instant) -> Result<(), AddSeedError> {
-        let now = self.node.advance_clock(now);
-        if !self.node.is_alive() {
+    pub fn add_seed_name(&mut self, name: &str, now: Instant) -> Result<(), AddSeedError> {
+        let now = self.advance_clock(now);
+        if !self.is_alive() {
             return Err(AddSeedError::NotAlive);
         }
-        let is_added = self.node.seeds.add_name(name, &mut self.node.rng, now);
+        let is_added = self.seeds.add_name(name, &mut self.rng, now);
         is_added.then_some(()).ok_or(AddSeedError::TooManySeeds)
     }
 
@@ -164,9 +164,9 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     /// # Errors
     ///
     /// Returns [`UnknownSeed`] if the name is not a seed.
-    pub fn remove_name(&mut self, name: &str) -> Result<(), UnknownSeed> {
-        let removed = self.node.seeds.remove_name(name).ok_or(UnknownSeed)?;
-        self.node.seeds.record_removal(removed);
+    pub fn remove_seed_name(&mut self, name: &str) -> Result<(), UnknownSeed> {
+        let removed = self.seeds.remove_name(name).ok_or(UnknownSeed)?;
+        self.seeds.record_removal(removed);
         Ok(())
     }
 
@@ -175,7 +175,7 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     /// previous lookup is still running.
     #[must_use]
     pub fn poll_lookup(&mut self) -> Option<String> {
-        self.node.seeds.pop_lookup()
+        self.seeds.pop_lookup()
     }
 
     /// Handles the result of a lookup: all addresses of `name`, including this node's own, in any
@@ -184,20 +184,20 @@ impl<A: Address, S: Storage> SeedsMut<'_, A, S> {
     /// The node ignores addresses that are not [allowed](crate::Node::set_address_filter), and
     /// keeps a random sample of 256 if there are more. Poll for packets afterward.
     pub fn handle_lookup(&mut self, name: &str, addresses: Option<&[A]>, now: Instant) {
-        self.node.advance_clock(now);
+        self.advance_clock(now);
         let found = addresses.map(|addresses| self.allowed_seed_addresses(addresses));
-        let may_send = matches!(self.node.lifecycle(), Lifecycle::Alive | Lifecycle::IdLost)
-            && !self.node.sleep.is_asleep();
-        let (seeds, mut context) = self.node.seeds_with_context();
+        let may_send = matches!(self.lifecycle(), Lifecycle::Alive | Lifecycle::IdLost)
+            && !self.sleep.is_asleep();
+        let (seeds, mut context) = self.seeds_with_context();
         seeds.handle_lookup(name, found, may_send, &mut context);
-        self.node.send_join_requests();
+        self.send_join_requests();
     }
 
     fn allowed_seed_addresses(&mut self, addresses: &[A]) -> Vec<SeedAddress<A>> {
         let mut allowed = Vec::new();
         for &address in addresses {
-            if address == self.node.address() || self.node.allowed.allows(&address) {
-                allowed.push(SeedAddress::new(address, self.node.random_seq()));
+            if address == self.address() || self.allowed.allows(&address) {
+                allowed.push(SeedAddress::new(address, self.random_seq()));
             }
         }
         allowed

@@ -10,15 +10,15 @@ use crate::schedules::settings::SUFFICIENT_LEAVE_TIMEOUT;
 
 impl Caller {
     pub(super) async fn check_wait_synchronized(&self) -> Result<(), Closed> {
-        let result = self.swim.wait_synchronized().await;
+        let result = unless_closed(self.swim.wait_synchronized().await)?;
         let holder = self.swim.id_holder();
         let is_true = match result {
             Ok(()) => self.swim.is_synchronized(),
             Err(SyncError::Left) => self.swim.lifecycle() == Lifecycle::Left,
-            Err(SyncError::IdLost { .. }) => {
+            Err(SyncError::IdLost) => {
                 holder.is_some_and(|holder| holder.is_staying() || holder.is_unreachable)
             }
-            Err(_) => return Err(Closed),
+            Err(_) => false,
         };
         self.require(is_true, "the result of wait_synchronized is true", &result);
         Ok(())
@@ -29,10 +29,9 @@ impl Caller {
         environment.departed.borrow_mut().push(self.swim.id());
         self.requested.borrow_mut().is_leaving = true;
         let rejoins = self.requested.borrow().rejoins_after_leave;
-        let result = self.swim.leave().await;
+        let result = unless_closed(self.swim.leave().await)?;
         let has_rejoined = self.requested.borrow().rejoins_after_leave != rejoins;
         let is_true = match result {
-            Err(LeaveError::Closed) => return Err(Closed),
             Err(LeaveError::Canceled) => has_rejoined,
             _ => has_rejoined || self.swim.lifecycle() == Lifecycle::Left,
         };

@@ -44,7 +44,7 @@ impl Caller {
             self.environment.has_faults.set(true);
         }
         unless_closed(self.swim.set_address(address).await)?.expect("the address is valid");
-        let advertised = self.swim.advertised_addr();
+        let advertised = self.swim.address();
         self.require_state(advertised == address, "a new address is advertised", &advertised);
         Ok(())
     }
@@ -54,7 +54,7 @@ impl Caller {
         let (keys, mode) = stage.keys().expect("keys cannot be removed");
         let expected: Vec<_> = keys.ids().collect();
         unless_closed(self.swim.set_keys(keys, mode).await)?.expect("the keys are valid");
-        let ids = self.swim.diagnostics().key_ids().await?;
+        let ids = self.swim.key_ids().await?;
         self.require_state(ids == expected, "new keys are in use", &ids);
         Ok(())
     }

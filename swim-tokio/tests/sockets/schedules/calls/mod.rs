@@ -27,7 +27,6 @@ pub fn time_limit(call: &Call, config: &Config) -> Duration {
         // These wait for a condition, and other rules check that they notice it.
         Call::Join(_) | Call::WaitSynchronized | Call::Closed => Duration::MAX,
         Call::Leave => config.probe_interval + config.leave_timeout + MARGIN,
-        Call::Nearest(_) => Duration::from_secs(1) + MARGIN,
         _ => MARGIN,
     }
 }
@@ -81,12 +80,8 @@ impl Caller {
             Call::Sleep { ms } => self.check_sleep(millis(ms)).await,
             Call::Wake => self.check_wake().await,
             Call::ProbeNow(name) => self.check_probe_now(member_id(name)).await,
-            Call::Monitor { name, interval_ms } => {
-                self.check_monitor(member_id(name), millis(interval_ms)).await
-            }
-            Call::Remove(name) => self.check_remove(member_id(name)).await,
+            Call::ForceLeave(name) => self.check_force_leave(member_id(name)).await,
             Call::Rtt(name) => self.check_rtt(member_id(name)).await,
-            Call::Nearest(count) => self.check_nearest(count).await,
             Call::Layer => self.check_layer_call().await,
         }
     }
@@ -112,7 +107,7 @@ impl Deref for Caller {
 fn unless_closed<T, E>(result: Result<T, CallError<E>>) -> Result<Result<T, E>, Closed> {
     match result {
         Ok(value) => Ok(Ok(value)),
-        Err(CallError::Rejected(error)) => Ok(Err(error)),
+        Err(CallError::Failed(error)) => Ok(Err(error)),
         Err(_) => Err(Closed),
     }
 }

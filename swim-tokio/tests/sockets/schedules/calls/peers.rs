@@ -1,12 +1,9 @@
 //! The calls that are about other members.
 
-use std::time::Duration;
-
-use swim_tokio::error::{Closed, RemoveError};
+use swim_tokio::error::{Closed, ForceLeaveError};
 use swim_tokio::{MemberInfo, NodeId, Status};
 
 use super::{Caller, unless_closed};
-use crate::schedules::application::is_selected;
 
 impl Caller {
     pub(super) async fn check_snapshot(&self) -> Result<(), Closed> {
@@ -29,31 +26,25 @@ impl Caller {
         let Some(target) = self.swim.member(id) else { return Ok(()) };
         if self.is_alive() && !self.local().asleep && self.is_live_peer(&target) && !target.asleep {
             // A call may also be ignored because of an earlier one, whose probe has been counted.
-            let probes = self.swim.diagnostics().stats().probes_unscheduled;
+            let probes = self.swim.stats().probes_unscheduled;
             self.require_state(probes > 0, "probe_now starts a probe", &target);
         }
         Ok(())
     }
 
-    pub(super) async fn check_monitor(&self, id: NodeId, interval: Duration) -> Result<(), Closed> {
-        let result = unless_closed(self.swim.monitor(id, interval).await)?;
-        let is_valid = id != self.swim.id() && !interval.is_zero();
-        self.require(result.is_ok() == is_valid, "only an invalid monitor is rejected", &result);
-        self.monitors.borrow_mut().extend(result);
-        Ok(())
-    }
-
-    pub(super) async fn check_remove(&self, id: NodeId) -> Result<(), Closed> {
+    pub(super) async fn check_force_leave(&self, id: NodeId) -> Result<(), Closed> {
         self.environment.departed.borrow_mut().push(id);
-        let result = unless_closed(self.swim.remove(id).await)?;
+        let result = unless_closed(self.swim.force_leave(id).await)?;
         let status = self.swim.member(id).map(|member| member.status);
         let is_true = match result {
             // A full table has no row for the tombstone.
             Ok(()) => matches!(status, None | Some(Status::Left)),
-            Err(RemoveError::Alive) => id == self.swim.id() || status.is_some_and(Status::is_live),
+            Err(ForceLeaveError::Alive) => {
+                id == self.swim.id() || status.is_some_and(Status::is_live)
+            }
             Err(_) => status.is_none(),
         };
-        self.require_state(is_true, "the result of remove is true", &(result, status));
+        self.require_state(is_true, "the result of force_leave is true", &(result, status));
         Ok(())
     }
 
@@ -68,18 +59,13 @@ impl Caller {
         Ok(())
     }
 
-    pub(super) async fn check_nearest(&self, count: usize) -> Result<(), Closed> {
-        let found = self.swim.nearest(count, is_selected).await?;
-        let are_candidates = found.iter().all(|member| {
-            member.id != self.swim.id() && member.status.is_live() && is_selected(member)
-        });
-        self.require(are_candidates && found.len() <= count, "nearest returns candidates", &found);
-        Ok(())
-    }
-
     pub(super) async fn check_layer_call(&self) -> Result<(), Closed> {
         let swim = self.swim.clone();
         let comparison = self.layer.call(move |(), node| {
+            assert_eq!(swim.waiting_for(), node.waiting_for());
+            assert_eq!(swim.health_score(), node.health_score());
+            assert_eq!(swim.congestion_backoff(), node.congestion_backoff());
+            assert_eq!(swim.stats().packets_received, node.stats().packets_received);
             assert_eq!(swim.members().len(), node.members().count());
             for row in node.members() {
                 let copy = swim.member(row.id).expect("the handle lists each member of the node");

@@ -1,22 +1,23 @@
 //! The calls that add and remove seeds.
 
-use swim_tokio::error::{Closed, JoinError, SeedRejected};
+use swim_tokio::error::{Closed, JoinError, SeedError};
 use swim_tokio::net::Seed;
 use swim_tokio::{Lifecycle, Status};
 
 use super::{Caller, unless_closed};
+use crate::common::Failure;
 use crate::schedules::schedule::Target;
 
 impl Caller {
     pub(super) async fn check_add_seed(&self, target: Target) -> Result<(), Closed> {
         let seed = &self.request_seeds(&[target])[0];
         let result = unless_closed(self.swim.add_seed(seed).await)?;
-        let is_true = match result {
+        let is_true = match &result {
             Ok(()) => {
                 !self.is_departing()
                     && (self.lists_seed(seed) || target == Target::Address(self.host))
             }
-            Err(SeedRejected::NotAlive) => self.is_departing(),
+            Err(error) if reports_leave(error) => self.is_departing(),
             Err(_) => self.swim.id_holder().is_some(),
         };
         self.require_state(is_true, "the result of add_seed is true", &result);
@@ -25,10 +26,10 @@ impl Caller {
 
     pub(super) async fn check_add_seeds(&self, targets: &[Target]) -> Result<(), Closed> {
         let seeds = self.request_seeds(targets);
-        let result = unless_closed(self.swim.add_seeds(&seeds).await)?;
-        let is_true = result.is_err() == self.is_departing();
-        self.require_state(is_true, "add_seeds fails after a leave", &result);
-        let Ok(refused) = result else { return Ok(()) };
+        let refused = self.swim.add_seeds(&seeds).await?;
+        let count = refused.iter().filter(|(_, error)| reports_leave(error)).count();
+        let expected = if self.is_departing() { seeds.len() } else { 0 };
+        self.require_state(count == expected, "add_seeds fails after a leave", &refused);
         for seed in &seeds {
             let is_refused = refused.iter().any(|(refused, _)| refused == seed);
             self.require_state(
@@ -42,7 +43,7 @@ impl Caller {
 
     pub(super) async fn check_join(&self, targets: &[Target]) -> Result<(), Closed> {
         let seeds = self.request_seeds(targets);
-        let result = self.swim.join(&seeds).await;
+        let result = unless_closed(self.swim.join(&seeds).await)?;
         let is_true = match &result {
             Ok(id) => {
                 self.is_alive()
@@ -50,11 +51,11 @@ impl Caller {
                         seeds.contains(&status.seed) && status.admitted_by == Some(*id)
                     })
             }
-            Err(JoinError::NotAdmitted(failures)) => {
+            Err(JoinError { failures, .. }) => {
+                let has_left = failures.iter().any(|(_, error)| reports_leave(error));
                 seeds.iter().all(|seed| failures.iter().any(|(failed, _)| failed == seed))
+                    && (self.is_departing() || !has_left)
             }
-            Err(JoinError::NotAlive) => self.is_departing(),
-            Err(_) => return Err(Closed),
         };
         self.require_state(is_true, "the result of join is true", &result);
         if let Some(peer) = result.ok().and_then(|id| self.swim.member(id)) {
@@ -89,4 +90,8 @@ impl Caller {
     fn lists_seed(&self, seed: &Seed) -> bool {
         self.swim.seeds().iter().any(|status| status.seed == *seed)
     }
+}
+
+fn reports_leave(error: &SeedError) -> bool {
+    Failure::from(error.clone()) == Failure::has_left()
 }

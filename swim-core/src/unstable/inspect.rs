@@ -8,7 +8,7 @@
 //! use std::net::SocketAddr;
 //!
 //! let datagram = [1, 0, 0, 0, 0, 0, 5, 7, 0xcd, 0xab, 2, 9, 0, 4, 13, 42, 0, 0, 0];
-//! let packet = swim_protocol::inspect::decode::<SocketAddr>(&datagram)?;
+//! let packet = swim_protocol::unstable::inspect::decode::<SocketAddr>(&datagram)?;
 //! assert_eq!(packet.sender().number(), 5);
 //! assert_eq!(
 //!     packet.to_string(),
