@@ -45,8 +45,7 @@ const MIN_ICMP_PROBE_INTERVAL: CompactDuration = CompactDuration::from_secs(1);
 /// ```
 /// use core::time::Duration;
 /// use swim_protocol::storage::Fixed;
-/// use swim_protocol::{Monitor, Phi};
-/// use swim_protocol::{Config, Identity, Instant, Layered, Node, NodeId};
+/// use swim_protocol::{Config, Identity, Instant, Layered, Monitor, Node, NodeId, Phi};
 ///
 /// let now = Instant::ZERO;
 /// let identity = Identity::new(NodeId::from_name("db-2"), 2u16);

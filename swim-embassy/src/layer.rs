@@ -89,7 +89,7 @@ impl<'d, L, const MEMBERS: usize, const METADATA: usize, A: Address>
     /// again whenever the layer or the node may have changed.
     ///
     /// The runner is only woken when the wait ends, so `poll` should not queue packets and then
-    /// return `None`. The waiting task counts toward the [limit](crate#limits) of four.
+    /// return `None`. The task counts toward the [limit](crate#limits) of four waiting tasks.
     ///
     /// # Panics
     ///
@@ -156,8 +156,8 @@ impl<const MEMBERS: usize, const METADATA: usize, A: Address>
     /// monitor in a [`call`](Self::call).
     ///
     /// φ is checked at each ping and ack, and rises more slowly while a slow
-    /// [`send`](crate::Transport::send) delays the pings. The waiting task counts toward
-    /// the [limit](crate#limits) of four.
+    /// [`send`](crate::Transport::send) delays the pings. The task counts toward the
+    /// [limit](crate#limits) of four waiting tasks.
     ///
     /// # Cancel safety
     ///

@@ -54,8 +54,8 @@ pub trait Transport {
     }
 
     /// Returns whether a member can have this address. Datagrams to and from other addresses are
-    /// dropped, so that a forged packet cannot make a node broadcast. Defaults to
-    /// [`Address::is_reachable`].
+    /// dropped, so that a forged packet cannot make a node broadcast. By default, every address
+    /// that the node can send to counts.
     fn is_unicast(address: Self::Address) -> bool {
         address.is_reachable()
     }

@@ -16,6 +16,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use swim_tokio::layer::LayerHandle;
+use swim_tokio::swim_protocol::error::InvalidInterval;
 use swim_tokio::swim_protocol::{Monitor, Phi};
 use swim_tokio::{NodeId, Swim};
 
@@ -48,15 +49,16 @@ async fn main() -> Result {
             leader_id = Some(leader.id);
             was_silent = false;
             // A member cannot monitor itself.
-            set_target(&monitor, leader_id.filter(|&id| id != swim.id())).await?;
+            let target = if leader.id == swim.id() { None } else { leader_id };
+            set_target(&monitor, target).await?;
         }
 
         let phi = monitor.call(|layer, cx| layer.map_or(Phi::ZERO, |it| it.phi(cx.now()))).await?;
         let is_silent = phi >= THRESHOLD;
-        match (was_silent, is_silent) {
-            (false, true) => println!("{leader} is silent: φ = {phi}"),
-            (true, false) => println!("{leader} responds again"),
-            _ => {}
+        if is_silent && !was_silent {
+            println!("{leader} is silent: φ = {phi}");
+        } else if was_silent && !is_silent {
+            println!("{leader} responds again");
         }
         was_silent = is_silent;
     }
@@ -65,8 +67,8 @@ async fn main() -> Result {
 /// Replaces the monitor with one for `target`, or stops it if `target` is `None`.
 async fn set_target(monitor: &LayerHandle<Option<Monitor>>, target: Option<NodeId>) -> Result {
     let replace = monitor.call(move |layer, cx| {
-        let start = |id| Monitor::new(id, PING_INTERVAL, cx.now()).expect("the interval is valid");
-        *layer = target.map(start);
+        *layer = target.map(|id| Monitor::new(id, PING_INTERVAL, cx.now())).transpose()?;
+        Ok::<_, InvalidInterval>(())
     });
-    Ok(replace.await?)
+    Ok(replace.await??)
 }

@@ -34,6 +34,9 @@
 //! `docs/embedding.md` in the repository has a complete layer. A member can run any number of
 //! layers, as long as they use different frame kinds.
 //!
+//! A φ-accrual [`Monitor`](swim_protocol::Monitor) is a layer too. Add it as a `None::<Monitor>`,
+//! and then create it and read φ in [`LayerHandle::call`], whose context has the member's time.
+//!
 //! Few layers need more than that. One that does its own I/O, such as saving to a disk, also
 //! implements `Extension`, which needs the `unstable` feature.
 //!

@@ -109,6 +109,7 @@ impl Snapshot {
                 SnapshotRecord::Departed { id, address } => {
                     snapshot.departed.push(SavedPeer::new(id, address));
                 }
+                // The local record only repeats the epoch.
                 _ => {}
             }
         }

@@ -24,9 +24,9 @@
 //! - **The longer tolerance for paused processes.** Only
 //!   [`pause_tolerance`](swim_tokio::Config::pause_tolerance) applies, 5 s instead of 10 s.
 //! - **Latency.** A ping between members that are not connected takes three round trips, which also
-//!   inflates measured RTTs, so `nearest` and coordinates can misjudge distances. A lost segment
-//!   delays the later packets to the same peer. Idle connections close after two minutes, so above
-//!   about 120 members, most pings need a new one.
+//!   inflates measured RTTs, so `Cluster::nearest` and coordinates can misjudge distances. A lost
+//!   segment delays the later packets to the same peer. Idle connections close after two minutes,
+//!   so above about 120 members, most pings need a new one.
 //! - **Bandwidth.** Each packet is acknowledged, by this transport and by TCP. Eight members at an
 //!   RTT of 80 ms sent about three times as many bytes as over UDP, and five times at 5% loss.
 //! - **Quick recovery from a firewall restart.** If a firewall forgets its connections, each of

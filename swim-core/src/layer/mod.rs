@@ -20,7 +20,8 @@ use crate::node::packets::outbox::Transmit;
 use crate::storage::Storage;
 use crate::time::{Instant, earliest_deadline};
 
-/// The frame kinds that are reserved for an application's own [`Layer`]. No release uses them.
+/// The frame kinds 192 to 255, which are reserved for an application's own [`Layer`]. No release
+/// uses them.
 pub const APPLICATION_FRAME_KINDS: RangeInclusive<u8> = 192..=255;
 
 /// A protocol that runs on top of a node, and exchanges frames with the same layer on other
@@ -97,6 +98,9 @@ pub trait Layer<A: Address, S: Storage> {
     }
 
     /// Handles the [frames](AcceptedPacket::frames) of a packet that the node has accepted.
+    ///
+    /// Even an encrypted packet can be a replay, and without a key its sender can be spoofed. Keep
+    /// a response no longer than its request, or an attacker can use the layer to flood a member.
     fn handle_packet(&mut self, cx: &mut Context<'_, A, S>, received: &AcceptedPacket<'_>) {}
 
     /// Handles an event from the node before the application receives it.

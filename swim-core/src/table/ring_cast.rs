@@ -37,9 +37,11 @@ impl RingCast {
     pub(crate) fn next_targets(self, neighbors: Neighbors, fanout: u8) -> Neighbors {
         let [predecessor, successor] = neighbors;
         let is_first_round = self.transmits < fanout;
-        match self.acks {
+        if is_first_round {
             // With only one awake peer, both neighbors are the same member.
-            _ if is_first_round => [predecessor, successor.filter(|_| successor != predecessor)],
+            return if predecessor == successor { [predecessor, None] } else { neighbors };
+        }
+        match self.acks {
             [false, true] => [predecessor, None],
             [true, false] => [None, successor],
             // Two silent neighbors suggest that many members are down, and would waste the copies.

@@ -25,8 +25,8 @@ pub struct DisseminationExperiment {
     #[arg(long, value_name = "TIME", default_value = "30ms", value_parser = parse_duration)]
     time_since_first_report: Duration,
 
-    /// Mute every second member in the order of successors, like attackers that have chosen their
-    /// IDs and forward nothing. Use with --change metadata.
+    /// Mute every second member on the ring, like attackers that have chosen their IDs and forward
+    /// nothing. Use with --change metadata.
     #[arg(long)]
     mute_successors: bool,
 }

@@ -182,7 +182,7 @@ impl KeyStore {
             KeyRequest::Removed(id) => {
                 self.mark_member_removed(id);
                 // The requesting member may never have heard of the removed member. If the removed
-                // member is alive in the local table, `remove` fails and the error is ignored.
+                // member is alive in the local table, the call fails and the error is ignored.
                 let _ = self.0.swim.force_leave(id).await;
             }
             KeyRequest::Change(step) => self.persist_and_activate_step(file, step, by).await?,

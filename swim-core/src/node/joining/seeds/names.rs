@@ -107,13 +107,11 @@ impl<A: Address, S: Storage> Seeds<'_, A, S> {
     /// Counts the seeds, in time proportional to the number of members.
     ///
     /// Each address of a name is a seed, but several addresses of one member count once. A name
-    /// that has not resolved counts as one missing seed. So does discovery,
-    /// unless another seed is a member. [Discovered](crate::driver::Discovery) addresses do
-    /// not count.
+    /// that has not resolved counts as one missing seed. [Discovery](crate::driver::Discovery) also
+    /// counts as one, unless another seed is a member. The addresses that it finds do not count.
     ///
     /// Removed seeds still count until the next new seed is added, because a cluster may exist
-    /// behind them. From then on, only the current list counts,
-    /// even if it is shorter.
+    /// behind them. From then on, only the current list counts, even if it is shorter.
     pub fn count(&self) -> SeedCount {
         self.node.seeds.count(&self.node.table)
     }
@@ -122,8 +120,11 @@ impl<A: Address, S: Storage> Seeds<'_, A, S> {
 /// # Host names
 impl<A: Address, S: Storage> Node<A, S> {
     /// Like [`add_seed`](crate::Node::add_seed), but for a name whose addresses may change, such as
-    /// a host name. The node does not interpret `name`. It decides when to resolve it and which
-    /// addresses to contact, and the driver does the lookups:
+    /// a host name. A name that resolves only to this node does not make it ready, because its
+    /// other addresses may be late: the node [waits](Self::start_alone_after) for a second member.
+    ///
+    /// The node does not interpret `name`. It decides when to resolve it and which addresses to
+    /// contact, and the driver does the lookups:
     ///
     /// ```
     /// use std::net::{SocketAddr, ToSocketAddrs};
