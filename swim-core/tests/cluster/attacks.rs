@@ -5,7 +5,7 @@ use std::time::Duration;
 use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing, NonceParams};
 use swim_protocol::wire::{Header, PacketWriter, TAG_LEN, Update};
 use swim_protocol::{
-    Config, Event, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo, Warning,
+    Config, Event, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo, Status, Warning,
 };
 use swim_sim::{
     CheckLevel, Cluster, Failure, Link, MissingMemberTracker, NodeEvent, Outsider, OutsiderAttack,
@@ -60,10 +60,13 @@ fn same_views(one: &Cluster, other: &Cluster) -> bool {
 }
 
 /// Compares only statuses, because a new member may have either the full record of a departed
-/// member or just its tombstone.
+/// member or just its tombstone. The last node joins during a leave, so it may never hear of the
+/// member that leaves.
 fn same_statuses(one: &Cluster, other: &Cluster) -> bool {
+    let joiner = one.len() - 1;
     let statuses = |cluster: &Cluster, node| {
-        cluster.member_table(node).into_iter().map(|it| (it.id, it.status)).collect::<Vec<_>>()
+        let rows = cluster.member_table(node).into_iter().map(|it| (it.id, it.status));
+        rows.filter(|&(_, status)| node != joiner || status != Status::Left).collect::<Vec<_>>()
     };
     (0..one.len()).all(|node| statuses(one, node) == statuses(other, node))
 }
