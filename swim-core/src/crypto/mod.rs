@@ -31,7 +31,7 @@ pub use nonce_timestamps::{NonceParams, REPLAY_WINDOW};
 #[cfg(feature = "crypto")]
 pub use packet_crypto::EncryptionMode;
 pub use packet_crypto::PacketCrypto;
-#[cfg(feature = "crypto")]
+#[cfg(all(feature = "crypto", feature = "unstable"))]
 pub(crate) use packet_crypto::{decrypt_in_place, remove_envelope};
 
 use crate::member::NodeId;
