@@ -160,6 +160,7 @@ fn event_cause(event: &swim_protocol::Event<PeerAddress>) -> u32 {
             AnnouncementOutcome::Acknowledged => 5,
             AnnouncementOutcome::NoPeers => 6,
             AnnouncementOutcome::Unacknowledged => 7,
+            _ => 0,
         };
     }
     let swim_protocol::Event::MemberDead { cause, .. } = event else { return 0 };
