@@ -56,12 +56,12 @@ impl OverlayGraph {
         largest
     }
 
-    fn without_edges(len: usize) -> Self {
+    pub(crate) fn without_edges(len: usize) -> Self {
         let lists = vec![Vec::new(); len];
         Self { successors: lists.clone(), predecessors: lists }
     }
 
-    fn add_edge(&mut self, from: usize, to: usize) {
+    pub(crate) fn add_edge(&mut self, from: usize, to: usize) {
         self.successors[from].push(to);
         self.predecessors[to].push(from);
     }

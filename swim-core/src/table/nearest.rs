@@ -25,8 +25,8 @@ pub struct RingPosition(u64);
 
 /// A member that competes for a row of a full table.
 ///
-/// The farthest member goes. Distance is symmetric and constant, so tables list each other and stop
-/// changing.
+/// The farthest member goes. Distance is symmetric and constant, so tables mostly list each other,
+/// and stop changing.
 #[derive(Clone, Copy)]
 pub(crate) struct Newcomer<A> {
     pub id: NodeId,
@@ -74,9 +74,9 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
 
     /// Returns the shorter of the distances on two rings, each with a circumference of 2^32.
     ///
-    /// The first is the forwarding ring, so that a node lists its true successor. The second orders
-    /// members by ID. It provides shortcuts across the first, and bridges the gaps that a mass
-    /// failure leaves in it.
+    /// The first is the forwarding ring, so that a node almost certainly lists its true successor.
+    /// The second orders members by ID. It provides shortcuts across the first, and bridges the
+    /// gaps that a mass failure leaves in it.
     fn distance_to(&self, id: NodeId, address: A) -> u32 {
         let local = self.local_record();
         let forwarding = RingPosition::new(id, address).scaled_offset_from(local.ring_position());

@@ -11,6 +11,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::name::Name;
 use crate::oracle::Violation;
+use crate::overlay_graph::OverlayGraph;
 use crate::process::Process;
 use crate::rule;
 use crate::scenario::{SimAddress, SimNode};
@@ -39,6 +40,27 @@ impl Cluster {
         )?;
         self.checked_rule = None;
         Ok(())
+    }
+
+    /// Returns whether ideal tables, which list their seeds and nearest members, would lead from
+    /// each member to every other. This depends only on IDs and addresses, not on what nodes do.
+    pub(super) fn are_nearest_members_connected(&self) -> bool {
+        let members: Vec<_> = self.live_nodes().collect();
+        let mut overlay = OverlayGraph::without_edges(members.len());
+        for (from, &member) in members.iter().enumerate() {
+            let Some(node) = self.node(member) else { continue };
+            let mut peers: Vec<_> = (0..members.len()).filter(|&to| to != from).collect();
+            peers.sort_by_cached_key(|&to| {
+                let peer = members[to];
+                (!self.has_seed(member, peer), distance(node, self.id(peer), self.address(peer)))
+            });
+            // One row is the node's own.
+            peers.truncate(self.processes[member].max_rows - 1);
+            for to in peers {
+                overlay.add_edge(from, to);
+            }
+        }
+        overlay.largest_strong_component_size() == members.len()
     }
 
     /// Lets devices of a converged fleet leave one at a time. No exemption excuses a death here.
