@@ -11,7 +11,7 @@ use cortex_m_rt::STACK_PAINT_VALUE;
 /// itself uses them.
 const MARGIN_WORDS: usize = 64;
 
-/// Peak stack usage during startup. Creating the node needs more stack than anything that follows.
+/// Peak stack usage during startup.
 static STARTUP_PEAK: AtomicUsize = AtomicUsize::new(0);
 
 unsafe extern "C" {
