@@ -343,9 +343,11 @@ impl GuaranteeChecker<'_> {
         self.cluster.network.partition(&[&side]);
         let expectation = "strong completeness: the other side of a partition is dead";
         self.cluster.expect_within(self.cluster.limits.convergence, expectation, |cluster| {
-            let is_dead =
-                |viewer, member| cluster.status_seen_by(viewer, member) == Some(Status::Dead);
-            side.iter().all(|&viewer| other_side.iter().all(|&member| is_dead(viewer, member)))
+            let mut statuses = side.iter().flat_map(|&viewer| {
+                other_side.iter().map(move |&member| cluster.status_seen_by(viewer, member))
+            });
+            // The first tombstones can expire before a member with a long tolerance dies.
+            statuses.all(|status| matches!(status, Some(Status::Dead) | None))
         })?;
         // Wait until nodes have stopped gossiping to recently dead members, so that this gossip
         // cannot heal the partition.
