@@ -181,6 +181,10 @@ impl<L: Limits> Prober<L> {
         self.probes().filter_map(|probe| probe.stage_deadline).fold(self.next_probe_at, Ord::min)
     }
 
+    pub(super) const fn next_probe_at(&self) -> Instant {
+        self.next_probe_at
+    }
+
     /// Returns whether the next protocol period is due to start.
     pub(super) fn is_period_over(&self, now: Instant) -> bool {
         now >= self.next_probe_at

@@ -32,16 +32,16 @@ pub(crate) struct PeriodSynchronizer {
 impl<A: Address, L: Limits> FailureDetector<A, L> {
     /// Returns the member table row of the member to probe in this protocol period. The
     /// cluster-wide period number determines how far ahead of the local node that member is in the
-    /// sorted member list. If the local node has a partial view, or if that member is asleep, the
-    /// target is the next member in a shuffled list instead (SWIM section 4.3).
+    /// sorted member list. If the local node does not follow the rotation, or if that member is
+    /// asleep, the target is the next member in a shuffled list instead (SWIM section 4.3).
     pub(super) fn next_target<S: Storage>(
         &self,
-        has_partial_view: bool,
+        follows_rotation: bool,
         table: &mut MemberTable<A, S>,
         rng: &mut Rng,
     ) -> Option<RowId> {
         let offset = self.period_sync.probe_target_offset(table.live_count());
-        if !has_partial_view
+        if follows_rotation
             && let Some(offset) = offset
             && let Some(row) = table.nth_live_row_after_local(offset)
             && is_awake(table, row)

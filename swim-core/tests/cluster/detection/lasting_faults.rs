@@ -36,6 +36,30 @@ fn members_that_all_run_late_report_a_crash_and_no_other_death() -> Result<(), F
     Ok(())
 }
 
+/// The nacks of the late members come too late for the other one, so they must find the crash.
+#[test]
+fn late_members_probe_a_crashed_one_whichever_periods_they_hear_of() -> Result<(), Failure> {
+    let name = "late_members_probe_a_crashed_one_whichever_periods_they_hear_of";
+    for seed in test_rng_seeds(0..6) {
+        for (crashed, late) in [(1, [2, 3]), (2, [1, 3]), (3, [1, 2])] {
+            let mut cluster = formed(name, seed, 4)?;
+            for member in late {
+                let late_loop = LateLoop {
+                    blocked_millis: 6_000,
+                    free_millis: 0,
+                    phase_millis: 1_700 * member as u32,
+                    reads: ReadOrder::AtOnce,
+                };
+                cluster.apply(&Operation::RunLate { member: Name(member), late_loop })?;
+            }
+            cluster.crash_host(crashed);
+            cluster
+                .expect_within(600 * SECOND, "all report the crash", |it| is_dead(it, crashed))?;
+        }
+    }
+    Ok(())
+}
+
 #[test]
 fn a_member_that_cannot_receive_stays_dead_although_its_tags_change() -> Result<(), Failure> {
     let name = "a_member_that_cannot_receive_stays_dead_although_its_tags_change";

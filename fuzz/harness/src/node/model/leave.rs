@@ -57,6 +57,7 @@ impl Model {
         }
         self.isolation.last_contact_at = self.now;
         self.next_probe_at = self.now + self.timers.probe_interval;
+        self.is_probe_late = false;
         self.announce_record();
     }
 
@@ -102,6 +103,7 @@ impl Model {
         self.probes.clear();
         self.relayed.clear();
         self.stall_ended_at = self.now;
+        self.is_probe_late = false;
         self.slept += self.now - core::mem::replace(&mut self.last_input_at, self.now);
         if self.slept > self.tombstone_timeout() / 2 {
             self.mark_rows_stale();

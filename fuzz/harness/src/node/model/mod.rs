@@ -249,6 +249,8 @@ pub(super) struct Model {
     seeds: Seeds,
     timers: Timers,
     next_probe_at: Micros,
+    /// Whether a stall has delayed the probe that is due.
+    is_probe_late: bool,
     period: u16,
     /// The latest period that the node has started or received.
     latest_period: u16,
@@ -298,6 +300,7 @@ impl Model {
             seeds: Seeds::default(),
             timers: Timers::new(&config, limits.subnets),
             next_probe_at: micros(first_probe_at - now),
+            is_probe_late: false,
             period: 0,
             latest_period: 0,
             probes: Vec::new(),
@@ -644,6 +647,7 @@ impl Model {
         }
         self.note("Stall detection");
         self.stall_ended_at = self.now;
+        self.is_probe_late = self.next_probe_at < self.now;
         let excess = lateness - self.timers.stall;
         self.probes.iter_mut().flat_map(|it| &mut it.step_at).for_each(|at| *at += excess);
         self.relayed.iter_mut().for_each(|it| it.delay(excess));

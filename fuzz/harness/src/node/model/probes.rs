@@ -116,6 +116,7 @@ impl Model {
     /// **Probe rotation**
     fn start_period(&mut self) {
         self.next_probe_at = self.now + self.timers.probe_interval;
+        let is_late = core::mem::take(&mut self.is_probe_late);
         self.update_backoff();
         self.age_partial_view();
         self.metadata.silent_periods += 1;
@@ -135,7 +136,7 @@ impl Model {
         let (period, others) = (u64::from(self.period), ring.len() as u64);
         let start = NodeId::new(period / others).sort_key() >> 32;
         let offset = ((start + period) % others) as usize;
-        if !self.has_partial_view() && self.members[&ring[offset]].is_awake() {
+        if !is_late && !self.has_partial_view() && self.members[&ring[offset]].is_awake() {
             return self.start_probe("Probe rotation", ring[offset], false);
         }
         let pinged = self.sent.iter().filter(|sent| !sent.is_expected).find_map(|sent| {
@@ -146,7 +147,7 @@ impl Model {
             self.start_probe("Probe rotation: the shuffled list", target, false);
         } else {
             let has_sleeper = self.members.values().any(|it| it.state == State::Asleep);
-            assert!(has_sleeper, "Probe rotation: a partial view does not probe");
+            assert!(has_sleeper, "Probe rotation: the shuffled list names no member");
         }
     }
 
