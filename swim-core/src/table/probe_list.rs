@@ -1,5 +1,5 @@
 //! The list of all other members, from which random ones are picked. It also provides SWIM's
-//! shuffled probe order, for the periods in which the cluster-wide rotation names no target.
+//! shuffled probe order, for the periods in which the node does not follow the probe rotation.
 
 use crate::rng::Rng;
 use crate::storage::{List, RowIndex, Storage};

@@ -43,7 +43,7 @@ impl Cluster {
     }
 
     /// Returns whether ideal tables, which list their seeds and nearest members, would lead from
-    /// each member to every other. This depends only on IDs and addresses, not on what nodes do.
+    /// each member to every other. This does not depend on what the nodes list.
     pub(super) fn are_nearest_members_connected(&self) -> bool {
         let members: Vec<_> = self.live_nodes().collect();
         let mut overlay = OverlayGraph::without_edges(members.len());

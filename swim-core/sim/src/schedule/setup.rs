@@ -235,7 +235,7 @@ impl Setup {
         }
     }
 
-    /// Returns whether the tables are large enough to converge in a cluster of `members`.
+    /// Returns whether the tables hold `members`, or have at least [`MIN_PARTIAL_ROWS`] rows.
     pub(super) fn can_converge(&self, members: usize) -> bool {
         members <= self.rows.into() || self.rows >= MIN_PARTIAL_ROWS
     }

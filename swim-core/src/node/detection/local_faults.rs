@@ -182,7 +182,9 @@ impl StallTracker {
 
     /// Returns whether a stall has ended after `time`. A sleep does not count.
     pub(super) fn has_stalled_since(self, time: Instant) -> bool {
-        self.began_at < self.ended_at && time < self.ended_at
+        // A wake-up sets both to the same time.
+        let is_stall = self.began_at < self.ended_at;
+        is_stall && time < self.ended_at
     }
 
     /// Returns how long a packet read at `now` may have been queued because of a stall.

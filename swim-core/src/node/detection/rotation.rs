@@ -9,7 +9,7 @@
 //! member itself (SWIM section 4.3), and finds a crash even if it has missed all gossip about it.
 //!
 //! If member tables differ, or hold only part of the cluster, target selection is effectively
-//! random.
+//! random. A node that keeps stalling skips periods, so a late probe uses SWIM's shuffled list.
 
 use crate::address::Address;
 use crate::member::NodeId;

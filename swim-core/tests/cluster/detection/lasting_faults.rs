@@ -36,7 +36,7 @@ fn members_that_all_run_late_report_a_crash_and_no_other_death() -> Result<(), F
     Ok(())
 }
 
-/// The nacks of the late members come too late for the other one, so they must find the crash.
+/// The healthy member gets the nacks too late, so the late members must detect the crash.
 #[test]
 fn late_members_probe_a_crashed_one_whichever_periods_they_hear_of() -> Result<(), Failure> {
     let name = "late_members_probe_a_crashed_one_whichever_periods_they_hear_of";
