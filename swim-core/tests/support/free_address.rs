@@ -21,11 +21,12 @@ pub fn free_address() -> SocketAddr {
     (ip, member_address().port()).into()
 }
 
-/// An address at 127.0.0.1 for a member, with a port that no other running test gets.
+/// An address at 127.0.0.1 for a member or its service, with a port that no other running test
+/// gets.
 ///
-/// With port 0, the OS can reuse the port of a member that has just stopped. That member's cluster
-/// still sends to the port, so the clusters of two tests would merge. The OS therefore chooses the
-/// port only if all blocks are taken, or all ports of this process's block.
+/// With port 0, the OS can give the port of a stopped member or service to another test. The two
+/// tests' clusters would then merge, or the service would look healthy. The OS therefore chooses
+/// the port only if all blocks are taken, or all ports of this process's block.
 pub fn member_address() -> SocketAddr {
     match next_port_in_block() {
         Some(port) => (Ipv4Addr::LOCALHOST, port).into(),

@@ -12,7 +12,7 @@ use std::time::Instant;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use serde_json::{Value, json};
 
-use crate::launch::{TIMEOUT, free_address, json_lines, lines_of, text, wait};
+use crate::launch::{TIMEOUT, free_address, json_lines, lines_of, member_address, text, wait};
 use crate::machine::Machine;
 
 /// The address of an agent's Consul API.
@@ -103,7 +103,7 @@ fn a_registered_service_has_its_checks_at_all_agents_and_in_all_lists() {
     let mut machine = Machine::new("consul-register");
     let (one, seed) = Api::start(&mut machine, "one", &[]);
     let (two, _) = Api::start(&mut machine, "two", &["--join", &seed]);
-    let program = TcpListener::bind("127.0.0.1:0").unwrap();
+    let program = TcpListener::bind(member_address()).unwrap();
     let address = program.local_addr().unwrap();
     let web = json!({
         "ID": "w 1", "Name": "web", "Port": address.port(), "Tags": ["a b"], "Meta": { "k": "v" },
@@ -434,7 +434,7 @@ fn reregistering_neither_hides_a_closed_port_nor_clears_maintenance() {
     let data = machine.runtime.join("data");
     let args = ["--data-dir", data.to_str().unwrap()];
     let (api, _) = Api::start(&mut machine, "one", &args);
-    let program = TcpListener::bind("127.0.0.1:0").unwrap();
+    let program = TcpListener::bind(member_address()).unwrap();
     let web = reported("w", "web", program.local_addr().unwrap().port());
     api.put("service/register", &web);
     api.wait_for_checks(&["service:w passing"]);
@@ -449,7 +449,7 @@ fn reregistering_neither_hides_a_closed_port_nor_clears_maintenance() {
     api.put("service/deregister/w", &Value::Null);
 
     // Restarting the agent does not hide a closed port either.
-    let program = TcpListener::bind("127.0.0.1:0").unwrap();
+    let program = TcpListener::bind(member_address()).unwrap();
     api.put("service/register", &reported("w", "web", program.local_addr().unwrap().port()));
     api.wait_for_checks(&["service:w passing"]);
     drop(program);

@@ -14,7 +14,7 @@ use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, QCLASS, Question, RCODE, TYPE};
 
 use crate::consul::Api;
-use crate::launch::{TIMEOUT, free_address, json_lines, wait_until};
+use crate::launch::{TIMEOUT, free_address, json_lines, member_address, wait_until};
 use crate::machine::{Machine, receive};
 
 /// Queries a DNS server, and returns the response code and the ports or addresses in the answer.
@@ -126,7 +126,7 @@ fn a_service_is_found_by_name_while_it_is_healthy() {
     let mut machine = Machine::new("services");
     let server = free_address();
     let a = machine.start("a", &["--dns", &server.to_string()]);
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = TcpListener::bind(member_address()).unwrap();
     let address = listener.local_addr().unwrap();
     let port = address.port().to_string();
     let offer = format!("web:{port} tag=blue interval=1h");
@@ -167,7 +167,7 @@ fn services_change_while_the_agent_runs_and_a_restart_keeps_them() {
     let data: PathBuf = machine.runtime.join("data");
     fs::create_dir_all(&data).unwrap();
     let data = data.to_str().unwrap().to_owned();
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = TcpListener::bind(member_address()).unwrap();
     let port = listener.local_addr().unwrap().port();
     machine.start("a", &["--data-dir", &data]);
     machine.output(&["service", "add", &format!("db:{port}"), "tag=primary"]);

@@ -327,12 +327,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_closed_port_is_a_definitive_failure() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
+        // The port starts out closed, because dropping a listener does not close it at once: a
+        // child process of another test holds the socket until it calls `exec`.
+        let address = swim_test_support::free_address();
         let definition: ServiceDefinition = format!("web:{address}").parse().unwrap();
-        probe(&definition).await.unwrap();
-        drop(listener);
         assert!(probe(&definition).await.unwrap_err().is_definitive);
+        let _listener = TcpListener::bind(address).await.unwrap();
+        probe(&definition).await.unwrap();
     }
 
     #[tokio::test(start_paused = true)]

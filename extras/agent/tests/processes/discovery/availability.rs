@@ -32,7 +32,7 @@ fn a_new_service_on_a_shared_port_causes_a_warning_and_takes_no_other_service_ou
     let mut machine = Machine::new("shared-port");
     machine.start("a", &[]);
     let log = lines_of(BufReader::new(machine.agents[0].stderr.take().unwrap()));
-    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+    let proxy = TcpListener::bind(member_address()).unwrap();
     let address = proxy.local_addr().unwrap();
     let add = |name: &str| machine.output(&["service", "add", &format!("{name}:{address}")]);
     add("wiki");
@@ -53,7 +53,7 @@ fn running_out_of_file_descriptors_does_not_mark_services_unhealthy() {
     use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
     let mut machine = Machine::new("no-files");
     let server = free_address();
-    let program = TcpListener::bind("127.0.0.1:0").unwrap();
+    let program = TcpListener::bind(member_address()).unwrap();
     let port = program.local_addr().unwrap().port();
     let checks = ["", &format!("tcp=localhost:{port}"), "script=true"]
         .map(|kind| format!("check=c{} interval=200ms {kind}", kind.len()));
@@ -81,7 +81,7 @@ fn a_service_whose_port_closes_is_unhealthy_whatever_its_check_says() {
     let mut machine = Machine::new("closed-port");
     let file = machine.runtime.join("touched");
     fs::write(&file, "").unwrap();
-    let program = TcpListener::bind("127.0.0.1:0").unwrap();
+    let program = TcpListener::bind(member_address()).unwrap();
     let address = program.local_addr().unwrap();
     let port = address.port();
     let by_file = format!("by-file:{port} interval=1h file={}", file.display());
@@ -125,7 +125,7 @@ fn maintenance_lasts_until_the_service_is_resumed() {
     let mut machine = Machine::new("pause");
     let server = free_address();
     let observer = machine.start("b", &["--dns", &server.to_string()]);
-    let program = TcpListener::bind("127.0.0.1:0").unwrap();
+    let program = TcpListener::bind(member_address()).unwrap();
     let port = program.local_addr().unwrap().port().to_string();
     let (data, settings) = (machine.runtime.join("data"), machine.runtime.join("settings.toml"));
     fs::create_dir_all(&data).unwrap();
@@ -169,7 +169,7 @@ fn rolling_restarts_always_leave_an_instance_available() {
     let seed = machine.start("c", &["--dns", &server.to_string()]);
     let mut programs = Vec::new();
     for agent in ["a", "b"] {
-        let program = TcpListener::bind("127.0.0.1:0").unwrap();
+        let program = TcpListener::bind(member_address()).unwrap();
         let address = program.local_addr().unwrap();
         let offer = format!("web:{} interval=1h", address.port());
         machine.start(agent, &["--join", &seed, "--service", &offer]);
