@@ -21,10 +21,12 @@ ROOT = Path(__file__).resolve().parent.parent
 # The copy has its own target directory, so that no other build can pick up a mutant.
 COPY = ROOT / "target/mutants"
 SCHEDULES = "the_guarantees_hold_for_any_schedule"
+LARGE_SCHEDULES = "the_guarantees_hold_in_any_large_cluster"
 TOKIO_SCHEDULES = "the_documented_behavior_holds_for_any_schedule"
 EMBASSY_SCHEDULES = "boards_behave_as_documented_for_any_schedule"
 # How many schedules a mutant may survive.
 SEEDS = 3000
+LARGE_SEEDS = 100
 # The same for the other tests.
 OTHER_SEEDS = 8
 WITHOUT_SCHEDULES = {11}
@@ -104,6 +106,9 @@ MUTANTS = [
     Mutant(5, "a hold-down lasts for as long as members refute", [
         ("node/detection/backoff.rs", "% HOLD_DOWN_CYCLE < HOLD_DOWN_WINDOW", "|| MUTANT"),
     ], "members_that_keep_refuting_do_not_hide_a_crash", "every healthy member reports the crash"),
+    Mutant(5, "servers gossip to random devices", [
+        ("node/gossip.rs", "if !self.table.local_record().is_device()", "&& !MUTANT"),
+    ], LARGE_SCHEDULES, "a server's update reaches all servers"),
     Mutant(6, "a node never isolates", [
         ("node/detection/isolation.rs", "fn are_enough_members_silent(&self) -> bool {",
          "if MUTANT { return false; }"),
@@ -149,6 +154,9 @@ MUTANTS = [
         ("storage/growable.rs", "items: Vec::new(), max_len: self.max_members",
          "+ usize::from(MUTANT)"),
     ], "a_node_keeps_its_invariants_for_any_input", "the number of rows"),
+    Mutant(10, "a node verifies all suspects at once", [
+        ("node/detection/suspicion.rs", "verifying_count() >= MAX_VERIFICATIONS", "&& !MUTANT"),
+    ], LARGE_SCHEDULES, "the packet rate is bounded"),
     Mutant(11, "a node never backs off", [
         ("node/detection/backoff.rs", "now.compact_since(self.late_response_at) > lifetime",
          "|| MUTANT"),
@@ -261,7 +269,8 @@ def find_failure(command, number, message):
     """Says which test or schedule fails with `message`, and passes without the mutant."""
     test = MUTANTS[number].test
     # Schedules run one at a time, because a search would go on and shrink ten failures.
-    for seed in range(SEEDS if test.endswith("for_any_schedule") else OTHER_SEEDS):
+    seeds = SEEDS if test.endswith("for_any_schedule") else OTHER_SEEDS
+    for seed in range(LARGE_SEEDS if test == LARGE_SCHEDULES else seeds):
         result = run_test(command, SWIM_MUTANT=str(number), SWIM_SEED=str(seed))
         if result.returncode != 0 and message in result.stdout:
             control = run_test(command, SWIM_SEED=str(seed))

@@ -76,7 +76,7 @@ jobs:
       fail-fast: false
       matrix:
         steps:
-          - .ci/run long_clusters long_congestion long_fleets
+          - .ci/run long_clusters long_congestion long_large_clusters
           - .ci/run long_properties
           - .ci/run mutants
           - .ci/run long_fuzz

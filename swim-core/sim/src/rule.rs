@@ -19,6 +19,7 @@ pub const EXCHANGES: &str = "Exchanges";
 pub const EXCLUSION_CAP: &str = "Exclusion cap";
 pub const EXIT_DETECTION: &str = "Exit detection";
 pub const FLAP_DAMPING: &str = "Flap damping";
+pub const GOSSIP_ROUNDS: &str = "Gossip rounds";
 pub const ID_CHECK: &str = "ID check";
 pub const KEY_ROTATION: &str = "Key rotation";
 pub const LEAVE: &str = "Leave";

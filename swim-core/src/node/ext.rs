@@ -30,7 +30,7 @@ pub trait NodeExt<A: Address, S: Storage> {
     /// Returns whether a [`leave`](Node::leave) is still waiting for the layers to flush.
     fn is_leave_pending(&self) -> bool;
 
-    /// Returns whether this node is fetching the member list of a cluster that it has just found.
+    /// Returns whether this node is fetching the member list, as it does whenever a seed admits it.
     ///
     /// A [synchronized](Node::is_synchronized) node stays so while it merges with another cluster,
     /// which a seed reveals, or a peer before this node's first sync. Check this too before you

@@ -6,6 +6,7 @@ use crate::address::Address;
 use crate::member::Status;
 use crate::storage::{SortKeyIndex, Storage};
 use crate::table::range_digest_index::RangeDigest;
+use crate::table::row_counts::RowCounts;
 use crate::table::{LOCAL, MemberTable, Row, RowId};
 
 impl<A: Address, S: Storage> MemberTable<A, S> {
@@ -19,8 +20,11 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         for (index, row) in self.indexed_rows().filter(|&(index, _)| index != LOCAL) {
             self.assert_row_is_queued(index, row);
         }
-        let withheld = self.iter().filter(|row| row.is_death_withheld()).count();
-        assert_eq!(self.withheld_death_count, withheld, "withheld deaths");
+        let mut counts = RowCounts::default();
+        for row in self.iter().skip(1) {
+            counts.replace(RowCounts::default(), RowCounts::of(&row));
+        }
+        assert_eq!(self.counts, counts);
         self.assert_digests();
         self.assert_ring();
         self.assert_queues();

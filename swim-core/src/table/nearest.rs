@@ -33,33 +33,46 @@ pub(crate) struct Newcomer<A> {
     pub address: A,
 }
 
+/// How much a full table needs a member. It evicts the member with the greatest rank.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Seed,
+    /// The previous or the next member on the ring of IDs, however far it is. Beside a gap in the
+    /// ring, all nearest members are on one side, and exchanges could not cross that gap.
+    Neighbor,
+    Distance(u32),
+}
+
 impl<A: Address, S: Storage> MemberTable<A, S> {
     /// Returns the row index and ID of the member to evict for `newcomer`, if there is one.
     /// Suspects are kept, so that their deaths are reported.
     pub(crate) fn find_farther_member(
         &self,
         newcomer: Newcomer<A>,
-        is_pinned: impl Fn(NodeId, A) -> bool,
+        is_seed: impl Fn(NodeId, A) -> bool,
         rng: &mut Rng,
     ) -> Option<(RowId, NodeId)> {
         let live = self.probe_list.live_rows();
         let first = rng.below(live.len().saturating_sub(MAX_CANDIDATES).saturating_add(1));
         let candidates = live.get(first..live.len().min(first.saturating_add(MAX_CANDIDATES)))?;
 
-        let mut max_distance = if is_pinned(newcomer.id, newcomer.address) {
-            0
+        let ids = candidates.iter().filter_map(|row| Some(self.record(RowId::load(row))?.id));
+        let neighbors = self.id_ring_neighbors(newcomer.id, ids);
+
+        let mut worst = if is_seed(newcomer.id, newcomer.address) {
+            Rank::Seed
         } else {
-            self.distance_to(newcomer.id, newcomer.address)
+            self.rank(newcomer.id, newcomer.address, neighbors)
         };
         let mut farthest = None;
         for row in candidates.iter().map(RowId::load) {
             let record = self.record(row)?;
-            if record.status() != Status::Alive || is_pinned(record.id, record.address) {
+            if record.status() != Status::Alive || is_seed(record.id, record.address) {
                 continue;
             }
-            let distance = self.distance_to(record.id, record.address);
-            if distance > max_distance {
-                max_distance = distance;
+            let rank = self.rank(record.id, record.address, neighbors);
+            if rank > worst {
+                worst = rank;
                 farthest = Some((row, record.id));
             }
         }
@@ -72,6 +85,33 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
         self.probe_list.mark_probed(row);
     }
 
+    /// Returns the previous and the next member on the ring of IDs, among `newcomer` and `listed`.
+    fn id_ring_neighbors(
+        &self,
+        newcomer: NodeId,
+        listed: impl Iterator<Item = NodeId>,
+    ) -> [NodeId; 2] {
+        let mut previous = newcomer;
+        let mut next = newcomer;
+        for id in listed {
+            if self.id_ring_offset(id) > self.id_ring_offset(previous) {
+                previous = id;
+            }
+            if self.id_ring_offset(id) < self.id_ring_offset(next) {
+                next = id;
+            }
+        }
+        [previous, next]
+    }
+
+    /// Returns the rank of a member that is not a seed.
+    fn rank(&self, id: NodeId, address: A, neighbors: [NodeId; 2]) -> Rank {
+        if neighbors.contains(&id) {
+            return Rank::Neighbor;
+        }
+        Rank::Distance(self.distance_to(id, address))
+    }
+
     /// Returns the shorter of the distances on two rings, each with a circumference of 2^32.
     ///
     /// The first is the forwarding ring, so that a node almost certainly lists its true successor.
@@ -80,9 +120,14 @@ impl<A: Address, S: Storage> MemberTable<A, S> {
     fn distance_to(&self, id: NodeId, address: A) -> u32 {
         let local = self.local_record();
         let forwarding = RingPosition::new(id, address).scaled_offset_from(local.ring_position());
-        // Ring positions use the high bits of the sort key, so the two rings are independent.
-        let by_id = id.sort_key().wrapping_sub(local.id.sort_key()) as i32;
+        let by_id = self.id_ring_offset(id) as i32;
         forwarding.unsigned_abs().min(by_id.unsigned_abs())
+    }
+
+    /// Returns the forward distance from the local node on the ring of IDs.
+    fn id_ring_offset(&self, id: NodeId) -> u32 {
+        // Ring positions use the high bits of the sort key, so the two rings are independent.
+        id.sort_key().wrapping_sub(self.local_record().id.sort_key()) as u32
     }
 
     /// Returns the ring position of a row, whether or not the member is live.

@@ -97,6 +97,8 @@ pub(crate) struct Facts {
     /// The local node is leaving, has left or has lost its ID.
     pub is_local_inactive: bool,
     pub is_local_isolated: bool,
+    /// As many suspects are getting verification pings as the node allows at a time.
+    pub is_at_verification_limit: bool,
 }
 
 /// What the node must do after a transition.
@@ -112,6 +114,8 @@ pub(crate) enum Action {
     ScheduleVerification,
     /// Count the suspicion from the end of the stall, and schedule the verification again.
     RestartAfterStall,
+    /// Let the timer expire again after a random delay.
+    DeferVerification,
     SendVerificationPing {
         is_last: bool,
     },
@@ -183,6 +187,9 @@ impl Phase {
             }
 
             // Verification pings: ten must go unacked before the member is dead.
+            (Suspect, Timeout) if facts.is_at_verification_limit => {
+                (Suspect, Action::DeferVerification)
+            }
             (Suspect, Timeout) => Self::verify(1),
             (Verifying { pings: VERIFICATION_PINGS.. }, Timeout) => (self, Action::DeclareDead),
             (Verifying { pings }, Timeout) => Self::verify(pings.saturating_add(1)),
@@ -278,11 +285,12 @@ mod tests {
 
     /// Returns the result of every input but a merged state, under every combination of facts.
     fn transitions(phase: Phase) -> impl Iterator<Item = (Input, Phase, Action)> {
-        let facts = (0..16).map(|bits| Facts {
+        let facts = (0..32).map(|bits| Facts {
             is_paused: bits & 1 != 0,
             has_new_stall: bits & 2 != 0,
             is_local_inactive: bits & 4 != 0,
             is_local_isolated: bits & 8 != 0,
+            is_at_verification_limit: bits & 16 != 0,
         });
         facts
             .flat_map(move |facts| OTHER_INPUTS.map(|input| (input, phase.next(input, facts))))

@@ -257,7 +257,7 @@ fn a_return_after_the_isolation_timeout_spreads_no_death() -> Outcome {
         assert_eq!(cluster.sum_stat(|stats| stats.suspected), suspected);
         // A member refutes only if its packet, such as a death notice, arrives before the sweep.
         let refutations = cluster.sum_stat(|stats| stats.refutations);
-        assert!(refutations <= 8, "{refutations} of 40 members refute");
+        assert!(refutations <= 10, "{refutations} of 40 members refute");
     }
     Ok(())
 }

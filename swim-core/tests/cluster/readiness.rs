@@ -5,7 +5,10 @@ use std::time::Duration;
 use swim_protocol::driver::AddressPredicate;
 use swim_protocol::unstable::NodeExt;
 use swim_protocol::{Event, Warning};
-use swim_sim::{Cluster, Failure, Machines, Name, Operation, Setup, test_rng_seeds};
+use swim_sim::{
+    Bottleneck, CheckLevel, Cluster, Failure, Machines, Name, NodeEvent, Operation, Scenario,
+    Setup, storage, test_rng_seeds,
+};
 
 use crate::support::formed;
 
@@ -78,6 +81,103 @@ fn a_joiner_does_not_wait_for_a_member_that_its_filter_excludes() -> Result<(), 
         cluster.expect("it reports no missing member", !warns)?;
     }
     Ok(())
+}
+
+#[test]
+fn a_joiner_does_not_wait_for_a_member_that_leaves_after_the_welcome() -> Result<(), Failure> {
+    let name = "a_joiner_does_not_wait_for_a_member_that_leaves_after_the_welcome";
+    for seed in test_rng_seeds(0..10) {
+        let mut cluster = formed(name, Setup { seed, members: 20, ..Setup::default() })?;
+        cluster.add_nodes(1);
+        cluster.network.set_distant_node(20, SECOND / 10);
+        cluster.join(20, 0);
+        cluster.run_for(SECOND / 14)?;
+        cluster.leave(7);
+        cluster.expect_within(5 * SECOND, "it is ready", |it| is_ready(it, 20))?;
+    }
+    Ok(())
+}
+
+/// At first, the joiner hears only from its seed, whose gossip about the leave ends before the pull
+/// arrives.
+#[test]
+fn a_joiner_does_not_wait_for_a_member_whose_leave_it_has_missed() -> Result<(), Failure> {
+    let name = "a_joiner_does_not_wait_for_a_member_whose_leave_it_has_missed";
+    for seed in test_rng_seeds(0..3) {
+        let mut cluster = formed(name, Setup { seed, members: 20, ..Setup::default() })?;
+        cluster.add_nodes(1);
+        cluster.network.set_distant_node(20, SECOND / 10);
+        (1..20).for_each(|node| cluster.network.block_link(node, 20));
+        cluster.join(20, 0);
+        cluster.run_for(SECOND / 14)?;
+        cluster.leave(7);
+        cluster.run_for(SECOND / 2)?;
+        cluster.network.heal_partitions();
+        cluster.expect_within(5 * SECOND, "it is ready", |it| is_ready(it, 20))?;
+    }
+    Ok(())
+}
+
+/// The seed's cluster contacts the member first, so the seed is not new when a Welcome arrives.
+#[test]
+fn a_merge_syncs_although_its_first_welcome_is_lost() -> Result<(), Failure> {
+    let name = "a_merge_syncs_although_its_first_welcome_is_lost";
+    let (member, other_seed) = (1, 20);
+    for seed in test_rng_seeds(0..10) {
+        let mut cluster = Cluster::new(Scenario::new(name, seed, storage::server(64, 0)));
+        cluster.add_nodes(30);
+        (1..other_seed).for_each(|node| _ = cluster.join(node, 0));
+        (other_seed + 1..30).for_each(|node| _ = cluster.join(node, other_seed));
+        cluster.run_for(6 * SECOND)?;
+        cluster.take_events();
+
+        cluster.network.block_link(other_seed, member);
+        cluster.join(member, other_seed);
+        cluster.run_for(SECOND / 10)?;
+        cluster.network.heal_partitions();
+        let end = cluster.now() + 10 * SECOND;
+        while !cluster.events().iter().any(|it| is_admission_by(&cluster, it, member, other_seed)) {
+            let has_stepped = cluster.step(end)?.is_some();
+            cluster.expect("the member is admitted", has_stepped)?;
+        }
+        cluster.expect("it waits for the list", cluster.node(member).unwrap().is_syncing())?;
+    }
+    Ok(())
+}
+
+/// `docs/limitations.md` gives these rates. Behind the slower link with the longer queue, the
+/// joiners would be suspected, and the pings of all members would keep the link full for minutes.
+#[test]
+#[ignore = "slow"]
+fn five_joiners_share_a_link_that_is_fast_enough_or_has_a_short_queue() -> Result<(), Failure> {
+    let name = "five_joiners_share_a_link_that_is_fast_enough_or_has_a_short_queue";
+    let (members, joiners) = (Vec::from_iter(0..200), Vec::from_iter(200..205));
+    for seed in test_rng_seeds(0..3) {
+        for (bits_per_second, queue, limit) in [(256_000, 2 * SECOND, 5), (64_000, SECOND / 5, 15)]
+        {
+            let mut cluster = Cluster::new(Scenario {
+                checks: CheckLevel::Light,
+                ..Scenario::new(name, seed, storage::server(205, 0))
+            });
+            cluster.add_nodes(members.len());
+            cluster.fill_tables();
+            cluster.run_for(3 * SECOND)?;
+            cluster.add_nodes(joiners.len());
+            for half in Bottleneck::new(bits_per_second, queue).between(&joiners, &members) {
+                cluster.network.add_bottleneck(half);
+            }
+            joiners.iter().for_each(|&node| _ = cluster.join(node, 0));
+            cluster.expect_within(limit * SECOND, "they are ready", |cluster| {
+                joiners.iter().all(|&node| is_ready(cluster, node))
+            })?;
+        }
+    }
+    Ok(())
+}
+
+fn is_admission_by(cluster: &Cluster, event: &NodeEvent, node: usize, seed: usize) -> bool {
+    event.node == node
+        && event.event == Event::JoinAccepted { seed: cluster.address(seed), by: cluster.id(seed) }
 }
 
 /// Returns 24 devices with 16 rows, whose gateway has just restarted. Node 1 is down.

@@ -17,6 +17,9 @@ type Device = Node<u16, Table>;
 
 const NOW: Instant = Instant::from_secs(1);
 
+/// A node with a fixed table sets this bit itself.
+const DEVICE: Capabilities = Capabilities::from_bits(1 << 4);
+
 /// Creates two members that know each other and announce a layer.
 fn members() -> [Device; 2] {
     let mut members = [1, 2].map(|address| {
@@ -42,7 +45,7 @@ fn members() -> [Device; 2] {
 fn a_layer_exchanges_frames_with_members_that_announce_it() {
     let [mut sender, mut receiver] = members();
     let peer = sender.member(receiver.id()).unwrap();
-    assert_eq!(peer.capabilities, Capabilities::from_bits(0b100));
+    assert_eq!(peer.capabilities, Capabilities::from_bits(0b100) | DEVICE);
 
     let mut buffer = [0; 1_400];
     let transmit =
@@ -156,7 +159,8 @@ fn adding_a_layer_announces_its_capability_even_after_the_join() {
     members[1].layers.1 = Some(Outbox::default());
     drive(&mut members, NOW, Duration::from_secs(1));
     let peer = members[0].member(NodeId::new(2)).unwrap();
-    assert_eq!(peer.capabilities, Capabilities::from_bits(0b100) | Capabilities::APPLICATION);
+    let layers = Capabilities::from_bits(0b100) | Capabilities::APPLICATION;
+    assert_eq!(peer.capabilities, layers | DEVICE);
 }
 
 #[test]

@@ -64,6 +64,17 @@ fn seeds_are_pinned_until_they_are_canceled() {
     assert_ne!(members(&world), [B, C, D]);
 }
 
+/// In a star, the table has rows only for the seeds.
+#[test]
+fn seeds_replace_even_the_ring_neighbors() {
+    let mut world = partial_view();
+    meet_fleet(&mut world, FLEET);
+    let seeds: Vec<_> = FLEET.filter(|it| !members(&world).contains(it)).take(3).collect();
+    seeds.iter().for_each(|&seed| world.join(A, seed));
+    meet_fleet(&mut world, seeds.iter().copied());
+    assert_eq!(members(&world), seeds);
+}
+
 #[test]
 fn suspects_are_not_evicted() {
     let mut world = partial_view();

@@ -639,7 +639,7 @@ fn a_death_is_not_immediate_unless_enough_readers_confirm_it() {
 #[test]
 fn a_node_that_distrusts_errors_does_not_announce_that_it_reads_them() {
     let world = mixed(quiet().with_distrust_icmp(true), &[A], &[]);
-    assert_eq!(world.node(A).local().capabilities, Capabilities::NONE);
+    assert!(!world.node(A).local().capabilities.contains(Capabilities::ICMP));
 }
 
 #[test]

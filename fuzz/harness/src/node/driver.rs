@@ -502,7 +502,10 @@ impl<'l, S: Storage> Driver<'l, S> {
                 }
                 false
             }
-            Command::SetAddress { address } => node.set_address(address, now).is_ok(),
+            Command::SetAddress { address } => {
+                let previous = node.address();
+                node.set_address(address, now).is_ok() && node.address() != previous
+            }
             Command::Sleep { half_secs } => {
                 let duration = sleep_duration(half_secs, 500);
                 let is_accepted = node.sleep(duration, now).is_ok();

@@ -8,19 +8,24 @@ use core::time::Duration;
 use arbitrary::Arbitrary;
 use serde::{Deserialize, Serialize};
 use swim_protocol::internals::{MAX_TRANSMITS, STABLE_AFTER_PROBES};
+use swim_protocol::storage::Storage;
 use swim_protocol::unstable::NodeExt;
 use swim_protocol::{Config, Event, Lifecycle, Node, Stats, Status, Warning};
 
 use crate::cluster::Cluster;
 use crate::exemption::Exemption;
 use crate::failure::Failure;
+use crate::name::Name;
 use crate::rule;
 use crate::run_report::NodeEvent;
+use crate::storage::SimLimits;
 
 /// The checks need three members: a prober, a target, and a relay for indirect probes.
 const MIN_MEMBERS: usize = 3;
 /// `docs/guarantees.md` states their time limits for this many.
-const MAX_MEMBERS: usize = 11;
+pub(super) const MAX_MEMBERS: usize = 11;
+/// How many servers change their metadata in the trial of a larger cluster.
+const CHANGING_SERVERS: usize = 5;
 /// The maximum Lifeguard local health score. It takes this many successful probes to bring the
 /// score from its maximum back to zero.
 const MAX_HEALTH_SCORE: u32 = 8;
@@ -64,6 +69,30 @@ impl Cluster {
         let mut checks = GuaranteeChecker { cluster: self, members, config };
         checks.check_local_health_recovery()?;
         trials.iter().try_for_each(|&trial| checks.run(trial))
+    }
+
+    /// Checks that the servers of a large, converged cluster learn of each other's changes by
+    /// gossip, although the devices among them drop most updates.
+    pub(super) fn check_gossip_among_servers(&mut self) -> Result<(), Failure> {
+        self.network.clear_link_overrides();
+        self.run_for(self.limits.recovery)?;
+        self.checked_rule = Some(rule::GOSSIP_ROUNDS);
+        let is_server = |&node: &usize| self.processes[node].storage.limits() == SimLimits::Server;
+        let servers: Vec<_> = self.live_nodes().filter(is_server).collect();
+        for round in 0..CHANGING_SERVERS.min(servers.len()) {
+            let owner = servers[self.rng.below(servers.len())];
+            let metadata = [round as u8; 3];
+            self.narrate(format!("{} changes its metadata", Name(owner)));
+            self.set_metadata(owner, &metadata);
+            let limit = max_gossip_time(&self.scenario.config);
+            self.expect_within(limit, "a server's update reaches all servers", |cluster| {
+                servers.iter().filter_map(|&server| cluster.node(server)).all(|server| {
+                    server.member(cluster.id(owner)).is_some_and(|it| it.metadata == metadata)
+                })
+            })?;
+        }
+        self.checked_rule = None;
+        Ok(())
     }
 
     /// Ensures that exactly one process per ID is a member, and stops the other processes. Returns
@@ -212,7 +241,7 @@ impl GuaranteeChecker<'_> {
         let [owner] = self.pick_random_members();
         let before = self.stat_totals();
         self.cluster.set_metadata(owner, b"new");
-        let limit = self.max_gossip_time();
+        let limit = max_gossip_time(&self.config);
         self.cluster.expect_within(
             limit,
             "dissemination: an update reaches all",
@@ -304,8 +333,11 @@ impl GuaranteeChecker<'_> {
         self.cluster.kill_process(member);
         self.run_until_failure_reported("a killed process is reported")?;
         let all_read_icmp = self.members.iter().all(|&it| self.cluster.reads_icmp(it));
-        let limit =
-            if all_read_icmp { self.max_gossip_time() } else { self.max_time_to_report_crash() };
+        let limit = if all_read_icmp {
+            max_gossip_time(&self.config)
+        } else {
+            self.max_time_to_report_crash()
+        };
         self.expect_status(member, Status::Dead, limit, "a killed process is declared dead")?;
         self.check_rejoin(member)
     }
@@ -329,7 +361,7 @@ impl GuaranteeChecker<'_> {
         let seed = self.members.iter().copied().find(|&seed| seed != member).unwrap_or(member);
         self.cluster.restart(member);
         self.cluster.join(member, seed);
-        let limit = self.duration_of_probe_intervals(1) + self.max_gossip_time();
+        let limit = self.duration_of_probe_intervals(1) + max_gossip_time(&self.config);
         self.cluster.expect_within(limit, "a restarted member is back", are_tables_up_to_date)?;
         self.settle()
     }
@@ -364,14 +396,16 @@ impl GuaranteeChecker<'_> {
     fn check_graceful_leave(&mut self) -> Result<(), Failure> {
         let [member] = self.pick_random_members();
         self.cluster.leave(member);
-        self.cluster.expect_within(self.max_gossip_time(), "a leave completes", |cluster| {
-            cluster.node(member).is_some_and(|node| node.lifecycle() == Lifecycle::Left)
-        })?;
+        self.cluster.expect_within(
+            max_gossip_time(&self.config),
+            "a leave completes",
+            |cluster| cluster.node(member).is_some_and(|node| node.lifecycle() == Lifecycle::Left),
+        )?;
         self.cluster.crash_host(member);
         self.expect_status(
             member,
             Status::Left,
-            self.max_gossip_time(),
+            max_gossip_time(&self.config),
             "all members see the leave",
         )?;
         // With a long tolerance, a suspicion would outlast the tombstone.
@@ -419,7 +453,7 @@ impl GuaranteeChecker<'_> {
     /// Prepares for the next check by waiting until all members are alive in every table.
     fn settle(&mut self) -> Result<(), Failure> {
         self.cluster.expect_within(
-            self.max_gossip_time(),
+            max_gossip_time(&self.config),
             "all members are alive",
             are_tables_up_to_date,
         )?;
@@ -441,12 +475,9 @@ impl GuaranteeChecker<'_> {
 
     /// Returns the maximum time from the first suspicion until all members report the death.
     fn max_time_to_report_crash(&self) -> Duration {
-        self.config.pause_tolerance + self.duration_of_probe_intervals(1) + self.max_gossip_time()
-    }
-
-    /// Returns the maximum time that gossip takes to reach all members of a small cluster.
-    fn max_gossip_time(&self) -> Duration {
-        10 * self.config.gossip_interval
+        self.config.pause_tolerance
+            + self.duration_of_probe_intervals(1)
+            + max_gossip_time(&self.config)
     }
 
     fn duration_of_probe_intervals(&self, count: u32) -> Duration {
@@ -498,6 +529,11 @@ pub(super) fn cluster_events(cluster: &Cluster) -> impl Iterator<Item = &NodeEve
         !matches!(it.event, Event::Warning(Warning::ClockBehind { .. }))
             || !cluster.grants(Exemption::ClockWarning)
     })
+}
+
+/// Returns the maximum time that gossip takes to reach all members that have full tables.
+fn max_gossip_time(config: &Config) -> Duration {
+    10 * config.gossip_interval
 }
 
 /// Returns whether every member considers every other member alive, with the same data that the

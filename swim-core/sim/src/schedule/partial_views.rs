@@ -11,7 +11,6 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::name::Name;
 use crate::oracle::Violation;
-use crate::overlay_graph::OverlayGraph;
 use crate::process::Process;
 use crate::rule;
 use crate::scenario::{SimAddress, SimNode};
@@ -40,27 +39,6 @@ impl Cluster {
         )?;
         self.checked_rule = None;
         Ok(())
-    }
-
-    /// Returns whether ideal tables, which list their seeds and nearest members, would lead from
-    /// each member to every other. This does not depend on what the nodes list.
-    pub(super) fn are_nearest_members_connected(&self) -> bool {
-        let members: Vec<_> = self.live_nodes().collect();
-        let mut overlay = OverlayGraph::without_edges(members.len());
-        for (from, &member) in members.iter().enumerate() {
-            let Some(node) = self.node(member) else { continue };
-            let mut peers: Vec<_> = (0..members.len()).filter(|&to| to != from).collect();
-            peers.sort_by_cached_key(|&to| {
-                let peer = members[to];
-                (!self.has_seed(member, peer), distance(node, self.id(peer), self.address(peer)))
-            });
-            // One row is the node's own.
-            peers.truncate(self.processes[member].max_rows - 1);
-            for to in peers {
-                overlay.add_edge(from, to);
-            }
-        }
-        overlay.largest_strong_component_size() == members.len()
     }
 
     /// Lets devices of a converged fleet leave one at a time. No exemption excuses a death here.
@@ -132,7 +110,11 @@ pub(super) fn check_eviction(
     if process.max_rows > MAX_COMPARED_ROWS {
         return Ok(());
     }
-    for kept in node.members() {
+    let peers = || node.members().filter(|it| it.id != node.id() && it.status.is_live());
+    let offset = |id: &NodeId| id.sort_key().wrapping_sub(node.id().sort_key()) as u32;
+    let ids = || peers().map(|it| it.id);
+    let neighbors = [ids().min_by_key(offset), ids().max_by_key(offset)];
+    for kept in node.members().filter(|it| !neighbors.contains(&Some(it.id))) {
         let Some(kept_address) = kept.address else { continue };
         let may_be_seed =
             process.seeds.contains(&kept_address) || reported.was_admitted_by(kept.id);

@@ -19,7 +19,7 @@ use crate::storage;
 /// In larger clusters, packets and rows are only sampled, to save time.
 const MAX_FULLY_CHECKED_MEMBERS: u8 = 29;
 /// Partial views with fewer rows need not stay connected, so they converge only one by one.
-const MIN_PARTIAL_ROWS: u8 = 12;
+const MIN_PARTIAL_ROWS: u8 = 7;
 const SERVER_METADATA_LEN: usize = 16;
 const DEVICE_METADATA_LEN: usize = 8;
 /// The RTTs between the five sites of [`Preset::Wan`], in milliseconds. Nodes take turns.
@@ -112,6 +112,10 @@ pub enum Machines {
     Devices,
     /// All but the first, which is a server with at least 64 rows, or 255 among more members.
     ServerAndDevices,
+    /// All but the first ten, which are such servers. Only the first three are seeds.
+    #[doc(hidden)]
+    #[arbitrary(skip)]
+    TenServersAndDevices,
 }
 
 impl Default for Setup {
@@ -211,7 +215,7 @@ impl Setup {
             let rtts = RttMatrix::parse(WAN_RTTS, Duration::from_millis(1));
             cluster.network.set_rtt_matrix(rtts.expect("the matrix is valid"));
         }
-        if self.machines == Machines::ServerAndDevices {
+        for _ in 0..self.machines.servers_among_devices().min(self.members) {
             let id = cluster.random_id();
             let rows = self.rows.max(if self.members > 64 { u8::MAX } else { 64 });
             let server = storage::server(rows.into(), SERVER_METADATA_LEN);
@@ -226,7 +230,7 @@ impl Setup {
             cluster.make_multi_homed(member.0);
         }
         if self.start != Start::Apart {
-            cluster.join_all(0);
+            self.seeds().for_each(|seed| cluster.join_all(seed.0));
         }
         match self.start {
             Start::Formed if self.can_converge(self.members.into()) => cluster.run_until_formed(),
@@ -235,9 +239,26 @@ impl Setup {
         }
     }
 
+    /// Returns the members through which all others join.
+    pub(super) fn seeds(&self) -> impl Iterator<Item = Name> {
+        let count = if self.machines == Machines::TenServersAndDevices { 3 } else { 1 };
+        (0..self.members.min(count).into()).map(Name)
+    }
+
     /// Returns whether the tables hold `members`, or have at least [`MIN_PARTIAL_ROWS`] rows.
     pub(super) fn can_converge(&self, members: usize) -> bool {
         members <= self.rows.into() || self.rows >= MIN_PARTIAL_ROWS
+    }
+}
+
+impl Machines {
+    /// Returns how many of the first members are servers, if the others are devices.
+    pub(super) fn servers_among_devices(self) -> u8 {
+        match self {
+            Self::Servers | Self::Devices => 0,
+            Self::ServerAndDevices => 1,
+            Self::TenServersAndDevices => 10,
+        }
     }
 }
 
@@ -296,6 +317,8 @@ impl fmt::Display for Setup {
             (self.machines == Machines::Devices).then(|| "all are devices".to_owned()),
             (self.machines == Machines::ServerAndDevices)
                 .then(|| "all but a are devices".to_owned()),
+            (self.machines == Machines::TenServersAndDevices)
+                .then(|| "all but a to j are devices; b and c are seeds too".to_owned()),
             (self.rows != default.rows).then(|| format!("tables have {} rows", self.rows)),
             self.is_encrypted.then(|| "they share a key".to_owned()),
             (self.epochs != default.epochs).then(|| format!("epochs are {:?}", self.epochs)),

@@ -46,14 +46,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.reconnect.start_burst(attempts, self.now.saturating_add(soon));
     }
 
-    /// Returns when the next reconnect attempt is due, or [`Instant::MAX`] if there is no node to
-    /// reconnect to.
+    /// Returns when the next reconnect attempt is due. The timer runs even while there is no node
+    /// to ping, because it would otherwise be overdue on all members when the first one dies.
     pub(in crate::node) fn reconnect_deadline(&self) -> Instant {
         // Saved peers may be the only way into the cluster, so they are tried like seeds.
         let is_joining = self.is_alone() && !self.is_synchronized();
         let is_enabled = is_joining || !self.config.reconnect_interval.is_zero();
-        let has_target = self.table.has_tombstones() || self.has_lost_peers();
-        if is_enabled && has_target { self.reconnect.next_at } else { Instant::MAX }
+        if is_enabled { self.reconnect.next_at } else { Instant::MAX }
     }
 
     /// Pings one lost node if a reconnect attempt is due.

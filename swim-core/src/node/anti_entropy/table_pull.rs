@@ -169,7 +169,14 @@ impl<A: Address, S: Storage> Node<A, S> {
             RequestStep::First => &mut self.sync.page_limiter,
             RequestStep::Later => &mut self.sync.step_limiter,
         };
-        limiter.try_acquire(self.now).then_some(to)
+        if !limiter.try_acquire(self.now) {
+            return None;
+        }
+        // A joiner would otherwise wait for a member that has left since its Welcome counted it.
+        if let RequestStep::First = step {
+            self.regossip_tombstones(to, context.packet.header.sender);
+        }
+        Some(to)
     }
 
     /// Declines a sync request. This reply is not rate-limited, so it is never longer than the

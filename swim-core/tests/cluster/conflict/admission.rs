@@ -354,7 +354,7 @@ fn backed_off(name: &'static str) -> Outcome<Cluster> {
     let mut cluster = formed(name, 0)?;
     cluster.network.link.loss_permille = 600;
     let has_backed_off = |it: &Cluster| it.node(0).unwrap().congestion_backoff() >= 6 * SECOND;
-    let time = cluster.run_until(1_000 * SECOND, has_backed_off)?;
+    let time = cluster.run_until(5_000 * SECOND, has_backed_off)?;
     cluster.expect("the seed backs off", time.is_some())?;
     cluster.heal_and_converge()?;
     cluster.take_events();

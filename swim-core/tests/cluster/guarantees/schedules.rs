@@ -8,6 +8,7 @@
 
 use std::fs;
 use std::mem::discriminant;
+use std::ops::Range;
 use std::sync::Mutex;
 
 use swim_protocol::AcceptedPacket;
@@ -22,9 +23,9 @@ use swim_test_support::{
 
 /// The arguments of `cargo test` that select the search.
 const SEARCH: &str = "--test cluster for_any_schedule";
-/// A search of at least this many seeds also checks its own coverage.
-const MIN_COVERAGE_SEEDS: u64 = 1_000;
-/// Such a search must check each guarantee in this share of its schedules.
+/// The schedules whose coverage is checked. They are fixed, so that sampling noise fails no run.
+const COVERAGE_SEEDS: Range<u64> = 500..3_000;
+/// Each guarantee must be checked in this share of those schedules.
 const MIN_CHECKED_PERCENT: usize = 10;
 /// How many seeds the saved schedule of an exemption gets to need it.
 const MAX_EXEMPTION_SEEDS: u64 = 300;
@@ -37,10 +38,41 @@ fn the_guarantees_hold_for_any_schedule() {
         }
         return;
     }
-    let seeds = test_rng_seeds(0..500);
+    search(test_rng_seeds(0..500));
+}
+
+/// A check whose premise never holds would pass with any core.
+#[test]
+#[ignore = "slow"]
+fn the_schedules_put_every_guarantee_and_capacity_to_the_test() {
+    let coverage = search(COVERAGE_SEEDS);
+    let rare = coverage.guarantees_below(MIN_CHECKED_PERCENT);
+    assert!(rare.is_empty(), "too few schedules check these guarantees: {rare:?}");
+    assert!(coverage.ordinary_percent() > 60, "too many schedules get the limits of a backoff");
+    let untested = coverage.untested_capacities();
+    assert!(untested.is_empty(), "no schedule exceeds these capacities: {untested:?}");
+}
+
+/// Shrinking would take minutes, so a failure only prints the command that replays and shrinks it.
+#[test]
+#[ignore = "slow"]
+fn the_guarantees_hold_in_any_large_cluster() {
+    let failed = Mutex::new(Vec::new());
+    in_parallel(test_rng_seeds(0..8), &|seed| {
+        if let Err(failure) = run(&Schedule::large_from_seed(seed)) {
+            println!("seed {seed} fails {failure}");
+            failed.lock().unwrap().push(seed);
+        }
+    });
+    let failed = failed.into_inner().unwrap();
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+}
+
+/// Runs the schedules of `seeds`, and panics if any fails.
+fn search(seeds: Range<u64>) -> Coverage {
     let coverage = Mutex::new(Coverage::default());
     search_seeds(
-        seeds.clone(),
+        seeds,
         "cluster",
         |seed| {
             let cluster = run(&Schedule::from_seed(seed))?;
@@ -54,28 +86,7 @@ fn the_guarantees_hold_for_any_schedule() {
     );
     let coverage = coverage.into_inner().unwrap();
     print!("{coverage}");
-    if seeds.end - seeds.start >= MIN_COVERAGE_SEEDS {
-        let rare = coverage.guarantees_below(MIN_CHECKED_PERCENT);
-        assert!(rare.is_empty(), "too few schedules check these guarantees: {rare:?}");
-        assert!(coverage.ordinary_percent() > 60, "too many schedules get the limits of a backoff");
-        let untested = coverage.untested_capacities();
-        assert!(untested.is_empty(), "no schedule exceeds these capacities: {untested:?}");
-    }
-}
-
-/// A failure prints the command that replays and shrinks it.
-#[test]
-#[ignore = "seconds for each seed"]
-fn nightly_the_guarantees_hold_in_any_fleet() {
-    let failed = Mutex::new(Vec::new());
-    in_parallel(test_rng_seeds(0..20), &|seed| {
-        if let Err(failure) = run(&Schedule::fleet_from_seed(seed)) {
-            println!("seed {seed} fails {failure}");
-            failed.lock().unwrap().push(seed);
-        }
-    });
-    let failed = failed.into_inner().unwrap();
-    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+    coverage
 }
 
 fn run(schedule: &Schedule) -> Result<Cluster, Failure> {

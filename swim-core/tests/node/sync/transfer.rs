@@ -187,7 +187,7 @@ fn a_pull_that_a_busy_peer_declines_is_retried_at_once() {
         world.sent().into_iter().filter(|sent| sent.pull().is_some()).collect::<Vec<_>>()
     };
     assert!(pulls_after_busy(!pull.seq).is_empty(), "it declines no pull of this node");
-    let again = [(); 3].map(|()| pulls_after_busy(pull.seq));
+    let again = [(); 5].map(|()| pulls_after_busy(pull.seq));
     assert!(again.iter().all(|pulls| pulls.len() == 1));
     assert!(again.iter().flatten().any(|sent| sent.to != A), "another member is asked");
 }

@@ -642,6 +642,9 @@ impl Model {
                 self.member_mut(id).evidence.is_restarted_after_stall = true;
                 self.schedule(id);
             }
+            Suspect if self.count(|it| matches!(it.state, Verifying(_))) >= 32 => {
+                self.defer_verification(id);
+            }
             Suspect => self.verify(id, 1),
             Verifying(pings @ ..10) => self.verify(id, pings + 1),
             Verifying(_) if self.is_every_member_silent() => self.isolate(),
@@ -675,6 +678,15 @@ impl Model {
     pub(super) fn declare_dead(&mut self, id: NodeId, accusers: BTreeSet<Accuser>, spread: Spread) {
         let (incarnation, status) = (self.members[&id].incarnation, Status::Dead);
         self.merge(id, Record { incarnation, status, accusers, ..Record::default() }, spread);
+    }
+
+    /// **Verification limit**. The node chooses the delay, within its bounds.
+    fn defer_verification(&mut self, id: NodeId) {
+        self.note("Verification limit");
+        let mean = self.timers.probe_interval / 500 * self.live_count() as Micros;
+        let chosen = self.suspect_deadlines.iter().find(|(suspect, _)| *suspect == id);
+        let delay = chosen.map_or(mean, |(_, at)| at - self.now);
+        self.set_timer(id, delay.clamp(mean / 2, mean * 3 / 2));
     }
 
     /// **Verification pings**

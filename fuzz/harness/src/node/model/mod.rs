@@ -152,16 +152,20 @@ struct RowView<'a> {
     row: swim_protocol::Member<'a, Addr>,
     gossiped: Option<Status>,
     rtt: Option<Duration>,
+    /// The timer of a member that the application sees as a suspect.
+    suspect_deadline: Option<Instant>,
 }
 
 impl<'a> NodeView<'a> {
     pub fn of<S: Storage>(node: &'a Node<Addr, S>) -> Self {
         let mut members = Vec::with_capacity(node.live_count());
         for row in node.members().skip(1) {
+            let is_suspect = row.status == Status::Suspect;
             members.push(RowView {
                 row,
                 gossiped: node.gossiped_status(row.id),
                 rtt: node.rtt(row.id),
+                suspect_deadline: if is_suspect { node.member_deadline(row.id) } else { None },
             });
         }
         let mut saved = Vec::with_capacity(members.len());
@@ -226,6 +230,8 @@ pub(super) struct Model {
     stats: Stats,
     /// The rows that the node has for the members in the current packet.
     rows: Vec<(NodeId, Option<u32>)>,
+    /// The node's timers for its suspects after the current step, which show its random delays.
+    suspect_deadlines: Vec<(NodeId, Micros)>,
     /// Whether the node has dropped a packet in the current step, because of a limit.
     has_dropped_packet: bool,
 
@@ -284,6 +290,7 @@ impl Model {
             events: Events::new(node.local.incarnation),
             stats: node.stats,
             rows: Vec::new(),
+            suspect_deadlines: Vec::new(),
             has_dropped_packet: false,
             address: LOCAL,
             incarnation: node.local.incarnation,
@@ -401,6 +408,12 @@ impl Model {
         }
         if let Input::Packet { packet, .. } = step.input {
             self.rows = packet.updates().map(|it| (it.id, (step.row_index)(it.id))).collect();
+        }
+        self.suspect_deadlines.clear();
+        for member in &node.members {
+            if let Some(at) = member.suspect_deadline {
+                self.suspect_deadlines.push((member.row.id, micros(at - self.started_at)));
+            }
         }
         let too_long =
             (node.stats.send_buffer_too_small - self.stats.send_buffer_too_small) as usize;
@@ -543,6 +556,8 @@ impl Model {
                     self.follow_sync_sweep(digest.members, after);
                 }
             }
+            Some(Pull(_)) => self.allow_tombstone_gossip(),
+            Some(Sync(sync)) if sync.step == 0 => self.allow_tombstone_gossip(),
             Some(Welcome(welcome)) => self.handle_welcome(welcome, &packet.header, was_listed),
             Some(SyncReply(reply)) if self.limits.can_reconcile => {
                 self.follow_sync_sweep(reply.members, after);
@@ -773,7 +788,7 @@ impl Model {
 
     fn check_table(&self, node: &NodeView<'_>) {
         assert_eq!(node.members.len(), self.members.len(), "Tombstones: the number of rows");
-        for RowView { row, gossiped, rtt } in &node.members {
+        for RowView { row, gossiped, rtt, suspect_deadline } in &node.members {
             let id = row.id.number();
             let member =
                 self.members.get(&row.id).unwrap_or_else(|| panic!("Merge: {id} is listed"));
@@ -806,6 +821,12 @@ impl Model {
                 )),
                 "Merge: the node info of {id}"
             );
+            if state == State::Suspect {
+                // A timer in the past is due now, whichever time it has.
+                let timer = member.timer.map(|at| at.max(self.now));
+                let actual = suspect_deadline.map(|at| micros(at - self.started_at).max(self.now));
+                assert_eq!(actual, timer, "Timers: when the verification of {id} starts");
+            }
             let is_paused = state.visible() == Status::Suspect && member.has_host_response;
             assert_eq!(row.paused, is_paused, "Host ping: whether {id} is paused");
             assert_eq!(

@@ -6,7 +6,7 @@ use swim_protocol::wire::Message;
 use swim_protocol::{Event, Incarnation, NodeId, Status, Warning};
 
 use super::Model;
-use super::members::{Record, State};
+use super::members::{Member, Record, State};
 use crate::node::setup::{Addr, LOCAL};
 
 /// A full table compares up to this many tombstones, and up to this many live members.
@@ -19,6 +19,15 @@ pub struct PartialView {
     is_reported: bool,
     acks_since_exchange: u32,
     leaves: Vec<(NodeId, Incarnation)>,
+}
+
+/// The order in which a full table keeps members.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Seed,
+    Neighbor,
+    /// The lesser distance on the two rings.
+    Distance(u32),
 }
 
 impl Model {
@@ -144,22 +153,28 @@ impl Model {
             self.stop("a large table is full");
             return None;
         }
+        let mut ring = self.ids(Member::is_live);
+        ring.push(newcomer);
+        ring.sort_by_key(|id| id.sort_key().wrapping_sub(LOCAL.id().sort_key()) as u32);
         let alive = self.members.iter().filter(|(_, it)| it.state.status() == Status::Alive);
-        let (distance, id) = alive.map(|(id, it)| (self.distance(*id, it.address()), *id)).max()?;
-        (distance > self.distance(newcomer, address)).then_some(id)
+        let (worst, id) = alive.map(|(id, it)| (self.rank(*id, it.address(), &ring), *id)).max()?;
+        (worst > self.rank(newcomer, address, &ring)).then_some(id)
     }
 
-    /// Returns the lesser distance on the two rings, or 0 for a seed.
-    fn distance(&self, id: NodeId, address: Addr) -> u32 {
+    /// `ring` is the ring of IDs, from the next member to the previous one.
+    fn rank(&self, id: NodeId, address: Addr, ring: &[NodeId]) -> Rank {
         if self.is_seed(id, address) {
-            return 0;
+            return Rank::Seed;
+        }
+        if ring.first() == Some(&id) || ring.last() == Some(&id) {
+            return Rank::Neighbor;
         }
         let local = RingPosition::new(LOCAL.id(), self.address);
         let offset = RingPosition::new(id, address).distance_from(local);
         // The members of one host share the highest 24 bits, and form a ring of their own.
         let by_host = (offset >> if address == self.address { 8 } else { 32 }) as i32;
         let by_id = id.sort_key().wrapping_sub(LOCAL.id().sort_key()) as i32;
-        by_host.unsigned_abs().min(by_id.unsigned_abs())
+        Rank::Distance(by_host.unsigned_abs().min(by_id.unsigned_abs()))
     }
 
     fn is_table_full(&self) -> bool {
