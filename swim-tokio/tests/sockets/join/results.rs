@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use swim_test_support::free_address;
-use swim_tokio::error::Closed;
+use swim_tokio::encryption::{Key, KeyRing};
+use swim_tokio::error::{Closed, SeedErrorKind};
 use swim_tokio::net::Seed;
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Event, Label, Status, Update, WaitingFor, Warning};
@@ -119,6 +120,33 @@ async fn a_synchronized_member_has_the_list_of_a_new_seed_when_its_join_returns(
     network.set_delay(DELAY..=DELAY);
     swim.join([members[0].local_addr()]).await.unwrap();
     assert_eq!(swim.live_count(), 22);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_founder_has_the_list_of_its_first_seed_when_its_join_returns() {
+    const DELAY: Duration = Duration::from_millis(100);
+    let network = TestNetwork::new(1);
+    let members = virtual_cluster(&network, 30).await;
+    let swim = network.builder("founder").start().await.unwrap();
+    swim.wait_synchronized().await.unwrap();
+    network.set_delay(DELAY..=DELAY);
+    swim.join([members[0].local_addr()]).await.unwrap();
+    assert_eq!(swim.live_count(), 31);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_label_ends_a_join_but_a_wrong_key_does_not() {
+    let network = TestNetwork::new(1);
+    let keys = |byte| KeyRing::new(Key::new([byte; 32]));
+    let seed = network.builder("seed").keys(keys(1)).start().await.unwrap();
+    let wrong_label = network.builder("a").keys(keys(1)).label("other").start().await.unwrap();
+    let wrong_key = network.builder("b").keys(keys(2)).start().await.unwrap();
+    for (swim, has_ended) in [(wrong_label, true), (wrong_key, false)] {
+        let outcome = timeout(Duration::from_secs(30), swim.join([seed.local_addr()])).await;
+        assert_eq!(outcome.map(|result| result.is_err()).ok(), has_ended.then_some(true));
+        let error = swim.seeds().remove(0).last_error.unwrap();
+        assert_eq!(error.kind(), SeedErrorKind::Rejected);
+    }
 }
 
 #[tokio::test(start_paused = true)]
