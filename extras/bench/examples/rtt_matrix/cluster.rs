@@ -44,6 +44,8 @@ pub struct Cluster<M> {
     rng: SmallRng,
     /// `None` after a crash.
     members: Vec<Option<M>>,
+    /// The hosts from this one on are partitioned from the earlier ones.
+    partition_at: usize,
     deadlines: Vec<Option<Duration>>,
     queue: BinaryHeap<Reverse<(Duration, usize, Input)>>,
 }
@@ -67,7 +69,7 @@ impl<M: Member> Cluster<M> {
             deadlines.push(Some(at));
             queue.push(Reverse((at, host, Input::Timeout)));
         }
-        Self { network, rng, members, deadlines, queue }
+        Self { network, rng, members, partition_at: 0, deadlines, queue }
     }
 
     pub fn schedule(&mut self, at: Duration, host: usize, input: Input) {
@@ -76,6 +78,11 @@ impl<M: Member> Cluster<M> {
 
     pub fn crash(&mut self, host: usize) {
         self.members[host] = None;
+    }
+
+    /// Drops all packets between the hosts before `host` and the others.
+    pub fn partition(&mut self, host: usize) {
+        self.partition_at = host;
     }
 
     /// Passes each output to `observe`, with its host and time.
@@ -93,6 +100,7 @@ impl<M: Member> Cluster<M> {
             // Nothing listens at the port to which swim sends its host pings.
             for (to, bytes) in output.packets {
                 if to == address_of(host_of(to))
+                    && (host < self.partition_at) == (host_of(to) < self.partition_at)
                     && let Some(latency) = self.network.send(host, host_of(to), now, &mut self.rng)
                 {
                     let packet = Input::Packet { from: address_of(host), bytes };

@@ -8,12 +8,14 @@
 //! The files are [`RttMatrix`] texts, such as those of
 //! <https://github.com/uofa-rzhu3/NetLatency-Data>. The same arguments give the same results.
 //!
-//! The benchmark `changes` takes no files, because it runs on a LAN with an RTT of 2 ms.
+//! The benchmarks `changes` and `mass-failures` take no files, because they run on a LAN with an
+//! RTT of 2 ms.
 
 mod changes;
 mod cluster;
 mod detection;
 mod foca_member;
+mod mass_failure;
 mod nearest;
 mod network;
 mod swim_member;
@@ -27,10 +29,11 @@ use swim_protocol::Config;
 use swim_sim::RttMatrix;
 
 use foca_member::FocaMember;
+use mass_failure::Fault;
 use network::Network;
 
 const USAGE: &str = "usage: rtt_matrix swim-lan|swim-wan|foca-lan|foca-wan|nearest ms|s FILE...
-       rtt_matrix changes";
+       rtt_matrix changes|mass-failures";
 /// Enough for the seeds, the hosts that crash, and some observers.
 const MIN_HOSTS: usize = 20;
 /// A Unix time, which makes a record four bytes longer than the boot counter of a device.
@@ -48,6 +51,9 @@ fn main() -> ExitCode {
 fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
     if args == ["changes"] {
         return compare_changes();
+    }
+    if args == ["mass-failures"] {
+        return compare_mass_failures();
     }
     let [benchmark, unit, paths @ ..] = args else { return Err(USAGE.into()) };
     let unit = match unit.as_str() {
@@ -74,8 +80,7 @@ fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
 
 fn compare_changes() -> Result<(), Box<dyn Error>> {
     for hosts in [100, 1_000] {
-        let rtts = format!("{}\n", "2 ".repeat(hosts)).repeat(hosts);
-        let lan = Network::new(vec![RttMatrix::parse(&rtts, Duration::from_millis(1))?]);
+        let lan = lan(hosts)?;
         let config = foca::Config::new_lan(u32::try_from(hosts)?.try_into()?);
         for rate in [1, 5, 50] {
             println!("swim, {hosts} members, {rate} per second");
@@ -89,6 +94,34 @@ fn compare_changes() -> Result<(), Box<dyn Error>> {
         }
     }
     Ok(())
+}
+
+fn compare_mass_failures() -> Result<(), Box<dyn Error>> {
+    let faults = [
+        Fault::Crash { percent: 33 },
+        Fault::Crash { percent: 90 },
+        Fault::Partition { percent: 10 },
+    ];
+    for hosts in [100, 1_000] {
+        let lan = lan(hosts)?;
+        let config = foca::Config::new_lan(u32::try_from(hosts)?.try_into()?);
+        for fault in faults {
+            println!("swim, {hosts} members, {fault:?}");
+            mass_failure::run(fault, lan.clone(), |host| {
+                swim_member::start(host, SERVER_EPOCH, Config::lan())
+            });
+            println!("foca, {hosts} members, {fault:?}");
+            mass_failure::run(fault, lan.clone(), |host| {
+                FocaMember::new(host, config.clone()).with_known_hosts(hosts)
+            });
+        }
+    }
+    Ok(())
+}
+
+fn lan(hosts: usize) -> Result<Network, Box<dyn Error>> {
+    let rtts = format!("{}\n", "2 ".repeat(hosts)).repeat(hosts);
+    Ok(Network::new(vec![RttMatrix::parse(&rtts, Duration::from_millis(1))?]))
 }
 
 fn read_network(paths: &[String], unit: Duration) -> Result<Network, String> {
