@@ -77,6 +77,12 @@ MUTANTS = [
     Mutant(3, "every report of a death is believed", [
         ("node/records/mod.rs", "self.should_downgrade_death(update)", "&& !MUTANT"),
     ]),
+    Mutant(3, "every removal is believed", [
+        ("merge.rs", "Status::Dead || self.is_removal()", "&& !MUTANT"),
+    ]),
+    Mutant(3, "a partial view passes a removal on as a leave", [
+        ("node/records/recent_leaves.rs", "if left.is_removal()", "&& !MUTANT"),
+    ]),
     Mutant(4, "a suspect has no time to refute", [
         ("node/detection/suspicion.rs", "tolerance.saturating_add(ack.path_rtt)",
          ".divided_by(if MUTANT { 8 } else { 1 })"),
@@ -102,6 +108,10 @@ MUTANTS = [
     ]),
     Mutant(5, "timers wait for as long as the outbox is full", [
         ("node/packets/outbox.rs", "(self.undrained_since) > max_wait", "&& !MUTANT"),
+    ]),
+    Mutant(5, "a probe always needs a witness", [
+        ("node/detection/probe.rs", "relays_silent && failure.repeats < MAX_REPEATS",
+         "|| (MUTANT && relays_silent)"),
     ]),
     Mutant(5, "a hold-down lasts for as long as members refute", [
         ("node/detection/backoff.rs", "% HOLD_DOWN_CYCLE < HOLD_DOWN_WINDOW", "|| MUTANT"),

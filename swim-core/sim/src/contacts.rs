@@ -143,7 +143,7 @@ impl Cluster {
             (0..self.len()).any(|it| it != member && self.id(it) == self.id(member));
         let process = &self.processes[member];
         has_duplicate
-            || process.left_at >= Some(incarnation)
+            || process.left_at.max(process.removed_at) >= Some(incarnation)
             || process.lost_addresses.contains(&process.address)
     }
 

@@ -181,6 +181,7 @@ impl Cluster {
         for process in &mut self.processes {
             process.read_delay_range = None;
             process.metadata_interval = None;
+            process.drops_nacks = false;
         }
         self.end_late_loops();
         // Packets that a fault has delayed are still on their way.

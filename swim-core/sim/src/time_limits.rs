@@ -27,6 +27,8 @@ pub(super) struct TimeLimits {
     pub detection: Duration,
     /// Maximum time until a node reports a crashed member as dead.
     pub report: Duration,
+    /// Replaces the other limits for a crash while a relay sends no nacks.
+    pub unwitnessed_report: Duration,
     /// Maximum time from the last fault until all member tables are equal.
     pub convergence: Duration,
     /// How long a congestion backoff can outlast its cause.
@@ -47,6 +49,7 @@ impl TimeLimits {
             recovery: 8 * interval,
             detection,
             report: detection.saturating_add(config.isolation_timeout.max(4 * tolerance)),
+            unwitnessed_report: 3_600 * interval,
             convergence: 12 * lost_contact.max(config.reconnect_interval),
             backoff_decay: 384 * interval,
         }
@@ -97,6 +100,7 @@ mod tests {
                 ("| detection limit |", columns.map(|it| it.detection)),
                 ("| report limit |", columns.map(|it| it.report)),
                 ("| report limit during a backoff |", columns.map(|it| it.during_backoff().report)),
+                ("| report limit without nacks |", columns.map(|it| it.unwitnessed_report)),
                 ("| convergence limit |", columns.map(|it| it.convergence)),
             ];
             for (name, times) in rows {

@@ -16,18 +16,22 @@ use crate::wire::KeyId;
 pub const REPLAY_WINDOW: core::time::Duration = core::time::Duration::from_secs(120);
 
 /// Maximum value of the shared time in seconds (the year 2097 in Unix time). From then on only the
-/// counter grows, which leaves 2^44 timestamps: enough for 6,000 days at 32,000 packets per second.
+/// counter grows, which leaves 2^52 timestamps: a century's worth at a million packets per second.
 const MAX_SECONDS: u32 = 0xf000_0000;
 
+/// The width of a timestamp's counter. An overflow carries into the seconds, which all members then
+/// adopt, so the counter must outlast the replies that a flood of replays can provoke in a second.
+const COUNTER_BITS: u32 = 24;
+
 /// The last valid timestamp.
-const MAX_TIMESTAMP: u64 = (1 << 48) - 2;
-const SALT_MASK: u64 = (1 << 48) - 1;
+const MAX_TIMESTAMP: u64 = (1 << (u32::BITS + COUNTER_BITS)) - 2;
+const SALT_MASK: u64 = (1 << 40) - 1;
 
 /// The parameters from which a node generates its nonces during one run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NonceParams {
     /// A value that must differ for each run of the same member. Use a random number or, on an
-    /// embedded device without a random number generator, a boot counter. Only the lower 48 bits
+    /// embedded device without a random number generator, a boot counter. Only the lower 40 bits
     /// are used.
     ///
     /// If two runs use the same salt, because a machine was cloned or the boot counter was lost,
@@ -47,7 +51,7 @@ pub struct NonceParams {
 /// Generates and checks packet timestamps. Each key has its own shared time, so a node that holds
 /// one key cannot change the time of another key.
 ///
-/// A timestamp has 32 bits of seconds and a 16-bit counter. The seconds advance with the local
+/// A timestamp has 32 bits of seconds and a 24-bit counter. The seconds advance with the local
 /// clock, and jump forward when a packet with a later time arrives, so all members follow the clock
 /// that is furthest ahead.
 pub(super) struct NonceTimestamps {
@@ -187,11 +191,11 @@ fn is_within_replay_window(earlier: u32, later: u32) -> bool {
 }
 
 const fn timestamp_from_seconds(seconds: u32) -> u64 {
-    (seconds as u64) << 16
+    (seconds as u64) << COUNTER_BITS
 }
 
 const fn seconds(timestamp: u64) -> u32 {
-    (timestamp >> 16) as u32
+    (timestamp >> COUNTER_BITS) as u32
 }
 
 #[cfg(test)]
@@ -248,8 +252,24 @@ mod tests {
             assert!(salt == 7 && timestamp > last, "{number}: {salt} {timestamp} after {last}");
             last = timestamp;
         }
-        assert!(seconds(last) > MAX_SECONDS, "beyond the last second");
-        assert!(Single::new(0).observe(last, START), "accepted elsewhere");
+    }
+
+    #[test]
+    fn the_counter_of_the_last_second_carries_over() {
+        let mut timestamps = Single::new(MAX_SECONDS - 1);
+        let beyond = timestamp_from_seconds(MAX_SECONDS + 1);
+        timestamps.next(START);
+        timestamps.0.times[0].as_mut().unwrap().last = beyond - 1;
+        assert_eq!(timestamps.next(after(5)), Some((7, beyond)));
+        assert!(Single::new(0).observe(beyond, START), "accepted elsewhere");
+    }
+
+    /// Every replayed request provokes a reply, which takes a timestamp.
+    #[test]
+    fn a_million_packets_per_second_do_not_advance_the_shared_time() {
+        let mut timestamps = Single::new(CLOCK);
+        let last = (0..1_000_000).filter_map(|_| timestamps.next(START)).last();
+        assert_eq!(last.map(|(_, timestamp)| seconds(timestamp)), Some(CLOCK));
     }
 
     #[test]
@@ -392,7 +412,9 @@ mod tests {
                 &ring,
                 START,
             );
-            for number in 0..70_000u32 {
+            timestamps.times[0].as_mut().unwrap().last =
+                timestamp_from_seconds(MAX_SECONDS + 1) - 500;
+            for number in 0..1_000u32 {
                 let nonce =
                     timestamps.next_salt_and_timestamp(ring.primary_id(), &ring, START).unwrap();
                 assert!(seen.insert(nonce), "salt {salt}, packet {number}: {nonce:?} again");

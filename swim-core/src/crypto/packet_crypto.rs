@@ -212,8 +212,8 @@ pub(crate) fn remove_envelope(bytes: &mut [u8]) -> Option<&mut [u8]> {
 /// order.
 fn build_nonce(sender: NodeId, envelope: &EncryptionHeader) -> [u8; NONCE_LEN] {
     let [a, b, c, d, e, f, g, h] = sender.number().to_le_bytes();
-    let [s0, s1, s2, s3, s4, s5, ..] = envelope.salt.to_le_bytes();
-    let [m0, m1, m2, m3, m4, m5, ..] = envelope.timestamp.to_le_bytes();
+    let [s0, s1, s2, s3, s4, ..] = envelope.salt.to_le_bytes();
+    let [m0, m1, m2, m3, m4, m5, m6, ..] = envelope.timestamp.to_le_bytes();
     let [h0, h1, h2, h3] = envelope.synthetic_iv.to_le_bytes();
-    [a, b, c, d, e, f, g, h, s0, s1, s2, s3, s4, s5, m0, m1, m2, m3, m4, m5, h0, h1, h2, h3]
+    [a, b, c, d, e, f, g, h, s0, s1, s2, s3, s4, m0, m1, m2, m3, m4, m5, m6, h0, h1, h2, h3]
 }

@@ -263,6 +263,7 @@ fn write_update<A: Address>(f: &mut Formatter<'_>, update: Update<'_, A>) -> fmt
         Status::Suspect if state.accusers.has_host_response() => "Paused",
         Status::Suspect => "Suspect",
         Status::Dead => "Dead",
+        Status::Left if state.is_removal() => "Removed",
         Status::Left => "Left",
     };
     write!(f, "{name} id={id} incarnation={}", state.incarnation)?;

@@ -41,15 +41,8 @@ impl defmt::Format for KeyId {
 pub struct PacketNumber {
     /// The ID of the key that encrypted the packet.
     pub key: KeyId,
-    /// The 48-bit packet number, made of a time in seconds and a counter.
+    /// The 56-bit packet number, made of a time in seconds and a counter.
     pub number: u64,
-}
-
-impl PacketNumber {
-    /// Returns the cluster's time at which the packet was sent, in seconds.
-    pub(crate) const fn seconds(self) -> u32 {
-        (self.number >> u16::BITS) as u32
-    }
 }
 
 /// Length of the preamble (version, flags and label), in bytes.
@@ -66,9 +59,9 @@ pub const ENCRYPTION_OVERHEAD: usize = ENVELOPE_LEN + TAG_LEN;
 pub struct EncryptionHeader {
     /// The ID of the key that encrypts the packet.
     pub key: KeyId,
-    /// A random 48-bit value that the sender generates at startup.
+    /// A random 40-bit value that the sender generates at startup.
     pub salt: u64,
-    /// A 32-bit time in seconds, and a 16-bit counter within that second. A timestamp is never
+    /// A 32-bit time in seconds, and a 24-bit counter within that second. A timestamp is never
     /// reused with the same salt.
     pub timestamp: u64,
     /// A synthetic IV: a keyed hash of the rest of the packet. It keeps the nonce unique if a salt
@@ -86,11 +79,11 @@ impl EncryptionHeader {
     pub(super) fn split_first(bytes: &[u8]) -> Result<(Self, &[u8]), ParseError> {
         let (&[a, b, c, d, ref rest @ ..], bytes) =
             bytes.split_first_chunk::<ENVELOPE_LEN>().ok_or(ParseError::TooShort)?;
-        let &[s0, s1, s2, s3, s4, s5, m0, m1, m2, m3, m4, m5, h0, h1, h2, h3] = rest;
+        let &[s0, s1, s2, s3, s4, m0, m1, m2, m3, m4, m5, m6, h0, h1, h2, h3] = rest;
         let envelope = Self {
             key: KeyId(u32::from_le_bytes([a, b, c, d])),
-            salt: u64::from_le_bytes([s0, s1, s2, s3, s4, s5, 0, 0]),
-            timestamp: u64::from_le_bytes([m0, m1, m2, m3, m4, m5, 0, 0]),
+            salt: u64::from_le_bytes([s0, s1, s2, s3, s4, 0, 0, 0]),
+            timestamp: u64::from_le_bytes([m0, m1, m2, m3, m4, m5, m6, 0]),
             synthetic_iv: u32::from_le_bytes([h0, h1, h2, h3]),
         };
         Ok((envelope, bytes))
@@ -99,10 +92,10 @@ impl EncryptionHeader {
     /// Encodes the key ID, salt, timestamp and synthetic IV, in that order.
     fn to_bytes(self) -> [u8; ENVELOPE_LEN] {
         let [a, b, c, d] = self.key.0.to_le_bytes();
-        let [s0, s1, s2, s3, s4, s5, ..] = self.salt.to_le_bytes();
-        let [m0, m1, m2, m3, m4, m5, ..] = self.timestamp.to_le_bytes();
+        let [s0, s1, s2, s3, s4, ..] = self.salt.to_le_bytes();
+        let [m0, m1, m2, m3, m4, m5, m6, ..] = self.timestamp.to_le_bytes();
         let [h0, h1, h2, h3] = self.synthetic_iv.to_le_bytes();
-        [a, b, c, d, s0, s1, s2, s3, s4, s5, m0, m1, m2, m3, m4, m5, h0, h1, h2, h3]
+        [a, b, c, d, s0, s1, s2, s3, s4, m0, m1, m2, m3, m4, m5, m6, h0, h1, h2, h3]
     }
 
     /// Inserts the envelope into a plaintext packet that starts at offset [`ENVELOPE_LEN`] in
@@ -170,8 +163,8 @@ mod tests {
         bytes.extend(packet);
         let envelope = EncryptionHeader {
             key: KeyId(7),
-            salt: 0xffee_ddcc_bbaa,
-            timestamp: 0x1122_3344_5566,
+            salt: 0xee_ddcc_bbaa,
+            timestamp: 0xff_1122_3344_5566,
             synthetic_iv: 0x7788_99aa,
         };
         envelope.insert_into(&mut bytes).unwrap();

@@ -35,20 +35,18 @@ fn segments_with_allow_lists_report_crashes() -> Result<(), Failure> {
 }
 
 /// Among boards, a server also sweeps, because they cannot reconcile. These devices can, so only a
-/// probe with a witness finds the crash.
+/// repeated probe finds the crash.
 #[test]
 #[ignore = "slow"]
-fn the_crash_of_a_whole_segment_needs_a_second_server_as_a_witness() -> Result<(), Failure> {
-    let name = "the_crash_of_a_whole_segment_needs_a_second_server_as_a_witness";
+fn the_crash_of_a_whole_segment_needs_no_witness() -> Result<(), Failure> {
+    let name = "the_crash_of_a_whole_segment_needs_no_witness";
     for seed in test_rng_seeds(0..1) {
         let mut cluster = Layout::segments(2, storage::server(16, 0)).form(name, seed)?;
-        expect_report(&mut cluster, "a segment of hosts", 2..12, 240 * MINUTE)?;
+        expect_report(&mut cluster, "a segment of hosts", 2..12, 10 * MINUTE)?;
 
         let layout = Layout { segment_len: 1, ..Layout::segments(1, storage::server(16, 0)) };
         let mut cluster = layout.form(name, seed)?;
-        cluster.crash_host(1);
-        cluster.run_for(10 * MINUTE)?;
-        cluster.expect("a single server misses the crash", is_listed(&cluster, 1))?;
+        expect_report(&mut cluster, "the only device of a segment", 1..2, 4 * MINUTE)?;
     }
     Ok(())
 }

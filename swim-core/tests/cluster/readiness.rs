@@ -118,6 +118,33 @@ fn a_joiner_does_not_wait_for_a_member_whose_leave_it_has_missed() -> Result<(),
     Ok(())
 }
 
+/// The member has more tombstones than the other cluster has members.
+#[test]
+fn earlier_leaves_do_not_hide_that_a_merge_is_incomplete() -> Result<(), Failure> {
+    let name = "earlier_leaves_do_not_hide_that_a_merge_is_incomplete";
+    let (member, peer, other_seed) = (0, 1, 30);
+    let mut cluster = Cluster::new(Scenario::new(name, 0, storage::server(64, 0)));
+    cluster.add_nodes(55);
+    (peer..other_seed).for_each(|node| _ = cluster.join(node, member));
+    (other_seed + 1..55).for_each(|node| _ = cluster.join(node, other_seed));
+    cluster.run_for(6 * SECOND)?;
+    (peer + 1..other_seed).for_each(|node| cluster.leave(node));
+    cluster.run_for(20 * SECOND)?;
+    cluster.take_events();
+
+    cluster.join(member, other_seed);
+    while !cluster.events().iter().any(|it| is_admission_by(&cluster, it, member, other_seed)) {
+        let has_stepped = cluster.step(cluster.now() + SECOND)?.is_some();
+        cluster.expect("the member is admitted", has_stepped)?;
+    }
+    cluster.network.partition(&[&[member, peer]]);
+    cluster.run_for(40 * SECOND)?;
+    let is_warning = |it: &NodeEvent| {
+        it.node == member && matches!(it.event, Event::Warning(Warning::MembersMissing { .. }))
+    };
+    cluster.expect("it warns of the missing members", cluster.events().iter().any(is_warning))
+}
+
 /// The seed's cluster contacts the member first, so the seed is not new when a Welcome arrives.
 #[test]
 fn a_merge_syncs_although_its_first_welcome_is_lost() -> Result<(), Failure> {

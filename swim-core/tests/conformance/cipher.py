@@ -10,17 +10,18 @@ from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_encrypt as aead_enc
 from nacl.bindings import crypto_shorthash_siphash24 as siphash
 from nacl.exceptions import CryptoError
 
-from wire import ENCRYPTED, HEADER, LE32, LE48, LE64, Rejected, Struct, require
+from wire import ENCRYPTED, HEADER, LE32, LE40, LE56, LE64, Rejected, Struct, require
 
 PREAMBLE_LEN = 6
 ENVELOPE_LEN = 20
 TAG_LEN = 16
+COUNTER_BITS = 24
 MAX_AGE_SECONDS = 120
 LAST_SECOND = 0xF0000000
 DERIVATION_NONCE = b"\xff" * 24
 
 Envelope = namedtuple("Envelope", "key salt timestamp synthetic_iv")
-ENVELOPE = Struct(Envelope, [LE32, LE48, LE48, LE32])
+ENVELOPE = Struct(Envelope, [LE32, LE40, LE56, LE32])
 
 
 class Cipher:
@@ -29,7 +30,7 @@ class Cipher:
         self.key = key
         self.key_id = first_u32(aead_encrypt(b"", b"key id", DERIVATION_NONCE, key))
         self.iv_key = aead_encrypt(bytes(16), b"", DERIVATION_NONCE, key)[:16]
-        self.salt = secrets.randbits(48)
+        self.salt = secrets.randbits(40)
         self.timestamp = 0
         self.clock_offset = seconds - time.monotonic()
 
@@ -37,7 +38,7 @@ class Cipher:
         return min(int(self.clock_offset + time.monotonic()), LAST_SECOND)
 
     def encrypt(self, packet):
-        self.timestamp = max(self.timestamp + 1, self.shared_time() << 16)
+        self.timestamp = max(self.timestamp + 1, self.shared_time() << COUNTER_BITS)
         return self.encrypt_with(packet, self.salt, self.timestamp)
 
     def encrypt_with(self, packet, salt, timestamp):
@@ -58,7 +59,7 @@ class Cipher:
             frames = aead_decrypt(sealed, data[: -len(sealed)], nonce(header, envelope), self.key)
         except CryptoError as error:
             raise Rejected("invalid tag") from error
-        seconds = envelope.timestamp >> 16
+        seconds = envelope.timestamp >> COUNTER_BITS
         require(seconds >= self.shared_time() - MAX_AGE_SECONDS, "too old")
         if seconds > self.shared_time():
             self.clock_offset = seconds - time.monotonic()

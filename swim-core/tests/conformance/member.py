@@ -234,7 +234,7 @@ class Member(asyncio.DatagramProtocol):
         row = self.table.rows.get(update.id)
         if status == Status.ALIVE:
             self.merge(update, is_gossiped=False)
-        elif status == Status.DEAD and row and row.is_live():
+        elif update.kind in ("Dead", "Removed") and row and row.is_live():
             suspicion = update.replace(kind="Suspect", accusers=[wire.accuser_number(sender)])
             self.merge(suspicion, is_gossiped=False)
         elif row:

@@ -15,6 +15,7 @@ STATUS_OF_KIND = {
     "Paused": Status.SUSPECT,
     "Dead": Status.DEAD,
     "Left": Status.LEFT,
+    "Removed": Status.LEFT,
 }
 
 
@@ -36,7 +37,9 @@ class Row:
     def record(self):
         if self.state.status == Status.ALIVE:
             return [self.info]
-        update = self.update(self.state.status.name.title(), self.accusers)
+        is_removal = self.state.status == Status.LEFT and self.accusers
+        kind = "Removed" if is_removal else self.state.status.name.title()
+        update = self.update(kind, self.accusers)
         return [self.info, update] if self.is_live() else [update]
 
     def merged(self, update):

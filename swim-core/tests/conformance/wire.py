@@ -193,7 +193,7 @@ class DigestResult:
         return VAR32.write(value)
 
 
-U8, LE16, LE32, LE48, LE64 = map(LittleEndian, (1, 2, 4, 6, 8))
+U8, LE16, LE32, LE40, LE56, LE64 = map(LittleEndian, (1, 2, 4, 5, 7, 8))
 FRAME_LENGTH, VAR16, VAR32, VAR64 = map(Varint, (14, 16, 32, 64))
 BYTES = Bytes(VAR32)
 STRING = Bytes(U8)
@@ -248,6 +248,7 @@ UPDATES = {
     "Left": (35, SUBJECT),
     "Asleep": (36, dict(asleep=VAR32, **ALIVE)),
     "Paused": (37, dict(SUBJECT, accusers=Accusers())),
+    "Removed": (38, dict(SUBJECT, accusers=Accusers())),
 }
 KINDS = {**MESSAGES, **ENTRIES, **UPDATES, "Padding": (16, {}), "KeyHint": (18, {})}
 KIND_NAMES = {number: name for name, (number, _) in KINDS.items()}

@@ -291,22 +291,22 @@ fn packets_replayed_from_a_former_process_do_not_lock_out_its_successor() {
 
 /// Returns the time until all members detect a crash. With `is_attacked`, all packets of the
 /// crashed member are replayed in the meantime.
-fn detection_time(is_attacked: bool) -> Duration {
-    const CRASHED: u16 = 5;
-    let mut world = World::encrypted(5);
+fn detection_time(members: u16, is_attacked: bool) -> Duration {
+    let crashed = members;
+    let mut world = World::encrypted(members);
     world.run(30);
-    let said = |sent: &&Sent| sent.from == CRASHED;
+    let said = |sent: &&Sent| sent.from == crashed;
     let recorded: Vec<_> = world.recorded.iter().filter(said).cloned().collect();
-    world.nodes.remove(&CRASHED);
+    world.nodes.remove(&crashed);
     world.clear_traffic();
     let crashed_at = world.now;
     let mut latest_first = recorded.iter().rev().cycle();
     let holds_dead =
-        |node: &TestNode| !node.member(id(CRASHED)).is_some_and(|row| row.status.is_live());
+        |node: &TestNode| !node.member(id(crashed)).is_some_and(|row| row.status.is_live());
     while !world.nodes.values().all(holds_dead) {
         let sent = latest_first.next().unwrap();
-        for to in (1..CRASHED).filter(|_| is_attacked) {
-            let _ = world.inject(to, CRASHED, &sent.bytes);
+        for to in (1..crashed).filter(|_| is_attacked) {
+            let _ = world.inject(to, crashed, &sent.bytes);
         }
         world.run_millis(5);
         assert!(world.now.saturating_duration_since(crashed_at) < Duration::from_secs(60));
@@ -316,9 +316,11 @@ fn detection_time(is_attacked: bool) -> Duration {
 
 #[test]
 fn replayed_packets_of_a_member_do_not_hide_its_crash() {
-    let (quiet, disturbed) = (detection_time(false), detection_time(true));
-    println!("{quiet:?}, with recordings {disturbed:?}");
-    assert!(disturbed < quiet + Duration::from_secs(2), "{quiet:?}, {disturbed:?}");
+    for members in [5, 30] {
+        let (quiet, disturbed) = (detection_time(members, false), detection_time(members, true));
+        let limit = quiet + Duration::from_secs(2);
+        assert!(disturbed < limit, "{members} members: {quiet:?}, with replays {disturbed:?}");
+    }
 }
 
 /// The attacker is faster than the network, so each packet arrives first from the attacker's

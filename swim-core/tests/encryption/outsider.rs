@@ -78,7 +78,7 @@ fn detection_seconds(count: u16, run: u16, is_attacked: bool) -> f64 {
 #[test]
 #[ignore = "slow"]
 fn ping_reqs_replayed_from_their_own_source_delay_detection_by_seconds() {
-    for count in [8, 16] {
+    for count in [5, 30] {
         let [baseline, attacked] = [false, true].map(|is_attacked| {
             (0..5).map(|run| detection_seconds(count, run, is_attacked)).collect::<Vec<_>>()
         });

@@ -62,7 +62,8 @@ fn replayed_ping_reqs_do_not_hide_a_crash() {
 #[test]
 #[ignore = "slow"]
 fn replayed_ping_reqs_do_not_hide_a_crash_at_any_size() {
-    check_detection(&[3, 5, 8, 16], 3);
+    check_detection(&[3, 5, 8], 3);
+    check_detection(&[30], 1);
 }
 
 fn check_detection(sizes: &[u16], runs: u64) {

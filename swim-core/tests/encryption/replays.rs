@@ -169,6 +169,41 @@ fn a_replay_from_a_later_time_moves_the_clock_of_a_cluster_without_harm() {
     world.expect_no_suspicion();
 }
 
+/// A node without a key would conclude that the seed's address is its own.
+#[test]
+fn a_join_that_is_echoed_from_the_address_of_the_seed_makes_no_founder() {
+    let mut world = World::new();
+    world.start_encrypted(2, &[1], 1_000_000);
+    world.join(2, 1);
+    world.run_millis(1);
+    let join = world.recorded.iter().find(|sent| matches!(sent.message(), Some(Message::Join(_))));
+    let _ = world.inject(2, 1, &join.unwrap().bytes.clone());
+    world.run(5);
+    assert!(!world.nodes[&2].is_synchronized());
+}
+
+/// Each replayed ping gets an ack, which carries the receiver's gossip to the attacker.
+#[test]
+fn replayed_pings_do_not_use_up_gossip() {
+    for members in [5, 30] {
+        let mut world = World::encrypted(members);
+        world.latency = Duration::from_millis(1);
+        let mut pings = std::mem::take(&mut world.recorded);
+        pings.retain(|sent| matches!(sent.message(), Some(Message::Ping(_))));
+        let now = world.now;
+        world.node(1).set_metadata(b"new", now).unwrap();
+        for _ in 0..10 {
+            for to in 1..=members {
+                let ping = pings.iter().rfind(|ping| ping.to == to).unwrap();
+                (0..15).for_each(|_| _ = world.inject(to, ping.from, &ping.bytes));
+            }
+            world.run_millis(1);
+        }
+        let is_informed = |node: &&TestNode| node.member(id(1)).unwrap().metadata == b"new";
+        assert_eq!(world.nodes.values().filter(is_informed).count(), members.into());
+    }
+}
+
 /// Returns the seconds until all other members have declared member 5 dead, up to 90. If `replays`
 /// is set, ping requests are replayed from many addresses ten times per second.
 fn detection_seconds(replays: bool) -> u64 {

@@ -75,6 +75,17 @@ fn a_sweep_finds_the_only_other_survivor() {
     assert!(world.stats(A).sweeps > 0);
 }
 
+/// The stubs ack pings but relay nothing, and most probes are acked, so there is no sweep.
+#[test]
+fn five_repeats_of_a_probe_replace_a_witness() {
+    let mut world = alone_with(exact(), &others(12));
+    others(12).into_iter().filter(|&member| member != B).for_each(|member| world.add_stub(member));
+    world.until(A, Event::MemberSuspected(id(B)));
+    let stats = world.stats(A);
+    assert_eq!((stats.nacks_received, stats.sweeps, stats.suspicions_raised), (0, 0, 1));
+    assert!(stats.probes_unwitnessed >= 5);
+}
+
 /// A stalled node has received nothing for a long time, but knows why.
 #[test]
 fn a_stall_does_not_count_as_isolation() {

@@ -15,7 +15,7 @@ use super::specification::{hex, section, vectors, write_vector};
 use super::split::{PERIOD_LEN, incarnation_len, varint_len};
 use super::vectors::v4;
 
-const SALT: u64 = 0x1122_3344_5566;
+const SALT: u64 = 0x11_2233_4455;
 /// Version, flags, label.
 const PREAMBLE_LEN: usize = 6;
 /// Key ID, salt, timestamp, synthetic IV.
@@ -68,7 +68,7 @@ fn encrypted(plain: &[u8], timestamp: u64) -> Vec<u8> {
     let (speaker, frames) = rest.split_at(sender_fields_len(rest));
     let (salt, timestamp) = (SALT.to_le_bytes(), timestamp.to_le_bytes());
     let synthetic = synthetic(&[&salt[..], &timestamp, plain].concat());
-    let envelope = [&key_id().to_le_bytes()[..], &salt[..6], &timestamp[..6], &synthetic].concat();
+    let envelope = [&key_id().to_le_bytes()[..], &salt[..5], &timestamp[..7], &synthetic].concat();
     let mut clear = [preamble, &envelope, speaker].concat();
     clear[1] |= 1;
     let mut frames = frames.to_vec();

@@ -29,7 +29,7 @@ const PADDING_KIND: u8 = 16;
 /// The key hint, and the messages that follow it.
 const FURTHER_KINDS: RangeInclusive<u8> = 18..=23;
 const ENTRY_KINDS: RangeInclusive<u8> = 24..=27;
-const UPDATE_KINDS: RangeInclusive<u8> = 32..=37;
+const UPDATE_KINDS: RangeInclusive<u8> = 32..=38;
 
 fn id() -> impl Strategy<Value = NodeId> {
     prop_oneof![0..300u64, 0..1u64 << 56, any::<u64>()].prop_map(NodeId::new)
@@ -231,7 +231,7 @@ fn owned_update<A: Address>(
     (id(), incarnation(), status(), vec(id(), 0..7), info).prop_map(
         |(id, incarnation, status, accusers, info)| {
             let mut state = MemberState::new(incarnation, status);
-            if matches!(status, Status::Suspect | Status::Dead) {
+            if status != Status::Alive {
                 state.accusers = accusers_of(&accusers);
             }
             OwnedUpdate { id, state, info: (status == Status::Alive).then_some(info) }

@@ -198,6 +198,7 @@ fn update_packets() -> Vec<Named<SocketAddr>> {
         ("dead", gossip(state(db_2(), at(3), Status::Dead, &[]))),
         ("dead-2", gossip(state(db_2(), at(3), Status::Dead, &accusers[..2]))),
         ("left", left.clone()),
+        ("removed", gossip(state(db_2(), at(3), Status::Left, &accusers[..2]))),
         ("addressed", left.clone().bound(ReceiverBindingScope::Member, member)),
         ("bound", left.bound(ReceiverBindingScope::Generation, process)),
     ]

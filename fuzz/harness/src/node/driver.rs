@@ -419,8 +419,7 @@ impl<'l, S: Storage> Driver<'l, S> {
         let input = match (outcome, &packet) {
             (Ok(accepted), Some(packet)) => {
                 self.phi.handle_packet(&mut self.node, &accepted, packet, &self.requests, self.now);
-                let sent_at = accepted.packet_number.map(|stamp| stamp.number >> 16);
-                Input::Packet { from, packet, sent_at }
+                Input::Packet { from, packet }
             }
             (Ok(_), None) => panic!("the node has accepted garbage"),
             (Err(error), _) => {

@@ -193,6 +193,9 @@ enum Claim {
         accusers: Vec<Addr>,
     },
     Left,
+    Removed {
+        by: Addr,
+    },
 }
 
 /// An incarnation, relative to the one that the node lists.
@@ -442,6 +445,7 @@ impl Encoder<'_> {
             Claim::Dead => (Status::Dead, &[][..]),
             Claim::Exited { accusers } => (Status::Dead, &accusers[..]),
             Claim::Left => (Status::Left, &[][..]),
+            Claim::Removed { by } => (Status::Left, core::slice::from_ref(by)),
         };
         let mut accusers = Accusers::NONE;
         names.iter().for_each(|name| accusers.insert(name.id().into()));

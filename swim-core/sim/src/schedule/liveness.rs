@@ -8,7 +8,6 @@ use core::time::Duration;
 use arbitrary::Arbitrary;
 use serde::{Deserialize, Serialize};
 use swim_protocol::internals::{MAX_TRANSMITS, STABLE_AFTER_PROBES};
-use swim_protocol::storage::Storage;
 use swim_protocol::unstable::NodeExt;
 use swim_protocol::{Config, Event, Lifecycle, Node, Stats, Status, Warning};
 
@@ -18,7 +17,6 @@ use crate::failure::Failure;
 use crate::name::Name;
 use crate::rule;
 use crate::run_report::NodeEvent;
-use crate::storage::SimLimits;
 
 /// The checks need three members: a prober, a target, and a relay for indirect probes.
 const MIN_MEMBERS: usize = 3;
@@ -77,8 +75,8 @@ impl Cluster {
         self.network.clear_link_overrides();
         self.run_for(self.limits.recovery)?;
         self.checked_rule = Some(rule::GOSSIP_ROUNDS);
-        let is_server = |&node: &usize| self.processes[node].storage.limits() == SimLimits::Server;
-        let servers: Vec<_> = self.live_nodes().filter(is_server).collect();
+        let servers: Vec<_> =
+            self.live_nodes().filter(|&node| !self.may_have_partial_view(node)).collect();
         for round in 0..CHANGING_SERVERS.min(servers.len()) {
             let owner = servers[self.rng.below(servers.len())];
             let metadata = [round as u8; 3];

@@ -1,6 +1,6 @@
 //! Faults and commands as data. The fuzzer and the generator draw variants from the derived
 //! [`Arbitrary`] implementation, so a new one is tested without further changes. Those that it
-//! skips span a whole schedule, and only the generator places them.
+//! skips need a certain place in a schedule, and only the generator places them.
 
 use core::fmt;
 use core::time::Duration;
@@ -132,6 +132,14 @@ pub enum Operation {
     #[doc(hidden)]
     #[arbitrary(skip)]
     StartAloneAfter { member: Name, millis: u32 },
+    /// A member acks and relays, but its nacks are lost until all faults end, also after a restart.
+    #[doc(hidden)]
+    #[arbitrary(skip)]
+    DropNacks { member: Name },
+    /// An operator calls `force_leave` on a member, for all members that it lists as dead.
+    #[doc(hidden)]
+    #[arbitrary(skip)]
+    RemoveDead { member: Name },
     /// Virtual time passes until all crashes so far are reported, or their time limits have passed.
     #[doc(hidden)]
     #[arbitrary(skip)]
@@ -278,6 +286,8 @@ impl Cluster {
                 self.processes[member.0].start_alone_after = Some(timeout);
                 self.with_node(member.0, |node, _| node.start_alone_after(timeout));
             }
+            DropNacks { member } => self.processes[member.0].drops_nacks = true,
+            RemoveDead { member } => self.remove_dead_members(member.0),
             AwaitReports => self.await_crash_reports()?,
         }
         Ok(())
@@ -364,6 +374,8 @@ impl Operation {
             | RunLate { member, .. }
             | KeepChangingMetadata { member, .. }
             | StartAloneAfter { member, .. }
+            | DropNacks { member }
+            | RemoveDead { member }
             | Mute { member }
             | StopPolling { member } => vec![member],
             AddDuplicate { original: one, seed: other }
@@ -443,6 +455,8 @@ impl fmt::Display for Operation {
             StartAloneAfter { member, millis } => {
                 write!(f, "{member} may start alone after {millis} ms")
             }
+            DropNacks { member } => write!(f, "{member} stops sending nacks"),
+            RemoveDead { member } => write!(f, "{member} removes the members that are dead to it"),
             AwaitReports => write!(f, "time passes until all crashes are reported"),
         }
     }

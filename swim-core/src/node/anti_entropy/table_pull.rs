@@ -134,6 +134,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.send_busy(pull.seq, context);
             return;
         };
+        // A joiner would otherwise wait for a member that has left since its Welcome counted it.
+        if pull.from == 0 {
+            self.regossip_tombstones(to, context.packet.header.sender);
+        }
         self.stats.pages_sent.inc();
         let body = Body::TablePage(pull);
         let max_len = at_least_min_datagram_len(pull.max_len);
@@ -171,10 +175,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         };
         if !limiter.try_acquire(self.now) {
             return None;
-        }
-        // A joiner would otherwise wait for a member that has left since its Welcome counted it.
-        if let RequestStep::First = step {
-            self.regossip_tombstones(to, context.packet.header.sender);
         }
         Some(to)
     }

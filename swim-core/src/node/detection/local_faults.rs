@@ -180,13 +180,6 @@ impl StallTracker {
         self.ended_at
     }
 
-    /// Returns whether a stall has ended after `time`. A sleep does not count.
-    pub(super) fn has_stalled_since(self, time: Instant) -> bool {
-        // A wake-up sets both to the same time.
-        let is_stall = self.began_at < self.ended_at;
-        is_stall && time < self.ended_at
-    }
-
     /// Returns how long a packet read at `now` may have been queued because of a stall.
     pub(in crate::node) fn max_queueing_delay(self, now: Instant) -> CompactDuration {
         let is_drained = now.compact_since(self.ended_at) >= BACKLOG_DRAIN_TIME;

@@ -62,6 +62,15 @@ const MIN_UNREACHABLE_RELAYS: usize = 2;
 pub(crate) struct Prober<L: Limits> {
     probes: L::List<Probe, { EmbeddedLimits::MAX_PROBES }, MAX_PROBES>,
     next_probe_at: Instant,
+    waiting_repeat: Option<Repeat>,
+}
+
+/// A repeat of a probe that has failed without a witness. It starts when any member responds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Repeat {
+    /// Counts from 1. It is the first field, so that repeats are ordered by it.
+    pub number: u8,
+    pub target: NodeId,
 }
 
 /// A probe of one member. The probe is kept after it fails, because late acks are still useful as
@@ -85,6 +94,8 @@ pub(super) struct Probe {
     was_postponed: bool,
     /// Whether the probe was started outside the regular probe schedule.
     is_unscheduled: bool,
+    /// How many probes of the target have just failed without a witness.
+    pub repeats: u8,
 }
 
 /// What a probe has learned from the target's host.
@@ -144,6 +155,8 @@ pub(super) struct ProbeFailure {
     pub silence: CompactDuration,
     /// Whether the host responded and nothing indicates that the process exited.
     pub is_target_paused: bool,
+    /// See [`Probe::repeats`].
+    pub repeats: u8,
 }
 
 /// The source of an ack.
@@ -173,16 +186,12 @@ pub(crate) struct MatchedProbeAck {
 impl<L: Limits> Prober<L> {
     /// Creates a prober whose first probe starts at `first_at`.
     pub(super) fn new(first_at: Instant, limits: &L) -> Self {
-        Self { probes: limits.new_short_list(), next_probe_at: first_at }
+        Self { probes: limits.new_short_list(), next_probe_at: first_at, waiting_repeat: None }
     }
 
     /// Returns when the next action is due.
     pub(in crate::node) fn deadline(&self) -> Instant {
         self.probes().filter_map(|probe| probe.stage_deadline).fold(self.next_probe_at, Ord::min)
-    }
-
-    pub(super) const fn next_probe_at(&self) -> Instant {
-        self.next_probe_at
     }
 
     /// Returns whether the next protocol period is due to start.
@@ -332,7 +341,22 @@ impl<L: Limits> Prober<L> {
     /// Cancels all probes of `target` without a result, because its state has been learned from
     /// another source.
     pub(in crate::node) fn cancel_probes(&mut self, target: NodeId) {
+        self.cancel_repeat(target);
         while self.probes.remove_first_matching(|probe| probe.target.id == target).is_some() {}
+    }
+
+    /// Lets `repeat` wait for the next response. Only the most advanced repeat is kept, so that one
+    /// of several finishes. The others start again when their targets are next probed.
+    pub(super) fn queue_repeat(&mut self, repeat: Repeat) {
+        self.waiting_repeat = self.waiting_repeat.max(Some(repeat));
+    }
+
+    pub(super) const fn take_repeat(&mut self) -> Option<Repeat> {
+        self.waiting_repeat.take()
+    }
+
+    pub(super) fn cancel_repeat(&mut self, target: NodeId) {
+        self.waiting_repeat.take_if(|repeat| repeat.target == target);
     }
 
     /// Delays the end of each running stage.
@@ -346,6 +370,7 @@ impl<L: Limits> Prober<L> {
     pub(in crate::node) fn clear(&mut self) -> usize {
         let active = self.active_probes().count();
         self.probes.reset();
+        self.waiting_repeat = None;
         active
     }
 
@@ -414,6 +439,7 @@ impl Probe {
             host: HostEvidence::default(),
             was_postponed: false,
             is_unscheduled: false,
+            repeats: 0,
         }
     }
 
@@ -508,6 +534,7 @@ impl Probe {
             nackers,
             silence: now.compact_since(first_stage_at),
             is_target_paused: self.is_target_paused(),
+            repeats: self.repeats,
         }
     }
 

@@ -5,8 +5,7 @@
 //! works. A requester with an outdated record of the target also gets the current one.
 //!
 //! [`RelayedProbes`] holds the requests in flight. Requests beyond its capacity, or beyond one
-//! requester's share, are dropped, unless they can displace a request that looks like a replay.
-//! `relays_rejected` counts both.
+//! requester's share, are dropped.
 
 use crate::address::Address;
 use crate::member::{NodeId, Status};
@@ -15,9 +14,7 @@ use crate::node::packets::outbox::{Body, OutgoingPacket};
 use crate::node::packets::receive::PacketContext;
 use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_RELAYS, Storage};
 use crate::time::{CompactDuration, Instant};
-use crate::wire::{
-    Ack, KnownTargetState, Message, Nack, NackReason, PacketNumber, Ping, PingRequest,
-};
+use crate::wire::{Ack, KnownTargetState, Message, Nack, NackReason, Ping, PingRequest};
 
 /// Limits the nack delay that a requester can ask for, and so the time for which its request holds
 /// a slot, in probe intervals.
@@ -27,10 +24,6 @@ pub(in crate::node) const MAX_WAIT_FACTOR: u32 = 9;
 /// divided by this value. All unlisted requesters together count as one, because a request can be
 /// replayed from any number of addresses.
 const REQUESTER_SHARE_DIVISOR: usize = 3;
-
-/// A request that was sent this many seconds before another one is probably a replay. Timestamps
-/// have whole seconds, so at 1, genuine requests would displace each other in a mass failure.
-const MIN_REPLAY_AGE_SECONDS: u32 = 2;
 
 /// An indirect probe that the local node is performing for a requester. `A` is the address type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,8 +37,6 @@ pub(crate) struct RelayedProbe<A> {
     requester: A,
     /// The sequence number of the ping-req, which the ack or nack echoes.
     request_seq: u32,
-    /// The cluster's time at which the ping-req was sent, in seconds, or `None` for cleartext.
-    sent_at: Option<u32>,
     /// The target's state as known to the requester.
     known_state: Option<KnownTargetState>,
     /// The maximum length of each ping to the target, and of each response to the requester. It is
@@ -181,7 +172,6 @@ impl<A: Address, S: Storage> Node<A, S> {
             seq: self.random_seq(),
             requester: context.from,
             request_seq: request.seq,
-            sent_at: context.packet_number.map(PacketNumber::seconds),
             known_state: request.known_state,
             max_len: self.max_reply_len(context),
             requester_lacks_icmp: self.sender_row(context).is_some_and(|row| !row.supports_icmp()),
@@ -197,10 +187,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             let time = self.detector.ack_timeout_for_id(relay.target, &self.table, &self.config);
             timing.nack_after = timing.nack_after.max(time.path_rtt.saturating_mul(2));
         }
-        let running = self.detector.relays.in_flight.len();
         if self.detector.relays.add(relay, timing, self.now) {
-            let has_displaced = self.detector.relays.in_flight.len() == running;
-            self.stats.relays_rejected.inc_if(has_displaced);
             self.stats.relays.inc();
             self.send_relayed_ping(&relay);
         } else {
@@ -215,12 +202,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// is sent early enough for its ack to arrive before the nack is due.
     fn relay_timing(&self, relay: &RelayedProbe<A>, nack_after_ms: u32) -> RelayTiming {
         let requested = CompactDuration::from_millis(nack_after_ms.into());
-        let mut time = self.detector.ack_timeout_for_id(relay.target, &self.table, &self.config);
-        // The timeout of a relay that is distant or has backed off can outlast the requester's
-        // probe. Unless the relay probes the target itself, neither of them would then suspect it.
-        if !self.table.find_record(relay.target).is_some_and(|row| row.is_live()) {
-            time.timeout = time.timeout.min(self.config.probe_timeout);
-        }
+        let time = self.detector.ack_timeout_for_id(relay.target, &self.table, &self.config);
         RelayTiming {
             retry_after: time.timeout.saturating_sub(time.path_rtt).divided_by(2),
             nack_after: match requested {
@@ -317,7 +299,9 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
     fn add(&mut self, relay: RelayedProbe<A>, timing: RelayTiming, now: Instant) -> bool {
         let RelayTiming { retry_after, nack_after, lifetime } = timing;
         let nack_after = nack_after.min(lifetime.saturating_mul(MAX_WAIT_FACTOR));
-        if !self.free_slot_for(&relay) {
+        let relays = self.in_flight.as_slice().iter();
+        let used = relays.filter(|other| other.relay.has_same_requester(&relay)).count();
+        if used >= self.in_flight.max_len().div_ceil(REQUESTER_SHARE_DIVISOR) {
             return false;
         }
         let entry = RelayEntry {
@@ -332,25 +316,6 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
             expires_at: now.saturating_add(lifetime.max(nack_after)),
         };
         self.in_flight.push(entry).is_ok()
-    }
-
-    /// Returns whether `relay` can have a slot, within its requester's share. If necessary, it
-    /// displaces a replay. Replays could otherwise suppress all nacks, and so every suspicion.
-    fn free_slot_for(&mut self, relay: &RelayedProbe<A>) -> bool {
-        let relays = self.in_flight.as_slice().iter().map(|entry| &entry.relay);
-        let used = relays.clone().filter(|other| other.has_same_requester(relay)).count();
-        let is_share_used = used >= self.in_flight.max_len().div_ceil(REQUESTER_SHARE_DIVISOR);
-        if !is_share_used && !self.in_flight.is_full() {
-            return true;
-        }
-        let replays = relays.enumerate().filter(|(_, other)| {
-            relay.may_displace(other) && (!is_share_used || other.has_same_requester(relay))
-        });
-        let Some((oldest, _)) = replays.min_by_key(|(_, other)| other.sent_at) else {
-            return false;
-        };
-        self.in_flight.swap_remove(oldest);
-        true
     }
 
     /// Returns whether a ping with sequence number `seq` is waiting for an ack.
@@ -437,11 +402,6 @@ impl<A: PartialEq> RelayedProbe<A> {
             (true, false) | (false, true) => false,
         }
     }
-
-    fn may_displace(&self, other: &Self) -> bool {
-        let (Some(own), Some(others)) = (self.sent_at, other.sent_at) else { return false };
-        own.saturating_sub(others) >= MIN_REPLAY_AGE_SECONDS
-    }
 }
 
 impl<A> RelayEntry<A> {
@@ -466,7 +426,6 @@ mod tests {
         seq: 1,
         requester: 9,
         request_seq: 70,
-        sent_at: None,
         known_state: None,
         max_len: u16::MAX,
         requester_lacks_icmp: false,
@@ -563,17 +522,6 @@ mod tests {
         let taken = (0..MAX_RELAYS).filter(|_| relays.add(RELAY, TIMING, at(0))).count();
         assert_eq!(taken, MAX_RELAYS.div_ceil(3));
         assert!(relays.add(RelayedProbe { requester: 8, ..RELAY }, TIMING, at(0)));
-    }
-
-    #[test]
-    fn only_an_encrypted_request_that_is_two_seconds_older_is_displaced() {
-        for (sent_at, is_displaced) in [(Some(98), true), (Some(99), false), (None, false)] {
-            let mut relays = RelayedProbes::new(&EmbeddedLimits);
-            while relays.add(RelayedProbe { sent_at, ..RELAY }, TIMING, at(0)) {}
-            let newer = RelayedProbe { sent_at: Some(100), ..RELAY };
-            assert_eq!(relays.add(newer, TIMING, at(0)), is_displaced);
-            assert_eq!(relays.in_flight.len(), 2);
-        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! **Relay selection**: which members are asked to ping a target that has not acked.
 //!
-//! A target is suspected only if some relay responds. After a mass failure, random relays might all
-//! be dead, which would disable the failure detector. So the node remembers members that have
+//! A target is suspected at once only if some relay responds. After a mass failure, random relays
+//! might all be dead, which would slow the detector down. So the node remembers members that have
 //! responded recently, and includes one in each stage after the first. If not even they respond, it
 //! warns the application that all probes are failing.
 

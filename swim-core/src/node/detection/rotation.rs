@@ -9,7 +9,7 @@
 //! member itself (SWIM section 4.3), and finds a crash even if it has missed all gossip about it.
 //!
 //! If member tables differ, or hold only part of the cluster, target selection is effectively
-//! random. A node that keeps stalling skips periods, so a late probe uses SWIM's shuffled list.
+//! random. A node that has skipped a period uses SWIM's shuffled list for that probe.
 
 use crate::address::Address;
 use crate::member::NodeId;
@@ -64,14 +64,15 @@ impl PeriodSynchronizer {
 
     /// Advances to the next period, or to the latest period that other members have started.
     /// Members start their periods at different moments, so a node that is only slightly behind
-    /// must not skip a period to catch up.
-    pub(super) const fn advance(&mut self) {
+    /// must not skip a period to catch up. Returns `false` if it has skipped one.
+    pub(super) const fn advance(&mut self) -> bool {
         let next = match self.current.wrapping_add(1) {
             0 => 1,
             next => next,
         };
         self.current = if self.latest == self.current { next } else { self.latest };
         self.latest = self.current;
+        self.current == next
     }
 
     pub(in crate::node) const fn current(self) -> u16 {

@@ -27,9 +27,11 @@ impl<L: Limits> RecentLeaves<L> {
         Self { leaves: limits.new_short_list() }
     }
 
-    /// Records a leave. In a full list, it replaces the oldest one.
-    pub(super) fn add(&mut self, id: NodeId, incarnation: Incarnation) {
-        if self.find(id, incarnation).is_some() {
+    /// Records a leave. In a full list, it replaces the oldest one. A removal is not recorded,
+    /// because it would be passed on as the member's own leave, which is not checked.
+    pub(super) fn add(&mut self, id: NodeId, left: MemberState) {
+        let incarnation = left.incarnation;
+        if left.is_removal() || self.find(id, incarnation).is_some() {
             return;
         }
         if self.leaves.is_full() {

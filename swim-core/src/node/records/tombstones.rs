@@ -38,11 +38,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         if change.after == Status::Left {
             self.end_isolation_if_all_left();
         }
-        if let Some(ended) = self.table.record(row) {
+        if let Some(ended) = self.table.row(row) {
             self.detector.prober.cancel_probes(ended.id);
             self.seeds.handle_departure(ended.id, self.next_join_at());
             if change.after == Status::Left && self.has_partial_view() {
-                self.recent_leaves.add(ended.id, ended.incarnation);
+                self.recent_leaves.add(ended.id, ended.state());
             }
         }
         if self.is_alone() {

@@ -42,6 +42,7 @@ impl Model {
         self.is_active = false;
         self.sleep_until = None;
         self.probes.clear();
+        self.unwitnessed = None;
         self.start_announcement();
     }
 
@@ -57,7 +58,6 @@ impl Model {
         }
         self.isolation.last_contact_at = self.now;
         self.next_probe_at = self.now + self.timers.probe_interval;
-        self.is_probe_late = false;
         self.announce_record();
     }
 
@@ -101,9 +101,9 @@ impl Model {
 
     fn resume(&mut self) {
         self.probes.clear();
+        self.unwitnessed = None;
         self.relayed.clear();
         self.stall_ended_at = self.now;
-        self.is_probe_late = false;
         self.slept += self.now - core::mem::replace(&mut self.last_input_at, self.now);
         if self.slept > self.tombstone_timeout() / 2 {
             self.mark_rows_stale();
@@ -235,6 +235,7 @@ impl Model {
         if self.is_active {
             self.expect_event("Sleep", Event::Asleep(outcome));
             self.probes.clear();
+            self.unwitnessed = None;
             self.relayed.clear();
         } else {
             self.expect_event("Leave", Event::LeftCluster(outcome));

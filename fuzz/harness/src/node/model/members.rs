@@ -106,6 +106,13 @@ pub struct Record {
     pub sleep: Micros,
 }
 
+impl Record {
+    /// A Left with accusers is a removal.
+    fn is_death_report(&self) -> bool {
+        self.status == Status::Dead || (self.status == Status::Left && !self.accusers.is_empty())
+    }
+}
+
 impl From<&Update<'_, Addr>> for Record {
     fn from(update: &Update<'_, Addr>) -> Self {
         Self {
@@ -337,7 +344,7 @@ impl Model {
                 spread = Spread::Optional;
             }
             Status::Dead | Status::Left if seen_as.is_none() => return,
-            Status::Dead if is_seen_live => {
+            _ if record.is_death_report() && is_seen_live => {
                 self.note("Table copies: a death is a suspicion");
                 record.status = Status::Suspect;
                 record.accusers = [sender.into()].into();
@@ -352,9 +359,8 @@ impl Model {
             return;
         }
         // **Death reports**
-        let is_report = record.status == Status::Dead
-            && is_seen_live
-            && self.members[&id].is_superseded_by(&record);
+        let is_report =
+            record.is_death_report() && is_seen_live && self.members[&id].is_superseded_by(&record);
         if !is_report || self.is_report_believed(id, &record) {
             let died_at = self.death_to_notify(id, sender);
             let is_late = self.is_late_refutation(id, &record, header.period);
@@ -405,7 +411,7 @@ impl Model {
             reporters.push(LOCAL.id());
         }
         reporters.retain(|reporter| report.accusers.contains(&(*reporter).into()));
-        if reporters.len() >= 2 {
+        if report.status == Status::Dead && reporters.len() >= 2 {
             self.note("Death reports: an exit is believed");
             return true;
         }
@@ -487,7 +493,7 @@ impl Model {
         self.set_timer(id, wait);
         self.cancel_probes(id);
         self.restart_seeds(Some(id));
-        if self.members[&id].state == Left {
+        if self.members[&id].state == Left && self.members[&id].accusers.is_empty() {
             self.remember_leave(id, self.members[&id].incarnation);
         }
         if matches!(before, Some(Status::Alive | Status::Suspect)) {
@@ -508,7 +514,8 @@ impl Model {
         assert_eq!(is_accepted, incarnation.is_some(), "Tombstones: is the removal accepted");
         let Some(incarnation) = incarnation else { return };
         self.lost.remove(id);
-        let record = Record { incarnation, status: Status::Left, ..Record::default() };
+        let accusers = [LOCAL.id().into()].into();
+        let record = Record { incarnation, status: Status::Left, accusers, ..Record::default() };
         self.merge(id, record, Spread::Gossiped);
     }
 

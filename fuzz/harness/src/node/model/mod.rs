@@ -88,8 +88,6 @@ pub(super) enum Input<'a> {
     Packet {
         from: Addr,
         packet: &'a Packet<'a, Addr>,
-        /// The timestamp of an encrypted packet, in seconds.
-        sent_at: Option<u64>,
     },
     Rejected {
         from: Addr,
@@ -255,8 +253,8 @@ pub(super) struct Model {
     seeds: Seeds,
     timers: Timers,
     next_probe_at: Micros,
-    /// Whether a stall has delayed the probe that is due.
-    is_probe_late: bool,
+    /// The number and the target of the repeat that the next response starts.
+    unwitnessed: Option<(u8, NodeId)>,
     period: u16,
     /// The latest period that the node has started or received.
     latest_period: u16,
@@ -307,7 +305,7 @@ impl Model {
             seeds: Seeds::default(),
             timers: Timers::new(&config, limits.subnets),
             next_probe_at: micros(first_probe_at - now),
-            is_probe_late: false,
+            unwitnessed: None,
             period: 0,
             latest_period: 0,
             probes: Vec::new(),
@@ -445,9 +443,7 @@ impl Model {
     fn handle(&mut self, input: Input<'_>, has_woken: bool, node: &NodeView<'_>) {
         match input {
             Input::Timeout { ends_announcement } => self.run_timers(ends_announcement),
-            Input::Packet { from, packet, sent_at } => {
-                self.receive(from, packet, sent_at, &node.stats)
-            }
+            Input::Packet { from, packet } => self.receive(from, packet, &node.stats),
             Input::Rejected { from, error, datagram, packet } => {
                 self.check_unknown_version(error, datagram);
                 self.detect_other_program(from, error, packet.and_then(|it| it.message));
@@ -500,13 +496,7 @@ impl Model {
     }
 
     /// Handles an accepted packet. `after` are the node's counters after the step.
-    fn receive(
-        &mut self,
-        from: Addr,
-        packet: &Packet<'_, Addr>,
-        sent_at: Option<u64>,
-        after: &Stats,
-    ) {
+    fn receive(&mut self, from: Addr, packet: &Packet<'_, Addr>, after: &Stats) {
         use Message::*;
         let sender = packet.header.sender;
         if let Some(JoinReject(reject)) = packet.message
@@ -547,7 +537,7 @@ impl Model {
         match packet.message {
             Some(Ack(ack)) => self.handle_ack(ack, packet, after),
             Some(Nack(nack)) => self.handle_nack(nack, &packet.header, from),
-            Some(PingRequest(request)) => self.handle_ping_request(request, sender, from, sent_at),
+            Some(PingRequest(request)) => self.handle_ping_request(request, sender, from),
             Some(Ping(ping)) => {
                 self.handle_ping(ping, from, packet);
                 if let Some(digest) = ping.digest
@@ -556,7 +546,7 @@ impl Model {
                     self.follow_sync_sweep(digest.members, after);
                 }
             }
-            Some(Pull(_)) => self.allow_tombstone_gossip(),
+            Some(Pull(pull)) if pull.from == 0 => self.allow_tombstone_gossip(),
             Some(Sync(sync)) if sync.step == 0 => self.allow_tombstone_gossip(),
             Some(Welcome(welcome)) => self.handle_welcome(welcome, &packet.header, was_listed),
             Some(SyncReply(reply)) if self.limits.can_reconcile => {
@@ -662,7 +652,6 @@ impl Model {
         }
         self.note("Stall detection");
         self.stall_ended_at = self.now;
-        self.is_probe_late = self.next_probe_at < self.now;
         let excess = lateness - self.timers.stall;
         self.probes.iter_mut().flat_map(|it| &mut it.step_at).for_each(|at| *at += excess);
         self.relayed.iter_mut().for_each(|it| it.delay(excess));

@@ -35,6 +35,7 @@ pub struct Probe {
     is_address_reused: bool,
     is_postponed: bool,
     is_unscheduled: bool,
+    repeats: u8,
 }
 
 struct Relay {
@@ -116,7 +117,6 @@ impl Model {
     /// **Probe rotation**
     fn start_period(&mut self) {
         self.next_probe_at = self.now + self.timers.probe_interval;
-        let is_late = core::mem::take(&mut self.is_probe_late);
         self.update_backoff();
         self.age_partial_view();
         self.metadata.silent_periods += 1;
@@ -124,8 +124,9 @@ impl Model {
         if self.is_alone() {
             return;
         }
+        let next = self.period.checked_add(1).unwrap_or(1);
         if self.latest_period == self.period {
-            self.latest_period = self.period.checked_add(1).unwrap_or(1);
+            self.latest_period = next;
         }
         self.period = self.latest_period;
         if self.probes.len() == self.limits.probes && !has_space {
@@ -136,7 +137,8 @@ impl Model {
         let (period, others) = (u64::from(self.period), ring.len() as u64);
         let start = NodeId::new(period / others).sort_key() >> 32;
         let offset = ((start + period) % others) as usize;
-        if !is_late && !self.has_partial_view() && self.members[&ring[offset]].is_awake() {
+        if self.period == next && !self.has_partial_view() && self.members[&ring[offset]].is_awake()
+        {
             return self.start_probe("Probe rotation", ring[offset], false);
         }
         let pinged = self.sent.iter().filter(|sent| !sent.is_expected).find_map(|sent| {
@@ -148,6 +150,16 @@ impl Model {
         } else {
             let has_sleeper = self.members.values().any(|it| it.state == State::Asleep);
             assert!(has_sleeper, "Probe rotation: the shuffled list names no member");
+        }
+    }
+
+    /// **Witness rule**: a member has responded.
+    pub(super) fn repeat_probe(&mut self) {
+        let Some((repeats, target)) = self.unwitnessed.take() else { return };
+        let has_space = self.probes.iter().any(|it| !it.is_running() || it.is_unscheduled);
+        if has_space || self.probes.len() < self.limits.probes {
+            self.start_probe("Witness rule: a repeat", target, false);
+            self.probes.last_mut().expect("the repeat").repeats = repeats;
         }
     }
 
@@ -305,7 +317,7 @@ impl Model {
     fn fail_probe(&mut self, index: usize) {
         self.probes[index].step_at = None;
         let probe = &self.probes[index];
-        let target = probe.target;
+        let (target, repeats) = (probe.target, probe.repeats);
         let asked = probe.counted_relays().count();
         let nackers = probe.counted_relays().filter(|relay| relay.response.is_some());
         let nacks = nackers.clone().count();
@@ -323,7 +335,11 @@ impl Model {
                 sweep.is_after_failures = true;
             }
         }
-        let lacks_witness = asked > 0 && nacks == 0;
+        let is_silent = asked > 0 && nacks == 0;
+        let lacks_witness = is_silent && repeats < 5;
+        if is_silent {
+            self.timers.worsen_health();
+        }
         if lacks_witness || self.isolation.is_isolated {
             self.events.silent_probes += 1;
             if self.events.silent_probes >= 4 {
@@ -332,7 +348,9 @@ impl Model {
         }
         if lacks_witness {
             self.note("Witness rule: no suspicion");
-            self.timers.worsen_health();
+            if self.members[&target].state.status() == Status::Alive {
+                self.unwitnessed = self.unwitnessed.max(Some((repeats + 1, target)));
+            }
         } else if !self.isolation.is_isolated && self.accuse(target, suspicion, credit) {
             self.expect("Direct notification", &|sent| {
                 sent.message.is_none()
@@ -357,6 +375,7 @@ impl Model {
             return false;
         }
         let probe = self.probes.remove(index);
+        self.unwitnessed.take_if(|it| it.1 == probe.target);
         if is_direct {
             self.events.silent_probes = 0;
             self.check_exchange();
@@ -538,6 +557,7 @@ impl Model {
     }
 
     pub(super) fn cancel_probes(&mut self, target: NodeId) {
+        self.unwitnessed.take_if(|it| it.1 == target);
         self.probes.retain(|probe| probe.target != target);
     }
 

@@ -39,12 +39,13 @@ impl Model {
             assert!(!refutations.take(self.now), "Refutation: it is deferred below the limit");
         }
         let Input::Packet { packet, .. } = input else { return };
-        // An ack can cause a packet that looks like a reply to an accuser.
-        let is_ack = matches!(packet.message, Some(Message::Ack(_)));
+        // These can cause a gossip packet with tombstones, which looks like a reply to an accuser.
+        let may_cause_gossip =
+            matches!(packet.message, Some(Message::Ack(_) | Message::Pull(_) | Message::Sync(_)));
         for sent in self.sent.iter().filter(|sent| !sent.is_expected) {
             let is_reply = sent.first_update == Some(LOCAL.id()) && sent.label != Label::default();
             match sent.message {
-                None if is_reply && !is_ack => {
+                None if is_reply && !may_cause_gossip => {
                     assert!(replies.take(self.now), "Direct notification: the rate is too high");
                 }
                 Some(Message::Page(_)) => {

@@ -16,7 +16,6 @@ pub struct RelayedPing {
     requester: Addr,
     is_requester_listed: bool,
     requester_lacks_icmp: bool,
-    sent_at: Option<u64>,
     /// The request, with the address that is pinged.
     request: PingRequest<Addr>,
     second_ping_at: Option<Micros>,
@@ -46,7 +45,6 @@ impl Model {
         mut request: PingRequest<Addr>,
         sender: NodeId,
         requester: Addr,
-        sent_at: Option<u64>,
     ) {
         if request.target == LOCAL.id() {
             if let Some(known) = request.known_state {
@@ -84,15 +82,12 @@ impl Model {
             return;
         }
         let is_requester_listed = self.members.get(&sender).is_some_and(|it| it.is_at(requester));
-        if !self.free_relay_slot(is_requester_listed.then_some(requester), sent_at) {
+        if !self.has_relay_slot(is_requester_listed.then_some(requester)) {
             return;
         }
         let target = self.members.get(&request.target);
         let rtt = target.and_then(|target| self.timers.rtt(target));
-        let is_live = target.is_some_and(|target| target.is_live());
-        let limit = if is_live { Micros::MAX } else { self.timers.probe_timeout };
-        let ack_timeout =
-            self.timers.ack_timeout(rtt, target.map_or(u8::MAX, |it| it.tolerance())).min(limit);
+        let ack_timeout = self.timers.ack_timeout(rtt, target.map_or(u8::MAX, |it| it.tolerance()));
         let interval = self.timers.probe_interval;
         let requested = Micros::from(request.nack_after_ms) * MILLISECOND;
         let id_check_wait = if request.target == sender { 2 * rtt.unwrap_or(0) } else { 0 };
@@ -108,7 +103,6 @@ impl Model {
                 .members
                 .get(&sender)
                 .is_some_and(|it| !it.has_capability(Capabilities::ICMP.bits())),
-            sent_at,
             request,
             second_ping_at: Some(self.now + (ack_timeout - rtt.unwrap_or(0)).max(0) / 2),
             nack_at: nack_after.map(|wait| self.now + wait),
@@ -116,26 +110,16 @@ impl Model {
         });
     }
 
-    /// Returns whether a request gets a slot, after it has displaced any replay.
-    fn free_relay_slot(&mut self, share: Option<Addr>, sent_at: Option<u64>) -> bool {
-        let mut rivals = Vec::from_iter(0..self.relayed.len());
+    fn has_relay_slot(&mut self, share: Option<Addr>) -> bool {
         let used = self.relayed.iter().filter(|relayed| relayed.share() == share).count();
         if used >= self.limits.relayed.div_ceil(3) {
             self.note("Nacks: the requester has used its share");
-            rivals.retain(|&index| self.relayed[index].share() == share);
         } else if self.relayed.len() == self.limits.relayed {
             self.note("Nacks: too many requests");
         } else {
             return true;
         }
-        let encrypted =
-            rivals.into_iter().filter_map(|index| Some((self.relayed[index].sent_at?, index)));
-        let Some((oldest, index)) = encrypted.min() else { return false };
-        let is_replay = sent_at >= Some(oldest + 2);
-        if is_replay {
-            self.relayed.swap_remove(index);
-        }
-        is_replay
+        false
     }
 
     pub(super) fn run_relay_timers(&mut self) {

@@ -70,7 +70,9 @@ impl Model {
     /// Returns whether the record of an unlisted member may be merged.
     pub(super) fn admits(&mut self, id: NodeId, record: &Record, sender: NodeId) -> bool {
         if record.status == Status::Left {
-            self.remember_leave(id, record.incarnation);
+            if record.accusers.is_empty() {
+                self.remember_leave(id, record.incarnation);
+            }
             self.lost.remove(id);
         }
         let Some(info) = &record.info else { return !self.has_partial_view() };
