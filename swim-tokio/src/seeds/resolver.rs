@@ -10,20 +10,25 @@ use std::{fmt, io};
 
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio::{task, time};
 
 use super::Seed;
 use super::status::JoinFailure;
 use crate::sync::run_on_thread;
 
-/// The maximum number of concurrent lookups. The system resolver needs one thread per lookup, and
-/// that thread outlives a timeout for a while.
+/// The maximum number of concurrent lookups, each of which needs a thread with the system resolver.
+/// Slow lookups do not count, so that they cannot hold up the other seeds until they time out.
 const MAX_CONCURRENT_LOOKUPS: usize = 8;
 /// The maximum number of lookups that are running or queued. Further lookups are left for the next
 /// join attempt.
 const MAX_PENDING_LOOKUPS: usize = 64;
 
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval at which a lookup that is still running is reported as slow.
+const SLOW_LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
+/// Ends a lookup that hangs. A working one can be slow too: glibc waits 5 s for a silent name
+/// server before it asks the next one, and does so again for each search domain.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 type ResolveFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
@@ -50,7 +55,7 @@ pub struct Resolver(Arc<dyn Fn(String, u16) -> ResolveFuture + Send + Sync>);
 impl Resolver {
     /// Creates a resolver from `look_up`, which returns all addresses of a host, with the given
     /// port. The returned future runs on the member's runtime and must not block. It is dropped
-    /// after 5 s.
+    /// after a minute.
     pub fn new<F, L>(look_up: F) -> Self
     where
         F: Fn(String, u16) -> L + Send + Sync + 'static,
@@ -80,12 +85,20 @@ pub(crate) struct DnsLookupResult {
     pub addresses: Result<Vec<SocketAddr>, JoinFailure>,
 }
 
+/// What the runner learns about a lookup.
+#[derive(Debug)]
+pub(crate) enum LookupEvent {
+    /// The lookup is still running.
+    Slow(Seed),
+    Finished(DnsLookupResult),
+}
+
 /// The host name lookups in progress, each running in its own task. Dropping this value aborts
 /// them.
 #[derive(Debug)]
 pub(crate) struct DnsLookupTasks {
     resolver: Resolver,
-    running: JoinSet<Result<Vec<SocketAddr>, JoinFailure>>,
+    running: JoinSet<Progress>,
     /// The seed that each task resolves, stored outside the task so that it is known even if the
     /// task panics.
     seeds: HashMap<task::Id, Seed>,
@@ -114,25 +127,56 @@ impl DnsLookupTasks {
         let task = self.running.spawn(async move {
             // This cannot fail, because the semaphore is never closed.
             let _permit = permits.acquire().await;
-            match time::timeout(LOOKUP_TIMEOUT, (resolver.0)(host, port)).await {
-                Ok(found) => found.map_err(|error| JoinFailure::LookupFailed(error.to_string())),
-                Err(_) => Err(JoinFailure::LookupTimedOut),
-            }
+            let deadline = Instant::now() + LOOKUP_TIMEOUT;
+            Lookup { future: (resolver.0)(host, port), deadline }.advance().await
         });
         self.seeds.insert(task.id(), seed);
         true
     }
 
-    /// Waits for the next lookup to complete and returns its result. Returns `None` if no lookup is
-    /// running. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Option<DnsLookupResult> {
-        let (id, addresses) = match self.running.join_next_with_id().await? {
-            Ok(completed) => completed,
-            Err(error) => {
-                (error.id(), Err(JoinFailure::LookupFailed(io::Error::from(error).to_string())))
+    /// Waits until a lookup finishes or is slow. Returns `None` if no lookup is running. Cancel
+    /// safe.
+    pub(crate) async fn next(&mut self) -> Option<LookupEvent> {
+        let (id, progress) = self.running.join_next_with_id().await?.unwrap_or_else(|error| {
+            let id = error.id();
+            let failure = JoinFailure::LookupFailed(io::Error::from(error).to_string());
+            (id, Progress::Finished(Err(failure)))
+        });
+        let seed = self.seeds.remove(&id)?;
+        Some(match progress {
+            Progress::Finished(addresses) => {
+                LookupEvent::Finished(DnsLookupResult { seed, addresses })
             }
-        };
-        Some(DnsLookupResult { seed: self.seeds.remove(&id)?, addresses })
+            Progress::Slow(lookup) => {
+                let task = self.running.spawn(lookup.advance());
+                self.seeds.insert(task.id(), seed.clone());
+                LookupEvent::Slow(seed)
+            }
+        })
+    }
+}
+
+/// A running call of the resolver.
+struct Lookup {
+    future: ResolveFuture,
+    deadline: Instant,
+}
+
+enum Progress {
+    Slow(Lookup),
+    Finished(Result<Vec<SocketAddr>, JoinFailure>),
+}
+
+impl Lookup {
+    /// Waits for the result for up to [`SLOW_LOOKUP_INTERVAL`].
+    async fn advance(mut self) -> Progress {
+        match time::timeout(SLOW_LOOKUP_INTERVAL, &mut self.future).await {
+            Ok(found) => Progress::Finished(
+                found.map_err(|error| JoinFailure::LookupFailed(error.to_string())),
+            ),
+            Err(_) if Instant::now() < self.deadline => Progress::Slow(self),
+            Err(_) => Progress::Finished(Err(JoinFailure::LookupTimedOut)),
+        }
     }
 }
 
@@ -143,9 +187,17 @@ mod tests {
     async fn found(resolver: Resolver) -> Result<Vec<SocketAddr>, JoinFailure> {
         let mut lookups = DnsLookupTasks::new(resolver);
         lookups.start("db:7946".into(), "db".into(), 7946);
-        let found = lookups.next().await.unwrap();
+        let found = next_result(&mut lookups).await;
         assert_eq!(found.seed, "db:7946".into());
         found.addresses
+    }
+
+    async fn next_result(lookups: &mut DnsLookupTasks) -> DnsLookupResult {
+        loop {
+            if let LookupEvent::Finished(result) = lookups.next().await.unwrap() {
+                return result;
+            }
+        }
     }
 
     #[tokio::test]
@@ -172,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn lookups_that_hang_delay_others_and_time_out() {
+    async fn lookups_that_hang_delay_others_only_until_they_are_slow() {
         let resolver = Resolver::new(|host, port| async move {
             match host.as_str() {
                 "last" => Ok(vec![SocketAddr::from(([10, 0, 0, 1], port))]),
@@ -183,10 +235,14 @@ mod tests {
         let mut start = |host: &str| lookups.start(host.into(), host.into(), 7946);
         assert!((0..MAX_CONCURRENT_LOOKUPS).all(|number| start(&number.to_string())));
         assert_eq!([start("last"), start("last")], [true, false]);
+        let started_at = Instant::now();
+        assert!(next_result(&mut lookups).await.addresses.is_ok());
+        assert_eq!(started_at.elapsed(), SLOW_LOOKUP_INTERVAL);
+        assert!(!lookups.start("0".into(), "0".into(), 7946), "a slow lookup is not repeated");
         for _ in 0..MAX_CONCURRENT_LOOKUPS {
-            assert_eq!(lookups.next().await.unwrap().addresses, Err(JoinFailure::LookupTimedOut));
+            assert_eq!(next_result(&mut lookups).await.addresses, Err(JoinFailure::LookupTimedOut));
+            assert_eq!(started_at.elapsed(), LOOKUP_TIMEOUT);
         }
-        assert!(lookups.next().await.unwrap().addresses.is_ok());
     }
 
     #[tokio::test]

@@ -12,7 +12,7 @@ use swim_tokio::net::{Resolver, Seed};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Builder, NodeId, Status};
 use tokio::net::UdpSocket;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::common::{Failure, Peer, add_seeds, builder, completes, eventually, join, last_error};
 
@@ -67,6 +67,17 @@ async fn silent() -> (UdpSocket, SocketAddr) {
 
 fn no_such_host() -> Failure {
     Failure::new(SeedErrorKind::Unresolved, "cannot resolve: no such host")
+}
+
+fn timed_out() -> Failure {
+    Failure::new(SeedErrorKind::Unresolved, "cannot resolve: the resolver timed out")
+}
+
+fn slow_resolver(delay: Duration, address: SocketAddr) -> Resolver {
+    Resolver::new(move |_, _| async move {
+        sleep(delay).await;
+        Ok(vec![address])
+    })
 }
 
 #[tokio::test]
@@ -171,7 +182,7 @@ async fn a_member_whose_seed_has_no_address_yet_joins_no_other_cluster() {
 
         let builder = network.builder("host").id(NodeId::from_name("member"));
         let member = builder.seed("db").start().await.unwrap();
-        tokio::time::sleep(Duration::from_secs(60)).await;
+        sleep(Duration::from_secs(60)).await;
         assert_eq!((member.live_count(), other.live_count()), (1, 2));
         let seed = network.builder("seed").start().await.unwrap();
         network.set_records("db", ["seed"]);
@@ -207,14 +218,44 @@ async fn a_resolver_that_hangs_delays_no_other() {
     assert_eq!(joiner.member(seed.id()).unwrap().status, Status::Alive);
 
     eventually("the lookup fails", || last_error(&joiner).is_some()).await;
-    let timed_out =
-        Failure::new(SeedErrorKind::Unresolved, "cannot resolve: the resolver timed out");
-    assert_eq!((last_error(&joiner), started_at.elapsed().as_secs()), (Some(timed_out), 5));
+    assert_eq!((last_error(&joiner), started_at.elapsed().as_secs()), (Some(timed_out()), 5));
     zone.set("slow", &[seed.address()]);
+    // The next lookup starts once the one that hangs has been dropped.
+    sleep(Duration::from_secs(55)).await;
     eventually("the slow name as well", || {
         joiner.seeds().iter().all(|status| status.admitted_by == Some(seed.id()))
     })
     .await;
+}
+
+/// glibc waits 5 s for a silent name server before it asks the next one, in each search domain.
+#[tokio::test(start_paused = true)]
+async fn a_slow_lookup_is_reported_and_is_used_as_soon_as_it_ends() {
+    for delay in [5_100, 10_100, 40_100].map(Duration::from_millis) {
+        let network = TestNetwork::new(1);
+        let seed = network.builder("seed").start().await.unwrap();
+        let resolver = slow_resolver(delay, seed.address());
+        let joiner = network.builder("joiner").resolver(resolver).seed("db").start().await.unwrap();
+        let started_at = Instant::now();
+        sleep(Duration::from_millis(5_050)).await;
+        assert_eq!(last_error(&joiner), Some(timed_out()));
+        tokio::time::sleep_until(started_at + delay + Duration::from_millis(200)).await;
+        assert_eq!(joiner.seeds()[0].admitted_by, Some(seed.id()), "after {delay:?}");
+        assert_eq!((last_error(&joiner), joiner.socket_stats().lookups_failed), (None, 0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resolver_that_is_always_slow_does_not_hide_that_the_seed_is_down() {
+    let network = TestNetwork::new(1);
+    let resolver = slow_resolver(Duration::from_secs(11), network.address("down"));
+    let joiner = network.builder("joiner").resolver(resolver).seed("db").start().await.unwrap();
+    sleep(Duration::from_secs(15)).await;
+    for _ in 0..120 {
+        assert_eq!(last_error(&joiner), Some(Failure::no_response()));
+        sleep(Duration::from_secs(1)).await;
+    }
+    assert!(joiner.socket_stats().lookups > 2);
 }
 
 /// A rolling update: the member that admitted this one is gone, its successor has another address.
@@ -271,7 +312,7 @@ async fn a_member_that_left_joins_again_when_it_is_back() {
     let refused = add_seeds(&joiner.swim, ["10.0.0.1:1"]).await;
     assert_eq!(refused, [("10.0.0.1:1".into(), Failure::has_left())]);
     let lookups = joiner.swim.socket_stats().lookups;
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    sleep(Duration::from_secs(3)).await;
     assert!(joiner.swim.socket_stats().lookups <= lookups + 1, "one may have been under way");
 
     let seed = Peer::named("seed").await;
