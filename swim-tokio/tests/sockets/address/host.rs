@@ -103,7 +103,7 @@ fn listings(trace: &str) -> usize {
 }
 
 /// Returns the path of the trace inside the namespace. Outside, runs the current test there.
-fn enter_namespace() -> Option<String> {
+pub(super) fn enter_namespace() -> Option<String> {
     if let Ok(trace) = env::var(TRACE_VARIABLE) {
         return Some(trace);
     }

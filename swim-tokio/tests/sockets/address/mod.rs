@@ -4,6 +4,8 @@ mod allow;
 mod bind;
 #[cfg(target_os = "linux")]
 mod host;
+#[cfg(target_os = "linux")]
+mod multihomed;
 mod public;
 mod transport;
 mod unreachable;
