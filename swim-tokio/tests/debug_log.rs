@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swim_tokio::encryption::{EncryptionMode, Key, KeyRing};
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::{Config, Label};
+use swim_tokio::{Config, Label, Swim};
 use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -86,6 +86,39 @@ async fn a_flood_of_rejected_packets_is_limited_and_hides_no_death() {
     assert_logged("a", "b: declared dead: suspected for");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_member_logs_when_its_flapping_starts_and_ends() {
+    let network = start(&["a", "b", "c"]).await;
+    let swim = network.builder("d").seed("a").start().await.unwrap();
+    let logged = || {
+        [("WARN", "this member is flapping"), ("INFO", "this member is no longer flapping")]
+            .map(|(level, text)| count_at(level, "d", text))
+    };
+    flap(&network, &swim).await;
+    assert_eq!(logged(), [1, 0]);
+    sleep(120 * SECOND).await;
+    assert_eq!(logged(), [1, 1]);
+    flap(&network, &swim).await;
+    swim.leave().await.unwrap();
+    assert_eq!(logged(), [2, 1], "a leave is not a recovery");
+    assert_eq!(count_at("WARN", "a", "flapping"), 0);
+}
+
+/// Interrupts the link of `swim` until the member announces that it is unstable.
+async fn flap(network: &TestNetwork, swim: &Swim) {
+    for _ in 0..10 {
+        sleep(5 * SECOND).await;
+        let local = swim.member(swim.id()).unwrap();
+        if local.unstable {
+            return;
+        }
+        network.partition(local.name());
+        sleep(3 * SECOND).await;
+        network.heal();
+    }
+    panic!("the member is still stable");
+}
+
 /// Starts a cluster whose log goes to this thread's [`LOG`].
 async fn start(names: &[&str]) -> TestNetwork {
     let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG);
@@ -106,7 +139,11 @@ fn assert_logged(member: &str, text: &str) {
 }
 
 fn count(member: &str, text: &str) -> usize {
-    let prefix = format!("DEBUG member{{name={member}}}");
+    count_at("DEBUG", member, text)
+}
+
+fn count_at(level: &str, member: &str, text: &str) -> usize {
+    let prefix = format!("{level} member{{name={member}}}");
     LOG.with_borrow(|log| {
         log.lines().filter(|line| line.contains(&prefix) && line.contains(text)).count()
     })

@@ -235,6 +235,12 @@ impl Runner {
         let previous = self.shared.table.member(id);
         let now = self.clock.system_time();
         let member = self.node.member(id).map(|row| MemberInfo::new(row, previous.as_ref(), now));
+        #[cfg(feature = "tracing")]
+        if id == self.shared.id
+            && let (Some(before), Some(after)) = (&previous, &member)
+        {
+            log_flapping(before, after);
+        }
         self.publish_member(id, member.as_ref());
         member
     }
@@ -260,6 +266,23 @@ fn copy_rtt_to_shared_table(id: NodeId, node: &Node, table: &SharedMemberTable) 
         && let Some(known) = table.write_members().get_mut(&id)
     {
         known.rtt = rtt;
+    }
+}
+
+/// Logs when the local member starts or stops flapping, for which the node has no event.
+#[cfg(feature = "tracing")]
+fn log_flapping(before: &MemberInfo, after: &MemberInfo) {
+    // A member that leaves loses the flag without having recovered.
+    if before.unstable == after.unstable || !after.status.is_live() {
+        return;
+    }
+    if after.unstable {
+        tracing::warn!(
+            "this member is flapping, so healthy lists may exclude it: it was suspected repeatedly \
+             while its own probes were late or lost; check for overload, pauses and packet loss"
+        );
+    } else {
+        tracing::info!("this member is no longer flapping, so healthy lists include it again");
     }
 }
 
