@@ -16,6 +16,7 @@ use crate::table::Node;
 /// first start.
 ///
 /// ```no_run
+/// use std::io::Write;
 /// use swim_tokio::{Snapshot, Swim};
 ///
 /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
@@ -24,8 +25,10 @@ use crate::table::Node;
 /// let swim = builder.seed("seed.example.org").start().await?;
 /// let mut events = swim.events();
 /// loop {
-///     // Renaming is atomic, so a crash cannot leave half a file.
-///     std::fs::write("swim.json.new", serde_json::to_vec(&swim.snapshot().await?)?)?;
+///     // The data is on disk before the atomic rename, so a crash cannot leave half a file.
+///     let mut file = std::fs::File::create("swim.json.new")?;
+///     file.write_all(&serde_json::to_vec(&swim.snapshot().await?)?)?;
+///     file.sync_all()?;
 ///     std::fs::rename("swim.json.new", "swim.json")?;
 ///     // The removal of a peer that is no longer listed has no event.
 ///     let _ = tokio::time::timeout(std::time::Duration::from_secs(10), events.next()).await;
