@@ -10,6 +10,7 @@
 //! seeds = ["127.0.0.1:7001", "127.0.0.1:7002"]
 //! key_file = "swim.key"
 //! state_file = "a.json"
+//! # start_alone_after = "2s" # for a single replica; read docs/operations.md first
 //!
 //! [swim] # optional: any field of `Config`
 //! label = "production"
@@ -25,7 +26,8 @@
 //! A copy needs these dependencies besides `swim-tokio`:
 //!
 //! ```sh
-//! cargo add serde serde_json tokio toml tracing tracing-subscriber -F serde/derive,tokio/full
+//! cargo add humantime serde serde_json tokio toml -F serde/derive,tokio/full
+//! cargo add tracing tracing-appender tracing-subscriber
 //! ```
 
 use std::error::Error;
@@ -42,9 +44,11 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{self, JoinSet};
 use tokio::{signal, time};
+use tracing::Level;
+use tracing_appender::non_blocking::WorkerGuard;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
 
-/// How long to look for the cluster before this member reports that it is ready on its own.
-const START_ALONE_AFTER: Duration = Duration::from_secs(30);
 const NAME_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The limit on concurrent HTTP connections. Further ones wait in the listen backlog.
@@ -66,13 +70,16 @@ struct Settings {
     seeds: Vec<String>,
     key_file: PathBuf,
     state_file: PathBuf,
+    /// How long to look for the cluster before this member is ready on its own. Off by default,
+    /// because replicas that cannot join would otherwise replace a working cluster in a rollout.
+    start_alone_after: Option<String>,
     #[serde(default)]
     swim: Config,
 }
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    tracing_subscriber::fmt::init();
+    let _log_guard = start_logging();
     if let Err(error) = run().await {
         eprintln!("error: {error}");
         return ExitCode::FAILURE;
@@ -80,10 +87,27 @@ async fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
+/// Writes the log on a thread of its own, so that a full pipe loses lines instead of blocking the
+/// member. Dropping the guard flushes the log.
+fn start_logging() -> WorkerGuard {
+    let (writer, guard) = tracing_appender::non_blocking(io::stdout());
+    let filter = std::env::var("RUST_LOG").ok().and_then(|text| text.parse().ok());
+    tracing_subscriber::registry()
+        .with(tracing_subscriber::fmt::layer().with_writer(writer))
+        .with(filter.unwrap_or_else(|| Targets::new().with_default(Level::INFO)))
+        .init();
+    guard
+}
+
 async fn run() -> Result {
     let path = std::env::args().nth(1).ok_or("usage: service SETTINGS.toml")?;
     let settings: Settings = toml::from_str(&read(path.as_ref())?)
         .map_err(|error| format!("invalid settings in {path}: {error}"))?;
+    let start_alone_after = match &settings.start_alone_after {
+        Some(text) => humantime::parse_duration(text)
+            .map_err(|error| format!("invalid start_alone_after in {path}: {error}"))?,
+        None => Duration::MAX,
+    };
     let keys = KeyRing::from_text(&read(&settings.key_file)?)
         .map_err(|error| format!("invalid keys in {}: {error}", settings.key_file.display()))?;
     let listener = TcpListener::bind(settings.http)
@@ -96,7 +120,7 @@ async fn run() -> Result {
         .keys(keys)
         .seeds(settings.seeds)
         .restore(load_peers(&settings.state_file))
-        .start_alone_after(START_ALONE_AFTER)
+        .start_alone_after(start_alone_after)
         .start()
         .await
         // Only `Debug` includes the causes, such as the error of the operating system.
@@ -232,10 +256,12 @@ fn metrics(swim: &Swim) -> Result<String> {
     }
     let backoff = swim.congestion_backoff().as_secs_f64();
     let health_score = swim.health_score().into();
+    let is_unstable = swim.member(swim.id()).is_some_and(|local| local.unstable);
     for (name, value, help) in [
         ("live_members", swim.live_count() as f64, "Members that are alive or suspect."),
         ("synchronized", swim.is_synchronized().into(), "1 if this member has the member list."),
         ("isolated", swim.is_isolated().into(), "1 if no other member responds."),
+        ("unstable", is_unstable.into(), "1 if this member is flapping."),
         ("congestion_backoff_seconds", backoff, "The extra wait for each ack."),
         ("health_score", health_score, "Lifeguard's local health: 0 is best, and 8 worst."),
     ] {
