@@ -59,7 +59,7 @@ impl LinkProperties {
         Self::new(mac, &driver.capabilities())
     }
 
-    fn new(mac: Option<Mac>, capabilities: &driver::Capabilities) -> Self {
+    pub(super) fn new(mac: Option<Mac>, capabilities: &driver::Capabilities) -> Self {
         let convert = |checksum| match checksum {
             driver::Checksum::Both => Checksum::Both,
             driver::Checksum::Rx => Checksum::Rx,

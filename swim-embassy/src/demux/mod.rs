@@ -12,6 +12,8 @@
 
 mod arp_cache;
 mod ethernet_frames;
+#[cfg(test)]
+mod random;
 mod socket;
 
 use core::fmt;
