@@ -1,6 +1,7 @@
 //! Boots three emulated boards and a server as one cluster, and powers one board off.
 //!
-//! `cargo run -p swim-embassy --example demo` needs Linux and QEMU, but not root.
+//! `cargo run -p swim-embassy --example demo` needs Linux, QEMU and the Rust target
+//! `thumbv7m-none-eabi`, but not root.
 //!
 //! All members have the default timing. The server sends no host pings, because on loopback the
 //! kernel would respond to them for a board that has no power.

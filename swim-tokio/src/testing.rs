@@ -1,8 +1,8 @@
 //! An in-memory network for testing your application, with simulated partitions, packet loss and
 //! delay.
 //!
-//! With tokio's paused clock, minutes of cluster time pass in milliseconds, and a random seed makes
-//! the whole run reproducible:
+//! With tokio's paused clock, cluster time passes as fast as the CPU allows, and a random seed
+//! makes the whole run reproducible:
 //!
 //! ```
 //! use std::time::Duration;
@@ -24,7 +24,8 @@
 //! # }
 //! ```
 //!
-//! See `docs/testing.md` in the repository for a failover test, and for how to use turmoil instead.
+//! See `docs/testing.md` in the repository for a failover test, a profile that makes such tests
+//! faster, and how to use turmoil instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

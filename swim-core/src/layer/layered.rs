@@ -149,6 +149,8 @@ impl<A: Address, N: BorrowNode<Address = A>, L: Layer<A, N::Storage>> Layered<N,
 
     /// Leaves the cluster once the layers have flushed. [`Node::leave`] on [`node`](Self::node) has
     /// the same effect, starting with the next [`handle_timeout`](Self::handle_timeout).
+    ///
+    /// Unless a layer implements [`Layer::flush`], send its queued packets before this call.
     pub fn leave(&mut self, now: Instant) {
         self.node.borrow_mut().leave(now);
         self.flush_if_due(now);
