@@ -112,6 +112,9 @@ fn describe_status(status: Status, accusers: &AccuserIds, names: Names<'_>) -> S
         Status::Dead if accusers.iter().any(Option::is_some) => {
             format!("dead, its host reported port unreachable to {}", join_names(accusers, names))
         }
+        Status::Left if accusers.iter().any(Option::is_some) => {
+            format!("removed by {}", join_names(accusers, names))
+        }
         status => status.to_string(),
     }
 }

@@ -34,9 +34,10 @@ pub enum Decision<A> {
         nacked_by: AccuserIds,
         /// Whether the member's host responded, so that its process may only be paused.
         host_responded: bool,
-        /// Whether this node now suspects the member. This is `false` if no relay responded,
-        /// because this node itself may then be partitioned, while it is isolated, and during the
-        /// hold-down of a [congestion backoff](crate::Node::congestion_backoff).
+        /// Whether this node now suspects the member. This is `false` while it is isolated, and
+        /// during the hold-down of a [congestion backoff](crate::Node::congestion_backoff). If no
+        /// relay responded, this node itself may be partitioned, so it repeats the probe five times
+        /// before it suspects the member.
         suspects: bool,
     },
     /// A packet from another member changed the status of a member in this node's table.

@@ -653,11 +653,14 @@ fn removals_by_a_minority_take_no_bystander_out_of_a_list() -> Outcome {
                 cluster.run_for(SECOND)?;
             }
             let bystanders = Vec::from_iter(majority.clone().map(|node| cluster.id(node)));
-            let is_harmed = cluster.events().iter().any(|it| match it.event {
-                Event::MemberLeft(id) => majority.contains(&it.node) && bystanders.contains(&id),
+            let losses = cluster.events().iter().filter(|it| match it.event {
+                Event::MemberLeft(id) | Event::MemberDead { id, .. } => bystanders.contains(&id),
                 _ => false,
             });
-            cluster.expect("no member of the majority lists another as left", !is_harmed)?;
+            let is_removed = losses.clone().any(|it| matches!(it.event, Event::MemberLeft(_)));
+            cluster.expect("the minority removes members of the majority", is_removed)?;
+            let is_harmed = losses.clone().any(|it| majority.contains(&it.node));
+            cluster.expect("no member of the majority loses another", !is_harmed)?;
         }
     }
     Ok(())

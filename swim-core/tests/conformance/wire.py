@@ -155,6 +155,13 @@ class Accusers(Values):
         return sorted(set(super().read(stream)))[:MAX_ACCUSERS]
 
 
+class Removers(Accusers):
+    def read(self, stream):
+        removers = super().read(stream)
+        require(removers, "a removal without an accuser")
+        return removers
+
+
 class Address:
     def read(self, stream):
         variant = VAR32.read(stream)
@@ -248,7 +255,7 @@ UPDATES = {
     "Left": (35, SUBJECT),
     "Asleep": (36, dict(asleep=VAR32, **ALIVE)),
     "Paused": (37, dict(SUBJECT, accusers=Accusers())),
-    "Removed": (38, dict(SUBJECT, accusers=Accusers())),
+    "Removed": (38, dict(SUBJECT, accusers=Removers())),
 }
 KINDS = {**MESSAGES, **ENTRIES, **UPDATES, "Padding": (16, {}), "KeyHint": (18, {})}
 KIND_NAMES = {number: name for name, (number, _) in KINDS.items()}

@@ -204,19 +204,19 @@ fn replayed_pings_do_not_use_up_gossip() {
     }
 }
 
-/// Returns the seconds until all other members have declared member 5 dead, up to 90. If `replays`
-/// is set, ping requests are replayed from many addresses ten times per second.
-fn detection_seconds(replays: bool) -> u64 {
-    let mut world = World::encrypted(5);
+/// Returns the seconds until all other members have declared the last one dead, up to 90. If
+/// `replays` is set, ping requests are replayed from many addresses ten times per second.
+fn detection_seconds(members: u16, replays: bool) -> u64 {
+    let mut world = World::encrypted(members);
     world.run(20);
-    world.nodes.remove(&5);
+    world.nodes.remove(&members);
     world.clear_traffic();
     let mut requests: Vec<Sent> = Vec::new();
     for tenth in 0..900u64 {
         world.recorded.clear();
         world.run_millis(100);
         let gone =
-            |node: &TestNode| node.member(id(5)).is_none_or(|row| row.status == Status::Dead);
+            |node: &TestNode| node.member(id(members)).is_none_or(|row| row.status == Status::Dead);
         if world.nodes.values().all(gone) {
             return tenth / 10;
         }
@@ -236,7 +236,7 @@ fn detection_seconds(replays: bool) -> u64 {
         }
         let recent = requests.len().saturating_sub(8);
         for sent in &requests[recent..] {
-            for (to, from) in (1..=4).flat_map(|to| (0..20).map(move |from| (to, from))) {
+            for (to, from) in (1..members).flat_map(|to| (0..20).map(move |from| (to, from))) {
                 let _ = world.inject(to, 50_000 + from, &sent.bytes);
             }
         }
@@ -246,36 +246,41 @@ fn detection_seconds(replays: bool) -> u64 {
 
 #[test]
 fn replayed_requests_do_not_delay_detection() {
-    let (quiet, disturbed) = (detection_seconds(false), detection_seconds(true));
-    assert!(disturbed <= quiet * 2, "{quiet} s, with replays {disturbed} s");
+    for members in [5, 30] {
+        let (quiet, disturbed) =
+            (detection_seconds(members, false), detection_seconds(members, true));
+        assert!(disturbed <= quiet * 2, "{members} members: {quiet} s, with replays {disturbed} s");
+    }
 }
 
 #[test]
 fn replayed_requests_leave_relay_slots_to_members() {
-    let mut world = World::encrypted(5);
-    world.run(20);
-    world.nodes.remove(&5);
-    world.clear_traffic();
-    let mut found = None;
-    while found.is_none() {
-        world.recorded.clear();
-        world.run_millis(100);
-        found = std::mem::take(&mut world.recorded).into_iter().find(|sent| {
-            let Some(node) = world.nodes.get(&sent.to) else { return false };
-            let before = node.stats().relays;
-            let _ = world.inject(sent.to, 60_000, &sent.bytes);
-            world.stats(sent.to).relays > before
-        });
+    for members in [5, 30] {
+        let mut world = World::encrypted(members);
+        world.run(20);
+        world.nodes.remove(&members);
+        world.clear_traffic();
+        let mut found = None;
+        while found.is_none() {
+            world.recorded.clear();
+            world.run_millis(100);
+            found = std::mem::take(&mut world.recorded).into_iter().find(|sent| {
+                let Some(node) = world.nodes.get(&sent.to) else { return false };
+                let before = node.stats().relays;
+                let _ = world.inject(sent.to, 60_000, &sent.bytes);
+                world.stats(sent.to).relays > before
+            });
+        }
+        let sent = found.unwrap();
+        let taken = (0..64)
+            .filter(|from| {
+                let before = world.stats(sent.to).relays;
+                let _ = world.inject(sent.to, 50_000 + from, &sent.bytes);
+                world.stats(sent.to).relays > before
+            })
+            .count();
+        assert!(taken < 10, "one packet without the key takes {taken} of 16 relay slots");
     }
-    let sent = found.unwrap();
-    let taken = (0..64)
-        .filter(|from| {
-            let before = world.stats(sent.to).relays;
-            let _ = world.inject(sent.to, 50_000 + from, &sent.bytes);
-            world.stats(sent.to).relays > before
-        })
-        .count();
-    assert!(taken < 10, "one packet without the key takes {taken} of 16 relay slots");
 }
 
 /// All packets to member 1 are replayed from their original address. Only the cookie in a recorded

@@ -333,6 +333,7 @@ fn packets_of_other_versions_are_handled_as_specified() {
         ("asleep-cut", body(36)),
         ("period-cut", Err(ParseError::TooShort)),
         ("accusers-cut", body(33)),
+        ("removed-without-accusers", body(38)),
         ("level-missing", body(32)),
         ("address-2", body(32)),
         ("id-too-large", body(35)),

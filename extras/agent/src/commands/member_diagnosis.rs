@@ -266,13 +266,17 @@ fn host_responded_while_suspected(entries: &[HistoryEntry]) -> bool {
     })
 }
 
-/// Returns whether the member was dead before its most recent status change.
+/// Returns whether the member was dead before its most recent status change, here or to a member
+/// that has removed it.
 fn was_previously_dead(entries: &[HistoryEntry]) -> bool {
     let last = entries.iter().rev().find(|entry| entry.event.implied_status().is_some());
     last.is_some_and(|last| match last.event {
-        HistoryEvent::Decision(Decision::StatusChanged { before, after: Status::Left, .. }) => {
-            before == Status::Dead
-        }
+        HistoryEvent::Decision(Decision::StatusChanged {
+            before,
+            after: Status::Left,
+            accusers,
+            ..
+        }) => before == Status::Dead || accusers.iter().any(Option::is_some),
         step => step.implied_status() == Some(Status::Dead),
     })
 }

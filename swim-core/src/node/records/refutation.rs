@@ -166,7 +166,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ) -> Option<Incarnation> {
         match row.map(|row| row.phase()) {
             Some(Phase::Dead(DeathCause::Silence)) => Some(row?.incarnation),
-            // A removal looks like a leave. A member that did leave ignores the notice.
+            // Left includes removals. A member that did leave ignores the notice.
             Some(Phase::Dead(_) | Phase::Left) if sender == id => Some(row?.incarnation),
             None if sender == id => self.lost_peers.incarnation_at_death(id),
             _ => None,

@@ -6,6 +6,7 @@
 
 use crate::address::Address;
 use crate::member::Status;
+use crate::merge::StateMergeAction;
 use crate::node::Node;
 use crate::storage::{Counter, Storage};
 use crate::table::{RowChange, RowId};
@@ -23,6 +24,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Handles a member that has died or left. Its row is kept as a tombstone for a while.
     pub(super) fn handle_death_or_leave(&mut self, change: &RowChange) {
         let &RowChange { row, before, .. } = change;
+        // A further remover must not cancel the second gossip.
+        let has_new_accuser = matches!(change.merge_action, StateMergeAction::MergeAccusers(_));
+        if has_new_accuser && change.after == Status::Left {
+            return;
+        }
         // Digests do not cover tombstones, so anti-entropy would not repair a missed change from
         // dead to left. The change is therefore gossiped a second time later.
         let next = match (before, change.after) {

@@ -97,6 +97,12 @@ pub fn reported_dead(member: u16, incarnation: u32, reporters: &[u16]) -> Update
     state(member, MemberState { incarnation: at(incarnation), status: Status::Dead, accusers })
 }
 
+/// Returns a removal by the given members.
+pub fn removed(member: u16, incarnation: u32, removers: &[u16]) -> Update<'static, u16> {
+    let accusers = accusers_of(removers);
+    state(member, MemberState { incarnation: at(incarnation), status: Status::Left, accusers })
+}
+
 /// Returns the event that reports the death of `member`.
 pub fn death(member: u16, cause: DeathCause) -> Event<u16> {
     Event::MemberDead { id: id(member), cause }

@@ -16,8 +16,9 @@ use super::health_tracker::HealthState;
 use super::periodic_checker::ServiceWithInitialChecks;
 use crate::print::escape_unprintable;
 
-/// The timeout for resolving a host name.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for resolving a host name. If the first name server is down, glibc waits for it for
+/// 5 s, and again for each search domain that it tries.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// A host name is resolved as often as its service is checked, clamped to this range.
 const MIN_RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_RESOLVE_INTERVAL: Duration = Duration::from_secs(5);

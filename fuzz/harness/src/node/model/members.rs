@@ -471,6 +471,7 @@ impl Model {
             Alive | Swept | Asleep => member.timer = None,
             Unconfirmed if is_replaced => member.timer = Some(now),
             Unconfirmed | Confirming | Suspect | Verifying(_) => self.handle_new_evidence(id),
+            Left if is_united => {}
             Withheld | PresumedDead | Dead(_) | Left => self.bury(id, before),
         }
         self.member_mut(id).track_event();
@@ -508,6 +509,10 @@ impl Model {
     /// `is_accepted` decides only for a saved peer, which the model does not know.
     pub(super) fn remove(&mut self, id: NodeId, is_accepted: bool, own: Incarnation) {
         let incarnation = match self.members.get(&id) {
+            Some(member) if member.state == Left => {
+                self.lost.remove(id);
+                return assert!(is_accepted, "Tombstones: a member that has left can be removed");
+            }
             Some(member) => (!member.is_live()).then_some(member.incarnation),
             None => self.lost_at(id).or(is_accepted.then_some(own)),
         };
