@@ -76,7 +76,8 @@ pub(crate) type MemberFilter = Arc<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
 ///   [`isolation_timeout`](crate::Config::isolation_timeout).
 /// - A flapping member announces that it is [unstable](crate::MemberInfo::unstable), and is
 ///   excluded until it has been stable for a minute. This rule never removes more than a third of
-///   a list, so lists with fewer than three members keep their flapping members.
+///   a list, so lists with fewer than three members keep their flapping members. It also applies to
+///   the local member, which can therefore be missing from its own watches.
 pub struct MemberWatch {
     selection: Selection,
     /// The list that all clones share. It is only rebuilt after a change.

@@ -665,3 +665,20 @@ fn removals_by_a_minority_take_no_bystander_out_of_a_list() -> Outcome {
     }
     Ok(())
 }
+
+#[test]
+fn the_removal_of_a_crashed_member_reaches_all_members_within_a_second() -> Outcome {
+    let name = "the_removal_of_a_crashed_member_reaches_all_members_within_a_second";
+    for seed in test_rng_seeds(0..3) {
+        let setup = Setup { seed, members: 50, rows: 64, ..Setup::default() };
+        let mut cluster = crate::support::formed(name, setup)?;
+        cluster.crash_host(DEAD);
+        let is_dead = |it: &Cluster| it.status_seen_by(0, DEAD) == Some(Status::Dead);
+        cluster.expect_within(20 * SECOND, "the crash is reported", is_dead)?;
+        cluster.apply(&Operation::RemoveDead { member: Name(0) })?;
+        cluster.expect_within(SECOND, "all members list it as left", |cluster| {
+            cluster.statuses_seen_by_peers(DEAD).all(|(_, status)| status == Some(Status::Left))
+        })?;
+    }
+    Ok(())
+}
