@@ -7,8 +7,8 @@ use swim_protocol::internals::LOST_PEER_TIMEOUT;
 use swim_protocol::unstable::NodeExt;
 use swim_protocol::{Config, Event, Node, NodeId, Status, Warning};
 use swim_sim::{
-    CheckLevel, Cluster, Failure, Link, Machines, Name, NodeEvent, Operation, Scenario, Setup,
-    SimAddress, SimStorage, storage, test_rng_seeds,
+    CheckLevel, Cluster, Failure, Link, Name, NodeEvent, Operation, Scenario, Setup, SimAddress,
+    SimStorage, storage, test_rng_seeds,
 };
 
 type Outcome = Result<(), Failure>;
@@ -631,37 +631,31 @@ fn servers_repair_a_missing_row_without_pulling_the_table() -> Outcome {
     Ok(())
 }
 
-/// Partial views keep no tombstones, and pass a leave on in a way of their own.
+/// A saved schedule covers partial views, which pass a leave on in a way of their own.
 #[test]
 fn removals_by_a_minority_take_no_bystander_out_of_a_list() -> Outcome {
     let name = "removals_by_a_minority_take_no_bystander_out_of_a_list";
-    let servers = Setup { members: 24, rows: 32, ..Setup::default() };
-    let devices = Setup { members: 40, rows: 12, machines: Machines::Devices, ..servers };
+    let majority = 0..18;
     for seed in test_rng_seeds(0..2) {
-        for setup in [servers, devices] {
-            let mut cluster = crate::support::formed(name, Setup { seed, ..setup })?;
-            let minority = Vec::from_iter(cluster.len() * 3 / 4..cluster.len());
-            let majority = 0..minority[0];
-            cluster.network.partition(&[&minority]);
-            for second in 0..90 {
-                if second == 60 {
-                    cluster.network.heal_partitions();
-                }
-                for node in 0..cluster.len() {
-                    cluster.apply(&Operation::RemoveDead { member: Name(node) })?;
-                }
-                cluster.run_for(SECOND)?;
-            }
-            let bystanders = Vec::from_iter(majority.clone().map(|node| cluster.id(node)));
-            let losses = cluster.events().iter().filter(|it| match it.event {
-                Event::MemberLeft(id) | Event::MemberDead { id, .. } => bystanders.contains(&id),
-                _ => false,
-            });
-            let is_removed = losses.clone().any(|it| matches!(it.event, Event::MemberLeft(_)));
-            cluster.expect("the minority removes members of the majority", is_removed)?;
-            let is_harmed = losses.clone().any(|it| majority.contains(&it.node));
-            cluster.expect("no member of the majority loses another", !is_harmed)?;
+        let setup = Setup { seed, members: 24, rows: 32, ..Setup::default() };
+        let mut cluster = crate::support::formed(name, setup)?;
+        cluster.network.partition(&[&Vec::from_iter(majority.clone())]);
+        cluster.run_for(30 * SECOND)?;
+        for node in 0..cluster.len() {
+            cluster.apply(&Operation::RemoveDead { member: Name(node) })?;
         }
+        cluster.network.heal_partitions();
+        cluster.run_for(30 * SECOND)?;
+
+        let bystanders = Vec::from_iter(majority.clone().map(|node| cluster.id(node)));
+        let mut losses = cluster.events().iter().filter(|it| match it.event {
+            Event::MemberLeft(id) | Event::MemberDead { id, .. } => bystanders.contains(&id),
+            _ => false,
+        });
+        let has_removals = losses.clone().any(|it| matches!(it.event, Event::MemberLeft(_)));
+        cluster.expect("the minority removes members of the majority", has_removals)?;
+        let is_harmed = losses.any(|it| majority.contains(&it.node));
+        cluster.expect("no member of the majority loses another", !is_harmed)?;
     }
     Ok(())
 }

@@ -1,11 +1,11 @@
 //! Attacks that use recorded packets, cloned member state, or a leaked key.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::error::PacketError;
-use swim_protocol::wire::{EncryptionHeader, OuterHeader};
+use swim_protocol::wire::{EncryptionHeader, Message, OuterHeader};
 use swim_protocol::{Config, Event, NodeId, Warning};
 
 use crate::harness::{OUTSIDER, Sent, TestNode, World, id, key, ring};
@@ -301,12 +301,17 @@ fn detection_time(members: u16, is_attacked: bool) -> Duration {
     world.clear_traffic();
     let crashed_at = world.now;
     let mut latest_first = recorded.iter().rev().cycle();
+    // Only the member that a ping was sent to acks it.
+    let pings = recorded.iter().filter(|sent| matches!(sent.message(), Some(Message::Ping(_))));
+    let pings = BTreeMap::from_iter(pings.map(|ping| (ping.to, ping)));
     let holds_dead =
         |node: &TestNode| !node.member(id(crashed)).is_some_and(|row| row.status.is_live());
     while !world.nodes.values().all(holds_dead) {
         let sent = latest_first.next().unwrap();
         for to in (1..crashed).filter(|_| is_attacked) {
-            let _ = world.inject(to, crashed, &sent.bytes);
+            for sent in [sent].iter().chain(pings.get(&to)) {
+                let _ = world.inject(to, crashed, &sent.bytes);
+            }
         }
         world.run_millis(5);
         assert!(world.now.saturating_duration_since(crashed_at) < Duration::from_secs(60));

@@ -185,22 +185,22 @@ fn a_join_that_is_echoed_from_the_address_of_the_seed_makes_no_founder() {
 /// Each replayed ping gets an ack, which carries the receiver's gossip to the attacker.
 #[test]
 fn replayed_pings_do_not_use_up_gossip() {
-    for members in [5, 30] {
+    let count_gossip = |members, replays| {
         let mut world = World::encrypted(members);
-        world.latency = Duration::from_millis(1);
-        let mut pings = std::mem::take(&mut world.recorded);
-        pings.retain(|sent| matches!(sent.message(), Some(Message::Ping(_))));
+        let is_ping = |sent: &&Sent| matches!(sent.message(), Some(Message::Ping(_)));
+        let ping = world.recorded.iter().filter(|it| it.to == 1).rfind(is_ping).unwrap().clone();
+        // Peers would end the gossip early, by implicit acks.
+        world.nodes.retain(|&member, _| member == 1);
+        world.clear_traffic();
         let now = world.now;
         world.node(1).set_metadata(b"new", now).unwrap();
-        for _ in 0..10 {
-            for to in 1..=members {
-                let ping = pings.iter().rfind(|ping| ping.to == to).unwrap();
-                (0..15).for_each(|_| _ = world.inject(to, ping.from, &ping.bytes));
-            }
-            world.run_millis(1);
-        }
-        let is_informed = |node: &&TestNode| node.member(id(1)).unwrap().metadata == b"new";
-        assert_eq!(world.nodes.values().filter(is_informed).count(), members.into());
+        (0..replays).for_each(|_| world.inject(1, ping.from, &ping.bytes).unwrap());
+        world.run_millis(500);
+        let gossip = world.recorded.iter().filter(|sent| sent.message().is_none());
+        gossip.filter(|sent| sent.has_record_at(1)).count()
+    };
+    for members in [5, 30] {
+        assert_eq!(count_gossip(members, 50), count_gossip(members, 0), "{members} members");
     }
 }
 

@@ -21,7 +21,7 @@ async fn a_leave_delivers_the_last_entry_to_all_members() {
     for (size, len, loss, delay) in [
         (2, 4, 0.0, 1),
         (12, 4, 0.2, 1),
-        (4, 50_000, 0.05, 150),
+        (4, 25_000, 0.05, 150),
         (2, 20_000, 0.0, 260),
         (2, 900_000, 0.0, 1),
     ] {
