@@ -143,6 +143,14 @@ impl Cluster {
         arrivals.map(|(at, _, packet)| (*at, packet.summary.kind)).collect()
     }
 
+    /// Returns the time, sender, receiver and kind of the last packets between nodes, oldest first.
+    #[doc(hidden)]
+    pub fn last_departures(&self) -> Vec<(Instant, usize, usize, &'static str)> {
+        let sent = self.recorder.last_packets.iter().filter(|(_, _, packet)| packet.is_outgoing);
+        sent.filter_map(|&(at, from, packet)| Some((at, from, packet.peer.1?, packet.summary.kind)))
+            .collect()
+    }
+
     /// Adds a line to the timeline in a failure report.
     pub(super) fn narrate(&mut self, line: String) {
         self.recorder.timeline.push((self.now, line));
