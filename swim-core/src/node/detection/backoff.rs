@@ -164,7 +164,7 @@ impl CongestionBackoff {
     }
 
     /// Drops the steps that have expired, which includes the time of a sleep or a stall.
-    pub(super) fn update(&mut self, config: &ValidatedConfig, now: Instant) {
+    pub(in crate::node) fn update(&mut self, config: &ValidatedConfig, now: Instant) {
         let remaining = self.ends_at.compact_since(now).as_micros();
         let doublings = remaining.saturating_sub(1).checked_div(step_time(1, config).as_micros());
         // Timers can run at an earlier time than the input that has set `ends_at`.
