@@ -72,7 +72,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             let delay = self.config.probe_interval.saturating_mul(INTERVALS_BEFORE_DEPARTED);
             self.saved.contact_departed_at = Some(now.saturating_add(delay));
         }
-        self.expect_members(0);
+        self.expect_former_peers();
         self.start_reconnect_burst();
     }
 }

@@ -56,7 +56,7 @@ impl<A: Address> AddressPolicy<A> {
     pub(crate) fn after_offer(self, address: A, source: AddressSource) -> Self {
         if source == AddressSource::Explicit {
             if address.wildcard_to_loopback().is_some() {
-                // Loopback, as at the start, would cut a member off from its peers.
+                // A wildcard keeps the advertised host, because peers must still reach this node.
                 return Self::new(address.with_host_of(self.advertised()), AddressSource::Guess);
             }
             return Self::new(address, source);
