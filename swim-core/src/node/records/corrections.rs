@@ -63,7 +63,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             let state = MemberState::new(known.incarnation, known.status);
             self.try_refute(&Update::from_state(self.id(), state), context);
             if known.incarnation > self.incarnation()
-                || self.id_conflict.rival_incarnation() == Some(known.incarnation)
+                || self.id_conflict.claim.rival() == Some(known.incarnation)
             {
                 return None;
             }

@@ -113,12 +113,12 @@ impl<A: Address, S: Storage> Node<A, S> {
             if status == Status::Alive && update.info.is_none() && !self.is_alone() {
                 return false;
             }
-            if let Some(rival) = self.id_conflict.rival_incarnation() {
+            if let Some(rival) = self.id_conflict.claim.rival() {
                 if status.is_live() || incarnation < rival {
                     return false;
                 }
                 // The rival is gone. Replays of its records must not keep this node checking.
-                self.id_conflict.cancel();
+                self.id_conflict.claim.cancel();
             }
         }
         // Only a member that lies can name the last epoch. A refutation would be corrected forever.
