@@ -17,7 +17,7 @@ MAX_CORE_DEPENDENCIES = 10
 LAYERED = ["swim-core/src", "swim-tokio/src", "extras/agent/src", "extras/agent/src/commands"]
 # State machines below `node` that can be read and tested without a `Node`.
 STATE_MACHINES = ["detection/prober", "anti_entropy/reconcile", "anti_entropy/sync_schedule",
-                  "joining/id_claim"]
+                  "joining/id_claim", "joining/address_check"]
 # Each adapter's handle, and the generated test that must call all of its methods.
 GENERATORS = {
     "swim-tokio/src/handle.rs": "swim-tokio/tests/sockets/schedules",
