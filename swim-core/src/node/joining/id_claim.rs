@@ -347,3 +347,6 @@ impl<A> IdHolder<A> {
         self.confirmed_at.saturating_duration_since(self.lost_at) >= Self::MAX_HANDOVER
     }
 }
+
+#[cfg(test)]
+mod tests;
