@@ -39,9 +39,10 @@ pub(crate) struct RelayedProbe<A> {
     request_seq: u32,
     /// The target's state as known to the requester.
     known_state: Option<KnownTargetState>,
-    /// The maximum length of each ping to the target, and of each response to the requester. It is
-    /// `u16::MAX` if the request came from a listed address.
+    /// The maximum length of each ping to the target, and of each response to the requester.
     max_len: u16,
+    /// Whether the request came from its sender's address in the table.
+    is_requester_listed: bool,
     /// Whether the requester is a member that cannot receive ICMP port unreachable errors.
     pub requester_lacks_icmp: bool,
 }
@@ -174,6 +175,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             request_seq: request.seq,
             known_state: request.known_state,
             max_len: self.max_reply_len(context),
+            is_requester_listed: self.is_from_listed_address(context),
             requester_lacks_icmp: self.sender_row(context).is_some_and(|row| !row.supports_icmp()),
         };
         if let Some(running) = self.detector.relays.find_duplicate(&relay) {
@@ -272,7 +274,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             subject: is_outdated.then_some(relay.target),
             max_len: relay.max_len,
             // As in any reply, gossip goes only to a listed address.
-            has_gossip: relay.is_requester_listed(),
+            has_gossip: relay.is_requester_listed,
             ..OutgoingPacket::new(relay.requester, message)
         });
     }
@@ -388,14 +390,9 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
 }
 
 impl<A: PartialEq> RelayedProbe<A> {
-    /// Returns whether the request came from its sender's address in the table.
-    const fn is_requester_listed(&self) -> bool {
-        self.max_len == u16::MAX
-    }
-
     /// Returns whether both requests count toward the same requester's share.
     fn has_same_requester(&self, other: &Self) -> bool {
-        match (self.is_requester_listed(), other.is_requester_listed()) {
+        match (self.is_requester_listed, other.is_requester_listed) {
             (true, true) => self.requester == other.requester,
             (false, false) => true,
             // An outsider can replay other members' requests from a member's address.
@@ -428,6 +425,7 @@ mod tests {
         request_seq: 70,
         known_state: None,
         max_len: u16::MAX,
+        is_requester_listed: true,
         requester_lacks_icmp: false,
     };
     const TIMING: RelayTiming = RelayTiming {
