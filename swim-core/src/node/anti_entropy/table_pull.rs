@@ -173,10 +173,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             RequestStep::First => &mut self.sync.page_limiter,
             RequestStep::Later => &mut self.sync.step_limiter,
         };
-        if !limiter.try_acquire(self.now) {
-            return None;
-        }
-        Some(to)
+        limiter.try_acquire(self.now).then_some(to)
     }
 
     /// Declines a sync request. This reply is not rate-limited, so it is never longer than the
