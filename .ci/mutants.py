@@ -165,7 +165,7 @@ MUTANTS = [
          "+ usize::from(MUTANT)"),
     ], "a_node_keeps_its_invariants_for_any_input", "the number of rows"),
     Mutant(10, "a node verifies all suspects at once", [
-        ("node/detection/suspicion.rs", "verifying_count() >= MAX_VERIFICATIONS", "&& !MUTANT"),
+        ("node/detection/suspicion.rs", "last_chance_count() >= MAX_LAST_CHANCES", "&& !MUTANT"),
     ], LARGE_SCHEDULES, "the packet rate is bounded"),
     Mutant(11, "a node never backs off", [
         ("node/detection/backoff.rs", "now.compact_since(self.late_response_at) > lifetime",

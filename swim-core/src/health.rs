@@ -13,7 +13,7 @@ const REMAINING_PER_EXCLUDED: usize = 2;
 impl<A: Address, S: Storage> Node<A, S> {
     /// Returns the healthy members among those that match `filter`, possibly including this node.
     ///
-    /// Suspect and sleeping members are excluded. [Unstable](Member::is_unstable) members are
+    /// Suspect and sleeping members are excluded. [Flapping](Member::is_flapping) members are
     /// excluded too, but only up to a third of the list, starting with the lowest IDs. The result
     /// can change with any event about a member or about this node's isolation.
     ///
@@ -41,7 +41,7 @@ impl<A> Member<'_, A> {
     #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub fn health(&self) -> MemberHealth {
         let Self { status, asleep, withheld, .. } = *self;
-        MemberHealth::new(status, HealthFlags { asleep, unstable: self.is_unstable(), withheld })
+        MemberHealth::new(status, HealthFlags { asleep, flapping: self.is_flapping(), withheld })
     }
 }
 
@@ -49,15 +49,15 @@ impl<A> Member<'_, A> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 pub enum MemberHealth {
-    /// The member is alive, awake and stable. It is always listed.
+    /// The member is alive and awake, and is not flapping. It is always listed.
     Healthy,
-    /// The member is alive and awake, but [unstable](Member::is_unstable). The member is
+    /// The member is alive and awake, but [flapping](Member::is_flapping). The member is
     /// listed only if excluding it would leave too few members in the list.
-    Unstable,
-    /// The member is unstable and currently suspected, and is never listed. A member that was
+    Flapping,
+    /// The member is flapping and currently suspected, and is never listed. A member that was
     /// excluded before the suspicion still counts toward the cap on exclusions, so that its
     /// flapping does not move other members in or out of the list.
-    UnstableSuspect,
+    FlappingSuspect,
     /// The member is suspected, asleep or dead, or has left. It is never listed.
     Unavailable,
 }
@@ -67,8 +67,8 @@ pub enum MemberHealth {
 pub struct HealthFlags {
     /// See [`Member::asleep`].
     pub asleep: bool,
-    /// See [`Member::is_unstable`].
-    pub unstable: bool,
+    /// See [`Member::is_flapping`].
+    pub flapping: bool,
     /// See [`Member::withheld`].
     pub withheld: bool,
 }
@@ -79,16 +79,16 @@ impl MemberHealth {
     /// A suspect whose death is [`withheld`](Member::withheld) counts as responsive, because
     /// the failure is probably in the local network.
     pub const fn new(status: Status, flags: HealthFlags) -> Self {
-        let HealthFlags { asleep, unstable, withheld } = flags;
+        let HealthFlags { asleep, flapping, withheld } = flags;
         let is_responsive = match status {
             Status::Alive if !asleep => true,
             Status::Suspect => withheld,
             _ => return Self::Unavailable,
         };
-        match (is_responsive, unstable) {
+        match (is_responsive, flapping) {
             (true, false) => Self::Healthy,
-            (true, true) => Self::Unstable,
-            (false, true) => Self::UnstableSuspect,
+            (true, true) => Self::Flapping,
+            (false, true) => Self::FlappingSuspect,
             (false, false) => Self::Unavailable,
         }
     }
@@ -96,21 +96,21 @@ impl MemberHealth {
     /// Returns whether the member can currently be expected to respond, regardless of its
     /// stability.
     pub const fn is_responsive(self) -> bool {
-        matches!(self, Self::Healthy | Self::Unstable)
+        matches!(self, Self::Healthy | Self::Flapping)
     }
 
-    /// Returns whether the member is unstable, and is neither asleep, dead nor departed.
-    pub const fn is_unstable(self) -> bool {
-        matches!(self, Self::Unstable | Self::UnstableSuspect)
+    /// Returns whether the member is flapping, and is neither asleep, dead nor departed.
+    pub const fn is_flapping(self) -> bool {
+        matches!(self, Self::Flapping | Self::FlappingSuspect)
     }
 }
 
 /// Selects the healthy members of a list, such as all caches or all instances of a service.
 ///
-/// Unstable members are excluded, so that a flapping member drops out of the list once instead of
-/// on every suspicion. Because heavy packet loss makes all members unstable, exclusions are capped:
+/// Flapping members are excluded, so that such a member drops out of the list once instead of
+/// on every suspicion. Because heavy packet loss makes all members flap, exclusions are capped:
 /// **two members must remain for each one that is excluded**. The filter therefore removes at
-/// most a third of a list for instability, and never the last member. The lowest IDs are excluded
+/// most a third of a list for flapping, and never the last member. The lowest IDs are excluded
 /// first, so all nodes with the same member table compute the same list.
 ///
 /// [`Node::healthy_members`] applies this filter to the member table.
@@ -118,11 +118,11 @@ impl MemberHealth {
 /// list changes.
 ///
 /// ```
-/// use swim_protocol::unstable::MemberHealth::{Healthy, Unstable};
+/// use swim_protocol::unstable::MemberHealth::{Healthy, Flapping};
 /// use swim_protocol::unstable::HealthFilter;
 /// use swim_protocol::NodeId;
 ///
-/// let members = [(1, Unstable), (2, Healthy), (3, Unstable), (4, Healthy)];
+/// let members = [(1, Flapping), (2, Healthy), (3, Flapping), (4, Healthy)];
 /// let members = members.map(|(id, health)| (NodeId::new(id), health));
 /// let filter = HealthFilter::new(members);
 /// let listed = members.map(|(id, health)| filter.includes(id, health));
@@ -130,7 +130,7 @@ impl MemberHealth {
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HealthFilter {
-    /// Unstable members with an ID up to this value are excluded. If `None`, no member is excluded.
+    /// Flapping members with an ID up to this value are excluded. If `None`, no member is excluded.
     max_excluded_id: Option<u64>,
 }
 
@@ -170,7 +170,7 @@ impl HealthFilter {
     }
 
     fn excludes(self, id: NodeId, health: MemberHealth) -> bool {
-        health.is_unstable() && Some(id.number()) <= self.max_excluded_id
+        health.is_flapping() && Some(id.number()) <= self.max_excluded_id
     }
 
     fn is_within_exclusion_cap(
@@ -202,19 +202,19 @@ mod tests {
 
     /// Every list of up to eight members.
     fn all_lists() -> impl Iterator<Item = [MemberHealth; 8]> {
-        let healths = [Healthy, Unstable, UnstableSuspect, Unavailable];
+        let healths = [Healthy, Flapping, FlappingSuspect, Unavailable];
         (0..1_usize << 16).map(move |bits| core::array::from_fn(|at| healths[bits >> (2 * at) & 3]))
     }
 
     #[test]
-    fn at_most_a_third_of_any_list_is_removed_and_only_unstable_members() {
+    fn at_most_a_third_of_any_list_is_removed_and_only_flapping_members() {
         for healths in all_lists() {
             let listed = listed(healths);
             let responsive = healths.iter().filter(|health| health.is_responsive()).count();
             let removed = responsive - listed.iter().filter(|&&is_listed| is_listed).count();
             assert!(removed <= responsive / 3, "{healths:?}");
             for (health, is_listed) in healths.into_iter().zip(listed) {
-                assert!(health == Unstable || is_listed == (health == Healthy), "{healths:?}");
+                assert!(health == Flapping || is_listed == (health == Healthy), "{healths:?}");
             }
         }
     }
@@ -223,20 +223,20 @@ mod tests {
     fn the_flapping_of_an_excluded_member_changes_no_list() {
         for healths in all_lists() {
             let before = listed(healths);
-            let Some(at) = (0..8).find(|&at| healths[at] == Unstable && !before[at]) else {
+            let Some(at) = (0..8).find(|&at| healths[at] == Flapping && !before[at]) else {
                 continue;
             };
             let mut suspected = healths;
-            suspected[at] = UnstableSuspect;
+            suspected[at] = FlappingSuspect;
             assert_eq!(listed(suspected), before, "{healths:?}");
         }
     }
 
     #[test]
     fn the_lowest_ids_are_excluded_up_to_the_cap() {
-        assert_eq!(listed([Unstable; 8]), [true, false, true, true, true, true, false, true]);
+        assert_eq!(listed([Flapping; 8]), [true, false, true, true, true, true, false, true]);
         let mut healths = [Healthy; 8];
-        healths[2] = Unstable;
+        healths[2] = Flapping;
         assert_eq!(listed(healths), [true, true, false, true, true, true, true, true]);
     }
 }

@@ -256,12 +256,12 @@ fn metrics(swim: &Swim) -> Result<String> {
     }
     let backoff = swim.congestion_backoff().as_secs_f64();
     let health_score = swim.health_score().into();
-    let is_unstable = swim.member(swim.id()).is_some_and(|local| local.unstable);
+    let is_flapping = swim.member(swim.id()).is_some_and(|local| local.flapping);
     for (name, value, help) in [
         ("live_members", swim.live_count() as f64, "Members that are alive or suspect."),
         ("synchronized", swim.is_synchronized().into(), "1 if this member has the member list."),
         ("isolated", swim.is_isolated().into(), "1 if no other member responds."),
-        ("unstable", is_unstable.into(), "1 if this member is flapping."),
+        ("flapping", is_flapping.into(), "1 if this member is flapping."),
         ("congestion_backoff_seconds", backoff, "The extra wait for each ack."),
         ("health_score", health_score, "Lifeguard's local health: 0 is best, and 8 worst."),
     ] {

@@ -127,9 +127,9 @@ impl fmt::Display for Update {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Event { event: Event::MemberUpdated(_), member: Some(member) }
-                if member.unstable =>
+                if member.flapping =>
             {
-                write!(f, "{member} changed, and is unstable (flapping), so watches may exclude it")
+                write!(f, "{member} changed, and is flapping, so watches may exclude it")
             }
             Self::Event { event, member: Some(member) } => event.describe(member).fmt(f),
             Self::Event { event, member: None } => {
@@ -172,12 +172,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_line_of_an_update_says_whether_the_member_is_unstable() {
+    fn the_log_line_of_an_update_says_whether_the_member_is_flapping() {
         let id = NodeId::new(1);
-        for unstable in [false, true] {
-            let member = Some(MemberInfo { unstable, ..MemberInfo::placeholder(id) });
+        for flapping in [false, true] {
+            let member = Some(MemberInfo { flapping, ..MemberInfo::placeholder(id) });
             let line = Update::Event { event: Event::MemberUpdated(id), member }.to_string();
-            assert_eq!(line.contains("unstable"), unstable, "{line}");
+            assert_eq!(line.contains("flapping"), flapping, "{line}");
         }
     }
 }

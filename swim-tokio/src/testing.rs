@@ -107,7 +107,8 @@ impl TestNetwork {
     }
 
     /// Like [`Swim::builder`], but for a member on this network. You can specify seeds by name, as
-    /// in `.seed("db-1")`. Do not call [`Builder::bind`].
+    /// in `.seed("db-1")`. The network assigns the addresses, so do not call [`Builder::bind`]:
+    /// members that choose their own start without an error, but never meet.
     ///
     /// To simulate a crash, call [`Swim::shutdown`]. To restart the member afterward, build it
     /// again with the same name.

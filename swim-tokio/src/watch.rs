@@ -74,7 +74,7 @@ pub(crate) type MemberFilter = Arc<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
 /// - While the local member is [isolated](crate::Swim::is_isolated), it cannot tell which members
 ///   have failed, so its watches keep them for
 ///   [`isolation_timeout`](crate::Config::isolation_timeout).
-/// - A flapping member announces that it is [unstable](crate::MemberInfo::unstable), and is
+/// - A member that announces that it is [flapping](crate::MemberInfo::flapping) is
 ///   excluded until it has been stable for a minute. This rule never removes more than a third of
 ///   a list, so lists with fewer than three members keep their flapping members. It also applies to
 ///   the local member, which can therefore be missing from its own watches.
@@ -469,15 +469,15 @@ impl Tracker {
 #[derive(Debug, Default)]
 struct HealthTracker {
     members: BTreeMap<NodeId, MemberHealth>,
-    unstable: BTreeSet<NodeId>,
+    flapping: BTreeSet<NodeId>,
     filter: HealthFilter,
     /// Whether a member's health has changed since `filter` was computed.
     is_stale: bool,
 }
 
 impl HealthTracker {
-    /// Records a member's health, and returns `true` if the member belongs in the list. For an
-    /// unstable member, the result is provisional until the next
+    /// Records a member's health, and returns `true` if the member belongs in the list. For a
+    /// flapping member, the result is provisional until the next
     /// [`recompute_exclusions`](Self::recompute_exclusions).
     fn record_member_health(&mut self, id: NodeId, health: MemberHealth) -> bool {
         let previous = match health {
@@ -485,10 +485,10 @@ impl HealthTracker {
             _ => self.members.insert(id, health),
         };
         self.is_stale |= previous.unwrap_or(MemberHealth::Unavailable) != health;
-        if health.is_unstable() {
-            self.unstable.insert(id);
+        if health.is_flapping() {
+            self.flapping.insert(id);
         } else {
-            self.unstable.remove(&id);
+            self.flapping.remove(&id);
         }
         self.filter.includes(id, health)
     }
@@ -501,7 +501,7 @@ impl HealthTracker {
     /// Recomputes which flapping members the watch omits, and returns the members that were added
     /// to or removed from the watch as a result.
     fn recompute_exclusions(&mut self) -> Vec<NodeId> {
-        if self.unstable.is_empty() || !self.is_stale {
+        if self.flapping.is_empty() || !self.is_stale {
             return Vec::new();
         }
         self.is_stale = false;
@@ -511,7 +511,7 @@ impl HealthTracker {
             let health = self.members[id];
             previous.includes(*id, health) != filter.includes(*id, health)
         };
-        self.unstable.iter().copied().filter(has_moved).collect()
+        self.flapping.iter().copied().filter(has_moved).collect()
     }
 }
 
@@ -584,9 +584,9 @@ mod tests {
         }
     }
 
-    fn set(table: &SharedMemberTable, number: u64, status: Status, unstable: bool) {
+    fn set(table: &SharedMemberTable, number: u64, status: Status, flapping: bool) {
         let id = NodeId::new(number);
-        table.publish(id, Some(MemberInfo { status, unstable, ..MemberInfo::placeholder(id) }));
+        table.publish(id, Some(MemberInfo { status, flapping, ..MemberInfo::placeholder(id) }));
     }
 
     fn numbers(members: &[MemberInfo]) -> Vec<u64> {
@@ -594,7 +594,7 @@ mod tests {
     }
 
     #[test]
-    fn each_watch_caps_the_unstable_members_that_it_excludes() {
+    fn each_watch_caps_the_flapping_members_that_it_excludes() {
         let table = Arc::new(SharedMemberTable::default());
         let is_selected = |member: &MemberInfo| !member.id.number().is_multiple_of(3);
         let watch = MemberWatch::with_filter(Arc::clone(&table), Arc::new(is_selected));
@@ -630,17 +630,17 @@ mod tests {
             }
             let Changes { added, changed, removed } = watch.take_changes();
             for member in added {
-                assert_eq!(told.insert(member.id, member.unstable), None);
+                assert_eq!(told.insert(member.id, member.flapping), None);
             }
             for member in changed {
-                assert_eq!(told.insert(member.id, member.unstable), Some(!member.unstable));
+                assert_eq!(told.insert(member.id, member.flapping), Some(!member.flapping));
             }
             for member in removed {
-                assert_eq!(told.remove(&member.id), Some(member.unstable));
+                assert_eq!(told.remove(&member.id), Some(member.flapping));
             }
             assert_eq!(
                 told,
-                watch.list().iter().map(|member| (member.id, member.unstable)).collect()
+                watch.list().iter().map(|member| (member.id, member.flapping)).collect()
             );
         }
     }

@@ -104,12 +104,12 @@ async fn a_member_logs_when_its_flapping_starts_and_ends() {
     assert_eq!(count_at("WARN", "a", "flapping"), 0);
 }
 
-/// Interrupts the link of `swim` until the member announces that it is unstable.
+/// Interrupts the link of `swim` until the member announces that it is flapping.
 async fn flap(network: &TestNetwork, swim: &Swim) {
     for _ in 0..10 {
         sleep(5 * SECOND).await;
         let local = swim.member(swim.id()).unwrap();
-        if local.unstable {
+        if local.flapping {
             return;
         }
         network.partition(local.name());

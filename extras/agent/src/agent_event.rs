@@ -296,7 +296,7 @@ pub struct MemberRecord {
     pub paused: bool,
     /// Whether the member has announced that it is flapping. Omitted from JSON if `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub unstable: bool,
+    pub flapping: bool,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
 }
@@ -341,7 +341,7 @@ mod tests {
             pause_tolerance_ms: Some(5_000),
             asleep: false,
             paused: false,
-            unstable: false,
+            flapping: false,
             tags: BTreeMap::new(),
         }
     }

@@ -20,7 +20,7 @@ pub(super) struct TimeLimits {
     /// A longer RTT counts as a fault.
     pub max_rtt: Duration,
     /// The final part of a suspicion, in which a node asks other members about the suspect.
-    pub verification: Duration,
+    pub last_chance: Duration,
     /// How long a probe or a sweep that a fault has disrupted can still lead to a suspicion.
     pub recovery: Duration,
     /// Maximum time until a node suspects a crashed member, or notices its own isolation.
@@ -45,7 +45,7 @@ impl TimeLimits {
         Self {
             interval,
             max_rtt: config.probe_timeout.min(MAX_RADIO_RTT),
-            verification: tolerance * 3 / 5,
+            last_chance: tolerance * 3 / 5,
             recovery: 8 * interval,
             detection,
             report: detection.saturating_add(config.isolation_timeout.max(4 * tolerance)),
@@ -58,10 +58,10 @@ impl TimeLimits {
     /// Returns the limits for a cluster whose nodes may have backed off.
     pub fn during_backoff(self) -> Self {
         let report = self.report + 65 * self.interval;
-        // The last stage of a probe, and the verification pings, take up to two ack timeouts.
+        // The last stage of a probe, and the last-chance pings, take up to two ack timeouts.
         let extension = 13 * self.interval;
         Self {
-            verification: self.verification + extension,
+            last_chance: self.last_chance + extension,
             recovery: self.recovery + extension,
             detection: report,
             report,
@@ -95,7 +95,7 @@ mod tests {
             let columns = [Config::lan(), fast, Config::wan(), Config::radio()];
             let columns = columns.map(|it| TimeLimits::new(&it));
             let rows = [
-                ("| verification time |", columns.map(|it| it.verification)),
+                ("| last-chance time |", columns.map(|it| it.last_chance)),
                 ("| recovery time |", columns.map(|it| it.recovery)),
                 ("| detection limit |", columns.map(|it| it.detection)),
                 ("| report limit |", columns.map(|it| it.report)),

@@ -66,13 +66,13 @@ pub enum Decision<A> {
         by: NodeId,
     },
     /// This node declared a suspect dead, because the suspicion timed out and the final
-    /// verification pings got no ack.
+    /// last-chance pings got no ack.
     SuspicionExpired {
         /// The member that is declared dead.
         member: NodeId,
         /// How long the member was suspected.
         after: Duration,
-        /// Pings sent to verify the suspicion.
+        /// Last-chance pings sent to the suspect.
         pings: u8,
         /// The members that suspected it.
         accusers: AccuserIds,

@@ -6,7 +6,7 @@
 //!
 //! Alive          Alive, Swept, Asleep
 //!                  | suspicion
-//! Suspect        Unconfirmed -> Confirming ----> Suspect -> Verifying
+//! Suspect        Unconfirmed -> CrossChecking ----> Suspect -> LastChance
 //!                                                             | ten pings without an ack
 //! Dead, Left                                                  +------------> Dead, Left
 //!                                                             | isolation
@@ -21,7 +21,7 @@
 
 use Phase::*;
 
-use crate::config::validated::VERIFICATION_PINGS;
+use crate::config::validated::LAST_CHANCE_PINGS;
 use crate::event::DeathCause;
 use crate::member::Status;
 use crate::merge::MemberState;
@@ -35,14 +35,14 @@ pub(crate) enum Phase {
     Swept,
     /// Has announced a sleep, and is not probed. Timer: the end of the sleep, plus a margin.
     Asleep,
-    /// Only other members suspect it. Timer: when to send the confirmation ping.
+    /// Only other members suspect it. Timer: when to send the cross-check ping.
     Unconfirmed,
-    /// The confirmation ping has been sent. Timer: when its ack is overdue.
-    Confirming,
-    /// Has time to refute. Timer: when to send the first verification ping.
+    /// The cross-check ping has been sent. Timer: when its ack is overdue.
+    CrossChecking,
+    /// Has time to refute. Timer: when to send the first last-chance ping.
     Suspect,
-    /// Has been sent `pings` verification pings. Timer: the next ping, or else the death.
-    Verifying { pings: u8 },
+    /// Has been sent `pings` last-chance pings. Timer: the next ping, or else the death.
+    LastChance { pings: u8 },
     /// Died while the local node was isolated, which the application is not told yet. The timer
     /// only restarts itself.
     Withheld,
@@ -79,7 +79,7 @@ pub(crate) enum Input {
     SweepStarted,
     /// The member has acked a ping of the sweep, or the sweep has stopped.
     SweepOver,
-    /// The death that was just merged follows from this node's own verification pings.
+    /// The death that was just merged follows from this node's own last-chance pings.
     DiedOfSilence,
     /// The death that was just merged happened while this node was isolated.
     DiedDuringIsolation,
@@ -97,8 +97,8 @@ pub(crate) struct Facts {
     /// The local node is leaving, has left or has lost its ID.
     pub is_local_inactive: bool,
     pub is_local_isolated: bool,
-    /// As many suspects are getting verification pings as the node allows at a time.
-    pub is_at_verification_limit: bool,
+    /// As many suspects are getting last-chance pings as the node allows at a time.
+    pub is_at_last_chance_limit: bool,
 }
 
 /// What the node must do after a transition.
@@ -109,14 +109,14 @@ pub(crate) enum Action {
     RunNow,
     /// Let the timer expire after one probe interval.
     RunLater,
-    SendConfirmationPing,
-    /// Set the timer to the first verification ping.
-    ScheduleVerification,
-    /// Count the suspicion from the end of the stall, and schedule the verification again.
+    SendCrossCheckPing,
+    /// Set the timer to the first last-chance ping.
+    ScheduleLastChance,
+    /// Count the suspicion from the end of the stall, and schedule the last-chance pings again.
     RestartAfterStall,
     /// Let the timer expire again after a random delay.
-    DeferVerification,
-    SendVerificationPing {
+    DeferLastChance,
+    SendLastChancePing {
         is_last: bool,
     },
     /// Merge a death or, if no member responds at all, become isolated.
@@ -136,7 +136,7 @@ impl Phase {
                 // The accuser may have been on the other side of a partition. That holds even if
                 // the suspicion names this node: as a relay, it may have pinged an old address, or
                 // have received the ack just after it sent its nack.
-                Status::Suspect if matches!(self, Alive | Swept | Unconfirmed | Confirming) => {
+                Status::Suspect if matches!(self, Alive | Swept | Unconfirmed | CrossChecking) => {
                     (Unconfirmed, Action::None)
                 }
                 Status::Suspect => (Suspect, Action::None),
@@ -148,7 +148,7 @@ impl Phase {
                 Status::Left => (Left, Action::None),
             },
             // The pings so far went to another process or address.
-            (Verifying { .. }, RestartedOrMoved) => (Suspect, Action::None),
+            (LastChance { .. }, RestartedOrMoved) => (Suspect, Action::None),
 
             (Alive | Swept, SleepAnnounced) => (Asleep, Action::None),
             (Asleep, Timeout | Updated | RestartedOrMoved) => (Alive, Action::None),
@@ -162,37 +162,37 @@ impl Phase {
                 (self, Action::RunLater)
             }
 
-            // Confirmation ping: one ping must go unacked before the application is told.
+            // Cross-check ping: one ping must go unacked before the application is told.
             (Unconfirmed, SuspicionStarted) => (Unconfirmed, Action::RunNow),
-            (Unconfirmed, Timeout) => (Confirming, Action::SendConfirmationPing),
-            (Confirming, Timeout) | (Unconfirmed | Confirming, ProbeFailed) => {
-                (Suspect, Action::ScheduleVerification)
+            (Unconfirmed, Timeout) => (CrossChecking, Action::SendCrossCheckPing),
+            (CrossChecking, Timeout) | (Unconfirmed | CrossChecking, ProbeFailed) => {
+                (Suspect, Action::ScheduleLastChance)
             }
 
             // An ack restarts the suspicion, because the refutation may have been rate-limited.
-            (Unconfirmed | Confirming, Acked) => (Unconfirmed, Action::RunLater),
-            (Suspect | Verifying { .. }, Acked) => (Suspect, Action::ScheduleVerification),
+            (Unconfirmed | CrossChecking, Acked) => (Unconfirmed, Action::RunLater),
+            (Suspect | LastChance { .. }, Acked) => (Suspect, Action::ScheduleLastChance),
 
             // Suspicion timeout: it depends on the evidence.
             (Suspect, SuspicionStarted | EvidenceChanged | ProbeFailed) => {
-                (Suspect, Action::ScheduleVerification)
+                (Suspect, Action::ScheduleLastChance)
             }
             // Host ping: a paused process could not ack, so it gets all pings again later.
-            (Verifying { .. }, EvidenceChanged | ProbeFailed) if facts.is_paused => {
-                (Suspect, Action::ScheduleVerification)
+            (LastChance { .. }, EvidenceChanged | ProbeFailed) if facts.is_paused => {
+                (Suspect, Action::ScheduleLastChance)
             }
             // Stall detection: this node may have missed the refutation.
-            (Suspect | Verifying { .. }, Timeout) if facts.has_new_stall => {
+            (Suspect | LastChance { .. }, Timeout) if facts.has_new_stall => {
                 (Suspect, Action::RestartAfterStall)
             }
 
-            // Verification pings: ten must go unacked before the member is dead.
-            (Suspect, Timeout) if facts.is_at_verification_limit => {
-                (Suspect, Action::DeferVerification)
+            // Last-chance pings: ten must go unacked before the member is dead.
+            (Suspect, Timeout) if facts.is_at_last_chance_limit => {
+                (Suspect, Action::DeferLastChance)
             }
-            (Suspect, Timeout) => Self::verify(1),
-            (Verifying { pings: VERIFICATION_PINGS.. }, Timeout) => (self, Action::DeclareDead),
-            (Verifying { pings }, Timeout) => Self::verify(pings.saturating_add(1)),
+            (Suspect, Timeout) => Self::last_chance(1),
+            (LastChance { pings: LAST_CHANCE_PINGS.. }, Timeout) => (self, Action::DeclareDead),
+            (LastChance { pings }, Timeout) => Self::last_chance(pings.saturating_add(1)),
             (Dead(_), DiedOfSilence) => (Dead(DeathCause::Silence), Action::None),
 
             // An isolated node keeps the members that it has lost, for an operator to remove.
@@ -206,9 +206,9 @@ impl Phase {
         }
     }
 
-    fn verify(pings: u8) -> (Self, Action) {
-        let is_last = pings >= VERIFICATION_PINGS;
-        (Verifying { pings }, Action::SendVerificationPing { is_last })
+    fn last_chance(pings: u8) -> (Self, Action) {
+        let is_last = pings >= LAST_CHANCE_PINGS;
+        (LastChance { pings }, Action::SendLastChancePing { is_last })
     }
 
     /// Returns the phase after one of the inputs of a merge. The table applies these itself, and
@@ -223,7 +223,7 @@ impl Phase {
     pub(crate) const fn status(self) -> Status {
         match self {
             Alive | Swept | Asleep => Status::Alive,
-            Unconfirmed | Confirming | Suspect | Verifying { .. } => Status::Suspect,
+            Unconfirmed | CrossChecking | Suspect | LastChance { .. } => Status::Suspect,
             Withheld | PresumedDead | Dead(_) => Status::Dead,
             Left => Status::Left,
         }
@@ -232,8 +232,8 @@ impl Phase {
     /// Returns the status that the application sees.
     pub(crate) const fn visible_status(self) -> Status {
         match self {
-            Alive | Swept | Asleep | Unconfirmed | Confirming => Status::Alive,
-            Suspect | Verifying { .. } | Withheld => Status::Suspect,
+            Alive | Swept | Asleep | Unconfirmed | CrossChecking => Status::Alive,
+            Suspect | LastChance { .. } | Withheld => Status::Suspect,
             PresumedDead | Dead(_) => Status::Dead,
             Left => Status::Left,
         }
@@ -250,7 +250,7 @@ impl Phase {
 
     /// Returns `true` if the application is told that it can expect the member to respond.
     pub(crate) const fn appears_responsive(self) -> bool {
-        matches!(self, Alive | Swept | Unconfirmed | Confirming | Withheld)
+        matches!(self, Alive | Swept | Unconfirmed | CrossChecking | Withheld)
     }
 }
 
@@ -290,7 +290,7 @@ mod tests {
             has_new_stall: bits & 2 != 0,
             is_local_inactive: bits & 4 != 0,
             is_local_isolated: bits & 8 != 0,
-            is_at_verification_limit: bits & 16 != 0,
+            is_at_last_chance_limit: bits & 16 != 0,
         });
         facts
             .flat_map(move |facts| OTHER_INPUTS.map(|input| (input, phase.next(input, facts))))
@@ -340,8 +340,7 @@ mod tests {
         let mut seen = Vec::new();
         for _ in 0..100 {
             let (next, action) = phase.next(Input::Timeout, Facts::default());
-            if matches!(action, Action::SendConfirmationPing | Action::SendVerificationPing { .. })
-            {
+            if matches!(action, Action::SendCrossCheckPing | Action::SendLastChancePing { .. }) {
                 seen.push(next.visible_status());
             }
             phase = next;

@@ -8,8 +8,8 @@ pub(super) struct RowCounts {
     /// Dead members that the application still sees as suspects, because they were declared dead
     /// while the local node was isolated.
     pub withheld: usize,
-    /// Suspects that are getting verification pings.
-    pub verifying: usize,
+    /// Suspects that are getting last-chance pings.
+    pub last_chances: usize,
     /// Live members that are not devices.
     pub servers: usize,
 }
@@ -19,7 +19,7 @@ impl RowCounts {
     pub(super) fn of<A: Copy + PartialEq>(record: &MemberRecord<A>) -> Self {
         Self {
             withheld: record.is_death_withheld().into(),
-            verifying: matches!(record.phase(), Phase::Verifying { .. }).into(),
+            last_chances: matches!(record.phase(), Phase::LastChance { .. }).into(),
             servers: record.is_live_server().into(),
         }
     }
@@ -28,8 +28,10 @@ impl RowCounts {
     pub(super) const fn replace(&mut self, before: Self, after: Self) {
         self.withheld =
             self.withheld.saturating_add(after.withheld).saturating_sub(before.withheld);
-        self.verifying =
-            self.verifying.saturating_add(after.verifying).saturating_sub(before.verifying);
+        self.last_chances = self
+            .last_chances
+            .saturating_add(after.last_chances)
+            .saturating_sub(before.last_chances);
         self.servers = self.servers.saturating_add(after.servers).saturating_sub(before.servers);
     }
 }

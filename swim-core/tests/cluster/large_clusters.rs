@@ -14,7 +14,7 @@ fn survivors_of_a_mass_failure_verify_32_suspects_at_a_time() -> Result<(), Fail
     for seed in test_rng_seeds(0..1) {
         let mut cluster = servers(name, seed, 150)?;
         (survivors..cluster.len()).for_each(|node| cluster.crash_host(node));
-        let peak = peak_per_second(&mut cluster, 35, |stats| stats.verification_pings)?;
+        let peak = peak_per_second(&mut cluster, 35, |stats| stats.last_chance_pings)?;
         // The pings to one suspect are 200 ms apart.
         cluster.expect("the pings are limited", peak <= survivors as u64 * 32 * 5)?;
         cluster.expect("all deaths are reported", cluster.all_tables_agree())?;

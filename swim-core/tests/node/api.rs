@@ -467,7 +467,7 @@ fn members_and_counters_are_written_as_json() {
     let expected = json!({
         "id": node.id().to_string(), "name": "db-1", "address": "10.0.0.1:7946", "status": "alive",
         "incarnation": node.incarnation().to_string(), "tags": {"role": "db"}, "metadata": null,
-        "asleep": false, "paused": false, "unstable": false, "withheld": false, "level": 1,
+        "asleep": false, "paused": false, "flapping": false, "withheld": false, "level": 1,
         "pause_tolerance_ms": 5_000,
     });
     assert_eq!(json!(node.local()), expected);

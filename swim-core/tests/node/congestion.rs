@@ -37,7 +37,7 @@ fn the_ack_timeout_halves_every_64_intervals() {
 }
 
 #[test]
-fn sixteen_prompt_acks_suspend_the_backoff() {
+fn sixteen_on_time_acks_suspend_the_backoff() {
     let mut world = backed_off();
     world.run(20_000);
     send_unexpected_ack(&mut world);
@@ -154,13 +154,13 @@ fn the_hold_down_applies_only_in_the_first_48_of_128_periods() {
 }
 
 #[test]
-fn a_node_that_has_backed_off_does_not_become_unstable() {
-    for (mut world, is_unstable) in [(responsive_cluster(), true), (backed_off(), false)] {
+fn a_node_that_has_backed_off_does_not_start_flapping() {
+    for (mut world, is_flapping) in [(responsive_cluster(), true), (backed_off(), false)] {
         for _ in 0..2 {
             world.pause(A, 2_500);
             world.gossip(A, &[suspect(A, world.node(A).incarnation(), C)]);
         }
-        assert_eq!(world.node(A).local().is_unstable(), is_unstable);
+        assert_eq!(world.node(A).local().is_flapping(), is_flapping);
     }
 }
 
@@ -205,7 +205,7 @@ fn refute_after(world: &mut World, millis: u64, periods_ago: u16) {
     let ping = world.next(|sent| is_first_ping(sent) && sent.to != FLAKY);
     let period = ping.packet().header.period + (millis / 1_000) as u16;
     let (_, incarnation) = world.known(A, FLAKY).unwrap();
-    // An ack of the confirmation ping would restart the suspicion.
+    // An ack of the cross-check ping would restart the suspicion.
     world.lose(|sent| sent.to == FLAKY);
     world.gossip(A, &[suspect(FLAKY, incarnation, C)]);
     world.run(millis);

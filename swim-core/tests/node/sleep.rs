@@ -82,7 +82,7 @@ fn a_member_that_dies_asleep_is_declared_dead_within_the_bound() {
     let latest =
         ends.into_iter().max().expect("four of them").saturating_duration_since(margin_deadline);
     // The bound is one probe round of all four members, the minimum suspicion timeout, and the
-    // verification pings.
+    // last-chance pings.
     assert!(latest < Duration::from_secs(10), "{latest:?}");
 }
 

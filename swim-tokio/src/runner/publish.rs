@@ -273,10 +273,10 @@ fn copy_rtt_to_shared_table(id: NodeId, node: &Node, table: &SharedMemberTable) 
 #[cfg(feature = "tracing")]
 fn log_flapping(before: &MemberInfo, after: &MemberInfo) {
     // A member that leaves loses the flag without having recovered.
-    if before.unstable == after.unstable || !after.status.is_live() {
+    if before.flapping == after.flapping || !after.status.is_live() {
         return;
     }
-    if after.unstable {
+    if after.flapping {
         tracing::warn!(
             "this member is flapping, so healthy lists may exclude it: it was suspected repeatedly \
              while its own probes were late or lost; check for overload, pauses and packet loss"

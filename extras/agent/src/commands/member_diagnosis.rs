@@ -60,7 +60,7 @@ pub enum Diagnosis {
     /// The member is alive, but its process stalled earlier.
     Stalled,
     /// The member is alive, but has announced that it is flapping.
-    Unstable,
+    Flapping,
     /// Packets from the member's address are encrypted with a different key than this agent's.
     KeyMismatch,
     /// The member is dead, and another member now uses its address.
@@ -101,7 +101,7 @@ impl Diagnosis {
             }
             Some(_) if is_isolated => Self::Isolated,
             Some((Status::Suspect, _)) => Self::Suspected,
-            Some(_) if member.is_some_and(|member| member.unstable) => Self::Unstable,
+            Some(_) if member.is_some_and(|member| member.flapping) => Self::Flapping,
             Some((Status::Alive, generation)) => Self::for_alive_member(generation, entries),
         }
     }
@@ -155,8 +155,8 @@ impl Diagnosis {
                  partitioned, or it rejoined.",
                 format!("Check the load and the network on {host} at that time."),
             ),
-            Self::Unstable => (
-                "The member is alive, but unstable (flapping): it was suspected repeatedly while \
+            Self::Flapping => (
+                "The member is alive, but flapping: it was suspected repeatedly while \
                  its own probes were late or lost. It is excluded from DNS and from lists of \
                  healthy instances, unless that would remove more than a third of a list.",
                 format!(

@@ -126,7 +126,7 @@ impl SortOrder {
             Self::Address => members.sort_by_key(|it| it.borrow().member.address),
             Self::Status => members.sort_by_key(|it| match it.borrow().status {
                 Status::Suspect => 0,
-                Status::Alive if it.borrow().member.unstable => 1,
+                Status::Alive if it.borrow().member.flapping => 1,
                 Status::Dead => 2,
                 Status::Left => 3,
                 Status::Alive => 4,

@@ -49,9 +49,9 @@ fn add_member_metrics(metrics: &mut String, members: &[MemberListEntry]) {
         (format!("{{status=\"{status}\"}}"), count)
     });
     add_metric(metrics, "gauge", "swim_members", "Members known to this agent, by status.", values);
-    let unstable = members.iter().filter(|state| state.member.unstable).count();
+    let flapping = members.iter().filter(|state| state.member.flapping).count();
     let help = "Live members that have announced that they are flapping.";
-    add_metric(metrics, "gauge", "swim_unstable_members", help, [("", unstable)]);
+    add_metric(metrics, "gauge", "swim_flapping_members", help, [("", flapping)]);
 
     let mut rtts: Vec<_> = members.iter().filter_map(|member| member.rtt_us).collect();
     rtts.sort_unstable();
@@ -80,8 +80,8 @@ fn add_agent_metrics(metrics: &mut String, Agent { swim, feed, .. }: &Agent) {
         "1 if no other member responds.",
         [("", isolated)],
     );
-    let unstable = u8::from(swim.member(swim.id()).is_some_and(|local| local.unstable));
-    add_metric(metrics, "gauge", "swim_unstable", "1 if this agent is flapping.", [("", unstable)]);
+    let flapping = u8::from(swim.member(swim.id()).is_some_and(|local| local.flapping));
+    add_metric(metrics, "gauge", "swim_flapping", "1 if this agent is flapping.", [("", flapping)]);
     let start = feed.started_unix_ms() as f64 / 1e3;
     let help = "Start time of the agent, in seconds since the Unix epoch.";
     add_metric(metrics, "gauge", "process_start_time_seconds", help, [("", start)]);

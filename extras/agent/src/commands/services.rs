@@ -303,7 +303,7 @@ fn with_failure_reasons(instances: &[Instance]) -> impl Iterator<Item = (&Instan
         instances.into_iter().map(move |it| {
             let reason = match it.failing.as_deref() {
                 None if is_usable(it) => None,
-                None if it.health().is_unstable() => Some("its member is unstable"),
+                None if it.health().is_flapping() => Some("its member is flapping"),
                 None => Some("its member is unresponsive"),
                 failing => failing,
             };

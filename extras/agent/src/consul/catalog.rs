@@ -215,7 +215,7 @@ impl InstanceInputs {
 /// asleep or flapping. Returns one flag per instance. As in DNS, a false suspicion never removes
 /// the last instance of a service or of a tag.
 fn instances_to_avoid(instances: &[Instance]) -> Vec<bool> {
-    if !instances.iter().any(|it| is_passing_but_unresponsive(it) || it.health().is_unstable()) {
+    if !instances.iter().any(|it| is_passing_but_unresponsive(it) || it.health().is_flapping()) {
         return vec![false; instances.len()];
     }
     // An instance has only one status, but clients filter instances by tag. Group the instances by

@@ -275,10 +275,10 @@ impl Service {
     }
 
     /// Adds a critical check that makes clients avoid this instance because its member is
-    /// unresponsive or unstable.
+    /// unresponsive or flapping.
     pub fn add_failing_suspicion_check(&mut self) {
         let mut check = critical_check("_service_suspected:", &self.id, "Agent Suspected");
-        check.output = "its agent is unresponsive or unstable, and others are healthy".to_owned();
+        check.output = "its agent is unresponsive or flapping, and others are healthy".to_owned();
         self.checks.push(check);
     }
 

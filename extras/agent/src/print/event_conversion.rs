@@ -173,7 +173,7 @@ pub fn to_member_record(member: &MemberInfo) -> MemberRecord {
         pause_tolerance_ms: member.pause_tolerance.map(|time| time.as_millis() as u64),
         asleep: member.asleep,
         paused: member.paused,
-        unstable: member.unstable,
+        flapping: member.flapping,
         tags: member.tags().into_iter().flat_map(Tags::iter).map(owned).collect(),
     }
 }

@@ -66,13 +66,13 @@ fn format_member_line(marker: char, member: &MemberRecord, description: &str) ->
     format!("{marker} {}  {address}  {description}{detail}{tags}", quote_if_needed(&member.name))
 }
 
-/// Returns the suffix that qualifies a member's status as paused, asleep or unstable, if any.
+/// Returns the suffix that qualifies a member's status as paused, asleep or flapping, if any.
 pub const fn status_suffix(member: &MemberRecord) -> &'static str {
     match member {
-        MemberRecord { paused: true, unstable: true, .. } => ", unstable, paused (host is up)",
+        MemberRecord { paused: true, flapping: true, .. } => ", flapping, paused (host is up)",
         MemberRecord { paused: true, .. } => ", paused (host is up)",
         MemberRecord { asleep: true, .. } => ", asleep",
-        MemberRecord { unstable: true, .. } => ", unstable",
+        MemberRecord { flapping: true, .. } => ", flapping",
         _ => "",
     }
 }

@@ -149,12 +149,12 @@ function problems() {
       lines.push([color, link('member', name), ` has been ${label} for ${age(since_unix_ms)}`])
     }
   }
-  const unstable = members.filter(it => it.unstable)
-  if (unstable.length > 3) {
-    const search = link('search', 'unstable', `${unstable.length} members`)
-    lines.push(['warning', search, ' are unstable'])
+  const flapping = members.filter(it => it.flapping)
+  if (flapping.length > 3) {
+    const search = link('search', 'flapping', `${flapping.length} members`)
+    lines.push(['warning', search, ' are flapping'])
   } else {
-    lines.push(...unstable.map(({ name }) => ['warning', link('member', name), ' is unstable']))
+    lines.push(...flapping.map(({ name }) => ['warning', link('member', name), ' is flapping']))
   }
   return lines
 }

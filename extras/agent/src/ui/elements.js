@@ -8,8 +8,8 @@ const MAX_ROWS = 500
 
 export const STATUS_COLORS = { alive: 'good', suspect: 'warning', dead: 'bad', left: 'muted' }
 
-export const statusOf = member => member.unstable ? `${member.status}, unstable` : member.status
-export const colorOf = member => member?.unstable ? 'warning' : STATUS_COLORS[member?.status]
+export const statusOf = member => member.flapping ? `${member.status}, flapping` : member.status
+export const colorOf = member => member?.flapping ? 'warning' : STATUS_COLORS[member?.status]
 
 export function byId(id) {
   return document.getElementById(id)

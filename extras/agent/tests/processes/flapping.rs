@@ -44,9 +44,9 @@ fn nightly_an_agent_that_stops_for_two_seconds_in_five_changes_dns_at_most_four_
     let stopped_at = Instant::now();
     println!("instances in the answer: {answers:?}");
     assert!(answers.len() <= 5 && answers.last() == Some(&3), "{answers:?}");
-    assert!(machine.output(&["members", "--agent", "dns"]).contains("alive, unstable"));
-    assert!(machine.output(&["why", "web-4", "--agent", "dns"]).contains("but unstable"));
-    assert!(machine.output(&["services", "--agent", "dns"]).contains("its member is unstable"));
+    assert!(machine.output(&["members", "--agent", "dns"]).contains("alive, flapping"));
+    assert!(machine.output(&["why", "web-4", "--agent", "dns"]).contains("but flapping"));
+    assert!(machine.output(&["services", "--agent", "dns"]).contains("its member is flapping"));
     assert!(machine.output(&["why", "web", "--agent", "dns"]).contains("3 of 4 instances"));
 
     while instances() < 4 {

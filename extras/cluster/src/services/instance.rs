@@ -89,7 +89,7 @@ impl Instance {
     /// Returns whether the instance's health checks pass and its member responds to probes.
     ///
     /// By default a watch lists only responsive instances, and also excludes a limited number of
-    /// instances on unstable (flapping) members.
+    /// instances on flapping members.
     pub fn is_responsive(&self) -> bool {
         self.health().is_responsive()
     }
@@ -104,7 +104,7 @@ impl Instance {
     /// belong to one service.
     ///
     /// The predicate accepts instances that are [responsive](Self::is_responsive), except those on
-    /// unstable (flapping) members. At most a third of the instances are excluded as unstable,
+    /// flapping members. At most a third of the instances are excluded as flapping,
     /// and the last instance never is.
     pub fn healthy_filter<'i, I>(instances: I) -> impl Fn(&Self) -> bool + use<I>
     where
@@ -129,7 +129,7 @@ impl RankedEndpoint {
     /// Returns the usable endpoints among `instances`, which must all belong to one service.
     ///
     /// Instances on suspected and sleeping members are included only if there are no others.
-    /// Instances on unstable members are excluded [up to a limit](Instance::healthy_filter).
+    /// Instances on flapping members are excluded [up to a limit](Instance::healthy_filter).
     ///
     /// The order is deterministic and independent of distance: first one instance of each member,
     /// then the second instance of each member, and so on. A caller that truncates the list
@@ -289,12 +289,12 @@ mod tests {
     }
 
     #[test]
-    fn instances_of_unstable_members_are_excluded_up_to_a_third() {
-        let ports = |unstable: u64, count: u64| {
+    fn instances_of_flapping_members_are_excluded_up_to_a_third() {
+        let ports = |flapping: u64, count: u64| {
             let mut instances =
                 Vec::from_iter((1..=count).map(|id| instance(id, Alive, None, &id.to_string())));
-            for instance in &mut instances[..unstable as usize] {
-                instance.member_health = MemberHealth::Unstable;
+            for instance in &mut instances[..flapping as usize] {
+                instance.member_health = MemberHealth::Flapping;
             }
             RankedEndpoint::from_usable_instances(&instances)
                 .iter()

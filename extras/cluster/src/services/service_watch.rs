@@ -121,7 +121,7 @@ impl ServiceWatch {
     pub fn addresses(&self) -> Vec<SocketAddr> {
         // Start from the unfiltered instances. This watch and
         // `RankedEndpoint::from_usable_instances` each exclude up to a third of the instances for
-        // being on unstable members, and that filter must not be applied twice.
+        // being on flapping members, and that filter must not be applied twice.
         let listed = self.current.list();
         let unmeasured = listed.iter().filter(|instance| instance.member.rtt.is_none());
         self.selection.catalog.measure_rtts(unmeasured.map(|instance| instance.member.id));

@@ -204,8 +204,8 @@ impl ChangeTracker<Entry> for EntryChangeTracker {
         // health can add or remove another member.
         let members = self.health.iter().map(|(&id, &health)| (id, health));
         self.filter = HealthFilter::new(members.clone());
-        let unstable: Vec<_> = members.filter(|(_, health)| health.is_unstable()).collect();
-        for (member, _) in unstable {
+        let flapping: Vec<_> = members.filter(|(_, health)| health.is_flapping()).collect();
+        for (member, _) in flapping {
             self.apply_change(Some((member, None)));
         }
     }

@@ -177,7 +177,7 @@ async fn a_flapping_member_leaves_all_lists_that_are_long_enough_until_it_has_re
     }
     assert_eq!(lengths(), [4, 3, 3, 1]);
     let flapping = client.member(servers[3].id()).unwrap();
-    assert!(flapping.unstable);
+    assert!(flapping.flapping);
     assert_eq!(client.nearest(9, |_| true).await.unwrap().len(), 3);
 
     servers[0].leave().await.unwrap();
@@ -202,18 +202,18 @@ async fn heavy_loss_removes_a_quarter_of_the_addresses_of_a_service() {
         servers.push(server);
     }
     settle().await;
-    let count_unstable = || servers[0].members().iter().filter(|member| member.unstable).count();
-    // Which members are still unstable after a burst of loss is a matter of chance.
-    for _ in (0..10).take_while(|_| count_unstable() <= 2) {
+    let count_flapping = || servers[0].members().iter().filter(|member| member.flapping).count();
+    // Which members are still flapping after a burst of loss is a matter of chance.
+    for _ in (0..10).take_while(|_| count_flapping() <= 2) {
         network.set_loss(0.5);
-        for _ in (0..600).take_while(|_| count_unstable() < 4) {
+        for _ in (0..600).take_while(|_| count_flapping() < 4) {
             time::sleep(Duration::from_secs(1)).await;
         }
         network.set_loss(0.0);
         settle().await;
     }
-    let unstable = count_unstable();
-    assert!(unstable > 2, "only {unstable} are unstable, which is within the cap");
+    let flapping = count_flapping();
+    assert!(flapping > 2, "only {flapping} are flapping, which is within the cap");
     let web = Catalog::new(&servers[0]).service("web");
     assert_eq!((web.len(), web.addresses().len()), (6, 6));
 }

@@ -13,7 +13,7 @@ use crate::{Experiment, Trial};
 
 /// How often events are collected and compared with the member tables.
 const STEP: Duration = Duration::from_millis(50);
-/// How often to sample which healthy members are flagged as unstable, and what fraction of members
+/// How often to sample which healthy members are flagged as flapping, and what fraction of members
 /// the observers exclude from their lists.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -146,7 +146,7 @@ impl FlappingExperiment {
         let mut is_on = false;
         let mut toggle_at = Duration::ZERO;
         let mut early_suspicions = 0;
-        let mut unstable = BTreeSet::new();
+        let mut flapping = BTreeSet::new();
         let mut max_removed: f64 = 0.0;
         let mut elapsed = Duration::ZERO;
         while elapsed < self.duration {
@@ -169,9 +169,9 @@ impl FlappingExperiment {
             }
             if elapsed.as_millis().is_multiple_of(SAMPLE_INTERVAL.as_millis()) {
                 let node = |number| testbed.cluster.node(number);
-                let is_unstable =
-                    |&number: &_| node(number).is_some_and(|it| it.local().is_unstable());
-                unstable.extend(testbed.healthy_nodes().filter(is_unstable));
+                let is_flapping =
+                    |&number: &_| node(number).is_some_and(|it| it.local().is_flapping());
+                flapping.extend(testbed.healthy_nodes().filter(is_flapping));
                 let observers = lists.observers.iter().copied().filter_map(node);
                 max_removed = observers
                     .map(fraction_of_responsive_members_excluded)
@@ -189,7 +189,7 @@ impl FlappingExperiment {
             Measurement::mean("suspicions in a later minute", later_suspicions / pairs),
             Measurement::mean("deaths", lists.deaths as f64 / pairs),
             Measurement::mean("changes of a list", lists.changes as f64 / pairs),
-            Measurement::proportion("healthy members unstable", unstable.len() as u64, healthy),
+            Measurement::proportion("healthy members flapping", flapping.len() as u64, healthy),
             Measurement::mean("largest share removed from a list", max_removed),
         ])
     }

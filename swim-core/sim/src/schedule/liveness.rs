@@ -1,13 +1,24 @@
 //! Liveness and accuracy checks: after any fault schedule, a cluster must behave like a new one.
 //!
 //! The oracle checks safety (nothing bad happens), whereas these checks cover liveness (something
-//! good happens in time). `docs/guarantees.md` states their time limits under "Recovery".
+//! good happens in time).
+//!
+//! After convergence, local health is 0 within 16 probe intervals, RTT estimates recover within
+//! another convergence limit, a backoff ends within 384 probe intervals, and no member is flapping
+//! 70 probe intervals later. Tombstones expire, and an idle cluster repairs nothing and emits no
+//! events. With N members, up to eleven, these limits then hold, where I is the probe interval, P
+//! the greatest pause tolerance, and G ten gossip intervals:
+//!
+//! - An update reaches all members within G, a restart within I + G, and a leave within 2 G.
+//! - A crash is first reported within 2 N I + 2 P. All members report the death within another
+//!   P + I + G, or 4 P + 2 N I if other members are down, or G for an exit if all read ICMP errors.
+//! - A partition heals within 3 × `reconnect_interval` + 4 P.
 
 use core::time::Duration;
 
 use arbitrary::Arbitrary;
 use serde::{Deserialize, Serialize};
-use swim_protocol::internals::{MAX_TRANSMITS, STABLE_AFTER_PROBES};
+use swim_protocol::internals::{FLAP_RECOVERY_PROBES, MAX_TRANSMITS};
 use swim_protocol::unstable::NodeExt;
 use swim_protocol::{Config, Event, Lifecycle, Node, Stats, Status, Warning};
 
@@ -20,7 +31,7 @@ use crate::run_report::NodeEvent;
 
 /// The checks need three members: a prober, a target, and a relay for indirect probes.
 const MIN_MEMBERS: usize = 3;
-/// `docs/guarantees.md` states their time limits for this many.
+/// Their time limits hold for up to this many.
 pub(super) const MAX_MEMBERS: usize = 11;
 /// How many servers change their metadata in the trial of a larger cluster.
 const CHANGING_SERVERS: usize = 5;
@@ -198,12 +209,12 @@ impl GuaranteeChecker<'_> {
         self.cluster.expect("the backoff ends", has_ended)?;
         self.cluster.checked_rule = Some(rule::FLAP_DAMPING);
         // Probes that were in flight when the faults were cleared can still count toward flagging a
-        // member as unstable.
+        // member as flapping.
         let limit =
-            self.duration_of_probe_intervals(u32::from(STABLE_AFTER_PROBES) + OBSERVED_PERIODS);
-        self.cluster.expect_within(limit, "unstable members recover", |cluster| {
+            self.duration_of_probe_intervals(u32::from(FLAP_RECOVERY_PROBES) + OBSERVED_PERIODS);
+        self.cluster.expect_within(limit, "flapping members recover", |cluster| {
             let mut nodes = members.iter().filter_map(|&member| cluster.node(member));
-            nodes.all(|node| !node.local().is_unstable())
+            nodes.all(|node| !node.local().is_flapping())
         })?;
         // After a repair, anti-entropy keeps verifying the tables for a while, with exponential
         // backoff. Jitter can extend the last delay by half, and the last session takes time too.

@@ -6,7 +6,7 @@
 //! both to make a **signal**. Signals add steps, each of which doubles the ack timeout.
 //!
 //! ```text
-//!          a second step              16 prompt acks in a row
+//!          a second step              16 on-time acks in a row
 //!   idle ----------------> active ------------------------------> suspended
 //!                                 <------------------------------
 //!                                  a signal, or any other ack
@@ -34,8 +34,8 @@ const MAX_STEPS: u32 = 6;
 /// For how many probe intervals a late response can become part of a signal.
 const SIGNAL_INTERVALS: u32 = 16;
 
-/// This many prompt acks in a row suspend the backoff.
-const PROMPT_ACKS: u8 = 16;
+/// This many on-time acks in a row suspend the backoff.
+const ON_TIME_ACKS: u8 = 16;
 
 /// The hold-down after a late response, in ack timeouts. A probe takes as long to fail.
 const HOLD_DOWN_TIMEOUTS: u32 = 4;
@@ -53,8 +53,8 @@ pub(crate) struct CongestionBackoff {
     ends_at: Instant,
     /// The steps after the first. Follows `ends_at` with each period and each signal.
     doublings: u8,
-    /// How many more prompt acks suspend the backoff.
-    prompt_acks_needed: u8,
+    /// How many more on-time acks suspend the backoff.
+    on_time_acks_needed: u8,
     /// The member of the last late response, unless a signal has used it.
     late_member: Option<NodeId>,
     late_response_at: Instant,
@@ -71,7 +71,7 @@ impl CongestionBackoff {
         Self {
             ends_at: Instant::ZERO,
             doublings: 0,
-            prompt_acks_needed: 0,
+            on_time_acks_needed: 0,
             late_member: None,
             late_response_at: Instant::ZERO,
             least_late_tolerance: PauseTolerance::MAX,
@@ -82,7 +82,7 @@ impl CongestionBackoff {
 
     /// Returns whether the node has backed off, and the backoff is not suspended.
     pub(super) const fn is_active(&self) -> bool {
-        self.doublings > 0 && self.prompt_acks_needed > 0
+        self.doublings > 0 && self.on_time_acks_needed > 0
     }
 
     /// Returns the factor by which retries slow down, which is one unless the backoff is active.
@@ -154,13 +154,13 @@ impl CongestionBackoff {
     }
 
     /// Records an ack that would have been in time without a backoff.
-    pub(super) const fn record_prompt_ack(&mut self) {
-        self.prompt_acks_needed = self.prompt_acks_needed.saturating_sub(1);
+    pub(super) const fn record_on_time_ack(&mut self) {
+        self.on_time_acks_needed = self.on_time_acks_needed.saturating_sub(1);
     }
 
-    /// Applies the remaining steps again, if any, and starts counting prompt acks anew.
+    /// Applies the remaining steps again, if any, and starts counting on-time acks anew.
     pub(in crate::node) const fn resume(&mut self) {
-        self.prompt_acks_needed = PROMPT_ACKS;
+        self.on_time_acks_needed = ON_TIME_ACKS;
     }
 
     /// Drops the steps that have expired, which includes the time of a sleep or a stall.
@@ -191,7 +191,7 @@ impl CongestionBackoff {
         let latest = now.saturating_add(step_time(MAX_STEPS, config));
         self.ends_at = self.ends_at.max(now).saturating_add(step_time(steps, config)).min(latest);
         self.update(config, now);
-        // In the storm of a large cluster, almost only nearby members ack, and they are prompt.
+        // In the storm of a large cluster, almost only nearby members ack, and they are on time.
         self.resume();
         self.has_pending_warning |= self.doublings > 0 && !had_backed_off;
     }

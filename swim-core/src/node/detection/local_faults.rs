@@ -1,7 +1,7 @@
 //! Local faults: how a node detects that it is the slow one, so that it does not blame its peers.
 //!
 //! Stalls and unanswered probes feed two scores. Local health extends this node's timeouts, and the
-//! unstable flag makes its peers wait longer.
+//! flapping flag makes its peers wait longer.
 //!
 //! **Stall detection** ([`StallTracker`]): when a process is suspended or starved of CPU, its
 //! timers fire late and its packets are old. Neither says anything about other members, so the node
@@ -11,9 +11,9 @@
 //! response raise the score, and acked probes lower it.
 //!
 //! **Flap damping** ([`FlapDetector`]): a node that refutes repeatedly while its own probes are
-//! late or lost announces in its record that it is *unstable*, until [`STABLE_AFTER_PROBES`] probes
-//! have gone well. Refutations alone are not evidence, because a healthy node also refutes after a
-//! partition, or when a faulty member accuses it.
+//! late or lost announces in its record that it is *flapping*, until [`FLAP_RECOVERY_PROBES`]
+//! probes have gone well. Refutations alone are not evidence, because a healthy node also refutes
+//! after a partition, or when a faulty member accuses it.
 
 use crate::address::Address;
 use crate::member::Status;
@@ -34,8 +34,8 @@ const LONG_STALL_ACK_TIMEOUTS: u32 = 4;
 /// The highest (worst) local health score.
 const MAX_HEALTH_SCORE: u8 = 8;
 
-/// Number of good probes after which an unstable node becomes stable again.
-pub const STABLE_AFTER_PROBES: u8 = 60;
+/// Number of good probes after which a flapping node becomes stable again.
+pub const FLAP_RECOVERY_PROBES: u8 = 60;
 
 /// One late or unanswered probe, or a short stall, cancels out this many probes that were acked in
 /// time.
@@ -60,13 +60,13 @@ pub(crate) struct LocalHealth {
     score: u8,
 }
 
-/// Decides whether the local node is unstable.
+/// Decides whether the local node is flapping.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FlapDetector {
     /// Good probes still needed before the detector resets and the node is stable.
     probes_needed: u8,
     has_refuted: bool,
-    is_unstable: bool,
+    is_flapping: bool,
     /// The weight of the recent bad probes, less the good ones.
     local_problem_score: u8,
 }
@@ -113,7 +113,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    /// Counts an acked probe as evidence that this node is stable, or as evidence of instability if
+    /// Counts an acked probe as evidence that this node is stable, or as evidence of flapping if
     /// the ack was slow or the first stage got no response.
     pub(super) fn record_acked_probe(&mut self, acked: MatchedProbeAck) {
         let limit = self.config.probe_timeout;
@@ -122,8 +122,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.record_good_probe();
             return;
         }
-        // A late ack from an unstable member says nothing about this node's own health.
-        if self.table.find_record(acked.target.id).is_some_and(|target| !target.is_unstable()) {
+        // A late ack from a flapping member says nothing about this node's own health.
+        if self.table.find_record(acked.target.id).is_some_and(|target| !target.is_flapping()) {
             self.detector.flaps.record_bad_probe();
         }
     }
@@ -138,9 +138,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Records a refutation. Call this before writing the refutation, so that it carries the
-    /// updated unstable flag.
+    /// updated flapping flag.
     pub(in crate::node) fn record_refutation(&mut self, claimed: Status) {
-        // Congestion would make many members unstable, and the gossip that later clears their flags
+        // Congestion would make many members flap, and the gossip that later clears their flags
         // would fill the link again.
         if self.detector.congestion.is_active() {
             return;
@@ -218,36 +218,36 @@ impl FlapDetector {
         if self.probes_needed > 0 {
             return false;
         }
-        let was_unstable = self.is_unstable;
+        let was_flapping = self.is_flapping;
         *self = Self::default();
-        was_unstable
+        was_flapping
     }
 
     /// Records a probe that was acked late, or to which not even the relays responded, or a short
     /// stall.
     fn record_bad_probe(&mut self) {
         let needed = self.probes_needed.saturating_add(BAD_PROBE_WEIGHT);
-        self.probes_needed = needed.min(STABLE_AFTER_PROBES);
+        self.probes_needed = needed.min(FLAP_RECOVERY_PROBES);
         self.local_problem_score =
             self.local_problem_score.saturating_add(BAD_PROBE_WEIGHT).min(MAX_LOCAL_PROBLEM_SCORE);
     }
 
     /// Records that the local process stalled for long enough to be suspected, which restarts the
     /// count of good probes needed to become stable. The count restarts even if no member raised a
-    /// suspicion, because members wait longer for an unstable node and so may not notice its
+    /// suspicion, because members wait longer for a flapping node and so may not notice its
     /// stalls.
     fn record_long_stall(&mut self) {
         self.local_problem_score = MAX_LOCAL_PROBLEM_SCORE;
-        self.probes_needed = STABLE_AFTER_PROBES;
+        self.probes_needed = FLAP_RECOVERY_PROBES;
     }
 
     /// Records that the local node has refuted a suspicion or a report of its death.
     fn record_refutation(&mut self) {
         // One bad probe is not enough, because a healing partition can cause both.
         if self.local_problem_score > BAD_PROBE_WEIGHT {
-            // Only a repeated refutation makes the node unstable.
-            self.is_unstable = self.has_refuted;
-            self.probes_needed = STABLE_AFTER_PROBES;
+            // Only a repeated refutation marks the node as flapping.
+            self.is_flapping = self.has_refuted;
+            self.probes_needed = FLAP_RECOVERY_PROBES;
         }
         // The first refutation needs no evidence, because it usually comes before this node's own
         // probes have had time to fail. Without bad probes, the next good one forgets it.
@@ -259,8 +259,8 @@ impl FlapDetector {
         self.local_problem_score = 0;
     }
 
-    pub(in crate::node) fn is_unstable(self) -> bool {
-        self.is_unstable
+    pub(in crate::node) fn is_flapping(self) -> bool {
+        self.is_flapping
     }
 }
 
@@ -272,18 +272,18 @@ mod tests {
         Instant::from_secs(seconds)
     }
 
-    fn unstable() -> FlapDetector {
+    fn flapping() -> FlapDetector {
         let mut flaps = FlapDetector::default();
         flaps.record_bad_probe();
         flaps.record_bad_probe();
         flaps.record_refutation();
-        assert!(!flaps.is_unstable(), "one refutation is not enough");
+        assert!(!flaps.is_flapping(), "one refutation is not enough");
         flaps.record_refutation();
-        assert!(flaps.is_unstable());
+        assert!(flaps.is_flapping());
         flaps
     }
 
-    fn probes_until_stable(mut flaps: FlapDetector) -> Option<u8> {
+    fn probes_until_recovery(mut flaps: FlapDetector) -> Option<u8> {
         (1..=u8::MAX).find(|_| flaps.record_good_probe())
     }
 
@@ -336,8 +336,8 @@ mod tests {
         for _ in 0..300 {
             flaps.record_refutation();
         }
-        assert!(!flaps.is_unstable());
-        assert_eq!(probes_until_stable(flaps), None);
+        assert!(!flaps.is_flapping());
+        assert_eq!(probes_until_recovery(flaps), None);
     }
 
     #[test]
@@ -351,20 +351,20 @@ mod tests {
             flaps.record_bad_probe();
             flaps.record_bad_probe();
             flaps.record_refutation();
-            assert_eq!(flaps.is_unstable(), !is_followed_by_good_probe);
+            assert_eq!(flaps.is_flapping(), !is_followed_by_good_probe);
         }
     }
 
     #[test]
     fn bad_probes_and_stalls_delay_the_recovery() {
-        let mut flaps = unstable();
-        assert_eq!(probes_until_stable(flaps), Some(STABLE_AFTER_PROBES));
+        let mut flaps = flapping();
+        assert_eq!(probes_until_recovery(flaps), Some(FLAP_RECOVERY_PROBES));
         for _ in 0..50 {
             assert!(!flaps.record_good_probe());
         }
         flaps.record_bad_probe();
-        assert_eq!(probes_until_stable(flaps), Some(12));
+        assert_eq!(probes_until_recovery(flaps), Some(12));
         flaps.record_long_stall();
-        assert_eq!(probes_until_stable(flaps), Some(STABLE_AFTER_PROBES));
+        assert_eq!(probes_until_recovery(flaps), Some(FLAP_RECOVERY_PROBES));
     }
 }

@@ -21,7 +21,7 @@
 //! A probe collects the evidence from ICMP errors, on which `icmp.rs` acts. That includes the
 //! response to the *host ping*, which goes to a closed port and shows whether the host is up.
 //!
-//! A **postponed probe** delays its stages, because its target is unstable and the host responds.
+//! A **postponed probe** delays its stages, because its target is flapping and the host responds.
 
 use crate::member::{Accuser, NodeId, RecordVersion};
 use crate::merge::{Accusers, MAX_ACCUSERS};
@@ -90,7 +90,7 @@ pub(super) struct Probe {
     stage_deadline: Option<Instant>,
     requests: heapless::Vec<RelayRequest, MAX_RELAYS_PER_PROBE, u8>,
     host: HostEvidence,
-    /// Whether the probe was extended to wait for an unstable member.
+    /// Whether the probe was extended to wait for a flapping member.
     was_postponed: bool,
     /// Whether the probe was started outside the regular probe schedule.
     is_unscheduled: bool,
@@ -238,7 +238,7 @@ impl<L: Limits> Prober<L> {
         has_capacity && is_only && self.add(probe)
     }
 
-    /// Makes a probe wait longer for an unstable target whose host has responded. Returns
+    /// Makes a probe wait longer for a flapping target whose host has responded. Returns
     /// whether the stage that had just started was postponed.
     pub(super) fn postpone_probe_stage(
         &mut self,

@@ -11,8 +11,8 @@
 //! anything else                                          none: the network is unreliable
 //! ```
 //!
-//! The first member to ack is the *control*. Its acks show that the local network delivered packets
-//! in every round, so a node with a lossy or flapping link does not blame its peers.
+//! The first member to ack is the *reference peer*. Its acks show that the local network delivered
+//! packets in every round, so a node with a lossy or flapping link does not blame its peers.
 
 use crate::address::Address;
 use crate::member::{Accuser, NodeId, Status};
@@ -33,8 +33,9 @@ const MIN_EXCESS_FAILURES: u8 = 3;
 /// 768 packets per probe interval, and a microcontroller 128.
 const BATCHES_PER_PROBE_INTERVAL: u32 = 32;
 
-/// The control is pinged more than once per round, so that one lost packet does not end the sweep.
-const CONTROL_PINGS: usize = 2;
+/// The reference peer is pinged more than once per round, so that one lost packet does not end the
+/// sweep.
+const REFERENCE_PINGS: usize = 2;
 
 /// The running sweep, and the evidence that starts the next one.
 #[derive(Default)]
@@ -55,9 +56,9 @@ struct Sweep {
     /// for acks.
     cursor: Option<u64>,
     deadline: Instant,
-    control: Option<NodeId>,
-    /// Whether the control has acked in the current round.
-    has_control_acked: bool,
+    reference_peer: Option<NodeId>,
+    /// Whether the reference peer has acked in the current round.
+    has_reference_acked: bool,
     /// Whether any member has responded to any request since the sweep started.
     has_contact: bool,
 }
@@ -65,7 +66,7 @@ struct Sweep {
 /// What a sweep has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SweepOutcome {
-    /// The control acked in every round, so the members that did not ack are unreachable.
+    /// The reference peer acked in every round, so the members that did not ack are unreachable.
     Conclusive,
     /// No member has responded since the sweep started.
     Silent,
@@ -147,7 +148,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         let Some(index) = self.table.find_row_index(sender) else { return Dispatch::Handled };
         self.revive_if_presumed_dead(index);
-        // A node that has left still acks, but cannot be a control.
+        // A node that has left still acks, but cannot be a reference peer.
         if self.table.record(index).is_some_and(|row| row.is_live()) {
             self.step_member(index, Input::SweepOver);
             sweep.record_ack(sender);
@@ -166,22 +167,22 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.outbox.max_len() / 2
     }
 
-    /// Pings the next members that have not acked. After the last one, pings the control.
+    /// Pings the next members that have not acked. After the last one, pings the reference peer.
     fn send_sweep_batch(&mut self, sweep: &mut Sweep) {
         let mut cursor = sweep.cursor;
         let mut packets = 0_usize;
-        while packets.saturating_add(CONTROL_PINGS) <= self.max_sweep_batch_len() {
+        while packets.saturating_add(REFERENCE_PINGS) <= self.max_sweep_batch_len() {
             let next = cursor
                 .and_then(|at| self.table.next_matching_peer(at, &|row| self.is_sweep_target(row)));
             let Some((_, target)) = next else {
-                self.send_control_pings(sweep);
+                self.send_reference_pings(sweep);
                 return;
             };
             packets = packets.saturating_add(self.send_sweep_ping(target, sweep));
             cursor = target.sort_key().checked_add(1);
         }
         if cursor.is_none() {
-            self.send_control_pings(sweep);
+            self.send_reference_pings(sweep);
             return;
         }
         let delay = self.config.probe_interval.divided_by(BATCHES_PER_PROBE_INTERVAL);
@@ -189,10 +190,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Sends the last pings of a round, and starts waiting for its acks.
-    fn send_control_pings(&mut self, sweep: &mut Sweep) {
-        if let Some(control) = sweep.control() {
-            for _ in 0..CONTROL_PINGS {
-                self.send_sweep_ping(control, sweep);
+    fn send_reference_pings(&mut self, sweep: &mut Sweep) {
+        if let Some(reference_peer) = sweep.reference_peer() {
+            for _ in 0..REFERENCE_PINGS {
+                self.send_sweep_ping(reference_peer, sweep);
             }
         }
         let timeout = self.detector.any_member_ack_timeout(&self.config);
@@ -213,9 +214,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.ping_without_gossip(&request);
 
         // The member may have left, moved or fallen asleep while this node was isolated. If so, the
-        // control replies with its record.
-        if is_withheld && let Some(control) = sweep.control() {
-            self.send_ping_request(control, request);
+        // reference peer replies with its record.
+        if is_withheld && let Some(reference_peer) = sweep.reference_peer() {
+            self.send_ping_request(reference_peer, request);
             return 2;
         }
         1
@@ -266,8 +267,8 @@ impl Sweeper {
     }
 
     /// Returns whether a sweep is running in whose first round no member has acked.
-    pub(super) fn lacks_control(&self) -> bool {
-        self.running.is_some_and(|sweep| sweep.control.is_none())
+    pub(super) fn lacks_reference_peer(&self) -> bool {
+        self.running.is_some_and(|sweep| sweep.reference_peer.is_none())
     }
 
     pub(super) fn record_contact(&mut self) {
@@ -285,15 +286,15 @@ impl Sweep {
             rounds_finished: 0,
             cursor: Some(0),
             deadline: now,
-            control: None,
-            has_control_acked: false,
+            reference_peer: None,
+            has_reference_acked: false,
             has_contact: false,
         }
     }
 
-    /// Returns the control, which is known from the second round on.
-    fn control(&self) -> Option<NodeId> {
-        if self.rounds_finished > 0 { self.control } else { None }
+    /// Returns the reference peer, which is known from the second round on.
+    fn reference_peer(&self) -> Option<NodeId> {
+        if self.rounds_finished > 0 { self.reference_peer } else { None }
     }
 
     /// Records that a batch of pings was sent, and where and when the sweep continues.
@@ -304,14 +305,14 @@ impl Sweep {
 
     fn record_ack(&mut self, sender: NodeId) {
         if self.rounds_finished == 0 {
-            self.control.get_or_insert(sender);
+            self.reference_peer.get_or_insert(sender);
         }
-        self.has_control_acked |= self.control == Some(sender);
+        self.has_reference_acked |= self.reference_peer == Some(sender);
     }
 
     /// Ends the current round. Returns `None` if another round follows, which is due immediately.
     fn finish_round(&mut self) -> Option<SweepOutcome> {
-        let outcome = if core::mem::take(&mut self.has_control_acked) {
+        let outcome = if core::mem::take(&mut self.has_reference_acked) {
             SweepOutcome::Conclusive
         } else if !self.has_contact {
             SweepOutcome::Silent

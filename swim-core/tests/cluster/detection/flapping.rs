@@ -1,4 +1,4 @@
-//! Flap damping: members that are slow, pause or lose packets announce that they are unstable.
+//! Flap damping: members that are slow, pause or lose packets announce that they are flapping.
 
 use std::time::Duration;
 
@@ -60,10 +60,10 @@ fn a_flapping_member_is_unlisted_and_not_suspected_until_stable_for_a_minute() -
 /// A node probes when it resumes, so each pause starts just after a probe. The next timer is then
 /// late by only one of the two seconds.
 #[test]
-fn a_member_that_pauses_right_after_its_probes_stays_unstable() -> Outcome {
+fn a_member_that_pauses_right_after_its_probes_keeps_flapping() -> Outcome {
     for seed in test_rng_seeds(0..3) {
         let mut cluster =
-            settled("a_member_that_pauses_right_after_its_probes_stays_unstable", seed)?;
+            settled("a_member_that_pauses_right_after_its_probes_keeps_flapping", seed)?;
         for pause in 0..80 {
             cluster.freeze(FAULTY, 2 * SECOND);
             cluster.run_for(5 * SECOND + Duration::from_millis(10))?;
@@ -75,8 +75,8 @@ fn a_member_that_pauses_right_after_its_probes_stays_unstable() -> Outcome {
 }
 
 #[test]
-fn an_unstable_member_that_hangs_or_is_killed_is_still_declared_dead() -> Outcome {
-    let name = "an_unstable_member_that_hangs_or_is_killed_is_still_declared_dead";
+fn a_flapping_member_that_hangs_or_is_killed_is_still_declared_dead() -> Outcome {
+    let name = "a_flapping_member_that_hangs_or_is_killed_is_still_declared_dead";
     for seed in test_rng_seeds(0..6) {
         let mut cluster = settled(name, seed)?;
         pause_repeatedly(&mut cluster, 3)?;
@@ -97,16 +97,16 @@ fn an_unstable_member_that_hangs_or_is_killed_is_still_declared_dead() -> Outcom
 }
 
 #[test]
-fn repeated_partitions_do_not_make_the_majority_unstable() -> Outcome {
+fn repeated_partitions_do_not_make_the_majority_flap() -> Outcome {
     for seed in test_rng_seeds(0..5) {
-        let mut cluster = settled("repeated_partitions_do_not_make_the_majority_unstable", seed)?;
+        let mut cluster = settled("repeated_partitions_do_not_make_the_majority_flap", seed)?;
         for _ in 0..4 {
             cluster.network.partition(&[&[0, 1]]);
             cluster.run_for(10 * SECOND)?;
             cluster.network.heal_partitions();
             cluster.run_for(10 * SECOND)?;
             let mut majority = (2..MEMBERS).filter_map(|node| cluster.node(node));
-            cluster.expect("it is stable", majority.all(|node| !node.local().is_unstable()))?;
+            cluster.expect("it is stable", majority.all(|node| !node.local().is_flapping()))?;
         }
     }
     Ok(())

@@ -96,7 +96,7 @@ fn no_member_that_pauses_for_two_seconds_is_declared_dead_with_the_lan_preset() 
     Ok(())
 }
 
-/// Detection is probabilistic: all ten verification pings to a live member fail once in 850 times
+/// Detection is probabilistic: all ten last-chance pings to a live member fail once in 850 times
 /// (0.51^10). A single observer may therefore declare a false death in these runs, but the other
 /// members must not adopt it.
 #[test]

@@ -55,8 +55,8 @@ pub fn inject_period(world: &mut World, node: u16, period: u16) {
     world.inject_bytes(node, UNKNOWN_NODE, &forge(&header, None, &[])).unwrap();
 }
 
-/// Runs until the next verification ping to `member`, and returns it.
-pub fn next_verification(world: &mut World, member: u16) -> Sent {
+/// Runs until the next last-chance ping to `member`, and returns it.
+pub fn next_last_chance(world: &mut World, member: u16) -> Sent {
     world.next(|sent| sent.to == member && sent.ping().is_some())
 }
 

@@ -124,12 +124,12 @@ fn an_ack_before_its_ping_does_not_affect_the_round_trip_time() {
 }
 
 #[test]
-fn a_verification_seq_extends_a_suspicion_once() {
+fn a_last_chance_seq_extends_a_suspicion_once() {
     let mut world = alone_with(idle(), &others(5));
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
     world.until(A, Event::MemberSuspected(id(B)));
     world.sent();
-    let first = next_verification(&mut world, B).ping().unwrap().seq;
+    let first = next_last_chance(&mut world, B).ping().unwrap().seq;
     world.inject(A, C, ack(first), &[]).unwrap();
     world.inject(A, B, ack(first.wrapping_add(1)), &[]).unwrap();
     assert_eq!((world.stats(A).suspicions_extended, world.stats(A).acks_unexpected), (0, 2));
@@ -141,7 +141,7 @@ fn a_verification_seq_extends_a_suspicion_once() {
         world.inject(A, B, ack(first), &[]).unwrap();
         world.run(10);
     }
-    let second = next_verification(&mut world, B).ping().unwrap().seq;
+    let second = next_last_chance(&mut world, B).ping().unwrap().seq;
     assert_ne!(first, second);
     world.inject(A, B, ack(first), &[]).unwrap();
     assert_eq!((world.stats(A).suspicions_extended, world.stats(A).acks_unexpected), (1, 103));
@@ -151,7 +151,7 @@ fn a_verification_seq_extends_a_suspicion_once() {
 
 /// The sequence numbers reveal neither the member's row nor the sequence number of the probe.
 #[test]
-fn verification_seqs_differ_between_observers_and_suspects() {
+fn last_chance_seqs_differ_between_observers_and_suspects() {
     let mut numbers = Vec::new();
     for observer in [A, D] {
         let mut world = cluster(idle(), &first(6));
@@ -461,7 +461,7 @@ fn apply_step(world: &mut World, history: &mut [Sent], step: Step) {
 }
 
 /// The maximum number of packets that one node may send per second and per step, including probes,
-/// gossip, verifications and responses.
+/// gossip, last-chance pings and responses.
 const MAX_PACKETS_PER_SECOND: usize = 120;
 
 proptest! {

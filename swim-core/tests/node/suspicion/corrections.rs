@@ -16,7 +16,7 @@ const NEW_PORT: u16 = 50;
 // before it declares a death, and relays correct a requester's outdated state.
 
 /// Returns the times and sequence numbers of the pings to `B`, and of the ping requests about `B`.
-fn verification(sent: &[Sent]) -> [Vec<(u64, u32)>; 2] {
+fn last_chance_pings(sent: &[Sent]) -> [Vec<(u64, u32)>; 2] {
     let pings = sent
         .iter()
         .filter(|sent| sent.to == B)
@@ -27,14 +27,14 @@ fn verification(sent: &[Sent]) -> [Vec<(u64, u32)>; 2] {
 
 /// These ping requests do not ask for a nack.
 #[test]
-fn a_node_asks_another_member_with_each_verification_ping() {
+fn a_node_asks_another_member_with_each_last_chance_ping() {
     let mut world = alone_with(idle(), &others(5));
     world.gossip(A, &[accused(B, 0, &[A, D])]);
     world.until(A, Event::MemberSuspected(id(B)));
     world.sent();
     world.until_dead(A, B);
     let sent = world.sent();
-    let [pings, requests] = verification(&sent);
+    let [pings, requests] = last_chance_pings(&sent);
     assert_eq!((pings.len(), &requests), (10, &pings));
     let known_state = Some(KnownTargetState { incarnation: at(0), status: Status::Suspect });
     let mut asked = vec![];
@@ -206,7 +206,7 @@ fn a_member_that_moved_is_found_through_the_relays() {
 
 /// A suspect that the relay has reached refutes, and the forwarded ack carries that record.
 #[test]
-fn only_the_record_counts_in_a_relayed_ack_to_a_verification_ping() {
+fn only_the_record_counts_in_a_relayed_ack_to_a_last_chance_ping() {
     for (records, status) in [(&[][..], Status::Dead), (&[alive(B, 1)], Status::Alive)] {
         let mut world = six_members();
         world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);

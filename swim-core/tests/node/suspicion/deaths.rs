@@ -42,7 +42,7 @@ fn the_cause_is_a_report_if_another_member_has_verified_the_death_first() {
 
 #[test]
 fn a_reported_exit_is_believed_in_every_stage_of_a_suspicion() {
-    // Alive, then waiting for the confirmation ping, suspect, and being verified.
+    // Alive, then waiting for the cross-check ping, suspect, and getting last-chance pings.
     for suspected_for in [None, Some(0), Some(300), Some(2_400)] {
         let mut world = six_members();
         if let Some(millis) = suspected_for {

@@ -94,7 +94,7 @@ fn six_with_accused_b() -> World {
 /// Suspicions from before the stall get their full timeout again.
 #[test]
 fn suspicions_restart_after_a_stall() {
-    // Stall before the verification, during it, and just before it completes.
+    // Stall before the last-chance pings, among them, and just before they end.
     for before in [100, 1_500, 2_400] {
         let mut world = six_with_accused_b();
         world.run(before);
@@ -179,13 +179,13 @@ fn a_member_survives_pauses_that_are_shorter_than_the_pause_tolerance() {
 
 /// Flap damping: refutations alone prove nothing, because a faulty accuser also causes them.
 #[test]
-fn a_node_is_unstable_from_its_second_refutation_after_a_long_stall() {
-    for (lateness, is_unstable) in [(0, false), (700, false), (1_000, true)] {
+fn a_node_is_flapping_from_its_second_refutation_after_a_long_stall() {
+    for (lateness, is_flapping) in [(0, false), (700, false), (1_000, true)] {
         let mut world = alone_with(exact(), &others(5));
         stall(&mut world, lateness);
         world.gossip(A, &[suspect(A, 0, B)]);
-        assert!(!world.node(A).local().is_unstable());
+        assert!(!world.node(A).local().is_flapping());
         world.gossip(A, &[suspect(A, 1, B)]);
-        assert_eq!(world.node(A).local().is_unstable(), is_unstable, "{lateness} ms late");
+        assert_eq!(world.node(A).local().is_flapping(), is_flapping, "{lateness} ms late");
     }
 }

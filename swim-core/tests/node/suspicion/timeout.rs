@@ -1,4 +1,4 @@
-//! Suspicions: their timeout, direct notification, verification pings and death reports.
+//! Suspicions: their timeout, direct notification, last-chance pings and death reports.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use crate::harness::*;
 const MIN_TIMEOUT: u128 = 2_500;
 /// The extra time that non-accusers wait in a cluster of six: three gossip ticks.
 const ACCUSER_LEAD: u128 = 600;
-/// The time from the first verification ping to the death: nine intervals plus the probe timeout.
-const VERIFICATION: u128 = 9 * PING_INTERVAL + 200;
-/// The interval between two verification pings.
+/// The time from the first last-chance ping to the death: nine intervals plus the probe timeout.
+const LAST_CHANCE: u128 = 9 * PING_INTERVAL + 200;
+/// The interval between two last-chance pings.
 const PING_INTERVAL: u128 = 105;
 /// The suspicion timeout for a process whose host still responds.
 const PAUSED_TIMEOUT: u128 = 10_000;
@@ -44,7 +44,7 @@ fn the_lead_of_the_accusers_grows_with_the_cluster() {
 
 /// The member is verified first, even if the shortened timeout has already expired.
 #[test]
-fn late_accusers_do_not_replace_the_verification() {
+fn late_accusers_do_not_replace_the_last_chance() {
     let mut world = six_members();
     world.gossip(A, &[suspect(B, 0, C)]);
     world.run(5_000);
@@ -52,24 +52,24 @@ fn late_accusers_do_not_replace_the_verification() {
     world.sent();
     world.gossip(A, &[accused(B, 0, &[D, E, F])]);
     let died = world.until_dead(A, B);
-    assert_eq!(millis(told, died), VERIFICATION);
-    assert_eq!(world.stats(A).verification_pings, 10);
+    assert_eq!(millis(told, died), LAST_CHANCE);
+    assert_eq!(world.stats(A).last_chance_pings, 10);
 }
 
 #[test]
-fn new_accusers_do_not_disturb_a_verification_in_progress() {
+fn new_accusers_do_not_disturb_a_last_chance_in_progress() {
     let mut world = six_members();
     let start = world.now;
     world.gossip(A, &[accused(B, 0, &[A, C])]);
     world.until(A, Event::MemberSuspected(id(B)));
     world.sent();
-    next_verification(&mut world, B);
+    next_last_chance(&mut world, B);
     world.gossip(A, &[suspect(B, 0, D)]);
     world.run(500);
     world.gossip(A, &[suspect(B, 0, E)]);
     let died = world.until_dead(A, B);
     assert_eq!(millis(start, died), MIN_TIMEOUT * 40 / 16);
-    assert_eq!(world.stats(A).verification_pings, 10);
+    assert_eq!(world.stats(A).last_chance_pings, 10);
 }
 
 /// Only the four smallest accusers are stored, so the local node may not be among them.
@@ -133,7 +133,7 @@ fn a_suspected_member_is_notified_directly() {
 fn a_ping_to_a_suspect_carries_the_suspicion() {
     let mut world = six_members();
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
-    let ping = next_verification(&mut world, B).ping().unwrap();
+    let ping = next_last_chance(&mut world, B).ping().unwrap();
     assert_eq!(
         ping.known_state,
         Some(KnownTargetState { incarnation: at(0), status: Status::Suspect })
@@ -178,12 +178,11 @@ fn ten_pings_precede_a_death_and_the_last_one_can_be_acked() {
     let sent = world.sent();
     let pings: Vec<_> = sent.iter().filter(|s| s.to == B && s.ping().is_some()).collect();
     let times: Vec<_> = pings.iter().map(|sent| millis(start, sent.at)).collect();
-    let expected: Vec<_> =
-        (0..10).map(|n| MIN_TIMEOUT - VERIFICATION + n * PING_INTERVAL).collect();
+    let expected: Vec<_> = (0..10).map(|n| MIN_TIMEOUT - LAST_CHANCE + n * PING_INTERVAL).collect();
     assert_eq!(times, expected);
     let stats = world.stats(A);
     assert_eq!(
-        (stats.verification_pings, stats.deaths_declared, stats.suspicions_extended),
+        (stats.last_chance_pings, stats.deaths_declared, stats.suspicions_extended),
         (10, 1, 0)
     );
 }
@@ -221,12 +220,12 @@ fn ten_pings_fit_into_a_short_suspicion() {
 /// An ack without a refutation restarts the suspicion. It then lasts four times the minimum, as for
 /// a single accuser, plus the extra time of non-accusers.
 #[test]
-fn an_ack_to_a_verification_extends_the_suspicion() {
+fn an_ack_to_a_last_chance_ping_extends_the_suspicion() {
     for acked in [0, 4, 9] {
         let mut world = six_members();
         world.gossip(A, &[accused(B, 0, &[C, D])]);
         world.until(A, Event::MemberSuspected(id(B)));
-        let ping = next_verification(&mut world, B);
+        let ping = next_last_chance(&mut world, B);
         world.run(acked * PING_INTERVAL as u64 + 50);
         world.inject(A, B, ack(ping.ping().unwrap().seq), &[]).unwrap();
         let extended = world.now;
@@ -245,7 +244,7 @@ fn a_reported_death_of_a_member_that_just_acked_is_a_suspicion() {
         world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
         world.until(A, Event::MemberSuspected(id(B)));
         world.sent();
-        let ping = next_verification(&mut world, B);
+        let ping = next_last_chance(&mut world, B);
         world.inject(A, B, ack(ping.ping().unwrap().seq), &[]).unwrap();
         world.run(after);
         world.gossip(A, &[dead(B, 0)]);
@@ -259,7 +258,7 @@ fn a_reported_death_of_a_member_that_just_acked_is_a_suspicion() {
 fn a_reported_exit_is_believed_although_the_suspect_has_just_acked() {
     let mut world = six_members();
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
-    let ping = next_verification(&mut world, B);
+    let ping = next_last_chance(&mut world, B);
     world.inject(A, B, ack(ping.ping().unwrap().seq), &[]).unwrap();
     world.gossip(A, &[reported_dead(B, 0, &[C, D, E])]);
     assert_eq!(world.status(A, B), Some(Status::Dead));
@@ -300,7 +299,7 @@ fn a_reported_death_of_a_live_member_is_a_suspicion() {
     let died = world.until_dead(A, B);
     assert_eq!(
         died.saturating_duration_since(start).as_millis(),
-        MIN_TIMEOUT / 3 + VERIFICATION,
+        MIN_TIMEOUT / 3 + LAST_CHANCE,
         "the other has verified it"
     );
 }
@@ -313,8 +312,8 @@ fn a_further_accuser_does_not_delay_a_death_that_another_node_has_verified() {
     world.run(300);
     world.gossip(A, &[suspect(B, 0, C)]);
     let died = world.until_dead(A, B);
-    assert_eq!(died.saturating_duration_since(start).as_millis(), MIN_TIMEOUT / 3 + VERIFICATION);
-    assert_eq!(world.stats(A).verification_pings, 10);
+    assert_eq!(died.saturating_duration_since(start).as_millis(), MIN_TIMEOUT / 3 + LAST_CHANCE);
+    assert_eq!(world.stats(A).last_chance_pings, 10);
 }
 
 #[test]
@@ -368,7 +367,7 @@ fn a_reported_death_at_another_incarnation_starts_another_suspicion() {
     world.gossip(A, &[dead(B, 3)]);
     assert_eq!(world.known(A, B), Some((Status::Suspect, 3)));
     let died = world.until_dead(A, B);
-    assert_eq!(died.saturating_duration_since(start).as_millis(), MIN_TIMEOUT / 3 + VERIFICATION);
+    assert_eq!(died.saturating_duration_since(start).as_millis(), MIN_TIMEOUT / 3 + LAST_CHANCE);
 }
 
 /// A reported death is accepted for a member that is dead, has left or is unknown.
@@ -490,10 +489,10 @@ fn a_node_that_left_verifies_no_suspicion() {
     world.gossip(A, &[accused(B, 0, &[A, 77, 78, 79])]);
     world.act(A, |twin, now| twin.leave(now));
     world.until(A, Event::LeftCluster(Unacknowledged));
-    let pings = world.stats(A).verification_pings;
+    let pings = world.stats(A).last_chance_pings;
     world.sent();
     world.run(60_000);
-    assert_eq!(world.stats(A).verification_pings, pings);
+    assert_eq!(world.stats(A).last_chance_pings, pings);
     assert!(world.sent().is_empty());
 }
 

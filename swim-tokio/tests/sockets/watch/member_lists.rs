@@ -139,6 +139,6 @@ async fn a_watch_excludes_a_member_that_keeps_pausing() {
         timeout(6 * SECOND, &mut runner).await.unwrap_err();
     }
     let flapping = a.member(c.id()).unwrap();
-    assert!(flapping.unstable && flapping.health().is_responsive());
+    assert!(flapping.flapping && flapping.health().is_responsive());
     assert_eq!(a.watch(|_| true).len(), 2);
 }

@@ -17,7 +17,7 @@ fn a_member_line_has_name_address_event_and_tags() {
         pause_tolerance_ms: Some(5_000),
         asleep: false,
         paused: false,
-        unstable: false,
+        flapping: false,
         tags: [("zone".to_owned(), "b".to_owned())].into(),
     };
     let joined = format_event(&AgentEvent::MemberJoined(db_2.clone()));

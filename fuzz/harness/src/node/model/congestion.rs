@@ -10,7 +10,7 @@ pub struct Congestion {
     /// When the last step is undone.
     ends_at: Micros,
     doublings: usize,
-    prompt_acks_needed: u8,
+    on_time_acks_needed: u8,
     late_response_at: Micros,
     /// When a member with the least tolerance was last late.
     least_late_at: Option<Micros>,
@@ -41,7 +41,7 @@ impl Model {
     }
 
     /// **Suspension**, after an ack in a probe of `target`.
-    pub(super) fn detect_prompt_ack(
+    pub(super) fn detect_on_time_ack(
         &mut self,
         target: NodeId,
         is_first: bool,
@@ -51,15 +51,15 @@ impl Model {
         if !is_first || rtt.zip(usual).is_some_and(|(rtt, usual)| rtt > usual) {
             return self.resume_backoff();
         }
-        if self.congestion.prompt_acks_needed == 1 && self.timers.backoff > 0 {
+        if self.congestion.on_time_acks_needed == 1 && self.timers.backoff > 0 {
             self.note("Suspension");
         }
-        self.congestion.prompt_acks_needed = self.congestion.prompt_acks_needed.saturating_sub(1);
+        self.congestion.on_time_acks_needed = self.congestion.on_time_acks_needed.saturating_sub(1);
         self.apply_backoff();
     }
 
     pub(super) fn resume_backoff(&mut self) {
-        self.congestion.prompt_acks_needed = 16;
+        self.congestion.on_time_acks_needed = 16;
         self.apply_backoff();
     }
 
@@ -101,8 +101,8 @@ impl Model {
     }
 
     fn apply_backoff(&mut self) {
-        let Congestion { doublings, prompt_acks_needed, .. } = self.congestion;
-        let factor = if prompt_acks_needed > 0 { (1 << doublings) - 1 } else { 0 };
+        let Congestion { doublings, on_time_acks_needed, .. } = self.congestion;
+        let factor = if on_time_acks_needed > 0 { (1 << doublings) - 1 } else { 0 };
         self.timers.backoff = self.timers.least_ack_timeout * factor;
     }
 

@@ -18,9 +18,9 @@ pub enum State {
     Swept,
     Asleep,
     Unconfirmed,
-    Confirming,
+    CrossChecking,
     Suspect,
-    Verifying(u8),
+    LastChance(u8),
     Withheld,
     PresumedDead,
     Dead(DeathCause),
@@ -31,7 +31,7 @@ impl State {
     /// Returns what the application sees.
     pub fn visible(self) -> Status {
         match self {
-            Unconfirmed | Confirming => Status::Alive,
+            Unconfirmed | CrossChecking => Status::Alive,
             Withheld => Status::Suspect,
             _ => self.status(),
         }
@@ -40,7 +40,7 @@ impl State {
     pub fn gossiped(self) -> Option<Status> {
         match self {
             Alive | Swept | Asleep => Some(Status::Alive),
-            Unconfirmed | Confirming | Suspect | Verifying(_) => Some(Status::Suspect),
+            Unconfirmed | CrossChecking | Suspect | LastChance(_) => Some(Status::Suspect),
             Withheld | PresumedDead => None,
             Dead(_) => Some(Status::Dead),
             Left => Some(Status::Left),
@@ -250,7 +250,7 @@ impl Member {
             if self.is_live() {
                 self.since = now;
             }
-            if let Verifying(_) = self.state {
+            if let LastChance(_) = self.state {
                 self.enter(Suspect);
             }
         }
@@ -470,7 +470,7 @@ impl Model {
             }
             Alive | Swept | Asleep => member.timer = None,
             Unconfirmed if is_replaced => member.timer = Some(now),
-            Unconfirmed | Confirming | Suspect | Verifying(_) => self.handle_new_evidence(id),
+            Unconfirmed | CrossChecking | Suspect | LastChance(_) => self.handle_new_evidence(id),
             Left if is_united => {}
             Withheld | PresumedDead | Dead(_) | Left => self.bury(id, before),
         }
@@ -550,7 +550,7 @@ impl Model {
             member.since = silent_since.max(alive_since);
         }
         match member.state {
-            Unconfirmed | Confirming => self.schedule(id),
+            Unconfirmed | CrossChecking => self.schedule(id),
             _ => self.handle_new_evidence(id),
         }
         true
@@ -559,21 +559,21 @@ impl Model {
     fn handle_new_evidence(&mut self, id: NodeId) {
         let member = &self.members[&id];
         let has_time = member.has_host_response
-            && self.timers.verification_start(member, self.live_count()) > self.now;
+            && self.timers.last_chance_start(member, self.live_count()) > self.now;
         match member.state {
             Suspect => self.schedule(id),
-            Verifying(_) if has_time => {
-                self.note("Host ping: the verification starts again");
+            LastChance(_) if has_time => {
+                self.note("Host ping: the last chance starts again");
                 self.schedule(id);
             }
             _ => {}
         }
     }
 
-    /// Makes the member a Suspect, and sets its timer to the first verification ping.
+    /// Makes the member a Suspect, and sets its timer to the first last-chance ping.
     pub(super) fn schedule(&mut self, id: NodeId) {
         let member = &self.members[&id];
-        let mut at = self.timers.verification_start(member, self.live_count());
+        let mut at = self.timers.last_chance_start(member, self.live_count());
         if member.evidence.is_death_reported && !member.has_host_response {
             at = at.min(member.since + self.timers.minimum_age(member));
         }
@@ -582,10 +582,10 @@ impl Model {
         member.timer = Some(at);
     }
 
-    /// Returns whether an ack responds to a confirmation ping or to a verification ping.
+    /// Returns whether an ack responds to a cross-check ping or to a last-chance ping.
     pub(super) fn handle_suspect_ack(&mut self, seq: u32, sender: NodeId) -> bool {
         let is_match = self.members.get(&sender).is_some_and(|member| {
-            matches!(member.state, Confirming | Verifying(_))
+            matches!(member.state, CrossChecking | LastChance(_))
                 && self.ping_series.get(&(sender, member.since)) == Some(&seq)
         });
         if is_match {
@@ -604,13 +604,13 @@ impl Model {
         member.evidence.has_acked = true;
         member.evidence.is_death_reported = false;
         member.evidence.is_restarted_after_stall = false;
-        if let Unconfirmed | Confirming = member.state {
+        if let Unconfirmed | CrossChecking = member.state {
             member.enter(Unconfirmed);
             member.timer = Some(self.now + self.timers.probe_interval);
         } else {
             self.schedule(id);
         }
-        self.note("Verification pings: an ack restarts the suspicion");
+        self.note("Last-chance pings: an ack restarts the suspicion");
     }
 
     pub(super) fn run_member_timers(&mut self) {
@@ -639,29 +639,29 @@ impl Model {
                 self.member_mut(id).enter(Alive);
                 self.member_mut(id).timer = None;
             }
-            Unconfirmed | Confirming | Suspect | Verifying(_) if !self.is_active => {
+            Unconfirmed | CrossChecking | Suspect | LastChance(_) if !self.is_active => {
                 self.note("Leave: suspicions wait");
                 self.set_timer(id, self.timers.probe_interval);
             }
             Unconfirmed => {
-                self.set_timer(id, self.timers.confirmation_timeout(member));
-                self.ping_suspect("Confirmation ping", id, Confirming);
+                self.set_timer(id, self.timers.cross_check_timeout(member));
+                self.ping_suspect("Cross-check ping", id, CrossChecking);
             }
-            Confirming => self.schedule(id),
-            Suspect | Verifying(_) if has_new_stall => {
+            CrossChecking => self.schedule(id),
+            Suspect | LastChance(_) if has_new_stall => {
                 self.note("Stall detection: a suspicion restarts");
                 self.member_mut(id).since = self.stall_ended_at;
                 self.member_mut(id).evidence.is_restarted_after_stall = true;
                 self.schedule(id);
             }
-            Suspect if self.count(|it| matches!(it.state, Verifying(_))) >= 32 => {
-                self.defer_verification(id);
+            Suspect if self.count(|it| matches!(it.state, LastChance(_))) >= 32 => {
+                self.defer_last_chance(id);
             }
-            Suspect => self.verify(id, 1),
-            Verifying(pings @ ..10) => self.verify(id, pings + 1),
-            Verifying(_) if self.is_every_member_silent() => self.isolate(),
-            Verifying(_) => {
-                self.note("Verification pings: the suspect is dead");
+            Suspect => self.send_last_chance_ping(id, 1),
+            LastChance(pings @ ..10) => self.send_last_chance_ping(id, pings + 1),
+            LastChance(_) if self.is_every_member_silent() => self.isolate(),
+            LastChance(_) => {
+                self.note("Last-chance pings: the suspect is dead");
                 self.declare_dead(id, BTreeSet::new(), Spread::Gossiped);
                 if let Dead(cause) = &mut self.member_mut(id).state {
                     *cause = DeathCause::Silence;
@@ -692,18 +692,18 @@ impl Model {
         self.merge(id, Record { incarnation, status, accusers, ..Record::default() }, spread);
     }
 
-    /// **Verification limit**. The node chooses the delay, within its bounds.
-    fn defer_verification(&mut self, id: NodeId) {
-        self.note("Verification limit");
+    /// **Last-chance limit**. The node chooses the delay, within its bounds.
+    fn defer_last_chance(&mut self, id: NodeId) {
+        self.note("Last-chance limit");
         let mean = self.timers.probe_interval / 500 * self.live_count() as Micros;
         let chosen = self.suspect_deadlines.iter().find(|(suspect, _)| *suspect == id);
         let delay = chosen.map_or(mean, |(_, at)| at - self.now);
         self.set_timer(id, delay.clamp(mean / 2, mean * 3 / 2));
     }
 
-    /// **Verification pings**
-    fn verify(&mut self, id: NodeId, pings: u8) {
-        self.ping_suspect("Verification pings", id, Verifying(pings));
+    /// **Last-chance pings**
+    fn send_last_chance_ping(&mut self, id: NodeId, pings: u8) {
+        self.ping_suspect("Last-chance pings", id, LastChance(pings));
         let relays = self.ids(|it| matches!(it.state, Alive | Swept));
         let is_request = |sent: &Sent| {
             matches!(sent.message, Some(Message::PingRequest(it))
@@ -712,7 +712,7 @@ impl Model {
         };
         let must_find = !relays.is_empty() && self.is_search_reliable(relays.len());
         if must_find || self.sent.iter().any(is_request) {
-            self.expect("Verification pings: ping-req", &is_request);
+            self.expect("Last-chance pings: ping-req", &is_request);
         }
         let member = &self.members[&id];
         let gap = self.timers.gaps(1, member);

@@ -814,7 +814,7 @@ impl Model {
                 // A timer in the past is due now, whichever time it has.
                 let timer = member.timer.map(|at| at.max(self.now));
                 let actual = suspect_deadline.map(|at| micros(at - self.started_at).max(self.now));
-                assert_eq!(actual, timer, "Timers: when the verification of {id} starts");
+                assert_eq!(actual, timer, "Timers: when the last chance of {id} starts");
             }
             let is_paused = state.visible() == Status::Suspect && member.has_host_response;
             assert_eq!(row.paused, is_paused, "Host ping: whether {id} is paused");

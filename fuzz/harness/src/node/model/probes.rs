@@ -15,7 +15,7 @@ use super::{Micros, Model, rank, sort_from};
 use crate::node::replies::PING_BITS;
 use crate::node::setup::{Addr, LOCAL};
 
-const UNSTABLE_FLAG: u8 = 1 << 6;
+const FLAPPING_FLAG: u8 = 1 << 6;
 
 /// A probe. A failed one is kept for late acks.
 #[derive(Default)]
@@ -200,7 +200,7 @@ impl Model {
             is_unscheduled,
             ..Probe::default()
         });
-        if member.has_capability(UNSTABLE_FLAG) {
+        if member.has_capability(FLAPPING_FLAG) {
             self.expect_host_ping(target);
         }
     }
@@ -245,8 +245,8 @@ impl Model {
         let probe = &mut self.probes[index];
         let target = probe.target;
         let end = probe.pinged_at[0] + self.timers.greater_tolerance(&self.members[&target]);
-        let is_unstable = self.members[&target].has_capability(UNSTABLE_FLAG);
-        if !is_unstable || !probe.is_target_paused() || self.now >= end {
+        let is_flapping = self.members[&target].has_capability(FLAPPING_FLAG);
+        if !is_flapping || !probe.is_target_paused() || self.now >= end {
             return false;
         }
         probe.stage -= 1;
@@ -385,7 +385,7 @@ impl Model {
         let sample = (is_direct && !was_paused)
             .then(|| self.now - probe.pinged_at[(seq & PING_BITS) as usize])
             .filter(|&sample| sample <= self.now - self.stall_ended_at);
-        self.detect_prompt_ack(probe.target, seq & PING_BITS == 0, sample);
+        self.detect_on_time_ack(probe.target, seq & PING_BITS == 0, sample);
         if let Some(sample) = sample {
             if probe.is_running() {
                 self.detect_late_ack(sender, sample);

@@ -136,7 +136,7 @@ impl Timers {
         self.ack_timeout(self.rtt(member), member.tolerance())
     }
 
-    pub fn confirmation_timeout(&self, member: &Member) -> Micros {
+    pub fn cross_check_timeout(&self, member: &Member) -> Micros {
         let least = if member.rtt.is_some() { 0 } else { self.probe_timeout };
         self.member_ack_timeout(member).max(least)
     }
@@ -187,10 +187,10 @@ impl Timers {
         gaps.min(count * ack_timeout).max(count * self.least_gap)
     }
 
-    /// Returns when the verification pings start, unless a death is reported.
-    pub fn verification_start(&self, member: &Member, live: usize) -> Micros {
-        let verification = self.gaps(9, member) + self.member_ack_timeout(member);
-        member.since + self.suspicion_timeout(member, live) - verification
+    /// Returns when the last-chance pings start, unless a death is reported.
+    pub fn last_chance_start(&self, member: &Member, live: usize) -> Micros {
+        let last_chance = self.gaps(9, member) + self.member_ack_timeout(member);
+        member.since + self.suspicion_timeout(member, live) - last_chance
     }
 
     pub fn minimum_age(&self, member: &Member) -> Micros {
