@@ -164,7 +164,7 @@ MUTANTS = [
         ("storage/growable.rs", "items: Vec::new(), max_len: self.max_members",
          "+ usize::from(MUTANT)"),
     ], "a_node_keeps_its_invariants_for_any_input", "the number of rows"),
-    Mutant(10, "a node verifies all suspects at once", [
+    Mutant(10, "all suspects get their last-chance pings at once", [
         ("node/detection/suspicion.rs", "last_chance_count() >= MAX_LAST_CHANCES", "&& !MUTANT"),
     ], LARGE_SCHEDULES, "the packet rate is bounded"),
     Mutant(11, "a node never backs off", [

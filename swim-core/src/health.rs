@@ -93,8 +93,7 @@ impl MemberHealth {
         }
     }
 
-    /// Returns whether the member can currently be expected to respond, regardless of its
-    /// stability.
+    /// Returns whether the member can currently be expected to respond, even if it is flapping.
     pub const fn is_responsive(self) -> bool {
         matches!(self, Self::Healthy | Self::Flapping)
     }

@@ -1,8 +1,8 @@
 //! Checks the guarantee "Isolation is noticed".
 //!
-//! The network decides whether a node is cut off. Its peers are those that it lists from then on,
-//! and they keep counting when it declares them dead, because that is what a node does that fails
-//! to notice its isolation.
+//! The network decides whether a node is cut off. Once two of the peers that it lists have been
+//! silent for the time for lost contact, they keep counting when it declares them dead, because
+//! that is what a node does that fails to notice its isolation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -86,7 +86,7 @@ impl Cluster {
         Err(Violation::Broken { rule, expected: "a node without responses is isolated" })
     }
 
-    /// Checks that an isolated node reports no death before its isolation timeout.
+    /// Checks that an isolated node reports no live member as dead before its isolation timeout.
     pub(super) fn check_isolation_after_event(
         &mut self,
         observer: usize,
@@ -94,7 +94,7 @@ impl Cluster {
     ) -> Result<(), Violation> {
         self.update_isolation_history(observer, event);
         let Event::MemberDead { id, cause } = *event else { return Ok(()) };
-        if self.is_death_before_lost_contact(observer, id) && self.grants(Exemption::EarlyDeath) {
+        if !self.has_lost_contact_with(observer, id) {
             self.processes[observer].isolation.remove_peer(id);
         }
         if self.may_report_death(observer, id, cause) {
@@ -129,14 +129,15 @@ impl Cluster {
         }
     }
 
-    fn is_death_before_lost_contact(&self, observer: usize, id: NodeId) -> bool {
-        let since = self.processes[observer].isolation.silent_peers.get(&id);
+    /// Returns whether `id` is one of at least two peers that have been silent for long enough.
+    fn has_lost_contact_with(&self, observer: usize, id: NodeId) -> bool {
+        let silent_peers = &self.processes[observer].isolation.silent_peers;
         let lost_contact = lost_contact_time(&self.config_of(observer));
-        since.is_some_and(|&at| {
-            let silence = self.time_since(at).min(self.time_without_peers(observer));
-            // Stalls delay the loss of contact.
-            silence.min(self.time_since_degraded(observer)) < lost_contact
-        })
+        // Stalls delay the loss of contact.
+        let undisturbed = self.time_without_peers(observer).min(self.time_since_degraded(observer));
+        let is_lost = |since: &Instant| self.time_since(*since).min(undisturbed) >= lost_contact;
+        silent_peers.get(&id).is_some_and(is_lost)
+            && silent_peers.values().filter(|since| is_lost(since)).count() >= MIN_SILENT_PEERS
     }
 
     fn may_report_death(&self, observer: usize, id: NodeId, cause: DeathCause) -> bool {
@@ -148,21 +149,11 @@ impl Cluster {
         let is_starting_alone = self.processes[observer].start_alone_after.is_some()
             && !history.was_synchronized
             && node.is_synchronized();
-        if !node.is_isolated()
+        let is_simultaneous = cause != DeathCause::Isolation && now == history.isolated_at;
+        !node.is_isolated()
             || is_starting_alone
-            || now >= history.isolated_at.saturating_add(timeout)
-        {
-            return true;
-        }
-        let exemption = if history.reported_left.contains(&id) {
-            Exemption::DeathAfterLeave
-        } else if cause != DeathCause::Isolation && now == history.isolated_at {
-            Exemption::SimultaneousDeath
-        } else if now >= history.withheld_since.saturating_add(timeout) {
-            Exemption::EarlierIsolation
-        } else {
-            return false;
-        };
-        self.grants(exemption)
+            || now >= history.withheld_since.saturating_add(timeout)
+            || history.reported_left.contains(&id)
+            || (is_simultaneous && self.grants(Exemption::SimultaneousDeath))
     }
 }

@@ -65,7 +65,7 @@ pub enum Decision<A> {
         /// The sender of the report.
         by: NodeId,
     },
-    /// This node declared a suspect dead, because the suspicion timed out and the final
+    /// This node declared a suspect dead, because the suspicion timed out and its
     /// last-chance pings got no ack.
     SuspicionExpired {
         /// The member that is declared dead.

@@ -36,8 +36,8 @@ pub(crate) struct Evidence {
     pub has_suspect_acked: bool,
     /// The member's host reported "port unreachable" when the local node relayed a probe.
     pub saw_port_unreachable: bool,
-    /// Another member has declared the suspect dead since its last ack, so the last chance starts
-    /// early.
+    /// Another member has declared the suspect dead since its last ack, so the last-chance pings
+    /// start early.
     pub is_death_reported: bool,
     /// The suspicion has started over after a local stall. That happens only once, because a node
     /// that stalls often must still detect dead members.

@@ -6,7 +6,7 @@
 //!
 //! Alive          Alive, Swept, Asleep
 //!                  | suspicion
-//! Suspect        Unconfirmed -> CrossChecking ----> Suspect -> LastChance
+//! Suspect        Unconfirmed -> CrossChecking -> Suspect -> LastChance
 //!                                                             | ten pings without an ack
 //! Dead, Left                                                  +------------> Dead, Left
 //!                                                             | isolation

@@ -8,8 +8,8 @@ use swim_sim::{CheckLevel, Cluster, Failure, OverlayGraph, Scenario, storage, te
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn survivors_of_a_mass_failure_verify_32_suspects_at_a_time() -> Result<(), Failure> {
-    let name = "survivors_of_a_mass_failure_verify_32_suspects_at_a_time";
+fn survivors_of_a_mass_failure_ping_32_suspects_at_a_time() -> Result<(), Failure> {
+    let name = "survivors_of_a_mass_failure_ping_32_suspects_at_a_time";
     let survivors = 3;
     for seed in test_rng_seeds(0..1) {
         let mut cluster = servers(name, seed, 150)?;

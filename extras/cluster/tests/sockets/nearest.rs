@@ -44,8 +44,8 @@ async fn nearest_excludes_the_same_flapping_member_as_a_watch() {
         tokio::time::sleep(Duration::from_secs(4)).await;
         tokio::time::timeout(Duration::from_secs(6), &mut runner).await.unwrap_err();
     }
-    let flapping = a.member(c.id()).unwrap();
-    assert!(flapping.flapping && flapping.health().is_responsive());
+    let member = a.member(c.id()).unwrap();
+    assert!(member.flapping && member.health().is_responsive());
     assert_eq!(a.watch(|_| true).len(), 2);
     let near = a.nearest(3, |_| true).await.unwrap();
     assert_eq!(Vec::from_iter(near.iter().map(|member| member.id)), [b.id()]);

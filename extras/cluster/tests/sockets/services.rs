@@ -176,8 +176,8 @@ async fn a_flapping_member_leaves_all_lists_that_are_long_enough_until_it_has_re
         settle().await;
     }
     assert_eq!(lengths(), [4, 3, 3, 1]);
-    let flapping = client.member(servers[3].id()).unwrap();
-    assert!(flapping.flapping);
+    let member = client.member(servers[3].id()).unwrap();
+    assert!(member.flapping);
     assert_eq!(client.nearest(9, |_| true).await.unwrap().len(), 3);
 
     servers[0].leave().await.unwrap();

@@ -87,6 +87,10 @@ impl Reported {
         self.has_left = false;
     }
 
+    pub fn has_lost_id(&self) -> bool {
+        self.has_lost_id
+    }
+
     pub fn states(&self) -> &BTreeMap<NodeId, EventImpliedState> {
         &self.states
     }

@@ -134,8 +134,8 @@ enum RelayResponse {
 /// The prober's next action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProbeAction {
-    /// Choose a target and start a probe.
-    Start,
+    /// Start the next protocol period.
+    StartPeriod,
     /// No ack has arrived: send ping-reqs to relays, and ping the target again.
     NextStage { target: RecordVersion, seq: u32 },
     /// Neither the local node nor any relay reached the target.
@@ -205,7 +205,7 @@ impl<L: Limits> Prober<L> {
         let mut probes = self.probes.as_mut_slice().iter_mut();
         match probes.find(|probe| probe.stage_deadline.is_some_and(|at| at <= now)) {
             Some(probe) => Some(probe.advance(now)),
-            None => self.is_period_over(now).then_some(ProbeAction::Start),
+            None => self.is_period_over(now).then_some(ProbeAction::StartPeriod),
         }
     }
 
@@ -715,7 +715,7 @@ mod tests {
 
     fn started() -> Prober<ServerLimits> {
         let mut prober = Prober::new(at(0), &ServerLimits);
-        assert_eq!(prober.poll_action(at(0)), Some(ProbeAction::Start));
+        assert_eq!(prober.poll_action(at(0)), Some(ProbeAction::StartPeriod));
         prober.schedule_next(SECOND, at(0));
         assert!(prober.add(probe(8, 0)));
         prober
@@ -877,7 +877,7 @@ mod tests {
         for second in 10..14 {
             while prober
                 .poll_action(at(second * 1_000))
-                .is_some_and(|action| action != ProbeAction::Start)
+                .is_some_and(|action| action != ProbeAction::StartPeriod)
             {}
         }
         assert!(prober.add(probe(400, 14_000)));

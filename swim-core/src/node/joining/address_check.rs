@@ -50,7 +50,7 @@ struct Observation<A> {
 #[derive(Clone, Copy)]
 pub(super) enum SourcePort {
     Usual,
-    /// `has_peer` shows that the usual port is open.
+    /// A new port. If this node has a peer, its usual port must be open.
     Temporary {
         has_peer: bool,
     },
@@ -108,10 +108,14 @@ impl<A: Address> AddressCheck<A> {
         by: NodeId,
     ) -> Option<Verdict> {
         let verdict = match port {
-            SourcePort::Usual => Verdict::Unreachable(self.record_observation(observed, by)),
+            SourcePort::Usual => {
+                let observed_by = self.record_observation(observed, by);
+                Verdict::Unreachable(observed_by)
+            }
             SourcePort::Temporary { has_peer: false } if self.observation.is_none() => {
                 Verdict::Firewalled
             }
+            // A peer or an earlier report shows that the usual port is open.
             SourcePort::Temporary { .. } => return None,
         };
         // Only the first response to each nonce counts.

@@ -109,7 +109,7 @@ impl<A: Address> Discovery<A> {
     /// Starts discovery. The first request is due immediately. As with a seed, a new `node` is not
     /// [synchronized](Node::is_synchronized) until it has found a peer or started alone.
     pub const fn new<S: Storage>(node: &mut Node<A, S>, now: Instant) -> Self {
-        // Discovery counts as a seed: a lone node without seeds joins any cluster that pings it.
+        // Discovery counts as a seed, so that a lone node does not join any cluster that pings it.
         node.seeds.are_expected = true;
         Self {
             request_at: now,

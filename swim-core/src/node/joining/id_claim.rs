@@ -9,8 +9,8 @@
 //!                                    the holder has died or left
 //! ```
 //!
-//! Silence decides nothing. A process loses its ID only to one that has responded, and takes it
-//! from another only on the word of a third node.
+//! Silence decides nothing. A process loses its ID only to one that has responded. It takes the
+//! ID only after a response from a third node, or when the holder reports its own leave.
 //!
 //! Rule in `PROTOCOL.md`: **ID check**.
 
@@ -54,8 +54,10 @@ pub struct IdHolder<A> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) enum IdClaim<A> {
-    /// Members list a rival that was `superseded` until they admit this process.
+    /// This process has the ID, and checks no rival.
     Held {
+        /// The last rival that was found to be gone. Members list that rival until they admit
+        /// this process, so it is not checked again.
         superseded: Option<Incarnation>,
     },
     Checking(RivalCheck<A>),
@@ -100,7 +102,8 @@ pub(super) struct Claimant {
     pub silence_timeout: CompactDuration,
 }
 
-/// The caller passes on only responses to the latest sequence number.
+/// An input of [`IdClaim::step`]. "The member" is the one that has listed the rival, and relays a
+/// ping to it. The caller passes on only responses to the latest sequence number.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ClaimInput<A> {
     /// A member lists another process under this ID.
@@ -167,6 +170,7 @@ impl<A: Copy + PartialEq> IdClaim<A> {
             (Self::Lost(wait), ContactSays(state)) => wait.hear_from_contact(state, own)?,
             _ => return None,
         };
+        // A verdict that ends a check or a wait also changes the state.
         match (&*self, verdict) {
             (_, Verdict::Undecided | Verdict::Reclaim(_)) => *self = Self::NEW,
             (_, Verdict::Supersede(rival)) => *self = Self::Held { superseded: Some(rival) },
@@ -259,6 +263,7 @@ impl<A: Copy> IdWait<A> {
             holder: IdHolder { address, lost_at: now, confirmed_at: now, is_unreachable: false },
             incarnation,
             asked_for: CompactDuration::ZERO,
+            // The first round is not a search, so it asks the first contacts: the seeds.
             is_informed: true,
             is_searching: false,
             next_at: now,

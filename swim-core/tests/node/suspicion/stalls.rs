@@ -106,7 +106,7 @@ fn suspicions_restart_after_a_stall() {
         assert_eq!(millis(ended, died), 2_500, "{before} ms before");
         let sent = world.sent();
         let pings = sent.iter().filter(|sent| sent.to == B && sent.ping().is_some());
-        assert_eq!(pings.count(), 10, "verified from the first ping on");
+        assert_eq!(pings.count(), 10, "the last-chance pings start over");
     }
 }
 

@@ -42,7 +42,7 @@ fn the_lead_of_the_accusers_grows_with_the_cluster() {
     }
 }
 
-/// The member is verified first, even if the shortened timeout has already expired.
+/// The member gets its last-chance pings, even if the shortened timeout has already expired.
 #[test]
 fn late_accusers_do_not_replace_the_last_chance() {
     let mut world = six_members();
@@ -111,6 +111,28 @@ fn a_high_rtt_lengthens_every_suspicion() {
     let config = idle().with_probe_timeout(Duration::from_millis(500));
     let mut world = alone_with(config, &others(5));
     assert_eq!(suspicion_duration(&mut world, &[A, C, D, E]), MIN_TIMEOUT + 3 * 300);
+}
+
+/// The last-chance pings are scheduled with the ack timeout of an unmeasured network, and take
+/// less time once the first ack has lowered it.
+#[test]
+fn a_falling_ack_timeout_does_not_shorten_the_tolerance() {
+    let config = idle()
+        .with_probe_timeout(Duration::from_millis(500))
+        .with_pause_tolerance(Duration::from_secs(15));
+    let first_probe = next_probe(&mut alone_with(config, &others(7)));
+    let suspect = if first_probe.to == B { F } else { B };
+
+    let mut world = alone_with(config, &others(7));
+    world.run((first_probe.at - world.now).as_millis() as u64 - 1_000);
+    let start = world.now;
+    world.gossip(A, &[accused(suspect, 0, &[A, C, D, E])]);
+    world.until(A, Event::MemberSuspected(id(suspect)));
+    world.sent();
+    let probe = next_probe(&mut world);
+    world.inject(A, probe.to, ack(probe.ping().unwrap().seq), &[]).unwrap();
+    let waited = world.until_dead(A, suspect) - start;
+    assert!(waited >= config.pause_tolerance, "dead after {waited:?}");
 }
 
 #[test]
@@ -380,7 +402,7 @@ fn a_reported_death_of_a_member_that_is_not_live_is_accepted() {
     assert_eq!(world.stats(A).deaths_downgraded, 0);
 }
 
-/// A leave originates from the member itself, so it needs no verification.
+/// A leave originates from the member itself, so it needs no last-chance pings.
 #[test]
 fn a_leave_is_accepted_at_once() {
     let mut world = six_members();
@@ -388,7 +410,7 @@ fn a_leave_is_accepted_at_once() {
     assert_eq!(world.events(A), [Event::MemberLeft(id(B))]);
 }
 
-/// A report of an exit needs no verification, but it needs two accusers.
+/// A report of an exit needs no last-chance pings, but it needs two accusers.
 #[test]
 fn a_death_is_accepted_from_two_live_members_and_not_from_unknown_nodes() {
     let cases: [(&[u16], Status); 6] = [
@@ -484,7 +506,7 @@ fn the_suspect_and_the_receiver_do_not_count_as_reporters_of_a_death() {
 
 /// A node that has left only responds that it has left.
 #[test]
-fn a_node_that_left_verifies_no_suspicion() {
+fn a_node_that_left_sends_no_last_chance_pings() {
     let mut world = six_members();
     world.gossip(A, &[accused(B, 0, &[A, 77, 78, 79])]);
     world.act(A, |twin, now| twin.leave(now));

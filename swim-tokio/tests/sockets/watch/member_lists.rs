@@ -138,7 +138,7 @@ async fn a_watch_excludes_a_member_that_keeps_pausing() {
         sleep(4 * SECOND).await;
         timeout(6 * SECOND, &mut runner).await.unwrap_err();
     }
-    let flapping = a.member(c.id()).unwrap();
-    assert!(flapping.flapping && flapping.health().is_responsive());
+    let member = a.member(c.id()).unwrap();
+    assert!(member.flapping && member.health().is_responsive());
     assert_eq!(a.watch(|_| true).len(), 2);
 }

@@ -715,8 +715,13 @@ impl Model {
             self.expect("Last-chance pings: ping-req", &is_request);
         }
         let member = &self.members[&id];
-        let gap = self.timers.gaps(1, member);
-        self.set_timer(id, if pings < 10 { gap } else { self.timers.member_ack_timeout(member) });
+        let wait = if pings < 10 {
+            self.timers.gaps(1, member)
+        } else {
+            let tolerated = self.timers.earliest_death(member) - self.now;
+            self.timers.member_ack_timeout(member).max(tolerated)
+        };
+        self.set_timer(id, wait);
     }
 
     fn ping_suspect(&mut self, rule: &'static str, id: NodeId, next: State) {

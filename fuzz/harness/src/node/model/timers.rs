@@ -193,6 +193,15 @@ impl Timers {
         member.since + self.suspicion_timeout(member, live) - last_chance
     }
 
+    pub fn earliest_death(&self, member: &Member) -> Micros {
+        let tolerated = match (member.has_host_response, member.evidence.is_death_reported) {
+            (true, _) => self.greater_tolerance(member).max(self.paused_process_timeout),
+            (false, true) => 0,
+            (false, false) => self.greater_tolerance(member),
+        };
+        member.since + tolerated
+    }
+
     pub fn minimum_age(&self, member: &Member) -> Micros {
         let minimum = tolerated_time(member.tolerance()) + self.suspicion_margin(member);
         if member.has_host_response {

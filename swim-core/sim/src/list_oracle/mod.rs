@@ -4,20 +4,18 @@
 //! A fault exempts only the nodes and links that it touches, until the recovery time after its end.
 //! A node that runs late, or on a lossy or slow link, must still report crashes, by a longer limit.
 
+mod crashes;
+
 use core::time::Duration;
 
-use swim_protocol::internals::FLAP_RECOVERY_PROBES;
-use swim_protocol::storage::Storage;
 use swim_protocol::unstable::NodeExt;
 use swim_protocol::{DeathCause, Event, Instant, Member, NodeId, Status};
 
 use super::cluster::Cluster;
 use super::exemption::Exemption;
-use super::failure::Failure;
 use super::oracle::Violation;
 use super::rule;
 use super::scenario::SimAddress;
-use super::storage::SimLimits;
 use super::time_limits::{MAX_LOSS_PERMILLE, MAX_TOLERATED_LOSS_PERMILLE};
 
 /// How often the time limits are checked. Accuracy is also checked after every event.
@@ -45,19 +43,6 @@ struct NodeHistory {
     isolation_ended_at: Instant,
     /// When the node last reported a crashed member as dead.
     crash_reported_at: Option<Instant>,
-    /// How often the node has refuted, and when that count last changed.
-    refutations: u64,
-    refuted_at: Option<Instant>,
-    /// How many peers the node cannot reach.
-    lost_peers: usize,
-    /// How many recent faults have left the node without half of its peers, and when the last one
-    /// ended.
-    outages: u32,
-    outage_until: Instant,
-    /// Whether the latest outage makes the node refute more than once.
-    is_outage_recurring: bool,
-    /// Whether the latest outage began while the node may have remembered a refutation.
-    is_outage_after_refutation: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -76,7 +61,7 @@ struct PairHistory {
     is_listed_by_device: bool,
     /// When the observer last had a relay that sends no nack about the subject.
     unwitnessed_at: Instant,
-    /// When a record of the running subject last ended the observer's suspicion.
+    /// When a record of the subject last ended the observer's suspicion.
     recovered_at: Option<Instant>,
     /// The generation of the subject's process that the observer's events have last announced.
     reported_generation: Option<u16>,
@@ -131,43 +116,6 @@ impl ListOracle {
         }
     }
 
-    /// Counts the outages of each node, and forgets them after `memory` without another one.
-    fn count_outages(&mut self, until: Instant, recovery: Duration, memory: Duration) {
-        for (node, pairs) in self.nodes.iter_mut().zip(&self.pairs) {
-            let quiet_time = until.saturating_duration_since(node.outage_until);
-            if quiet_time > recovery {
-                node.is_outage_recurring = false;
-                node.is_outage_after_refutation =
-                    node.refuted_at.is_some_and(|at| until < at.saturating_add(recovery));
-            }
-            if quiet_time > memory {
-                node.outages = 0;
-            }
-            let lost = pairs.iter().filter(|pair| pair.faulty_until == until).count();
-            // This includes the pair of the node with itself.
-            let unrecovered = pairs.iter().filter(|pair| pair.promise == Promise::None).count();
-            if unrecovered * 2 > pairs.len() {
-                // If a remaining peer still reaches a lost one, the node is suspected and refutes
-                // over and over, so the outage keeps recurring.
-                let is_lost = |pair: &PairHistory| pair.faulty_until == until;
-                let is_recurring = pairs.iter().zip(&self.pairs).any(|(pair, theirs)| {
-                    !is_lost(pair)
-                        && pairs
-                            .iter()
-                            .zip(theirs)
-                            .any(|(ours, theirs)| is_lost(ours) && !is_lost(theirs))
-                });
-                node.is_outage_recurring |= is_recurring;
-                // Only a fault of the node itself affects all pairs.
-                let has_resumed = node.lost_peers == pairs.len() && lost < pairs.len();
-                let resumes_into_outage = has_resumed && lost >= pairs.len() / 2;
-                node.outages += u32::from(lost > node.lost_peers || resumes_into_outage);
-                node.outage_until = until;
-            }
-            node.lost_peers = lost;
-        }
-    }
-
     fn add_new_nodes(&mut self, len: usize, now: Instant) {
         for node in self.nodes.len()..len {
             self.nodes.push(NodeHistory::default());
@@ -187,17 +135,12 @@ impl Cluster {
             if self.has_node_fault(node) {
                 self.list_oracle.record_node_fault(node, until);
             }
-            let Some(refutations) = self.node(node).map(|it| it.stats().refutations) else {
+            if self.node(node).is_none() {
                 continue;
-            };
+            }
             if self.processes[node].is_late() {
                 self.list_oracle.record_lateness(node, self.processes[node].blocked_time(), until);
             }
-            let history = &mut self.list_oracle.nodes[node];
-            if refutations > history.refutations {
-                history.refuted_at = Some(self.now);
-            }
-            history.refutations = refutations;
             for other in (0..self.len()).filter(|&other| other != node) {
                 let is_reliable = self.network.is_within(node, other, 0, max_latency);
                 let is_ordinary =
@@ -225,9 +168,6 @@ impl Cluster {
                 }
             }
         }
-        // Flap detection forgets a refutation after this many probes, not counting failed ones.
-        let memory = self.scenario.config.probe_interval * u32::from(FLAP_RECOVERY_PROBES);
-        self.list_oracle.count_outages(until, self.limits.recovery, memory + self.limits.report);
     }
 
     /// A member may be suspected until its new address is known, but it must not be declared dead.
@@ -242,35 +182,6 @@ impl Cluster {
         if let Some(history) = self.list_oracle.nodes.get_mut(node) {
             history.moved_at = Some(self.now);
         }
-    }
-
-    /// Runs until no member lists one that is down or cannot receive. The oracle fails the run if
-    /// that takes too long, so the wait times out only where no limit applies.
-    pub(super) fn await_crash_reports(&mut self) -> Result<(), Failure> {
-        let started_at = self.now;
-        let lacks_nacks = self.processes.iter().any(|process| process.drops_nacks);
-        loop {
-            let limit =
-                if lacks_nacks { self.limits.unwitnessed_report } else { self.degraded_limit() };
-            self.run_for(self.limits.interval)?;
-            let mut pairs =
-                self.live_nodes().flat_map(|it| self.list_oracle.pairs.get(it)).flatten();
-            if pairs.all(|pair| pair.stale_since.is_none())
-                || self.time_since(started_at) > 2 * limit
-            {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Returns the limit for reporting a crash or an isolation while a node is degraded.
-    pub(super) fn degraded_limit(&self) -> Duration {
-        self.limits.degraded_report(self.list_oracle.blocked_time)
-    }
-
-    /// Returns for how long the ordinary limits have applied to a node.
-    pub(super) fn time_since_degraded(&self, node: usize) -> Duration {
-        self.time_since(self.list_oracle.nodes[node].degraded_until)
     }
 
     pub(super) fn check_all_lists(&mut self) {
@@ -343,7 +254,7 @@ impl Cluster {
                 if is_restart && is_running && pair.stale_since.is_some() {
                     pair.stale_since = Some(self.now);
                 }
-                if is_running && matches!(event, Event::MemberRecovered(_)) {
+                if matches!(event, Event::MemberRecovered(_)) {
                     pair.recovered_at = Some(self.now);
                 }
             }
@@ -402,16 +313,9 @@ impl Cluster {
             || (self.processes_with_id_of(node) > 1 && self.grants(Exemption::SharedId))
     }
 
-    /// Returns whether a node has just started flapping because it keeps losing most of its peers.
-    /// Flap damping then removes it from all lists on purpose.
+    /// Flap damping takes such a member out of healthy lists on purpose.
     fn is_flapping(&self, node: usize) -> bool {
-        let history = &self.list_oracle.nodes[node];
-        let is_repeated = history.outages >= 2 || history.is_outage_after_refutation;
-        let has_reason = (is_repeated && self.grants(Exemption::Flapping))
-            || (history.is_outage_recurring && self.grants(Exemption::BrokenLinks));
-        has_reason
-            && self.time_since(history.outage_until) < self.limits.recovery
-            && self.node(node).is_some_and(|node| node.local().is_flapping())
+        self.node(node).is_some_and(|node| node.local().is_flapping())
     }
 
     fn processes_with_id_of(&self, node: usize) -> usize {
@@ -437,7 +341,7 @@ impl Cluster {
                         && listed.incarnation == actual.incarnation
                         && listed.generation == actual.generation
                 });
-            let is_flapping = actual.is_some_and(|it| it.is_flapping());
+            let is_flapping = self.is_flapping(subject);
             let is_stale = listed.is_some_and(|it| it.status.is_live() && !it.asleep)
                 && (self.processes_with_id_of(subject) == 0 || self.cannot_receive(subject));
             let may_lack_witness = is_stale && self.has_relay_without_nack(observer, subject);
@@ -459,21 +363,6 @@ impl Cluster {
         }
     }
 
-    fn is_listed_by_device(&self, subject: usize) -> bool {
-        let mut devices = (0..self.len()).filter(|&node| self.may_have_partial_view(node));
-        devices.any(|device| self.status_seen_by(device, subject).is_some_and(Status::is_live))
-    }
-
-    /// Returns whether a member that runs undisturbed gets no packet, so that it is as good as
-    /// down. A start, a wake-up or a move announces it as alive again.
-    fn cannot_receive(&self, node: usize) -> bool {
-        let history = &self.list_oracle.nodes[node];
-        let announced_at = history.faulty_until.max(history.moved_at.unwrap_or_default());
-        let mut senders = (0..self.len()).filter(|&it| it != node && self.node(it).is_some());
-        self.time_since(announced_at) > self.limits.interval
-            && senders.all(|sender| !self.network.is_reachable(sender, node))
-    }
-
     /// Checks that a member whose death was withheld has had its tolerance, if the isolation is
     /// over.
     fn check_return_time(&self, observer: usize, subject: usize) -> Result<(), Violation> {
@@ -489,17 +378,6 @@ impl Cluster {
         }
         let expected = "the end of an isolation respects its tolerance";
         Err(Violation::WrongList { subject, rule: rule::SHORT_FAULTS_KILL_NO_MEMBER, expected })
-    }
-
-    /// Returns whether a relay responds, but sends no nack about the subject. That also happens if
-    /// its timers have stopped, or if a jump of the observer's clock has ended a sleep early.
-    fn has_relay_without_nack(&self, observer: usize, subject: usize) -> bool {
-        (0..self.len()).filter(|&relay| self.can_respond(relay, observer)).any(|relay| {
-            let listed = self.node(relay).and_then(|node| node.member(self.id(subject)));
-            listed.is_some_and(|it| it.asleep)
-                || self.processes[relay].drops_nacks
-                || self.processes[relay].clock.is_catching_up(self.now)
-        })
     }
 
     fn check_bystander(
@@ -574,77 +452,6 @@ impl Cluster {
             && !self.are_most_relays_informed(observer, |it| is_awake(it) && knows_address(it))
     }
 
-    fn check_crashes_are_reported(&self, observer: usize) -> Result<(), Violation> {
-        for (subject, pair) in self.list_oracle.pairs[observer].iter().enumerate() {
-            let Some(stale_since) = pair.stale_since else { continue };
-            let limits = self.current_limits();
-            // A member that cannot receive may refute with a change from before its fault. The
-            // observer has then met the detection limit, and must still meet the report limit.
-            let was_suspected = pair.recovered_at > Some(stale_since);
-            let limit = match self.status_seen_by(observer, subject) {
-                Some(Status::Alive) if !was_suspected && !self.is_distant_device(observer) => {
-                    limits.detection
-                }
-                _ => limits.report,
-            };
-            let waited = self.time_since(stale_since).min(self.time_without_changes(observer));
-            let is_late = waited > self.limits.unwitnessed_report
-                || self.is_overdue(observer, subject, stale_since.max(pair.unwitnessed_at), limit);
-            if is_late && !self.may_return_after_isolation(observer, subject) {
-                return Err(Violation::WrongList {
-                    subject,
-                    rule: rule::CRASHES_ARE_REPORTED,
-                    expected: "a crash is reported in time",
-                });
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns whether only the observer's own probe may find the subject's crash.
-    fn may_need_own_probe(&self, observer: usize, subject: usize) -> bool {
-        let mut peers = (0..self.len()).filter(|&peer| peer != observer);
-        let can_sync = !self.may_have_partial_view(observer)
-            && peers.clone().any(|it| !self.may_have_partial_view(it));
-        if !can_sync {
-            return self.grants(Exemption::MissedGossip);
-        }
-        // Most probes in a fleet are those of the devices, which may not know a new member yet.
-        let is_fleet = peers.clone().any(|peer| self.may_have_partial_view(peer));
-        if is_fleet && !self.list_oracle.pairs[observer][subject].is_listed_by_device {
-            return true;
-        }
-        // Few members list a device, and all of them may have crashed too.
-        self.may_have_partial_view(subject)
-            && peers.any(|peer| peer != subject && !self.can_respond(peer, observer))
-    }
-
-    /// Two probes of one member are up to two passes apart (SWIM section 4.3).
-    fn time_to_probe_all(&self, node: usize) -> Duration {
-        let rows = self.processes[node].max_rows.min(self.oracle.id_count());
-        2 * rows as u32 * self.limits.interval
-    }
-
-    /// A device finds the deaths that it has missed by a sweep, which follows its table pulls. Each
-    /// of the two phases takes a dozen round trips.
-    fn is_distant_device(&self, node: usize) -> bool {
-        let is_distant = |peer| self.network.min_rtt_between(node, peer) > self.limits.max_rtt / 2;
-        matches!(self.processes[node].storage.limits(), SimLimits::Embedded)
-            && (0..self.len()).filter(|&peer| peer != node).all(is_distant)
-            && self.grants(Exemption::DistantDevice)
-    }
-
-    /// Returns whether the observer's isolation has just ended, and it waits for a member that it
-    /// lost meanwhile. This can happen long after the last fault, if the observer did not know the
-    /// address of its only peer.
-    fn may_return_after_isolation(&self, observer: usize, subject: usize) -> bool {
-        let listed = self.node(observer).and_then(|node| node.member(self.id(subject)));
-        let ended_at = self.list_oracle.nodes[observer].isolation_ended_at;
-        listed.is_some_and(|it| it.withheld)
-            && self.time_since(ended_at) <= self.limits.detection
-            && self.grants(Exemption::ReturnTime)
-    }
-
     /// Also looks at the present, because a peer can resume or reclaim its ID between two checks.
     fn has_responsive_peer(&self, observer: usize) -> bool {
         self.list_oracle.pairs[observer].iter().any(|pair| pair.can_respond)
@@ -717,26 +524,6 @@ impl Cluster {
             relay != observer && self.status_seen_by(observer, relay) == Some(Status::Alive)
         });
         relays.clone().filter(|&relay| is_informed(relay)).count() * 2 > relays.count()
-    }
-
-    /// Returns whether the observer has had enough undisturbed time to detect the subject's failure
-    /// at `failed_at`, which ordinarily takes up to `limit`.
-    fn is_overdue(
-        &self,
-        observer: usize,
-        subject: usize,
-        failed_at: Instant,
-        limit: Duration,
-    ) -> bool {
-        let waited = self.time_since(failed_at).min(self.time_without_changes(observer));
-        // Only then can the extra time matter, and finding it takes a scan of all nodes.
-        if waited <= limit.min(self.degraded_limit()) {
-            return false;
-        }
-        let needs_own_probe = self.may_need_own_probe(observer, subject);
-        let extra = if needs_own_probe { self.time_to_probe_all(observer) } else { Duration::ZERO };
-        waited.min(self.time_since_degraded(observer)) > limit + extra
-            || waited > self.degraded_limit() + extra
     }
 
     /// Returns for how long a node has run without a fault, and with the same reachable peers.
