@@ -285,6 +285,9 @@ impl Cluster {
                 let timeout = Duration::from_millis(millis.into());
                 self.processes[member.0].start_alone_after = Some(timeout);
                 self.with_node(member.0, |node, _| node.start_alone_after(timeout));
+                if let Some(observers) = &mut self.observers {
+                    observers.record_start_alone_timeout(member.0);
+                }
             }
             DropNacks { member } => self.processes[member.0].drops_nacks = true,
             RemoveDead { member } => self.remove_dead_members(member.0),

@@ -245,9 +245,10 @@ impl Setup {
         (0..self.members.min(count).into()).map(Name)
     }
 
-    /// Returns whether the tables hold `members`, or have at least [`MIN_PARTIAL_ROWS`] rows.
+    /// Returns whether the tables hold `members`, or are partial views that stay connected. Groups
+    /// that have formed apart need not merge, because a full table takes only nearer members.
     pub(super) fn can_converge(&self, members: usize) -> bool {
-        members <= self.rows.into() || self.rows >= MIN_PARTIAL_ROWS
+        members <= self.rows.into() || (self.rows >= MIN_PARTIAL_ROWS && self.start != Start::Apart)
     }
 }
 
