@@ -92,7 +92,7 @@ pub struct Evidence {
     pub has_acked: bool,
     pub is_port_unreachable: bool,
     has_failed_probe: bool,
-    is_death_reported: bool,
+    pub is_death_reported: bool,
     is_restarted_after_stall: bool,
 }
 
