@@ -351,8 +351,11 @@ impl<L: Limits> Prober<L> {
         self.waiting_repeat = self.waiting_repeat.max(Some(repeat));
     }
 
-    pub(super) const fn take_repeat(&mut self) -> Option<Repeat> {
-        self.waiting_repeat.take()
+    /// Returns the waiting repeat if it can start. While regular probes fill every slot, it keeps
+    /// waiting, because a node with slow probes would otherwise never finish a series of repeats.
+    pub(super) fn take_repeat(&mut self) -> Option<Repeat> {
+        let regular = self.active_probes().filter(|probe| !probe.is_unscheduled).count();
+        if regular < self.max_probes() { self.waiting_repeat.take() } else { None }
     }
 
     pub(super) fn cancel_repeat(&mut self, target: NodeId) {

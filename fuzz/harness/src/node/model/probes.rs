@@ -155,9 +155,9 @@ impl Model {
 
     /// **Witness rule**: a member has responded.
     pub(super) fn repeat_probe(&mut self) {
-        let Some((repeats, target)) = self.unwitnessed.take() else { return };
-        let has_space = self.probes.iter().any(|it| !it.is_running() || it.is_unscheduled);
-        if has_space || self.probes.len() < self.limits.probes {
+        let has_space = self.probes.len() < self.limits.probes
+            || self.probes.iter().any(|it| !it.is_running() || it.is_unscheduled);
+        if let Some((repeats, target)) = self.unwitnessed.take_if(|_| has_space) {
             self.start_probe("Witness rule: a repeat", target, false);
             self.probes.last_mut().expect("the repeat").repeats = repeats;
         }
