@@ -132,11 +132,12 @@ impl Cluster {
     /// Returns whether `id` is one of at least two peers that have been silent for long enough.
     fn has_lost_contact_with(&self, observer: usize, id: NodeId) -> bool {
         let silent_peers = &self.processes[observer].isolation.silent_peers;
+        let Some(since) = silent_peers.get(&id) else { return false };
         let lost_contact = lost_contact_time(&self.config_of(observer));
         // Stalls delay the loss of contact.
         let undisturbed = self.time_without_peers(observer).min(self.time_since_degraded(observer));
         let is_lost = |since: &Instant| self.time_since(*since).min(undisturbed) >= lost_contact;
-        silent_peers.get(&id).is_some_and(is_lost)
+        is_lost(since)
             && silent_peers.values().filter(|since| is_lost(since)).count() >= MIN_SILENT_PEERS
     }
 

@@ -15,8 +15,9 @@ fn survivors_of_a_mass_failure_ping_32_suspects_at_a_time() -> Result<(), Failur
         let mut cluster = servers(name, seed, 150)?;
         (survivors..cluster.len()).for_each(|node| cluster.crash_host(node));
         let peak = peak_per_second(&mut cluster, 35, |stats| stats.last_chance_pings)?;
-        // The pings to one suspect are 200 ms apart.
-        cluster.expect("the pings are limited", peak <= survivors as u64 * 32 * 5)?;
+        // The pings to one suspect are 200 ms apart. A reported death ends them early, and the next
+        // suspect can get its first ping at once.
+        cluster.expect("the pings are limited", peak <= survivors as u64 * 32 * (5 + 1))?;
         cluster.expect("all deaths are reported", cluster.all_tables_agree())?;
     }
     Ok(())
