@@ -66,6 +66,8 @@ impl Cluster {
             silent_peers.clear();
             return Ok(());
         }
+        // A partial view evicts members and their tombstones.
+        silent_peers.retain(|&id, _| node.member(id).is_some());
         for peer in node.members().filter(|it| it.id != node.id() && it.status.is_live()) {
             if peer.asleep {
                 silent_peers.remove(&peer.id);
