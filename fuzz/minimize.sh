@@ -19,7 +19,7 @@ main() {
 # Ignores hit counts, which would keep thousands of files. If the result exceeds the limits, the
 # largest inputs are preferred, because they cover the most.
 minimize() {
-    local target=$1 saved=corpus/$1/saved all minimal for_rules="" files bytes=0
+    local target=$1 saved=corpus/$1/saved all minimal for_rules="" files bytes
     all=$(mktemp -d) minimal=$(mktemp -d)
     cp -r "corpus/$target/." "$all/"
     [ ! -d "$FUZZ_KEEP/corpus/$target" ] || cp -r "$FUZZ_KEEP/corpus/$target/." "$all/"
@@ -28,6 +28,7 @@ minimize() {
     find "$saved" -type f -regextype egrep -regex '.*/[0-9a-f]{40}' -delete
     [ -z "$for_rules" ] || xargs -d '\n' cp --target-directory "$saved" <<<"$for_rules"
     files=$(find "$saved" -type f | wc -l)
+    bytes=$(find "$saved" -type f -exec cat {} + | wc -c)
     while read -r size path; do
         [ $((files + 1)) -le "$MAX_FILES" ] || break
         [ $((bytes + size)) -le "$MAX_BYTES" ] || continue
@@ -48,7 +49,8 @@ inputs_for_rules() {
     done
     SWIM_PRINT_RULES=1 cargo_fuzz run node "${inputs[@]}" 2>&1 | awk '
         sub(/^Running: /, "") { input = $0 }
-        /^Rule: / && !reached[$0]++ && !printed[input]++ { print input }'
+        /^Rule: / && !reached[$0]++ && !printed[input]++ { print input }' ||
+        { echo "an input of the target node fails: run fuzz/run.sh 1 node" >&2 && return 1; }
 }
 
 # Prints the size and the path of each file in a directory.

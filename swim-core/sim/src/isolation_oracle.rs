@@ -66,7 +66,7 @@ impl Cluster {
             silent_peers.clear();
             return Ok(());
         }
-        // A partial view evicts members and their tombstones.
+        // The node cannot wait for a peer whose row has been evicted or has expired.
         silent_peers.retain(|&id, _| node.member(id).is_some());
         for peer in node.members().filter(|it| it.id != node.id() && it.status.is_live()) {
             if peer.asleep {
