@@ -7,7 +7,7 @@ use swim_protocol::Config;
 /// The packet loss up to which the ordinary limits apply.
 pub(super) const MAX_LOSS_PERMILLE: u16 = 20;
 
-/// The packet loss up to which [a longer limit](TimeLimits::degraded_report) applies.
+/// The packet loss up to which [a longer limit](TimeLimits::during_backoff) applies.
 pub(super) const MAX_TOLERATED_LOSS_PERMILLE: u16 = 300;
 
 /// The longest RTT for which any preset is meant.
@@ -69,12 +69,11 @@ impl TimeLimits {
         }
     }
 
-    /// Returns the report limit for lossy or slow links, and for event loops that are blocked for
-    /// up to `blocked_time` at a time.
-    pub fn degraded_report(self, blocked_time: Duration) -> Duration {
+    /// Returns by how much event loops lengthen the limits for a crash if they are blocked for up
+    /// to `blocked_time` at a time.
+    pub fn slowdown(self, blocked_time: Duration) -> f64 {
         // Each stall advances a node's timers by about a quarter of a probe interval.
-        let slowdown = 4.0 * blocked_time.div_duration_f64(self.interval);
-        self.during_backoff().report.mul_f64(slowdown.max(1.0))
+        (4.0 * blocked_time.div_duration_f64(self.interval)).max(1.0)
     }
 }
 

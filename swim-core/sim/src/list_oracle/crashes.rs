@@ -19,8 +19,7 @@ impl Cluster {
         let started_at = self.now;
         let lacks_nacks = self.processes.iter().any(|process| process.drops_nacks);
         loop {
-            let limit =
-                if lacks_nacks { self.limits.unwitnessed_report } else { self.degraded_limit() };
+            let limit = if lacks_nacks { self.unwitnessed_limit() } else { self.degraded_limit() };
             self.run_for(self.limits.interval)?;
             let mut pairs =
                 self.live_nodes().flat_map(|it| self.list_oracle.pairs.get(it)).flatten();
@@ -34,7 +33,16 @@ impl Cluster {
 
     /// Returns the limit for reporting a crash or an isolation while a node is degraded.
     pub(crate) fn degraded_limit(&self) -> Duration {
-        self.limits.degraded_report(self.list_oracle.blocked_time)
+        self.slowed_down(self.limits.during_backoff().report)
+    }
+
+    /// Returns the limit for reporting a crash while a relay sends no nacks.
+    fn unwitnessed_limit(&self) -> Duration {
+        self.slowed_down(self.limits.unwitnessed_report)
+    }
+
+    fn slowed_down(&self, limit: Duration) -> Duration {
+        limit.mul_f64(self.limits.slowdown(self.list_oracle.blocked_time))
     }
 
     /// Returns for how long the ordinary limits have applied to a node.
@@ -56,7 +64,7 @@ impl Cluster {
                 _ => limits.report,
             };
             let waited = self.time_since(stale_since).min(self.time_without_changes(observer));
-            let is_late = waited > self.limits.unwitnessed_report
+            let is_late = waited > self.unwitnessed_limit()
                 || self.is_overdue(observer, subject, stale_since.max(pair.unwitnessed_at), limit);
             if is_late && !self.may_return_after_isolation(observer, subject) {
                 return Err(Violation::WrongList {
@@ -131,6 +139,16 @@ impl Cluster {
         listed.is_some_and(|it| it.withheld)
             && self.time_since(ended_at) <= self.limits.detection
             && self.grants(Exemption::ReturnTime)
+    }
+
+    /// While a fleet is forming, the devices that list a crashed member can all evict it before
+    /// they have probed it.
+    pub(super) fn record_eviction(&mut self, subject: usize) {
+        if self.node(subject).is_none() && !self.is_listed_by_device(subject) {
+            for pairs in &mut self.list_oracle.pairs {
+                pairs[subject].is_listed_by_device = false;
+            }
+        }
     }
 
     pub(super) fn is_listed_by_device(&self, subject: usize) -> bool {

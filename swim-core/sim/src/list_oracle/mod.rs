@@ -57,7 +57,7 @@ struct PairHistory {
     /// Since when the observer has listed the subject as live and awake, although it is down or
     /// cannot receive.
     stale_since: Option<Instant>,
-    /// Whether any device listed the subject at `stale_since`, and so probes it.
+    /// Whether a device has listed the subject since `stale_since`, and so probes it.
     is_listed_by_device: bool,
     /// When the observer last had a relay that sends no nack about the subject.
     unwitnessed_at: Instant,
@@ -238,6 +238,7 @@ impl Cluster {
                 if self.may_have_partial_view(observer) && self.grants(Exemption::Eviction) =>
             {
                 self.list_oracle.pairs[observer][subject].promise = Promise::None;
+                self.record_eviction(subject);
             }
             Event::MemberJoined(id) | Event::MemberRecovered(id) | Event::MemberRestarted(id) => {
                 let listed = self.node(observer).and_then(|node| node.member(id));

@@ -158,6 +158,17 @@ impl<A: Address, S: Storage> Node<A, S> {
         Dispatch::Handled
     }
 
+    /// Returns the first member from the sort key `from` on that the current round pings.
+    fn next_sweep_target(&self, from: u64, sweep: &Sweep) -> Option<NodeId> {
+        // A new record clears a member before its turn, but is no response. The first round pings
+        // that member anyway, because it may be the only one that can ack.
+        let is_first_round = sweep.rounds_finished == 0;
+        let is_target = |row: &Row<'_, A>| {
+            self.is_sweep_target(row) || (is_first_round && row.phase() == Phase::Alive)
+        };
+        self.table.next_matching_peer(from, &is_target).map(|(_, id)| id)
+    }
+
     fn is_sweep_target(&self, row: &Row<'_, A>) -> bool {
         // During an isolation, the much slower reconnect pings look for the members presumed dead.
         is_awaiting_sweep_ack(row) || (row.is_presumed_dead() && !self.is_isolated())
@@ -172,9 +183,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         let mut cursor = sweep.cursor;
         let mut packets = 0_usize;
         while packets.saturating_add(REFERENCE_PINGS) <= self.max_sweep_batch_len() {
-            let next = cursor
-                .and_then(|at| self.table.next_matching_peer(at, &|row| self.is_sweep_target(row)));
-            let Some((_, target)) = next else {
+            let next = cursor.and_then(|at| self.next_sweep_target(at, sweep));
+            let Some(target) = next else {
                 self.send_reference_pings(sweep);
                 return;
             };
