@@ -86,6 +86,8 @@ MUTANTS = [
     Mutant(4, "a suspect has no time to refute", [
         ("node/detection/suspicion.rs", "tolerance.saturating_add(ack.path_rtt)",
          ".divided_by(if MUTANT { 8 } else { 1 })"),
+        ("node/detection/suspicion.rs", "suspect.since.saturating_add(tolerance)",
+         ".min(if MUTANT { suspect.since } else { Instant::MAX })"),
     ]),
     Mutant(4, "the tolerance of the suspect is ignored", [
         ("config/validated.rs", "self.pause_tolerance.max(member.duration()",
@@ -220,7 +222,7 @@ def main():
 
 def read_guarantees():
     """Maps each number to its name. Fails unless the mutants have exactly the named tests."""
-    section = (ROOT / "docs/guarantees.md").read_text()
+    section = (ROOT / "docs/guarantees.md").read_text().partition("\n## ")[0]
     names, named_tests = {}, set()
     for digits, name, text in re.findall(r"(?m)^(\d+)\. \*\*(.+?)\.\*\*(.*(?:\n .*)*)", section):
         number = int(digits)

@@ -411,11 +411,11 @@ impl Cluster {
     }
 
     fn is_new_peer(&self, observer: usize, subject: usize) -> bool {
-        self.status_age(observer, subject) <= self.limits.recovery
+        self.status_age(observer, subject) <= self.limits.detection
             && self.grants(Exemption::NewPeer)
     }
 
-    /// Returns whether the observer lists an earlier process of the subject, which can happen only
+    /// Returns whether the observer lists another process of the subject, which can happen only
     /// if epochs do not order the two. The subject then has yet to supersede that record.
     fn lists_unordered_run(&self, observer: usize, subject: usize) -> bool {
         if self.oracle.are_runs_ordered(self.processes[subject].id_index) {
