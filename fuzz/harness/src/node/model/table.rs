@@ -159,7 +159,10 @@ impl Model {
         ring.push(newcomer);
         ring.sort_by_key(|id| id.sort_key().wrapping_sub(LOCAL.id().sort_key()) as u32);
         let alive = self.members.iter().filter(|(_, it)| it.state.status() == Status::Alive);
-        let (worst, id) = alive.map(|(id, it)| (self.rank(*id, it.address(), &ring), *id)).max()?;
+        // The node chooses which of its two neighbors makes way for a seed.
+        let is_chosen = |id| self.events.is_emitted(|it| *it == Event::MemberForgotten(id));
+        let ranks = alive.map(|(&id, it)| (self.rank(id, it.address(), &ring), is_chosen(id), id));
+        let (worst, _, id) = ranks.max()?;
         (worst > self.rank(newcomer, address, &ring)).then_some(id)
     }
 
