@@ -28,7 +28,7 @@ EMBASSY_SCHEDULES = "boards_behave_as_documented_for_any_schedule"
 SEEDS = 3000
 LARGE_SEEDS = 100
 # The same for the other tests.
-OTHER_SEEDS = 8
+OTHER_SEEDS = 100
 WITHOUT_SCHEDULES = {11}
 TIMEOUT_SECONDS = 900
 
