@@ -116,8 +116,8 @@ pub(super) fn check_eviction(
     let neighbors = [ids().min_by_key(offset), ids().max_by_key(offset)];
     for kept in node.members().filter(|it| !neighbors.contains(&Some(it.id))) {
         let Some(kept_address) = kept.address else { continue };
-        let may_be_seed =
-            process.seeds.contains(&kept_address) || reported.was_admitted_by(kept.id);
+        let is_seed = |address: &SimAddress| process.seeds.contains(address);
+        let may_be_seed = is_seed(&kept_address) || reported.may_have_been_seed(kept.id, is_seed);
         // The same packet may have moved a member, or refuted its suspicion, after the eviction.
         let was_evictable = node.gossiped_status(kept.id) == Some(Status::Alive)
             && reported.address_if_alive(kept.id) == kept.address

@@ -31,6 +31,7 @@ pub(super) struct Reported {
 struct ReportedRecord {
     generation: u16,
     address: Option<SimAddress>,
+    former_addresses: Vec<SimAddress>,
     capabilities: Capabilities,
     metadata: Vec<u8>,
     is_asleep: bool,
@@ -101,8 +102,11 @@ impl Reported {
         if is_alive { self.records.get(&id)?.address } else { None }
     }
 
-    pub fn was_admitted_by(&self, id: NodeId) -> bool {
+    /// Returns whether a member may have responded as a seed. A revisit that finds a
+    /// known member has no event.
+    pub fn may_have_been_seed(&self, id: NodeId, is_seed: impl Fn(&SimAddress) -> bool) -> bool {
         self.admitted_by.contains(&id)
+            || self.records.get(&id).is_some_and(|it| it.former_addresses.iter().any(is_seed))
     }
 
     fn check_node(&self, node: &SimNode) -> Result<(), Violation> {
@@ -133,7 +137,8 @@ impl ReportedRecord {
             Event::MemberUpdated(_) => {}
             _ => return,
         }
-        self.address = listed.address;
+        let former = replace(&mut self.address, listed.address);
+        self.former_addresses.extend(former.filter(|_| former != listed.address));
         self.capabilities = listed.capabilities;
         self.metadata = listed.metadata.to_vec();
         self.is_asleep = listed.asleep;
