@@ -9,8 +9,8 @@ use swim_extras_sim::{Layers, MessageEventKind, Messaging};
 use swim_protocol::Config;
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing};
 use swim_sim::{
-    CheckLevel, Cluster, Exemption, Failure, Link, Machines, Preset, Scenario, Schedule, schedules,
-    storage, test_rng_seeds,
+    CheckLevel, Cluster, Exemption, Failure, Link, Machines, Preset, Scenario, Schedule, Start,
+    schedules, storage, test_rng_seeds,
 };
 use swim_test_support::random_cases;
 
@@ -173,7 +173,9 @@ proptest! {
     #[test]
     fn a_broadcast_reaches_partial_views_after_any_schedule(
         mut schedule in schedules(13..=29)
-            .prop_filter("a LAN", |it| !matches!(it.setup.preset, Preset::Wan | Preset::Radio)),
+            .prop_filter("a LAN", |it| !matches!(it.setup.preset, Preset::Wan | Preset::Radio))
+            // Partial views that have formed separate clusters need not merge.
+            .prop_filter("one cluster", |it| it.setup.start != Start::Apart),
     ) {
         schedule.setup.rows = 12;
         schedule.setup.machines = Machines::Devices;
