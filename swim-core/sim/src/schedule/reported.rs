@@ -102,8 +102,8 @@ impl Reported {
         if is_alive { self.records.get(&id)?.address } else { None }
     }
 
-    /// Returns whether a member may have responded as a seed. A revisit that finds a
-    /// known member has no event.
+    /// Returns whether a member may have responded as a seed. A revisit that finds a known member
+    /// has no event.
     pub fn may_have_been_seed(&self, id: NodeId, is_seed: impl Fn(&SimAddress) -> bool) -> bool {
         self.admitted_by.contains(&id)
             || self.records.get(&id).is_some_and(|it| it.former_addresses.iter().any(is_seed))
@@ -137,8 +137,10 @@ impl ReportedRecord {
             Event::MemberUpdated(_) => {}
             _ => return,
         }
-        let former = replace(&mut self.address, listed.address);
-        self.former_addresses.extend(former.filter(|_| former != listed.address));
+        if self.address != listed.address {
+            self.former_addresses.extend(self.address);
+        }
+        self.address = listed.address;
         self.capabilities = listed.capabilities;
         self.metadata = listed.metadata.to_vec();
         self.is_asleep = listed.asleep;
