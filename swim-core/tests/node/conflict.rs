@@ -5,7 +5,7 @@ use std::time::Duration;
 use swim_protocol::storage::Growable;
 use swim_protocol::unstable::NodeExt;
 use swim_protocol::wire::{
-    IdQuery, IdStatus, KnownTargetState, Message, Page, TableCoverage, Welcome,
+    Header, IdQuery, IdStatus, KnownTargetState, Message, Page, TableCoverage, Welcome,
 };
 use swim_protocol::{Config, Event, Identity, Instant, Layered, Lifecycle, Monitor, Phi, Status};
 
@@ -263,6 +263,24 @@ fn only_a_death_or_leave_in_the_current_round_returns_the_id() {
         }
         world.inject(A, B, id_status(seq, Some(end)), &[]).unwrap();
         assert_eq!(world.node(A).lifecycle(), Lifecycle::Alive);
+    }
+}
+
+/// If both responded, both would regain the ID, and could lose it to each other again.
+#[test]
+fn a_loser_responds_only_to_a_later_process_with_its_id() {
+    let mut world = world(passive());
+    world.start_with_secret(A, Identity::new(id(A), A), 1_000);
+    world.introduce(A, &[B]);
+    lose_id(&mut world, A);
+    let (earlier, later) = (at(0), successor(A, WINNER).state.incarnation);
+    assert!(earlier < world.node(A).local().incarnation);
+    for (incarnation, is_answered) in [(earlier, false), (later, true)] {
+        let header = Header { incarnation, ..world.header(A) };
+        let query = forge(&header, Some(Message::IdQuery(IdQuery { seq: 7 })), &[]);
+        world.inject_bytes(A, WINNER, &query).unwrap();
+        let is_status = |sent: &Sent| matches!(sent.message(), Some(Message::IdStatus(_)));
+        assert_eq!(world.sent().iter().any(is_status), is_answered);
     }
 }
 

@@ -59,18 +59,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns whether the seeds of three or more processes with one ID form cycles, in which each
-    /// gives way to the next, or whether a member can return the ID to two of them in turn.
+    /// Returns whether a member can return an ID to two of its losers in turn.
     fn can_id_circulate(&self) -> bool {
-        let mut nodes: Vec<_> = (0..self.len()).filter(|&node| self.node(node).is_some()).collect();
-        if nodes.iter().any(|&node| self.has_only_duplicates_as_seeds(node, &nodes)) {
-            return true;
-        }
-        while let Some(end) = nodes.iter().position(|&node| self.ends_seed_chain(node, &nodes)) {
-            nodes.swap_remove(end);
-        }
-        let ids = nodes.iter().map(|&node| self.id(node));
-        ids.clone().any(|id| ids.clone().filter(|&other| other == id).count() >= 3)
+        let nodes: Vec<_> = (0..self.len()).filter(|&node| self.node(node).is_some()).collect();
+        nodes.iter().any(|&node| self.has_only_duplicates_as_seeds(node, &nodes))
     }
 
     /// Returns whether `node`'s seeds among `nodes` are several, but not all, duplicates of one ID.
@@ -85,14 +77,6 @@ impl Cluster {
             let is_duplicate = |&it: &usize| self.id(it) == self.id(first);
             contacts.iter().all(is_duplicate) && others.iter().any(is_duplicate)
         })
-    }
-
-    /// Returns whether `node` has none of its duplicates among `nodes` as a seed, or is a seed of
-    /// none.
-    fn ends_seed_chain(&self, node: usize, nodes: &[usize]) -> bool {
-        let mut duplicates = nodes.iter().filter(|&&it| it != node && self.id(it) == self.id(node));
-        !duplicates.clone().any(|&duplicate| self.has_seed(node, duplicate))
-            || !duplicates.any(|&duplicate| self.has_seed(duplicate, node))
     }
 
     /// Checks that all temporary state expires, and that only probes and reconnect pings go on.

@@ -193,11 +193,12 @@ impl<A: Copy + PartialEq> IdClaim<A> {
         holder > own || !(is_member || *self == Self::Held { superseded: Some(holder) })
     }
 
-    /// Returns whether to respond to a rival's query. If two processes check each other, only the
-    /// earlier one responds, so that it keeps the ID. Relayed acks bypass this tie-break, so both
-    /// can still give up. One of them then regains the ID.
+    /// Returns whether to respond to a rival's query. If two processes ask each other, only the
+    /// earlier one responds, so that only the later one changes its state. During a check, the
+    /// later one gives up. Relayed acks can make both give up, and then the later one regains the
+    /// ID. If both regained it, they could lose it to each other again, without end.
     pub(super) fn responds_to(&self, rival: Incarnation, own: Incarnation) -> bool {
-        self.rival().is_none() || rival > own
+        matches!(self, Self::Held { .. }) || rival > own
     }
 
     /// Returns the incarnation of the process that is being checked, if any.

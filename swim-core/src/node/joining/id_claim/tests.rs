@@ -379,10 +379,9 @@ impl World {
             Message::QueryRival(to, asker) => {
                 let rival = *self.process(to);
                 let incarnation = rival.incarnation;
-                if rival.holds_id() && rival.machine().responds_to(asker, incarnation) {
-                    self.send(id, Message::RivalSays(Row::alive(incarnation)));
-                } else if rival.is_running() && !rival.holds_id() {
-                    self.send(id, Message::RivalSays(Row { incarnation, status: Status::Dead }));
+                if rival.is_running() && rival.machine().responds_to(asker, incarnation) {
+                    let status = if rival.holds_id() { Status::Alive } else { Status::Dead };
+                    self.send(id, Message::RivalSays(Row { incarnation, status }));
                 }
             }
             Message::MemberSays(row) => {
