@@ -266,7 +266,7 @@ fn only_a_death_or_leave_in_the_current_round_returns_the_id() {
     }
 }
 
-/// If both responded, both would regain the ID, and could lose it to each other again.
+/// If two losers responded to each other, both would regain the ID, and could lose it again.
 #[test]
 fn a_loser_responds_only_to_a_later_process_with_its_id() {
     let mut world = world(passive());

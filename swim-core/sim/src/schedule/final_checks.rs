@@ -59,7 +59,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns whether a member can return an ID to two of its losers in turn.
+    /// Returns whether two processes that have lost one ID can take turns regaining it through the
+    /// same member.
     fn can_id_circulate(&self) -> bool {
         let nodes: Vec<_> = (0..self.len()).filter(|&node| self.node(node).is_some()).collect();
         nodes.iter().any(|&node| self.has_only_duplicates_as_seeds(node, &nodes))

@@ -193,10 +193,9 @@ impl<A: Copy + PartialEq> IdClaim<A> {
         holder > own || !(is_member || *self == Self::Held { superseded: Some(holder) })
     }
 
-    /// Returns whether to respond to a rival's query. If two processes ask each other, only the
-    /// earlier one responds, so that only the later one changes its state. During a check, the
-    /// later one gives up. Relayed acks can make both give up, and then the later one regains the
-    /// ID. If both regained it, they could lose it to each other again, without end.
+    /// Returns whether to respond to a rival's query. If two processes query each other, only the
+    /// earlier one responds, so only the later one gives up the ID or, if both have lost it,
+    /// regains it. If both regained it, they could keep losing it to each other.
     pub(super) fn responds_to(&self, rival: Incarnation, own: Incarnation) -> bool {
         matches!(self, Self::Held { .. }) || rival > own
     }
