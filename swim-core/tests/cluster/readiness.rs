@@ -65,6 +65,25 @@ fn a_merge_that_is_cut_off_lasts_until_the_node_starts_alone_again() -> Result<(
 }
 
 #[test]
+fn mutual_seeds_become_ready_while_their_cluster_keeps_growing() -> Result<(), Failure> {
+    let name = "mutual_seeds_become_ready_while_their_cluster_keeps_growing";
+    for seed in test_rng_seeds(0..3) {
+        let mut cluster = Cluster::new(Setup { seed, ..Setup::default() }.scenario(name));
+        cluster.add_nodes(2);
+        cluster.join(0, 1);
+        cluster.join(1, 0);
+        for node in 2..12 {
+            cluster.run_for(SECOND / 2)?;
+            cluster.add_nodes(1);
+            cluster.join(node, 0);
+            cluster.join(node, 1);
+        }
+        cluster.expect("both seeds are ready", is_ready(&cluster, 0) && is_ready(&cluster, 1))?;
+    }
+    Ok(())
+}
+
+#[test]
 fn a_joiner_does_not_wait_for_a_member_that_its_filter_excludes() -> Result<(), Failure> {
     let name = "a_joiner_does_not_wait_for_a_member_that_its_filter_excludes";
     for seed in test_rng_seeds(0..3) {
