@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use swim_protocol::Instant;
+use swim_protocol::{Config, Instant};
 
 use super::cluster::Cluster;
 use super::exemption::Exemption;
@@ -16,6 +16,9 @@ use super::time_limits::{MAX_TOLERATED_LOSS_PERMILLE, TimeLimits};
 const MIN_OUTAGE_INTERVALS: u32 = 2;
 /// A backoff takes two signals. The first expires after 64 intervals, and can be 16 late.
 const REPEAT_INTERVALS: u32 = 80;
+/// Among more members, the short datagrams of a radio spread refutations so slowly that those of a
+/// single outage look like repeated ones.
+const MAX_MEMBERS_FOR_PROMPT_RETURN: usize = 30;
 
 /// The recent faults that look like congestion.
 #[derive(Debug, Default)]
@@ -51,9 +54,12 @@ impl Cluster {
             is_outage_repeated = previous
                 .is_some_and(|at| self.time_since(at) < REPEAT_INTERVALS * self.limits.interval);
         }
+        let is_return_slow = has_outage_ended
+            && self.len() > MAX_MEMBERS_FOR_PROMPT_RETURN
+            && self.scenario.config.max_datagram_len <= Config::radio().max_datagram_len;
         let is_loss_heavy = self.network.link.loss_permille > MAX_TOLERATED_LOSS_PERMILLE;
         let reads_late = self.processes.iter().any(|process| process.is_late());
-        if is_outage_repeated || is_loss_heavy || reads_late {
+        if is_outage_repeated || is_return_slow || is_loss_heavy || reads_late {
             self.backoff_oracle.applies_until = until.saturating_add(self.limits.backoff_decay);
             self.covered_rules.insert(rule::CONGESTION_BACKOFF);
         }
