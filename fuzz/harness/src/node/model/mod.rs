@@ -581,8 +581,7 @@ impl Model {
         // A copy can have the same incarnation as the node.
         let rival = self.id_check.and_then(|request| request.known_state).map(|it| it.incarnation);
         let is_for_node = ping.known_state.is_none_or(|known| {
-            let accuses_rival = known.status != Status::Alive && rival == Some(known.incarnation);
-            known.incarnation == self.incarnation && !accuses_rival
+            known.incarnation == self.incarnation && rival != Some(known.incarnation)
         });
         if is_for_node {
             self.expect("Probe stages: ack", &|sent| {

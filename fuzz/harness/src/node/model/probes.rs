@@ -212,7 +212,7 @@ impl Model {
         probe.stage += 1;
         // The stored time saturates after a stall of 71 minutes.
         probe.pinged_at[probe.stage] = now.min(probe.pinged_at[0] + Micros::from(u32::MAX));
-        if self.detect_exit(target) {
+        if self.detect_exit(target, self.probes[index].incarnation) {
             return;
         }
         self.expect_probe_ping("Probe stages", target);
@@ -420,9 +420,7 @@ impl Model {
             let (target, incarnation) = (probe.target, probe.incarnation);
             self.record_contact(header);
             self.events.silent_probes = 0;
-            if self.members[&target].info_incarnation() == incarnation {
-                self.detect_exit(target);
-            }
+            self.detect_exit(target, incarnation);
         }
     }
 
@@ -518,18 +516,19 @@ impl Model {
             break;
         }
         for (target, incarnation) in targets {
-            if self.members[&target].info_incarnation() == incarnation {
-                self.detect_exit(target);
-            }
+            self.detect_exit(target, incarnation);
         }
         if let Some(relay) = exited_relay {
             self.start_unscheduled_probe(relay);
         }
     }
 
-    /// **Exit detection**. Returns whether the target is now dead.
-    fn detect_exit(&mut self, target: NodeId) -> bool {
-        let Some(index) = self.running_probes_of(target).next() else { return false };
+    /// **Exit detection**, for the probe of one incarnation. Returns whether the target has died.
+    fn detect_exit(&mut self, target: NodeId, incarnation: Option<(u32, u16, u16)>) -> bool {
+        let found = self.probes.iter().position(|probe| {
+            probe.is_running() && probe.target == target && probe.incarnation == incarnation
+        });
+        let Some(index) = found else { return false };
         let probe = &self.probes[index];
         let relays = probe.counted_relays();
         let able = match relays.clone().filter(|relay| relay.reads_icmp).count() {
@@ -546,7 +545,7 @@ impl Model {
             self.probes[index].step_at = Some(ack_due_at);
             return false;
         }
-        // The errors say nothing about a later incarnation, whose address is unknown.
+        // The errors say nothing about a later incarnation, which may have another address.
         if probe.incarnation != Some(rank(self.members[&target].incarnation)) {
             return false;
         }
