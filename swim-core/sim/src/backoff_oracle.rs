@@ -16,9 +16,9 @@ use super::time_limits::{MAX_TOLERATED_LOSS_PERMILLE, TimeLimits};
 const MIN_OUTAGE_INTERVALS: u32 = 2;
 /// A backoff takes two signals. The first expires after 64 intervals, and can be 16 late.
 const REPEAT_INTERVALS: u32 = 80;
-/// Among more members, the short datagrams of a radio spread refutations so slowly that those of a
-/// single outage look like repeated ones.
-const MAX_MEMBERS_FOR_PROMPT_RETURN: usize = 30;
+/// Among more members, short datagrams spread the refutations after one outage so slowly that they
+/// keep completing signals with the timeouts of the next fault.
+const MAX_MEMBERS_FOR_PROMPT_RETURN: usize = 8;
 
 /// The recent faults that look like congestion.
 #[derive(Debug, Default)]
