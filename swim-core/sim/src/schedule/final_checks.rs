@@ -82,9 +82,16 @@ impl Cluster {
 
     /// Checks that all temporary state expires, and that only probes and reconnect pings go on.
     fn check_quiescence(&mut self) -> Result<(), Failure> {
-        // A node that reclaims its ID meanwhile may have no working seed left.
-        self.run_for(self.limits.convergence)?;
-        self.heal_and_converge()?;
+        // A node that reclaims its ID meanwhile may have no working seed left. A new seed can cost
+        // it the ID again, which then passes to the next duplicate that has waited for it.
+        for _ in 0..self.len() {
+            self.run_for(self.limits.convergence)?;
+            let has_stayed_converged = self.all_tables_agree();
+            self.heal_and_converge()?;
+            if has_stayed_converged {
+                break;
+            }
+        }
         self.narrate("the cluster is left alone".to_owned());
         self.run_for(2 * self.scenario.config.tombstone_timeout + 120 * self.limits.interval)?;
         self.checked_rule = Some(rule::TABLES_CONVERGE);
