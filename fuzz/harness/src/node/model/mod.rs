@@ -375,6 +375,12 @@ impl Model {
         {
             return Some("the node wins an ID check");
         }
+        let taken = node.local.incarnation;
+        if taken != self.incarnation
+            && packet.updates().any(|it| it.id == LOCAL.id() && it.state.incarnation == taken)
+        {
+            return Some("a packet has the incarnation that it makes the node take");
+        }
         if self.members.len() + packet.update_count < self.limits.rows {
             return None;
         }
