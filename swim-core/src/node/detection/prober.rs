@@ -81,6 +81,8 @@ pub(super) struct Probe {
     seq: u32,
     pub target: RecordVersion,
     timeout: CompactDuration,
+    /// The probe does not fail sooner, even if ICMP errors rush it through its stages.
+    min_duration: CompactDuration,
     /// Number of stages started so far. The number of direct pings sent is `stage + 1`.
     stage: u8,
     started_at: Instant,
@@ -428,12 +430,14 @@ impl Probe {
         target: RecordVersion,
         seq: u32,
         timeout: CompactDuration,
+        min_duration: CompactDuration,
         now: Instant,
     ) -> Self {
         Self {
             seq: first_ping_seq(seq),
             target,
             timeout,
+            min_duration,
             stage: 0,
             started_at: now,
             sent_after_micros: [0; MAX_PINGS],
@@ -464,9 +468,11 @@ impl Probe {
         ProbeAction::NextStage { target: self.target, seq: self.seq | u32::from(self.stage) }
     }
 
-    /// Sets when the stage that has just started times out.
-    pub(super) const fn set_stage_deadline(&mut self, deadline: Instant) {
-        self.stage_deadline = Some(deadline);
+    /// Sets when the current stage ends. The last stage also waits for the minimum duration.
+    pub(super) fn set_stage_deadline(&mut self, deadline: Instant) {
+        let earliest_failure = self.started_at.saturating_add(self.min_duration);
+        let is_last = self.stage >= STAGES;
+        self.stage_deadline = Some(if is_last { deadline.max(earliest_failure) } else { deadline });
     }
 
     /// Records a ping-req sent to `relay`. Returns `false` if the probe has already used
@@ -494,10 +500,7 @@ impl Probe {
         // No relay in this stage can still deliver an ack, so end the stage without waiting for its
         // timeout.
         if self.pending_relays().next().is_none() {
-            // Forged ICMP errors can rush a probe through all stages before the ack can arrive.
-            let ack_deadline = self.started_at.saturating_add(self.timeout);
-            let is_last = self.stage >= STAGES;
-            self.stage_deadline = Some(if is_last { now.max(ack_deadline) } else { now });
+            self.set_stage_deadline(now);
         }
         true
     }
@@ -725,7 +728,7 @@ mod tests {
     }
 
     fn probe(seq: u32, millis: u64) -> Probe {
-        Probe::new(TARGET, seq, TIMEOUT, at(millis))
+        Probe::new(TARGET, seq, TIMEOUT, TIMEOUT, at(millis))
     }
 
     fn accuser(id: NodeId) -> Accuser {

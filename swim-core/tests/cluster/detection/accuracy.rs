@@ -54,6 +54,28 @@ fn a_distant_member_stays_alive() {
     assert!(deaths.iter().all(|&(_, count)| count == 0), "(RTT, deaths): {deaths:?}");
 }
 
+/// The errors of killed relays end the stages of a probe at once. The prober may not have measured
+/// the target yet, and the other members of its subnet suggest a short RTT.
+#[test]
+fn a_distant_member_is_not_suspected_when_all_relays_are_killed() -> Result<(), Failure> {
+    const PROBER: usize = 1;
+    for seed in test_rng_seeds(0..40) {
+        let name = "a_distant_member_is_not_suspected_when_all_relays_are_killed";
+        let mut cluster = Cluster::new(Scenario::new(name, seed, SERVER));
+        cluster.add_nodes(12);
+        cluster.network.set_distant_node(SUBJECT, Duration::from_millis(490));
+        cluster.join_all(0);
+        cluster.run_for(5 * SECOND)?;
+        for node in (0..cluster.len()).filter(|node| ![PROBER, SUBJECT].contains(node)) {
+            cluster.kill_process(node);
+        }
+        cluster.run_for(15 * SECOND)?;
+        let refutations = cluster.node(SUBJECT).unwrap().stats().refutations;
+        cluster.expect("the distant member is not suspected", refutations == 0)?;
+    }
+    Ok(())
+}
+
 #[test]
 fn a_distant_member_stays_alive_when_it_changes_its_address() {
     let deaths = false_deaths_by_rtt(true);

@@ -644,7 +644,7 @@ impl Model {
                 self.set_timer(id, self.timers.probe_interval);
             }
             Unconfirmed => {
-                self.set_timer(id, self.timers.cross_check_timeout(member));
+                self.set_timer(id, self.timers.cautious_ack_timeout(member));
                 self.ping_suspect("Cross-check ping", id, CrossChecking);
             }
             CrossChecking => self.schedule(id),

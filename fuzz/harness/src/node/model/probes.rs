@@ -27,6 +27,7 @@ pub struct Probe {
     /// The incarnation of the node info that is probed.
     incarnation: Option<(u32, u16, u16)>,
     ack_timeout: Micros,
+    min_duration: Micros,
     stage: usize,
     pinged_at: [Micros; 4],
     relays: Vec<Relay>,
@@ -79,10 +80,14 @@ impl Probe {
         let Some(relay) = pending.find(|relay| relay.id == id) else { return false };
         relay.response = Some(response);
         if self.relays.iter().all(|relay| relay.response.is_some()) {
-            let earliest = if self.stage == 3 { self.pinged_at[0] + self.ack_timeout } else { now };
-            self.step_at = Some(now.max(earliest));
+            self.end_stage_at(now);
         }
         true
+    }
+
+    fn end_stage_at(&mut self, end: Micros) {
+        let earliest = if self.stage == 3 { self.pinged_at[0] + self.min_duration } else { end };
+        self.step_at = Some(end.max(earliest));
     }
 }
 
@@ -196,6 +201,7 @@ impl Model {
             target,
             incarnation: member.info_incarnation(),
             ack_timeout,
+            min_duration: self.timers.cautious_ack_timeout(member),
             pinged_at: [self.now; 4],
             is_unscheduled,
             ..Probe::default()
@@ -223,7 +229,7 @@ impl Model {
         let member = &self.members[&target];
         let waits = relays.iter().map(|id| self.timers.stage_timeout(&self.members[id], member));
         let probe = &mut self.probes[index];
-        probe.step_at = Some(now + waits.max().unwrap_or(self.timers.member_ack_timeout(member)));
+        probe.end_stage_at(now + waits.max().unwrap_or(self.timers.member_ack_timeout(member)));
         for id in relays {
             let reads_icmp = self.members[&id].has_capability(Capabilities::ICMP.bits());
             probe.relays.push(Relay { id, reads_icmp, response: None });

@@ -136,7 +136,7 @@ impl Timers {
         self.ack_timeout(self.rtt(member), member.tolerance())
     }
 
-    pub fn cross_check_timeout(&self, member: &Member) -> Micros {
+    pub fn cautious_ack_timeout(&self, member: &Member) -> Micros {
         let least = if member.rtt.is_some() { 0 } else { self.probe_timeout };
         self.member_ack_timeout(member).max(least)
     }
