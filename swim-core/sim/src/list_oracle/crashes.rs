@@ -105,9 +105,11 @@ impl Cluster {
         if !can_sync {
             return self.grants(Exemption::MissedGossip);
         }
-        // Most probes in a fleet are those of the devices, which may not know a new member yet.
+        // Most probes in a fleet are those of the devices. They may not know a new member yet, and
+        // their seeds are the only servers that their gossip is sure to reach.
         let is_fleet = peers.clone().any(|peer| self.may_have_partial_view(peer));
-        if is_fleet && !self.list_oracle.pairs[observer][subject].is_listed_by_device {
+        let is_listed = self.list_oracle.pairs[observer][subject].is_listed_by_device;
+        if is_fleet && !(is_listed && self.is_any_server_a_seed_of_devices()) {
             return true;
         }
         // Few members list a device, and all of them may have crashed too.
@@ -115,8 +117,16 @@ impl Cluster {
             && peers.any(|peer| peer != subject && !self.can_respond(peer, observer))
     }
 
+    fn is_any_server_a_seed_of_devices(&self) -> bool {
+        let devices = || self.live_nodes().filter(|&node| self.may_have_partial_view(node));
+        let mut servers = self.live_nodes().filter(|&node| !self.may_have_partial_view(node));
+        servers.any(|server| {
+            devices().any(|device| self.processes[device].seeds.contains(&self.address(server)))
+        })
+    }
+
     /// Two probes of one member are up to two passes apart (SWIM section 4.3).
-    fn time_to_probe_all(&self, node: usize) -> Duration {
+    pub(crate) fn time_to_probe_all(&self, node: usize) -> Duration {
         let rows = self.processes[node].max_rows.min(self.oracle.id_count());
         2 * rows as u32 * self.limits.interval
     }

@@ -1,6 +1,8 @@
 //! The oracle for tables that are smaller than the cluster: which member a full table evicts, and
 //! what even the smallest tables converge to.
 
+use core::time::Duration;
+
 use swim_protocol::unstable::RingPosition;
 use swim_protocol::{Instant, Member, NodeId, Status};
 
@@ -28,7 +30,8 @@ impl Cluster {
     pub(super) fn converge_partial_views(&mut self) -> Result<(), Failure> {
         self.checked_rule = Some(rule::PARTIAL_VIEWS);
         self.clear_all_faults()?;
-        self.expect_within(self.limits.convergence, "partial views are current", |cluster| {
+        let limit = self.limits.convergence + self.time_to_probe_large_tables();
+        self.expect_within(limit, "partial views are current", |cluster| {
             let mut rows = cluster.live_nodes().flat_map(|node| cluster.live_rows(node));
             rows.all(|listed| cluster.process_with_record(&listed).is_some())
         })?;
@@ -65,6 +68,14 @@ impl Cluster {
         }
         self.checked_rule = None;
         Ok(())
+    }
+
+    /// A member of a fleet may have to probe each crashed member itself. The convergence limit
+    /// covers that only for the tables of devices.
+    fn time_to_probe_large_tables(&self) -> Duration {
+        let is_large = |&node: &usize| self.live_rows(node).count() > FLEET_ROWS.into();
+        let times = self.live_nodes().filter(is_large).map(|node| self.time_to_probe_all(node));
+        times.max().unwrap_or_default()
     }
 
     fn is_filled(&self, node: usize) -> bool {
