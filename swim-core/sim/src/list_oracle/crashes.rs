@@ -118,11 +118,10 @@ impl Cluster {
     }
 
     fn is_any_server_a_seed_of_devices(&self) -> bool {
-        let devices = || self.live_nodes().filter(|&node| self.may_have_partial_view(node));
-        let mut servers = self.live_nodes().filter(|&node| !self.may_have_partial_view(node));
-        servers.any(|server| {
-            devices().any(|device| self.processes[device].seeds.contains(&self.address(server)))
-        })
+        let (devices, servers): (Vec<_>, Vec<_>) =
+            self.live_nodes().partition(|&node| self.may_have_partial_view(node));
+        let mut seeds = devices.iter().flat_map(|&device| &self.processes[device].seeds);
+        seeds.any(|&seed| servers.iter().any(|&server| self.address(server) == seed))
     }
 
     /// Two probes of one member are up to two passes apart (SWIM section 4.3).

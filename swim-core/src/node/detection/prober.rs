@@ -81,7 +81,7 @@ pub(super) struct Probe {
     seq: u32,
     pub target: RecordVersion,
     timeout: CompactDuration,
-    /// The probe does not fail sooner, even if ICMP errors rush it through its stages.
+    /// How long the probe waits for an ack, even if exited relays rush it through its stages.
     min_duration: CompactDuration,
     /// Number of stages started so far. The number of direct pings sent is `stage + 1`.
     stage: u8,

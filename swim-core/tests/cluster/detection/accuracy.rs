@@ -63,6 +63,7 @@ fn a_distant_member_is_not_suspected_when_all_relays_are_killed() -> Result<(), 
         let name = "a_distant_member_is_not_suspected_when_all_relays_are_killed";
         let mut cluster = Cluster::new(Scenario::new(name, seed, SERVER));
         cluster.add_nodes(12);
+        // The RTT is just below `probe_timeout`, the longest that the guarantees assume.
         cluster.network.set_distant_node(SUBJECT, Duration::from_millis(490));
         cluster.join_all(0);
         cluster.run_for(5 * SECOND)?;
