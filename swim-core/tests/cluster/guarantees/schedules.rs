@@ -120,7 +120,17 @@ fn is_same_kind(one: &Failure, other: &Failure) -> bool {
 
 #[test]
 fn the_schedules_that_once_failed_pass() {
-    replay_saved_cases("cluster", &|text| {
+    replay_schedules("cluster");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_large_schedules_that_once_failed_pass() {
+    replay_schedules("large_cluster");
+}
+
+fn replay_schedules(directory: &str) {
+    replay_saved_cases(directory, &|text| {
         let schedule = text.parse().map_err(|error| format!("invalid schedule: {error}"))?;
         run(&schedule).map(drop).map_err(|failure| failure.to_string())
     });
