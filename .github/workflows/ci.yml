@@ -19,8 +19,8 @@ jobs:
       matrix:
         steps:
           - tests slow adapters conformance
-          - results
-          - format structure standalone lint features
+          - results upgrade
+          - format structure scripts standalone lint features
           - docs
           - systems msrv supply_chain
           - fuzz
@@ -28,6 +28,9 @@ jobs:
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v5
+        with:
+          # The upgrade test builds the commit in .ci/release.
+          fetch-depth: 0
       - uses: dtolnay/rust-toolchain@stable
         with:
           components: clippy, rustfmt
@@ -60,6 +63,11 @@ jobs:
       options: --privileged --init
     steps: &run_steps
       - uses: actions/checkout@v5
+        with:
+          # The upgrade test builds the commit in .ci/release.
+          fetch-depth: 0
+      # In a container, the checkout belongs to another user, so git would refuse to read it.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
       - uses: Swatinem/rust-cache@v2
         with:
@@ -95,6 +103,7 @@ jobs:
           - extras/.ci/run long_consul
           - extras/.ci/run long_lead
           - extras/.ci/run long_soak
+          - extras/.ci/run long_upgrade
           - extras/.ci/run benches raft transports tcp
           - extras/.ci/run renode msrv_rest
           - extras/.ci/run minimum_versions packages dist
