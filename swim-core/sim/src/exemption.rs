@@ -6,9 +6,6 @@
 
 use super::cluster::Cluster;
 
-/// A partial view with fewer rows is a [small table](Exemption::SmallTable).
-pub(crate) const MIN_PARTIAL_ROWS: u8 = 7;
-
 /// Defines the variants, their list and their names together, so that a test cannot miss one.
 macro_rules! exemptions {
     ($($variant:ident = $name:literal,)+) => {

@@ -59,10 +59,18 @@ impl Cluster {
         let cut_off_for = self.time_without_peers(observer);
         let is_degraded = self.time_since_degraded(observer) < self.limits.detection;
         let limit = if is_degraded { self.degraded_limit() } else { self.limits.detection };
+        // The host of a killed member responds, which shows that the network works.
+        let has_closed_port = self.reads_icmp(observer)
+            && (0..self.len()).any(|peer| {
+                self.processes[peer].is_killed_with_host_up()
+                    && self.network.is_reachable(observer, peer)
+                    && self.network.is_reachable(peer, observer)
+                    && self.status_seen_by(observer, peer).is_some_and(|it| it.is_live())
+            });
         let process = &mut self.processes[observer];
         let Some(node) = &process.node else { return Ok(()) };
         let silent_peers = &mut process.isolation.silent_peers;
-        if cut_off_for.is_zero() {
+        if cut_off_for.is_zero() || has_closed_port {
             silent_peers.clear();
             return Ok(());
         }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::crypto::{KeyRing, MAX_KEYS};
 use crate::time::{CompactDuration, Instant};
+use crate::wire::COUNTER_BITS;
 use crate::wire::KeyId;
 
 /// Maximum age of an encrypted packet. Older packets are rejected as replays.
@@ -18,10 +19,6 @@ pub const REPLAY_WINDOW: core::time::Duration = core::time::Duration::from_secs(
 /// Maximum value of the shared time in seconds (the year 2097 in Unix time). From then on only the
 /// counter grows, which leaves 2^52 timestamps: a century's worth at a million packets per second.
 const MAX_SECONDS: u32 = 0xf000_0000;
-
-/// The width of a timestamp's counter. An overflow carries into the seconds, which all members then
-/// adopt, so the counter must outlast the replies that a flood of replays can provoke in a second.
-const COUNTER_BITS: u32 = 24;
 
 /// The last valid timestamp.
 const MAX_TIMESTAMP: u64 = (1 << (u32::BITS + COUNTER_BITS)) - 2;

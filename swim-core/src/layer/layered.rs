@@ -3,7 +3,7 @@
 use core::borrow::BorrowMut;
 use core::ops::Deref;
 
-use crate::address::Address;
+use crate::address::{Address, as_listed};
 use crate::capabilities::Capabilities;
 use crate::error::{PacketError, UnverifiedQuote};
 use crate::event::Event;
@@ -143,7 +143,7 @@ impl<A: Address, N: BorrowNode<Address = A>, L: Layer<A, N::Storage>> Layered<N,
     ) -> Result<(), UnverifiedQuote> {
         let node = self.node.borrow_mut();
         let result = node.handle_port_unreachable(address, quoted, now);
-        self.layers.handle_port_unreachable(&mut Context::new(node, now), address);
+        self.layers.handle_port_unreachable(&mut Context::new(node, now), as_listed(address));
         result
     }
 

@@ -19,7 +19,6 @@ impl<A: Copy + Display> Decision<A> {
             | Self::StatusChanged { member, .. }
             | Self::DeathDowngraded { member, .. }
             | Self::SuspicionExpired { member, .. }
-            | Self::PortUnreachable { member, .. }
             | Self::JoinRejected { joiner: member, .. } => Some(member),
             Self::Refuted { .. }
             | Self::Stalled { .. }
@@ -41,7 +40,15 @@ impl<A: Copy + Display> Decision<A> {
     /// ```
     pub fn describe(&self, name: impl Fn(NodeId) -> String) -> String {
         match *self {
-            Self::ProbeFailed { relays, nacks, nacked_by, host_responded, suspects, .. } => {
+            Self::ProbeFailed {
+                relays,
+                nacks,
+                nacked_by,
+                host_responded,
+                port_closed,
+                suspects,
+                ..
+            } => {
                 let result = if suspects {
                     "suspected"
                 } else if relays > 0 && nacks == 0 {
@@ -50,28 +57,33 @@ impl<A: Copy + Display> Decision<A> {
                     "not suspected, because the network seems congested or this node is isolated"
                 };
                 let relayed = describe_indirect_probe(relays, nacks, &nacked_by, &name);
-                let host = host_note(host_responded);
+                let host = host_note(host_responded, port_closed);
                 format!("no ack to direct pings, {relayed}{host}: {result}")
             }
-            Self::StatusChanged { after, incarnation, accusers, host_responded, by, .. } => {
+            Self::StatusChanged {
+                after,
+                incarnation,
+                accusers,
+                host_responded,
+                port_closed,
+                by,
+                ..
+            } => {
                 let status = describe_status(after, &accusers, &name);
-                let host = host_note(host_responded);
+                let host = host_note(host_responded, port_closed);
                 format!("{status}{host}, reported by {} (incarnation {incarnation})", name(by))
             }
             Self::DeathDowngraded { by, .. } => {
                 let by = name(by);
                 format!("reported dead by {by}; treated as suspect to give it time to refute")
             }
-            Self::SuspicionExpired { after, pings, accusers, .. } => format!(
+            Self::SuspicionExpired { after, pings, accusers, port_closed, .. } => format!(
                 "declared dead: suspected for {:.1} s by {} and did not refute; no ack to {pings} \
-                 more pings",
+                 more pings{}",
                 after.as_secs_f32(),
                 join_names(&accusers, &name),
+                host_note(false, port_closed),
             ),
-            Self::PortUnreachable { by, .. } => {
-                let by = join_names(&by, &name);
-                format!("declared dead, its host reported port unreachable to {by}")
-            }
             Self::Refuted { claimed, incarnation, accusers, by } => {
                 let is_named = accusers.iter().any(Option::is_some);
                 let accusers = if is_named { join_names(&accusers, &name) } else { name(by) };
@@ -110,7 +122,7 @@ fn describe_status(status: Status, accusers: &AccuserIds, names: Names<'_>) -> S
         Status::Alive => "alive again".into(),
         Status::Suspect => format!("suspected by {}", join_names(accusers, names)),
         Status::Dead if accusers.iter().any(Option::is_some) => {
-            format!("dead, its host reported port unreachable to {}", join_names(accusers, names))
+            format!("declared dead by {}", join_names(accusers, names))
         }
         Status::Left if accusers.iter().any(Option::is_some) => {
             format!("removed by {}", join_names(accusers, names))
@@ -124,6 +136,10 @@ fn join_names(ids: &AccuserIds, names: Names<'_>) -> String {
     if names.is_empty() { "unknown members".into() } else { names.join(", ") }
 }
 
-const fn host_note(host_responded: bool) -> &'static str {
-    if host_responded { "; its host responded" } else { "" }
+const fn host_note(host_responded: bool, port_closed: bool) -> &'static str {
+    match (port_closed, host_responded) {
+        (true, _) => "; its host reported port unreachable",
+        (false, true) => "; its host responded",
+        (false, false) => "",
+    }
 }

@@ -34,6 +34,8 @@ pub enum Decision<A> {
         nacked_by: AccuserIds,
         /// Whether the member's host responded, so that its process may only be paused.
         host_responded: bool,
+        /// Whether the member's host reported "port unreachable", to this node or to a relay.
+        port_closed: bool,
         /// Whether this node now suspects the member. This is `false` while it is isolated, and
         /// during the hold-down of a [congestion backoff](crate::Node::congestion_backoff). If no
         /// relay responded, this node itself may be partitioned, so it repeats the probe five times
@@ -50,10 +52,12 @@ pub enum Decision<A> {
         after: Status,
         /// The incarnation that the new status belongs to.
         incarnation: Incarnation,
-        /// The members that suspect this member, or that got "port unreachable" from its host.
+        /// The members that suspect this member, or that have declared its exit or removal.
         accusers: AccuserIds,
         /// For a suspect, whether its host responded, so that its process may only be paused.
         host_responded: bool,
+        /// Whether the member's host reported "port unreachable" to other members.
+        port_closed: bool,
         /// The sender of the packet.
         by: NodeId,
     },
@@ -76,13 +80,8 @@ pub enum Decision<A> {
         pings: u8,
         /// The members that suspected it.
         accusers: AccuserIds,
-    },
-    /// This node declared a member dead, because the member's host reported "port unreachable".
-    PortUnreachable {
-        /// The member that is declared dead.
-        member: NodeId,
-        /// The members that got the ICMP "port unreachable" error.
-        by: AccuserIds,
+        /// Whether its host reported "port unreachable", so that the death counts as an exit.
+        port_closed: bool,
     },
     /// This node refuted a report about itself. The report either said that the node was suspect,
     /// dead or departed, or described the node's previous process.
@@ -161,8 +160,8 @@ impl<A: Address, S: Storage> Node<A, S> {
 impl<A: Address, S: Storage> Node<A, S> {
     /// Resolves accusers to node IDs. An accuser that is not in the table yields `None`.
     pub(super) fn accuser_ids(&self, accusers: &Accusers) -> AccuserIds {
-        let mut ids =
-            accusers.as_slice().iter().map(|&accuser| self.table.member_by_accuser(accuser));
+        let members = accusers.as_slice().iter().skip(accusers.has_closed_port().into());
+        let mut ids = members.map(|&accuser| self.table.member_by_accuser(accuser));
         core::array::from_fn(|_| ids.next().flatten().map(|row| row.id))
     }
 
@@ -199,6 +198,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                     incarnation,
                     accusers,
                     host_responded,
+                    port_closed: state.accusers.has_closed_port() || state.is_exit(),
                     by,
                 }
             });

@@ -34,7 +34,7 @@ pub(crate) struct Evidence {
     /// The suspect has acked a ping from the local node. Accusations by other nodes then no longer
     /// shorten the suspicion timeout.
     pub has_suspect_acked: bool,
-    /// The member's host reported "port unreachable" when the local node relayed a probe.
+    /// The member's host reported "port unreachable" for a ping from the local node.
     pub saw_port_unreachable: bool,
     /// Another member has declared the suspect dead since its last ack, so the last-chance pings
     /// start early.

@@ -193,7 +193,7 @@ impl Phase {
             (Suspect, Timeout) => Self::last_chance(1),
             (LastChance { pings: LAST_CHANCE_PINGS.. }, Timeout) => (self, Action::DeclareDead),
             (LastChance { pings }, Timeout) => Self::last_chance(pings.saturating_add(1)),
-            (Dead(_), DiedOfSilence) => (Dead(DeathCause::Silence), Action::None),
+            (Dead(DeathCause::Report), DiedOfSilence) => (Dead(DeathCause::Silence), Action::None),
 
             // An isolated node keeps the members that it has lost, for an operator to remove.
             (Dead(_), DiedDuringIsolation) => (Withheld, Action::None),

@@ -45,6 +45,17 @@ pub struct PacketNumber {
     pub number: u64,
 }
 
+impl PacketNumber {
+    /// Returns the cluster's time at which the packet was sent, in seconds.
+    pub(crate) const fn seconds(self) -> u32 {
+        (self.number >> COUNTER_BITS) as u32
+    }
+}
+
+/// The width of a timestamp's counter. An overflow carries into the seconds, which all members then
+/// adopt, so the counter must outlast the replies that a flood of replays can provoke in a second.
+pub(crate) const COUNTER_BITS: u32 = 24;
+
 /// Length of the preamble (version, flags and label), in bytes.
 pub const PREAMBLE_LEN: usize = 6;
 /// Length of the envelope between the label and the sender ID, in bytes.

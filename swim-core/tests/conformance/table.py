@@ -44,8 +44,10 @@ class Row:
 
     def merged(self, update):
         state = state_of(update)
-        row = Row(self.id, state, self.info) if state > self.state else replace(self)
-        if state == row.state:
+        theirs = state, update.kind == "Left"
+        ours = self.state, self.state.status == Status.LEFT and not self.accusers
+        row = Row(self.id, state, self.info) if theirs > ours else replace(self)
+        if theirs >= ours:
             row.accusers = sorted({*row.accusers, *getattr(update, "accusers", ())})[:MAX_ACCUSERS]
         if state.status == Status.ALIVE:
             row.info = max(row.info or update, update, key=precedence)
@@ -80,7 +82,8 @@ class Table:
         state = state_of(update)
         if state.status == Status.SUSPECT and not (known and known.info):
             return
-        row = (known or Row(update.id, state)).merged(update)
+        new = Row(update.id, state, accusers=list(getattr(update, "accusers", ())))
+        row = (known or new).merged(update)
         if row == known:
             return
         if known is self.local:

@@ -66,6 +66,8 @@ pub struct World {
     pub relayed_by: Option<u16>,
     /// The percentage of packets that are lost.
     pub loss_percent: u64,
+    /// Two members between which all packets are lost.
+    pub broken_link: [u16; 2],
     /// Selects the lost packets.
     rng: fastrand::Rng,
     /// For each member, the sender of the last packet that the attacker copied to it.
@@ -106,6 +108,7 @@ impl World {
             far: None,
             relayed_by: None,
             loss_percent: 0,
+            broken_link: [0; 2],
             rng: fastrand::Rng::with_seed(1),
             relayed_for: BTreeMap::new(),
             in_flight: VecDeque::new(),
@@ -285,7 +288,8 @@ impl World {
         let is_there =
             |world: &Self| world.in_flight.iter().position(|sent| world.arrival(sent) <= world.now);
         while let Some(sent) = is_there(self).and_then(|index| self.in_flight.remove(index)) {
-            let is_lost = self.rng.u64(..100) < self.loss_percent;
+            let is_lost = self.rng.u64(..100) < self.loss_percent
+                || [[sent.from, sent.to], [sent.to, sent.from]].contains(&self.broken_link);
             if !is_lost && self.nodes.contains_key(&sent.to) {
                 // The node counts rejected packets, and the tests check the counters.
                 let _ = self.inject(sent.to, sent.from, &sent.bytes);

@@ -125,6 +125,49 @@ fn fill_slots(world: &mut World, next: &Sent, requests: &[Sent]) {
     }
 }
 
+/// Returns the refutations in the two minutes after the link between 1 and the victim has broken.
+fn refutations(mut world: World, replays: bool, forges_for: Duration) -> u64 {
+    let (forges_until, breaks_at) = (world.now + forges_for, world.now + 25 * SECOND);
+    let mut requests = Vec::new();
+    while world.now < breaks_at + 120 * SECOND {
+        if world.now >= breaks_at {
+            world.broken_link = [1, VICTIM];
+        }
+        for sent in world.next_packets() {
+            if sent.from == VICTIM || sent.to == VICTIM {
+                continue;
+            }
+            match sent.message() {
+                Some(Message::Ping(ping)) if ping.digest.is_some() && world.now < forges_until => {
+                    world.report_unreachable(sent.from, sent.to, &sent.bytes);
+                }
+                Some(Message::PingRequest(request)) => {
+                    if replays && request.target == id(VICTIM) {
+                        fill_slots(&mut world, &sent, &requests);
+                    }
+                    requests.push(sent);
+                }
+                _ => {}
+            }
+        }
+    }
+    world.stats(VICTIM).refutations
+}
+
+#[test]
+fn replayed_ping_reqs_and_a_broken_link_cause_no_suspicion() {
+    let mut total = 0;
+    for (kind, storage) in [("servers", SERVER), ("devices", DEVICE)] {
+        for count in [3, 5, 8] {
+            let [control, old, fresh] = [(false, 200), (true, 20), (true, 200)]
+                .map(|(replays, s)| refutations(cluster(count, storage, 0), replays, s * SECOND));
+            println!("{count} {kind}: no replays {control}, old {old}, also fresh ones {fresh}");
+            total += control + old + fresh;
+        }
+    }
+    assert_eq!(total, 0);
+}
+
 fn is_victim_listed(world: &World) -> bool {
     let mut rows = world.nodes.values().filter_map(|node| node.member(id(VICTIM)));
     rows.any(|row| row.status.is_live())

@@ -68,7 +68,6 @@ impl DebugLog {
             Decision::JoinRejected { from, reason, .. } => return self.log_rejection(from, reason),
             // A storm of suspicions must not hide the deaths that follow from it.
             Decision::SuspicionExpired { .. }
-            | Decision::PortUnreachable { .. }
             | Decision::StatusChanged { after: Status::Dead, .. } => &mut self.deaths,
             _ => &mut self.other_decisions,
         };

@@ -12,7 +12,7 @@ use swim_protocol::unstable::NodeExt;
 use swim_protocol::{DeathCause, Event, Instant, Member, NodeId, Status};
 
 use super::cluster::Cluster;
-use super::exemption::{Exemption, MIN_PARTIAL_ROWS};
+use super::exemption::Exemption;
 use super::oracle::Violation;
 use super::rule;
 use super::scenario::SimAddress;
@@ -328,16 +328,6 @@ impl Cluster {
         self.node(node).is_some_and(|node| node.local().is_flapping())
     }
 
-    /// A member that does not list a multi-homed node drops the pings that carry the node's record.
-    /// With few gossip targets, that record stays queued for longer than a probe takes.
-    fn may_lose_probes(&self, node: usize) -> bool {
-        let process = &self.processes[node];
-        process.is_multi_homed
-            && process.max_rows < MIN_PARTIAL_ROWS.into()
-            && self.may_have_partial_view(node)
-            && self.grants(Exemption::SmallTable)
-    }
-
     fn processes_with_id_of(&self, node: usize) -> usize {
         self.processes.iter().filter(|it| it.id == self.id(node) && it.node.is_some()).count()
     }
@@ -347,8 +337,7 @@ impl Cluster {
     fn update_pairs(&mut self, observer: usize) {
         for subject in (0..self.len()).filter(|&subject| subject != observer) {
             let pair = &self.list_oracle.pairs[observer][subject];
-            let may_be_suspected = self.is_flapping(subject) || self.may_lose_probes(observer);
-            if pair.promise == Promise::Healthy && !may_be_suspected {
+            if pair.promise == Promise::Healthy && !self.is_flapping(subject) {
                 self.list_oracle.pairs[observer][subject].healthy_at =
                     Some(self.local_time(observer));
                 continue;
@@ -362,6 +351,7 @@ impl Cluster {
                         && listed.incarnation == actual.incarnation
                         && listed.generation == actual.generation
                 });
+            let is_flapping = self.is_flapping(subject);
             let is_stale = listed.is_some_and(|it| it.status.is_live() && !it.asleep)
                 && (self.processes_with_id_of(subject) == 0 || self.cannot_receive(subject));
             let may_lack_witness = is_stale && self.has_relay_without_nack(observer, subject);
@@ -377,7 +367,7 @@ impl Cluster {
             if has_recovered {
                 pair.promise = Promise::Healthy;
             }
-            if may_be_suspected {
+            if is_flapping {
                 pair.promise = pair.promise.min(Promise::Live);
             }
         }

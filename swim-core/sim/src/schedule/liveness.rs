@@ -336,17 +336,12 @@ impl GuaranteeChecker<'_> {
         self.check_rejoin(member)
     }
 
-    /// Checks that a "port unreachable" error lets members skip the suspicion phase.
+    /// Checks that a "port unreachable" error leads to a death.
     fn check_port_unreachable_detection(&mut self) -> Result<(), Failure> {
         let [member] = self.pick_random_members();
         self.cluster.kill_process(member);
         self.run_until_failure_reported("a killed process is reported")?;
-        let all_read_icmp = self.members.iter().all(|&it| self.cluster.reads_icmp(it));
-        let limit = if all_read_icmp {
-            max_gossip_time(&self.config)
-        } else {
-            self.max_time_to_report_crash()
-        };
+        let limit = self.max_time_to_report_crash();
         self.expect_status(member, Status::Dead, limit, "a killed process is declared dead")?;
         self.check_rejoin(member)
     }

@@ -9,7 +9,6 @@ use swim_protocol::Config;
 use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing};
 
 use crate::cluster::Cluster;
-use crate::exemption::MIN_PARTIAL_ROWS;
 use crate::failure::Failure;
 use crate::link::Link;
 use crate::name::Name;
@@ -19,6 +18,8 @@ use crate::storage;
 
 /// In larger clusters, packets and rows are only sampled, to save time.
 const MAX_FULLY_CHECKED_MEMBERS: u8 = 29;
+/// Partial views with fewer rows need not stay connected, so they converge only one by one.
+const MIN_PARTIAL_ROWS: u8 = 7;
 const SERVER_METADATA_LEN: usize = 16;
 const DEVICE_METADATA_LEN: usize = 8;
 /// The RTTs between the five sites of [`Preset::Wan`], in milliseconds. Nodes take turns.

@@ -8,6 +8,7 @@
 //! Rules in `PROTOCOL.md`: **Table pull**, **Sync without reconciliation**, **Table destination**.
 
 use crate::address::Address;
+use crate::member::NodeId;
 use crate::node::Node;
 use crate::node::anti_entropy::sync_schedule::{PageOutcome, SyncKind, SyncPeer, SyncSession};
 use crate::node::anti_entropy::{at_least_min_datagram_len, to_sync_peer};
@@ -63,7 +64,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Handles a page of a peer's table and requests the next page. `learned` is the number of rows
     /// in the page that were new to this node.
-    pub(in crate::node) fn handle_pull_response(&mut self, page: Page, learned: usize) {
+    pub(in crate::node) fn handle_pull_response(&mut self, page: Page, by: NodeId, learned: usize) {
         self.stats.pages_received.inc();
         let outcome = self.sync.sessions.record_page(page.seq, page.next);
         if outcome == PageOutcome::Stale {
@@ -77,7 +78,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.send_sync_request(session);
             return;
         }
-        self.close_sync_session(session.seq);
+        self.close_sync_session(session.seq, by);
         // Pages omit dead members. If the pull yielded few new rows, reconcile with the same peer,
         // because it may be the only peer whose table differs.
         let may_differ =
@@ -90,14 +91,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Retries a pull with another random member, or with the same peer if no other is known.
     pub(super) fn retry_pull_with_other_peer(&mut self, session: SyncSession<A>) {
         let other = self.random_sync_peer().filter(|peer| peer.address != session.peer.address);
-        let session = self.sync.sessions.update_session(session.seq, |session| {
-            if let Some(peer) = other {
-                session.peer = peer;
-            }
-        });
-        if let Some(session) = session {
-            self.send_sync_request(session);
-        }
+        let moved = other.and_then(|peer| self.sync.sessions.change_peer(session.seq, peer));
+        self.send_sync_request(moved.unwrap_or(session));
     }
 
     /// Continues a session as a pull, because its peer, which lists `members`, cannot reconcile.
@@ -134,10 +129,6 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.send_busy(pull.seq, context);
             return;
         };
-        // A joiner would otherwise wait for a member that has left since its Welcome counted it.
-        if pull.from == 0 {
-            self.regossip_tombstones(to, context.packet.header.sender);
-        }
         self.stats.pages_sent.inc();
         let body = Body::TablePage(pull);
         let max_len = at_least_min_datagram_len(pull.max_len);

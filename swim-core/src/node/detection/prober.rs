@@ -50,13 +50,8 @@ const MIN_LATE_ACK_WINDOW: CompactDuration = CompactDuration::from_secs(10);
 /// [`MIN_LATE_ACK_WINDOW`] applies.
 const LATE_ACK_TIMEOUT_MULTIPLIER: u32 = 14;
 
-/// Number of times that the local node must find the target's port unreachable. One error may be a
-/// restart.
-const MIN_LOCAL_UNREACHABLE_ERRORS: u8 = 2;
-
-/// Number of relays that, in addition to the local node, must find the target's port unreachable
-/// before the target is declared dead immediately.
-const MIN_UNREACHABLE_RELAYS: usize = 2;
+/// A probe fails without further stages once this many nodes have found the target's port closed.
+pub(super) const CLOSED_PORT_WITNESSES: usize = 3;
 
 /// Tracks the active and recently failed probes, and the start time of the next probe.
 pub(crate) struct Prober<L: Limits> {
@@ -83,6 +78,9 @@ pub(super) struct Probe {
     timeout: CompactDuration,
     /// How long the probe waits for an ack, even if exited relays rush it through its stages.
     min_duration: CompactDuration,
+    /// Whether an outsider could forge an ICMP error, but not the ack. The probe then waits for
+    /// its timeout even if the target's port is closed.
+    pub is_encrypted: bool,
     /// Number of stages started so far. The number of direct pings sent is `stage + 1`.
     stage: u8,
     started_at: Instant,
@@ -105,8 +103,8 @@ pub(super) struct Probe {
 struct HostEvidence {
     /// Whether the host is known to be up, usually from the host ping.
     has_responded: bool,
-    /// Number of ICMP port unreachable errors that the local node has received for the target.
-    unreachable_count: u8,
+    /// Whether the local node has received an ICMP port unreachable error for the target.
+    is_port_closed: bool,
     /// Whether a different node or program has the target's address.
     is_address_reused: bool,
 }
@@ -116,8 +114,6 @@ struct HostEvidence {
 struct RelayRequest {
     relay: Accuser,
     response: RelayResponse,
-    /// Whether the relay announces that it can receive ICMP port unreachable errors.
-    reads_icmp: bool,
 }
 
 /// The outcome of a ping-req.
@@ -157,6 +153,8 @@ pub(super) struct ProbeFailure {
     pub silence: CompactDuration,
     /// Whether the host responded and nothing indicates that the process exited.
     pub is_target_paused: bool,
+    /// How many nodes have found the target's port closed, including the local node.
+    pub closed_port_witnesses: usize,
     /// See [`Probe::repeats`].
     pub repeats: u8,
 }
@@ -284,23 +282,20 @@ impl<L: Limits> Prober<L> {
         Some(acked)
     }
 
-    /// Handles a nack, and returns the probe's target. Each relay counts only once, so this returns
-    /// `None` and does nothing if no response from `sender` is outstanding.
+    /// Handles a nack. Each relay counts only once, so this returns `false` and does nothing if no
+    /// response from `sender` is outstanding.
     pub(super) fn handle_nack(
         &mut self,
         seq: u32,
         sender: NodeId,
-        port_unreachable: bool,
+        is_port_closed: bool,
         now: Instant,
-    ) -> Option<RecordVersion> {
-        let probe = self.find_by_seq_mut(seq)?;
-        if !probe.is_active() {
-            return None;
-        }
+    ) -> bool {
         let response =
-            if port_unreachable { RelayResponse::TargetUnreachable } else { RelayResponse::Nack };
-        let was_pending = probe.record_relay_response(Accuser::from(sender), response, now);
-        was_pending.then_some(probe.target)
+            if is_port_closed { RelayResponse::TargetUnreachable } else { RelayResponse::Nack };
+        self.find_by_seq_mut(seq).is_some_and(|probe| {
+            probe.is_active() && probe.record_relay_response(Accuser::from(sender), response, now)
+        })
     }
 
     /// Handles an ICMP port unreachable error for `target` that was read from the socket at
@@ -345,6 +340,22 @@ impl<L: Limits> Prober<L> {
     pub(in crate::node) fn cancel_probes(&mut self, target: NodeId) {
         self.cancel_repeat(target);
         while self.probes.remove_first_matching(|probe| probe.target.id == target).is_some() {}
+    }
+
+    /// Returns the active and the recently failed probes.
+    pub(super) fn probes_mut(&mut self) -> &mut [Probe] {
+        self.probes.as_mut_slice()
+    }
+
+    /// Lets the probes of a member continue for its new record. If each change of its metadata
+    /// restarted them, a member that cannot receive could keep every probe from failing.
+    pub(in crate::node) fn follow_record(&mut self, record: RecordVersion, alive_since: Instant) {
+        // A restart, a move or a refutation resets `alive_since`, and does restart the probe.
+        for probe in self.active_probes_mut() {
+            if probe.target.id == record.id && alive_since < probe.started_at {
+                probe.target = record;
+            }
+        }
     }
 
     /// Lets `repeat` wait for the next response. Only the most advanced repeat is kept, so that one
@@ -438,6 +449,7 @@ impl Probe {
             target,
             timeout,
             min_duration,
+            is_encrypted: false,
             stage: 0,
             started_at: now,
             sent_after_micros: [0; MAX_PINGS],
@@ -452,7 +464,7 @@ impl Probe {
 
     /// Starts the next stage, or fails the probe if the last stage has ended.
     fn advance(&mut self, now: Instant) -> ProbeAction {
-        if self.stage >= STAGES {
+        if self.is_last_stage() {
             self.stage_deadline = None;
             return ProbeAction::Failed { target: self.target, failure: self.failure_report(now) };
         }
@@ -470,17 +482,39 @@ impl Probe {
 
     /// Sets when the current stage ends. The last stage also waits for the minimum duration.
     pub(super) fn set_stage_deadline(&mut self, deadline: Instant) {
-        let earliest_failure = self.started_at.saturating_add(self.min_duration);
-        let is_last = self.stage >= STAGES;
-        self.stage_deadline = Some(if is_last { deadline.max(earliest_failure) } else { deadline });
+        let min_duration = match (self.closed_port_witnesses(), self.is_encrypted) {
+            (0, _) => self.min_duration,
+            (_, true) => self.timeout,
+            (_, false) => CompactDuration::ZERO,
+        };
+        let earliest_failure = self.started_at.saturating_add(min_duration);
+        self.stage_deadline =
+            Some(if self.is_last_stage() { deadline.max(earliest_failure) } else { deadline });
+    }
+
+    fn is_last_stage(&self) -> bool {
+        self.stage >= STAGES || self.closed_port_witnesses() >= CLOSED_PORT_WITNESSES
+    }
+
+    fn closed_port_witnesses(&self) -> usize {
+        let relays = self.requests.iter();
+        let relays = relays.filter(|request| request.response == RelayResponse::TargetUnreachable);
+        relays.count().saturating_add(self.host.is_port_closed.into())
+    }
+
+    /// Ends the stage if no relay can still deliver an ack, or if the port is evidently closed.
+    fn end_stage_if_decided(&mut self, now: Instant) {
+        if self.pending_relays().next().is_none()
+            || self.closed_port_witnesses() >= CLOSED_PORT_WITNESSES
+        {
+            self.set_stage_deadline(now);
+        }
     }
 
     /// Records a ping-req sent to `relay`. Returns `false` if the probe has already used
     /// [`MAX_RELAYS_PER_PROBE`] relays.
-    pub(super) fn record_relay_request(&mut self, relay: Accuser, reads_icmp: bool) -> bool {
-        self.requests
-            .push(RelayRequest { relay, response: RelayResponse::Pending, reads_icmp })
-            .is_ok()
+    pub(super) fn record_relay_request(&mut self, relay: Accuser) -> bool {
+        self.requests.push(RelayRequest { relay, response: RelayResponse::Pending }).is_ok()
     }
 
     /// Records the first response from `relay`. Returns `false` if no response from that relay is
@@ -497,11 +531,7 @@ impl Probe {
             return false;
         };
         request.response = response;
-        // No relay in this stage can still deliver an ack, so end the stage without waiting for its
-        // timeout.
-        if self.pending_relays().next().is_none() {
-            self.set_stage_deadline(now);
-        }
+        self.end_stage_if_decided(now);
         true
     }
 
@@ -540,6 +570,7 @@ impl Probe {
             nackers,
             silence: now.compact_since(first_stage_at),
             is_target_paused: self.is_target_paused(),
+            closed_port_witnesses: self.closed_port_witnesses(),
             repeats: self.repeats,
         }
     }
@@ -554,59 +585,10 @@ impl Probe {
         self.host.is_address_reused = true;
     }
 
-    /// Handles an ICMP port unreachable error from the target's host. If the first stage has not
-    /// started yet, it starts immediately.
+    /// Handles an ICMP port unreachable error from the target's host.
     fn handle_port_unreachable(&mut self, now: Instant) {
-        if self.stage == 0 {
-            // Errors for other packets, or duplicates, must not add up before any relay is asked.
-            self.host.unreachable_count = 1;
-            self.stage_deadline = Some(now);
-        } else {
-            self.host.unreachable_count = self.host.unreachable_count.saturating_add(1);
-        }
-    }
-
-    /// Returns the nodes that found the target's port unreachable, if there are enough of them to
-    /// declare the target dead. This requires two errors at the local node (`local`), and
-    /// confirmation from enough relays.
-    pub(super) fn port_unreachable_accusers(&self, local: Accuser) -> Option<Accusers> {
-        if self.host.unreachable_count < MIN_LOCAL_UNREACHABLE_ERRORS {
-            return None;
-        }
-        let found = self
-            .requests
-            .iter()
-            .filter(|request| request.response == RelayResponse::TargetUnreachable);
-        if found.clone().count() < self.min_unreachable_relays() {
-            return None;
-        }
-        let mut accusers = Accusers::single(local);
-        for request in found.take(MIN_UNREACHABLE_RELAYS) {
-            accusers.insert(request.relay);
-        }
-        Some(accusers)
-    }
-
-    /// Returns how many relays must find the port unreachable: two, or all relays that can receive
-    /// ICMP errors if there are fewer.
-    fn min_unreachable_relays(&self) -> usize {
-        let able = match self.reachable_relays().filter(|request| request.reads_icmp).count() {
-            // The local node must not decide alone while a relay might still reach the target.
-            0 => self.reachable_relays().count(),
-            readers => readers,
-        };
-        able.min(MIN_UNREACHABLE_RELAYS)
-    }
-
-    /// Ends the stage when the first ping times out. Returns `false` and does nothing if that ping
-    /// has already timed out.
-    pub(super) fn end_stage_at_first_ack_timeout(&mut self, now: Instant) -> bool {
-        let end = self.started_at.saturating_add(self.timeout);
-        let is_in_time = now < end;
-        if is_in_time {
-            self.stage_deadline = Some(end);
-        }
-        is_in_time
+        self.host.is_port_closed = true;
+        self.end_stage_if_decided(now);
     }
 
     /// Postpones the stage that has just started until `extra_wait` after the start of the probe,
@@ -641,12 +623,12 @@ impl Probe {
 
     /// Returns whether the local node has received an ICMP port unreachable error for the target.
     pub(super) const fn is_port_unreachable(&self) -> bool {
-        self.host.unreachable_count > 0
+        self.host.is_port_closed
     }
 
     /// Returns whether the target's host is up and its process appears to be merely paused.
-    const fn is_target_paused(&self) -> bool {
-        self.host.has_responded && !self.host.may_have_exited()
+    fn is_target_paused(&self) -> bool {
+        self.host.has_responded && !self.host.is_address_reused && self.closed_port_witnesses() == 0
     }
 
     /// Returns whether the probe is still in progress.
@@ -655,7 +637,7 @@ impl Probe {
     }
 
     /// Returns whether the sequence number `seq` belongs to one of this probe's pings.
-    fn matches_seq(&self, seq: u32) -> bool {
+    pub(super) fn matches_seq(&self, seq: u32) -> bool {
         self.seq == first_ping_seq(seq)
     }
 
@@ -688,7 +670,7 @@ impl Probe {
 impl HostEvidence {
     /// Returns whether the target's port is closed or belongs to another process.
     const fn may_have_exited(&self) -> bool {
-        self.is_address_reused || self.unreachable_count > 0
+        self.is_address_reused || self.is_port_closed
     }
 }
 
@@ -711,7 +693,6 @@ mod tests {
     const ID: NodeId = NodeId::new(1);
     const TARGET: RecordVersion = RecordVersion { id: ID, incarnation: Incarnation::new(0, 7, 3) };
     const RELAYS: [NodeId; 3] = [NodeId::new(2), NodeId::new(3), NodeId::new(4)];
-    const LOCAL: Accuser = Accuser(77);
     const SECOND: CompactDuration = CompactDuration::from_secs(1);
     const TIMEOUT: CompactDuration = CompactDuration::from_millis(200);
 
@@ -744,7 +725,7 @@ mod tests {
         for &relay in relays {
             let probe = prober.find_by_seq_mut(seq).unwrap();
             assert!(!probe.has_used_relay(accuser(relay)));
-            assert!(probe.record_relay_request(accuser(relay), true));
+            assert!(probe.record_relay_request(accuser(relay)));
         }
         let timeouts = if relays.is_empty() { 1 } else { 2 };
         prober.find_by_seq_mut(seq).unwrap().stage_deadline =
@@ -763,11 +744,11 @@ mod tests {
     fn a_stage_ends_when_all_relays_have_nacked() {
         let mut prober = started();
         let first = stage(&mut prober, at(200), &RELAYS);
-        assert_eq!(prober.handle_nack(first, ID, false, at(401)), None, "not asked");
+        assert!(!prober.handle_nack(first, ID, false, at(401)), "not asked");
         for relay in RELAYS {
             assert_eq!(prober.poll_action(at(401)), None);
-            assert_eq!(prober.handle_nack(first, relay, false, at(401)), Some(TARGET));
-            assert_eq!(prober.handle_nack(first, relay, false, at(401)), None, "once each");
+            assert!(prober.handle_nack(first, relay, false, at(401)));
+            assert!(!prober.handle_nack(first, relay, false, at(401)), "once each");
         }
         stage(&mut prober, at(401), &[NodeId::new(5)]);
         assert_eq!(prober.poll_action(at(800)), None, "one relay is silent");
@@ -825,18 +806,9 @@ mod tests {
         let seq = stage(&mut prober, at(1), &RELAYS);
         prober.handle_nack(seq, RELAYS[0], true, at(3));
         prober.handle_port_unreachable(TARGET, at(3), at(3));
-        assert_eq!(prober.find_active_mut(TARGET).unwrap().port_unreachable_accusers(LOCAL), None);
-        prober.handle_nack(seq, RELAYS[1], false, at(4));
-        assert_eq!(prober.find_active_mut(TARGET).unwrap().port_unreachable_accusers(LOCAL), None);
-        prober.handle_nack(seq, RELAYS[2], true, at(4));
-        assert_eq!(
-            prober
-                .find_active_mut(TARGET)
-                .unwrap()
-                .port_unreachable_accusers(LOCAL)
-                .map(|accusers| accusers.count()),
-            Some(3)
-        );
+        assert_eq!(prober.poll_action(at(3)), None, "each node counts once");
+        prober.handle_nack(seq, RELAYS[1], true, at(4));
+        assert_eq!(expect_failure(&mut prober, at(4)).closed_port_witnesses, 3);
     }
 
     #[test]
@@ -848,29 +820,16 @@ mod tests {
     }
 
     #[test]
-    fn one_report_of_an_unreachable_port_may_be_a_restart() {
+    fn with_a_key_the_ack_of_the_first_ping_is_awaited_until_its_timeout() {
         let mut prober = started();
+        prober.find_active_mut(TARGET).unwrap().is_encrypted = true;
         prober.handle_port_unreachable(TARGET, at(1), at(1));
         let seq = stage(&mut prober, at(1), &RELAYS);
         for relay in RELAYS {
             prober.handle_nack(seq, relay, true, at(3));
         }
-        assert_eq!(prober.find_active_mut(TARGET).unwrap().port_unreachable_accusers(LOCAL), None);
-        prober.handle_port_unreachable(TARGET, at(3), at(3));
-        assert!(prober.find_active_mut(TARGET).unwrap().port_unreachable_accusers(LOCAL).is_some());
-    }
-
-    #[test]
-    fn the_ack_of_the_first_ping_is_awaited_until_its_timeout() {
-        let mut prober = started();
-        prober.handle_port_unreachable(TARGET, at(1), at(1));
-        stage(&mut prober, at(1), &RELAYS);
-        let restarted = RecordVersion { incarnation: Incarnation::new(0, 8, 3), ..TARGET };
-        assert!(prober.find_active_mut(restarted).is_none(), "another process");
-        assert_eq!(prober.deadline(), at(401));
-        assert!(prober.find_active_mut(TARGET).unwrap().end_stage_at_first_ack_timeout(at(199)));
-        assert_eq!(prober.deadline(), at(200), "instead of the end of the stage");
-        assert!(!prober.find_active_mut(TARGET).unwrap().end_stage_at_first_ack_timeout(at(200)));
+        assert_eq!(prober.deadline(), at(200));
+        assert_eq!(expect_failure(&mut prober, at(200)).closed_port_witnesses, 4);
     }
 
     #[test]

@@ -14,7 +14,9 @@ use crate::node::packets::outbox::{Body, OutgoingPacket};
 use crate::node::packets::receive::PacketContext;
 use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_RELAYS, Storage};
 use crate::time::{CompactDuration, Instant};
-use crate::wire::{Ack, KnownTargetState, Message, Nack, NackReason, Ping, PingRequest};
+use crate::wire::{
+    Ack, KnownTargetState, Message, Nack, NackReason, PacketNumber, Ping, PingRequest,
+};
 
 /// Limits the nack delay that a requester can ask for, and so the time for which its request holds
 /// a slot, in probe intervals.
@@ -24,6 +26,10 @@ pub(in crate::node) const MAX_WAIT_FACTOR: u32 = 9;
 /// divided by this value. All unlisted requesters together count as one, because a request can be
 /// replayed from any number of addresses.
 const REQUESTER_SHARE_DIVISOR: usize = 3;
+
+/// A request that was sent this many seconds before another one is probably a replay. Timestamps
+/// have whole seconds, so at 1, genuine requests would displace each other in a mass failure.
+const MIN_REPLAY_AGE_SECONDS: u32 = 2;
 
 /// An indirect probe that the local node is performing for a requester. `A` is the address type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,14 +43,14 @@ pub(crate) struct RelayedProbe<A> {
     requester: A,
     /// The sequence number of the ping-req, which the ack or nack echoes.
     request_seq: u32,
+    /// The cluster's time at which the ping-req was sent, in seconds, or `None` for cleartext.
+    sent_at: Option<u32>,
     /// The target's state as known to the requester.
     known_state: Option<KnownTargetState>,
     /// The maximum length of each ping to the target, and of each response to the requester.
     max_len: u16,
     /// Whether the request came from its sender's address in the table.
     is_requester_listed: bool,
-    /// Whether the requester is a member that cannot receive ICMP port unreachable errors.
-    pub requester_lacks_icmp: bool,
 }
 
 /// The timing of an indirect probe, measured from the arrival of the ping-req.
@@ -173,10 +179,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             seq: self.random_seq(),
             requester: context.from,
             request_seq: request.seq,
+            sent_at: context.packet_number.map(PacketNumber::seconds),
             known_state: request.known_state,
             max_len: self.max_reply_len(context),
             is_requester_listed: self.is_from_listed_address(context),
-            requester_lacks_icmp: self.sender_row(context).is_some_and(|row| !row.supports_icmp()),
         };
         if let Some(running) = self.detector.relays.find_duplicate(&relay) {
             self.stats.relays_duplicate.inc();
@@ -301,9 +307,7 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
     fn add(&mut self, relay: RelayedProbe<A>, timing: RelayTiming, now: Instant) -> bool {
         let RelayTiming { retry_after, nack_after, lifetime } = timing;
         let nack_after = nack_after.min(lifetime.saturating_mul(MAX_WAIT_FACTOR));
-        let relays = self.in_flight.as_slice().iter();
-        let used = relays.filter(|other| other.relay.has_same_requester(&relay)).count();
-        if used >= self.in_flight.max_len().div_ceil(REQUESTER_SHARE_DIVISOR) {
+        if !self.free_slot_for(&relay) {
             return false;
         }
         let entry = RelayEntry {
@@ -318,6 +322,25 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
             expires_at: now.saturating_add(lifetime.max(nack_after)),
         };
         self.in_flight.push(entry).is_ok()
+    }
+
+    /// Returns whether `relay` can have a slot, within its requester's share. If necessary, it
+    /// displaces a replay.
+    fn free_slot_for(&mut self, relay: &RelayedProbe<A>) -> bool {
+        let relays = self.in_flight.as_slice().iter().map(|entry| &entry.relay);
+        let used = relays.clone().filter(|other| other.has_same_requester(relay)).count();
+        let is_share_used = used >= self.in_flight.max_len().div_ceil(REQUESTER_SHARE_DIVISOR);
+        if !is_share_used && !self.in_flight.is_full() {
+            return true;
+        }
+        let replays = relays.enumerate().filter(|(_, other)| {
+            relay.may_displace(other) && (!is_share_used || other.has_same_requester(relay))
+        });
+        let Some((oldest, _)) = replays.min_by_key(|(_, other)| other.sent_at) else {
+            return false;
+        };
+        self.in_flight.swap_remove(oldest);
+        true
     }
 
     /// Returns whether a ping with sequence number `seq` is waiting for an ack.
@@ -399,6 +422,12 @@ impl<A: PartialEq> RelayedProbe<A> {
             (true, false) | (false, true) => false,
         }
     }
+
+    /// Returns whether `other` was sent so much earlier that it is probably a replay.
+    fn may_displace(&self, other: &Self) -> bool {
+        let (Some(own), Some(others)) = (self.sent_at, other.sent_at) else { return false };
+        own.saturating_sub(others) >= MIN_REPLAY_AGE_SECONDS
+    }
 }
 
 impl<A> RelayEntry<A> {
@@ -423,10 +452,10 @@ mod tests {
         seq: 1,
         requester: 9,
         request_seq: 70,
+        sent_at: None,
         known_state: None,
         max_len: u16::MAX,
         is_requester_listed: true,
-        requester_lacks_icmp: false,
     };
     const TIMING: RelayTiming = RelayTiming {
         retry_after: CompactDuration::MAX,

@@ -50,7 +50,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
     /// all be dead.
     ///
     /// If the target's port is unreachable, members that can confirm this by receiving ICMP errors
-    /// take priority over all others, for exit detection.
+    /// take priority over all others, because their reports end the probe.
     pub(super) fn select_relays<S: Storage>(
         &self,
         request: &PingRequest<A>,

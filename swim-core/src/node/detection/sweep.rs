@@ -260,7 +260,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn suspect_silent_members(&mut self) {
         let accusers = Accusers::single(Accuser::from(self.id()));
         self.for_each_peer(&is_awaiting_sweep_ack, &mut |node, row| {
-            if let Some(target) = node.table.record(row).and_then(|row| row.record_version()) {
+            let Some(member) = node.table.record(row) else { return };
+            if node.is_holding_down(member.pause_tolerance) {
+                node.stats.suspicions_held_down.inc();
+            } else if let Some(target) = member.record_version() {
                 node.mark_suspect(target, accusers, CompactDuration::ZERO);
             }
         });
@@ -279,6 +282,11 @@ impl Sweeper {
     /// Returns whether a sweep is running in whose first round no member has acked.
     pub(super) fn lacks_reference_peer(&self) -> bool {
         self.running.is_some_and(|sweep| sweep.reference_peer.is_none())
+    }
+
+    /// Returns when the running sweep started, if its first round is over.
+    pub(super) fn repeating_since(&self) -> Option<Instant> {
+        self.running.filter(|sweep| sweep.rounds_finished > 0).map(|sweep| sweep.started_at)
     }
 
     pub(super) fn record_contact(&mut self) {

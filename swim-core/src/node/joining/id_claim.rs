@@ -86,6 +86,8 @@ pub(in crate::node) struct IdWait<A> {
     is_informed: bool,
     /// Whether the last round was uninformed.
     is_searching: bool,
+    /// Whether the holder has this process's address.
+    is_twin: bool,
     next_at: Instant,
 }
 
@@ -108,6 +110,8 @@ pub(super) struct Claimant {
 pub(super) enum ClaimInput<A> {
     /// A member lists another process under this ID.
     Listed(Holder<A>),
+    /// A process at this one's own address is running, and keeps the ID.
+    Twin(Holder<A>),
     /// The [deadline](IdClaim::deadline) has passed.
     Timeout,
     /// The member has reached the rival.
@@ -143,7 +147,7 @@ impl<A: Copy + PartialEq> IdClaim<A> {
 
     /// Handles `input`, and returns what the process must do.
     pub(super) fn step(&mut self, input: ClaimInput<A>, own: &Claimant) -> Option<Verdict<A>> {
-        use ClaimInput::{Ack, ContactSays, Listed, Nack, RivalSays, Timeout};
+        use ClaimInput::{Ack, ContactSays, Listed, Nack, RivalSays, Timeout, Twin};
 
         let verdict = match (&mut *self, input) {
             (Self::Checking(check), Listed(rival)) if rival == check.rival => {
@@ -157,6 +161,10 @@ impl<A: Copy + PartialEq> IdClaim<A> {
             (Self::Held { .. } | Self::Checking(_), Listed(rival)) => {
                 *self = Self::Checking(RivalCheck::new(rival, own.now));
                 Verdict::AskMember { is_new: true }
+            }
+            (Self::Held { .. } | Self::Checking(_), Twin(twin)) => {
+                *self = Self::Lost(IdWait { is_twin: true, ..IdWait::new(twin, own.now) });
+                Verdict::GiveUp(twin.address)
             }
             (Self::Checking(check), Timeout) => check.query(own),
             (Self::Checking(check), Nack) => check.record_nack(own)?,
@@ -266,6 +274,7 @@ impl<A: Copy> IdWait<A> {
             // The first round is not a search, so it asks the first contacts: the seeds.
             is_informed: true,
             is_searching: false,
+            is_twin: false,
             next_at: now,
         }
     }
@@ -276,8 +285,10 @@ impl<A: Copy> IdWait<A> {
         self.is_informed = false;
         let max_wait = own.silence_timeout.saturating_mul(UNREACHABLE_HOLDER_FACTOR);
         self.holder.is_unreachable = self.asked_for >= max_wait;
-        self.asked_for = self.asked_for.saturating_add(own.probe_interval);
-        self.next_at = own.now.saturating_add(own.probe_interval);
+        // Each packet from a twin can make a switch send the holder's packets to that twin.
+        let interval = if self.is_twin { own.silence_timeout } else { own.probe_interval };
+        self.asked_for = self.asked_for.saturating_add(interval);
+        self.next_at = own.now.saturating_add(interval);
         Verdict::AskContacts { holder: self.holder.address, starts_search }
     }
 

@@ -78,9 +78,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn classify_sender(&self, header: &Header, from: A) -> SenderTrustLevel {
-        let row = self.table.find_record(header.sender);
-        let is_at_address = row.is_some_and(|row| row.address() == Some(from));
-        if is_at_address || self.seeds.has_pending_request_to(from) {
+        if self.table.is_at_address(header.sender, from) || self.seeds.has_pending_request_to(from)
+        {
             SenderTrustLevel::Known
         } else {
             SenderTrustLevel::Unknown

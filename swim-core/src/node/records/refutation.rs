@@ -56,8 +56,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         context: &PacketContext<'_, A>,
     ) -> bool {
         let sender = context.packet.header.sender;
-        let received = update.state.incarnation;
-        let is_own = received.generation() == self.incarnation().generation();
+        let is_own = update.state.incarnation.generation() == self.incarnation().generation();
         // A process that leaves must not mark its successor as left.
         if !is_own && !self.is_alive() {
             return false;
@@ -76,11 +75,12 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.stats.refutations_deferred.inc();
             return false;
         }
+        let Some(superseded) = self.check_for_twin(update) else { return false };
         self.stats.refutations.inc();
         if is_own {
             self.record_refutation(update.state.status);
         }
-        self.raise_incarnation(received);
+        self.raise_incarnation(superseded);
         self.send_refutation_to_accusers(&update.state.accusers);
         // While other members could not reach this node, it also missed their gossip.
         self.sync.sessions.schedule_session(self.now);

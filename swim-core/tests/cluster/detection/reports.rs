@@ -67,8 +67,7 @@ fn affected_member(decision: &Decision<SimAddress>) -> Option<NodeId> {
         Decision::ProbeFailed { member, suspects: true, .. }
         | Decision::StatusChanged { member, .. }
         | Decision::DeathDowngraded { member, .. }
-        | Decision::SuspicionExpired { member, .. }
-        | Decision::PortUnreachable { member, .. } => Some(member),
+        | Decision::SuspicionExpired { member, .. } => Some(member),
         _ => None,
     }
 }
@@ -155,7 +154,7 @@ fn decisions_explain_leaves_returns_and_unreachable_ports() -> Result<(), Failur
     assert!(changes(run.cluster.id(1), Status::Alive, Status::Left));
     assert!(changes(run.cluster.id(1), Status::Left, Status::Alive));
     let is_unreachable = |(_, _, decision): &TimedDecision| match decision {
-        Decision::PortUnreachable { member, .. } => *member == run.cluster.id(2),
+        Decision::SuspicionExpired { member, .. } => *member == run.cluster.id(2),
         _ => false,
     };
     assert!(decisions.iter().any(is_unreachable), "{decisions:#?}");

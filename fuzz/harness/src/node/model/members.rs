@@ -198,7 +198,11 @@ impl Member {
     }
 
     fn is_superseded_by(&self, record: &Record) -> bool {
-        (rank(record.incarnation), record.status) > (rank(self.incarnation), self.state.status())
+        let is_leave =
+            |status, accusers: &BTreeSet<_>| status == Status::Left && accusers.is_empty();
+        let status = self.state.status();
+        (rank(record.incarnation), record.status, is_leave(record.status, &record.accusers))
+            > (rank(self.incarnation), status, is_leave(status, &self.accusers))
     }
 
     fn replace_state(&mut self, record: &Record, now: Micros) {
@@ -444,7 +448,8 @@ impl Model {
 
         let is_replaced = before.is_none() || member.is_superseded_by(&record);
         let is_equal = (record.incarnation, Some(record.status)) == (member.incarnation, before);
-        let is_united = is_equal && member.unite_accusers(&record);
+        let has_left = before == Some(Status::Left) && member.accusers.is_empty();
+        let is_united = is_equal && !is_replaced && !has_left && member.unite_accusers(&record);
         if is_replaced {
             member.replace_state(&record, now);
         }

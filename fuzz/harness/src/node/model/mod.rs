@@ -552,8 +552,6 @@ impl Model {
                     self.follow_sync_sweep(digest.members, after);
                 }
             }
-            Some(Pull(pull)) if pull.from == 0 => self.allow_tombstone_gossip(),
-            Some(Sync(sync)) if sync.step == 0 => self.allow_tombstone_gossip(),
             Some(Welcome(welcome)) => self.handle_welcome(welcome, &packet.header, was_listed),
             Some(SyncReply(reply)) if self.limits.can_reconcile => {
                 self.follow_sync_sweep(reply.members, after);

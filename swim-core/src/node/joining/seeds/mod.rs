@@ -392,6 +392,16 @@ impl<A: Address, L: Limits> SeedList<A, L> {
         })
     }
 
+    /// Returns whether the local node is among its own seeds, or has no others.
+    pub(super) fn may_found(&self) -> bool {
+        let is_local = |seed: &Seed<A>| match &seed.target {
+            Target::Address(_) => seed.is_local,
+            #[cfg(feature = "alloc")]
+            Target::Name(name) => name.includes_self,
+        };
+        self.includes_self || self.iter().any(is_local) || !self.may_lead_to_peers()
+    }
+
     /// Returns the seed that was added as `address`.
     pub(super) fn find_by_address(&mut self, address: A) -> Option<&mut Seed<A>> {
         self.addresses.as_mut_slice().iter_mut().find(|seed| seed.find_address(address).is_some())

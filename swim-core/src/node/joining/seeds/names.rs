@@ -84,7 +84,7 @@ pub(super) struct SeedName<A> {
     name: String,
     /// In ascending order, and without the local address.
     pub addresses: Vec<SeedAddress<A>>,
-    includes_self: bool,
+    pub includes_self: bool,
     /// Whether a lookup has succeeded, even if none of its addresses could be used.
     is_resolved: bool,
     /// When the oldest unanswered request went to an address that the name no longer has.
