@@ -11,7 +11,7 @@ use swim_protocol::layer::Context;
 use swim_protocol::limits::MAX_SEED_NAMES;
 use swim_protocol::storage::Storage;
 use swim_protocol::unstable::{ContextExt, Decision, JoinStatus, NodeExt};
-use swim_protocol::wire::{Message, Packet};
+use swim_protocol::wire::{ENVELOPE_LEN, Message, OuterHeader, Packet};
 use swim_protocol::{
     Capabilities, Config, Event, Identity, Incarnation, Instant, Lifecycle, MemberState, Node,
     NodeId, Status, Transmit,
@@ -20,9 +20,10 @@ use swim_protocol::{
 use super::failure::{Log, Summary};
 use super::honest_peer::{BUFFER_LEN, HonestPeer};
 use super::invariants::InvariantChecker;
-use super::model::{Input, Model, NodeView, SeedInput, Step};
+use super::model::{Input, Model, NodeView, Quote, SeedInput, Step};
 use super::operations::{
-    Command, Fault, KeyCommand, Members, Misuse, Operation, Receiver, SeedCommand, sleep_duration,
+    Command, Cut, Fault, KeyCommand, Members, Misuse, Operation, QuotedPacket, Receiver,
+    SeedCommand, sleep_duration,
 };
 use super::packets::{Datagram, Encoder, Oddity, many_members};
 use super::peers::{Peers, Response};
@@ -49,6 +50,8 @@ const FLOOD_LEN: usize = 52;
 const LINK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// An address that appears only as the spoofed source of packets, and never replies.
 const VICTIM: Addr = Addr(1_000);
+/// The bits of an encrypted packet's timestamp that follow its seconds.
+const TIMESTAMP_COUNTER_BITS: u32 = 24;
 
 /// Something that the node emitted, recorded so that two runs can be compared.
 #[derive(Debug, PartialEq, Eq)]
@@ -244,8 +247,13 @@ impl<'l, S: Storage> Driver<'l, S> {
             }
             Operation::PortUnreachable { .. } if !self.reads_icmp => {}
             Operation::PortUnreachable { address } => {
-                let _ = self.node.handle_port_unreachable(address, None, self.now);
-                self.finish_step(Input::PortUnreachable(address));
+                let is_accepted =
+                    self.node.handle_port_unreachable(address, None, self.now).is_ok();
+                self.finish_step(Input::PortUnreachable {
+                    address,
+                    quote: Quote::Unavailable,
+                    is_accepted,
+                });
                 let Some(member) = self.phi.member() else { return };
                 let probes = self.node.stats().probes.into();
                 self.phi.handle_port_unreachable(&mut self.node, address, self.now);
@@ -253,9 +261,9 @@ impl<'l, S: Storage> Driver<'l, S> {
                     self.finish_step(Input::ProbeNow(member));
                 }
             }
-            Operation::QuotedPortUnreachable { age } => {
+            Operation::QuotedPortUnreachable(QuotedPacket { age, cut }) => {
                 let Some(sent) = self.recent.packets.get(age.into()).cloned() else { return };
-                self.receive_port_unreachable(&sent);
+                self.receive_port_unreachable(&sent, cut);
             }
             Operation::Call(command) => {
                 let input = self.call(command);
@@ -286,8 +294,8 @@ impl<'l, S: Storage> Driver<'l, S> {
                     let packet = self.encrypt_if_expected(bytes, false);
                     self.receive(from, &packet);
                 }
-                Some(Response::PortUnreachable { quoted }) => {
-                    self.receive_port_unreachable(&quoted);
+                Some(Response::PortUnreachable { quoted, cut }) => {
+                    self.receive_port_unreachable(&quoted, cut);
                 }
                 // At the end of the wait this call is early, which must be harmless.
                 None => {
@@ -372,25 +380,56 @@ impl<'l, S: Storage> Driver<'l, S> {
         self.receive(HonestPeer::ADDRESS, &packet);
     }
 
-    fn receive_port_unreachable(&mut self, quoted: &SentPacket) {
+    fn receive_port_unreachable(&mut self, quoted: &SentPacket, cut: Option<Cut>) {
         if !self.reads_icmp {
             return;
         }
         let address = quoted.transmit.to;
         self.log(format_args!("from {address:?}: port unreachable"));
-        let is_accepted =
-            self.node.handle_port_unreachable(address, Some(&quoted.bytes), self.now).is_ok();
-        self.finish_step(Input::QuotedPortUnreachable {
-            address,
-            quoted: quoted.message,
-            is_accepted,
-        });
+        let (bytes, quote) = self.quote(quoted, cut);
+        let is_accepted = self.node.handle_port_unreachable(address, Some(bytes), self.now).is_ok();
+        self.finish_step(Input::PortUnreachable { address, quote, is_accepted });
+    }
+
+    /// Returns the bytes of a packet that an ICMP error quotes, and what the node can tell by them.
+    fn quote<'p>(&self, sent: &'p SentPacket, cut: Option<Cut>) -> (&'p [u8], Quote) {
+        let (header_len, is_readable) = match OuterHeader::read(&sent.bytes).expect("a packet") {
+            OuterHeader::Cleartext(header) => (header.encoded_len(), true),
+            OuterHeader::Encrypted { envelope, header, .. } => {
+                let mut keys = self.node.keys().into_iter().flat_map(|(keys, _)| keys.ids());
+                (header.encoded_len() + ENVELOPE_LEN, keys.any(|key| key == envelope.key))
+            }
+        };
+        // A ping's frame starts with a byte each for its length and kind, and four for its `seq`.
+        let len = match cut {
+            None => sent.bytes.len(),
+            Some(Cut::AtStart) => 0,
+            Some(Cut::InHeader) => header_len - 1,
+            Some(Cut::InSeq) => header_len + 5,
+            Some(Cut::BeforeTarget) => header_len + 6,
+        };
+        let ping = match sent.message.filter(|_| is_readable) {
+            Some(Message::Ping(ping)) => Some((ping.seq, ping.target)),
+            Some(Message::PingRequest(request)) => Some((request.seq, request.target)),
+            _ => None,
+        };
+        let quote = match (cut, ping) {
+            (Some(Cut::AtStart | Cut::InHeader), _) | (Some(Cut::InSeq), Some(_)) => {
+                Quote::TooShort
+            }
+            (_, Some((seq, target))) => {
+                Quote::Ping { seq, target: cut.is_none().then_some(target) }
+            }
+            (_, None) => Quote::Other,
+        };
+        (&sent.bytes[..len.min(sent.bytes.len())], quote)
     }
 
     /// Delivers a datagram and checks its effect on the node.
     fn receive(&mut self, from: Addr, datagram: &[u8]) {
         self.last_packet = datagram.to_vec();
-        let (cleartext, is_encrypted) = self.decrypt(datagram);
+        let (cleartext, sent_at) = self.decrypt(datagram);
+        let is_encrypted = sent_at.is_some();
         let packet = Packet::<Addr>::parse(&cleartext).ok();
         self.log(format_args!("from {from:?}: {}", Summary(packet.as_ref())));
         self.invariants.check_changes(&mut self.node);
@@ -419,7 +458,7 @@ impl<'l, S: Storage> Driver<'l, S> {
         let input = match (outcome, &packet) {
             (Ok(accepted), Some(packet)) => {
                 self.phi.handle_packet(&mut self.node, &accepted, packet, &self.requests, self.now);
-                Input::Packet { from, packet }
+                Input::Packet { from, packet, sent_at }
             }
             (Ok(_), None) => panic!("the node has accepted garbage"),
             (Err(error), _) => {
@@ -776,12 +815,15 @@ impl<'l, S: Storage> Driver<'l, S> {
         encrypt_to_vec(&mut self.insider, &packet, self.now).unwrap_or(packet)
     }
 
-    /// Returns the cleartext of a datagram and whether it was encrypted. A datagram that cannot be
-    /// decrypted is returned unchanged.
-    fn decrypt(&mut self, datagram: &[u8]) -> (Vec<u8>, bool) {
+    /// Returns the cleartext of a datagram and, if it was encrypted, the seconds in its timestamp.
+    /// A datagram that cannot be decrypted is returned unchanged.
+    fn decrypt(&mut self, datagram: &[u8]) -> (Vec<u8>, Option<u64>) {
         match self.insider.decrypt(&mut datagram.to_vec(), self.now) {
-            Ok(decrypted) => (decrypted.packet.to_vec(), true),
-            Err(_) => (datagram.to_vec(), false),
+            Ok(decrypted) => {
+                let seconds = decrypted.number.map(|it| it.number >> TIMESTAMP_COUNTER_BITS);
+                (decrypted.packet.to_vec(), seconds)
+            }
+            Err(_) => (datagram.to_vec(), None),
         }
     }
 

@@ -9,9 +9,9 @@ use swim_protocol::limits::MAX_SLEEP;
 use swim_protocol::{Incarnation, MemberState, Status};
 
 use super::honest_peer::HonestPeer;
-use super::packets::{Datagram, Record, many_members, status};
+use super::packets::{Body, Datagram, Oddity, Record, many_members, status};
 use super::peers::Behavior;
-use super::setup::{Addr, FIRST_PEER, Mode};
+use super::setup::{Addr, FIRST_PEER, LOCAL, Mode};
 
 /// Something that happens to the node under test. An `age` selects one of the packets that the node
 /// has sent, where 0 is the latest.
@@ -92,10 +92,7 @@ pub(super) enum Operation {
     PortUnreachable {
         address: Addr,
     },
-    QuotedPortUnreachable {
-        #[arbitrary(with = up_to::<15>)]
-        age: u8,
-    },
+    QuotedPortUnreachable(QuotedPacket),
     Call(Command),
     Seeds(SeedCommand),
     Keys(KeyCommand),
@@ -107,23 +104,41 @@ pub(super) enum Operation {
 #[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
 pub(super) enum Series {
     RelayRequests,
+    /// Ping-reqs that hold their slots for long enough to pass for replays.
+    SlowRelayRequests,
     Pings,
     SeedAddresses,
+    /// A member refutes in pings and Joins, at first from an address that is not its own.
+    RefutingRequests,
     SeedNames,
     Accusations,
+    /// A process at the node's own address keeps superseding it.
+    TwinRounds,
     SyncSteps,
 }
 
 impl Series {
     /// Returns `count` repetitions, but only a few more than a server's limit.
     pub fn operations(self, member: Addr, count: u8) -> Vec<Operation> {
-        let accusation = Operation::Gossip { record: Record::accusation(), sender: member };
+        let accusation = Operation::Gossip { record: Record::accusation(LOCAL), sender: member };
         let mut operations = Vec::new();
         for index in 0..count {
             match self {
                 Self::RelayRequests if index < 24 => {
                     let requester = Addr(FIRST_PEER + u16::from(index / 7));
                     operations.push(Operation::AskToRelay { requester, target: member });
+                }
+                Self::SlowRelayRequests if index < 24 => {
+                    let requester = Addr(member.0 + u16::from(index % (1 + count % 4)));
+                    operations.push(Operation::Receive(Datagram::slow_ping_request(requester)));
+                    operations.push(Operation::Wait { millis: 140 });
+                }
+                Self::RefutingRequests if index < count % 6 => {
+                    let body = if index % 2 == 0 { Body::PING } else { Body::Join };
+                    let oddity = (index == 0).then_some(Oddity::From(Addr(member.0 + 1)));
+                    operations.push(Operation::Receive(Datagram::refutation(member, body, oddity)));
+                    let (record, sender) = (Record::accusation(member), HonestPeer::ADDRESS);
+                    operations.push(Operation::Gossip { record, sender });
                 }
                 Self::Pings if index < 132 => {
                     operations.push(Operation::Call(Command::Ping { member, is_retry: false }));
@@ -145,6 +160,10 @@ impl Series {
                     }
                 }
                 Self::Accusations if index < 22 => operations.push(accusation.clone()),
+                Self::TwinRounds if index < count % 7 => {
+                    operations
+                        .push(Operation::Gossip { record: Record::of_twin(), sender: member });
+                }
                 // A node syncs after it has refuted.
                 Self::SyncSteps if index == 0 => {
                     operations.push(accusation.clone());
@@ -158,6 +177,31 @@ impl Series {
             }
         }
         operations
+    }
+}
+
+/// One of the node's packets, as an ICMP error quotes it.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct QuotedPacket {
+    pub age: u8,
+    pub cut: Option<Cut>,
+}
+
+/// Where a quote ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Cut {
+    AtStart,
+    InHeader,
+    /// One byte before the end of a ping's sequence number.
+    InSeq,
+    BeforeTarget,
+}
+
+impl Arbitrary<'_> for QuotedPacket {
+    fn arbitrary(bytes: &mut Unstructured<'_>) -> Result<Self> {
+        let byte = u8::arbitrary(bytes)?;
+        let cuts = [Cut::AtStart, Cut::InHeader, Cut::InSeq, Cut::BeforeTarget];
+        Ok(Self { age: byte % 16, cut: cuts.get(usize::from(byte / 32)).copied() })
     }
 }
 

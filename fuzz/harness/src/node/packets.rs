@@ -14,7 +14,7 @@ use swim_protocol::wire::{
     Update, Welcome,
 };
 use swim_protocol::{
-    Accusers, Incarnation, Label, MemberState, NodeId, NodeInfo, PauseTolerance, Status,
+    Accuser, Accusers, Incarnation, Label, MemberState, NodeId, NodeInfo, PauseTolerance, Status,
 };
 
 use super::operations::{list, rarely, sleep_duration, up_to};
@@ -24,6 +24,8 @@ use super::setup::{Addr, FIRST_PEER, LOCAL};
 /// A packet length that exceeds the datagram limit of every preset. Frames that do not fit are
 /// omitted.
 const MAX_PACKET_LEN: usize = 4_096;
+/// In a list of accusers, this stands for [`closed_port_mark`].
+const CLOSED_PORT: Addr = Addr(0);
 
 #[derive(Clone, Debug, Arbitrary, Serialize, Deserialize)]
 pub(super) struct Datagram {
@@ -43,6 +45,20 @@ impl Datagram {
         let entries = vec![SyncEntry { kind, range: Range::All, changed_hash: Some(0) }];
         let body = Body::SyncReply { step, members: Count(1), max_len: MaxLen(1_400), entries };
         Self { body, sender, version: Version::Listed, period: 0, records: vec![], oddity: None }
+    }
+
+    /// Returns a request to ping a host that is down, which asks for the latest possible nack.
+    pub fn slow_ping_request(sender: Addr) -> Self {
+        let (target, nack_after_centis) = (Addr(200), Some(u8::MAX));
+        let body = Body::PingRequest { target, address: None, known: None, nack_after_centis };
+        Self { body, sender, version: Version::Listed, period: 0, records: vec![], oddity: None }
+    }
+
+    /// Returns a packet with its sender's next record.
+    pub fn refutation(sender: Addr, body: Body, oddity: Option<Oddity>) -> Self {
+        let version = Version::Next;
+        let records = vec![Record { member: sender, version, claim: Claim::ALIVE }];
+        Self { body, sender, version, period: 0, records, oddity }
     }
 }
 
@@ -127,6 +143,8 @@ pub(super) enum Body {
 }
 
 impl Body {
+    pub const PING: Self = Self::Ping { target: None, known: None, digest: None };
+
     /// Returns the sequence number with which this message responds to `request`, if it can.
     pub fn seq_in_response_to(&self, request: &Message<Addr>) -> Option<u32> {
         use Message as M;
@@ -160,10 +178,15 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// Returns a suspicion of the node under test, with four accusers.
-    pub fn accusation() -> Self {
+    /// Returns a suspicion with four accusers.
+    pub fn accusation(member: Addr) -> Self {
         let accusers = (FIRST_PEER..FIRST_PEER + 4).map(Addr).collect();
-        Self { member: LOCAL, version: Version::Listed, claim: Claim::Suspect { accusers } }
+        Self { member, version: Version::Listed, claim: Claim::Suspect { accusers } }
+    }
+
+    /// Returns the record with which a process at the node's own address supersedes the node.
+    pub fn of_twin() -> Self {
+        Self { member: LOCAL, version: Version::Echo, claim: Claim::ALIVE }
     }
 }
 
@@ -181,7 +204,7 @@ enum Claim {
         tenth_secs: u8,
     },
     Suspect {
-        #[arbitrary(with = list::<_, 5>)]
+        #[arbitrary(with = accusers)]
         accusers: Vec<Addr>,
     },
     Paused {
@@ -189,13 +212,17 @@ enum Claim {
     },
     Dead,
     Exited {
-        #[arbitrary(with = list::<_, 5>)]
+        #[arbitrary(with = accusers)]
         accusers: Vec<Addr>,
     },
     Left,
     Removed {
         by: Addr,
     },
+}
+
+impl Claim {
+    const ALIVE: Self = Self::Alive { moved_to: None, capabilities: None, metadata: None };
 }
 
 /// An incarnation, relative to the one that the node lists.
@@ -211,6 +238,8 @@ pub(super) enum Version {
     LastNumber,
     LastEpochButOne,
     LastEpoch,
+    /// Another process's, whose number echoes the listed incarnation. Only a series has it.
+    Echo,
 }
 
 impl Arbitrary<'_> for Version {
@@ -448,7 +477,13 @@ impl Encoder<'_> {
             Claim::Removed { by } => (Status::Left, core::slice::from_ref(by)),
         };
         let mut accusers = Accusers::NONE;
-        names.iter().for_each(|name| accusers.insert(name.id().into()));
+        for &name in names {
+            accusers.insert(if name == CLOSED_PORT {
+                closed_port_mark()
+            } else {
+                name.id().into()
+            });
+        }
         if let Claim::Paused { .. } = record.claim {
             accusers.record_host_response();
         }
@@ -512,6 +547,10 @@ impl Encoder<'_> {
             Version::LastNumber => Incarnation::new(epoch, generation, u16::MAX),
             Version::LastEpochButOne => Incarnation::new(u32::MAX - 1, generation, u16::MAX),
             Version::LastEpoch => Incarnation::new(u32::MAX, generation, u16::MAX),
+            Version::Echo => {
+                let echo = mix(u64::from(epoch) << 16 | u64::from(generation)) as u16 & 0xfff0;
+                Incarnation::new(epoch.saturating_add(1), generation ^ 1, echo)
+            }
         }
     }
 }
@@ -531,6 +570,12 @@ pub(super) fn many_members(
             });
         }
     })
+}
+
+/// Returns the accuser 0, which marks a suspicion for which three nodes have found the port closed.
+pub(super) fn closed_port_mark() -> Accuser {
+    // An accuser is taken from the hash of an ID, and this ID's hash is 0.
+    NodeId::new(0x61c8_8646_80b5_83eb).into()
 }
 
 pub(super) fn header(sender: NodeId, incarnation: Incarnation) -> Header {
@@ -583,6 +628,15 @@ fn of_other_process(incarnation: Incarnation) -> Incarnation {
 pub(super) fn status(bytes: &mut Unstructured<'_>) -> Result<Status> {
     use Status::*;
     bytes.choose(&[Alive, Alive, Alive, Suspect, Suspect, Dead, Dead, Left]).copied()
+}
+
+/// Generates up to five accusers. A repeated one would add nothing, so it marks a closed port.
+fn accusers(bytes: &mut Unstructured<'_>) -> Result<Vec<Addr>> {
+    let mut names = list::<Addr, 5>(bytes)?;
+    if let Some(index) = names.windows(2).position(|pair| pair[0] == pair[1]) {
+        names[index] = CLOSED_PORT;
+    }
+    Ok(names)
 }
 
 fn nack_reason(bytes: &mut Unstructured<'_>) -> Result<NackReason> {

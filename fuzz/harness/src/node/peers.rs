@@ -13,12 +13,15 @@ use swim_protocol::wire::{
 };
 use swim_protocol::{Incarnation, Instant, NodeId, NodeInfo, Status};
 
+use super::operations::Cut;
 use super::packets::{encode, header};
 use super::recent_packets::SentPacket;
 use super::setup::{Addr, FIRST_PEER, LAST_PEER, Setup, is_address_allowed};
 
 /// The RTT of a peer that no operation has changed, and of ICMP errors.
 const USUAL_RTT_MILLIS: u16 = 2;
+/// The hosts whose ICMP errors quote nothing but the UDP header, as macOS and lwIP do.
+const HOSTS_WITHOUT_QUOTES: [Addr; 2] = [Addr(5), Addr(8)];
 
 #[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
 pub(super) enum Behavior {
@@ -44,7 +47,7 @@ pub(super) enum Behavior {
 /// What a peer or its host sends to the node.
 pub(super) enum Response {
     Packet { from: Addr, bytes: Vec<u8> },
-    PortUnreachable { quoted: SentPacket },
+    PortUnreachable { quoted: SentPacket, cut: Option<Cut> },
 }
 
 pub(super) struct Peers {
@@ -120,7 +123,10 @@ impl Peers {
                 (u32::from(rtt_millis) + wait_millis, Response::Packet { from: to, bytes })
             }
             Behavior::Paused if !is_host_ping => return,
-            _ => (USUAL_RTT_MILLIS.into(), Response::PortUnreachable { quoted: packet.clone() }),
+            _ => {
+                let cut = HOSTS_WITHOUT_QUOTES.contains(&to.member_port()).then_some(Cut::AtStart);
+                (USUAL_RTT_MILLIS.into(), Response::PortUnreachable { quoted: packet.clone(), cut })
+            }
         };
         self.sent += 1;
         let arrival = now + Duration::from_millis(delay_millis.into());

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use swim_protocol::wire::{Header, KnownTargetState, Message, Update};
+use swim_protocol::wire::{Header, KnownTargetState, Message, Packet, Update};
 use swim_protocol::{Accuser, DeathCause, Event, Incarnation, NodeId, Status};
 
 use super::gossip::Spread;
 use super::timers::{DAY, SECOND};
 use super::{Micros, Model, Sent, micros, rank};
+use crate::node::packets::closed_port_mark;
 use crate::node::setup::{Addr, LOCAL, is_address_allowed};
 use State::*;
 
@@ -90,7 +91,7 @@ pub struct Info {
 #[derive(Default)]
 pub struct Evidence {
     pub has_acked: bool,
-    pub is_port_unreachable: bool,
+    pub is_port_closed: bool,
     has_failed_probe: bool,
     pub is_death_reported: bool,
     is_restarted_after_stall: bool,
@@ -152,12 +153,25 @@ impl Member {
         self.is_live() && self.state != Asleep
     }
 
+    pub fn appears_alive(&self) -> bool {
+        self.is_awake() && self.state.visible() == Status::Alive
+    }
+
     pub fn is_presumed_dead(&self) -> bool {
         self.state.gossiped().is_none()
     }
 
     pub fn is_accused_locally(&self) -> bool {
         self.evidence.has_failed_probe || self.accusers.contains(&LOCAL.id().into())
+    }
+
+    pub fn is_marked_closed(&self) -> bool {
+        self.accusers.contains(&closed_port_mark())
+    }
+
+    /// Returns whether the member has failed, as far as the merge is concerned.
+    fn has_failed(&self) -> bool {
+        matches!(self.state.status(), Status::Suspect | Status::Dead)
     }
 
     /// Returns whether the node info is that of the listed incarnation.
@@ -323,23 +337,16 @@ impl Member {
 }
 
 impl Model {
-    pub(super) fn receive_update(
-        &mut self,
-        update: &Update<'_, Addr>,
-        header: &Header,
-        is_table_copy: bool,
-    ) {
-        let sender = header.sender;
+    pub(super) fn receive_update(&mut self, update: &Update<'_, Addr>, packet: &Packet<'_, Addr>) {
+        use Message::{Join, Page, Ping, Sync, SyncReply, Welcome};
+        let Header { sender, period, .. } = packet.header;
+        let is_table_copy =
+            matches!(packet.message, Some(Page(_) | Welcome(_) | Sync(_) | SyncReply(_)));
         let id = update.id;
         let mut record = Record::from(update);
         let mut spread = Spread::Gossiped;
         let seen_as = self.members.get(&id).map(|member| member.state.visible());
         let is_seen_live = matches!(seen_as, Some(Status::Alive | Status::Suspect));
-        let is_exit = record.status == Status::Dead && !record.accusers.is_empty();
-        if is_exit && is_seen_live && self.config.distrust_icmp {
-            record.status = Status::Suspect;
-            record.has_host_response = true;
-        }
         // **Table copies**
         match record.status {
             _ if !is_table_copy => {}
@@ -362,12 +369,19 @@ impl Model {
         if seen_as.is_none() && !self.admits(id, &record, sender) {
             return;
         }
+        if let Some(info) = &record.info
+            && matches!(packet.message, Some(Ping(_) | Join(_)))
+            && self.must_ack_first(id, record.incarnation, sender)
+        {
+            let rule = "Second-hand records: a failed sender revives no one";
+            return self.expect_spare_ping(rule, id, info.address, None);
+        }
         // **Death reports**
         let is_report =
             record.is_death_report() && is_seen_live && self.members[&id].is_superseded_by(&record);
         if !is_report || self.is_report_believed(id, &record) {
             let died_at = self.death_to_notify(id, sender);
-            let is_late = self.is_late_refutation(id, &record, header.period);
+            let is_late = self.is_late_refutation(id, &record, period);
             self.merge(id, record, spread);
             // The backoff must cover the tolerance that the refutation announces.
             if is_late {
@@ -383,6 +397,18 @@ impl Model {
             self.member_mut(id).evidence.is_death_reported = true;
             self.handle_new_evidence(id);
         }
+    }
+
+    /// **Second-hand records**. Returns whether a request from `sender` cannot revive a member.
+    fn must_ack_first(&self, id: NodeId, claimed: Incarnation, sender: NodeId) -> bool {
+        let is_revived = |it: &Member| {
+            it.has_failed()
+                && it.generation() == claimed.generation()
+                && rank(it.incarnation) < rank(claimed)
+        };
+        !self.isolation.is_isolated
+            && self.members.get(&sender).is_some_and(Member::has_failed)
+            && self.members.get(&id).is_some_and(is_revived)
     }
 
     /// **Death notice**
@@ -409,14 +435,8 @@ impl Model {
 
     fn is_report_believed(&mut self, id: NodeId, report: &Record) -> bool {
         let member = &self.members[&id];
-        let mut reporters = self.ids(Member::is_live);
-        reporters.retain(|reporter| *reporter != id);
-        if self.is_active && member.evidence.is_port_unreachable {
-            reporters.push(LOCAL.id());
-        }
-        reporters.retain(|reporter| report.accusers.contains(&(*reporter).into()));
-        if report.status == Status::Dead && reporters.len() >= 2 {
-            self.note("Death reports: an exit is believed");
+        let is_exit = report.status == Status::Dead && !report.accusers.is_empty();
+        if is_exit && member.state == Withheld {
             return true;
         }
         let is_old_enough = member.state.visible() == Status::Suspect
@@ -464,6 +484,8 @@ impl Model {
 
         member.track_event();
         let (state, is_stale) = (member.state, member.is_stale);
+        let is_urgent = state.status() != Status::Suspect || member.is_marked_closed();
+        let (info_incarnation, since) = (member.info_incarnation(), member.since);
         let is_confirmed = state.status() == Status::Suspect
             && confirmations != (member.accusers.len(), member.has_host_response);
         match state {
@@ -479,13 +501,16 @@ impl Model {
             Left if is_united => {}
             Withheld | PresumedDead | Dead(_) | Left => self.bury(id, before),
         }
+        if state.status() == Status::Alive {
+            self.continue_probes(id, info_incarnation, since);
+        }
         self.member_mut(id).track_event();
         self.update_lost_peers(id);
         self.note(if is_united { "Merge: accusers are united" } else { "Merge" });
         let is_new_to_partial_view = before.is_none() && self.has_partial_view();
         if !is_stale && !is_new_to_partial_view && (!is_united || is_confirmed) {
             self.queue_gossip(id, spread);
-            if spread == Spread::Gossiped && state.status() != Status::Suspect {
+            if spread == Spread::Gossiped && is_urgent {
                 self.expect_eager_round();
             }
         }
@@ -539,10 +564,6 @@ impl Model {
         if !member.has_current_info() || !member.is_live() {
             return false;
         }
-        if self.is_holding_down(member) {
-            self.note("Hold-down");
-            return false;
-        }
         let alive_since = (member.state.status() == Status::Alive).then_some(member.since);
         record.incarnation = member.incarnation;
         record.status = Status::Suspect;
@@ -554,11 +575,33 @@ impl Model {
         if let Some(alive_since) = alive_since {
             member.since = silent_since.max(alive_since);
         }
-        match member.state {
+        self.confirm_suspicion(id);
+        true
+    }
+
+    /// **Closed port**: this node has found the port of a suspect or swept member closed.
+    pub(super) fn record_closed_port(&mut self, id: NodeId) {
+        if self.members[&id].state == Swept {
+            self.accuse(id, Record::default(), 0);
+        }
+        self.member_mut(id).evidence.is_port_closed = true;
+        self.confirm_suspicion(id);
+        if !self.members.values().any(Member::appears_alive) {
+            self.isolation.last_contact_at = self.now;
+        }
+        self.expect_eager_round();
+    }
+
+    /// Handles first-hand evidence against a suspect, which makes a cross-check unnecessary.
+    fn confirm_suspicion(&mut self, id: NodeId) {
+        match self.members[&id].state {
             Unconfirmed | CrossChecking => self.schedule(id),
             _ => self.handle_new_evidence(id),
         }
-        true
+    }
+
+    fn trusts_mark(&self, member: &Member) -> bool {
+        member.is_marked_closed() && !self.config.distrust_icmp
     }
 
     fn handle_new_evidence(&mut self, id: NodeId) {
@@ -607,6 +650,7 @@ impl Model {
         }
         member.since = self.now;
         member.evidence.has_acked = true;
+        member.evidence.is_port_closed = false;
         member.evidence.is_death_reported = false;
         member.evidence.is_restarted_after_stall = false;
         if let Unconfirmed | CrossChecking = member.state {
@@ -648,6 +692,10 @@ impl Model {
                 self.note("Leave: suspicions wait");
                 self.set_timer(id, self.timers.probe_interval);
             }
+            Unconfirmed if self.trusts_mark(member) => {
+                self.set_timer(id, 0);
+                self.ping_suspect("Closed port: the cross-check does not wait", id, CrossChecking);
+            }
             Unconfirmed => {
                 self.set_timer(id, self.timers.cautious_ack_timeout(member));
                 self.ping_suspect("Cross-check ping", id, CrossChecking);
@@ -665,6 +713,10 @@ impl Model {
             Suspect => self.send_last_chance_ping(id, 1),
             LastChance(pings @ ..10) => self.send_last_chance_ping(id, pings + 1),
             LastChance(_) if self.is_every_member_silent() => self.isolate(),
+            LastChance(_) if member.evidence.is_port_closed || self.trusts_mark(member) => {
+                self.note("Closed port: the death is an exit");
+                self.declare_dead(id, [LOCAL.id().into()].into(), Spread::Gossiped);
+            }
             LastChance(_) => {
                 self.note("Last-chance pings: the suspect is dead");
                 self.declare_dead(id, BTreeSet::new(), Spread::Gossiped);

@@ -53,6 +53,7 @@ use leave::{Announcement, Linger};
 use lost_peers::LostPeers;
 use members::{Member, State};
 use probes::Probe;
+pub(super) use probes::Quote;
 use rates::Rates;
 use relaying::RelayedPing;
 use requested_pings::TimedPing;
@@ -88,6 +89,8 @@ pub(super) enum Input<'a> {
     Packet {
         from: Addr,
         packet: &'a Packet<'a, Addr>,
+        /// The seconds in the timestamp of an encrypted packet.
+        sent_at: Option<u64>,
     },
     Rejected {
         from: Addr,
@@ -95,10 +98,9 @@ pub(super) enum Input<'a> {
         datagram: &'a [u8],
         packet: Option<&'a Packet<'a, Addr>>,
     },
-    PortUnreachable(Addr),
-    QuotedPortUnreachable {
+    PortUnreachable {
         address: Addr,
-        quoted: Option<Message<Addr>>,
+        quote: Quote,
         is_accepted: bool,
     },
     ProbeNow(NodeId),
@@ -449,7 +451,9 @@ impl Model {
     fn handle(&mut self, input: Input<'_>, has_woken: bool, node: &NodeView<'_>) {
         match input {
             Input::Timeout { ends_announcement } => self.run_timers(ends_announcement),
-            Input::Packet { from, packet } => self.receive(from, packet, &node.stats),
+            Input::Packet { from, packet, sent_at } => {
+                self.receive(from, packet, sent_at, &node.stats)
+            }
             Input::Rejected { from, error, datagram, packet } => {
                 self.check_unknown_version(error, datagram);
                 self.detect_other_program(from, error, packet.and_then(|it| it.message));
@@ -457,11 +461,11 @@ impl Model {
                     self.handle_rejected(error, packet);
                 }
             }
-            Input::PortUnreachable(address) => self.handle_port_unreachable(address),
-            // The sleep has discarded the ping.
-            Input::QuotedPortUnreachable { .. } if has_woken => {}
-            Input::QuotedPortUnreachable { address, quoted, is_accepted } => {
-                self.handle_quoted_port_unreachable(address, quoted, is_accepted);
+            Input::PortUnreachable { address, quote, is_accepted } => {
+                let counts = self.handle_port_unreachable(address, quote);
+                // The node checks the quote before the end of its sleep discards its probes.
+                let is_discarded = has_woken && !counts;
+                assert!(is_accepted == counts || is_discarded, "Evidence from ICMP: does it count");
             }
             Input::ProbeNow(id) if self.is_probing() => self.start_unscheduled_probe(id),
             Input::Remove { id, is_accepted } => {
@@ -502,7 +506,13 @@ impl Model {
     }
 
     /// Handles an accepted packet. `after` are the node's counters after the step.
-    fn receive(&mut self, from: Addr, packet: &Packet<'_, Addr>, after: &Stats) {
+    fn receive(
+        &mut self,
+        from: Addr,
+        packet: &Packet<'_, Addr>,
+        sent_at: Option<u64>,
+        after: &Stats,
+    ) {
         use Message::*;
         let sender = packet.header.sender;
         if let Some(JoinReject(reject)) = packet.message
@@ -521,19 +531,24 @@ impl Model {
             Some(message) if message.as_ping().is_some_and(|it| it.target != LOCAL.id()) => return,
             _ => {}
         }
+        if let Some(Ping(ping)) = packet.message
+            && !is_admitted
+            && self.is_active
+            && !self.members.contains_key(&sender)
+        {
+            self.expect_ack("Admission: an unlisted node gets its ack", ping, from);
+        }
         if !is_admitted || self.stop.is_some() {
             return;
         }
         self.metadata.silent_periods = 0;
         self.observe_period(packet.header.period);
         let was_listed = self.members.contains_key(&sender);
-        let is_table_copy =
-            matches!(packet.message, Some(Page(_) | Welcome(_) | Sync(_) | SyncReply(_)));
         for update in packet.updates() {
             if update.id == LOCAL.id() {
                 self.handle_own_state(update.state.incarnation, update.state.status, sender);
             } else {
-                self.receive_update(&update, &packet.header, is_table_copy);
+                self.receive_update(&update, packet);
             }
             if self.stop.is_some() {
                 return;
@@ -543,7 +558,7 @@ impl Model {
         match packet.message {
             Some(Ack(ack)) => self.handle_ack(ack, packet, after),
             Some(Nack(nack)) => self.handle_nack(nack, &packet.header, from),
-            Some(PingRequest(request)) => self.handle_ping_request(request, sender, from),
+            Some(PingRequest(request)) => self.handle_ping_request(request, sender, from, sent_at),
             Some(Ping(ping)) => {
                 self.handle_ping(ping, from, packet);
                 if let Some(digest) = ping.digest
@@ -588,10 +603,7 @@ impl Model {
             known.incarnation == self.incarnation && rival != Some(known.incarnation)
         });
         if is_for_node {
-            self.expect("Probe stages: ack", &|sent| {
-                sent.to == from
-                    && matches!(sent.message, Some(Message::Ack(it)) if it.seq == ping.seq)
-            });
+            self.expect_ack("Probe stages: ack", ping, from);
         }
         let Header { sender, incarnation, .. } = packet.header;
         if let Some(known) = ping.known_state {
@@ -605,6 +617,12 @@ impl Model {
         if is_outdated && self.is_active && (member.is_at(from) || !has_record) {
             self.expect("Corrections", &|sent| sent.to == from && sent.is_addressed_to(sender));
         }
+    }
+
+    fn expect_ack(&mut self, rule: &'static str, ping: Ping, to: Addr) {
+        self.expect(rule, &|sent| {
+            sent.to == to && matches!(sent.message, Some(Message::Ack(it)) if it.seq == ping.seq)
+        });
     }
 
     fn handle_ack(&mut self, ack: Ack, packet: &Packet<'_, Addr>, after: &Stats) {
@@ -627,6 +645,8 @@ impl Model {
         } else {
             if after.acks_unexpected > self.stats.acks_unexpected {
                 self.resume_backoff();
+            } else if self.seeds.digest_seq == Some(ack.seq) {
+                self.handle_digest(ack.digest_result, after);
             }
             self.handle_requested_ack(ack.seq, sender);
         }

@@ -1,21 +1,33 @@
 //! The sections "Probes" and "Evidence from ICMP".
 
-use std::collections::BTreeSet;
-
-use swim_protocol::Capabilities;
 use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::error::PacketError;
 use swim_protocol::wire::{Header, Message, Nack, NackReason, Ping, PingRequest};
 use swim_protocol::{Address, NodeId, Status};
 
-use super::gossip::Spread;
 use super::members::{Member, Record, State};
 use super::timers::{MILLISECOND, SECOND};
-use super::{Micros, Model, rank, sort_from};
+use super::{Micros, Model, sort_from};
+use crate::node::packets::closed_port_mark;
 use crate::node::replies::PING_BITS;
 use crate::node::setup::{Addr, LOCAL};
 
 const FLAPPING_FLAG: u8 = 1 << 6;
+
+/// What an ICMP error shows of the packet that has caused it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Quote {
+    /// The transport has no quotes.
+    Unavailable,
+    TooShort,
+    /// A ping or a ping-req, which may be cut off before its target.
+    Ping {
+        seq: u32,
+        target: Option<NodeId>,
+    },
+    /// Another packet, or one whose key the node no longer has.
+    Other,
+}
 
 /// A probe. A failed one is kept for late acks.
 #[derive(Default)]
@@ -28,10 +40,12 @@ pub struct Probe {
     incarnation: Option<(u32, u16, u16)>,
     ack_timeout: Micros,
     min_duration: Micros,
+    /// What replaces `min_duration` once a node has found the port closed.
+    min_duration_if_closed: Micros,
     stage: usize,
     pinged_at: [Micros; 4],
     relays: Vec<Relay>,
-    port_errors: u32,
+    is_port_closed: bool,
     has_host_response: bool,
     is_address_reused: bool,
     is_postponed: bool,
@@ -41,7 +55,6 @@ pub struct Probe {
 
 struct Relay {
     id: NodeId,
-    reads_icmp: bool,
     response: Option<Response>,
 }
 
@@ -63,11 +76,21 @@ impl Probe {
     }
 
     fn is_target_gone(&self) -> bool {
-        self.is_address_reused || self.port_errors > 0
+        self.is_address_reused || self.is_port_closed
     }
 
     fn is_target_paused(&self) -> bool {
-        self.has_host_response && !self.is_target_gone()
+        self.has_host_response && !self.is_address_reused && self.witnesses() == 0
+    }
+
+    /// Returns how many nodes have found the target's port closed.
+    fn witnesses(&self) -> usize {
+        let relays = self.relays.iter().filter(|it| it.response == Some(Response::PortUnreachable));
+        relays.count() + usize::from(self.is_port_closed)
+    }
+
+    fn is_last_stage(&self) -> bool {
+        self.stage == 3 || self.witnesses() >= 3
     }
 
     fn counted_relays(&self) -> impl Iterator<Item = &Relay> + Clone {
@@ -79,14 +102,20 @@ impl Probe {
         let mut pending = self.relays.iter_mut().filter(|relay| relay.response.is_none());
         let Some(relay) = pending.find(|relay| relay.id == id) else { return false };
         relay.response = Some(response);
-        if self.relays.iter().all(|relay| relay.response.is_some()) {
-            self.end_stage_at(now);
-        }
+        self.end_stage_if_decided(now);
         true
     }
 
+    fn end_stage_if_decided(&mut self, now: Micros) {
+        if self.witnesses() >= 3 || self.relays.iter().all(|relay| relay.response.is_some()) {
+            self.end_stage_at(now);
+        }
+    }
+
     fn end_stage_at(&mut self, end: Micros) {
-        let earliest = if self.stage == 3 { self.pinged_at[0] + self.min_duration } else { end };
+        let least =
+            if self.witnesses() > 0 { self.min_duration_if_closed } else { self.min_duration };
+        let earliest = if self.is_last_stage() { self.pinged_at[0] + least } else { end };
         self.step_at = Some(end.max(earliest));
     }
 }
@@ -104,7 +133,7 @@ impl Model {
                     self.cancel_probes(target);
                     self.start_unscheduled_probe(target);
                 }
-                Some(index) if self.probes[index].stage < 3 => self.start_stage(index),
+                Some(index) if !self.probes[index].is_last_stage() => self.start_stage(index),
                 Some(index) => self.fail_probe(index),
                 None if self.now >= self.next_probe_at => self.start_period(),
                 None => return,
@@ -202,6 +231,7 @@ impl Model {
             incarnation: member.info_incarnation(),
             ack_timeout,
             min_duration: self.timers.cautious_ack_timeout(member),
+            min_duration_if_closed: if self.requires_key() { ack_timeout } else { 0 },
             pinged_at: [self.now; 4],
             is_unscheduled,
             ..Probe::default()
@@ -218,9 +248,6 @@ impl Model {
         probe.stage += 1;
         // The stored time saturates after a stall of 71 minutes.
         probe.pinged_at[probe.stage] = now.min(probe.pinged_at[0] + Micros::from(u32::MAX));
-        if self.detect_exit(target, self.probes[index].incarnation) {
-            return;
-        }
         self.expect_probe_ping("Probe stages", target);
         if self.postpone(index) {
             return;
@@ -230,10 +257,7 @@ impl Model {
         let waits = relays.iter().map(|id| self.timers.stage_timeout(&self.members[id], member));
         let probe = &mut self.probes[index];
         probe.end_stage_at(now + waits.max().unwrap_or(self.timers.member_ack_timeout(member)));
-        for id in relays {
-            let reads_icmp = self.members[&id].has_capability(Capabilities::ICMP.bits());
-            probe.relays.push(Relay { id, reads_icmp, response: None });
-        }
+        probe.relays.extend(relays.into_iter().map(|id| Relay { id, response: None }));
         if member.is_at(self.address) {
             probe.is_address_reused = true;
         } else if member.has_host_response {
@@ -272,7 +296,7 @@ impl Model {
     fn expect_ping_requests(&mut self, index: usize) -> Vec<NodeId> {
         let probe = &self.probes[index];
         let target = probe.target;
-        let prefers_other_subnets = probe.stage == 1 && probe.port_errors == 0;
+        let prefers_other_subnets = probe.stage == 1 && !probe.is_port_closed;
         let mut candidates = self.ids(|it| matches!(it.state, State::Alive | State::Swept));
         candidates.retain(|id| *id != target && probe.relays.iter().all(|used| used.id != *id));
         let backoff = self.timers.backoff_for(self.members[&target].tolerance());
@@ -327,11 +351,15 @@ impl Model {
         let asked = probe.counted_relays().count();
         let nackers = probe.counted_relays().filter(|relay| relay.response.is_some());
         let nacks = nackers.clone().count();
-        let suspicion = Record {
+        let witnesses = probe.witnesses();
+        let mut suspicion = Record {
             accusers: nackers.take(3).map(|relay| relay.id.into()).collect(),
             has_host_response: probe.is_target_paused(),
             ..Record::default()
         };
+        if witnesses >= 3 {
+            suspicion.accusers.insert(closed_port_mark());
+        }
         let stages = self.now - probe.pinged_at[1];
         let credit = self.timers.silence_credit(&self.members[&target], stages, nacks < asked);
         self.excess_failures += 1;
@@ -357,7 +385,15 @@ impl Model {
             if self.members[&target].state.status() == Status::Alive {
                 self.unwitnessed = self.unwitnessed.max(Some((repeats + 1, target)));
             }
-        } else if !self.isolation.is_isolated && self.accuse(target, suspicion, credit) {
+            return;
+        }
+        if self.isolation.is_isolated {
+            return;
+        }
+        if witnesses == 0 && self.is_holding_down(&self.members[&target]) {
+            return self.note("Hold-down");
+        }
+        if self.accuse(target, suspicion, credit) {
             self.expect("Direct notification", &|sent| {
                 sent.message.is_none()
                     && sent.is_addressed_to(target)
@@ -365,6 +401,14 @@ impl Model {
             });
             if credit > 0 {
                 self.note("Silence credit");
+            }
+            if witnesses > 0 {
+                self.note(if witnesses >= 3 {
+                    "Closed port: three witnesses"
+                } else {
+                    "Closed port"
+                });
+                self.record_closed_port(target);
             }
         }
     }
@@ -418,15 +462,11 @@ impl Model {
             return self.handle_other_process(nack.seq, header.sender, from);
         }
         let Some(probe) = self.probes.iter_mut().find(|it| it.has_seq(nack.seq)) else { return };
-        let is_port_error = nack.reason == NackReason::PortUnreachable;
-        let is_trusted = is_port_error && !self.config.distrust_icmp;
-        let response = if is_trusted { Response::PortUnreachable } else { Response::Nack };
+        let is_closed = nack.reason == NackReason::PortUnreachable && !self.config.distrust_icmp;
+        let response = if is_closed { Response::PortUnreachable } else { Response::Nack };
         if probe.is_running() && probe.record_response(header.sender, response, self.now) {
-            probe.has_host_response |= is_port_error && !is_trusted;
-            let (target, incarnation) = (probe.target, probe.incarnation);
             self.record_contact(header);
             self.events.silent_probes = 0;
-            self.detect_exit(target, incarnation);
         }
     }
 
@@ -460,105 +500,120 @@ impl Model {
         }
     }
 
-    pub(super) fn handle_quoted_port_unreachable(
-        &mut self,
-        address: Addr,
-        quoted: Option<Message<Addr>>,
-        is_accepted: bool,
-    ) {
-        let seq = match quoted {
-            Some(Message::Ping(ping)) => Some(ping.seq),
-            Some(Message::PingRequest(request)) => Some(request.seq),
-            _ => None,
-        };
-        let index = self.probes.iter().position(|it| seq.is_some_and(|seq| it.has_seq(seq)));
-        let is_outstanding = index.is_some() || self.relayed.iter().any(|it| Some(it.seq) == seq);
-        // The key of the quoted packet may have been removed since.
-        let is_readable = self.encryption.is_none() || is_accepted;
-        assert_eq!(is_accepted, is_outstanding && is_readable, "Evidence from ICMP: does it count");
-        let is_from_host = |index: &usize| {
-            let probe = &self.probes[*index];
-            let port = self.members[&probe.target].address();
-            !self.is_outdated(probe) && port != address && port.closed_port() == Some(address)
-        };
-        match index.filter(is_from_host) {
-            _ if !is_accepted => {}
-            Some(index) => self.probes[index].has_host_response = true,
-            None => self.handle_port_unreachable(address),
+    /// Handles an ICMP error, and returns whether it passes the check of its quote.
+    pub(super) fn handle_port_unreachable(&mut self, address: Addr, quote: Quote) -> bool {
+        if self.record_host_response(address, quote) {
+            return true;
         }
+        let is_for_probe = match quote {
+            Quote::Unavailable => true,
+            Quote::TooShort if self.requires_key() => {
+                self.note("Evidence from ICMP: with a key, a short quote is rejected");
+                return false;
+            }
+            Quote::TooShort => {
+                self.note("Evidence from ICMP: without a key, a short quote counts");
+                true
+            }
+            Quote::Ping { seq, .. } => {
+                self.probes.iter().any(|it| it.has_seq(seq))
+                    || self.relayed.iter().any(|it| it.seq == seq)
+            }
+            Quote::Other => return false,
+        };
+        let overdue = self.find_overdue(address, quote);
+        if self.is_active && !self.config.distrust_icmp {
+            if let Some(id) = overdue {
+                self.note(match self.members[&id].state {
+                    State::CrossChecking => "Closed port: a cross-check ping",
+                    State::Swept => "Closed port: a ping of a sweep",
+                    _ => "Closed port: a last-chance ping",
+                });
+                self.record_closed_port(id);
+            }
+            if is_for_probe {
+                self.pass_closed_port_to_probes(address);
+            }
+        }
+        is_for_probe || overdue.is_some()
     }
 
-    pub(super) fn handle_port_unreachable(&mut self, address: Addr) {
-        if self.config.distrust_icmp || !self.is_active {
-            return;
+    /// **Host ping**. Returns whether an error responds to one.
+    fn record_host_response(&mut self, address: Addr, quote: Quote) -> bool {
+        let mut is_host_ping = false;
+        for probe in &mut self.probes {
+            let is_quoted = match quote {
+                Quote::Unavailable | Quote::TooShort => true,
+                Quote::Ping { seq, .. } => probe.has_seq(seq),
+                Quote::Other => false,
+            };
+            let port = self.members[&probe.target].address();
+            if is_quoted && port != address && port.closed_port() == Some(address) {
+                probe.has_host_response = true;
+                is_host_ping = true;
+            }
         }
+        if is_host_ping && quote == Quote::TooShort {
+            self.note("Host ping: a short quote counts");
+        }
+        is_host_ping
+    }
+
+    /// Returns the member that an error concerns, among those that are pinged outside a probe
+    /// because they have missed an ack.
+    fn find_overdue(&self, address: Addr, quote: Quote) -> Option<NodeId> {
+        let mut members = self.ids(|it| it.is_at(address));
+        sort_from(0, &mut members);
+        members.into_iter().find(|&id| {
+            let since = match self.members[&id].state {
+                State::CrossChecking | State::LastChance(_) => Some(self.members[&id].since),
+                State::Swept => self.sweep_repeats_since(),
+                _ => None,
+            };
+            since.is_some_and(|since| match quote {
+                Quote::Ping { seq, target } => {
+                    target == Some(id) && self.ping_series.get(&(id, since)) == Some(&seq)
+                }
+                _ => true,
+            })
+        })
+    }
+
+    fn pass_closed_port_to_probes(&mut self, address: Addr) {
         let now = self.now;
         let first = self.probes.iter().find(|it| {
             it.is_running() && !self.is_outdated(it) && self.members[&it.target].is_at(address)
         });
-        let target = first.map(|it| (it.target, it.incarnation));
-        // The error does not apply to a probe that it starts.
-        let running = self.probes.iter().filter(|it| it.is_running());
-        let probed = running.filter(|it| Some((it.target, it.incarnation)) == target);
-        let probed: Vec<_> = probed.map(|it| it.seq).collect();
-        self.nack_relayed_pings(address);
-        let mut targets = Vec::from_iter(target);
-        for probe in self.probes.iter_mut().filter(|it| probed.contains(&it.seq)) {
-            probe.port_errors += 1;
-            if probe.stage == 0 {
-                probe.port_errors = 1;
-                probe.step_at = Some(now);
-            }
+        let probed = first.into_iter().flat_map(|it| self.running_probes_of(it.target));
+        for index in probed.collect::<Vec<_>>() {
+            self.probes[index].is_port_closed = true;
+            self.probes[index].end_stage_if_decided(now);
         }
-        let mut exited_relay = None;
+        self.nack_relayed_pings(address);
         for probe in self.probes.iter_mut().filter(|probe| probe.is_running()) {
             let mut pending = probe.relays.iter().filter(|relay| relay.response.is_none());
             let found =
                 pending.find(|it| self.members.get(&it.id).is_some_and(|it| it.is_at(address)));
             let Some(&Relay { id, .. }) = found else { continue };
             probe.record_response(id, Response::Exited, now);
-            targets.push((probe.target, probe.incarnation));
-            exited_relay = Some(id);
-            break;
-        }
-        for (target, incarnation) in targets {
-            self.detect_exit(target, incarnation);
-        }
-        if let Some(relay) = exited_relay {
-            self.start_unscheduled_probe(relay);
+            return self.start_unscheduled_probe(id);
         }
     }
 
-    /// **Exit detection**, for the probe of one incarnation. Returns whether the target has died.
-    fn detect_exit(&mut self, target: NodeId, incarnation: Option<(u32, u16, u16)>) -> bool {
-        let found = self.probes.iter().position(|probe| {
-            probe.is_running() && probe.target == target && probe.incarnation == incarnation
-        });
-        let Some(index) = found else { return false };
-        let probe = &self.probes[index];
-        let relays = probe.counted_relays();
-        let able = match relays.clone().filter(|relay| relay.reads_icmp).count() {
-            0 => relays.clone().count(),
-            readers => readers,
-        };
-        let reporters = relays.filter(|it| it.response == Some(Response::PortUnreachable)).take(2);
-        let mut accusers: BTreeSet<_> = reporters.map(|relay| relay.id.into()).collect();
-        if probe.port_errors < 2 || accusers.len() < able.min(2) {
-            return false;
+    /// Lets the probes of an alive member go on for its new node info, unless it has refuted,
+    /// restarted or moved since they began.
+    pub(super) fn continue_probes(
+        &mut self,
+        target: NodeId,
+        incarnation: Option<(u32, u16, u16)>,
+        alive_since: Micros,
+    ) {
+        for probe in self.probes.iter_mut().filter(|it| it.target == target && it.is_running()) {
+            if alive_since < probe.pinged_at[0] && probe.incarnation != incarnation {
+                probe.incarnation = incarnation;
+                self.rules.insert("Probes: a new record does not restart one");
+            }
         }
-        let ack_due_at = probe.pinged_at[0] + probe.ack_timeout;
-        if self.requires_key() && self.now < ack_due_at {
-            self.probes[index].step_at = Some(ack_due_at);
-            return false;
-        }
-        // The errors say nothing about a later incarnation, which may have another address.
-        if probe.incarnation != Some(rank(self.members[&target].incarnation)) {
-            return false;
-        }
-        self.note("Exit detection");
-        accusers.insert(LOCAL.id().into());
-        self.declare_dead(target, accusers, Spread::Gossiped);
-        self.members[&target].state.status() == Status::Dead
     }
 
     pub(super) fn cancel_probes(&mut self, target: NodeId) {

@@ -39,9 +39,8 @@ impl Model {
             assert!(!refutations.take(self.now), "Refutation: it is deferred below the limit");
         }
         let Input::Packet { packet, .. } = input else { return };
-        // These can cause a gossip packet with tombstones, which looks like a reply to an accuser.
-        let may_cause_gossip =
-            matches!(packet.message, Some(Message::Ack(_) | Message::Pull(_) | Message::Sync(_)));
+        // An ack can cause a gossip packet with tombstones, which looks like a reply to an accuser.
+        let may_cause_gossip = matches!(packet.message, Some(Message::Ack(_)));
         for sent in self.sent.iter().filter(|sent| !sent.is_expected) {
             let is_reply = sent.first_update == Some(LOCAL.id()) && sent.label != Label::default();
             match sent.message {

@@ -1,6 +1,5 @@
 //! The rule **Nacks**: what the node does as a relay.
 
-use swim_protocol::Capabilities;
 use swim_protocol::wire::{Ack, Message, Nack, NackReason, Packet, Ping, PingRequest};
 use swim_protocol::{NodeId, Status};
 
@@ -15,7 +14,8 @@ pub struct RelayedPing {
     pub seq: u32,
     requester: Addr,
     is_requester_listed: bool,
-    requester_lacks_icmp: bool,
+    /// The seconds in the timestamp of an encrypted request.
+    sent_at: Option<u64>,
     /// The request, with the address that is pinged.
     request: PingRequest<Addr>,
     second_ping_at: Option<Micros>,
@@ -45,6 +45,7 @@ impl Model {
         mut request: PingRequest<Addr>,
         sender: NodeId,
         requester: Addr,
+        sent_at: Option<u64>,
     ) {
         if request.target == LOCAL.id() {
             if let Some(known) = request.known_state {
@@ -82,7 +83,7 @@ impl Model {
             return;
         }
         let is_requester_listed = self.members.get(&sender).is_some_and(|it| it.is_at(requester));
-        if !self.has_relay_slot(is_requester_listed.then_some(requester)) {
+        if !self.free_relay_slot(is_requester_listed.then_some(requester), sent_at) {
             return;
         }
         let target = self.members.get(&request.target);
@@ -99,10 +100,7 @@ impl Model {
             seq,
             requester,
             is_requester_listed,
-            requester_lacks_icmp: self
-                .members
-                .get(&sender)
-                .is_some_and(|it| !it.has_capability(Capabilities::ICMP.bits())),
+            sent_at,
             request,
             second_ping_at: Some(self.now + (ack_timeout - rtt.unwrap_or(0)).max(0) / 2),
             nack_at: nack_after.map(|wait| self.now + wait),
@@ -110,15 +108,26 @@ impl Model {
         });
     }
 
-    fn has_relay_slot(&mut self, share: Option<Addr>) -> bool {
+    /// Returns whether a request gets a slot, which it may take from one that is 2 s older.
+    fn free_relay_slot(&mut self, share: Option<Addr>, sent_at: Option<u64>) -> bool {
         let used = self.relayed.iter().filter(|relayed| relayed.share() == share).count();
-        if used >= self.limits.relayed.div_ceil(3) {
-            self.note("Nacks: the requester has used its share");
-        } else if self.relayed.len() == self.limits.relayed {
-            self.note("Nacks: too many requests");
-        } else {
+        let is_share_used = used >= self.limits.relayed.div_ceil(3);
+        if !is_share_used && self.relayed.len() < self.limits.relayed {
             return true;
         }
+        let rivals = self.relayed.iter().enumerate();
+        let rivals = rivals.filter(|(_, it)| !is_share_used || it.share() == share);
+        let oldest = rivals.filter_map(|(index, it)| Some((it.sent_at?, index))).min();
+        if let Some((_, index)) = oldest.filter(|(at, _)| Some(at + 2) <= sent_at) {
+            self.note("Nacks: a fresh request displaces a replay");
+            self.relayed.swap_remove(index);
+            return true;
+        }
+        self.note(if is_share_used {
+            "Nacks: the requester has used its share"
+        } else {
+            "Nacks: too many requests"
+        });
         false
     }
 
@@ -161,15 +170,7 @@ impl Model {
     pub(super) fn nack_relayed_pings(&mut self, address: Addr) {
         while let Some(index) = self.relayed.iter().position(|it| it.request.address == address) {
             let relayed = self.relayed.swap_remove(index);
-            if let Some(target) = self.members.get_mut(&relayed.request.target) {
-                target.evidence.is_port_unreachable |= target.is_at(address);
-            }
             self.expect_nack(&relayed, NackReason::PortUnreachable);
-            let target = relayed.request.target;
-            let is_probed = self.probes.iter().any(|it| it.is_running() && it.target == target);
-            if relayed.requester_lacks_icmp && !is_probed {
-                self.start_unscheduled_probe(target);
-            }
         }
     }
 

@@ -165,6 +165,8 @@ impl Timers {
     fn suspicion_timeout(&self, member: &Member, live: usize) -> Micros {
         let accusers = if member.evidence.has_acked {
             1
+        } else if member.evidence.is_port_closed {
+            4
         } else {
             member.accusers.len().max(1) + 5_usize.saturating_sub(live)
         };
@@ -176,6 +178,9 @@ impl Timers {
         }
         if !member.is_accused_locally() {
             timeout += self.gossip_tick * Micros::from(live.ilog2() + 1);
+            if member.is_marked_closed() {
+                timeout += self.last_chance(member);
+            }
         }
         timeout
     }
@@ -189,8 +194,12 @@ impl Timers {
 
     /// Returns when the last-chance pings start, unless a death is reported.
     pub fn last_chance_start(&self, member: &Member, live: usize) -> Micros {
-        let last_chance = self.gaps(9, member) + self.member_ack_timeout(member);
-        member.since + self.suspicion_timeout(member, live) - last_chance
+        member.since + self.suspicion_timeout(member, live) - self.last_chance(member)
+    }
+
+    /// Returns how long the last-chance pings take.
+    fn last_chance(&self, member: &Member) -> Micros {
+        self.gaps(9, member) + self.member_ack_timeout(member)
     }
 
     pub fn earliest_death(&self, member: &Member) -> Micros {
