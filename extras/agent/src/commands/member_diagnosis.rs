@@ -42,6 +42,8 @@ pub enum Diagnosis {
     Suspected,
     /// The member is suspected, but its host responds.
     Paused,
+    /// The member is suspected, and its host reports that the port is closed.
+    PortClosed,
     /// The member is dead, and its host reports that the port is closed.
     ProcessExited,
     /// The member is dead, although its host responded while it was suspected.
@@ -57,6 +59,8 @@ pub enum Diagnosis {
     Returned,
     /// The member was suspected, and the same process refuted the suspicion.
     Refuted,
+    /// The member's port was reported as closed, but the same process is alive.
+    PacketsRejected,
     /// The member is alive, but its process stalled earlier.
     Stalled,
     /// The member is alive, but has announced that it is flapping.
@@ -65,6 +69,8 @@ pub enum Diagnosis {
     KeyMismatch,
     /// The member is dead, and another member now uses its address.
     Replaced,
+    /// The member is live, and so is another member with the same address.
+    AddressShared,
     /// The node is not in the member table.
     NotAMember,
     /// All instances of the service are healthy.
@@ -87,12 +93,12 @@ impl Diagnosis {
             None => Self::NotAMember,
             Some((Status::Left, _)) if was_previously_dead(entries) => Self::Removed,
             Some((Status::Left, _)) => Self::Left,
-            Some((Status::Dead, _)) => {
-                match entries.iter().rev().find_map(died_of_port_unreachable) {
-                    Some(true) => Self::ProcessExited,
-                    _ if host_responded_while_suspected(entries) => Self::ProcessHung,
-                    _ => Self::NoResponse,
-                }
+            Some((Status::Dead, _)) if is_port_closed(entries) => Self::ProcessExited,
+            Some((Status::Dead, _)) if host_responded_while_suspected(entries) => Self::ProcessHung,
+            Some((Status::Dead, _)) => Self::NoResponse,
+            // A paused process can be killed, so the closed port comes first.
+            Some((Status::Suspect, _)) if is_port_closed(entries) && !is_isolated => {
+                Self::PortClosed
             }
             // Report the member as paused rather than this agent as isolated: an isolated agent
             // could not have received a response from the member's host.
@@ -120,6 +126,9 @@ impl Diagnosis {
             }
             None => Self::Restarted,
             Some(_) if last.generation != generation => Self::Restarted,
+            Some(Status::Suspect | Status::Dead) if is_port_closed(until_then) => {
+                Self::PacketsRejected
+            }
             Some(Status::Suspect) if host_responded_while_suspected(until_then) => Self::Stalled,
             Some(Status::Suspect) => Self::Refuted,
             Some(_) => Self::Returned,
@@ -171,6 +180,11 @@ impl Diagnosis {
                      members that suspected it."
                 ),
             ),
+            Self::PacketsRejected => (
+                "The member is alive. Its port was reported unreachable although its process kept \
+                 running, so a firewall or a NAT gateway rejected its packets.",
+                format!("Check the firewalls on {host} and on the way to it at that time."),
+            ),
             Self::Stalled => (
                 "The member is alive, but its process stalled: it was suspended or starved of CPU.",
                 format!("Check the load on {host} at that time."),
@@ -184,6 +198,11 @@ impl Diagnosis {
                 ),
             ),
             Self::Replaced => ("Another member now uses this address.", String::new()),
+            Self::AddressShared => (
+                "Another live member has the same address. Unless one has just replaced the other, \
+                 each gets only some of its packets, and both are suspected again and again.",
+                String::new(),
+            ),
             Self::NotAMember => (
                 "The node is not currently a member.",
                 "If it is running, check its log and join it through a live member.".to_owned(),
@@ -208,10 +227,18 @@ impl Diagnosis {
                      is dropping its packets."
                 ),
             ),
+            Self::PortClosed => (
+                "The member's port is closed: its process has exited, or a firewall rejects its \
+                 packets. It will be declared dead unless it responds within a few seconds.",
+                format!("Check if the process on {host} is running. If so, check the firewall."),
+            ),
             Self::ProcessExited => (
                 "The member's process has exited: its host or a router reports that its port is \
                  unreachable.",
-                format!("Check the logs on {host} for the cause, then restart the process."),
+                format!(
+                    "Check the logs on {host}, then restart the process. If it still runs, check \
+                     the firewall."
+                ),
             ),
             Self::ProcessHung => (
                 "The member's process is hung or suspended: when it was suspected, its host \
@@ -242,17 +269,18 @@ fn history_since_last_alive(entries: &[HistoryEntry]) -> impl Iterator<Item = Hi
     entries.iter().rev().map(|entry| entry.event).take_while(move |step| !is_alive_step(step))
 }
 
-/// Returns whether the death recorded in `entry` was caused by an ICMP "port unreachable" error, or
-/// `None` if `entry` does not record a death.
-fn died_of_port_unreachable(entry: &HistoryEntry) -> Option<bool> {
-    match entry.event {
-        HistoryEvent::Decision(Decision::PortUnreachable { .. }) => Some(true),
-        HistoryEvent::Decision(Decision::SuspicionExpired { .. }) => Some(false),
-        HistoryEvent::Decision(Decision::StatusChanged {
-            after: Status::Dead, accusers, ..
-        }) => Some(accusers.iter().any(Option::is_some)),
+/// Returns whether the latest evidence about a failed member is an ICMP "port unreachable" error.
+fn is_port_closed(entries: &[HistoryEntry]) -> bool {
+    let evidence = history_since_last_alive(entries).find_map(|step| match step {
+        HistoryEvent::Decision(Decision::SuspicionExpired { port_closed, .. }) => Some(port_closed),
+        // Silence refutes nothing, because a host limits the rate of its ICMP errors.
+        HistoryEvent::Decision(
+            Decision::ProbeFailed { port_closed, host_responded, .. }
+            | Decision::StatusChanged { port_closed, host_responded, .. },
+        ) => (port_closed || host_responded).then_some(port_closed),
         _ => None,
-    }
+    });
+    evidence == Some(true)
 }
 
 /// Returns whether the member's host responded while the member was suspected.
@@ -306,20 +334,34 @@ mod tests {
     #[test]
     fn the_diagnosis_follows_from_the_last_entry_that_explains_the_status() {
         let a = NodeId::from_name("a");
-        let refused = step(Decision::PortUnreachable { member: a, by: BY });
         let after = Duration::from_secs(2);
-        let silent = step(Decision::SuspicionExpired { member: a, after, pings: 3, accusers: BY });
+        let [refused, silent] = [true, false].map(|port_closed| {
+            step(Decision::SuspicionExpired {
+                member: a,
+                after,
+                pings: 3,
+                accusers: BY,
+                port_closed,
+            })
+        });
         let suspected = step(Decision::DeathDowngraded { member: a, by: a });
         let joined = HistoryEntry { event: HistoryEvent::Joined, ..refused };
-        let paused = step(Decision::StatusChanged {
-            member: a,
-            before: Status::Alive,
-            after: Status::Suspect,
-            incarnation: swim_tokio::Incarnation::default(),
-            accusers: BY,
-            host_responded: true,
-            by: a,
-        });
+        let report = |after, host_responded, port_closed| {
+            step(Decision::StatusChanged {
+                member: a,
+                before: Status::Alive,
+                after,
+                incarnation: swim_tokio::Incarnation::default(),
+                accusers: BY,
+                host_responded,
+                port_closed,
+                by: a,
+            })
+        };
+        let paused = report(Status::Suspect, true, false);
+        let closed = report(Status::Suspect, false, true);
+        let reported_exit = report(Status::Dead, false, true);
+        let reported_death = report(Status::Dead, false, false);
         let restarted = HistoryEntry { event: HistoryEvent::Restarted, ..refused };
         let other_key =
             HistoryEntry { event: HistoryEvent::KeyMismatch(Key::new([1; 32]).id()), ..refused };
@@ -328,6 +370,14 @@ mod tests {
             (Status::Suspect, 1, vec![joined, suspected], Diagnosis::Suspected),
             (Status::Dead, 1, vec![silent, joined, refused], Diagnosis::ProcessExited),
             (Status::Dead, 1, vec![refused, joined, silent], Diagnosis::NoResponse),
+            (Status::Suspect, 1, vec![joined, closed, suspected], Diagnosis::PortClosed),
+            (Status::Suspect, 1, vec![closed, joined, suspected], Diagnosis::Suspected),
+            (Status::Dead, 1, vec![joined, suspected, reported_exit], Diagnosis::ProcessExited),
+            (Status::Dead, 1, vec![joined, closed, reported_death], Diagnosis::ProcessExited),
+            (Status::Dead, 1, vec![joined, suspected, reported_death], Diagnosis::NoResponse),
+            (Status::Alive, 1, vec![joined, closed], Diagnosis::PacketsRejected),
+            (Status::Alive, 1, vec![closed, refused, joined], Diagnosis::PacketsRejected),
+            (Status::Alive, 2, vec![joined, closed], Diagnosis::Restarted),
             (Status::Dead, 1, vec![], Diagnosis::NoResponse),
             (Status::Dead, 1, vec![joined, paused, silent], Diagnosis::ProcessHung),
             (Status::Dead, 1, vec![joined, paused, refused], Diagnosis::ProcessExited),
@@ -353,6 +403,8 @@ mod tests {
         let mut pausing = member(Status::Suspect, 1);
         pausing.paused = true;
         assert_eq!(Diagnosis::from_history(Some(&pausing), &[paused], false), Diagnosis::Paused);
+        let killed = Diagnosis::from_history(Some(&pausing), &[paused, closed], false);
+        assert_eq!(killed, Diagnosis::PortClosed);
         let alive = member(Status::Alive, 1);
         assert_eq!(Diagnosis::from_history(Some(&alive), &[silent], true), Diagnosis::Isolated);
         assert_eq!(Diagnosis::from_history(None, &[], false), Diagnosis::NotAMember);

@@ -27,7 +27,7 @@ use crate::unix_time::{from_unix_ms, to_unix_ms};
 #[command(after_help = "\
 Examples:
   swim why db-2
-  swim why db-2 --json | jq -r .diagnosis      prints process_exited, no_response, left, etc.")]
+  swim why db-2 --json | jq -r .diagnosis      prints port_closed, process_exited, left, etc.")]
 pub struct Args {
     /// The name of a member or a service. Use `service/NAME` for a service that has the same name
     /// as a member.
@@ -91,19 +91,24 @@ pub async fn handle_why(
             .ok_or_else(|| unknown_member_error(&name));
     }
     let is_isolated = feed.readiness.is_isolated(&swim);
-    let successor = find_member_reusing_address(member, &members);
+    let rival = find_other_member_at_address(member, &members);
+    let is_live = member.is_some_and(|member| member.status.is_live());
     let diagnosis = match Diagnosis::from_history(member, &entries, is_isolated) {
-        Diagnosis::NoResponse if successor.is_some() => Diagnosis::Replaced,
+        Diagnosis::NoResponse if rival.is_some() => Diagnosis::Replaced,
+        _ if rival.is_some() && is_live && !is_isolated => Diagnosis::AddressShared,
         other => other,
     };
     let (explanation, mut advice) = diagnosis.explain(member);
+    let rival = quote_if_needed(&rival.map(member_name).unwrap_or_default()).into_owned();
     match (diagnosis, feed.readiness.isolation_cause(&swim)) {
         (Diagnosis::Isolated, Some(reason)) => advice = format!("Cause: {reason}."),
         (Diagnosis::Replaced, _) => {
-            let name = successor.map(member_name).unwrap_or_default();
+            advice = format!("{rival} is running there. Start this member elsewhere.");
+        }
+        (Diagnosis::AddressShared, _) => {
             advice = format!(
-                "{} is running there. Start this member elsewhere.",
-                quote_if_needed(&name)
+                "If {rival} is running too, give each its own address. Look for a cloned machine, \
+                 or for devices with the same MAC address."
             );
         }
         _ => {}
@@ -131,11 +136,12 @@ pub async fn handle_why(
     }))
 }
 
-/// Returns the live member that now uses the address of `member`.
-fn find_member_reusing_address<'a>(
+/// Returns another live member that has the address of `member`.
+fn find_other_member_at_address<'a>(
     member: Option<&MemberInfo>,
     members: &'a [MemberInfo],
 ) -> Option<&'a MemberInfo> {
-    let address = member?.address?;
-    members.iter().find(|other| other.address == Some(address) && other.status.is_live())
+    let (id, address) = (member?.id, member?.address?);
+    let mut others = members.iter().filter(|other| other.id != id);
+    others.find(|other| other.address == Some(address) && other.status.is_live())
 }

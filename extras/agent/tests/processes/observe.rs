@@ -151,7 +151,7 @@ fn an_agent_that_no_seed_admits_and_a_last_survivor_are_isolated() {
 fn the_monitor_shows_the_log_from_before_its_start_and_then_events() {
     let mut machine = Machine::pair("log");
     machine.kill(1);
-    machine.wait_for_members("a", 1);
+    machine.wait_until("a", "dead", 1);
     let monitor = ["monitor", "--log-level", "debug", "--json", "--agent", "a"];
     let mut monitor = machine.command(&monitor).spawn().unwrap();
     let lines = lines_of(BufReader::new(monitor.stdout.take().unwrap()));

@@ -19,14 +19,18 @@ impl Machine {
     /// Also waits until the last history entry contains `text`, because a status change is visible
     /// slightly before its reason is in the history.
     fn wait_for_history(&self, member: &str, diagnosis: &str, text: &str) -> Value {
+        self.wait_for_history_at("a", member, diagnosis, text)
+    }
+
+    fn wait_for_history_at(&self, agent: &str, member: &str, diagnosis: &str, text: &str) -> Value {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let why = self.output(&["why", member, "--agent", "a", "--json"]);
+            let why = self.output(&["why", member, "--agent", agent, "--json"]);
             let why = json_lines(&why).remove(0);
             if why["diagnosis"] == diagnosis && last(&why).contains(text) {
                 return why;
             }
-            assert!(Instant::now() < deadline, "not {diagnosis}, {text:?}: {why:#}");
+            assert!(Instant::now() < deadline, "{agent}: not {diagnosis}, {text:?}: {why:#}");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -54,6 +58,48 @@ fn killed_restarted_and_departed_members_are_told_apart() {
     machine.output(&["leave", "--agent", "b"]);
     let left = machine.wait_for_history("b", "left", "left");
     assert!(last(&left).starts_with("left, reported by b"), "{left:#}");
+}
+
+/// Gossip tells of a closed port only if three members have found it, so the size matters.
+#[test]
+fn every_agent_names_the_closed_port_of_a_suspect_and_of_a_dead_member() {
+    for survivors in [&["a", "b"][..], &["a", "b", "c", "d", "e"]] {
+        let mut machine = Machine::new("why-closed");
+        let patient = ["--pause-tolerance", "5s"];
+        let seed = machine.start("killed", &patient);
+        for name in survivors {
+            machine.start(name, &[&patient[..], &["--join", &seed]].concat());
+        }
+        survivors.iter().for_each(|name| machine.wait_for_members(name, survivors.len() + 1));
+        machine.kill(0);
+        for name in survivors {
+            let why = machine.wait_for_history_at(name, "killed", "port_closed", "");
+            assert_eq!(why["status"], "suspect");
+            assert!(why["history"].to_string().contains("port unreachable"), "{why:#}");
+        }
+        for name in survivors {
+            let why = machine.wait_for_history_at(name, "killed", "process_exited", "");
+            assert_eq!(why["status"], "dead");
+        }
+    }
+}
+
+#[test]
+fn two_live_members_with_one_address_name_each_other() {
+    let mut machine = Machine::new("why-shared");
+    let patient = ["--pause-tolerance", "10m"];
+    let seed = machine.start("a", &patient);
+    let options = [&patient[..], &["--join", &seed]].concat();
+    let address = machine.start("b", &options);
+    machine.wait_for_members("a", 2);
+    machine.kill(1);
+    let _events = machine.start_on(&address, "c", &options);
+    for (member, other) in [("b", "c"), ("c", "b")] {
+        let why = machine.wait_for_diagnosis(member, "address_shared");
+        let advice = why["advice"].as_str().unwrap();
+        assert!(advice.starts_with(&format!("If {other} is running too")), "{advice}");
+    }
+    machine.wait_for_diagnosis("a", "no_problem");
 }
 
 #[test]

@@ -69,9 +69,10 @@ pub struct ProtocolArgs {
     #[arg(long)]
     no_host_pings: bool,
 
-    /// Never treat an ICMP error as proof that a member is dead. Use this on all members if
-    /// attackers can observe the traffic, because they can forge such errors even without the key.
-    /// Detecting a killed process then takes about 11s instead of 0.5s.
+    /// Ignore ICMP errors that report a member's port as closed. Use this on all members if
+    /// attackers can observe the traffic: even without the key, they can forge such an error, and
+    /// have a paused process declared dead as quickly as a crashed host. A killed process is then
+    /// suspected after about 2s instead of 1s, and declared dead after about 11s instead of 6s.
     #[arg(long)]
     distrust_icmp: bool,
 

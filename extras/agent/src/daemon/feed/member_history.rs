@@ -87,9 +87,13 @@ impl HistoryEvent {
         match (decision, other) {
             (Decision::StatusChanged { after: Status::Alive, .. }, Self::Joined) => true,
             (
-                Decision::ProbeFailed { suspects, .. },
-                Self::Decision(Decision::ProbeFailed { suspects: again, .. }),
-            ) => suspects == again,
+                Decision::ProbeFailed { suspects, port_closed, .. },
+                Self::Decision(Decision::ProbeFailed {
+                    suspects: suspects_too,
+                    port_closed: port_closed_too,
+                    ..
+                }),
+            ) => suspects == suspects_too && port_closed == port_closed_too,
             _ => false,
         }
     }
@@ -105,9 +109,7 @@ impl HistoryEvent {
                 | Decision::Stalled { .. } => Some(Status::Suspect),
                 Decision::StatusChanged { after: Status::Alive, .. } => None,
                 Decision::StatusChanged { after, .. } => Some(*after),
-                Decision::SuspicionExpired { .. } | Decision::PortUnreachable { .. } => {
-                    Some(Status::Dead)
-                }
+                Decision::SuspicionExpired { .. } => Some(Status::Dead),
                 _ => None,
             },
             _ => None,
@@ -144,6 +146,7 @@ mod tests {
             incarnation,
             accusers,
             host_responded: false,
+            port_closed: false,
             by: id,
         };
         let alive = HistoryEvent::Decision(alive);
@@ -155,6 +158,28 @@ mod tests {
                 [alive]
             );
         }
+    }
+
+    #[test]
+    fn a_repeated_probe_is_kept_only_if_it_finds_the_port_closed() {
+        let member = NodeId::from_name("a");
+        let [silent, closed] = [false, true].map(|port_closed| {
+            HistoryEvent::Decision(Decision::ProbeFailed {
+                member,
+                relays: 0,
+                nacks: 0,
+                nacked_by: [None; 4],
+                host_responded: false,
+                port_closed,
+                suspects: true,
+            })
+        });
+        let mut history = MemberHistory::default();
+        for event in [silent, silent, closed, closed] {
+            history.record(member, 0, event);
+        }
+        let events: Vec<_> = history.for_member(member).map(|entry| entry.event).collect();
+        assert_eq!(events, [silent, closed]);
     }
 
     #[test]
