@@ -84,15 +84,16 @@ pub enum AgentEvent {
     PublicPacketDropped { from: SocketAddr },
     /// A member joined, either for the first time or after it had died or left.
     MemberJoined(MemberRecord),
-    /// A member is suspected of having failed.
+    /// A member is suspected of having failed. For a killed process, the death follows only after
+    /// the pause tolerance, so fail over on this event.
     MemberSuspected(MemberRecord),
     /// A suspected member refuted the suspicion.
     MemberRecovered(MemberRecord),
     /// A member was declared dead.
     MemberDead {
-        /// `silence` if this agent's own pings went unanswered, `exit` if the member's port is
-        /// closed, `isolation` if this agent reaches no member, or `report` if another member
-        /// declared the death.
+        /// `silence` if this agent's own pings went unanswered, `exit` if the member's port has
+        /// stayed closed, `isolation` if this agent reaches no member, or `report` if another
+        /// member declared the death.
         cause: String,
         #[serde(flatten)]
         member: MemberRecord,
@@ -146,7 +147,13 @@ pub enum AgentEvent {
     TombstonesExpired { members: u64 },
     /// Another live node has the same name as this agent. `won` is `true` if this agent keeps the
     /// name. Otherwise the agent serves nothing until it regains the name or exits.
-    Conflict { other_address: SocketAddr, won: bool },
+    Conflict {
+        other_address: SocketAddr,
+        won: bool,
+        /// Whether the other node also has this agent's address, as a cloned machine does.
+        #[serde(default)]
+        same_address: bool,
+    },
     /// The node that had won this agent's name is dead or has left, so the agent rejoins.
     NameRegained { other_address: SocketAddr },
     /// Other members cannot reach this agent at its advertised address.

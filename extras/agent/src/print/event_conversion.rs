@@ -103,11 +103,15 @@ const fn cause_name(cause: DeathCause) -> &'static str {
 
 /// Converts the library events that identify a node by its address rather than by its member ID.
 /// The member names and this agent's key IDs are left empty, and are filled in later by
-/// `daemon/sources/encryption_key_events.rs`.
+/// `daemon/sources/encryption_key_events.rs`. `EventSources` fills in `same_address`.
 fn convert_address_event(event: &Event<SocketAddr>) -> Option<AgentEvent> {
     Some(match *event {
-        Event::IdLost { other_address } => AgentEvent::Conflict { other_address, won: false },
-        Event::IdDefended { other_address } => AgentEvent::Conflict { other_address, won: true },
+        Event::IdLost { other_address } => {
+            AgentEvent::Conflict { other_address, won: false, same_address: false }
+        }
+        Event::IdDefended { other_address } => {
+            AgentEvent::Conflict { other_address, won: true, same_address: false }
+        }
         Event::IdRegained { other_address } => AgentEvent::NameRegained { other_address },
         Event::Warning(Warning::AddressUnreachable { advertised, observed }) => {
             AgentEvent::AddressUnreachable { advertised, observed }

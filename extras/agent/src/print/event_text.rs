@@ -27,6 +27,10 @@ use crate::terminal::needs_escaping;
 pub const PUBLIC_ADDRESS_ADVICE: &str =
     "use --key-file with --encryption require, or list the cluster's networks with --allow";
 
+/// What to do about two nodes with the same name and the same address.
+pub const CLONE_ADVICE: &str = "One of the two machines is probably a clone: stop it, or give it \
+                                its own address and --name";
+
 /// Formats an event without its timestamp, as in `+ db-2  10.0.0.2:7946  joined`.
 pub fn format_event(event: &AgentEvent) -> String {
     format_member_event(event)
@@ -111,18 +115,30 @@ fn format_seed_event(event: &AgentEvent) -> Option<String> {
 
 fn format_address_event(event: &AgentEvent) -> Option<String> {
     Some(match event {
-        AgentEvent::Conflict { other_address, won: true } => format!(
+        AgentEvent::Conflict { other_address, won: true, same_address: true } => format!(
+            "! name conflict: another node has the same name and the same address, \
+             {other_address}, as this agent, which keeps the name. {CLONE_ADVICE}"
+        ),
+        AgentEvent::Conflict { other_address, won: false, same_address: true } => format!(
+            "! name conflict: another node has this agent's name and its address, {other_address}. \
+             This agent serves nothing until that node is gone, and exits if the node keeps \
+             running for {} s or stays unreachable. {CLONE_ADVICE}",
+            IdHolder::<SocketAddr>::MAX_HANDOVER.as_secs()
+        ),
+        AgentEvent::Conflict { other_address, won: true, .. } => format!(
             "! name conflict: the node at {other_address} has the same name as this agent, which \
              keeps the name. Give the other node a different --name (names are case-insensitive)"
         ),
-        AgentEvent::Conflict { other_address, won: false } => format!(
+        AgentEvent::Conflict { other_address, won: false, .. } => format!(
             "! name conflict: the node at {other_address} has this agent's name (names are \
              case-insensitive). This agent serves nothing until that node is gone, and exits if \
              the node keeps responding for {} s or stays unreachable",
             IdHolder::<SocketAddr>::MAX_HANDOVER.as_secs()
         ),
         AgentEvent::NameRegained { other_address } => {
-            format!("= the node at {other_address} is gone; this agent has its name and rejoins")
+            format!(
+                "= the other node at {other_address} is gone; this agent has its name and rejoins"
+            )
         }
         AgentEvent::AddressUnreachable { advertised, observed } => format!(
             "! other members cannot reach this agent at {advertised}. Its packets come from \

@@ -17,7 +17,8 @@ pub use event_conversion::{
     payload_to_string, to_agent_events, to_member_record,
 };
 pub use event_text::{
-    PUBLIC_ADDRESS_ADVICE, escape_unprintable, format_event, quote_if_needed, status_suffix,
+    CLONE_ADVICE, PUBLIC_ADDRESS_ADVICE, escape_unprintable, format_event, quote_if_needed,
+    status_suffix,
 };
 pub use names::NameResolver;
 

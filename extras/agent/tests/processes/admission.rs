@@ -146,6 +146,7 @@ fn a_replaced_agent_serves_nothing_until_it_regains_its_name() {
     let mut conflicts = std::iter::repeat_with(|| next(&server.events, "conflict"));
     let lost = conflicts.find(|conflict| conflict["won"] == false).unwrap();
     assert_eq!(lost["other_address"], *winner);
+    assert_eq!(lost["same_address"], false);
     server.assert_serves_nothing(&winner);
     assert_eq!(HttpResponse::read_from(blocked).status, 500);
 

@@ -26,7 +26,7 @@ macro_rules! cases {
     ($($case:ident,)*) => { [$((stringify!($case), $case as Case)),*] };
 }
 
-const CASES: [(&str, Case); 17] = cases![
+const CASES: [(&str, Case); 18] = cases![
     machines_without_a_default_route_advertise_a_reachable_address,
     machines_with_ipv6_only_advertise_a_reachable_address,
     members_reach_each_other_at_link_local_addresses,
@@ -44,6 +44,7 @@ const CASES: [(&str, Case); 17] = cases![
     an_agent_with_ipv4_only_joins_members_that_advertise_ipv6,
     agents_without_a_common_ip_version_stay_alive_through_relays_with_both,
     a_replacement_keeps_its_name_when_the_isolated_agent_returns,
+    a_machine_and_its_clone_report_that_they_have_the_same_address,
 ];
 
 #[test]
@@ -409,6 +410,24 @@ fn an_agent_behind_a_rejecting_firewall_is_isolated_and_reports_no_exit(
     c.run(&format!("nft 'add table ip f; {}'", chains.join("; ")));
     let is_outcome = |event: &Value| event["event"] == "isolated" || event["cause"] == "exit";
     assert_eq!(third.wait_for(TIMEOUT, is_outcome).expect("an outcome")["event"], "isolated");
+}
+
+fn a_machine_and_its_clone_report_that_they_have_the_same_address(network: &Network, _: Duration) {
+    let hosts = [1, 2, 9, 9].map(|host| network.machine(&format!("10.0.0.{host}/24")));
+    let [a, b, original, clone] = &hosts;
+    for machine in [original, clone] {
+        machine.run("ip link set eth0 address 02:00:00:00:00:09");
+    }
+    let join = ["--join", "10.0.0.1"];
+    let (first, second) = (a.agent("a", &[]), b.agent("b", &join));
+    let original = original.agent("vm", &join);
+    wait_until_joined(&[&first, &second, &original]);
+    let clone = clone.agent("vm", &join);
+    let conflicts = [&original, &clone].map(|agent| {
+        agent.wait_for(2 * TIMEOUT, |event| event["event"] == "conflict").expect("a conflict")
+    });
+    assert_ne!(conflicts[0]["won"], conflicts[1]["won"]);
+    assert!(conflicts.iter().all(|it| it["same_address"] == true), "{conflicts:?}");
 }
 
 /// Hosts for keepalived or HAProxy often have this setting.

@@ -11,6 +11,7 @@ use swim_tokio::{Event, Status, Update};
 use super::initial_state_sync::{InitialSyncTracker, SyncState};
 use crate::agent_event::AgentEvent;
 use crate::daemon::lock;
+use crate::print::CLONE_ADVICE;
 
 /// The state from which the agent's readiness is derived.
 #[derive(Default)]
@@ -103,6 +104,9 @@ impl Readiness {
     /// Returns the reason and the remedy if one has. The agent must then serve nothing.
     pub fn ensure_has_name(&self, swim: &Cluster) -> Result<(), String> {
         match self.initial_sync.state(swim) {
+            SyncState::NameLost(holder) if holder == swim.address() => Err(format!(
+                "another node has this agent's name and its address, {holder}. {CLONE_ADVICE}"
+            )),
             SyncState::NameLost(holder) => Err(format!(
                 "the node at {holder} has this agent's name; stop that node, or choose a different \
                  --name"

@@ -7,10 +7,12 @@ mod key_rejection;
 mod message_dispatcher;
 mod status_poller;
 
+use futures_util::FutureExt;
 use swim_tokio::error::Closed;
 use swim_tokio::net::Seed;
 use swim_tokio::{Event, Events, Update};
 use tokio::sync::mpsc;
+use tokio::task::unconstrained;
 
 use super::Agent;
 use crate::agent_event::AgentEvent;
@@ -20,6 +22,9 @@ use events_awaiting_names::EventsAwaitingNames;
 use key_rejection::KeyRejectionDetector;
 use message_dispatcher::MessageDispatcher;
 use status_poller::StatusPoller;
+
+/// The most updates that are printed ahead of `ready`, which is more than [`Events`] can queue.
+const MAX_QUEUED_UPDATES: usize = 2_048;
 
 /// Merges all sources of printable events.
 pub struct EventSources {
@@ -63,30 +68,7 @@ impl EventSources {
     /// stopped. Cancel safe.
     pub async fn next_events(&mut self) -> Option<Vec<AgentEvent>> {
         let event = tokio::select! {
-            update = self.events.next() => {
-                let update = update?;
-                self.agent.feed.record_update(&update);
-                self.agent.stats.update_incident_log(&update);
-                if let Update::Event { event: Event::JoinAccepted { seed, by }, .. } = update {
-                    let joined = AgentEvent::Joined { seed, by: String::new() };
-                    self.pending_names.push(joined, Some(by));
-                }
-                if let Update::Event { event: Event::DeclaredDead { by }, .. } = update {
-                    let declared_dead = AgentEvent::DeclaredDead { by: String::new() };
-                    self.pending_names.push(declared_dead, Some(by));
-                }
-                // This update may supply the names that earlier events are waiting for. Those
-                // events are printed first.
-                let mut events: Vec<_> =
-                    std::iter::from_fn(|| self.pending_names.try_next()).collect();
-                events.extend(to_agent_events(&update));
-                events.extend(self.poller.skipped_address_event(&update));
-                for event in &mut events {
-                    encryption_key_events::add_member_name_and_key_ids(event, &self.agent);
-                    self.key_rejection.record_event(event);
-                }
-                return Some(events);
-            }
+            update = self.events.next() => return Some(self.handle_update(&update?)),
             () = self.agent.keys.wait_for_key_change() => {
                 encryption_key_events::active_keys_event(&self.agent.keys)
             }
@@ -100,6 +82,46 @@ impl EventSources {
             Some(event) = self.reported.recv() => event,
             event = self.poller.next_event() => event,
         };
-        Some(vec![event])
+        // The node publishes its members' joins before it is synchronized, but `select!` can pick
+        // the poller first. A reader must have all members when it sees `ready`.
+        let mut events =
+            if event == AgentEvent::Ready { self.take_queued_updates() } else { Vec::new() };
+        events.push(event);
+        Some(events)
+    }
+
+    /// Returns the events for all updates that the node has published so far.
+    fn take_queued_updates(&mut self) -> Vec<AgentEvent> {
+        // Tokio's task budget would make a long queue look empty.
+        let updates = std::iter::from_fn(|| unconstrained(self.events.next()).now_or_never()?);
+        let updates: Vec<_> = updates.take(MAX_QUEUED_UPDATES).collect();
+        updates.iter().flat_map(|update| self.handle_update(update)).collect()
+    }
+
+    /// Records an update, and returns its events.
+    fn handle_update(&mut self, update: &Update) -> Vec<AgentEvent> {
+        self.agent.feed.record_update(update);
+        self.agent.stats.update_incident_log(update);
+        if let Update::Event { event: Event::JoinAccepted { seed, by }, .. } = *update {
+            let joined = AgentEvent::Joined { seed, by: String::new() };
+            self.pending_names.push(joined, Some(by));
+        }
+        if let Update::Event { event: Event::DeclaredDead { by }, .. } = *update {
+            let declared_dead = AgentEvent::DeclaredDead { by: String::new() };
+            self.pending_names.push(declared_dead, Some(by));
+        }
+        // This update may supply the names that earlier events are waiting for. Those
+        // events are printed first.
+        let mut events: Vec<_> = std::iter::from_fn(|| self.pending_names.try_next()).collect();
+        events.extend(to_agent_events(update));
+        events.extend(self.poller.skipped_address_event(update));
+        for event in &mut events {
+            encryption_key_events::add_member_name_and_key_ids(event, &self.agent);
+            if let AgentEvent::Conflict { other_address, same_address, .. } = event {
+                *same_address = *other_address == self.agent.swim.address();
+            }
+            self.key_rejection.record_event(event);
+        }
+        events
     }
 }

@@ -28,6 +28,16 @@ fn a_member_line_has_name_address_event_and_tags() {
 }
 
 #[test]
+fn a_conflict_at_the_own_address_points_to_a_clone() {
+    let other_address = "10.0.0.2:7946".parse().unwrap();
+    for (won, same_address) in [(true, true), (true, false), (false, true), (false, false)] {
+        let line = format_event(&AgentEvent::Conflict { other_address, won, same_address });
+        assert_eq!(line.contains("clone"), same_address, "{line}");
+        assert_eq!(line.contains("keeps the name"), won, "{line}");
+    }
+}
+
+#[test]
 fn the_first_line_has_the_bound_address_and_the_advertised_one_if_it_differs() {
     let listening = |address: &str, advertised: &str| AgentEvent::Listening {
         id: "c0ffee".into(),
