@@ -104,6 +104,22 @@ fn a_serf_member_event_script_maintains_a_list_of_servers() {
 }
 
 #[test]
+fn a_handler_learns_of_a_killed_member_long_before_its_death() {
+    let mut machine = Machine::new("suspicion-handler");
+    let patient = ["--pause-tolerance", "10m"];
+    let print = r#"echo "$SERF_EVENT $(cut -f1)" >>events"#;
+    let types = "member-suspected,member-recovered,member-failed";
+    let seed = machine.start_with("a", &patient, &[(types, print)]);
+    let options = [&patient[..], &["--join", &seed]].concat();
+    let address = machine.start("b", &options);
+    machine.wait_for_members("a", 2);
+    machine.kill(1);
+    machine.wait_for_file("events", "member-suspected b\n");
+    let _events = machine.start_on(&address, "b", &options);
+    machine.wait_for_file("events", "member-suspected b\nmember-recovered b\n");
+}
+
+#[test]
 fn a_handler_for_entries_gets_those_with_its_prefix() {
     let mut machine = Machine::new("entry-handler");
     let print = r#"echo "$SWIM_STATE_MEMBER $SWIM_STATE_KEY$SWIM_STATE_REMOVED $(cat)" >>entries"#;

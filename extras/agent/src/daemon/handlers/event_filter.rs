@@ -19,6 +19,8 @@ pub enum EventType {
     Query,
     State,
     Complete,
+    MemberSuspected,
+    MemberRecovered,
     MemberUnresponsive,
     MemberResponsive,
 }
@@ -29,11 +31,13 @@ impl EventType {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
-    const fn is_serf_event(self) -> bool {
-        !matches!(
-            self,
-            Self::State | Self::Complete | Self::MemberUnresponsive | Self::MemberResponsive
-        )
+    fn is_serf_event(self) -> bool {
+        self < Self::State
+    }
+
+    /// Returns `true` if these events follow from the member table.
+    fn is_member_event(self) -> bool {
+        self <= Self::MemberUpdate || matches!(self, Self::MemberSuspected | Self::MemberRecovered)
     }
 
     /// Returns `true` if a handler can filter these events by name or key.
@@ -73,7 +77,7 @@ impl HandlerSpec {
     /// Returns `true` if the handler subscribes to any membership event.
     pub fn wants_member_events(&self) -> bool {
         (EventType::value_variants().iter())
-            .any(|event| *event <= EventType::MemberUpdate && self.matches(*event, ""))
+            .any(|event| event.is_member_event() && self.matches(*event, ""))
     }
 
     /// Returns the key prefixes that the handler subscribes to for state entries.
@@ -134,9 +138,9 @@ impl FromStr for EventFilter {
             format!(
                 "unknown event type {text:?}; expected member-join, member-leave, member-failed, \
                  member-update, member-reap, user, user:NAME, query, query:NAME, state, \
-                 state:PREFIX, service:NAME, complete, member-unresponsive, \
-                 member-responsive or *. A command that contains = needs a type before it: \
-                 *=COMMAND"
+                 state:PREFIX, service:NAME, complete, member-suspected, member-recovered, \
+                 member-unresponsive, member-responsive or *. A command that contains = needs a \
+                 type before it: *=COMMAND"
             )
         };
         let (kind, name) = match text.split_once(':') {

@@ -9,7 +9,8 @@ use tokio::time::Interval;
 use super::event_encoding::{HandlerEvent, format_member_line};
 use super::event_filter::EventType;
 use super::event_filter::EventType::{
-    MemberFailed, MemberJoin, MemberLeave, MemberReap, MemberUpdate,
+    MemberFailed, MemberJoin, MemberLeave, MemberReap, MemberRecovered, MemberSuspected,
+    MemberUpdate,
 };
 use crate::daemon::poll_interval::new_poll_interval;
 
@@ -30,6 +31,8 @@ pub struct MemberEventSource {
 struct KnownMember {
     /// The last join, leave or failure event reported for the member.
     last_event: EventType,
+    /// Whether the member was reported as suspected since its last join or recovery.
+    is_suspected: bool,
     generation: u16,
     line: String,
 }
@@ -67,23 +70,34 @@ impl MemberEventSource {
 
     fn record_live(&mut self, member: &MemberInfo) {
         let (generation, line) = (member.generation, format_member_line(member));
-        let now = KnownMember { last_event: MemberJoin, generation, line: line.clone() };
+        // A withheld suspicion says more about this agent's network than about the member.
+        let is_suspected = member.status == Status::Suspect && !member.withheld;
+        let now =
+            KnownMember { last_event: MemberJoin, is_suspected, generation, line: line.clone() };
         let before =
             self.known.insert(member.id, now).filter(|known| known.last_event == MemberJoin);
-        let change = match before {
-            None => MemberJoin,
-            Some(before) if before.generation == generation && before.line == line => return,
+        let was_suspected = match before {
+            None => {
+                self.queue_event(MemberJoin, &line);
+                false
+            }
             Some(before) if name_and_address(&before.line).eq(name_and_address(&line)) => {
-                MemberUpdate
+                if before.generation != generation || before.line != line {
+                    self.queue_event(MemberUpdate, &line);
+                }
+                before.is_suspected
             }
             // Report a changed name or address as a leave and a join, because many scripts store
             // addresses and ignore update events.
             Some(before) => {
                 self.queue_event(MemberLeave, &before.line);
-                MemberJoin
+                self.queue_event(MemberJoin, &line);
+                false
             }
         };
-        self.queue_event(change, &line);
+        if is_suspected != was_suspected {
+            self.queue_event(if is_suspected { MemberSuspected } else { MemberRecovered }, &line);
+        }
     }
 
     /// Records that a member is no longer live. `status` is `None` if the member is no longer in
@@ -156,5 +170,34 @@ mod tests {
         members.record_live(&later);
         let moved = [(MemberLeave, "a\t127.0.0.1\t\t\n"), (MemberJoin, "a\t10.0.0.7\t\t\n")];
         assert!(members.lines.iter().map(|(change, line)| (*change, &**line)).eq(moved));
+    }
+
+    #[tokio::test]
+    async fn a_suspicion_ends_with_a_recovery_or_a_departure() {
+        let swim = crate::start_test_member().await;
+        let alive = swim.member(swim.id()).unwrap();
+        let [mut suspect, mut withheld, mut restarted] = [(); 3].map(|()| alive.clone());
+        suspect.status = Status::Suspect;
+        (withheld.status, withheld.withheld) = (Status::Suspect, true);
+        restarted.generation = alive.generation.wrapping_add(1);
+        let mut members = MemberEventSource::new(swim);
+        for (member, expected) in [
+            (Some(&suspect), &[MemberJoin, MemberSuspected][..]),
+            (Some(&suspect), &[]),
+            (Some(&alive), &[MemberRecovered]),
+            (Some(&withheld), &[]),
+            (Some(&suspect), &[MemberSuspected]),
+            (None, &[MemberFailed]),
+            (Some(&alive), &[MemberJoin]),
+            (Some(&suspect), &[MemberSuspected]),
+            (Some(&restarted), &[MemberUpdate, MemberRecovered]),
+        ] {
+            match member {
+                Some(member) => members.record_live(member),
+                None => members.record_departed(alive.id, Some(Status::Dead)),
+            }
+            let changes = std::mem::take(&mut members.lines);
+            assert!(changes.keys().eq(expected), "{member:?}: {changes:?}");
+        }
     }
 }

@@ -53,11 +53,11 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct HandlerArgs {
     /// Run a command on cluster events, as Serf does. Repeatable. TYPES is a comma-separated list
     /// of: member-join, member-leave, member-failed, member-update, member-reap, user, user:NAME,
-    /// query, query:NAME, state, state:PREFIX, service:NAME, complete,
-    /// member-unresponsive, member-responsive. Without TYPES, the command runs for Serf's events:
-    /// the first five member types, user and query. The command receives the members, payload or
-    /// value on standard input, and variables such as SERF_EVENT in its environment. For a query,
-    /// its standard output is the response.
+    /// query, query:NAME, state, state:PREFIX, service:NAME, complete, member-suspected,
+    /// member-recovered, member-unresponsive, member-responsive. Without TYPES, the command runs
+    /// for Serf's events: the first five member types, user and query. The command receives the
+    /// members, payload or value on standard input, and variables such as SERF_EVENT in its
+    /// environment. For a query, its standard output is the response.
     #[arg(long, value_name = "[TYPES=]COMMAND", value_parser = str::parse::<HandlerSpec>)]
     on: Vec<HandlerSpec>,
 
