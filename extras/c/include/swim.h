@@ -77,8 +77,10 @@ enum swim_node_flag {
     /* The application reports ICMP errors with swim_node_handle_port_unreachable. Other members
      * rely on this once the flag is set. */
     SWIM_NODE_READS_ICMP = 1,
-    /* Do not treat "port unreachable" as proof that a member is dead. Use this on networks where
-     * attackers can see packets. Equivalent to the agent's --distrust-icmp. */
+    /* Ignore "port unreachable" for a member's port, so that a killed process is detected like a
+     * hung one. Use this on all members if attackers can see packets, because a forged error
+     * shortens the time for which a process may pause. Equivalent to the agent's
+     * --distrust-icmp. */
     SWIM_NODE_DISTRUST_ICMP = 2
 };
 
@@ -148,8 +150,9 @@ int swim_node_handle_datagram(swim_node *node, const struct swim_node_address *f
 int swim_node_handle_timeout(swim_node *node, uint64_t now);
 /* Processes an ICMP error for a datagram that was sent to `address`. swim_udp.h shows which errors
  * qualify. `quoted` is the start of the original datagram, as quoted in the error; 64 bytes are
- * enough. Pass NULL only if the system never provides it, because the node then cannot recognize
- * forged errors or paused processes. */
+ * enough. Pass it even if it is shorter or empty, and NULL only if the system never provides it,
+ * because the node then cannot recognize forged errors. An error for a member's port makes that
+ * member a suspect sooner. It is declared dead only after its pause tolerance. */
 int swim_node_handle_port_unreachable(swim_node *node, const struct swim_node_address *address,
                                       const void *quoted, size_t size, uint64_t now);
 
@@ -210,7 +213,7 @@ enum swim_node_event_kind {
     SWIM_NODE_OTHER,         /* an event that is newer than this header */
     SWIM_NODE_JOIN_ACCEPTED, /* `member` admitted this node to its cluster */
     SWIM_NODE_MEMBER_JOINED,
-    SWIM_NODE_MEMBER_SUSPECTED,
+    SWIM_NODE_MEMBER_SUSPECTED, /* fail over now; the death follows after the pause tolerance */
     SWIM_NODE_MEMBER_RECOVERED,
     SWIM_NODE_MEMBER_DEAD,
     SWIM_NODE_MEMBER_LEFT,
@@ -231,7 +234,7 @@ enum swim_node_event_kind {
 
 enum swim_node_death_cause {
     SWIM_NODE_CAUSE_SILENCE = 1, /* the member did not respond to this node's pings */
-    SWIM_NODE_CAUSE_EXIT,        /* its host reported "port unreachable" */
+    SWIM_NODE_CAUSE_EXIT,        /* the same, and its host reported "port unreachable" */
     SWIM_NODE_CAUSE_ISOLATION,   /* this node reached no member until its isolation timeout */
     SWIM_NODE_CAUSE_REPORT       /* another member declared it dead */
 };

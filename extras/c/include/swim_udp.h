@@ -1,6 +1,6 @@
 /* Runs a swim node on a POSIX UDP socket, in any event loop. Include this header, or copy and adapt
- * it. On Linux it reads ICMP errors, so a killed process is detected within a second or two and a
- * paused process is not declared dead.
+ * it. On Linux it reads ICMP errors, so a killed process is suspected within a second or two (and
+ * dead 5 s later), and a process may pause for 10 s instead of 5 s.
  *
  * Start the node with swim_node_udp_start. Then call swim_node_udp_process:
  *

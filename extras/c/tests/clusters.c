@@ -18,7 +18,7 @@ static int count;
 static uint64_t now;
 /* One datagram in sixteen is lost, and one is corrupted. */
 static bool is_noisy;
-/* ICMP errors quote nothing, as forged ones may. */
+/* ICMP errors quote nothing, as those of macOS and forged ones may. */
 static bool is_quote_empty;
 /* Longer datagrams are lost. */
 static size_t mtu = SIZE_MAX;
@@ -117,34 +117,49 @@ static bool dies(uint32_t flags, enum process process, int seconds) {
 }
 
 static void icmp_errors_tell_a_kill_from_a_pause(void) {
-    EXPECT(dies(SWIM_NODE_READS_ICMP, KILLED, 2), true);
+    EXPECT(dies(SWIM_NODE_READS_ICMP, KILLED, 2), false);
+    EXPECT(nodes[0].events[SWIM_NODE_MEMBER_SUSPECTED], 1);
+    run(5);
+    EXPECT(nodes[0].events[SWIM_NODE_MEMBER_DEAD], 1);
     EXPECT(nodes[0].last_cause, SWIM_NODE_CAUSE_EXIT);
     EXPECT(dies(SWIM_NODE_READS_ICMP, PAUSED, 8), false);
     EXPECT(dies(0, KILLED, 2), false);
+    run(6);
+    EXPECT(nodes[0].events[SWIM_NODE_MEMBER_DEAD], 1);
+    EXPECT(nodes[0].last_cause == SWIM_NODE_CAUSE_EXIT, false);
     EXPECT(dies(0, PAUSED, 8), true);
     EXPECT(dies(SWIM_NODE_READS_ICMP | SWIM_NODE_DISTRUST_ICMP, KILLED, 8), false);
 }
 
-/* Whether two members that get ICMP errors find a kill within 2 s, among four that get none. */
-static bool two_of_six_find_a_kill(uint32_t flags) {
-    start(2, flags, NULL);
-    while (count < 6) add((struct swim_node_settings){0}, NULL);
+/* Whether the death of a paused member takes over 8 s, if the others get ICMP errors. */
+static bool tolerates_a_pause(uint32_t flags) {
+    start(3, flags, NULL);
     nodes[0].gets_icmp = true;
     nodes[1].gets_icmp = true;
-    run(10);
-    nodes[5].process = KILLED;
-    run(2);
-    return nodes[0].events[SWIM_NODE_MEMBER_DEAD];
+    nodes[2].process = PAUSED;
+    run(8);
+    return !nodes[0].events[SWIM_NODE_MEMBER_DEAD];
 }
 
-static void members_announce_that_they_read_icmp_errors(void) {
-    EXPECT(two_of_six_find_a_kill(SWIM_NODE_READS_ICMP), true);
-    EXPECT(two_of_six_find_a_kill(0), false);
+static void only_members_that_announce_icmp_errors_ping_hosts(void) {
+    EXPECT(tolerates_a_pause(SWIM_NODE_READS_ICMP), true);
+    EXPECT(tolerates_a_pause(0), false);
 }
 
-static void an_error_with_an_empty_quote_kills_no_member(void) {
+/* Whether the first of three members reports the exit of the last one, however late. */
+static bool reports_an_exit(const char *keys) {
+    start(3, SWIM_NODE_READS_ICMP, keys);
+    nodes[2].process = KILLED;
+    run(15);
+    EXPECT(nodes[0].events[SWIM_NODE_MEMBER_DEAD], 1);
+    return nodes[0].last_cause == SWIM_NODE_CAUSE_EXIT;
+}
+
+static void an_error_with_an_empty_quote_counts_only_without_a_key(void) {
+    EXPECT(reports_an_exit(KEY), true);
     is_quote_empty = true;
-    EXPECT(dies(SWIM_NODE_READS_ICMP, KILLED, 2), false);
+    EXPECT(reports_an_exit(KEY), false);
+    EXPECT(reports_an_exit(NULL), true);
     is_quote_empty = false;
 }
 
@@ -294,8 +309,8 @@ static void a_cluster_larger_than_its_tables_survives_damaged_datagrams(void) {
 
 int main(void) {
     icmp_errors_tell_a_kill_from_a_pause();
-    members_announce_that_they_read_icmp_errors();
-    an_error_with_an_empty_quote_kills_no_member();
+    only_members_that_announce_icmp_errors_ping_hosts();
+    an_error_with_an_empty_quote_counts_only_without_a_key();
     keys_and_labels_keep_other_nodes_out();
     events_have_the_numbers_of_the_header();
     a_run_with_a_lost_epoch_reaches_a_later_one();

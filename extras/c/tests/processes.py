@@ -2,7 +2,8 @@
 """Runs examples/member.c on loopback, with and without agents: processes.py SWIM MEMBER
 
 Prints the measured times. They depend on machine load, so they are enforced only with `--strict`:
-a kill must then be detected within 3 s, and running under valgrind must not cause a suspicion.
+a killed member must then be suspected within 3 s and dead within 8 s, and running under valgrind
+must not cause a suspicion.
 """
 import os
 import re
@@ -71,9 +72,12 @@ def pause_and_kill(cluster):
     time.sleep(3)  # detection is slower in the first seconds, for agents too
     killed_at = time.monotonic()
     cluster.processes["three"].kill()
-    cluster.wait_for("c", r"^three at \S+ is dead")
+    cluster.wait_for("c", r"^three at \S+ is suspect")
     delay = time.monotonic() - killed_at
-    assert delay <= 3 or not IS_STRICT, f"the kill was detected after {delay:.1f} s"
+    assert delay <= 3 or not IS_STRICT, f"the kill was suspected after {delay:.1f} s"
+    cluster.wait_for("c", r"^three at \S+ is dead")
+    death = time.monotonic() - killed_at
+    assert death <= 8 or not IS_STRICT, f"the death was reported after {death:.1f} s"
 
     paused_at = time.monotonic()
     cluster.processes["two"].send_signal(signal.SIGSTOP)
@@ -86,7 +90,8 @@ def pause_and_kill(cluster):
     if is_dead and time.monotonic() - paused_at > MAX_PAUSE:
         raise PauseTooLong
     assert not is_dead, "a paused member was declared dead"
-    return f"a kill is detected after {delay:.1f} s, and a pause of {PAUSE} s is tolerated"
+    return (f"a killed member is suspected after {delay:.1f} s and dead after {death:.1f} s, "
+            f"and a pause of {PAUSE} s is tolerated")
 
 
 def under_valgrind(cluster):
