@@ -20,7 +20,7 @@
 //!
 //! # What is lost
 //!
-//! - **Exit detection.** A killed process is detected no sooner than a crashed host.
+//! - **Closed ports.** A killed process is suspected no sooner than a crashed host.
 //! - **The longer tolerance for paused processes.** Only
 //!   [`pause_tolerance`](swim_tokio::Config::pause_tolerance) applies, 5 s instead of 10 s.
 //! - **Latency.** A ping between members that are not connected takes three round trips, which also
