@@ -1,5 +1,5 @@
-//! Runs a cluster of five processes on this machine, and shows how soon they learn of a join, a
-//! crash, a restart and a leave.
+//! Runs a cluster of five processes on this machine, and shows how soon their lists of healthy
+//! members reflect a join, a kill, a restart and a leave.
 //!
 //! ```text
 //! cargo run --example cluster
@@ -21,13 +21,13 @@ use tokio::task;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
-/// Joins the cluster, and prints the names of the live members whenever they change.
+/// Joins the cluster, and prints the names of the healthy members whenever they change.
 #[tokio::main(flavor = "current_thread")]
 async fn member(name: &str, seeds: &[String]) -> Result {
     let swim = Swim::builder(name).bind("127.0.0.1:0").seeds(seeds).start().await?;
     println!("{}", swim.local_addr());
 
-    let mut members = swim.watch(|_| true).with_suspected();
+    let mut members = swim.watch(|_| true);
     tokio::spawn(async move {
         while members.changed().await.is_ok() {
             let mut names: Vec<_> =
@@ -52,7 +52,7 @@ fn main() -> Result {
 }
 
 /// New members need a few seconds to agree on the order of their probes. From then on, each member
-/// is probed once per second, so on Linux a killed process is found after half a second in the
+/// is probed once per second, so on Linux a killed process is dropped after half a second in the
 /// median, and within about two.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// How long the members may take to learn of a change before the demo gives up.
@@ -64,21 +64,21 @@ fn demo() -> Result {
     for name in ["node-2", "node-3", "node-4", "node-5"] {
         cluster.start(name, Some(&seed))?;
     }
-    cluster.report("five members start")?;
+    cluster.report("five members start", "all list them")?;
 
     println!("the cluster settles for {SETTLE_TIME:?}");
     thread::sleep(SETTLE_TIME);
     cluster.kill("node-2")?;
-    cluster.report("node-2 is killed")?;
+    cluster.report("node-2 is killed", "all fail over")?;
     if !cfg!(target_os = "linux") {
-        println!("(about 6 s is normal here: only members on Linux detect a kill by ICMP errors)");
+        println!("(about 2 s is normal here: only members on Linux read ICMP errors)");
     }
 
     cluster.start("node-2", Some(&seed))?;
-    cluster.report("node-2 starts again")?;
+    cluster.report("node-2 starts again", "all list it")?;
 
     cluster.leave("node-3")?;
-    cluster.report("node-3 leaves")
+    cluster.report("node-3 leaves", "all drop it")
 }
 
 /// The processes of the members.
@@ -133,7 +133,7 @@ impl Cluster {
     }
 
     /// Waits until every member lists exactly the running members, and prints how long that took.
-    fn report(&mut self, change: &str) -> Result {
+    fn report(&mut self, change: &str, reaction: &str) -> Result {
         let expected = Vec::from_iter(self.running.keys().copied()).join(" ");
         while self.running.values().any(|process| process.list != expected) {
             let time_left = TIMEOUT.saturating_sub(self.changed_at.elapsed());
@@ -145,7 +145,7 @@ impl Cluster {
             }
         }
         let seconds = self.changed_at.elapsed().as_secs_f32();
-        println!("{change:<20}known to all others after {seconds:.2} s");
+        println!("{change:<20} {reaction:<13} after {seconds:.2} s");
         Ok(())
     }
 }

@@ -176,6 +176,7 @@ impl Cluster {
     pub(super) fn clear_all_faults(&mut self) -> Result<(), Failure> {
         self.narrate("all faults end".to_owned());
         self.network.heal_partitions();
+        self.network.stop_rejecting();
         self.network.link = self.healthy_link;
         self.packet_delays = None;
         for process in &mut self.processes {

@@ -59,11 +59,12 @@ impl Cluster {
         let cut_off_for = self.time_without_peers(observer);
         let is_degraded = self.time_since_degraded(observer) < self.limits.detection;
         let limit = if is_degraded { self.degraded_limit() } else { self.limits.detection };
-        // The host of a killed member responds, which shows that the network works.
+        // A host that reports a closed port has responded, which shows that the network works.
         let has_closed_port = self.reads_icmp(observer)
             && (0..self.len()).any(|peer| {
-                self.processes[peer].is_killed_with_host_up()
-                    && self.network.is_reachable(observer, peer)
+                (self.processes[peer].is_killed_with_host_up()
+                    || self.network.rejects_inbound(peer))
+                    && self.network.reaches_host(observer, peer)
                     && self.network.is_reachable(peer, observer)
                     && self.status_seen_by(observer, peer).is_some_and(|it| it.is_live())
             });

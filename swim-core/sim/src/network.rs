@@ -284,6 +284,11 @@ impl Network {
 
     /// Returns whether datagrams can get from node `from` to node `to`.
     pub fn is_reachable(&self, from: usize, to: usize) -> bool {
+        self.reaches_host(from, to) && !self.rejects_inbound(to)
+    }
+
+    /// Like [`is_reachable`](Self::is_reachable), but the host may then reject the packets.
+    pub(super) fn reaches_host(&self, from: usize, to: usize) -> bool {
         let group = |node| self.groups.get(node).copied().unwrap_or(0);
         self.is_polling(from)
             && !self.faults_of_node(from).drops_outbound
@@ -339,6 +344,11 @@ impl Network {
             link.max_latency += latency;
         }
         link
+    }
+
+    /// Ends every [`reject_inbound`](Self::reject_inbound).
+    pub(super) fn stop_rejecting(&mut self) {
+        self.node_faults.iter_mut().for_each(|faults| faults.rejects_inbound = false);
     }
 
     /// Returns whether packets to a node are rejected.
@@ -452,7 +462,7 @@ impl Network {
 
     fn sample_send_outcome(&mut self, from: usize, to: usize, now: Instant) -> SendOutcome {
         let link = self.link_between(from, to);
-        if !self.is_reachable(from, to) {
+        if !self.reaches_host(from, to) {
             return SendOutcome::Blocked;
         }
         if self.is_lost(from, to, &link, now) {

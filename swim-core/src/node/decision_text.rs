@@ -16,6 +16,7 @@ impl<A: Copy + Display> Decision<A> {
     pub const fn member(&self) -> Option<NodeId> {
         match *self {
             Self::ProbeFailed { member, .. }
+            | Self::PortClosed { member }
             | Self::StatusChanged { member, .. }
             | Self::DeathDowngraded { member, .. }
             | Self::SuspicionExpired { member, .. }
@@ -60,6 +61,7 @@ impl<A: Copy + Display> Decision<A> {
                 let host = host_note(host_responded, port_closed);
                 format!("no ack to direct pings, {relayed}{host}: {result}")
             }
+            Self::PortClosed { .. } => "suspected, its host reported port unreachable".into(),
             Self::StatusChanged {
                 after,
                 incarnation,

@@ -42,6 +42,12 @@ pub enum Decision<A> {
         /// before it suspects the member.
         suspects: bool,
     },
+    /// A member's host reported "port unreachable" for a ping outside a probe, so this node
+    /// suspects the member without waiting for its ack.
+    PortClosed {
+        /// The member whose port is closed.
+        member: NodeId,
+    },
     /// A packet from another member changed the status of a member in this node's table.
     StatusChanged {
         /// The member whose status changed.
@@ -160,8 +166,9 @@ impl<A: Address, S: Storage> Node<A, S> {
 impl<A: Address, S: Storage> Node<A, S> {
     /// Resolves accusers to node IDs. An accuser that is not in the table yields `None`.
     pub(super) fn accuser_ids(&self, accusers: &Accusers) -> AccuserIds {
-        let members = accusers.as_slice().iter().skip(accusers.has_closed_port().into());
-        let mut ids = members.map(|&accuser| self.table.member_by_accuser(accuser));
+        let members = accusers.without_closed_port();
+        let mut ids =
+            members.as_slice().iter().map(|&accuser| self.table.member_by_accuser(accuser));
         core::array::from_fn(|_| ids.next().flatten().map(|row| row.id))
     }
 

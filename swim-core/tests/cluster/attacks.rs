@@ -389,14 +389,32 @@ fn a_port_unreachable_message_is_accepted_if_it_quotes_a_pending_ping() {
         introduce(&mut node);
         let (ping, now) = ping(&mut node);
         let end = if is_encrypted { 50 } else { 20 };
-        for forged in [&[][..], &[0; 64], &ping[..end - 20], &[&ping[..10], &[9; 54]].concat()] {
+        for forged in [&[0; 64][..], &[&ping[..10], &[9; 54]].concat()] {
             assert!(node.handle_port_unreachable(MEMBER, Some(forged), now).is_err());
         }
         assert!(node.handle_port_unreachable(MEMBER, Some(&ping[..end]), now).is_ok());
         assert_eq!(
             (node.stats().port_unreachable_received, node.stats().port_unreachable_unverified),
-            (1, 4)
+            (1, 2)
         );
+    }
+}
+
+/// macOS and lwIP quote only the UDP header, which anyone can forge.
+#[test]
+fn a_quote_that_is_too_short_to_check_closes_a_port_only_without_a_key() {
+    for is_encrypted in [true, false] {
+        let mut node = node();
+        introduce(&mut node);
+        if is_encrypted {
+            set_keys(&mut node, EncryptionMode::Require);
+        }
+        let (ping, now) = ping(&mut node);
+        for len in [0, 4, 12] {
+            let result = node.handle_port_unreachable(MEMBER, Some(&ping[..len]), now);
+            assert_eq!(result.is_err(), is_encrypted, "{len} bytes");
+        }
+        assert_eq!(node.stats().port_unreachable_received, if is_encrypted { 0 } else { 3 });
     }
 }
 

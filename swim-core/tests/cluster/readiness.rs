@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use swim_protocol::driver::AddressPredicate;
 use swim_protocol::unstable::NodeExt;
-use swim_protocol::{Event, Warning};
+use swim_protocol::{Config, Event, Warning};
 use swim_sim::{
-    Bottleneck, CheckLevel, Cluster, Failure, Machines, Name, NodeEvent, Operation, Scenario,
+    Bottleneck, CheckLevel, Cluster, Failure, Link, Machines, Name, NodeEvent, Operation, Scenario,
     Setup, storage, test_rng_seeds,
 };
 
@@ -62,6 +62,51 @@ fn a_merge_that_is_cut_off_lasts_until_the_node_starts_alone_again() -> Result<(
     cut_off_after_welcome(&mut cluster, 20)?;
     let time = cluster.run_until(90 * SECOND, |it| !it.node(20).unwrap().is_syncing())?;
     cluster.expect("the timeout ends the sync", time >= Some(60 * SECOND))
+}
+
+#[test]
+fn a_node_waits_for_a_seed_that_has_yet_to_reach_its_own() -> Result<(), Failure> {
+    let name = "a_node_waits_for_a_seed_that_has_yet_to_reach_its_own";
+    let mut cluster = formed(name, Setup { members: 20, ..Setup::default() })?;
+    cluster.add_nodes(2);
+    cluster.network.partition(&[&[20, 21]]);
+    cluster.join(20, 0);
+    cluster.join(21, 20);
+    let early = cluster.run_until(8 * SECOND, |it| is_ready(it, 20) || is_ready(it, 21))?;
+    cluster.expect("neither is ready", early.is_none())?;
+    cluster.network.heal_partitions();
+    cluster.expect_within(10 * SECOND, "it is ready", |it| is_ready(it, 21))?;
+    cluster.expect("it lists all members", cluster.node(21).unwrap().live_count() == 22)
+}
+
+#[test]
+fn a_ring_of_seeds_becomes_ready_when_its_lists_stop_growing() -> Result<(), Failure> {
+    let name = "a_ring_of_seeds_becomes_ready_when_its_lists_stop_growing";
+    let mut cluster = Cluster::new(Scenario::new(name, 0, storage::server(8, 0)));
+    cluster.add_nodes(5);
+    (0..5).for_each(|node| _ = cluster.join(node, (node + 1) % 5));
+    cluster.expect_within(11 * SECOND, "all are ready", |it| (0..5).all(|node| is_ready(it, node)))
+}
+
+/// The founder is too busy to send its table to all of them, but it can compare digests.
+#[test]
+fn devices_that_join_at_once_by_radio_soon_have_complete_lists() -> Result<(), Failure> {
+    let name = "devices_that_join_at_once_by_radio_soon_have_complete_lists";
+    let scenario = Scenario::new(name, 0, storage::embedded(32, 0));
+    let mut cluster =
+        Cluster::new(Scenario { config: Config::radio(), link: Link::radio(), ..scenario });
+    cluster.add_nodes(30);
+    cluster.join_all(0);
+    let mut waiting = Vec::from_iter(1..30);
+    let end = cluster.now() + 60 * SECOND;
+    while !waiting.is_empty() {
+        let Some(node) = cluster.step(end)? else { return cluster.expect("all are ready", false) };
+        if waiting.contains(&node) && is_ready(&cluster, node) {
+            cluster.expect("it lists all", cluster.node(node).unwrap().live_count() == 30)?;
+            waiting.retain(|&it| it != node);
+        }
+    }
+    Ok(())
 }
 
 #[test]

@@ -393,7 +393,7 @@ fn forged_port_unreachable_messages_evict_no_responsive_member() {
 }
 
 #[test]
-fn forged_errors_evict_a_paused_member_unless_icmp_is_distrusted() {
+fn forged_errors_evict_no_paused_member() {
     const PAUSED: u16 = 5;
     for distrust_icmp in [false, true] {
         let mut world = World::encrypted_with(Config::lan().with_distrust_icmp(distrust_icmp), 5);
@@ -402,13 +402,13 @@ fn forged_errors_evict_a_paused_member_unless_icmp_is_distrusted() {
         assert!(run_with_forged_icmp(&mut world, PAUSED, 1_500) > 0);
         world.nodes.insert(PAUSED, paused);
         run_with_forged_icmp(&mut world, PAUSED, 10_000);
-        assert_eq!(was_declared_dead(&world, PAUSED), !distrust_icmp);
+        assert!(!was_declared_dead(&world, PAUSED));
         world.expect_all_alive();
     }
 }
 
 #[test]
-fn forged_errors_evict_a_member_under_loss_unless_icmp_is_distrusted() {
+fn forged_errors_evict_no_member_under_loss() {
     const DISTANT: u16 = 5;
     for distrust_icmp in [false, true] {
         let mut world = World::encrypted_with(Config::lan().with_distrust_icmp(distrust_icmp), 5);
@@ -416,7 +416,7 @@ fn forged_errors_evict_a_member_under_loss_unless_icmp_is_distrusted() {
         world.loss_percent = 30;
         world.clear_traffic();
         assert!(run_with_forged_icmp(&mut world, DISTANT, 120_000) > 100);
-        assert_eq!(was_declared_dead(&world, DISTANT), !distrust_icmp);
+        assert!(!was_declared_dead(&world, DISTANT));
     }
 }
 

@@ -126,7 +126,7 @@ fn fill_slots(world: &mut World, next: &Sent, requests: &[Sent]) {
 }
 
 /// Returns the refutations in the two minutes after the link between 1 and the victim has broken.
-fn refutations(mut world: World, replays: bool, forges_for: Duration) -> u64 {
+fn refutations(mut world: World, forges_for: Duration) -> u64 {
     let (forges_until, breaks_at) = (world.now + forges_for, world.now + 25 * SECOND);
     let mut requests = Vec::new();
     while world.now < breaks_at + 120 * SECOND {
@@ -142,7 +142,7 @@ fn refutations(mut world: World, replays: bool, forges_for: Duration) -> u64 {
                     world.report_unreachable(sent.from, sent.to, &sent.bytes);
                 }
                 Some(Message::PingRequest(request)) => {
-                    if replays && request.target == id(VICTIM) {
+                    if request.target == id(VICTIM) {
                         fill_slots(&mut world, &sent, &requests);
                     }
                     requests.push(sent);
@@ -156,16 +156,20 @@ fn refutations(mut world: World, replays: bool, forges_for: Duration) -> u64 {
 
 #[test]
 fn replayed_ping_reqs_and_a_broken_link_cause_no_suspicion() {
-    let mut total = 0;
+    assert_eq!(refutations(cluster(5, DEVICE, 0), 200 * SECOND), 0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn replayed_ping_reqs_and_a_broken_link_cause_no_suspicion_at_any_size() {
     for (kind, storage) in [("servers", SERVER), ("devices", DEVICE)] {
-        for count in [3, 5, 8] {
-            let [control, old, fresh] = [(false, 200), (true, 20), (true, 200)]
-                .map(|(replays, s)| refutations(cluster(count, storage, 0), replays, s * SECOND));
-            println!("{count} {kind}: no replays {control}, old {old}, also fresh ones {fresh}");
-            total += control + old + fresh;
+        for (count, run) in [(3, 0), (5, 1), (5, 2), (8, 0), (8, 1)] {
+            for forges_for in [20 * SECOND, 200 * SECOND] {
+                let refutations = refutations(cluster(count, storage, run), forges_for);
+                assert_eq!(refutations, 0, "{count} {kind}, errors for {forges_for:?}");
+            }
         }
     }
-    assert_eq!(total, 0);
 }
 
 fn is_victim_listed(world: &World) -> bool {

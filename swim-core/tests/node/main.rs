@@ -114,4 +114,5 @@ mod records;
 mod sleep;
 mod suspicion;
 mod sync;
+mod twins;
 mod upgrade;

@@ -1,8 +1,8 @@
-//! Direct and indirect probes, and exit detection through ICMP errors.
+//! Direct and indirect probes, and the ICMP errors that shorten them.
 
 use std::collections::BTreeSet;
 use std::iter::from_fn;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::time::Duration;
 
 use swim_protocol::internals::MAX_RELAYS;
@@ -15,7 +15,7 @@ use swim_protocol::{Capabilities, Config, DeathCause, Event, Identity, Instant, 
 use crate::harness::probes::*;
 use crate::harness::*;
 
-// Probes: the rotation, ack timeouts, stages, the witness rule and exit detection.
+// Probes: the rotation, ack timeouts, stages, the witness rule and closed ports.
 
 /// Targets must vary, or the same few members would always probe each other.
 #[test]
@@ -262,24 +262,20 @@ fn unreachable_probe(world: &mut World) -> (u16, Vec<Sent>) {
     (ping.to, requests)
 }
 
-/// Relays whose processes have also exited cannot confirm the death.
+/// Relays whose processes have also exited cannot confirm the closed port.
 #[test]
-fn members_that_exit_together_are_dead_at_once() {
+fn members_that_exit_together_are_suspected_at_once() {
     let mut world = alone_with(exact(), &[B, C, D]);
-    let (target, requests) = unreachable_probe(&mut world);
-    world.unreachable(A, target);
-    assert_eq!(world.status(A, target), Some(Status::Alive), "the relays may reach it");
-    let relays: Vec<_> = requests.iter().map(|request| request.to).collect();
-    assert_eq!(relays.len(), 2);
-    relays.iter().for_each(|&relay| world.unreachable(A, relay));
-    assert_eq!(world.status(A, target), Some(Status::Dead));
-    for _ in 0..100 {
-        world.run(10);
-        world.sent().iter().for_each(|sent| world.unreachable(A, sent.to));
+    [B, C, D].into_iter().for_each(|member| world.close_port(member));
+    let ping = world.next(|sent| sent.ping().is_some());
+    world.run(0);
+    assert_eq!(world.status(A, ping.to), Some(Status::Suspect));
+    world.run(2_000);
+    assert_eq!([B, C, D].map(|it| world.status(A, it)), [Some(Status::Suspect); 3]);
+    for member in [B, C, D] {
+        world.until(A, death(member, DeathCause::Exit));
     }
-    for relay in relays {
-        assert_eq!(world.status(A, relay), Some(Status::Dead), "{relay}, after a second");
-    }
+    assert!(!world.events(A).contains(&Event::Isolated));
 }
 
 /// A firewall may reject only the packets of this node.
@@ -298,19 +294,18 @@ fn nack_port_unreachable(world: &mut World, request: &Sent) {
 }
 
 #[test]
-fn a_member_whose_port_is_unreachable_for_three_nodes_is_dead_at_once() {
+fn a_port_that_three_nodes_find_closed_makes_a_suspect_at_once() {
     let mut world = alone_with(exact(), &others(12));
     let (target, requests) = unreachable_probe(&mut world);
     nack_port_unreachable(&mut world, &requests[0]);
+    world.run(0);
+    assert_eq!(world.status(A, target), Some(Status::Alive), "two witnesses");
     nack_port_unreachable(&mut world, &requests[1]);
-    assert_eq!(world.status(A, target), Some(Status::Alive), "the second ping is on its way");
-    world.unreachable(A, target);
-    assert_eq!(world.events(A), [death(target, DeathCause::Exit)]);
+    world.run(0);
+    assert_eq!(world.events(A), [Event::MemberSuspected(id(target))]);
     let told = world.poll_gossip(A);
-    let verdict = told.about(target).expect("the verdict");
-    let judges = accusers_of(&[A, requests[0].to, requests[1].to]);
-    assert_eq!((verdict.state.status, verdict.state.accusers), (Status::Dead, judges));
-    assert_eq!((world.stats(A).deaths_declared, world.stats(A).port_unreachable_received), (1, 2));
+    let accusers = with_closed_port(&[A, requests[0].to, requests[1].to]);
+    assert_eq!(told.about(target).expect("the suspicion").state.accusers, accusers);
 }
 
 /// Such a nack is about a ping that the relay has received itself, not about the target's host.
@@ -326,48 +321,48 @@ fn a_nack_for_a_wrong_target_does_not_count_as_port_unreachable() {
     assert_eq!(world.status(A, target), Some(Status::Alive));
 }
 
-/// The port of a restarting process is briefly unreachable, so one message at the prober is not
-/// enough, whatever the relays report.
+/// A firewall sends the same error as the host of a process that has exited.
 #[test]
-fn one_port_unreachable_message_causes_no_death() {
-    let mut world = alone_with(exact(), &others(12));
-    let (target, requests) = unreachable_probe(&mut world);
-    requests.iter().for_each(|request| nack_port_unreachable(&mut world, request));
-    assert_eq!(world.status(A, target), Some(Status::Alive));
-    let requests = next_stage(&mut world);
-    let number = requests[0].request().unwrap().seq;
-    world.inject(A, target, ack(number), &[]).unwrap();
-    world.run(500);
-    assert_eq!((world.status(A, target), world.stats(A).suspected), (Some(Status::Alive), 0));
+fn a_member_whose_port_is_closed_for_its_tolerance_is_not_declared_dead() {
+    for count in [2, 3, 8] {
+        let mut world = cluster(exact(), &first(count));
+        world.run(10_000);
+        world.close_port(B);
+        world.pause(B, TOLERANCE.as_millis() as u64);
+        assert_eq!(world.status(A, B), Some(Status::Suspect), "{count} members");
+        world.run(20_000);
+        for member in first(count) {
+            assert_eq!(
+                (world.status(member, B), world.stats(member).died),
+                (Some(Status::Alive), 0)
+            );
+        }
+    }
 }
 
-/// Reports from the prober alone, or from the prober and one relay, are not enough.
+/// Receivers would believe a marked suspicion without waiting for their own pings.
 #[test]
-fn a_member_whose_port_is_unreachable_for_two_nodes_is_not_dead_at_once() {
+fn a_port_that_only_two_nodes_find_closed_is_not_marked() {
     for agreeing in [0, 1] {
         let mut world = alone_with(exact(), &others(12));
         let (target, requests) = unreachable_probe(&mut world);
         (0..5).for_each(|_| world.unreachable(A, target));
         requests[..agreeing].iter().for_each(|request| nack_port_unreachable(&mut world, request));
         nack_all(&mut world, &requests[agreeing..]);
-        world.run(900);
-        assert_ne!(world.status(A, target), Some(Status::Dead), "{agreeing} agree");
-        assert_eq!(world.stats(A).deaths_declared, 0);
+        world.until(A, Event::MemberSuspected(id(target)));
+        let accusers = world.poll_gossip(A).about(target).expect("the suspicion").state.accusers;
+        assert_ne!(accusers.union(&with_closed_port(&[])), accusers, "{agreeing} agree");
     }
 }
 
-/// Reports from relays alone are not enough.
+/// The prober's driver may not read ICMP errors, or their rate limit may be used up.
 #[test]
-fn port_unreachable_reports_from_relays_count_only_if_the_prober_got_one_too() {
+fn three_relays_that_find_the_port_closed_suffice() {
     let mut world = alone_with(exact(), &others(12));
     let ping = next_probe(&mut world);
-    for _ in 0..3 {
-        let requests = next_stage(&mut world);
-        requests.iter().for_each(|request| nack_port_unreachable(&mut world, request));
-    }
+    next_stage(&mut world).iter().for_each(|request| nack_port_unreachable(&mut world, request));
     world.run(0);
     assert_eq!(world.status(A, ping.to), Some(Status::Suspect));
-    assert_eq!(world.stats(A).deaths_declared, 0);
 }
 
 #[test]
@@ -392,9 +387,8 @@ fn a_relay_forwards_port_unreachable_at_once() {
     );
 }
 
-/// The death is declared without delay after the first probe, and the other members accept it.
 #[test]
-fn a_dead_process_on_a_live_host_is_detected_at_once() {
+fn a_killed_process_is_suspected_at_once_and_dead_after_its_tolerance() {
     for count in [2, 3, 4, 8] {
         let mut world = cluster(exact(), &first(count));
         world.run(10_000);
@@ -402,15 +396,20 @@ fn a_dead_process_on_a_live_host_is_detected_at_once() {
         world.kill(B);
         world.close_port(B);
         let ping = world.next(|sent| sent.to == B && sent.ping().is_some());
-        let died = world.until_dead(ping.from, B);
-        assert_eq!(millis(ping.at, died), 0, "{count} members");
-        world.run(1_000);
-        for member in first(count).into_iter().filter(|&member| member != B) {
+        let survivors = || first(count).into_iter().filter(|&member| member != B);
+        world.run(0);
+        for member in survivors() {
             assert_eq!(
                 world.events(member),
-                [death(B, DeathCause::Exit)],
-                "to {member} of {count}"
+                [Event::MemberSuspected(id(B))],
+                "{member} of {count}"
             );
+        }
+        let died = world.until_dead(ping.from, B);
+        assert_eq!(millis(ping.at, died), TOLERANCE.as_millis(), "{count} members");
+        world.run(1_000);
+        for member in survivors() {
+            assert_eq!(world.events(member), [death(B, DeathCause::Exit)], "{member} of {count}");
         }
     }
 }
@@ -569,7 +568,7 @@ fn a_ping_with_a_higher_incarnation_makes_its_target_catch_up() {
     assert_eq!(world.sent()[0].about(A).unwrap().state.incarnation, at(42));
 }
 
-// Exit detection in clusters where only some members can read ICMP port unreachable messages.
+// Closed ports in clusters where only some members can read ICMP port unreachable messages.
 
 /// Creates members that know each other. Only `readers` announce the ICMP capability.
 fn mixed(config: Config, readers: &[u16], others: &[u16]) -> World {
@@ -592,7 +591,7 @@ fn kill(world: &mut World, victim: u16, readers: &'static [u16]) {
     world.lose(move |sent| sent.to == victim && !readers.contains(&sent.from));
 }
 
-/// Whichever member probes first, the death is detected within one probe timeout of its ping.
+/// Whichever member probes first, the kill is noticed within one probe timeout of its ping.
 #[test]
 #[ignore = "slow"]
 fn two_members_that_read_errors_suffice_among_others_that_do_not() {
@@ -608,31 +607,17 @@ fn two_members_that_read_errors_suffice_among_others_that_do_not() {
                 counts && sent.to == C && sent.ping().is_some()
             });
             world.run(world.config.probe_timeout.as_millis() as u64);
-            let is_known = [A, B].iter().any(|&node| world.status(node, C) == Some(Status::Dead));
+            let is_known =
+                [A, B].iter().any(|&node| world.status(node, C) == Some(Status::Suspect));
             assert!(is_known, "{start} ms, {} others, probed by {}", others.len(), ping.from);
             for node in [A, B, D] {
-                let known_at = world.until_dead(node, C);
+                let known_at = world.until(node, Event::MemberSuspected(id(C)));
                 assert!(
                     known_at.saturating_duration_since(ping.at).as_millis() < 2_000,
                     "{start} ms, at {node}"
                 );
             }
         }
-    }
-}
-
-#[test]
-fn a_death_is_not_immediate_unless_enough_readers_confirm_it() {
-    for readers in [&[A, C][..], &[A, B, C, E]] {
-        let others: Vec<_> = [B, D, E].into_iter().filter(|it| !readers.contains(it)).collect();
-        let mut world = mixed(quiet(), readers, &others);
-        world.run(10_000);
-        // In the first cluster only `A` can receive errors. In the second, `E` could too, but does
-        // not.
-        kill(&mut world, C, if readers.contains(&B) { &[A, B] } else { &[A] });
-        world.next(|sent| [A, B].contains(&sent.from) && sent.to == C && sent.ping().is_some());
-        world.run(1_000);
-        assert_eq!(world.stats(A).deaths_declared + world.stats(B).deaths_declared, 0);
     }
 }
 
@@ -664,5 +649,42 @@ fn only_a_node_that_reads_errors_pings_the_host_of_a_silent_member() {
             ports.extend(from_fn(|| node.poll_transmit(now, &mut buffer)).map(|it| it.to.port()));
         }
         assert_eq!((ports.contains(&7_946), ports.contains(&9)), (true, is_expected));
+    }
+}
+
+/// The operating system reports a link-local address with its scope ID, which no record has.
+#[test]
+fn an_error_for_a_link_local_address_counts_with_any_scope_id() {
+    let address = |host, port, scope_id| {
+        let ip = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, host);
+        SocketAddr::from(SocketAddrV6::new(ip, port, 0, scope_id))
+    };
+    for (closed_port, is_paused) in [(7_946, false), (9, true)] {
+        let start = |host: u16| {
+            let identity = Identity::new(id(host), address(host, 7_946, 3));
+            let identity = identity.with_capabilities(Capabilities::ICMP);
+            Node::new(identity, Config::lan(), Fixed::<4, 0>::new(), host.into(), Instant::ZERO)
+                .unwrap()
+        };
+        let (mut node, mut peer, mut buffer) = (start(A), start(B), [0; 1_400]);
+        peer.add_seed(address(A, 7_946, 3), Instant::ZERO).unwrap();
+        peer.handle_timeout(Instant::ZERO);
+        let join = peer.poll_transmit(Instant::ZERO, &mut buffer).unwrap();
+        node.handle_datagram(address(B, 7_946, 3), &mut buffer[..join.len], Instant::ZERO).unwrap();
+
+        let mut events = Vec::new();
+        for now in (0..90).map(|step| Instant::from_millis(step * 100)) {
+            node.handle_timeout(now);
+            while let Some(sent) = node.poll_transmit(now, &mut buffer) {
+                if sent.to.port() == closed_port {
+                    let quote = Some(&buffer[..sent.len]);
+                    let _ = node.handle_port_unreachable(address(B, closed_port, 3), quote, now);
+                }
+            }
+            events.extend(from_fn(|| node.poll_event()));
+        }
+        assert_eq!(node.member(id(B)).unwrap().paused, is_paused);
+        let exit = Event::MemberDead { id: id(B), cause: DeathCause::Exit };
+        assert_eq!(events.contains(&exit), !is_paused);
     }
 }

@@ -11,7 +11,8 @@
 //!
 //! - An update reaches all members within G, a restart within I + G, and a leave within 2 G.
 //! - A crash is first reported within 2 N I + 2 P. All members report the death within another
-//!   P + I + G, or 4 P + 2 N I if other members are down, or G for an exit if all read ICMP errors.
+//!   P + I + G, or 4 P + 2 N I if other members are down. If all read ICMP errors, and hosts do not
+//!   limit them, all suspect a killed process within G of the first.
 //! - A partition heals within 3 × `reconnect_interval` + 4 P.
 
 use core::time::Duration;
@@ -54,6 +55,8 @@ pub enum Trial {
     MetadataChange,
     BrokenLink,
     ShortOutage,
+    #[arbitrary(skip)]
+    ShortRejection,
     Crash,
     Kill,
     ShortPause,
@@ -162,8 +165,11 @@ impl GuaranteeChecker<'_> {
             Trial::ShortOutage => {
                 (rule::SHORT_FAULTS_KILL_NO_MEMBER, Self::check_short_outage_tolerance)
             }
+            Trial::ShortRejection => {
+                (rule::SHORT_FAULTS_KILL_NO_MEMBER, Self::check_short_rejection_tolerance)
+            }
             Trial::Crash => (rule::CRASHES_ARE_REPORTED, Self::check_crash_detection),
-            Trial::Kill => (rule::EXIT_DETECTION, Self::check_port_unreachable_detection),
+            Trial::Kill => (rule::CLOSED_PORT, Self::check_kill_detection),
             Trial::ShortPause => {
                 (rule::SHORT_FAULTS_KILL_NO_MEMBER, Self::check_short_pause_tolerance)
             }
@@ -297,6 +303,15 @@ impl GuaranteeChecker<'_> {
         self.expect_refutation(member)
     }
 
+    /// Checks that a firewall that rejects packets does no more harm than one that drops them.
+    fn check_short_rejection_tolerance(&mut self) -> Result<(), Failure> {
+        let [member] = self.pick_random_members();
+        self.cluster.network.reject_inbound(member);
+        self.cluster.run_for(self.cluster.config_of(member).pause_tolerance)?;
+        self.cluster.network.stop_rejecting();
+        self.expect_refutation(member)
+    }
+
     fn check_short_pause_tolerance(&mut self) -> Result<(), Failure> {
         let [member] = self.pick_random_members();
         let tolerance = self.cluster.config_of(member).pause_tolerance;
@@ -336,11 +351,18 @@ impl GuaranteeChecker<'_> {
         self.check_rejoin(member)
     }
 
-    /// Checks that a "port unreachable" error leads to a death.
-    fn check_port_unreachable_detection(&mut self) -> Result<(), Failure> {
+    /// Checks that a closed port makes all members fail over at once, and report the death later.
+    fn check_kill_detection(&mut self) -> Result<(), Failure> {
         let [member] = self.pick_random_members();
         self.cluster.kill_process(member);
         self.run_until_failure_reported("a killed process is reported")?;
+        if !self.cluster.limits_icmp && self.members.iter().all(|&it| self.cluster.reads_icmp(it)) {
+            let members = &self.members;
+            let limit = max_gossip_time(&self.config);
+            self.cluster.expect_within(limit, "all members fail over", |cluster| {
+                members.iter().all(|&it| cluster.status_seen_by(it, member) != Some(Status::Alive))
+            })?;
+        }
         let limit = self.max_time_to_report_crash();
         self.expect_status(member, Status::Dead, limit, "a killed process is declared dead")?;
         self.check_rejoin(member)

@@ -104,7 +104,7 @@ pub enum Operation {
         #[arbitrary(with = side)]
         side: Vec<Name>,
     },
-    /// Ends every `Block`, `Mute`, `StopPolling` and `Partition`.
+    /// Ends every `Block`, `Mute`, `StopPolling`, `Partition` and `Reject`.
     Heal,
     /// All links lose and duplicate packets at these rates.
     SetLoss {
@@ -120,6 +120,12 @@ pub enum Operation {
         #[arbitrary(with = key_steps)]
         steps: u8,
     },
+    /// A member's firewall responds to all packets with "port unreachable". It can still send.
+    #[arbitrary(skip)]
+    Reject { member: Name },
+    /// From now on, all hosts limit the rate of their ICMP errors as Linux does.
+    #[arbitrary(skip)]
+    LimitIcmp,
     /// A member's event loop runs late until all faults end, also after a restart.
     #[doc(hidden)]
     #[arbitrary(skip)]
@@ -265,7 +271,12 @@ impl Cluster {
                 let side: Vec<_> = side.iter().map(|name| name.0).collect();
                 self.network.partition(&[&side]);
             }
-            Heal => self.network.heal_partitions(),
+            Heal => {
+                self.network.heal_partitions();
+                self.network.stop_rejecting();
+            }
+            Reject { member } => self.network.reject_inbound(member.0),
+            LimitIcmp => self.limits_icmp = true,
             SetLoss { loss_permille, duplication_permille } => {
                 self.network.link.loss_permille = loss_permille;
                 self.network.link.duplication_permille = duplication_permille;
@@ -356,6 +367,7 @@ impl Operation {
             Wait { .. }
             | OutlastTombstones
             | Heal
+            | LimitIcmp
             | SetLoss { .. }
             | RotateKeys { .. }
             | AwaitReports => Vec::new(),
@@ -380,6 +392,7 @@ impl Operation {
             | DropNacks { member }
             | RemoveDead { member }
             | Mute { member }
+            | Reject { member }
             | StopPolling { member } => vec![member],
             AddDuplicate { original: one, seed: other }
             | Join { member: one, seed: other }
@@ -446,6 +459,8 @@ impl fmt::Display for Operation {
             Mute { member } => write!(f, "{member} can no longer send"),
             StopPolling { member } => write!(f, "{member}'s driver stops polling for packets"),
             Partition { side } => write!(f, "a partition separates {side:?} from the others"),
+            Reject { member } => write!(f, "{member}'s firewall starts to reject all packets"),
+            LimitIcmp => write!(f, "hosts start to limit their ICMP errors"),
             Heal => write!(f, "all links and partitions heal"),
             SetLoss { loss_permille: loss, duplication_permille: duplication } => {
                 write!(f, "links start to lose {loss} and duplicate {duplication} in 1000 packets")

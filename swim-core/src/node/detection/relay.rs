@@ -27,9 +27,9 @@ pub(in crate::node) const MAX_WAIT_FACTOR: u32 = 9;
 /// replayed from any number of addresses.
 const REQUESTER_SHARE_DIVISOR: usize = 3;
 
-/// A request that was sent this many seconds before another one is probably a replay. Timestamps
-/// have whole seconds, so at 1, genuine requests would displace each other in a mass failure.
-const MIN_REPLAY_AGE_SECONDS: u32 = 2;
+/// A request that has arrived this much later after its timestamp than another one is probably a
+/// replay. Timestamps have whole seconds, so a genuine request rarely seems that late.
+const MIN_REPLAY_DELAY: CompactDuration = CompactDuration::from_millis(900);
 
 /// An indirect probe that the local node is performing for a requester. `A` is the address type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -307,7 +307,7 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
     fn add(&mut self, relay: RelayedProbe<A>, timing: RelayTiming, now: Instant) -> bool {
         let RelayTiming { retry_after, nack_after, lifetime } = timing;
         let nack_after = nack_after.min(lifetime.saturating_mul(MAX_WAIT_FACTOR));
-        if !self.free_slot_for(&relay) {
+        if !self.free_slot_for(&relay, now) {
             return false;
         }
         let entry = RelayEntry {
@@ -326,20 +326,20 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
 
     /// Returns whether `relay` can have a slot, within its requester's share. If necessary, it
     /// displaces a replay.
-    fn free_slot_for(&mut self, relay: &RelayedProbe<A>) -> bool {
-        let relays = self.in_flight.as_slice().iter().map(|entry| &entry.relay);
-        let used = relays.clone().filter(|other| other.has_same_requester(relay)).count();
+    fn free_slot_for(&mut self, relay: &RelayedProbe<A>, now: Instant) -> bool {
+        let entries = self.in_flight.as_slice().iter();
+        let used = entries.clone().filter(|other| other.relay.has_same_requester(relay)).count();
         let is_share_used = used >= self.in_flight.max_len().div_ceil(REQUESTER_SHARE_DIVISOR);
         if !is_share_used && !self.in_flight.is_full() {
             return true;
         }
-        let replays = relays.enumerate().filter(|(_, other)| {
-            relay.may_displace(other) && (!is_share_used || other.has_same_requester(relay))
-        });
-        let Some((oldest, _)) = replays.min_by_key(|(_, other)| other.sent_at) else {
+        let Some(replay) = entries.into_iter().position(|other| {
+            other.seems_replayed(relay, now)
+                && (!is_share_used || other.relay.has_same_requester(relay))
+        }) else {
             return false;
         };
-        self.in_flight.swap_remove(oldest);
+        self.in_flight.swap_remove(replay);
         true
     }
 
@@ -422,15 +422,16 @@ impl<A: PartialEq> RelayedProbe<A> {
             (true, false) | (false, true) => false,
         }
     }
-
-    /// Returns whether `other` was sent so much earlier that it is probably a replay.
-    fn may_displace(&self, other: &Self) -> bool {
-        let (Some(own), Some(others)) = (self.sent_at, other.sent_at) else { return false };
-        own.saturating_sub(others) >= MIN_REPLAY_AGE_SECONDS
-    }
 }
 
 impl<A> RelayEntry<A> {
+    /// Returns whether this request was much older when it arrived than `fresh` is `now`.
+    fn seems_replayed(&self, fresh: &RelayedProbe<A>, now: Instant) -> bool {
+        let (Some(own), Some(fresh)) = (self.relay.sent_at, fresh.sent_at) else { return false };
+        let sent_earlier = CompactDuration::from_secs(fresh.saturating_sub(own).into());
+        sent_earlier.saturating_sub(now.compact_since(self.started_at)) >= MIN_REPLAY_DELAY
+    }
+
     fn next_at(&self) -> Instant {
         self.retry_at.min(self.nack_at).min(self.expires_at)
     }

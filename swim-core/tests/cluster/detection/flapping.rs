@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swim_protocol::Status;
+use swim_protocol::{Config, Status};
 use swim_sim::{CheckLevel, Cluster, Failure, Link, Scenario, storage, test_rng_seeds};
 
 type Outcome = Result<(), Failure>;
@@ -85,7 +85,7 @@ fn a_flapping_member_that_hangs_or_is_killed_is_still_declared_dead() -> Outcome
             20 * SECOND
         } else {
             cluster.kill_process(FAULTY);
-            3 * SECOND
+            3 * SECOND + Config::lan().pause_tolerance
         };
         let is_dead = |it: &Cluster| {
             it.statuses_seen_by_peers(FAULTY).all(|(_, it)| it == Some(Status::Dead))

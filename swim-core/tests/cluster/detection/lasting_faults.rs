@@ -79,6 +79,32 @@ fn a_member_that_cannot_receive_stays_dead_although_its_tags_change() -> Result<
     Ok(())
 }
 
+/// Neither member defers its changes: one hears its neighbor, and the other is mostly asleep.
+#[test]
+fn a_member_that_cannot_receive_stays_dead_whatever_it_announces() -> Result<(), Failure> {
+    let name = "a_member_that_cannot_receive_stays_dead_whatever_it_announces";
+    for seed in test_rng_seeds(0..2) {
+        for (deaf, sleeps) in [(&[1, 2][..], false), (&[1], true)] {
+            let mut cluster = formed(name, seed, 8)?;
+            for from in (0..8).filter(|node| !deaf.contains(node)) {
+                deaf.iter().for_each(|&to| cluster.network.block_link(from, to));
+            }
+            for second in 0..240_u8 {
+                if !sleeps {
+                    cluster.set_metadata(1, &[second]);
+                } else if second % 3 == 0 {
+                    cluster.sleep(1, SECOND);
+                }
+                cluster.run_for(SECOND)?;
+                let is_dead = (3..8).all(|it| cluster.status_seen_by(it, 1) == Some(Status::Dead));
+                cluster.expect("it is dead within the limit", is_dead || second < 119)?;
+            }
+            cluster.heal_and_converge()?;
+        }
+    }
+    Ok(())
+}
+
 /// The peer sleeps, so there is no suspicion whose refutation would carry the change.
 #[test]
 fn the_next_packet_announces_a_deferred_change() -> Result<(), Failure> {

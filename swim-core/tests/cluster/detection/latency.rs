@@ -266,7 +266,13 @@ fn all_members_detect_a_killed_process_within_three_seconds() -> Outcome {
         let told = deaths(&cluster, start);
         cluster.expect("no other node is declared dead", told.iter().all(|it| it.1 == victim))?;
         cluster.expect("every survivor knows", told.len() == members - 1)?;
-        times.push(told[members - 2].0);
+        let suspicion = Event::MemberSuspected(victim);
+        let failover = cluster.events().iter().filter(|it| it.event == suspicion);
+        let failover: Vec<_> = failover.map(|it| it.at.saturating_duration_since(start)).collect();
+        cluster.expect("every survivor fails over", failover.len() == members - 1)?;
+        let delay = told[members - 2].0 - failover[0];
+        cluster.expect("the death follows", (SECOND * 5..SECOND * 8).contains(&delay))?;
+        times.push(failover[members - 2]);
     }
     times.sort_unstable();
     let late = times.iter().filter(|&&time| time > SECOND * 3).count();

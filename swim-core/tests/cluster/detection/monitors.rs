@@ -56,15 +56,15 @@ fn a_monitor_follows_its_member_through_restarts_and_address_changes() -> Outcom
 }
 
 /// With one regular probe per minute, only the probe that the monitor triggers can detect the
-/// death.
+/// kill.
 #[test]
-fn port_unreachable_for_a_monitor_starts_the_probe_that_declares_the_death() -> Outcome {
+fn port_unreachable_for_a_monitor_starts_the_probe_that_suspects_the_member() -> Outcome {
     let mut scenario = scenario("port_unreachable_for_a_monitor", 1);
     scenario.config.probe_interval = 60 * SECOND;
     let mut cluster = monitored(scenario)?;
     cluster.kill_process(SUBJECT);
     cluster.run_for(SECOND)?;
-    assert_eq!(cluster.status_seen_by(OBSERVER, SUBJECT), Some(Status::Dead));
+    assert_eq!(cluster.status_seen_by(OBSERVER, SUBJECT), Some(Status::Suspect));
     Ok(())
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_protocol::wire::{Header, PacketWriter, Update};
 use swim_protocol::{
-    Address, Capabilities, Config, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo,
-    Status,
+    Address, Capabilities, Config, DeathCause, Event, Identity, Incarnation, Instant, Label, Node,
+    NodeId, NodeInfo, Status,
 };
 use swim_sim::{
     CheckLevel, Cluster, Failure, Link, Scenario, SimAddress, SimStorage, address, storage,
@@ -163,17 +163,21 @@ fn a_suspended_machine_is_declared_dead_as_fast_as_a_crashed_one() -> Outcome {
     Ok(())
 }
 
+/// The closed port may be a firewall's, so it does not shorten the time that the process has.
 #[test]
-fn a_paused_process_that_is_killed_is_dead_within_three_seconds() -> Outcome {
-    let name = "a_paused_process_that_is_killed_is_dead_within_three_seconds";
+fn a_paused_process_that_is_killed_is_reported_as_exited_after_its_timeout() -> Outcome {
+    let name = "a_paused_process_that_is_killed_is_reported_as_exited_after_its_timeout";
     for seed in test_rng_seeds(1..11) {
         let mut cluster = settled(name, seed)?;
+        let start = cluster.now();
         cluster.freeze(VICTIM, SECOND * 60);
         cluster.run_for(Duration::from_millis(3_200))?;
-        let start = cluster.now();
         cluster.kill_process(VICTIM);
-        cluster.run_for(SECOND * 3)?;
-        cluster.expect("all know of it", death_report_times(&cluster, start).len() == 15)?;
+        cluster.run_for(SECOND * 11)?;
+        let exit = Event::MemberDead { id: cluster.id(VICTIM), cause: DeathCause::Exit };
+        let exits = cluster.events().iter().filter(|it| it.event == exit).count();
+        cluster.expect("all know of it", exits == 15)?;
+        cluster.expect("not early", death_report_times(&cluster, start)[0] > SECOND * 10)?;
     }
     Ok(())
 }
@@ -346,7 +350,7 @@ fn a_host_response_counts_only_for_the_ping_that_it_quotes() {
     let mut forged = ping.clone();
     let number = forged.len() - 10;
     forged[number..].iter_mut().for_each(|byte| *byte ^= 0x55);
-    for quote in [&[][..], &[0; 64], &forged] {
+    for quote in [&[0; 64][..], &forged] {
         assert!(observer.node.handle_port_unreachable(closed_port, Some(quote), now).is_err());
     }
     assert!(observer.node.handle_port_unreachable(closed_port, Some(&ping), now).is_ok());
@@ -358,6 +362,28 @@ fn a_host_response_counts_only_for_the_ping_that_it_quotes() {
     );
     let members = observer.node.members();
     assert!(members.filter(|member| member.status == Status::Suspect).all(|it| !it.paused));
+}
+
+/// macOS and lwIP quote only the UDP header.
+#[test]
+fn a_host_response_without_a_quote_counts_with_and_without_a_key() {
+    for has_key in [false, true] {
+        let mut observer = Observer::new(Config::lan(), 1);
+        if has_key {
+            let (ring, mode) = keys(0);
+            let nonces = NonceParams { salt: 77, seconds: 1_000_000 };
+            observer.node.set_keys(ring, mode, nonces, Instant::ZERO).unwrap();
+        }
+        while observer.node.stats().suspected == 0 {
+            observer.run_until(observer.now.saturating_add(SECOND / 50));
+            for (to, _) in std::mem::take(&mut observer.sent) {
+                if to != address(2) {
+                    observer.node.handle_port_unreachable(to, Some(&[]), observer.now).unwrap();
+                }
+            }
+        }
+        assert!(observer.node.member(NodeId::new(2)).unwrap().paused);
+    }
 }
 
 /// Only a program at the member's address, or an on-path attacker, can echo the ping.

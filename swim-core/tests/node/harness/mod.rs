@@ -303,6 +303,25 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
 /// A predicate that selects the packets to drop.
 type LossFilter = Box<dyn FnMut(&Sent) -> bool>;
 
+/// Which of the nodes that share an address gets a packet.
+#[derive(Clone, Copy, Debug)]
+pub enum Delivery {
+    /// One MAC address: the switch forwards to the node that has sent last.
+    LastSender,
+    /// Different MAC addresses: each sender keeps reaching the same node.
+    BySender,
+    /// A hub, or a radio.
+    All,
+}
+
+/// Nodes that all send from one address, and get its packets.
+struct SharedAddress {
+    address: u16,
+    nodes: Vec<u16>,
+    delivery: Delivery,
+    last_sender: u16,
+}
+
 /// A set of nodes, the packets between them, and a virtual clock.
 pub struct World<const MEMBERS: usize = 16, const METADATA: usize = 32> {
     pub config: Config,
@@ -312,6 +331,7 @@ pub struct World<const MEMBERS: usize = 16, const METADATA: usize = 32> {
     suspended: BTreeMap<u16, Twin<MEMBERS, METADATA>>,
     /// Additional addresses of nodes.
     aliases: BTreeMap<u16, u16>,
+    shared: Option<SharedAddress>,
     /// Addresses of stub members, which only ack pings.
     stubs: BTreeSet<u16>,
     /// Addresses whose host responds with port unreachable.
@@ -355,6 +375,7 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
             nodes: BTreeMap::new(),
             suspended: BTreeMap::new(),
             aliases: BTreeMap::new(),
+            shared: None,
             stubs: BTreeSet::new(),
             closed_ports: BTreeSet::new(),
             losses: Vec::new(),
@@ -420,6 +441,12 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
     /// Delivers future packets for `address` to `node`, which keeps its own source address.
     pub fn add_alias(&mut self, address: u16, node: u16) {
         self.aliases.insert(address, node);
+    }
+
+    /// Gives all of `nodes` the same `address`.
+    pub fn share_address(&mut self, address: u16, nodes: &[u16], delivery: Delivery) {
+        let nodes = nodes.to_vec();
+        self.shared = Some(SharedAddress { address, nodes, delivery, last_sender: address });
     }
 
     /// Removes the alias `address`, so that future packets to it are lost.
@@ -705,6 +732,23 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
         if self.losses.iter_mut().any(|loss| loss(sent)) {
             return;
         }
+        if let Some(shared) = self.shared.as_ref().filter(|it| it.address == sent.to) {
+            let mut nodes = shared.nodes.clone();
+            nodes.retain(|node| self.nodes.contains_key(node));
+            let count = nodes.len();
+            for (index, node) in nodes.into_iter().enumerate() {
+                let shared = self.shared.as_ref().expect("a shared address");
+                let is_chosen = match shared.delivery {
+                    Delivery::LastSender => node == shared.last_sender,
+                    Delivery::BySender => index == usize::from(sent.from) % count,
+                    Delivery::All => true,
+                };
+                if is_chosen {
+                    let _ = self.inject_bytes(node, sent.from, &sent.bytes);
+                }
+            }
+            return;
+        }
         let listener = self.aliases.get(&sent.to).copied().unwrap_or(sent.to);
         if self.nodes.contains_key(&listener) {
             // The node counts rejected packets, and most tests ignore them.
@@ -721,7 +765,10 @@ impl<const MEMBERS: usize, const METADATA: usize> World<MEMBERS, METADATA> {
     fn drain(&mut self, node: u16) {
         let (packets, events) = self.nodes.get_mut(&node).expect("a node").drain(self.now);
         for (Transmit { to, .. }, bytes) in packets {
-            let sent = Sent { at: self.now, from: node, to, bytes };
+            let mut sent = Sent { at: self.now, from: node, to, bytes };
+            if let Some(shared) = self.shared.as_mut().filter(|it| it.nodes.contains(&node)) {
+                (sent.from, shared.last_sender) = (shared.address, node);
+            }
             self.sent.push(sent.clone());
             self.in_flight.push_back(sent);
         }

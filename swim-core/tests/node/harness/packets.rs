@@ -114,6 +114,16 @@ pub fn accusers_of(members: &[u16]) -> Accusers {
     accusers
 }
 
+/// Returns accusers with the mark for a port that several members have found closed.
+pub fn with_closed_port(members: &[u16]) -> Accusers {
+    accusers_of(members).union(&Accusers::single(Accuser::default()))
+}
+
+pub fn port_closed(member: u16, incarnation: u32, accusers: &[u16]) -> Update<'static, u16> {
+    let suspicion = MemberState::new(at(incarnation), Status::Suspect);
+    state(member, MemberState { accusers: with_closed_port(accusers), ..suspicion })
+}
+
 fn state(member: u16, state: MemberState) -> Update<'static, u16> {
     Update::from_state(id(member), state)
 }

@@ -59,7 +59,7 @@ fn a_nack_does_not_turn_into_port_unreachable() {
 
 /// Neither three reports from one relay nor reports from members that were not asked are enough.
 #[test]
-fn a_death_needs_reports_from_different_relays_that_were_asked() {
+fn a_quick_suspicion_needs_reports_from_different_relays_that_were_asked() {
     let mut world = alone_with(exact(), &others(12));
     let ping = next_probe(&mut world);
     world.unreachable(A, ping.to);
@@ -73,9 +73,11 @@ fn a_death_needs_reports_from_different_relays_that_were_asked() {
     for member in others(12).into_iter().filter(|member| !asked.contains(member)) {
         world.inject(A, member, port_unreachable(number), &[]).unwrap();
     }
-    assert_eq!((world.stats(A).nacks_received, world.stats(A).died), (1, 0));
+    world.run(0);
+    assert_eq!((world.stats(A).nacks_received, world.stats(A).suspected), (1, 0));
     world.inject(A, asked[1], port_unreachable(number), &[]).unwrap();
-    assert_eq!(world.stats(A).died, 1);
+    world.run(0);
+    assert_eq!(world.stats(A).suspected, 1);
 }
 
 #[test]

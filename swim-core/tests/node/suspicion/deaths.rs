@@ -41,16 +41,19 @@ fn the_cause_is_a_report_if_another_member_has_verified_the_death_first() {
 }
 
 #[test]
-fn a_reported_exit_is_believed_in_every_stage_of_a_suspicion() {
+fn a_reported_exit_is_checked_like_any_other_death() {
     // Alive, then waiting for the cross-check ping, suspect, and getting last-chance pings.
-    for suspected_for in [None, Some(0), Some(300), Some(2_400)] {
+    let exit = Some(DeathCause::Exit);
+    for (suspected_for, cause) in
+        [(None, None), (Some(0), None), (Some(300), None), (Some(2_400), exit)]
+    {
         let mut world = six_members();
         if let Some(millis) = suspected_for {
             world.gossip(A, &[accused(B, 0, &[C, D, E, F])]);
             world.run(millis);
         }
         world.gossip_from(C, A, &[reported_dead(B, 0, &[C, D])]);
-        assert_eq!(world.death_cause(A, B), Some(DeathCause::Exit), "{suspected_for:?}");
+        assert_eq!(world.death_cause(A, B), cause, "{suspected_for:?}");
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swim_protocol::AnnouncementOutcome::Unacknowledged;
 use swim_protocol::wire::{KnownTargetState, Message, Nack, NackReason};
-use swim_protocol::{Accuser, Event, Status};
+use swim_protocol::{Accuser, DeathCause, Event, Status};
 
 use crate::harness::probes::*;
 use crate::harness::*;
@@ -275,15 +275,15 @@ fn a_reported_death_of_a_member_that_just_acked_is_a_suspicion() {
     }
 }
 
-/// The process can exit just after an ack.
+/// The report may be about a firewall that has stopped rejecting packets.
 #[test]
-fn a_reported_exit_is_believed_although_the_suspect_has_just_acked() {
+fn a_reported_exit_is_not_believed_if_the_suspect_has_just_acked() {
     let mut world = six_members();
     world.gossip(A, &[accused(B, 0, &[A, C, D, E])]);
     let ping = next_last_chance(&mut world, B);
     world.inject(A, B, ack(ping.ping().unwrap().seq), &[]).unwrap();
     world.gossip(A, &[reported_dead(B, 0, &[C, D, E])]);
-    assert_eq!(world.status(A, B), Some(Status::Dead));
+    assert_eq!(world.status(A, B), Some(Status::Suspect));
 }
 
 /// A live member refutes if it receives just one of the ten pings.
@@ -410,26 +410,30 @@ fn a_leave_is_accepted_at_once() {
     assert_eq!(world.events(A), [Event::MemberLeft(id(B))]);
 }
 
-/// A report of an exit needs no last-chance pings, but it needs two accusers.
+/// The suspect's host would not respond to the pings of all members.
 #[test]
-fn a_death_is_accepted_from_two_live_members_and_not_from_unknown_nodes() {
-    let cases: [(&[u16], Status); 6] = [
-        (&[C, D], Status::Dead),
-        (&[A, C, D], Status::Dead),
-        (&[C], Status::Suspect),
-        (&[C, 77], Status::Suspect),
-        (&[77, 78, 79], Status::Suspect),
-        (&[C, F], Status::Suspect),
-    ];
-    for (judges, status) in cases {
-        let mut world = six_members();
-        world.gossip(A, &[suspect(F, 0, C)]);
-        world.run(1_300);
-        world.gossip(A, &[dead(F, 0)]);
-        assert_eq!(world.status(A, F), Some(Status::Dead), "it no longer counts");
-        world.gossip(A, &[reported_dead(B, 0, judges)]);
-        assert_eq!(world.status(A, B), Some(status), "{judges:?}");
+fn a_suspicion_with_a_closed_port_is_reported_without_waiting_for_the_cross_check() {
+    for distrusts in [false, true] {
+        let mut world = alone_with(idle().with_distrust_icmp(distrusts), &others(5));
+        world.gossip(A, &[port_closed(B, 0, &[C, D, E])]);
+        world.run(0);
+        assert!(world.sent().iter().any(|sent| sent.to == B && sent.ping().is_some()));
+        assert_eq!(world.events(A).contains(&Event::MemberSuspected(id(B))), !distrusts);
+        world.until_dead(A, B);
+        let cause = if distrusts { DeathCause::Silence } else { DeathCause::Exit };
+        assert_eq!(world.death_cause(A, B), Some(cause));
     }
+}
+
+#[test]
+fn a_closed_port_ends_a_cross_check_and_stands_for_all_accusers() {
+    let mut world = six_members();
+    world.gossip(A, &[suspect(B, 0, C)]);
+    let ping = world.next(|sent| sent.to == B && sent.ping().is_some());
+    world.unreachable(A, B);
+    assert_eq!(world.events(A), [Event::MemberSuspected(id(B))]);
+    let died = world.until(A, death(B, DeathCause::Exit));
+    assert_eq!(millis(ping.at, died), MIN_TIMEOUT + ACCUSER_LEAD);
 }
 
 /// The ICMP errors may be old, and may have come from a firewall between two sides of a partition.
@@ -442,21 +446,6 @@ fn a_death_in_a_received_table_is_verified_even_if_several_members_confirm_it() 
     assert_eq!(statuses, [Status::Suspect; 3]);
     assert_eq!(world.poll_gossip(A).updates(), []);
     world.until_dead(A, B);
-}
-
-/// The members that report the death trust ICMP errors, but this node does not.
-#[test]
-fn a_node_that_distrusts_icmp_waits_although_others_report_the_death() {
-    for message in [None, last_page(9)] {
-        let mut world = alone_with(idle().with_distrust_icmp(true), &others(5));
-        for _ in 0..10 {
-            world.inject(A, C, message, &[reported_dead(B, 0, &[C, D, E])]).unwrap();
-            world.run(1_000);
-            assert_eq!(world.status(A, B), Some(Status::Suspect));
-        }
-        world.run(1_000);
-        assert_eq!(world.status(A, B), Some(Status::Dead));
-    }
 }
 
 /// The relays trust ICMP errors, but this node does not.
@@ -472,10 +461,9 @@ fn a_node_that_distrusts_icmp_waits_although_its_relays_report_port_unreachable(
             Nack { seq: request.request().unwrap().seq, reason: NackReason::PortUnreachable };
         world.inject(A, request.to, Some(Message::Nack(nack)), &[]).unwrap();
     }
+    world.run(0);
     assert_eq!(world.status(A, target), Some(Status::Alive));
-    let suspected = world.until(A, Event::MemberSuspected(id(target)));
-    let died = world.until_dead(A, target);
-    assert!(millis(suspected, died) >= PAUSED_TIMEOUT);
+    world.until(A, death(target, DeathCause::Silence));
 }
 
 /// A cluster with fewer than four possible accusers does not wait for four.
@@ -489,19 +477,6 @@ fn suspicions_in_small_clusters_are_no_longer_than_in_large_ones() {
         let died = world.until_dead(A, B);
         assert_eq!(millis(start, died), MIN_TIMEOUT, "{others_count} others");
     }
-}
-
-/// The suspect and the receiver do not count as reporters, so an unknown node cannot cause a death
-/// by naming them.
-#[test]
-fn the_suspect_and_the_receiver_do_not_count_as_reporters_of_a_death() {
-    let mut world = six_members();
-    world.gossip(A, &[reported_dead(B, 0, &[A, B])]);
-    assert_eq!(world.status(A, B), Some(Status::Suspect));
-    world.gossip(A, &[reported_dead(C, 0, &[A, D])]);
-    assert_eq!(world.status(A, C), Some(Status::Suspect));
-    world.gossip(A, &[reported_dead(D, 0, &[E, F])]);
-    assert_eq!(world.status(A, D), Some(Status::Dead));
 }
 
 /// A node that has left only responds that it has left.
