@@ -104,7 +104,7 @@ pub(super) enum Operation {
 #[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
 pub(super) enum Series {
     RelayRequests,
-    /// Ping-reqs that hold their slots for long enough to pass for replays.
+    /// Ping-reqs that keep their slots while the timestamps pass into the next second.
     SlowRelayRequests,
     Pings,
     SeedAddresses,
@@ -131,7 +131,7 @@ impl Series {
                 Self::SlowRelayRequests if index < 24 => {
                     let requester = Addr(member.0 + u16::from(index % (1 + count % 4)));
                     operations.push(Operation::Receive(Datagram::slow_ping_request(requester)));
-                    operations.push(Operation::Wait { millis: 140 });
+                    operations.push(Operation::Wait { millis: 50 });
                 }
                 Self::RefutingRequests if index < count % 6 => {
                     let body = if index % 2 == 0 { Body::PING } else { Body::Join };

@@ -169,11 +169,6 @@ impl Member {
         self.accusers.contains(&closed_port_mark())
     }
 
-    /// Returns whether the member has failed, as far as the merge is concerned.
-    fn has_failed(&self) -> bool {
-        matches!(self.state.status(), Status::Suspect | Status::Dead)
-    }
-
     /// Returns whether the node info is that of the listed incarnation.
     pub fn has_current_info(&self) -> bool {
         self.info_incarnation() == Some(rank(self.incarnation))
@@ -209,6 +204,11 @@ impl Member {
         self.is_updated |= (self.state == Asleep) != (state == Asleep);
         self.is_updated |= (self.state, state) == (Withheld, Suspect);
         self.state = state;
+    }
+
+    /// Returns the parts of a suspicion whose change is gossiped.
+    fn confirmations(&self) -> (usize, bool, bool) {
+        (self.accusers.len(), self.has_host_response, self.is_marked_closed())
     }
 
     fn is_superseded_by(&self, record: &Record) -> bool {
@@ -344,6 +344,9 @@ impl Model {
             matches!(packet.message, Some(Page(_) | Welcome(_) | Sync(_) | SyncReply(_)));
         let id = update.id;
         let mut record = Record::from(update);
+        if self.config.distrust_icmp && record.status == Status::Suspect {
+            record.accusers.remove(&closed_port_mark());
+        }
         let mut spread = Spread::Gossiped;
         let seen_as = self.members.get(&id).map(|member| member.state.visible());
         let is_seen_live = matches!(seen_as, Some(Status::Alive | Status::Suspect));
@@ -366,15 +369,14 @@ impl Model {
         if record.info.as_ref().is_some_and(|info| !is_address_allowed(&info.address)) {
             return;
         }
-        if seen_as.is_none() && !self.admits(id, &record, sender) {
-            return;
-        }
         if let Some(info) = &record.info
             && matches!(packet.message, Some(Ping(_) | Join(_)))
             && self.must_ack_first(id, record.incarnation, sender)
         {
-            let rule = "Second-hand records: a failed sender revives no one";
-            return self.expect_spare_ping(rule, id, info.address, None);
+            return self.expect_spare_ping("Revival by ack", id, info.address, None);
+        }
+        if seen_as.is_none() && !self.admits(id, &record, sender) {
+            return;
         }
         // **Death reports**
         let is_report =
@@ -399,16 +401,22 @@ impl Model {
         }
     }
 
-    /// **Second-hand records**. Returns whether a request from `sender` cannot revive a member.
+    /// **Revival by ack**. Returns whether a request from `sender` cannot revive a member.
     fn must_ack_first(&self, id: NodeId, claimed: Incarnation, sender: NodeId) -> bool {
-        let is_revived = |it: &Member| {
-            it.has_failed()
-                && it.generation() == claimed.generation()
-                && rank(it.incarnation) < rank(claimed)
+        let is_revived = |failed: Incarnation| {
+            failed.generation() == claimed.generation()
+                && (rank(failed) < rank(claimed) || !self.members.contains_key(&id))
         };
         !self.isolation.is_isolated
-            && self.members.get(&sender).is_some_and(Member::has_failed)
-            && self.members.get(&id).is_some_and(is_revived)
+            && self.failed_at(sender).is_some()
+            && self.failed_at(id).is_some_and(is_revived)
+    }
+
+    /// Returns the incarnation at which a member is suspect or dead, even without its tombstone.
+    fn failed_at(&self, id: NodeId) -> Option<Incarnation> {
+        let Some(member) = self.members.get(&id) else { return self.lost_at(id) };
+        let has_failed = matches!(member.state.status(), Status::Suspect | Status::Dead);
+        has_failed.then_some(member.incarnation)
     }
 
     /// **Death notice**
@@ -464,7 +472,7 @@ impl Model {
                 .insert(id, Member { since: now, row: self.row_of(id), ..Member::default() });
         }
         let member = self.members.get_mut(&id).expect("a listed member");
-        let confirmations = (member.accusers.len(), member.has_host_response);
+        let confirmations = member.confirmations();
 
         let is_replaced = before.is_none() || member.is_superseded_by(&record);
         let is_equal = (record.incarnation, Some(record.status)) == (member.incarnation, before);
@@ -486,8 +494,8 @@ impl Model {
         let (state, is_stale) = (member.state, member.is_stale);
         let is_urgent = state.status() != Status::Suspect || member.is_marked_closed();
         let (info_incarnation, since) = (member.info_incarnation(), member.since);
-        let is_confirmed = state.status() == Status::Suspect
-            && confirmations != (member.accusers.len(), member.has_host_response);
+        let is_confirmed =
+            state.status() == Status::Suspect && confirmations != member.confirmations();
         match state {
             Alive | Swept | Asleep if record.sleep > 0 => {
                 member.enter(Asleep);
@@ -600,10 +608,6 @@ impl Model {
         }
     }
 
-    fn trusts_mark(&self, member: &Member) -> bool {
-        member.is_marked_closed() && !self.config.distrust_icmp
-    }
-
     fn handle_new_evidence(&mut self, id: NodeId) {
         let member = &self.members[&id];
         let has_time = member.has_host_response
@@ -692,7 +696,7 @@ impl Model {
                 self.note("Leave: suspicions wait");
                 self.set_timer(id, self.timers.probe_interval);
             }
-            Unconfirmed if self.trusts_mark(member) => {
+            Unconfirmed if member.is_marked_closed() => {
                 self.set_timer(id, 0);
                 self.ping_suspect("Closed port: the cross-check does not wait", id, CrossChecking);
             }
@@ -713,7 +717,7 @@ impl Model {
             Suspect => self.send_last_chance_ping(id, 1),
             LastChance(pings @ ..10) => self.send_last_chance_ping(id, pings + 1),
             LastChance(_) if self.is_every_member_silent() => self.isolate(),
-            LastChance(_) if member.evidence.is_port_closed || self.trusts_mark(member) => {
+            LastChance(_) if member.evidence.is_port_closed || member.is_marked_closed() => {
                 self.note("Closed port: the death is an exit");
                 self.declare_dead(id, [LOCAL.id().into()].into(), Spread::Gossiped);
             }

@@ -535,6 +535,9 @@ impl Model {
             && !is_admitted
             && self.is_active
             && !self.members.contains_key(&sender)
+            && ping
+                .known_state
+                .is_none_or(|it| it.incarnation.generation() == self.incarnation.generation())
         {
             self.expect_ack("Admission: an unlisted node gets its ack", ping, from);
         }

@@ -4,7 +4,7 @@ use swim_protocol::wire::{Ack, Message, Nack, NackReason, Packet, Ping, PingRequ
 use swim_protocol::{NodeId, Status};
 
 use super::members::State;
-use super::timers::MILLISECOND;
+use super::timers::{MILLISECOND, SECOND};
 use super::{Micros, Model, rank};
 use crate::node::setup::{Addr, LOCAL, is_address_allowed};
 
@@ -16,6 +16,7 @@ pub struct RelayedPing {
     is_requester_listed: bool,
     /// The seconds in the timestamp of an encrypted request.
     sent_at: Option<u64>,
+    arrived_at: Micros,
     /// The request, with the address that is pinged.
     request: PingRequest<Addr>,
     second_ping_at: Option<Micros>,
@@ -31,6 +32,14 @@ impl RelayedPing {
 
     pub fn deadline(&self) -> Option<Micros> {
         self.second_ping_at.into_iter().chain(self.nack_at).min()
+    }
+
+    /// Returns whether the request was 0.9 s older on arrival than one that arrives `now`.
+    fn seems_replayed(&self, fresh_sent_at: Option<u64>, now: Micros) -> bool {
+        self.sent_at.zip(fresh_sent_at).is_some_and(|(own, fresh)| {
+            let sent_earlier = (fresh as Micros - own as Micros) * SECOND;
+            sent_earlier - (now - self.arrived_at) >= 900 * MILLISECOND
+        })
     }
 
     /// Returns whose share the request uses. All unlisted requesters have one share together.
@@ -101,6 +110,7 @@ impl Model {
             requester,
             is_requester_listed,
             sent_at,
+            arrived_at: self.now,
             request,
             second_ping_at: Some(self.now + (ack_timeout - rtt.unwrap_or(0)).max(0) / 2),
             nack_at: nack_after.map(|wait| self.now + wait),
@@ -108,17 +118,17 @@ impl Model {
         });
     }
 
-    /// Returns whether a request gets a slot, which it may take from one that is 2 s older.
+    /// Returns whether a request gets a slot, which it may take from one that seems replayed.
     fn free_relay_slot(&mut self, share: Option<Addr>, sent_at: Option<u64>) -> bool {
         let used = self.relayed.iter().filter(|relayed| relayed.share() == share).count();
         let is_share_used = used >= self.limits.relayed.div_ceil(3);
         if !is_share_used && self.relayed.len() < self.limits.relayed {
             return true;
         }
-        let rivals = self.relayed.iter().enumerate();
-        let rivals = rivals.filter(|(_, it)| !is_share_used || it.share() == share);
-        let oldest = rivals.filter_map(|(index, it)| Some((it.sent_at?, index))).min();
-        if let Some((_, index)) = oldest.filter(|(at, _)| Some(at + 2) <= sent_at) {
+        let replay = self.relayed.iter().position(|it| {
+            (!is_share_used || it.share() == share) && it.seems_replayed(sent_at, self.now)
+        });
+        if let Some(index) = replay {
             self.note("Nacks: a fresh request displaces a replay");
             self.relayed.swap_remove(index);
             return true;
