@@ -327,7 +327,9 @@ fn a_member_whose_port_is_closed_for_its_tolerance_is_not_declared_dead() {
     for count in [2, 3, 8] {
         let mut world = cluster(exact(), &first(count));
         world.run(10_000);
+        // The worst case: the rejection starts with a probe.
         world.close_port(B);
+        world.next(|sent| sent.to == B && sent.ping().is_some());
         world.pause(B, TOLERANCE.as_millis() as u64);
         assert_eq!(world.status(A, B), Some(Status::Suspect), "{count} members");
         world.run(20_000);
@@ -406,7 +408,7 @@ fn a_killed_process_is_suspected_at_once_and_dead_after_its_tolerance() {
             );
         }
         let died = world.until_dead(ping.from, B);
-        assert_eq!(millis(ping.at, died), TOLERANCE.as_millis(), "{count} members");
+        assert_eq!(millis(ping.at, died), TOLERANCE.as_millis() + 2 * 200, "{count} members");
         world.run(1_000);
         for member in survivors() {
             assert_eq!(world.events(member), [death(B, DeathCause::Exit)], "{member} of {count}");

@@ -433,7 +433,7 @@ fn a_closed_port_ends_a_cross_check_and_stands_for_all_accusers() {
     world.unreachable(A, B);
     assert_eq!(world.events(A), [Event::MemberSuspected(id(B))]);
     let died = world.until(A, death(B, DeathCause::Exit));
-    assert_eq!(millis(ping.at, died), MIN_TIMEOUT + ACCUSER_LEAD);
+    assert_eq!(millis(ping.at, died), MIN_TIMEOUT + 2 * 200 + ACCUSER_LEAD);
 }
 
 /// The ICMP errors may be old, and may have come from a firewall between two sides of a partition.

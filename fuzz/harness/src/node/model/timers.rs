@@ -173,6 +173,9 @@ impl Timers {
         let thousandths = [4_000, 2_500, 1_625, 1_000][accusers.min(4) - 1];
         let margin = 3 * self.backoff_for(member.tolerance());
         let mut timeout = (self.minimum_suspicion(member) - margin) * thousandths / 1_000 + margin;
+        if member.evidence.is_port_closed || member.is_marked_closed() {
+            timeout += 2 * self.best_ack_timeout(member);
+        }
         if member.has_host_response {
             timeout = timeout.max(self.paused_process_timeout);
         }
