@@ -273,6 +273,7 @@ fn history_since_last_alive(entries: &[HistoryEntry]) -> impl Iterator<Item = Hi
 fn is_port_closed(entries: &[HistoryEntry]) -> bool {
     let evidence = history_since_last_alive(entries).find_map(|step| match step {
         HistoryEvent::Decision(Decision::SuspicionExpired { port_closed, .. }) => Some(port_closed),
+        HistoryEvent::Decision(Decision::PortClosed { .. }) => Some(true),
         // Silence refutes nothing, because a host limits the rate of its ICMP errors.
         HistoryEvent::Decision(
             Decision::ProbeFailed { port_closed, host_responded, .. }
@@ -360,6 +361,7 @@ mod tests {
         };
         let paused = report(Status::Suspect, true, false);
         let closed = report(Status::Suspect, false, true);
+        let cross_checked = step(Decision::PortClosed { member: a });
         let reported_exit = report(Status::Dead, false, true);
         let reported_death = report(Status::Dead, false, false);
         let restarted = HistoryEntry { event: HistoryEvent::Restarted, ..refused };
@@ -371,6 +373,7 @@ mod tests {
             (Status::Dead, 1, vec![silent, joined, refused], Diagnosis::ProcessExited),
             (Status::Dead, 1, vec![refused, joined, silent], Diagnosis::NoResponse),
             (Status::Suspect, 1, vec![joined, closed, suspected], Diagnosis::PortClosed),
+            (Status::Suspect, 1, vec![joined, suspected, cross_checked], Diagnosis::PortClosed),
             (Status::Suspect, 1, vec![closed, joined, suspected], Diagnosis::Suspected),
             (Status::Dead, 1, vec![joined, suspected, reported_exit], Diagnosis::ProcessExited),
             (Status::Dead, 1, vec![joined, closed, reported_death], Diagnosis::ProcessExited),

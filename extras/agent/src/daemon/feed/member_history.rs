@@ -104,6 +104,7 @@ impl HistoryEvent {
         match self {
             Self::Decision(decision) => match decision {
                 Decision::ProbeFailed { suspects: true, .. }
+                | Decision::PortClosed { .. }
                 | Decision::DeathDowngraded { .. }
                 | Decision::Refuted { .. }
                 | Decision::Stalled { .. } => Some(Status::Suspect),
