@@ -89,6 +89,12 @@ MUTANTS = [
         ("node/detection/suspicion.rs", "suspect.since.saturating_add(tolerance)",
          ".min(if MUTANT { suspect.since } else { Instant::MAX })"),
     ]),
+    Mutant(4, "a closed port leaves no time to refute", [
+        ("node/detection/suspicion.rs", "let members = table.live_count();",
+         "if MUTANT && is_port_closed(suspect) { return CompactDuration::ZERO; }"),
+        ("node/detection/suspicion.rs", "self.config.tolerance_toward(suspect.pause_tolerance);",
+         "if MUTANT && is_port_closed(suspect) { return suspect.since; }"),
+    ]),
     Mutant(4, "the tolerance of the suspect is ignored", [
         ("config/validated.rs", "self.pause_tolerance.max(member.duration()",
          ".divided_by(if MUTANT { 8 } else { 1 })"),
@@ -147,6 +153,9 @@ MUTANTS = [
     Mutant(9, "a node is synchronized as soon as it is admitted", [
         ("node/joining/readiness.rs", "if self.is_synchronized() && !self.is_alone()",
          "|| (MUTANT && !self.is_alone())"),
+    ], "a_synchronized_node_lists_all_members", "expected: a synchronized node lists all members"),
+    Mutant(9, "a node does not wait for a seed that is still joining", [
+        ("node/joining/initial_sync.rs", "|| self.seeds.may_found()", "|| MUTANT"),
     ], "a_synchronized_node_lists_all_members", "expected: a synchronized node lists all members"),
     Mutant(9, "a node waits forever once its departed peers have confirmed their leaves", [
         ("node/joining/readiness.rs", "self.wait_reason() == WaitingFor::DepartedPeers",

@@ -34,7 +34,8 @@ pub(crate) struct Evidence {
     /// The suspect has acked a ping from the local node. Accusations by other nodes then no longer
     /// shorten the suspicion timeout.
     pub has_suspect_acked: bool,
-    /// The member's host reported "port unreachable" for a ping from the local node.
+    /// The member's host reported "port unreachable" for a ping from the local node, or from a
+    /// relay of its probe.
     pub saw_port_unreachable: bool,
     /// Another member has declared the suspect dead since its last ack, so the last-chance pings
     /// start early.

@@ -350,7 +350,7 @@ impl<L: Limits> Prober<L> {
     /// Lets the probes of a member continue for its new record. If each change of its metadata
     /// restarted them, a member that cannot receive could keep every probe from failing.
     pub(in crate::node) fn follow_record(&mut self, record: RecordVersion, alive_since: Instant) {
-        // A restart, a move or a refutation resets `alive_since`, and does restart the probe.
+        // A restart, a move or the end of a suspicion resets `alive_since`, and restarts the probe.
         for probe in self.active_probes_mut() {
             if probe.target.id == record.id && alive_since < probe.started_at {
                 probe.target = record;

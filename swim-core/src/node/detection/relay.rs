@@ -195,12 +195,13 @@ impl<A: Address, S: Storage> Node<A, S> {
             let time = self.detector.ack_timeout_for_id(relay.target, &self.table, &self.config);
             timing.nack_after = timing.nack_after.max(time.path_rtt.saturating_mul(2));
         }
+        let running = self.detector.relays.in_flight.len();
         if self.detector.relays.add(relay, timing, self.now) {
             self.stats.relays.inc();
             self.send_relayed_ping(&relay);
-        } else {
-            self.stats.relays_rejected.inc();
         }
+        // Either this request is dropped, or the one that it displaces.
+        self.stats.relays_rejected.inc_if(self.detector.relays.in_flight.len() == running);
     }
 
     /// Returns the retransmission and nack timing for a relayed ping.

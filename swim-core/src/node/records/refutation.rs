@@ -166,6 +166,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     ) -> Option<Incarnation> {
         match row.map(|row| row.phase()) {
             Some(Phase::Dead(DeathCause::Silence)) => Some(row?.incarnation),
+            Some(Phase::Dead(DeathCause::Exit))
+                if row?.accusers().as_slice().contains(&self.id().into()) =>
+            {
+                Some(row?.incarnation)
+            }
             // Left includes removals. A member that did leave ignores the notice.
             Some(Phase::Dead(_) | Phase::Left) if sender == id => Some(row?.incarnation),
             None if sender == id => self.lost_peers.incarnation_at_death(id),

@@ -111,6 +111,32 @@ fn a_member_that_returns_unaware_of_its_death_gets_a_death_notice() {
     assert_eq!(world.node(B).incarnation(), 1);
 }
 
+/// A member behind a rejecting firewall has missed its death like any other.
+#[test]
+fn the_node_that_has_declared_an_exit_sends_a_death_notice() {
+    let mut world = six_members();
+    world.gossip(A, &[port_closed(B, 0, &[C, D, E])]);
+    world.until(A, death(B, DeathCause::Exit));
+    world.sent();
+    world.gossip_from(C, A, &[alive(B, 1)]);
+    assert!(world.sent().iter().any(is_death_notice));
+}
+
+/// Its own record in that ping would make a member that lists it as dead ping back, and so on.
+#[test]
+fn the_ping_of_a_dead_member_revives_it_only_when_it_acks_one_itself() {
+    let mut world = six_members();
+    world.report_dead(A, &[B]);
+    world.sent();
+    world.inject(A, B, ping(7, A), &[alive(B, 1)]).unwrap();
+    assert_eq!(world.status(A, B), Some(Status::Dead));
+    let sent = world.sent();
+    let check = sent.iter().find(|sent| sent.to == B && sent.ping().is_some()).expect("a ping");
+    assert!(check.updates().is_empty());
+    world.inject(A, B, ack(check.ping().unwrap().seq), &[alive(B, 1)]).unwrap();
+    assert_eq!(world.status(A, B), Some(Status::Alive));
+}
+
 /// Otherwise every member would send a notice when the refutation reaches it.
 #[test]
 fn a_refutation_that_another_member_passes_on_causes_no_death_notice() {

@@ -426,6 +426,7 @@ impl Model {
         };
         let is_responsible = match member.state {
             Dead(DeathCause::Silence) => true,
+            Dead(DeathCause::Exit) if member.accusers.contains(&LOCAL.id().into()) => true,
             Dead(_) | Left => sender == id,
             _ => false,
         };
