@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use swim_protocol::internals::LOST_PEER_TIMEOUT;
+use swim_protocol::storage::MAX_LOST_PEERS;
 use swim_protocol::unstable::NodeExt;
 use swim_protocol::{Config, Event, Node, NodeId, Status, Warning};
 use swim_sim::{
@@ -379,8 +380,10 @@ fn check_partition_heals(name: &'static str, seeds: Range<u64>, parts: (usize, u
         println!("seed {seed}, {few} of {count}: one again after {met:?}, {busiest} packets/s");
         cluster.expect("they are one again", met.is_some())?;
         // Gossip can outrun the table sync. Each member of the other side then costs a ping and an
-        // ack to verify the addresses, on top of the gossip and the sync.
-        cluster.expect("no node is overrun", busiest <= 70 + 2 * (count - few) as u64)?;
+        // ack to verify the addresses, on top of the gossip and the sync. So does the ping of each
+        // lost peer, which must show that it can receive.
+        let checks = (count - few) + (count - few).min(MAX_LOST_PEERS);
+        cluster.expect("no node is overrun", busiest <= 70 + 2 * checks as u64)?;
     }
     Ok(())
 }

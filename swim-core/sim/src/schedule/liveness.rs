@@ -55,7 +55,6 @@ pub enum Trial {
     MetadataChange,
     BrokenLink,
     ShortOutage,
-    #[arbitrary(skip)]
     ShortRejection,
     Crash,
     Kill,
@@ -363,7 +362,11 @@ impl GuaranteeChecker<'_> {
                 members.iter().all(|&it| cluster.status_seen_by(it, member) != Some(Status::Alive))
             })?;
         }
-        let limit = self.max_time_to_report_crash();
+        let mut limit = self.max_time_to_report_crash();
+        // If the only error that the host may send is for a host ping, the process looks paused.
+        if self.cluster.limits_icmp {
+            limit += self.config.paused_process_timeout;
+        }
         self.expect_status(member, Status::Dead, limit, "a killed process is declared dead")?;
         self.check_rejoin(member)
     }

@@ -51,7 +51,7 @@ const MIN_LATE_ACK_WINDOW: CompactDuration = CompactDuration::from_secs(10);
 const LATE_ACK_TIMEOUT_MULTIPLIER: u32 = 14;
 
 /// A probe fails without further stages once this many nodes have found the target's port closed.
-pub(super) const CLOSED_PORT_WITNESSES: usize = 3;
+const CLOSED_PORT_WITNESSES: usize = 3;
 
 /// Tracks the active and recently failed probes, and the start time of the next probe.
 pub(crate) struct Prober<L: Limits> {
@@ -114,6 +114,8 @@ struct HostEvidence {
 struct RelayRequest {
     relay: Accuser,
     response: RelayResponse,
+    /// Whether the relay announces that it can receive ICMP port unreachable errors.
+    reads_icmp: bool,
 }
 
 /// The outcome of a ping-req.
@@ -155,6 +157,8 @@ pub(super) struct ProbeFailure {
     pub is_target_paused: bool,
     /// How many nodes have found the target's port closed, including the local node.
     pub closed_port_witnesses: usize,
+    /// Whether those are enough for other members to rely on.
+    pub has_enough_witnesses: bool,
     /// See [`Probe::repeats`].
     pub repeats: u8,
 }
@@ -493,7 +497,14 @@ impl Probe {
     }
 
     fn is_last_stage(&self) -> bool {
-        self.stage >= STAGES || self.closed_port_witnesses() >= CLOSED_PORT_WITNESSES
+        self.stage >= STAGES || self.has_enough_witnesses()
+    }
+
+    /// Two witnesses of a closed port suffice if there can be no third, as among boards.
+    fn has_enough_witnesses(&self) -> bool {
+        let readers = self.requests.iter().filter(|request| request.reads_icmp).count();
+        let possible = readers.saturating_add(self.host.is_port_closed.into());
+        self.closed_port_witnesses() >= if possible == 2 { 2 } else { CLOSED_PORT_WITNESSES }
     }
 
     fn closed_port_witnesses(&self) -> usize {
@@ -504,17 +515,17 @@ impl Probe {
 
     /// Ends the stage if no relay can still deliver an ack, or if the port is evidently closed.
     fn end_stage_if_decided(&mut self, now: Instant) {
-        if self.pending_relays().next().is_none()
-            || self.closed_port_witnesses() >= CLOSED_PORT_WITNESSES
-        {
+        if self.pending_relays().next().is_none() || self.has_enough_witnesses() {
             self.set_stage_deadline(now);
         }
     }
 
     /// Records a ping-req sent to `relay`. Returns `false` if the probe has already used
     /// [`MAX_RELAYS_PER_PROBE`] relays.
-    pub(super) fn record_relay_request(&mut self, relay: Accuser) -> bool {
-        self.requests.push(RelayRequest { relay, response: RelayResponse::Pending }).is_ok()
+    pub(super) fn record_relay_request(&mut self, relay: Accuser, reads_icmp: bool) -> bool {
+        self.requests
+            .push(RelayRequest { relay, response: RelayResponse::Pending, reads_icmp })
+            .is_ok()
     }
 
     /// Records the first response from `relay`. Returns `false` if no response from that relay is
@@ -571,6 +582,7 @@ impl Probe {
             silence: now.compact_since(first_stage_at),
             is_target_paused: self.is_target_paused(),
             closed_port_witnesses: self.closed_port_witnesses(),
+            has_enough_witnesses: self.has_enough_witnesses(),
             repeats: self.repeats,
         }
     }
@@ -725,7 +737,7 @@ mod tests {
         for &relay in relays {
             let probe = prober.find_by_seq_mut(seq).unwrap();
             assert!(!probe.has_used_relay(accuser(relay)));
-            assert!(probe.record_relay_request(accuser(relay)));
+            assert!(probe.record_relay_request(accuser(relay), true));
         }
         let timeouts = if relays.is_empty() { 1 } else { 2 };
         prober.find_by_seq_mut(seq).unwrap().stage_deadline =

@@ -96,8 +96,10 @@ fn a_member_that_cannot_receive_stays_dead_whatever_it_announces() -> Result<(),
                     cluster.sleep(1, SECOND);
                 }
                 cluster.run_for(SECOND)?;
-                let is_dead = (3..8).all(|it| cluster.status_seen_by(it, 1) == Some(Status::Dead));
-                cluster.expect("it is dead within the limit", is_dead || second < 119)?;
+                // The tombstones expire meanwhile.
+                let is_live = |it| cluster.status_seen_by(it, 1).is_some_and(Status::is_live);
+                cluster
+                    .expect("it is dead within the limit", second < 119 || !(3..8).any(is_live))?;
             }
             cluster.heal_and_converge()?;
         }

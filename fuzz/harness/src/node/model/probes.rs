@@ -1,5 +1,6 @@
 //! The sections "Probes" and "Evidence from ICMP".
 
+use swim_protocol::Capabilities;
 use swim_protocol::encryption::EncryptionMode;
 use swim_protocol::error::PacketError;
 use swim_protocol::wire::{Header, Message, Nack, NackReason, Ping, PingRequest};
@@ -56,6 +57,7 @@ pub struct Probe {
 struct Relay {
     id: NodeId,
     response: Option<Response>,
+    reads_icmp: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -89,8 +91,14 @@ impl Probe {
         relays.count() + usize::from(self.is_port_closed)
     }
 
+    fn has_enough_witnesses(&self) -> bool {
+        let readers = self.relays.iter().filter(|it| it.reads_icmp).count();
+        let is_third_impossible = readers + usize::from(self.is_port_closed) == 2;
+        self.witnesses() >= 3 - usize::from(is_third_impossible)
+    }
+
     fn is_last_stage(&self) -> bool {
-        self.stage == 3 || self.witnesses() >= 3
+        self.stage == 3 || self.has_enough_witnesses()
     }
 
     fn counted_relays(&self) -> impl Iterator<Item = &Relay> + Clone {
@@ -107,7 +115,7 @@ impl Probe {
     }
 
     fn end_stage_if_decided(&mut self, now: Micros) {
-        if self.witnesses() >= 3 || self.relays.iter().all(|relay| relay.response.is_some()) {
+        if self.has_enough_witnesses() || self.relays.iter().all(|relay| relay.response.is_some()) {
             self.end_stage_at(now);
         }
     }
@@ -257,7 +265,10 @@ impl Model {
         let waits = relays.iter().map(|id| self.timers.stage_timeout(&self.members[id], member));
         let probe = &mut self.probes[index];
         probe.end_stage_at(now + waits.max().unwrap_or(self.timers.member_ack_timeout(member)));
-        probe.relays.extend(relays.into_iter().map(|id| Relay { id, response: None }));
+        for id in relays {
+            let reads_icmp = self.members[&id].has_capability(Capabilities::ICMP.bits());
+            probe.relays.push(Relay { id, response: None, reads_icmp });
+        }
         if member.is_at(self.address) {
             probe.is_address_reused = true;
         } else if member.has_host_response {
@@ -351,13 +362,13 @@ impl Model {
         let asked = probe.counted_relays().count();
         let nackers = probe.counted_relays().filter(|relay| relay.response.is_some());
         let nacks = nackers.clone().count();
-        let witnesses = probe.witnesses();
+        let (witnesses, is_marked) = (probe.witnesses(), probe.has_enough_witnesses());
         let mut suspicion = Record {
             accusers: nackers.take(3).map(|relay| relay.id.into()).collect(),
             has_host_response: probe.is_target_paused(),
             ..Record::default()
         };
-        if witnesses >= 3 {
+        if is_marked {
             suspicion.accusers.insert(closed_port_mark());
         }
         let stages = self.now - probe.pinged_at[1];
@@ -403,11 +414,7 @@ impl Model {
                 self.note("Silence credit");
             }
             if witnesses > 0 {
-                self.note(if witnesses >= 3 {
-                    "Closed port: three witnesses"
-                } else {
-                    "Closed port"
-                });
+                self.note(if is_marked { "Closed port: enough witnesses" } else { "Closed port" });
                 self.record_closed_port(target);
             }
         }
