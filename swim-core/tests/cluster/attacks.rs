@@ -8,15 +8,13 @@ use swim_protocol::{
     Config, Event, Identity, Incarnation, Instant, Label, Node, NodeId, NodeInfo, Status, Warning,
 };
 use swim_sim::{
-    CheckLevel, Cluster, Failure, Link, MissingMemberTracker, NodeEvent, Outsider, OutsiderAttack,
-    Scenario, SimAddress, SimStorage, SourceAddressChoice, address, storage, test_rng_seeds,
+    CheckLevel, Cluster, Failure, Link, NodeEvent, Outsider, OutsiderAttack, Scenario, SimAddress,
+    SimStorage, SourceAddressChoice, address, storage, test_rng_seeds,
 };
 
 type Outcome = Result<(), Failure>;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// The maximum time that a refutation takes. No member may be missing for longer.
-const MAX_REFUTATION_TIME: Duration = Duration::from_secs(2);
 const SOURCES: [SourceAddressChoice; 3] =
     [SourceAddressChoice::Own, SourceAddressChoice::RandomMember, SourceAddressChoice::Original];
 const STORAGE: SimStorage = storage::server(1_024, 0);
@@ -278,20 +276,17 @@ fn without_encryption_forged_packets_cause_no_panic_and_memory_stays_bounded() -
 }
 
 /// ICMP messages are not authenticated, so an attacker that can spoof addresses can send port
-/// unreachable messages to all members. The victim may be declared dead until it refutes.
+/// unreachable messages to all members. The victim may be suspected, but it refutes.
 #[test]
-fn forged_port_unreachable_messages_evict_members_only_until_their_refutation() -> Outcome {
+fn port_unreachable_messages_that_all_members_trust_evict_no_member() -> Outcome {
     const VICTIM: usize = 1;
-    let name = "forged_port_unreachable_messages_evict_members_only_until_their_refutation";
+    let name = "port_unreachable_messages_that_all_members_trust_evict_no_member";
     let wan = (WAN, Config::wan(), Duration::from_millis(10));
     for (link, config, period) in [wan, (Link::lan(), Config::lan(), Duration::from_micros(500))] {
         let scenario = Scenario { keys: Some(encrypted), link, config, ..scenario(name, 1) };
-        let scenario = Scenario { false_deaths_forbidden: false, ..scenario };
-        let mut cluster = settled(scenario, 8)?;
+        let mut cluster = settled(Scenario { false_deaths_forbidden: true, ..scenario }, 8)?;
         let address = cluster.address(VICTIM);
-        let (mut absences, end) =
-            (MissingMemberTracker::default(), cluster.now().saturating_add(seconds(20)));
-        absences.sample(&cluster, &[]);
+        let end = cluster.now().saturating_add(seconds(20));
         while cluster.now() < end {
             for node in (0..8).filter(|&node| node != VICTIM) {
                 cluster.with_node(node, |node, now| {
@@ -299,17 +294,8 @@ fn forged_port_unreachable_messages_evict_members_only_until_their_refutation() 
                 });
             }
             cluster.run_for(period)?;
-            absences.sample(&cluster, &[]);
         }
-        println!(
-            "every {period:?}: {} times up to {:?}",
-            absences.absence_count(),
-            absences.longest_absence()
-        );
-        cluster.expect(
-            "no member is missing for long",
-            absences.longest_absence() <= MAX_REFUTATION_TIME,
-        )?;
+        cluster.expect("no member dies", cluster.sum_stat(|stats| stats.died) == 0)?;
         let recovered = cluster.run_until(seconds(30), Cluster::all_tables_agree)?;
         cluster.expect("all views agree when it has stopped", recovered.is_some())?;
     }

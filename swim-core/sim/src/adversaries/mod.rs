@@ -3,7 +3,6 @@
 //! An [`Outsider`] is an attacker without the cluster key. Adversaries use a separate random number
 //! generator, so that they do not change the cluster's random numbers.
 
-mod missing_member_tracker;
 mod outsider;
 mod packet_forger;
 
@@ -19,7 +18,6 @@ use super::oracle::Violation;
 use super::run_report::NodeTraffic;
 use super::scenario::{SimAddress, address};
 
-pub use missing_member_tracker::MissingMemberTracker;
 pub use outsider::{Outsider, OutsiderAttack, SourceAddressChoice};
 
 use outsider::CapturedPacket;

@@ -330,8 +330,13 @@ impl GuaranteeChecker<'_> {
             _ => true,
         });
         self.cluster.expect("accuracy: no death, and no other suspect", is_accurate)?;
-        self.cluster
-            .expect("a suspect refutes the suspicion", are_tables_up_to_date(self.cluster))?;
+        // After two such faults, the member may just be announcing that it no longer flaps.
+        let limit = max_gossip_time(&self.config);
+        self.cluster.expect_within(
+            limit,
+            "a suspect refutes the suspicion",
+            are_tables_up_to_date,
+        )?;
         self.settle()
     }
 
