@@ -24,8 +24,8 @@ FAULTY_DEAD = 'faulty member reported dead, % of observers'
 HEALTHY_DEAD = 'false deaths of healthy members, seen by healthy members'
 SECTIONS = {
     'Speed': [
-        Panel('Killed process: time to fail over', 'a watch fails over at the suspicion', TIMES, 'killed process', '{:.1f} s',
-              needs_icmp=True),
+        Panel('Killed process detected', '“swim watch” is the time to fail over', TIMES,
+              'killed process', '{:.1f} s', needs_icmp=True),
         Panel('Dead host detected', 'shorter is better', TIMES, 'dead host', '{:.1f} s'),
         Panel('Hung process detected', 'swim waits if the host responds', TIMES, 'hung process',
               '{:.1f} s'),
