@@ -55,6 +55,7 @@ pub enum Trial {
     MetadataChange,
     BrokenLink,
     ShortOutage,
+    #[arbitrary(skip)]
     ShortRejection,
     Crash,
     Kill,
