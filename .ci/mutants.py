@@ -156,7 +156,8 @@ MUTANTS = [
     ], "a_synchronized_node_lists_all_members", "expected: a synchronized node lists all members"),
     Mutant(9, "a node does not wait for a seed that is still joining", [
         ("node/joining/initial_sync.rs", "|| self.seeds.may_found()", "|| MUTANT"),
-    ], "a_synchronized_node_lists_all_members", "expected: a synchronized node lists all members"),
+    ], "a_chain_of_joiners_waits_for_the_members_behind_a_distant_seed",
+        "expected: a synchronized node lists all members"),
     Mutant(9, "a node waits forever once its departed peers have confirmed their leaves", [
         ("node/joining/readiness.rs", "self.wait_reason() == WaitingFor::DepartedPeers",
          "&& (!MUTANT || self.has_lost_peers())"),
