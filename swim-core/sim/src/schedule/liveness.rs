@@ -55,7 +55,6 @@ pub enum Trial {
     MetadataChange,
     BrokenLink,
     ShortOutage,
-    #[arbitrary(skip)]
     ShortRejection,
     Crash,
     Kill,
