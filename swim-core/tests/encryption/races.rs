@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swim_protocol::Instant;
 use swim_protocol::wire::Message;
 use swim_sim::{SimStorage, storage};
 
@@ -94,25 +95,31 @@ fn detection_time(mut world: World, forges_for: Duration) -> Duration {
         if world.now >= crash_at {
             world.nodes.remove(&VICTIM);
         }
-        for sent in world.next_packets() {
-            if sent.from == VICTIM || sent.to == VICTIM {
-                continue;
-            }
-            match sent.message() {
-                Some(Message::Ping(ping)) if ping.digest.is_some() && world.now < forges_until => {
-                    world.report_unreachable(sent.from, sent.to, &sent.bytes);
-                }
-                Some(Message::PingRequest(request)) => {
-                    if request.target == id(VICTIM) {
-                        fill_slots(&mut world, &sent, &requests);
-                    }
-                    requests.push(sent);
-                }
-                _ => {}
-            }
-        }
+        attack_next_packets(&mut world, forges_until, &mut requests);
     }
     world.now - crash_at
+}
+
+/// Forges errors for the probes among the other members, and replays the recorded `requests`
+/// whenever one asks about the victim.
+fn attack_next_packets(world: &mut World, forges_until: Instant, requests: &mut Vec<Sent>) {
+    for sent in world.next_packets() {
+        if sent.from == VICTIM || sent.to == VICTIM {
+            continue;
+        }
+        match sent.message() {
+            Some(Message::Ping(ping)) if ping.digest.is_some() && world.now < forges_until => {
+                world.report_unreachable(sent.from, sent.to, &sent.bytes);
+            }
+            Some(Message::PingRequest(request)) => {
+                if request.target == id(VICTIM) {
+                    fill_slots(world, &sent, requests);
+                }
+                requests.push(sent);
+            }
+            _ => {}
+        }
+    }
 }
 
 /// Replays the newest requests from their own sources, and `next` from other addresses.
@@ -133,23 +140,7 @@ fn refutations(mut world: World, forges_for: Duration) -> u64 {
         if world.now >= breaks_at {
             world.broken_link = [1, VICTIM];
         }
-        for sent in world.next_packets() {
-            if sent.from == VICTIM || sent.to == VICTIM {
-                continue;
-            }
-            match sent.message() {
-                Some(Message::Ping(ping)) if ping.digest.is_some() && world.now < forges_until => {
-                    world.report_unreachable(sent.from, sent.to, &sent.bytes);
-                }
-                Some(Message::PingRequest(request)) => {
-                    if request.target == id(VICTIM) {
-                        fill_slots(&mut world, &sent, &requests);
-                    }
-                    requests.push(sent);
-                }
-                _ => {}
-            }
-        }
+        attack_next_packets(&mut world, forges_until, &mut requests);
     }
     world.stats(VICTIM).refutations
 }
