@@ -167,6 +167,30 @@ impl HealthFilter {
         Self::of_matching(members, |member| *member, |_| true)
     }
 
+    /// Creates the same filter as [`new`](Self::new), for a list that keeps running totals: the
+    /// number of its [responsive](MemberHealth::is_responsive) members, and the sum of all
+    /// [exclusion costs](MemberHealth::exclusion_cost).
+    ///
+    /// `members` may omit those that do not flap. It is read only if the cap on exclusions is
+    /// reached, so below the cap this takes constant time.
+    ///
+    /// ```
+    /// use swim_protocol::unstable::{HealthFilter, MemberHealth::Flapping};
+    /// use swim_protocol::NodeId;
+    ///
+    /// // Two of four members flap.
+    /// let flapping = [1, 3].map(|id| (NodeId::new(id), Flapping));
+    /// let filter = HealthFilter::from_totals(4, 2 * Flapping.exclusion_cost(), flapping);
+    /// assert_eq!(flapping.map(|(id, health)| filter.includes(id, health)), [false, true]);
+    /// ```
+    pub fn from_totals<I>(responsive_count: usize, exclusion_cost: usize, members: I) -> Self
+    where
+        I: IntoIterator<Item = (NodeId, MemberHealth)> + Clone,
+    {
+        let range = FlappingRange { first: 0, last: u64::MAX, cost: exclusion_cost };
+        Self::within_budget(responsive_count, range, members, |member| *member, |_| true)
+    }
+
     /// Returns the healthy members among those that match `filter`. `classify` gives the ID and the
     /// health of a member. Prefer this to [`new`](Self::new) if `filter` is slow, because the
     /// further passes call it only for a few members.
@@ -207,6 +231,17 @@ impl HealthFilter {
                 range.add(id, health);
             }
         }
+        Self::within_budget(budget, range, members, classify, filter)
+    }
+
+    /// Excludes as many members as `budget` pays for. `range` covers all that flap.
+    fn within_budget<T>(
+        mut budget: usize,
+        mut range: FlappingRange,
+        members: impl IntoIterator<Item = T> + Clone,
+        classify: impl Fn(&T) -> (NodeId, MemberHealth),
+        filter: impl Fn(&T) -> bool,
+    ) -> Self {
         // Narrow the range down to the lowest ID beyond the budget. Sorting would need memory.
         while range.cost > budget && range.first < range.last {
             let mut parts = [FlappingRange::EMPTY; 1 << PART_BITS];
@@ -347,6 +382,10 @@ mod tests {
             let selected = HealthFilter::select(members.iter(), classify, |it| it.4 > 0);
             prop_assert_eq!(&selected.map(|it| classify(&it)).collect::<Vec<_>>(), &expected);
             let filter = HealthFilter::new(list.iter().copied());
+            let responsive = list.iter().filter(|it| it.1.is_responsive()).count();
+            let cost = list.iter().map(|it| it.1.exclusion_cost()).sum();
+            let flapping = list.iter().copied().filter(|it| it.1.is_flapping());
+            prop_assert_eq!(HealthFilter::from_totals(responsive, cost, flapping), filter);
             list.retain(|&(id, health)| filter.includes(id, health));
             prop_assert_eq!(list, expected);
         }
@@ -367,6 +406,13 @@ mod tests {
             assert!(visits.get() <= max_passes * len, "{visits:?} for {len}");
             assert!(calls.get() <= len * 5 / 2, "{calls:?} for {len}");
         }
+    }
+
+    #[test]
+    fn totals_within_the_cap_give_a_filter_without_reading_the_members() {
+        let members = core::iter::from_fn(|| panic!("the members were read"));
+        let filter = HealthFilter::from_totals(30, 10 * Flapping.exclusion_cost(), members);
+        assert!(!filter.includes(NodeId::new(u64::MAX), Flapping));
     }
 
     #[test]

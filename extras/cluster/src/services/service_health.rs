@@ -6,7 +6,6 @@
 //! it changes the outcome for them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter::repeat_n;
 use std::sync::Arc;
 
 use swim_tokio::swim_protocol::unstable::{HealthFilter, MemberHealth};
@@ -50,9 +49,10 @@ struct Group {
     len: usize,
     /// The number of instances that are responsive without being promoted.
     regular: usize,
-    /// The number of responsive instances, and of those on flapping members.
+    /// The number of responsive instances.
     responsive: usize,
-    flapping: usize,
+    /// The sum of the [costs](MemberHealth::exclusion_cost) of the instances on flapping members.
+    exclusion_cost: usize,
     /// The instances on probation or on an impaired member, with their health. Only their state
     /// depends on the others.
     dependents: BTreeMap<EntryId, MemberHealth>,
@@ -239,7 +239,7 @@ impl Group {
         self.len += 1;
         self.regular += usize::from(registration.is_regular());
         self.responsive += usize::from(health.is_responsive());
-        self.flapping += usize::from(health.is_flapping());
+        self.exclusion_cost += health.exclusion_cost();
         if registration.is_on_probation || registration.member_health != MemberHealth::Healthy {
             self.dependents.insert(id.clone(), health);
         }
@@ -250,7 +250,7 @@ impl Group {
         self.len -= 1;
         self.regular -= usize::from(registration.is_regular());
         self.responsive -= usize::from(health.is_responsive());
-        self.flapping -= usize::from(health.is_flapping());
+        self.exclusion_cost -= health.exclusion_cost();
         self.dependents.remove(id);
     }
 
@@ -263,22 +263,9 @@ impl Group {
     fn update_filter(&mut self) -> bool {
         let previous = (self.has_responsive, self.filter);
         self.has_responsive = self.responsive > 0;
-        self.filter = self.compute_filter();
-        previous != (self.has_responsive, self.filter)
-    }
-
-    fn compute_filter(&self) -> HealthFilter {
-        // Only the number of the stable instances matters.
-        let stable = |count| repeat_n((NodeId::new(0), MemberHealth::Healthy), count);
-        if self.responsive >= 3 * self.flapping {
-            // Up to a third are excluded, so all flapping ones are, whatever their IDs.
-            let last = (NodeId::new(u64::MAX), MemberHealth::Flapping);
-            return HealthFilter::new(stable(2).chain([last]));
-        }
         let dependents = self.dependents.iter().map(|((member, _), health)| (*member, *health));
-        let flapping = Vec::from_iter(dependents.filter(|(_, health)| health.is_flapping()));
-        let responsive = flapping.iter().filter(|(_, health)| health.is_responsive()).count();
-        HealthFilter::new(stable(self.responsive - responsive).chain(flapping.iter().copied()))
+        self.filter = HealthFilter::from_totals(self.responsive, self.exclusion_cost, dependents);
+        previous != (self.has_responsive, self.filter)
     }
 }
 
