@@ -22,6 +22,7 @@ mod log;
 mod nonblocking_writer;
 mod print;
 #[cfg(test)]
+#[path = "../../cluster/src/random_cluster.rs"]
 mod random_cluster;
 mod runtime;
 mod signals;

@@ -8,15 +8,9 @@ use fastrand::Rng;
 use swim_tokio::testing::TestNetwork;
 use tokio::time::sleep;
 
-use super::service_health::tests::{plain_state, promote_fallbacks, random_entry};
+use super::service_health::tests::{plain_state, promote_fallbacks};
 use super::*;
-use crate::Cluster;
-
-const NAMES: [&str; 4] = ["a", "b", "c", "d"];
-
-async fn start(network: &TestNetwork, name: &str) -> Cluster {
-    Cluster::builder(network.builder(name).seed("reader")).start().await.unwrap()
-}
+use crate::random_cluster::{RandomCluster, start_member};
 
 fn id_of(instance: &Instance) -> InstanceId {
     let Instance { service, member, key, .. } = instance.clone();
@@ -140,37 +134,11 @@ impl Readers {
 #[tokio::test(start_paused = true)]
 async fn all_readers_agree_with_the_entries_through_random_changes_and_failures() {
     for seed in 0..2 {
-        let (network, mut rng) = (TestNetwork::new(seed), Rng::with_seed(seed));
-        let reader = start(&network, "reader").await;
-        let mut writers = Vec::new();
-        for name in NAMES {
-            writers.push(start(&network, name).await);
-        }
-        let catalog = Catalog::with_rules(&reader, vec!["db=a,b".parse().unwrap()]);
+        let (mut cluster, mut rng) = (RandomCluster::start(seed).await, Rng::with_seed(seed));
+        let catalog = Catalog::with_rules(&cluster.reader, vec!["db=a,b".parse().unwrap()]);
         let (mut eager, mut lazy) = (Readers::new(&catalog), Readers::new(&catalog));
-        for step in 0..300 {
-            let position = rng.usize(..NAMES.len());
-            let writer = &writers[position];
-            match rng.u8(..24) {
-                0 => network.partition([NAMES[position]]),
-                1 | 2 => network.heal(),
-                3 => {
-                    if rng.bool() {
-                        let _ = writer.leave().await;
-                    }
-                    writer.shutdown().await;
-                    writers[position] = start(&network, NAMES[position]).await;
-                }
-                4 | 5 => writer.set_tag("step", &step.to_string()).await.unwrap(),
-                _ => {
-                    let service = ["web", "web", "Web", "db", "a b"][rng.usize(..5)];
-                    let key = format!("service/{service}/{}", rng.u8(..3));
-                    let value = (rng.u8(..5) > 0).then(|| random_entry(&mut rng));
-                    let writer = if rng.u8(..8) == 0 { &reader } else { writer };
-                    writer.entries().update([(key, value)]).await.unwrap();
-                }
-            }
-            sleep(Duration::from_millis(rng.u64(..1_500))).await;
+        for _ in 0..300 {
+            cluster.step().await;
             eager.assert_current();
             if rng.u8(..20) == 0 {
                 lazy.assert_current();
@@ -181,7 +149,7 @@ async fn all_readers_agree_with_the_entries_through_random_changes_and_failures(
 
 #[tokio::test(start_paused = true)]
 async fn an_entry_at_the_limit_of_instances_displaces_or_admits_another() {
-    let swim = start(&TestNetwork::new(1), "reader").await;
+    let swim = start_member(&TestNetwork::new(1), "reader").await;
     let key = |number: usize| format!("service/web/{number}");
     let catalog = Catalog::new(&swim);
     let mut watch = Follower { watch: catalog.service("web"), reported: BTreeMap::new() };
@@ -198,7 +166,7 @@ async fn an_entry_at_the_limit_of_instances_displaces_or_admits_another() {
 
 #[tokio::test(start_paused = true)]
 async fn readers_that_fall_behind_start_over() {
-    let swim = start(&TestNetwork::new(1), "reader").await;
+    let swim = start_member(&TestNetwork::new(1), "reader").await;
     let catalog = Catalog::new(&swim);
     let (mut readers, mut feed) = (Readers::new(&catalog), catalog.change_feed());
     swim.entries().set("service/web/gone", "80").await.unwrap();
@@ -223,7 +191,8 @@ async fn readers_that_fall_behind_start_over() {
 #[tokio::test(start_paused = true)]
 async fn a_change_leaves_the_other_instances_and_lists_alone() {
     let network = TestNetwork::new(1);
-    let (reader, writer) = (start(&network, "reader").await, start(&network, "a").await);
+    let (reader, writer) =
+        (start_member(&network, "reader").await, start_member(&network, "a").await);
     let entries = (0..200).map(|port| (format!("service/big/{port}"), Some(port.to_string())));
     reader.entries().update(entries).await.unwrap();
     writer.entries().set("service/web/1", "1").await.unwrap();
@@ -249,7 +218,8 @@ async fn a_change_leaves_the_other_instances_and_lists_alone() {
 #[tokio::test(start_paused = true)]
 async fn a_cached_list_follows_an_rtt_that_changes_significantly() {
     let network = TestNetwork::new(1);
-    let (reader, writer) = (start(&network, "reader").await, start(&network, "a").await);
+    let (reader, writer) =
+        (start_member(&network, "reader").await, start_member(&network, "a").await);
     writer.entries().set("service/web/1", "1").await.unwrap();
     let web = Catalog::new(&reader).service("web");
     let mut rtts = Vec::new();

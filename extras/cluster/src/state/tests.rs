@@ -10,16 +10,10 @@ use tokio::time::{sleep, timeout};
 
 use super::replica::MAX_QUEUED_CHANGES;
 use super::*;
+use crate::random_cluster::{RandomCluster, start_member};
 use crate::{Cluster, Watch};
 
-const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 const PREFIX: &str = "shard/";
-
-async fn start(network: &TestNetwork, name: &str) -> Cluster {
-    // A restarted member publishes an entry that its previous process had too.
-    let builder = Cluster::builder(network.builder(name).seed("reader")).entry("shard/0", [0]);
-    builder.start().await.unwrap()
-}
 
 /// Two clones of a watch, which are read at different times, and the sums of their reports.
 struct Followers<T> {
@@ -85,16 +79,17 @@ fn plain_entries(reader: &Cluster) -> BTreeSet<String> {
     members.into_iter().flat_map(|(_, _, entries)| entries).collect()
 }
 
+fn random_change(rng: &mut Rng) -> (String, Option<String>) {
+    let key = ["shard/0", "shard/1", "other"][rng.usize(..3)];
+    (key.to_owned(), rng.bool().then(|| rng.u8(..2).to_string()))
+}
+
 #[tokio::test(start_paused = true)]
 async fn watches_agree_with_the_entries_through_random_changes_and_failures() {
     let mut steps_with_flapping = 0;
     for seed in 0..2 {
-        let (network, mut rng) = (TestNetwork::new(seed), Rng::with_seed(seed));
-        let reader = start(&network, "reader").await;
-        let mut writers = Vec::new();
-        for name in NAMES {
-            writers.push(start(&network, name).await);
-        }
+        let (mut cluster, mut rng) = (RandomCluster::start(seed).await, Rng::with_seed(seed));
+        let reader = cluster.reader.clone();
         let states = reader.entries().watch_members(PREFIX);
         let follow =
             |watch| Followers::new(watch, |it| format!("{}", it.member.id), describe_state);
@@ -102,24 +97,8 @@ async fn watches_agree_with_the_entries_through_random_changes_and_failures() {
         let id = |it: &Entry| format!("{} {}", it.member, it.key);
         let mut entries =
             Followers::new(reader.entries().watch(PREFIX), id, |it| format!("{it:?}"));
-        for step in 0..200 {
-            let position = rng.usize(..NAMES.len());
-            let writer = &writers[position];
-            match rng.u8(..16) {
-                0 | 1 => network.partition([NAMES[position]]),
-                2..6 => network.heal(),
-                6 => {
-                    writer.shutdown().await;
-                    writers[position] = start(&network, NAMES[position]).await;
-                }
-                7 => writer.set_tag("step", &step.to_string()).await.map(drop).unwrap(),
-                _ => {
-                    let key = ["shard/0", "shard/1", "other"][rng.usize(..3)];
-                    let value = rng.bool().then(|| [rng.u8(..2)]);
-                    writer.entries().update([(key, value)]).await.unwrap();
-                }
-            }
-            sleep(Duration::from_millis(rng.u64(..1_500))).await;
+        for _ in 0..200 {
+            cluster.step_with(random_change).await;
             let clone = usize::from(rng.u8(..10) == 0);
             healthy.assert_lists(clone, &plain_states(&reader, false));
             live.assert_lists(clone, &plain_states(&reader, true));
@@ -148,7 +127,8 @@ async fn the_local_member_returns_to_a_watch_when_its_runner_is_no_longer_blocke
 #[tokio::test(start_paused = true)]
 async fn watches_that_miss_changes_start_over() {
     let network = TestNetwork::new(1);
-    let (reader, writer) = (start(&network, "reader").await, start(&network, "a").await);
+    let (reader, writer) =
+        (start_member(&network, "reader").await, start_member(&network, "a").await);
     sleep(Duration::from_secs(5)).await;
     let watch = reader.entries().watch_members(PREFIX);
     let mut states = Followers::new(watch, |it| it.member.id.to_string(), describe_state);

@@ -2,24 +2,10 @@ use fastrand::Rng;
 use swim_tokio::Status::{self, Alive, Suspect};
 
 use super::*;
+use crate::random_cluster::random_instance;
 use crate::services::{Instance, ServiceEntry};
 
 /// Returns an entry that is valid most of the time.
-pub(in crate::services) fn random_entry(rng: &mut Rng) -> String {
-    let address = ["80", "81", "10.9.9.9:80", "10.9.9.8:80", "82", "nowhere"][rng.usize(..6)];
-    let tags = ["", "", " tag=a", " tag=b", " tag=a tag=b tag=a", " tag=A"][rng.usize(..6)];
-    let health = [
-        "",
-        "",
-        "",
-        " failing=no",
-        " probation",
-        " probation failing=recovered",
-        " maintenance failing=maintenance",
-    ];
-    format!("{address}{tags}{}", health[rng.usize(..health.len())])
-}
-
 /// Promotes the fallbacks among the instances of one service, by looking at all of them.
 pub(in crate::services) fn promote_fallbacks(instances: &mut [Instance]) {
     let responsive = Vec::from_iter(instances.iter().filter(|it| it.is_responsive()).cloned());
@@ -109,7 +95,7 @@ fn the_reported_states_equal_those_computed_from_all_instances() {
                         service.set_member_health((member.id, key.into()), member.health());
                     }
                 } else {
-                    let value = random_entry(&mut rng).as_bytes().into();
+                    let value = random_instance(&mut rng).as_bytes().into();
                     service.set(id.clone(), Registration::new(member, &value));
                     values.insert(id, value);
                 }
