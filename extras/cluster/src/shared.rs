@@ -23,6 +23,9 @@ pub(crate) struct Shared {
     pub views: Option<Arc<SharedViews>>,
     pub messaging: SharedMessaging,
     pub rtt_requests: Arc<RttRequests>,
+    /// Held from the check of a catalog's update until it is published, so that two updates cannot
+    /// both take the last free space.
+    pub catalog_updates: Arc<tokio::sync::Mutex<()>>,
     pub counters: Arc<Mutex<LayerStats>>,
     pub data_error: Mutex<Option<DataError>>,
 }

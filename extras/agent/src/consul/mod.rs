@@ -36,8 +36,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use swim_cluster::Cluster;
-use swim_cluster::services::ServiceEntry;
+use swim_cluster::services::{self, ServiceEntry};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
@@ -155,7 +154,7 @@ impl BoundServer {
     /// Starts serving requests. Call this after the agent has been given its seeds.
     pub fn serve(self, agent: Agent, max_connections: usize) -> Server {
         if let Ok(address) = self.listener.local_addr() {
-            tokio::spawn(publish_consul_service(agent.swim.clone(), address));
+            tokio::spawn(publish_consul_service(agent.catalog.clone(), address));
         }
         let limits = ConnectionBudget::new(max_connections);
         let clients = ConnectionLimiter::for_blocking_queries(limits.others, limits.writes);
@@ -257,7 +256,7 @@ impl ApiState {
 
 /// Publishes this agent as an instance of the `consul` service, unless its API listens on a
 /// loopback address.
-async fn publish_consul_service(swim: Cluster, address: SocketAddr) {
+async fn publish_consul_service(catalog: services::Catalog, address: SocketAddr) {
     let ip = address.ip().to_canonical();
     if ip.is_loopback() {
         return;
@@ -266,11 +265,12 @@ async fn publish_consul_service(swim: Cluster, address: SocketAddr) {
     entry.ip = (!ip.is_unspecified()).then_some(ip);
     entry.id = Some(CONSUL_SERVICE_NAME.to_owned());
     let key = entry.key(CONSUL_SERVICE_NAME);
+    let swim = catalog.swim();
     // The operator has already registered a service with this name and ID.
     if swim.entries().get(swim.id(), &key).is_some() {
         return;
     }
-    if let Err(error) = swim.entries().set(&key, entry.to_string()).await {
+    if let Err(error) = catalog.register(CONSUL_SERVICE_NAME, &entry).await {
         tracing::warn!("cannot publish the service {CONSUL_SERVICE_NAME}: {error}");
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use swim_cluster::services::RegisterError;
 use swim_cluster::state::EntryError;
 
 use super::background_writer::BackgroundFileWriter;
@@ -46,6 +47,12 @@ impl ChangeError {
 
 impl From<EntryError> for ChangeError {
     fn from(error: EntryError) -> Self {
+        Self::Rejected(error.to_string())
+    }
+}
+
+impl From<RegisterError> for ChangeError {
+    fn from(error: RegisterError) -> Self {
         Self::Rejected(error.to_string())
     }
 }

@@ -1,9 +1,10 @@
 //! Admission control: selects the service entries that fit the catalog's memory budget.
 //!
 //! A parsed instance can take a hundred times as much memory as its entry, so the limits on
-//! per-node state do not bound the size of the catalog. If the published entries exceed the budget,
-//! each member gets a max-min fair share: members with few entries keep all of them, and the
-//! members with the most lose their newest entries.
+//! per-node state do not bound the size of the catalog. Each member has a fixed limit, so that its
+//! instances do not depend on what the others do. If all members together exceed the total, each
+//! gets a max-min fair share. A member keeps the first of its entries in key order, so catalogs
+//! that have the same entries admit the same ones, in whatever order they arrived.
 
 use std::collections::BTreeMap;
 use std::ops::{AddAssign, SubAssign};
@@ -15,30 +16,30 @@ use super::service_entry::ServiceEntry;
 use crate::Cluster;
 use crate::state::{ChangedEntries, EntryChanges};
 
-/// The memory budget, in bytes, is `BUDGET_BASE` plus `BUDGET_PER_MEMBER` for each member that has
-/// services, capped at `MAX_BUDGET`.
-const BUDGET_BASE: usize = 8 << 20;
-const BUDGET_PER_MEMBER: usize = 1 << 20;
-const MAX_BUDGET: usize = 256 << 20;
 /// The estimated memory use of an instance, in bytes, counting the catalog and one reader's copy.
 /// Each tag, metadata pair and check adds `FIELD_COST`.
 const INSTANCE_COST: usize = 2 << 10;
 const FIELD_COST: usize = 160;
 
-type Entry = (Arc<str>, Arc<[u8]>);
 type Entries = BTreeMap<Arc<str>, Arc<[u8]>>;
+
+/// Limits on the estimated memory use of instances, in bytes.
+#[derive(Clone, Copy)]
+pub(crate) struct Budget {
+    per_member: usize,
+    total: usize,
+}
 
 /// A copy of the service entries of all live members, limited to those that fit the memory budget.
 pub(crate) struct BudgetedServiceEntries {
     swim: Cluster,
+    budget: Budget,
     changed: ChangedEntries,
     members: BTreeMap<NodeId, MemberEntries>,
     /// Each member's share of the memory budget for service entries, in bytes.
     share: usize,
     /// The sum over all members.
     published: Usage,
-    /// The number of members that have published service entries.
-    publishers: usize,
 }
 
 #[derive(Default)]
@@ -55,16 +56,39 @@ struct Usage {
     cost: usize,
 }
 
+impl Budget {
+    pub(crate) const DEFAULT: Self = Self { per_member: 32 << 20, total: 256 << 20 };
+
+    /// Returns the largest per-member limit that keeps all entries within the budget. `sum` is the
+    /// sum of `costs`, which are only read if it exceeds the total.
+    fn share(self, costs: impl Iterator<Item = usize>, sum: usize) -> usize {
+        if sum <= self.total {
+            return self.per_member;
+        }
+        let mut costs = Vec::from_iter(costs);
+        costs.sort_unstable();
+        let mut remaining = self.total;
+        for (position, cost) in costs.iter().enumerate() {
+            let share = remaining / (costs.len() - position);
+            if *cost > share {
+                return share.min(self.per_member);
+            }
+            remaining -= cost;
+        }
+        self.per_member
+    }
+}
+
 impl BudgetedServiceEntries {
-    pub(crate) fn new(swim: Cluster) -> Self {
+    pub(crate) fn new(swim: Cluster, budget: Budget) -> Self {
         let changed = ChangedEntries::new(Arc::clone(&swim.shared.table), ServiceEntry::PREFIX);
         Self {
             swim,
+            budget,
             changed,
             members: BTreeMap::new(),
-            share: usize::MAX,
+            share: budget.per_member,
             published: Usage::default(),
-            publishers: 0,
         }
     }
 
@@ -93,7 +117,7 @@ impl BudgetedServiceEntries {
         // 2. If the fair share changes, also revisit the members that exceed the old or the new
         //    share.
         let costs = self.members.values().map(|it| it.published.cost);
-        let share = fair_share(costs, self.published.cost, self.publishers);
+        let share = self.budget.share(costs, self.published.cost);
         if share != self.share {
             let lower = share.min(self.share);
             let large = self.members.iter().filter(|(_, it)| it.published.cost > lower);
@@ -129,11 +153,9 @@ impl BudgetedServiceEntries {
         }
         let growth = added.saturating_sub(removed);
         let before = self.members.get(&id).map_or(0, |it| it.published.cost);
-        let publishers = self.publishers + usize::from(before == 0);
         let others = self.members.iter().filter(|(member, _)| **member != id);
         let costs = others.map(|(_, it)| it.published.cost).chain([before + growth]);
-        growth == 0
-            || before + growth <= fair_share(costs, self.published.cost + growth, publishers)
+        growth == 0 || before + growth <= self.budget.share(costs, self.published.cost + growth)
     }
 
     /// Recomputes the number and memory cost of a member's entries. Widens `changes` if some of the
@@ -162,8 +184,6 @@ impl BudgetedServiceEntries {
 
     fn set_usage(&mut self, id: NodeId, usage: Usage) {
         let member = self.members.entry(id).or_default();
-        self.publishers -= usize::from(member.published.count > 0);
-        self.publishers += usize::from(usage.count > 0);
         self.published -= std::mem::replace(&mut member.published, usage);
         self.published += usage;
     }
@@ -191,17 +211,18 @@ impl BudgetedServiceEntries {
     /// Copies as many of a member's entries as fit its fair share, and returns the keys that
     /// changed.
     fn admit_entries_within_share(&mut self, id: NodeId) -> Vec<Arc<str>> {
-        let mut admitted = Entries::new();
-        let mut remaining = self.share;
-        let (candidates, published) = self.read_candidate_entries(id, self.share / INSTANCE_COST);
+        let (mut admitted, mut published) = (Vec::new(), Usage::default());
+        // The protocol task needs the replica's lock for every packet, so only clone pointers here.
+        self.swim.entries().for_each(id, ServiceEntry::PREFIX, |key, value| {
+            published += Usage::of(Some(value));
+            if published.cost <= self.share {
+                admitted.push((Arc::clone(key), Arc::clone(value)));
+            }
+        });
+        let admitted = Entries::from_iter(admitted);
         // The entries may have changed since they were counted, and later changes are subtracted
         // from this sum.
         self.set_usage(id, published);
-        for (key, value) in candidates {
-            let Some(rest) = remaining.checked_sub(estimate_memory_cost(&value)) else { break };
-            remaining = rest;
-            admitted.insert(key, value);
-        }
         let member = self.members.entry(id).or_default();
         let mut changed = Vec::new();
         for (key, value) in &admitted {
@@ -212,26 +233,6 @@ impl BudgetedServiceEntries {
         let removed = std::mem::replace(&mut member.admitted, admitted);
         changed.extend(removed.into_keys());
         changed
-    }
-
-    /// Returns up to `max_count` of a member's entries, and the usage of all of them. Entries that
-    /// are already admitted come first, so that a new service cannot displace one that clients are
-    /// using.
-    ///
-    /// This method clones only `Arc` pointers, to hold the replica's lock briefly: the protocol
-    /// task needs that lock for every packet.
-    fn read_candidate_entries(&self, id: NodeId, max_count: usize) -> (Vec<Entry>, Usage) {
-        let (mut admitted, mut new, mut usage) = (Vec::new(), Vec::new(), Usage::default());
-        self.swim.entries().for_each(id, ServiceEntry::PREFIX, |key, value| {
-            usage += Usage::of(Some(value));
-            let entries = if self.get(id, key).is_some() { &mut admitted } else { &mut new };
-            if entries.len() < max_count {
-                entries.push((Arc::clone(key), Arc::clone(value)));
-            }
-        });
-        admitted.extend(new);
-        admitted.truncate(max_count);
-        (admitted, usage)
     }
 }
 
@@ -261,26 +262,6 @@ impl SubAssign for Usage {
     }
 }
 
-/// Returns the largest per-member limit that keeps all entries within the memory budget.
-/// `total` is the sum of `costs`, which are only read if it exceeds the budget.
-fn fair_share(costs: impl Iterator<Item = usize>, total: usize, publishers: usize) -> usize {
-    let budget = publishers.saturating_mul(BUDGET_PER_MEMBER).saturating_add(BUDGET_BASE);
-    let mut remaining = budget.min(MAX_BUDGET);
-    if total <= remaining {
-        return usize::MAX;
-    }
-    let mut costs = Vec::from_iter(costs);
-    costs.sort_unstable();
-    for (position, cost) in costs.iter().enumerate() {
-        let share = remaining / (costs.len() - position);
-        if *cost > share {
-            return share;
-        }
-        remaining -= cost;
-    }
-    usize::MAX
-}
-
 fn estimate_memory_cost(value: &[u8]) -> usize {
     let fields = value.iter().filter(|byte| **byte == b' ').count();
     INSTANCE_COST + fields * FIELD_COST + 2 * value.len()
@@ -294,47 +275,49 @@ mod tests {
 
     use super::*;
 
-    /// Admits entries by looking at all of them. Returns whether they exceed the budget.
-    fn admit_from_scratch(
-        swim: &Cluster,
-        admitted: &mut BTreeMap<(NodeId, Arc<str>), Arc<[u8]>>,
-    ) -> bool {
+    const BUDGET: Budget = Budget { per_member: 5 << 20, total: 9 << 20 };
+
+    type Admitted = BTreeMap<(NodeId, Arc<str>), Arc<[u8]>>;
+
+    /// Admits entries by looking at all of them. Also returns each member's share.
+    fn admit_from_scratch(swim: &Cluster) -> (Admitted, usize) {
         let members = swim.members().into_iter().map(|member| member.id);
         let lists =
             Vec::from_iter(members.map(|id| (id, swim.entries().list(id, ServiceEntry::PREFIX))));
         let costs =
             lists.iter().map(|(_, list)| list.iter().map(|it| estimate_memory_cost(&it.1)).sum());
-        let costs: Vec<usize> = costs.filter(|cost| *cost > 0).collect();
-        let budget = BUDGET_BASE + costs.len() * BUDGET_PER_MEMBER;
-        let fits = |share: usize| costs.iter().map(|it| share.min(*it)).sum::<usize>() <= budget;
+        let costs: Vec<usize> = costs.collect();
+        let fits = |share: usize| {
+            let sum: usize = costs.iter().map(|it| share.min(*it)).sum();
+            share <= BUDGET.per_member && sum <= BUDGET.total
+        };
         let bits = (0..32).rev().map(|bit| 1 << bit);
         let share = bits.fold(0, |share, bit| if fits(share | bit) { share | bit } else { share });
-        let previous = std::mem::take(admitted);
-        for (id, mut list) in lists {
-            list.sort_by_key(|(key, _)| !previous.contains_key(&(id, Arc::clone(key))));
+        let mut admitted = Admitted::new();
+        for (id, list) in lists {
             let mut used = 0;
             for (key, value) in list {
                 used += estimate_memory_cost(&value);
                 admitted.extend((used <= share).then_some(((id, key), value)));
             }
         }
-        costs.iter().sum::<usize>() > budget
+        (admitted, share)
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_reported_changes_add_up_to_the_entries_that_fit() {
+    async fn the_reported_changes_add_up_to_the_entries_that_fit_whatever_their_history() {
         let (network, mut rng) = (TestNetwork::new(1), fastrand::Rng::with_seed(1));
         let mut members = Vec::new();
         for name in ["a", "b"] {
             members.push(Cluster::builder(network.builder(name).seed("a")).start().await.unwrap());
         }
-        let mut entries = BudgetedServiceEntries::new(members[0].clone());
-        let (mut reported, mut expected) = (BTreeMap::new(), BTreeMap::new());
-        let mut steps_over_budget = 0;
+        let mut entries = BudgetedServiceEntries::new(members[0].clone(), BUDGET);
+        let mut reported = Admitted::new();
+        let (mut steps_over_total, mut steps_over_member_limit) = (0, 0);
         for step in 0..200 {
             let key = format!("service/web/{}", rng.u8(..12));
             // A space takes one byte to replicate, but counts as a field.
-            let value = (rng.u8(..4) > 0).then(|| " ".repeat(rng.usize(..8_000)));
+            let value = (rng.u8(..4) > 0).then(|| " ".repeat(rng.usize(..7_000)));
             members[rng.usize(..2)].entries().update([(key, value)]).await.unwrap();
             tokio::time::sleep(Duration::from_secs(2)).await;
             for (member, key) in entries.apply_changes() {
@@ -343,9 +326,15 @@ mod tests {
                     None => reported.remove(&(member, key)),
                 };
             }
-            steps_over_budget += usize::from(admit_from_scratch(&members[0], &mut expected));
+            let (expected, share) = admit_from_scratch(&members[0]);
             assert!(reported == expected, "step {step}");
+            if share < BUDGET.per_member {
+                steps_over_total += 1;
+            } else if expected.len() < entries.published_count() {
+                steps_over_member_limit += 1;
+            }
         }
-        assert!((10..190).contains(&steps_over_budget), "{steps_over_budget}");
+        assert!((10..190).contains(&steps_over_total), "{steps_over_total}");
+        assert!(steps_over_member_limit >= 5, "{steps_over_member_limit}");
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::change_log::{Change, ChangeLog, InstanceId, InstanceState};
 use super::instance::{Instance, is_similar_rtt};
 use super::instance_list::{InstanceFilter, InstanceList};
-use super::memory_budget::BudgetedServiceEntries;
+use super::memory_budget::{Budget, BudgetedServiceEntries};
 use super::registration_rules::ServiceAllowList;
 use super::service_entry::ServiceEntry;
 use super::service_health::{Registration, ServiceHealth};
@@ -69,7 +69,7 @@ impl ServiceIndex {
     pub(super) fn new(swim: Cluster, allow_lists: Arc<[ServiceAllowList]>) -> Self {
         Self {
             member_changes: swim.shared.table.subscribe_member_changes(),
-            entries: BudgetedServiceEntries::new(swim.clone()),
+            entries: BudgetedServiceEntries::new(swim.clone(), Budget::DEFAULT),
             swim,
             allow_lists,
             members: BTreeMap::new(),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swim_cluster::Cluster;
-use swim_cluster::services::{Catalog, ServiceEntry};
+use swim_cluster::services::{Catalog, RegisterError, ServiceEntry, ServiceWatch};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Config, NodeId};
 use tokio::time;
@@ -73,20 +73,53 @@ async fn a_member_that_exceeds_the_budget_of_the_catalog_displaces_no_other() {
     let honest = start(&network, "honest", "honest").await;
     let greedy = start(&network, "greedy", "honest").await;
     register(&honest, "web", [80]).await;
-    let keys = Vec::from_iter((0..6_000).map(|number| format!("service/s{number}/80")));
-    greedy.entries().update(keys.iter().map(|key| (key, Some("80")))).await.unwrap();
-    settle().await;
+    // Each instance counts as 10 KB.
+    let value = format!("80{}", " tag=a".repeat(46));
+    let keys = Vec::from_iter((0..3_400).map(|number| format!("service/s{number}/80")));
     let catalog = Catalog::new(&honest);
-    assert_eq!(catalog.entry_count(), 6_001);
+    for half in keys.chunks(1_700).rev() {
+        greedy.entries().update(half.iter().map(|key| (key, Some(&value)))).await.unwrap();
+        settle().await;
+        assert_eq!(catalog.service("web").len(), 1);
+    }
+    assert_eq!(catalog.entry_count(), 3_401);
     let all = catalog.services().with_failing();
-    assert!((5_000..5_200).contains(&all.len()), "{}", all.len());
-    assert_eq!(catalog.service("web").len(), 1);
+    assert!((3_300..3_400).contains(&all.len()), "{}", all.len());
+
+    // A catalog that has not seen the entries arrive omits the same ones.
+    let keys_of =
+        |watch: &ServiceWatch| Vec::from_iter(watch.list().iter().map(|it| it.key.clone()));
+    assert!(keys_of(&all) == keys_of(&Catalog::new(&greedy).services().with_failing()));
 
     // Entries that were omitted are listed as soon as they fit.
-    let removals = keys[..2_000].iter().map(|key| (key, None::<&str>));
+    let removals = keys[..1_000].iter().map(|key| (key, None::<&str>));
     greedy.entries().update(removals).await.unwrap();
     settle().await;
-    assert_eq!((catalog.entry_count(), all.len()), (4_001, 4_001));
+    assert_eq!((catalog.entry_count(), all.len()), (2_401, 2_401));
+}
+
+#[tokio::test(start_paused = true)]
+async fn accepted_registrations_stay_listed_whatever_other_callers_and_members_do() {
+    let network = TestNetwork::new(3);
+    let (one, other) = (start(&network, "a", "a").await, start(&network, "b", "a").await);
+    let mut accepted = 0;
+    for member in [&one, &other] {
+        // A space takes one byte in the per-node state, but counts as a field in the catalog.
+        member.entries().set("service/filler/1", " ".repeat(206_000)).await.unwrap();
+        let register =
+            async |port| Catalog::new(member).register("web", &ServiceEntry::new(port)).await;
+        let results = futures_util::future::join_all((1..=200).map(register)).await;
+        assert!(matches!(results.last(), Some(Err(RegisterError::OverBudget))));
+        accepted += results.iter().flatten().count();
+        settle().await;
+    }
+    assert!(accepted > 100);
+    for member in [&one, &other] {
+        assert_eq!(Catalog::new(member).service("web").len(), accepted);
+    }
+    other.leave().await.unwrap();
+    settle().await;
+    assert_eq!(Catalog::new(&one).service("web").len(), accepted / 2);
 }
 
 #[tokio::test(start_paused = true)]

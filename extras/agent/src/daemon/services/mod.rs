@@ -116,6 +116,16 @@ impl ServiceArgs {
         }
         Ok(())
     }
+
+    /// Checks that `catalog` has room for the configured services.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if they are too many or too large.
+    pub fn validate_size(&self, catalog: &Catalog) -> Result<(), CliError> {
+        registration::validate_size(catalog, &BTreeSet::new(), &registry::additions(&self.service))
+            .map_err(|error| CliError::Usage(format!("--service: {error}")))
+    }
 }
 
 /// Selects the local services that [`LocalServices::list`] returns.
@@ -279,7 +289,7 @@ impl LocalServices {
     ///
     /// # Errors
     ///
-    /// Returns an error if a service does not exist, or if the per-node state is full.
+    /// Returns an error if a service does not exist, or if the state or the catalog is full.
     pub async fn enable_maintenance(
         &self,
         services: ServiceSelector<'_>,
@@ -292,7 +302,7 @@ impl LocalServices {
     ///
     /// # Errors
     ///
-    /// Returns an error if a service does not exist, or if the per-node state is full.
+    /// Returns an error if a service does not exist, or if the state or the catalog is full.
     pub async fn disable_maintenance(
         &self,
         services: ServiceSelector<'_>,
@@ -313,7 +323,7 @@ impl LocalServices {
             let Some(service) = registry.services.get(key) else { continue };
             entries.push((key, Some(service.published_entry(maintenance.as_ref()).to_string())));
         }
-        self.0.swim.entries().update(entries).await?;
+        self.0.catalog.update(entries).await?;
         for key in keys {
             match &maintenance {
                 Some(it) => registry.saved.changes.maintenance.insert(key, it.clone()),
@@ -425,17 +435,16 @@ impl LocalServices {
         if entry == previous_entry && !local.is_withdrawn {
             return;
         }
-        let entries = self.0.swim.entries();
-        let published = entries.set(key, entry.to_string()).await;
+        let published = self.0.catalog.update([(key, Some(entry.to_string()))]).await;
         // A failure reason makes the entry longer, so the update can fail when the per-node state
-        // is full. Remove the entry in that case, because the old entry would still say that the
-        // service is healthy. The next check tries again.
+        // or the catalog is full. Remove the entry in that case, because the old entry would still
+        // say that the service is healthy. The next check tries again.
         if let Err(error) = &published {
             if !local.is_withdrawn {
                 tracing::warn!("cannot publish {key}, so it is removed from the catalog: {error}");
             }
             // Removal fails only if the agent has shut down.
-            let _ = entries.remove(key).await;
+            let _ = self.0.swim.entries().remove(key).await;
         }
         local.is_withdrawn = published.is_err();
     }

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use swim_cluster::services::ServiceEntry;
-use swim_cluster::state::EntryError;
+use swim_cluster::services::{Catalog, RegisterError, ServiceEntry};
 use tokio::sync::MutexGuard;
 use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
@@ -75,7 +74,7 @@ impl LocalServices {
     /// # Errors
     ///
     /// Returns an error if a new check has the same ID as a check of a registered service, the
-    /// per-node state is full, or the agent has shut down. On error, nothing is changed.
+    /// per-node state or the catalog is full, or the agent has shut down. Nothing is changed then.
     pub async fn reload(
         &self,
         before: &[ServiceDefinition],
@@ -108,11 +107,7 @@ impl LocalServices {
     ) -> Result<(), ChangeError> {
         let added = additions(add);
         let removed = validate_request(remove, &added, registry)?;
-        let removed = removed.iter().map(|key| (key, None));
-        // An entry is shortest while all of its checks pass.
-        let added = added.iter().map(|(key, it)| (key, Some(it.healthy_entry().to_string())));
-        let result = self.0.catalog.validate_update(&Vec::from_iter(removed.chain(added)));
-        result.map_err(|error| ChangeError::Rejected(error.to_string()))
+        Ok(validate_size(&self.0.catalog, &removed, &added)?)
     }
 
     async fn apply_changes_and_save(
@@ -138,7 +133,7 @@ impl LocalServices {
         removed: &BTreeSet<String>,
         added: Vec<ServiceWithInitialChecks>,
         registry: &mut Registry,
-    ) -> Result<(), EntryError> {
+    ) -> Result<(), RegisterError> {
         let mut maintenance = registry.maintenance_after_renaming(&added);
         removed.iter().for_each(|key| maintenance.remove(key));
         let mut entries: BTreeMap<_, _> = removed.iter().map(|key| (key.clone(), None)).collect();
@@ -152,7 +147,7 @@ impl LocalServices {
             entries.insert(key, Some(entry.to_string()));
             built.push(service);
         }
-        self.0.swim.entries().update(entries).await?;
+        self.0.catalog.update(entries).await?;
         removed.iter().for_each(|key| registry.remove(key));
         for service in &added {
             self.warn_if_port_is_reused(&service.definition, registry);
@@ -211,6 +206,18 @@ impl LocalServices {
              pass against the wrong process; remove {old} if its process has exited"
         );
     }
+}
+
+/// Checks that the entries and the catalog have room for a change, if all checks pass.
+pub(super) fn validate_size(
+    catalog: &Catalog,
+    removed: &BTreeSet<String>,
+    added: &Additions<'_>,
+) -> Result<(), RegisterError> {
+    let removed = removed.iter().map(|key| (key, None));
+    // An entry is shortest while all of its checks pass.
+    let added = added.iter().map(|(key, it)| (key, Some(it.healthy_entry().to_string())));
+    catalog.validate_update(&Vec::from_iter(removed.chain(added)))
 }
 
 /// Validates a client's change, and returns the keys that it removes.

@@ -1,10 +1,12 @@
 use std::io::ErrorKind;
 use std::net::TcpListener;
+use std::ops::Range;
 use std::time::Duration;
 
 use fastrand::Rng;
 use swim_cluster::services::CheckStatus;
 
+use super::super::ServiceArgs;
 use super::super::definition::{Check, CheckKind};
 use super::super::tests::load;
 use super::*;
@@ -36,28 +38,52 @@ async fn a_request_that_is_too_large_runs_no_check_unless_its_removals_make_room
     assert!(program.accept().is_ok());
 }
 
+/// Starts an agent whose share of the catalog has room for a few hundred plain instances.
+async fn nearly_full() -> LocalServices {
+    let swim = crate::start_test_member().await;
+    // A space takes one byte in the per-node state, but counts as a field in the catalog.
+    swim.entries().set("service/filler/1", " ".repeat(200_000)).await.unwrap();
+    load(&swim, &[]).await
+}
+
+fn numbered(numbers: Range<usize>) -> Vec<ServiceDefinition> {
+    parse_all(numbers.map(|number| format!("s{number}:80 no-check")))
+}
+
 #[tokio::test]
 async fn services_that_the_catalog_would_ignore_are_refused() {
-    let swim = crate::start_test_member().await;
-    let services = load(&swim, &[]).await;
-    let tags = String::from_iter((0..60).map(|tag| format!(" tag={tag}")));
-    let service = |number: usize| parse_all([format!("s{number}:80 no-check{tags}")].into_iter());
-    let refused =
-        services.remove_and_add(NO_SERVICES, (0..1_000).flat_map(service).collect()).await;
+    let services = nearly_full().await;
+    let refused = services.remove_and_add(NO_SERVICES, numbered(0..1_000)).await;
     assert!(matches!(refused, Err(ChangeError::Rejected(it)) if it.contains("no room")));
+    assert!(services.reload(&[], &numbered(0..1_000)).await.unwrap_err().contains("no room"));
+    let args = ServiceArgs { service: numbered(0..1_000), service_allow: Vec::new() };
+    assert!(args.validate_size(&services.0.catalog).is_err());
 
-    let mut count = 700;
-    assert!(
-        services.remove_and_add(NO_SERVICES, (0..count).flat_map(service).collect()).await.is_ok()
-    );
-    while services.remove_and_add(NO_SERVICES, service(count)).await.is_ok() {
+    let mut count = 500;
+    assert!(services.remove_and_add(NO_SERVICES, numbered(0..count)).await.is_ok());
+    while services.remove_and_add(NO_SERVICES, numbered(count..count + 1)).await.is_ok() {
         count += 1;
         assert!(count < 1_000);
     }
     assert_eq!(services.0.catalog.services().len(), count);
     // Replacing a service takes no more room.
     let removed = ServiceSelector::Named(&["s0".into()]);
-    assert!(services.remove_and_add(removed, service(count)).await.is_ok());
+    assert!(services.remove_and_add(removed, numbered(count..count + 1)).await.is_ok());
+}
+
+#[tokio::test]
+async fn of_two_concurrent_requests_that_do_not_fit_together_one_is_refused() {
+    let services = nearly_full().await;
+    let program = TcpListener::bind("127.0.0.1:0").unwrap();
+    let add = async |numbers| {
+        // Both requests pass the first validation while the other waits for its check.
+        let mut added = numbered(numbers);
+        added.push(format!("web:{}", program.local_addr().unwrap().port()).parse().unwrap());
+        services.remove_and_add(NO_SERVICES, added).await.is_ok()
+    };
+    let (first, second) = tokio::join!(add(0..400), add(400..800));
+    assert_ne!(first, second);
+    assert_eq!(services.0.catalog.services().len(), 401);
 }
 
 #[tokio::test]
