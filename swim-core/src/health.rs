@@ -11,6 +11,11 @@ const REMAINING_PER_EXCLUDED: usize = 2;
 /// Each pass of the search for the cap divides a range of IDs into 2⁴ parts, which take 384 bytes
 /// of stack.
 const PART_BITS: u32 = 4;
+const PART_COUNT: usize = 1 << PART_BITS;
+/// With `std`, the last pass copies up to this many members instead, in about as much stack.
+const MAX_COPIED: usize = 40;
+/// A range that costs no more than this has at most [`MAX_COPIED`] members.
+const MAX_COPIED_COST: usize = MAX_COPIED * MemberHealth::FlappingSuspect.exclusion_cost();
 
 /// # Healthy members
 impl<A: Address, S: Storage> Node<A, S> {
@@ -158,8 +163,8 @@ impl HealthFilter {
     /// passed more than once, if it has several entries in the list being filtered.
     ///
     /// This constructor does not allocate. It iterates over the list once, and if the cap on
-    /// exclusions is reached, about once more for each factor of 16 in the number of flapping
-    /// members.
+    /// exclusions is reached, usually two or three times more for up to a few thousand flapping
+    /// members. Unevenly spread IDs take about one pass for each factor of 16 in their number.
     pub fn new<I>(members: I) -> Self
     where
         I: IntoIterator<Item = (NodeId, MemberHealth)> + Clone,
@@ -242,24 +247,34 @@ impl HealthFilter {
         classify: impl Fn(&T) -> (NodeId, MemberHealth),
         filter: impl Fn(&T) -> bool,
     ) -> Self {
-        // Narrow the range down to the lowest ID beyond the budget. Sorting would need memory.
-        while range.cost > budget && range.first < range.last {
-            let mut parts = [FlappingRange::EMPTY; 1 << PART_BITS];
-            for member in members.clone() {
+        let flapping_in = |range: FlappingRange| {
+            // Most members are outside the range. Asking only for the ID spares computing health.
+            let classify = &classify;
+            let inside = members.clone().into_iter().filter(move |it| range.has(classify(it).0));
+            inside.filter_map(|member| {
                 let (id, health) = classify(&member);
-                if let Some(part) = range.part_of(id).and_then(|index| parts.get_mut(index))
-                    && health.is_flapping()
-                    && filter(&member)
-                {
-                    part.add(id, health);
-                }
+                (health.is_flapping() && filter(&member)).then_some((id, health))
+            })
+        };
+        // Narrow the range down to the lowest ID beyond the budget. Sorting would need memory.
+        let mut is_first_pass = true;
+        while range.cost > budget && range.first < range.last {
+            // Copying saves about one pass. For a microcontroller's short lists, that is not worth
+            // the flash.
+            if cfg!(feature = "std") && range.cost <= MAX_COPIED_COST {
+                return Self::sparing_from(first_id_beyond(flapping_in(range), budget));
             }
-            range = FlappingRange::first_beyond(&parts, &mut budget);
+            // A guess can miss, and then hardly narrows the range, so there is only one.
+            let grid = if is_first_pass { Grid::aimed(range, budget) } else { Grid::even(range) };
+            range = grid.first_part_beyond(flapping_in(range), &mut budget);
+            is_first_pass = false;
         }
-        let is_capped = range.cost > budget;
-        Self {
-            max_excluded_id: if is_capped { range.first.checked_sub(1) } else { Some(u64::MAX) },
-        }
+        Self::sparing_from((range.cost > budget).then_some(range.first))
+    }
+
+    /// Excludes the flapping members below `id`, or all of them if it is `None`.
+    fn sparing_from(id: Option<u64>) -> Self {
+        Self { max_excluded_id: id.map_or(Some(u64::MAX), |id| id.checked_sub(1)) }
     }
 }
 
@@ -284,23 +299,84 @@ impl FlappingRange {
         }
     }
 
-    /// Returns which of the equal parts of this range has `id`.
     #[inline]
-    fn part_of(&self, id: NodeId) -> Option<usize> {
-        let width = self.last.wrapping_sub(self.first);
-        let offset = id.number().wrapping_sub(self.first);
-        let shift = (u64::BITS - PART_BITS).saturating_sub(width.leading_zeros());
-        (offset <= width).then_some((offset >> shift) as usize)
+    fn has(&self, id: NodeId) -> bool {
+        id.number().wrapping_sub(self.first) <= self.width()
     }
 
-    /// Pays for `parts` in order, and returns the first one that `budget` does not cover.
-    fn first_beyond(parts: &[Self], budget: &mut usize) -> Self {
-        for part in parts {
+    #[inline]
+    fn width(&self) -> u64 {
+        self.last.wrapping_sub(self.first)
+    }
+}
+
+/// Divides IDs into [`PART_COUNT`] parts of 2^`shift` IDs each. The first and the last part also
+/// take all IDs before and after the grid, so its position affects only the speed of the search.
+#[derive(Clone, Copy)]
+struct Grid {
+    start: u64,
+    shift: u32,
+}
+
+impl Grid {
+    fn even(range: FlappingRange) -> Self {
+        let shift = (u64::BITS - PART_BITS).saturating_sub(range.width().leading_zeros());
+        Self { start: range.first, shift }
+    }
+
+    /// Returns a finer grid around the ID at which `budget` runs out if the IDs are evenly spread,
+    /// as hashes of names are.
+    fn aimed(range: FlappingRange, budget: usize) -> Self {
+        let ids_per_cost = range.width().checked_div(range.cost as u64).unwrap_or(0);
+        let guess = ids_per_cost.saturating_mul(budget as u64);
+        // Among n random IDs, the guess is off by about √n / 2 members. The grid covers at least
+        // 4 / √cost of the range, which reaches twice as far to each side.
+        let zoom = (range.cost.checked_ilog2().unwrap_or(0) / 2).saturating_sub(2);
+        let shift = Self::even(range).shift.saturating_sub(zoom);
+        let half = const { PART_COUNT as u64 / 2 } << shift;
+        Self { start: range.first.saturating_add(guess.saturating_sub(half)), shift }
+    }
+
+    /// Pays for the parts in order, and returns the first one that `budget` does not cover.
+    fn first_part_beyond(
+        self,
+        flapping: impl Iterator<Item = (NodeId, MemberHealth)>,
+        budget: &mut usize,
+    ) -> FlappingRange {
+        let mut parts = [FlappingRange::EMPTY; PART_COUNT];
+        for (id, health) in flapping {
+            let index = id.number().saturating_sub(self.start) >> self.shift;
+            if let Some(part) = parts.get_mut(index.min(const { PART_COUNT as u64 - 1 }) as usize) {
+                part.add(id, health);
+            }
+        }
+        for part in &parts {
             let Some(rest) = budget.checked_sub(part.cost) else { return *part };
             *budget = rest;
         }
-        Self::EMPTY
+        FlappingRange::EMPTY
     }
+}
+
+/// Returns the lowest ID that `budget` does not cover, among at most [`MAX_COPIED`] members.
+fn first_id_beyond(
+    flapping: impl Iterator<Item = (NodeId, MemberHealth)>,
+    budget: usize,
+) -> Option<u64> {
+    // Pairs would be padded to almost twice the size.
+    let mut ids = heapless::Vec::<u64, MAX_COPIED>::new();
+    let mut costs = heapless::Vec::<u8, MAX_COPIED>::new();
+    for (id, health) in flapping {
+        // There are more only if the caller's filter or totals contradict themselves.
+        _ = ids.push(id.number());
+        _ = costs.push(health.exclusion_cost() as u8);
+    }
+    // For so few members, this is fast enough, and simpler than sorting two lists together.
+    let cost_through = |last: u64| -> usize {
+        let members = ids.iter().zip(&costs);
+        members.map(|(&id, &cost)| if id <= last { cost.into() } else { 0 }).sum()
+    };
+    ids.iter().copied().filter(|&id| cost_through(id) > budget).min()
 }
 
 #[cfg(test)]
@@ -369,7 +445,7 @@ mod tests {
         /// The shift makes IDs cluster and repeat, and the subtraction moves some to the top.
         #[test]
         fn the_search_for_the_cap_agrees_with_the_definition(
-            members in vec((any::<u64>(), 0..70_u32, 0..3_u64, 0..6_usize, 0..5_u8), 0..90),
+            members in vec((any::<u64>(), 0..70_u32, 0..3_u64, 0..6_usize, 0..5_u8), 0..200),
         ) {
             let healths = [Healthy, Flapping, Flapping, Flapping, FlappingSuspect, Unavailable];
             let classify = |&&(bits, shift, below, health, _): &&(u64, u32, u64, usize, u8)| {
@@ -392,16 +468,39 @@ mod tests {
     }
 
     #[test]
+    fn long_lists_are_capped_exactly_however_their_ids_are_spread() {
+        let spreads: [fn(u64) -> u64; 7] = [
+            |number| NodeId::new(number).sort_key(),
+            |number| number,
+            |number| u64::MAX - number,
+            |number| number / 50,
+            |number| number.pow(5),
+            |number| if number == 0 { u64::MAX } else { number },
+            |number| NodeId::new(number).sort_key() >> (number % 64),
+        ];
+        for (spread, len) in spreads.into_iter().flat_map(|it| [(it, 70), (it, 600)]) {
+            for healths in [[Flapping, Healthy], [Flapping; 2], [FlappingSuspect, Flapping]] {
+                let member = |number| (NodeId::new(spread(number)), healths[number as usize % 2]);
+                let mut list: Vec<_> = (0..len).map(member).collect();
+                let expected = listed_by_definition(&list);
+                let filter = HealthFilter::new(list.iter().copied());
+                list.retain(|&(id, health)| filter.includes(id, health));
+                assert_eq!(list, expected);
+            }
+        }
+    }
+
+    #[test]
     fn flapping_adds_few_passes_and_few_calls_of_the_filter() {
-        for (len, max_passes) in [(16, 4), (1_000, 5), (10_000, 6)] {
+        for (len, max_passes) in [(16, 3), (1_000, 4), (10_000, 4)] {
             let (visits, calls) = (Cell::new(0), Cell::new(0));
             let classify = |&number: &u64| {
-                visits.set(visits.get() + 1);
                 let id = NodeId::from_name(&format!("cache-{number}"));
                 (id, if number % 2 == 0 { Flapping } else { Healthy })
             };
             let filter = |_: &u64| calls.replace(calls.get() + 1) < u64::MAX;
-            let listed = HealthFilter::select(0..len, classify, filter).count() as u64;
+            let members = (0..len).inspect(|_| visits.set(visits.get() + 1));
+            let listed = HealthFilter::select(members, classify, filter).count() as u64;
             assert_eq!(listed, len - len / 3);
             assert!(visits.get() <= max_passes * len, "{visits:?} for {len}");
             assert!(calls.get() <= len * 5 / 2, "{calls:?} for {len}");
