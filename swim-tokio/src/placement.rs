@@ -65,11 +65,32 @@ impl Placement {
         placement
     }
 
-    /// Adds or updates a member, or removes it if `member` is `None`.
-    pub(crate) fn set(&mut self, id: NodeId, member: Option<&MemberInfo>) {
-        match member {
-            Some(member) => self.insert(member),
-            None => self.remove(id),
+    /// Adds a member that is not in the list.
+    pub(crate) fn insert(&mut self, member: &MemberInfo) {
+        self.positions.insert(member.id, self.hashes.len());
+        self.hashes.push((IdHash::new(member.id), member.id));
+        if let Some(candidates) = &mut self.candidates {
+            candidates.push(self.tags.candidate(member));
+        }
+    }
+
+    /// Rereads the zone and weight of a member that is in the list.
+    pub(crate) fn update(&mut self, member: &MemberInfo) {
+        if let Some(candidates) = &mut self.candidates
+            && let Some(&position) = self.positions.get(&member.id)
+        {
+            candidates[position] = self.tags.candidate(member);
+        }
+    }
+
+    pub(crate) fn remove(&mut self, id: NodeId) {
+        let Some(position) = self.positions.remove(&id) else { return };
+        self.hashes.swap_remove(position);
+        if let Some(candidates) = &mut self.candidates {
+            candidates.swap_remove(position);
+        }
+        if let Some(&(_, moved)) = self.hashes.get(position) {
+            self.positions.insert(moved, position);
         }
     }
 
@@ -97,30 +118,5 @@ impl Placement {
     fn scores(&self, key: &[u8]) -> impl Iterator<Item = (u64, NodeId)> {
         let key = KeyHash::new(key);
         self.hashes.iter().map(move |&(hash, id)| (hash.score(key), id))
-    }
-
-    fn insert(&mut self, member: &MemberInfo) {
-        let position = *self.positions.entry(member.id).or_insert_with(|| {
-            self.hashes.push((IdHash::new(member.id), member.id));
-            self.hashes.len() - 1
-        });
-        if let Some(candidates) = &mut self.candidates {
-            let candidate = self.tags.candidate(member);
-            match candidates.get_mut(position) {
-                Some(known) => *known = candidate,
-                None => candidates.push(candidate),
-            }
-        }
-    }
-
-    fn remove(&mut self, id: NodeId) {
-        let Some(position) = self.positions.remove(&id) else { return };
-        self.hashes.swap_remove(position);
-        if let Some(candidates) = &mut self.candidates {
-            candidates.swap_remove(position);
-        }
-        if let Some(&(_, moved)) = self.hashes.get(position) {
-            self.positions.insert(moved, position);
-        }
     }
 }

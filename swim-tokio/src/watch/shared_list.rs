@@ -83,7 +83,11 @@ impl SharedList {
         }
         if let Some(placement) = state.placement.get_mut() {
             for (id, change) in &changes {
-                placement.set(*id, change.after.as_deref());
+                match (&change.before, &change.after) {
+                    (None, Some(member)) => placement.insert(member),
+                    (Some(_), Some(member)) => placement.update(member),
+                    (_, None) => placement.remove(*id),
+                }
             }
         }
         state.log.record(changes.iter().cloned());

@@ -1,6 +1,6 @@
 //! Follows the member table, and keeps the rows that belong in a watch's list.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use swim_protocol::NodeId;
@@ -49,8 +49,9 @@ pub(super) struct Tracker {
     is_complete: bool,
     exclusions: Exclusions,
     listed: Rows,
-    /// For each member that the current refresh has updated, its row before that refresh.
-    previous: BTreeMap<NodeId, Option<Arc<MemberInfo>>>,
+    /// The updates of `listed` that no refresh has returned yet. Usually there is only one, for
+    /// which a map would cost more than the update itself.
+    updates: Vec<(NodeId, Change)>,
 }
 
 impl Tracker {
@@ -63,7 +64,7 @@ impl Tracker {
             is_complete: false,
             exclusions: Exclusions::default(),
             listed: Rows::new(),
-            previous: BTreeMap::new(),
+            updates: Vec::new(),
         }
     }
 
@@ -91,16 +92,30 @@ impl Tracker {
         }
         self.is_complete = true;
 
-        let mut changes = Vec::new();
-        for (id, before) in std::mem::take(&mut self.previous) {
-            match (before, self.listed.get_mut(&id)) {
+        self.merge_updates();
+        let mut changes = std::mem::take(&mut self.updates);
+        changes.retain(|(id, change)| match (&change.before, &change.after) {
+            (Some(before), Some(after)) if before.is_same(after) => {
                 // Keep the row that was reported, although its incarnation or RTT may be outdated.
-                (Some(before), Some(after)) if before.is_same(after) => *after = before,
-                (None, None) => {}
-                (before, after) => changes.push((id, Change { before, after: after.cloned() })),
+                self.listed.insert(*id, Arc::clone(before));
+                false
             }
-        }
+            (None, None) => false,
+            _ => true,
+        });
         changes
+    }
+
+    /// Leaves one update for each member, from its first row to its last.
+    fn merge_updates(&mut self) {
+        self.updates.sort_by_key(|&(id, _)| id);
+        self.updates.dedup_by(|(id, later), (earlier_id, earlier)| {
+            let is_same_member = id == earlier_id;
+            if is_same_member {
+                earlier.after = later.after.take();
+            }
+            is_same_member
+        });
     }
 
     fn update_overdue(&mut self) {
@@ -125,6 +140,8 @@ impl Tracker {
     }
 
     fn update_all(&mut self) {
+        // A filter that panics in every refresh must not make the updates pile up.
+        self.merge_updates();
         // Skip the changes that are still queued, because reloading the whole list picks them up.
         self.changed_ids = self.changed_ids.resubscribe();
         let mut ids: BTreeSet<_> = self.exclusions.members().collect();
@@ -141,11 +158,12 @@ impl Tracker {
             .filter(|_| !self.overdue.is_some_and(|local| local.id == id && local.is_presumed_dead))
             .map_or(MemberHealth::Unavailable, |member| self.selection.health(member));
         let is_listed = self.exclusions.record(id, health);
-        let previous = match member {
-            Some(member) if is_listed => self.listed.insert(id, Arc::new(member)),
-            _ => self.listed.remove(&id),
+        let after = member.filter(|_| is_listed).map(Arc::new);
+        let before = match &after {
+            Some(member) => self.listed.insert(id, Arc::clone(member)),
+            None => self.listed.remove(&id),
         };
-        self.previous.entry(id).or_insert(previous);
+        self.updates.push((id, Change { before, after }));
     }
 }
 
