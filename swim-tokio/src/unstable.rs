@@ -26,6 +26,7 @@ pub use crate::runner::extension::{Closing, Extension};
 pub use crate::runner::layers::ExtensionContext;
 pub use crate::sync::run_on_thread;
 pub use crate::table::Node;
+pub use crate::watch::change_log::{Change, ChangeLog, Cursor};
 pub use crate::watch::exclusions::Exclusions;
 pub use swim_protocol::unstable::{AccuserIds, Decision, IdHolder};
 

@@ -4,7 +4,7 @@
 //! the [`SharedMemberTable`] when it is read, so filters run in the reader's task. A clone that
 //! asks for changes only keeps its position in the list's log of changes.
 
-mod change_log;
+pub(crate) mod change_log;
 pub(crate) mod exclusions;
 mod pacing;
 mod shared_list;
@@ -13,12 +13,13 @@ mod tracker;
 use std::fmt;
 use std::sync::Arc;
 
+use swim_protocol::NodeId;
 use tokio::time::Instant;
 
 use self::change_log::Cursor;
 use self::pacing::{PollTimer, next_poll_time, sleep_unless_past, wait_for_change};
 use self::shared_list::SharedList;
-use self::tracker::{MemberFilter, Selection};
+use self::tracker::{MemberFilter, Row, Selection};
 use crate::error::Closed;
 use crate::member::MemberInfo;
 use crate::overdue::Alarm;
@@ -343,7 +344,7 @@ impl<T> Changes<T> {
 /// The state of a clone that reports changes.
 struct Subscription {
     timer: PollTimer,
-    cursor: Cursor,
+    cursor: Cursor<NodeId, Row>,
 }
 
 impl Subscription {

@@ -6,7 +6,7 @@ use swim_protocol::NodeId;
 
 use super::Changes;
 use super::change_log::{ChangeLog, Cursor};
-use super::tracker::{Selection, Tracker};
+use super::tracker::{Row, Selection, Tracker};
 use crate::member::MemberInfo;
 use crate::placement::{Placement, PlacementTags};
 use crate::table::SharedMemberTable;
@@ -22,7 +22,7 @@ pub(super) struct SharedList {
 
 struct State {
     tracker: Tracker,
-    log: ChangeLog,
+    log: ChangeLog<NodeId, Row>,
     /// A copy of the list, which each change discards.
     members: OnceLock<Arc<[MemberInfo]>>,
     /// Created for the first key, and then kept up to date.
@@ -61,8 +61,10 @@ impl SharedList {
         })
     }
 
-    pub(super) fn take_changes(&self, cursor: &mut Cursor) -> Changes {
-        self.refresh_and(|state| state.log.read(cursor, state.tracker.listed()))
+    pub(super) fn take_changes(&self, cursor: &mut Cursor<NodeId, Row>) -> Changes {
+        self.refresh_and(|state| {
+            state.log.read(cursor, state.tracker.listed(), |_, row| Arc::unwrap_or_clone(row))
+        })
     }
 
     /// Calls `read` on the current list. Unless that has changed, threads read in parallel.
@@ -104,7 +106,7 @@ impl SharedList {
         self.state.get_or_init(|| {
             RwLock::new(State {
                 tracker: Tracker::new(self.selection.clone()),
-                log: ChangeLog::default(),
+                log: ChangeLog::new(|one, other| one.is_same(other)),
                 members: OnceLock::new(),
                 placement: OnceLock::new(),
             })

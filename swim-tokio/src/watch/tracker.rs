@@ -1,5 +1,6 @@
 //! Follows the member table, and keeps the rows that belong in a watch's list.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use swim_protocol::unstable::MemberHealth;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::TryRecvError;
 
-use super::change_log::{Change, Rows};
+use super::change_log::Change;
 use super::exclusions::Exclusions;
 use crate::member::MemberInfo;
 use crate::overdue::Overdue;
@@ -18,6 +19,9 @@ use crate::table::{SharedMemberTable, suspect_if};
 /// limit, members could change faster than a watch can keep up.
 const MAX_INCREMENTAL_CHANGES: usize = 2_048;
 
+pub(super) type Row = Arc<MemberInfo>;
+/// The members of a list.
+type Rows = BTreeMap<NodeId, Row>;
 pub(crate) type MemberFilter = Arc<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
 
 /// The criteria that select the members of a watch.
@@ -51,7 +55,7 @@ pub(super) struct Tracker {
     listed: Rows,
     /// The updates of `listed` that no refresh has returned yet. Usually there is only one, for
     /// which a map would cost more than the update itself.
-    updates: Vec<(NodeId, Change)>,
+    updates: Vec<(NodeId, Change<Row>)>,
 }
 
 impl Tracker {
@@ -81,7 +85,7 @@ impl Tracker {
     }
 
     /// Brings the list up to date, and returns the changes since the previous call.
-    pub(super) fn refresh(&mut self) -> Vec<(NodeId, Change)> {
+    pub(super) fn refresh(&mut self) -> Vec<(NodeId, Change<Row>)> {
         let was_complete = std::mem::replace(&mut self.is_complete, false);
         self.update_overdue();
         if !(was_complete && self.update_changed()) {

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
-use std::sync::{Arc, Weak};
 
+use swim_tokio::unstable::{Change, ChangeLog, Cursor};
 use swim_tokio::{Changes, MemberInfo};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::TryRecvError;
@@ -38,34 +38,22 @@ pub(crate) trait ChangeSubscriber {
     }
 }
 
-/// Identifies one reader of a [`ChangeTrackingMap`], which forgets the reader once this is dropped.
-#[derive(Debug, Default)]
-pub(crate) struct Reader(Arc<()>);
-
-/// A map that tracks, for each reader, which values have changed since they were last reported.
+/// A map that logs its changes for the readers that have yet to report them.
 #[derive(Debug)]
 pub(crate) struct ChangeTrackingMap<K, V> {
     /// The current contents. Must only be modified through [`set`](Self::set).
     pub current: BTreeMap<K, V>,
-    /// By the address of the [`Reader`], which the weak reference keeps from being reused.
-    readers: BTreeMap<usize, Unreported<K, V>>,
+    log: ChangeLog<K, V>,
     is_equal: fn(&V, &V) -> bool,
     write_count: u64,
     change_count: u64,
 }
 
-#[derive(Debug)]
-struct Unreported<K, V> {
-    reader: Weak<()>,
-    /// For each key with an unreported change, the value that was last reported.
-    reported: BTreeMap<K, Option<V>>,
-}
-
 impl<K: Ord + Clone, V: Clone> ChangeTrackingMap<K, V> {
     /// Creates an empty map. `is_equal` decides whether a new value counts as unchanged.
     pub(crate) fn new(is_equal: fn(&V, &V) -> bool) -> Self {
-        let (current, readers) = Default::default();
-        Self { current, readers, is_equal, write_count: 0, change_count: 0 }
+        let log = ChangeLog::new(is_equal);
+        Self { current: BTreeMap::new(), log, is_equal, write_count: 0, change_count: 0 }
     }
 
     /// Returns the total number of changes to the map, whether or not they have been reported.
@@ -85,22 +73,15 @@ impl<K: Ord + Clone, V: Clone> ChangeTrackingMap<K, V> {
             Some(value) => self.current.insert(key.clone(), value),
             None => self.current.remove(&key),
         };
-        let is_same = |other: &Option<V>| match (other, &value) {
-            (Some(other), Some(value)) => (self.is_equal)(other, value),
-            (other, value) => other.is_none() && value.is_none(),
+        let is_same = match (&before, &value) {
+            (Some(before), Some(value)) => (self.is_equal)(before, value),
+            (before, value) => before.is_none() && value.is_none(),
         };
         self.write_count += u64::from(before.is_some() || value.is_some());
-        if is_same(&before) {
-            return;
+        if !is_same {
+            self.change_count += 1;
+            self.log.record([(key, Change { before, after: value })]);
         }
-        self.change_count += 1;
-        self.readers.retain(|_, Unreported { reader, reported }| {
-            let last_reported = reported.remove(&key).unwrap_or_else(|| before.clone());
-            if !is_same(&last_reported) {
-                reported.insert(key.clone(), last_reported);
-            }
-            reader.strong_count() > 0
-        });
     }
 
     /// Replaces all values in a key range with `items`, which must be sorted by key.
@@ -130,34 +111,10 @@ impl<K: Ord + Clone, V: Clone> ChangeTrackingMap<K, V> {
     /// all values as added.
     pub(crate) fn take_changes<T>(
         &mut self,
-        Reader(reader): &Reader,
+        cursor: &mut Cursor<K, V>,
         item: impl Fn(K, V) -> T,
     ) -> Changes<T> {
-        let mut changes = Changes::default();
-        let Some(unreported) = self.readers.get_mut(&Arc::as_ptr(reader).addr()) else {
-            self.add_reader(reader);
-            let current = self.current.iter();
-            changes.added.extend(current.map(|(key, value)| item(key.clone(), value.clone())));
-            return changes;
-        };
-        for (key, previous) in std::mem::take(&mut unreported.reported) {
-            match (previous, self.current.get(&key).cloned()) {
-                (None, Some(value)) => changes.added.push(item(key, value)),
-                (Some(_), Some(value)) => changes.changed.push(item(key, value)),
-                (Some(previous), None) => changes.removed.push(item(key, previous)),
-                (None, None) => {}
-            }
-        }
-        changes
-    }
-
-    fn add_reader(&mut self, reader: &Arc<()>) {
-        // Readers can come and go while nothing changes.
-        if self.readers.len().is_power_of_two() {
-            self.readers.retain(|_, unreported| unreported.reader.strong_count() > 0);
-        }
-        let unreported = Unreported { reader: Arc::downgrade(reader), reported: BTreeMap::new() };
-        self.readers.insert(Arc::as_ptr(reader).addr(), unreported);
+        self.log.read(cursor, &self.current, item)
     }
 }
 
@@ -177,7 +134,7 @@ mod tests {
     #[test]
     fn the_reports_to_each_reader_add_up_to_the_list() {
         let mut list = ChangeTrackingMap::<u8, u8>::new(u8::eq);
-        let mut readers: [(Reader, BTreeMap<u8, u8>); 3] = Default::default();
+        let mut readers: [(Cursor<u8, u8>, BTreeMap<u8, u8>); 3] = Default::default();
         let mut rng = fastrand::Rng::with_seed(7);
         for _ in 0..2_000 {
             for _ in 0..rng.usize(0..6) {
@@ -210,16 +167,5 @@ mod tests {
             }
             assert_eq!(*told, list.current);
         }
-    }
-
-    #[test]
-    fn readers_that_are_gone_take_no_memory() {
-        let mut list = ChangeTrackingMap::<u8, u8>::new(u8::eq);
-        for _ in 0..100 {
-            list.take_changes(&Reader::default(), |key, _| key);
-        }
-        assert_eq!(list.readers.len(), 1);
-        list.set(1, Some(1));
-        assert!(list.readers.is_empty());
     }
 }

@@ -13,9 +13,8 @@ use swim_tokio::Changes;
 use tokio::sync::watch::Receiver;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use self::change_tracking::Reader;
 use self::debouncer::ChangeDebouncer;
-use self::shared_tracker::{SharedTracker, TrackedList};
+use self::shared_tracker::{Reader, SharedTracker, TrackedList};
 use crate::shared::Closed;
 
 /// The minimum delay between two polls for changes, as a multiple of the time that the previous
@@ -317,7 +316,7 @@ impl<T> WatchSubscription<T> {
                 batch.reported = Arc::new(list.items());
                 *batch.latest_report.lock() = Arc::downgrade(&batch.reported);
             }
-            list.take_changes(&subscription.reader)
+            list.take_changes(&mut subscription.reader)
         })
     }
 

@@ -1,16 +1,18 @@
 //! The one copy of a list that all clones of a watch share.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use swim_tokio::Changes;
+use swim_tokio::unstable::Cursor;
 
-use super::change_tracking::{ChangeTrackingMap, Reader};
+use super::change_tracking::ChangeTrackingMap;
 
 /// Keeps a copy of a watch's items up to date.
 pub(crate) trait ChangeTracker: Send + 'static {
-    type Key: Ord + Clone;
-    type Value: Clone;
+    type Key: Ord + Clone + Send + Sync;
+    type Value: Clone + Send + Sync;
     type Item: Send + Sync;
 
     /// Applies all pending changes without waiting.
@@ -28,10 +30,14 @@ pub(crate) trait TrackedList<T>: Send {
     /// Returns the number of items, without building the list.
     fn item_count(&mut self) -> usize;
     /// Returns the changes since the reader's previous call, which at first are all items.
-    fn take_changes(&mut self, reader: &Reader) -> Changes<T>;
+    fn take_changes(&mut self, reader: &mut Reader) -> Changes<T>;
     /// Returns the total number of changes to the list so far.
     fn change_count(&mut self) -> u64;
 }
+
+/// One reader's [`Cursor`] in a [`TrackedList`], which hides the types of its keys and values.
+#[derive(Default)]
+pub(crate) struct Reader(Option<Box<dyn Any + Send + Sync>>);
 
 /// A tracker that is created on first use, because many watches never need one.
 pub(crate) struct SharedTracker<T> {
@@ -82,8 +88,10 @@ impl<K: ChangeTracker> TrackedList<K::Item> for CachedList<K> {
         self.tracker.map().current.len()
     }
 
-    fn take_changes(&mut self, reader: &Reader) -> Changes<K::Item> {
-        let mut changes = self.tracker.map().take_changes(reader, K::item);
+    fn take_changes(&mut self, reader: &mut Reader) -> Changes<K::Item> {
+        let cursor = reader.0.get_or_insert_with(|| Box::<Cursor<K::Key, K::Value>>::default());
+        let cursor = cursor.downcast_mut().expect("a reader stays with one list");
+        let mut changes = self.tracker.map().take_changes(cursor, K::item);
         for items in [&mut changes.added, &mut changes.changed, &mut changes.removed] {
             K::sort_changes(items);
         }
