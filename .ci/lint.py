@@ -14,7 +14,8 @@ MAX_COLUMNS = 100
 MAX_README_CODE_COLUMNS = 80
 MAX_CORE_DEPENDENCIES = 10
 # The modules in each of these directories form layers: their imports have no cycle.
-LAYERED = ["swim-core/src", "swim-tokio/src", "extras/agent/src", "extras/agent/src/commands"]
+LAYERED = ["swim-core/src", "swim-core/sim/src", "swim-tokio/src", "extras/agent/src",
+           "extras/agent/src/commands"]
 # State machines below `node` that can be read and tested without a `Node`.
 STATE_MACHINES = ["detection/prober", "anti_entropy/reconcile", "anti_entropy/sync_schedule",
                   "joining/id_claim", "joining/address_check"]
@@ -26,7 +27,7 @@ GENERATORS = {
 # (source, pattern, documents, format): a document has each match of the pattern, in that format.
 QUOTED = [
     ("swim-core/sim/src/rule.rs", r'"(.+)"', "PROTOCOL.md docs/guarantees.md", "**{}"),
-    ("swim-core/sim/src/exemption.rs", r'"(.+)"',
+    ("swim-core/sim/src/checks/exemption.rs", r'"(.+)"',
      "docs/guarantees.md proptest-regressions/exemptions/README.md", "| {} |"),
     ("swim-core/tests/cluster/guide.rs", r"(?s)\n(use .*)", "docs/testing.md", "{}"),
     ("extras/agent/src/commands/api_routes.rs", r'request: "(.+?)"',

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use swim_protocol::encryption::{EncryptionMode, KeyRing};
 use swim_protocol::{Config, Node};
 
-use super::link::Link;
-use super::storage::SimStorage;
-use super::wan::Wan;
+use crate::network::link::Link;
+use crate::network::wan::Wan;
+use crate::storage::SimStorage;
 
 /// The address type of the simulated network. It has the same wire size as a real IPv4 address.
 pub type SimAddress = SocketAddrV4;
@@ -30,7 +30,7 @@ pub const fn address(number: u32) -> SimAddress {
 }
 
 /// Returns the number of a simulated address. This is the inverse of [`address`].
-pub(super) fn address_number(address: SimAddress) -> usize {
+pub(crate) fn address_number(address: SimAddress) -> usize {
     address.ip().to_bits().wrapping_sub(BASE_ADDRESS) as usize
 }
 
@@ -98,7 +98,7 @@ pub struct Scenario {
     /// Gives every second node another datagram size than `config` has. Default: none.
     pub mixed_datagrams: Option<MixedDatagrams>,
     /// The storage of every node, unless overridden with
-    /// [`add_node_with_storage`](super::Cluster::add_node_with_storage).
+    /// [`add_node_with_storage`](crate::Cluster::add_node_with_storage).
     pub storage: SimStorage,
     /// Returns the keys and encryption mode for the node with the given index. Called each time the
     /// node starts. Default: no encryption.
@@ -119,7 +119,7 @@ pub struct Scenario {
     #[doc(hidden)]
     pub checks: CheckLevel,
     /// Whether a false death fails the run. The check is suspended from the first packet loss,
-    /// freeze, move or partition until [the faults are cleared](super::Cluster::heal_and_converge).
+    /// freeze, move or partition until [the faults are cleared](crate::Cluster::heal_and_converge).
     /// False deaths are always counted. Default: `true`.
     #[doc(hidden)]
     pub false_deaths_forbidden: bool,
@@ -129,7 +129,7 @@ pub struct Scenario {
     pub death_after_leave_is_false: bool,
     /// Whether the oracle follows every member's healthy list during faults. This takes time
     /// quadratic in the cluster size, and requires tables that hold all members and faults that an
-    /// [`Operation`](super::Operation) can express. Default: `false`.
+    /// [`Operation`](crate::Operation) can express. Default: `false`.
     #[doc(hidden)]
     pub checks_lists: bool,
 }
@@ -157,7 +157,7 @@ impl Scenario {
     }
 
     /// Returns the [`Config::max_datagram_len`] of a node.
-    pub(super) fn max_datagram_len(&self, node: usize) -> u16 {
+    pub(crate) fn max_datagram_len(&self, node: usize) -> u16 {
         match self.mixed_datagrams {
             Some(mixed) if node % 2 == 1 => mixed.len,
             _ => self.config.max_datagram_len,
@@ -165,7 +165,7 @@ impl Scenario {
     }
 
     /// Returns whether a node's receive buffer holds a datagram of `len` bytes.
-    pub(super) fn can_receive(&self, node: usize, len: usize) -> bool {
+    pub(crate) fn can_receive(&self, node: usize, len: usize) -> bool {
         let join_len = if self.keys.is_some() { ENCRYPTED_JOIN_LEN } else { JOIN_LEN };
         self.mixed_datagrams.is_none_or(|it| !it.drops_longer)
             || len <= self.max_datagram_len(node).max(join_len).into()

@@ -5,8 +5,9 @@
 
 use arbitrary::Arbitrary;
 
-use super::Operation::*;
-use super::{Schedule, operation};
+use super::Schedule;
+use crate::faults::operation;
+use crate::faults::operation::Operation::*;
 use crate::name::Name;
 
 #[derive(Clone, Copy, Debug, Arbitrary)]

@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use swim_protocol::Config;
 use swim_protocol::encryption::{EncryptionMode, KEY_LEN, Key, KeyRing};
 
-use crate::cluster::Cluster;
-use crate::failure::Failure;
-use crate::link::Link;
+use crate::engine::cluster::Cluster;
+use crate::engine::failure::Failure;
 use crate::name::Name;
-use crate::rtt_matrix::RttMatrix;
+use crate::network::link::Link;
+use crate::network::rtt_matrix::RttMatrix;
 use crate::scenario::{CheckLevel, EpochSource, IcmpReaders, MixedDatagrams, Scenario};
 use crate::storage;
 

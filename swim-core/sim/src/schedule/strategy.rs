@@ -6,8 +6,8 @@ use proptest::prelude::any;
 use proptest::strategy::{NewTree, Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 
-use super::Operation::{self, *};
 use super::{Schedule, Setup};
+use crate::faults::operation::Operation::{self, *};
 use crate::name::Name;
 
 /// Returns a proptest strategy for schedules that begin with a number of members in `members`.

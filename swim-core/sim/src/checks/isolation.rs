@@ -1,0 +1,195 @@
+//! Checks the guarantee "Isolation is noticed".
+//!
+//! The network decides whether a node is cut off. Once two of the peers that it lists have been
+//! silent for the time for lost contact, they keep counting when it declares them dead, because
+//! that is what a node does that fails to notice its isolation.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swim_protocol::wire::{Message, Packet};
+use swim_protocol::{DeathCause, Event, Instant, NodeId};
+
+use super::CoveredRules;
+use super::exemption::Exemption;
+use super::lists::ListOracle;
+use super::time_limits::lost_contact_time;
+use super::view::ClusterView;
+use crate::rule;
+use crate::scenario::SimAddress;
+use crate::violation::Violation;
+
+/// A single silent peer is declared dead as usual.
+const MIN_SILENT_PEERS: usize = 2;
+
+/// Checks one process, and remembers what it has observed of it.
+#[derive(Debug, Default)]
+pub(super) struct IsolationOracle {
+    /// The awake peers of a node that is cut off, and since when each has been one.
+    silent_peers: BTreeMap<NodeId, Instant>,
+    /// When the node last became isolated, by its own clock.
+    isolated_at: Instant,
+    /// When the isolation began whose timeout is running, by the same clock.
+    withheld_since: Instant,
+    /// Whether deaths were still withheld at the last event outside an isolation.
+    has_withheld_deaths: bool,
+    /// Whether the node was synchronized before its current input.
+    pub was_synchronized: bool,
+    /// The members that were last reported as left.
+    reported_left: BTreeSet<NodeId>,
+}
+
+impl IsolationOracle {
+    pub fn remove_peer(&mut self, id: NodeId) {
+        self.silent_peers.remove(&id);
+    }
+
+    /// A node that is cut off can still get the response to a request that was already in flight.
+    pub fn record_received(&mut self, packet: &Packet<'_, SimAddress>) {
+        let is_response = matches!(
+            packet.message,
+            Some(Message::Ack(_) | Message::Nack(_) | Message::Welcome(_))
+        );
+        if is_response && self.silent_peers.contains_key(&packet.header.sender) {
+            self.silent_peers.clear();
+        }
+    }
+
+    /// Checks that a node that has been cut off for long enough is isolated.
+    pub fn check_isolation_is_noticed(
+        &mut self,
+        cluster: &ClusterView<'_>,
+        lists: &ListOracle,
+        observer: usize,
+        covered_rules: &mut CoveredRules,
+    ) -> Result<(), Violation> {
+        let cut_off_for = lists.time_without_peers(cluster, observer);
+        let is_degraded = lists.time_since_degraded(cluster, observer) < cluster.limits.detection;
+        let limit =
+            if is_degraded { lists.degraded_limit(cluster) } else { cluster.limits.detection };
+        // A host that reports a closed port has responded, which shows that the network works.
+        let has_closed_port = cluster.reads_icmp(observer)
+            && (0..cluster.len()).any(|peer| {
+                (cluster.processes[peer].is_killed_with_host_up()
+                    || cluster.network.rejects_inbound(peer))
+                    && cluster.network.reaches_host(observer, peer)
+                    && cluster.network.is_reachable(peer, observer)
+                    && cluster.status_seen_by(observer, peer).is_some_and(|it| it.is_live())
+            });
+        let Some(node) = cluster.node(observer) else { return Ok(()) };
+        let silent_peers = &mut self.silent_peers;
+        if cut_off_for.is_zero() || has_closed_port {
+            silent_peers.clear();
+            return Ok(());
+        }
+        // The node cannot wait for a peer whose row has been evicted or has expired.
+        silent_peers.retain(|&id, _| node.member(id).is_some());
+        for peer in node.members().filter(|it| it.id != node.id() && it.status.is_live()) {
+            if peer.asleep {
+                silent_peers.remove(&peer.id);
+            } else {
+                silent_peers.entry(peer.id).or_insert(cluster.now);
+            }
+        }
+        let silences = silent_peers.values().map(|&at| cluster.now.saturating_duration_since(at));
+        let overdue = silences.filter(|&silence| silence.min(cut_off_for) >= limit);
+        if overdue.count() < MIN_SILENT_PEERS {
+            return Ok(());
+        }
+        let rule = rule::ISOLATION_IS_NOTICED;
+        covered_rules.insert(rule);
+        if node.is_isolated() {
+            return Ok(());
+        }
+        Err(Violation::Broken { rule, expected: "a node without responses is isolated" })
+    }
+
+    /// Checks that an isolated node reports no live member as dead before its isolation timeout.
+    pub fn check_event(
+        &mut self,
+        cluster: &ClusterView<'_>,
+        lists: &ListOracle,
+        observer: usize,
+        event: &Event<SimAddress>,
+    ) -> Result<(), Violation> {
+        self.record_event(cluster, observer, event);
+        let Event::MemberDead { id, cause } = *event else { return Ok(()) };
+        if !self.has_lost_contact_with(cluster, lists, observer, id) {
+            self.remove_peer(id);
+        }
+        if self.may_report_death(cluster, observer, id, cause) {
+            return Ok(());
+        }
+        Err(Violation::DeathInIsolation(id))
+    }
+
+    fn record_event(
+        &mut self,
+        cluster: &ClusterView<'_>,
+        observer: usize,
+        event: &Event<SimAddress>,
+    ) {
+        let now = cluster.local_time(observer);
+        let Some(node) = cluster.node(observer) else { return };
+        match *event {
+            Event::MemberJoined(id) => _ = self.reported_left.remove(&id),
+            Event::MemberLeft(id) => {
+                self.reported_left.insert(id);
+                self.remove_peer(id);
+            }
+            Event::MemberForgotten(id) => self.remove_peer(id),
+            Event::Isolated => {
+                self.isolated_at = now;
+                if !self.has_withheld_deaths {
+                    self.withheld_since = now;
+                }
+                self.has_withheld_deaths = true;
+            }
+            _ => {}
+        }
+        if self.has_withheld_deaths && !node.is_isolated() {
+            self.has_withheld_deaths = node.members().any(|member| member.withheld);
+        }
+    }
+
+    /// Returns whether `id` is one of at least two peers that have been silent for long enough.
+    fn has_lost_contact_with(
+        &self,
+        cluster: &ClusterView<'_>,
+        lists: &ListOracle,
+        observer: usize,
+        id: NodeId,
+    ) -> bool {
+        let silent_peers = &self.silent_peers;
+        let Some(since) = silent_peers.get(&id) else { return false };
+        let lost_contact = lost_contact_time(&cluster.config_of(observer));
+        // Stalls delay the loss of contact.
+        let undisturbed = lists
+            .time_without_peers(cluster, observer)
+            .min(lists.time_since_degraded(cluster, observer));
+        let is_lost = |since: &Instant| cluster.time_since(*since).min(undisturbed) >= lost_contact;
+        is_lost(since)
+            && silent_peers.values().filter(|since| is_lost(since)).count() >= MIN_SILENT_PEERS
+    }
+
+    fn may_report_death(
+        &self,
+        cluster: &ClusterView<'_>,
+        observer: usize,
+        id: NodeId,
+        cause: DeathCause,
+    ) -> bool {
+        let Some(node) = cluster.node(observer) else { return true };
+        let now = cluster.local_time(observer);
+        let timeout = node.config().isolation_timeout;
+        // Starting alone ends the timeout. Its warning comes after these events.
+        let is_starting_alone = cluster.processes[observer].start_alone_after.is_some()
+            && !self.was_synchronized
+            && node.is_synchronized();
+        let is_simultaneous = cause != DeathCause::Isolation && now == self.isolated_at;
+        !node.is_isolated()
+            || is_starting_alone
+            || now >= self.withheld_since.saturating_add(timeout)
+            || self.reported_left.contains(&id)
+            || (is_simultaneous && cluster.grants(Exemption::SimultaneousDeath))
+    }
+}

@@ -1,0 +1,159 @@
+//! What an application knows if it only follows its node's events. That must equal what queries
+//! return, so an event that is missing fails a run just like one that is unfounded.
+
+use core::mem::replace;
+use std::collections::{BTreeMap, BTreeSet};
+
+use swim_protocol::{Capabilities, Event, Lifecycle, Member, NodeId, Status, Warning};
+
+use super::event_sequence::EventImpliedState;
+use crate::rule;
+use crate::scenario::{SimAddress, SimNode};
+use crate::violation::{Violation, require};
+
+/// The sum of the events of one process.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Reported {
+    states: BTreeMap<NodeId, EventImpliedState>,
+    records: BTreeMap<NodeId, ReportedRecord>,
+    /// The members that have admitted the node.
+    admitted_by: BTreeSet<NodeId>,
+    is_isolated: bool,
+    has_lost_id: bool,
+    has_left: bool,
+    sleeps: u64,
+    were_all_probes_failing: bool,
+    was_table_full: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+struct ReportedRecord {
+    generation: u16,
+    address: Option<SimAddress>,
+    former_addresses: Vec<SimAddress>,
+    capabilities: Capabilities,
+    metadata: Vec<u8>,
+    is_asleep: bool,
+}
+
+impl Reported {
+    /// Checks that an event is consistent with the earlier ones, and adds it.
+    pub fn add(&mut self, node: &SimNode, event: &Event<SimAddress>) -> Result<(), Violation> {
+        let is_news = match *event {
+            Event::Isolated => !replace(&mut self.is_isolated, true),
+            Event::IsolationEnded => replace(&mut self.is_isolated, false),
+            Event::IdLost { .. } => !replace(&mut self.has_lost_id, true),
+            Event::IdRegained { .. } => replace(&mut self.has_lost_id, false),
+            Event::Warning(Warning::TableFull) => !replace(&mut self.was_table_full, true),
+            _ => true,
+        };
+        require(rule::EVENTS_ADD_UP, "a change of the node itself is reported once", is_news)?;
+        match *event {
+            Event::JoinAccepted { by, .. } => _ = self.admitted_by.insert(by),
+            Event::LeftCluster(_) => self.has_left = true,
+            Event::Asleep(_) => self.sleeps += 1,
+            Event::Warning(Warning::AllProbesFailing) => self.were_all_probes_failing = true,
+            _ => {}
+        }
+        let Some(id) = event.member() else { return Ok(()) };
+        let state = self.states.entry(id).or_default();
+        let expected = "each event is valid after the previous one";
+        *state = state.state_after(event).ok_or(Violation::WrongEvents { id, expected })?;
+        if let Some(listed) = node.member(id) {
+            self.records.entry(id).or_default().read(event, &listed);
+        }
+        Ok(())
+    }
+
+    /// Checks that the events so far add up to the node's own state and to its live records.
+    pub fn check(&mut self, node: &SimNode) -> Result<(), Violation> {
+        for listed in node.members().filter(|it| it.id != node.id() && it.status.is_live()) {
+            let id = listed.id;
+            if let Some(expected) = self.records.entry(id).or_default().missing_event(&listed) {
+                return Err(Violation::WrongEvents { id, expected });
+            }
+        }
+        self.check_node(node)
+    }
+
+    /// Records that a row was removed without an event.
+    pub fn forget(&mut self, id: NodeId) {
+        self.states.remove(&id);
+    }
+
+    /// Records that the application tells its node to rejoin, which has no event.
+    pub fn record_rejoin(&mut self) {
+        self.has_lost_id = false;
+        self.has_left = false;
+    }
+
+    pub fn has_lost_id(&self) -> bool {
+        self.has_lost_id
+    }
+
+    pub fn states(&self) -> &BTreeMap<NodeId, EventImpliedState> {
+        &self.states
+    }
+
+    /// Returns the address of a member that was last reported as alive.
+    pub fn address_if_alive(&self, id: NodeId) -> Option<SimAddress> {
+        let is_alive = self.states.get(&id) == Some(&EventImpliedState::Live(Status::Alive));
+        if is_alive { self.records.get(&id)?.address } else { None }
+    }
+
+    /// Returns whether a member may have responded as a seed. A revisit that finds a known member
+    /// has no event.
+    pub fn may_have_been_seed(&self, id: NodeId, is_seed: impl Fn(&SimAddress) -> bool) -> bool {
+        self.admitted_by.contains(&id)
+            || self.records.get(&id).is_some_and(|it| it.former_addresses.iter().any(is_seed))
+    }
+
+    fn check_node(&self, node: &SimNode) -> Result<(), Violation> {
+        let lifecycle = node.lifecycle();
+        let checks = [
+            ("an isolation and its end are reported", self.is_isolated == node.is_isolated()),
+            (
+                "failing probes are reported first",
+                self.were_all_probes_failing || !self.is_isolated,
+            ),
+            ("a lost ID is reported", self.has_lost_id || lifecycle != Lifecycle::IdLost),
+            ("a regained ID is reported", !self.has_lost_id || lifecycle != Lifecycle::Alive),
+            ("the end of a leave is reported", self.has_left || lifecycle != Lifecycle::Left),
+            ("each sleep is reported", self.sleeps >= node.stats().sleeps),
+            ("a full table is reported", self.was_table_full || !node.has_partial_view()),
+        ];
+        checks.into_iter().try_for_each(|(it, holds)| require(rule::EVENTS_ADD_UP, it, holds))
+    }
+}
+
+impl ReportedRecord {
+    /// Reads the fields whose change the event announces.
+    fn read(&mut self, event: &Event<SimAddress>, listed: &Member<'_, SimAddress>) {
+        match event {
+            Event::MemberJoined(_) | Event::MemberRestarted(_) => {
+                self.generation = listed.generation;
+            }
+            Event::MemberUpdated(_) => {}
+            _ => return,
+        }
+        if self.address != listed.address {
+            self.former_addresses.extend(self.address);
+        }
+        self.address = listed.address;
+        self.capabilities = listed.capabilities;
+        self.metadata = listed.metadata.to_vec();
+        self.is_asleep = listed.asleep;
+    }
+
+    /// Returns the promise that a difference from the table's row breaks, if any.
+    fn missing_event(&self, listed: &Member<'_, SimAddress>) -> Option<&'static str> {
+        if self.generation != listed.generation {
+            return Some("a restart is reported");
+        }
+        let is_current = self.address == listed.address
+            && self.capabilities == listed.capabilities
+            && self.metadata.iter().eq(listed.metadata)
+            && self.is_asleep == listed.asleep;
+        (!is_current).then_some("a change of its record is reported")
+    }
+}

@@ -1,0 +1,133 @@
+//! Compares the member tables with each other, and with the processes that are running.
+
+use swim_protocol::{Incarnation, Member, Node, NodeId, Status};
+
+use super::view::ClusterView;
+use crate::scenario::SimAddress;
+
+/// An owned copy of one row of a member table, including the metadata.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MemberTableRow {
+    /// The member's ID.
+    pub id: NodeId,
+    /// The member's status.
+    pub status: Status,
+    /// The member's incarnation, as recorded together with its status.
+    pub incarnation: Incarnation,
+    /// The generation of the member's process.
+    pub generation: u16,
+    /// The member's address, if known.
+    pub address: Option<SimAddress>,
+    /// The member's metadata.
+    pub metadata: Vec<u8>,
+}
+
+impl ClusterView<'_> {
+    pub fn member_table(&self, node: usize) -> Vec<MemberTableRow> {
+        let members = self.node(node).into_iter().flat_map(Node::members);
+        let mut view: Vec<_> = members
+            .map(|member| MemberTableRow {
+                id: member.id,
+                status: member.status,
+                incarnation: member.incarnation,
+                generation: member.generation,
+                address: member.address,
+                metadata: member.metadata.to_vec(),
+            })
+            .collect();
+        view.sort_unstable();
+        view
+    }
+
+    pub fn all_tables_complete(&self) -> bool {
+        self.all_tables_list_live_nodes(|node, members| self.has_complete_table(node, members))
+    }
+
+    pub fn all_tables_complete_except_last_row(&self) -> bool {
+        self.all_tables_list_live_nodes(|node, members| {
+            let rows = self.processes[node].max_rows;
+            let lacks_last_row = members == rows && self.live_count_seen_by(node) + 1 == rows;
+            lacks_last_row || self.has_complete_table(node, members)
+        })
+    }
+
+    pub fn incorrect_table_count(&self) -> usize {
+        let process = |it: Member<'_, _>| (it.id, it.incarnation, it.generation);
+        let nodes = self.live_nodes().filter_map(|node| self.node(node));
+        let mut current: Vec<_> = nodes.map(|node| process(node.local())).collect();
+        current.sort_unstable();
+        let mut wrong = 0;
+        for node in self.live_nodes() {
+            let members = self.node(node).into_iter().flat_map(Node::members);
+            let mut live = members.filter(|member| member.status.is_live());
+            let is_correct = self.has_complete_table(node, current.len())
+                && live.all(|member| current.binary_search(&process(member)).is_ok());
+            wrong += usize::from(!is_correct);
+        }
+        wrong
+    }
+
+    pub fn all_tables_agree(&self) -> bool {
+        let count = self.live_nodes().count();
+        let (full_views, partial_views): (Vec<_>, Vec<_>) =
+            self.live_nodes().partition(|&node| self.table_can_hold(node, count));
+        let first =
+            full_views.first().map(|&node| self.live_members_seen_by(node)).unwrap_or_default();
+        let is_known =
+            |seen: &MemberTableRow| full_views.is_empty() || first.binary_search(seen).is_ok();
+        full_views.iter().all(|&node| self.live_members_seen_by(node) == first)
+            && partial_views
+                .iter()
+                .all(|&node| self.live_members_seen_by(node).iter().all(is_known))
+            && self.all_tables_complete()
+    }
+
+    pub fn all_see_the_truth(&self) -> bool {
+        let nodes = || self.live_nodes().filter_map(|node| self.node(node));
+        nodes().all(|viewer| {
+            nodes().all(|subject| {
+                viewer.member(subject.id()).is_some_and(|mut seen| {
+                    // Each node has its own clock and its own measurements.
+                    seen.since = subject.local().since;
+                    seen.rtt = None;
+                    seen == subject.local()
+                })
+            })
+        })
+    }
+
+    /// Returns the rows of the live members in a node's table.
+    pub fn live_members_seen_by(&self, node: usize) -> Vec<MemberTableRow> {
+        let mut view = self.member_table(node);
+        view.retain(|seen| seen.status.is_live());
+        view
+    }
+
+    /// Returns whether every table lists only live nodes as live members, and enough of them.
+    /// `lists_enough` takes a node and the number of live members in the cluster.
+    fn all_tables_list_live_nodes(&self, lists_enough: impl Fn(usize, usize) -> bool) -> bool {
+        let mut ids: Vec<_> = self.live_nodes().map(|node| self.id(node)).collect();
+        ids.sort_unstable();
+        ids.dedup();
+        self.live_nodes().all(|node| lists_enough(node, ids.len()))
+            && self.live_nodes().all(|node| {
+                let members = self.node(node).into_iter().flat_map(Node::members);
+                let mut live = members.filter(|member| member.status.is_live());
+                live.all(|member| ids.binary_search(&member.id).is_ok())
+            })
+    }
+
+    fn live_count_seen_by(&self, node: usize) -> usize {
+        self.node(node).map_or(0, Node::live_count)
+    }
+
+    /// Returns whether a node's table has exactly `members` live members. A table with a smaller
+    /// capacity only needs to be three quarters full, because the rows of dead members are not
+    /// reused immediately.
+    fn has_complete_table(&self, node: usize, members: usize) -> bool {
+        if self.table_can_hold(node, members) {
+            return self.live_count_seen_by(node) == members;
+        }
+        self.live_count_seen_by(node) * 4 >= self.processes[node].max_rows * 3
+    }
+}

@@ -1,0 +1,7 @@
+//! Drives a cluster after its faults: waits for it to recover, and tries whether it behaves like a
+//! new one.
+
+mod convergence;
+pub(crate) mod final_checks;
+pub(crate) mod liveness;
+mod partial_views;
