@@ -1,10 +1,9 @@
 //! Admission control: selects the service entries that fit the catalog's memory budget.
 //!
 //! A parsed instance can take a hundred times as much memory as its entry, so the limits on
-//! per-node state do not bound the size of the catalog. Each member has a fixed limit, so that its
-//! instances do not depend on what the others do. If all members together exceed the total, each
-//! gets a max-min fair share. A member keeps the first of its entries in key order, so catalogs
-//! that have the same entries admit the same ones, in whatever order they arrived.
+//! per-node state do not bound the size of the catalog. Each member has a fixed share, or a max-min
+//! fair one if all members together exceed the total. A member keeps the first of its entries in
+//! key order, so catalogs with the same entries admit the same ones, in whatever order they came.
 
 use std::collections::BTreeMap;
 use std::ops::{AddAssign, SubAssign};
@@ -20,6 +19,10 @@ use crate::state::{ChangedEntries, EntryChanges};
 /// Each tag, metadata pair and check adds `FIELD_COST`.
 const INSTANCE_COST: usize = 2 << 10;
 const FIELD_COST: usize = 160;
+/// A fair share is a multiple of this, because all members above it are revisited when it changes.
+const SHARE_STEP: usize = 64 << 10;
+/// Registrations leave this part of a share free, for the reasons of failures and maintenance.
+const RESERVE_DIVISOR: usize = 5;
 
 type Entries = BTreeMap<Arc<str>, Arc<[u8]>>;
 
@@ -57,7 +60,7 @@ struct Usage {
 }
 
 impl Budget {
-    pub(crate) const DEFAULT: Self = Self { per_member: 32 << 20, total: 256 << 20 };
+    pub(crate) const DEFAULT: Self = Self { per_member: 40 << 20, total: 256 << 20 };
 
     /// Returns the largest per-member limit that keeps all entries within the budget. `sum` is the
     /// sum of `costs`, which are only read if it exceeds the total.
@@ -71,7 +74,7 @@ impl Budget {
         for (position, cost) in costs.iter().enumerate() {
             let share = remaining / (costs.len() - position);
             if *cost > share {
-                return share.min(self.per_member);
+                return (share - share % SHARE_STEP).min(self.per_member);
             }
             remaining -= cost;
         }
@@ -155,7 +158,8 @@ impl BudgetedServiceEntries {
         let before = self.members.get(&id).map_or(0, |it| it.published.cost);
         let others = self.members.iter().filter(|(member, _)| **member != id);
         let costs = others.map(|(_, it)| it.published.cost).chain([before + growth]);
-        growth == 0 || before + growth <= self.budget.share(costs, self.published.cost + growth)
+        let share = self.budget.share(costs, self.published.cost + growth);
+        growth == 0 || before + growth <= share - share / RESERVE_DIVISOR
     }
 
     /// Recomputes the number and memory cost of a member's entries. Widens `changes` if some of the
@@ -291,7 +295,7 @@ mod tests {
             let sum: usize = costs.iter().map(|it| share.min(*it)).sum();
             share <= BUDGET.per_member && sum <= BUDGET.total
         };
-        let bits = (0..32).rev().map(|bit| 1 << bit);
+        let bits = (SHARE_STEP.ilog2()..32).rev().map(|bit| 1 << bit);
         let share = bits.fold(0, |share, bit| if fits(share | bit) { share | bit } else { share });
         let mut admitted = Admitted::new();
         for (id, list) in lists {

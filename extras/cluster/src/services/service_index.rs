@@ -105,10 +105,6 @@ impl ServiceIndex {
         self.entries.published_count()
     }
 
-    pub(super) fn has_room_for(&self, changes: &BTreeMap<&str, Option<&[u8]>>) -> bool {
-        self.entries.has_room_for(changes)
-    }
-
     pub(super) fn state(&self, id: &InstanceId) -> Option<&InstanceState> {
         self.services.get(&id.service)?.instances.get(&(id.member, Arc::clone(&id.key)))
     }

@@ -73,18 +73,20 @@ async fn a_member_that_exceeds_the_budget_of_the_catalog_displaces_no_other() {
     let honest = start(&network, "honest", "honest").await;
     let greedy = start(&network, "greedy", "honest").await;
     register(&honest, "web", [80]).await;
-    // Each instance counts as 10 KB.
+    // A space takes one byte in the per-node state, but counts as a field in the catalog. The
+    // filler thus counts as 23 MB, and each instance as 10 KB.
+    greedy.entries().set("service/filler/1", " ".repeat(140_000)).await.unwrap();
     let value = format!("80{}", " tag=a".repeat(46));
-    let keys = Vec::from_iter((0..3_400).map(|number| format!("service/s{number}/80")));
+    let keys = Vec::from_iter((0..2_000).map(|number| format!("service/s{number}/80")));
     let catalog = Catalog::new(&honest);
-    for half in keys.chunks(1_700).rev() {
+    for half in keys.chunks(1_000).rev() {
         greedy.entries().update(half.iter().map(|key| (key, Some(&value)))).await.unwrap();
         settle().await;
         assert_eq!(catalog.service("web").len(), 1);
     }
-    assert_eq!(catalog.entry_count(), 3_401);
+    assert_eq!(catalog.entry_count(), 2_002);
     let all = catalog.services().with_failing();
-    assert!((3_300..3_400).contains(&all.len()), "{}", all.len());
+    assert!((1_900..2_000).contains(&all.len()), "{}", all.len());
 
     // A catalog that has not seen the entries arrive omits the same ones.
     let keys_of =
@@ -95,16 +97,15 @@ async fn a_member_that_exceeds_the_budget_of_the_catalog_displaces_no_other() {
     let removals = keys[..1_000].iter().map(|key| (key, None::<&str>));
     greedy.entries().update(removals).await.unwrap();
     settle().await;
-    assert_eq!((catalog.entry_count(), all.len()), (2_401, 2_401));
+    assert_eq!((catalog.entry_count(), all.len()), (1_002, 1_001));
 }
 
 #[tokio::test(start_paused = true)]
-async fn accepted_registrations_stay_listed_whatever_other_callers_and_members_do() {
+async fn within_the_total_other_callers_and_members_displace_no_accepted_registration() {
     let network = TestNetwork::new(3);
     let (one, other) = (start(&network, "a", "a").await, start(&network, "b", "a").await);
     let mut accepted = 0;
     for member in [&one, &other] {
-        // A space takes one byte in the per-node state, but counts as a field in the catalog.
         member.entries().set("service/filler/1", " ".repeat(206_000)).await.unwrap();
         let register =
             async |port| Catalog::new(member).register("web", &ServiceEntry::new(port)).await;

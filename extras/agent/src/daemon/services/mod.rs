@@ -117,14 +117,22 @@ impl ServiceArgs {
         Ok(())
     }
 
-    /// Checks that `catalog` has room for the configured services.
+    /// Checks that `catalog` has room for the configured services, besides the saved ones.
     ///
     /// # Errors
     ///
     /// Returns an error if they are too many or too large.
-    pub fn validate_size(&self, catalog: &Catalog) -> Result<(), CliError> {
-        registration::validate_size(catalog, &BTreeSet::new(), &registry::additions(&self.service))
-            .map_err(|error| CliError::Usage(format!("--service: {error}")))
+    pub fn validate_size(&self, catalog: &Catalog, saved: &SavedServices) -> Result<(), CliError> {
+        if self.service.is_empty() {
+            return Ok(());
+        }
+        let registered = &saved.changes.registered;
+        let all = registry::additions(registered.iter().map(|(_, it)| it).chain(&self.service));
+        registration::validate_size(catalog, &BTreeSet::new(), &all).map_err(|error| {
+            let saved =
+                if registered.is_empty() { "" } else { "together with the saved services, " };
+            CliError::Usage(format!("--service: {saved}{error}"))
+        })
     }
 }
 
@@ -289,7 +297,7 @@ impl LocalServices {
     ///
     /// # Errors
     ///
-    /// Returns an error if a service does not exist, or if the state or the catalog is full.
+    /// Returns an error if a service does not exist, or if the per-node state is full.
     pub async fn enable_maintenance(
         &self,
         services: ServiceSelector<'_>,
@@ -302,7 +310,7 @@ impl LocalServices {
     ///
     /// # Errors
     ///
-    /// Returns an error if a service does not exist, or if the state or the catalog is full.
+    /// Returns an error if a service does not exist, or if the per-node state is full.
     pub async fn disable_maintenance(
         &self,
         services: ServiceSelector<'_>,
@@ -323,7 +331,7 @@ impl LocalServices {
             let Some(service) = registry.services.get(key) else { continue };
             entries.push((key, Some(service.published_entry(maintenance.as_ref()).to_string())));
         }
-        self.0.catalog.update(entries).await?;
+        self.0.swim.entries().update(entries).await?;
         for key in keys {
             match &maintenance {
                 Some(it) => registry.saved.changes.maintenance.insert(key, it.clone()),
@@ -435,16 +443,17 @@ impl LocalServices {
         if entry == previous_entry && !local.is_withdrawn {
             return;
         }
-        let published = self.0.catalog.update([(key, Some(entry.to_string()))]).await;
+        let entries = self.0.swim.entries();
+        let published = entries.set(key, entry.to_string()).await;
         // A failure reason makes the entry longer, so the update can fail when the per-node state
-        // or the catalog is full. Remove the entry in that case, because the old entry would still
-        // say that the service is healthy. The next check tries again.
+        // is full. Remove the entry in that case, because the old entry would still say that the
+        // service is healthy. The next check tries again.
         if let Err(error) = &published {
             if !local.is_withdrawn {
                 tracing::warn!("cannot publish {key}, so it is removed from the catalog: {error}");
             }
             // Removal fails only if the agent has shut down.
-            let _ = self.0.swim.entries().remove(key).await;
+            let _ = entries.remove(key).await;
         }
         local.is_withdrawn = published.is_err();
     }

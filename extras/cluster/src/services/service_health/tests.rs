@@ -5,7 +5,6 @@ use super::*;
 use crate::random_cluster::random_instance;
 use crate::services::{Instance, ServiceEntry};
 
-/// Returns an entry that is valid most of the time.
 /// Promotes the fallbacks among the instances of one service, by looking at all of them.
 pub(in crate::services) fn promote_fallbacks(instances: &mut [Instance]) {
     let responsive = Vec::from_iter(instances.iter().filter(|it| it.is_responsive()).cloned());

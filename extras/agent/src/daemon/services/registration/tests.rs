@@ -6,9 +6,9 @@ use std::time::Duration;
 use fastrand::Rng;
 use swim_cluster::services::CheckStatus;
 
-use super::super::ServiceArgs;
 use super::super::definition::{Check, CheckKind};
 use super::super::tests::load;
+use super::super::{DataDir, SavedServices, ServiceArgs};
 use super::*;
 
 fn parse_all(texts: impl Iterator<Item = String>) -> Vec<ServiceDefinition> {
@@ -56,8 +56,6 @@ async fn services_that_the_catalog_would_ignore_are_refused() {
     let refused = services.remove_and_add(NO_SERVICES, numbered(0..1_000)).await;
     assert!(matches!(refused, Err(ChangeError::Rejected(it)) if it.contains("no room")));
     assert!(services.reload(&[], &numbered(0..1_000)).await.unwrap_err().contains("no room"));
-    let args = ServiceArgs { service: numbered(0..1_000), service_allow: Vec::new() };
-    assert!(args.validate_size(&services.0.catalog).is_err());
 
     let mut count = 500;
     assert!(services.remove_and_add(NO_SERVICES, numbered(0..count)).await.is_ok());
@@ -69,6 +67,21 @@ async fn services_that_the_catalog_would_ignore_are_refused() {
     // Replacing a service takes no more room.
     let removed = ServiceSelector::Named(&["s0".into()]);
     assert!(services.remove_and_add(removed, numbered(count..count + 1)).await.is_ok());
+
+    // A full agent can still drain its services.
+    let names = Vec::from_iter((1..=count).map(|number| format!("s{number}")));
+    assert!(services.enable_maintenance(ServiceSelector::Named(&names), "upgrade").await.is_ok());
+    assert_eq!(services.0.catalog.services().with_failing().len(), count);
+}
+
+#[tokio::test]
+async fn a_start_is_refused_if_the_configured_services_do_not_fit_beside_the_saved_ones() {
+    let services = nearly_full().await;
+    let mut saved = SavedServices::load(&DataDir::Disabled, &[]).await.unwrap();
+    let args = ServiceArgs { service: numbered(0..400), service_allow: Vec::new() };
+    assert!(args.validate_size(&services.0.catalog, &saved).is_ok());
+    saved.changes.registered.extend(numbered(400..800).into_iter().map(|it| (it.entry_key(), it)));
+    assert!(args.validate_size(&services.0.catalog, &saved).is_err());
 }
 
 #[tokio::test]
