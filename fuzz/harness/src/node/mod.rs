@@ -9,7 +9,9 @@
 //! of these stop the model, so in one target they would crowd out the inputs that it can check.
 
 mod driver;
-mod events;
+// Shared as a file, because this target builds much faster without the simulator.
+#[path = "../../../../swim-core/sim/src/checks/event_sequence.rs"]
+mod event_sequence;
 mod failure;
 mod honest_peer;
 mod invariants;

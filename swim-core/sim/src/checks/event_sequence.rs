@@ -1,4 +1,7 @@
 //! Checks that the events a node reports about a member form a valid sequence.
+//!
+//! The fuzz harness compiles this file too, without the rest of the simulator, so it may import
+//! only from `swim_protocol`.
 
 use swim_protocol::{Event, Status};
 
@@ -12,16 +15,19 @@ pub(super) enum EventImpliedState {
     Live(Status),
     /// The member is dead or has left.
     Gone(Status),
+    /// The member's state is unknown because some of the node's membership events were never read.
+    /// The simulator reads all events, so only the fuzzer enters this state.
+    Missed,
 }
 
 impl EventImpliedState {
     /// Returns the state after `event`, or `None` if the event is not valid in this state.
     pub fn state_after<A: std::fmt::Debug>(self, event: &Event<A>) -> Option<Self> {
         use Status::{Alive, Dead, Left, Suspect};
-        let is_live = matches!(self, Self::Live(_));
+        let is_live = matches!(self, Self::Live(_) | Self::Missed);
         let known = self != Self::Unknown;
         let (is_valid, after) = match event {
-            Event::MemberJoined(_) => (!is_live, Self::Live(Alive)),
+            Event::MemberJoined(_) => (!is_live || self == Self::Missed, Self::Live(Alive)),
             Event::MemberSuspected(_) => {
                 (is_live && self != Self::Live(Suspect), Self::Live(Suspect))
             }
@@ -43,6 +49,7 @@ impl EventImpliedState {
         match self {
             Self::Live(reported) => live == Some(reported),
             Self::Unknown | Self::Gone(_) => live.is_none(),
+            Self::Missed => true,
         }
     }
 }
@@ -75,6 +82,16 @@ mod tests {
         assert_eq!(after(&[MemberJoined, MemberRecovered]), None);
         assert_eq!(after(&[MemberJoined, dead, dead]), None);
         assert_eq!(after(&[MemberJoined, MemberLeft, MemberUpdated]), None);
+    }
+
+    #[test]
+    fn the_checks_resume_with_the_first_status_after_missed_events() {
+        let id = NodeId::new(1);
+        let missed = EventImpliedState::Missed;
+        assert_eq!(missed.state_after(&Event::<u16>::MemberUpdated(id)), Some(missed));
+        let gone = missed.state_after(&dead(id)).unwrap();
+        assert_eq!(gone.state_after(&dead(id)), None);
+        assert!(!gone.matches_status(Some(Status::Alive)));
     }
 
     #[test]
