@@ -39,7 +39,9 @@ pub(super) struct ServiceIndex {
     /// The members that have service entries.
     members: BTreeMap<NodeId, IndexedMember>,
     /// The services, keyed by lowercase name.
-    services: BTreeMap<Arc<str>, IndexedService>,
+    services: BTreeMap<Arc<str>, ServiceHealth>,
+    /// The lists of the services that have been looked up since they last changed.
+    lists: BTreeMap<Arc<str>, CachedList>,
     /// The services whose instances were edited in the current update.
     unsettled: BTreeSet<Arc<str>>,
     all: Option<CachedList>,
@@ -51,13 +53,6 @@ struct IndexedMember {
     info: Option<MemberInfo>,
     /// The keys of the member's entries, by service name.
     keys: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
-}
-
-#[derive(Default)]
-struct IndexedService {
-    instances: ServiceHealth,
-    /// `None` if the service has not been looked up since it last changed.
-    cached: Option<CachedList>,
 }
 
 struct CachedList {
@@ -74,6 +69,7 @@ impl ServiceIndex {
             allow_lists,
             members: BTreeMap::new(),
             services: BTreeMap::new(),
+            lists: BTreeMap::new(),
             unsettled: BTreeSet::new(),
             all: None,
             log: ChangeLog::default(),
@@ -106,7 +102,7 @@ impl ServiceIndex {
     }
 
     pub(super) fn state(&self, id: &InstanceId) -> Option<&InstanceState> {
-        self.services.get(&id.service)?.instances.get(&(id.member, Arc::clone(&id.key)))
+        self.services.get(&id.service)?.get(&(id.member, Arc::clone(&id.key)))
     }
 
     /// Returns the instances of the service `name`, which must be lowercase, or of all services.
@@ -114,8 +110,8 @@ impl ServiceIndex {
         &self,
         name: Option<&str>,
     ) -> impl Iterator<Item = (InstanceId, &InstanceState)> {
-        select(&self.services, name).flat_map(|(service, indexed)| {
-            indexed.instances.iter().map(|((member, key), state)| {
+        select(&self.services, name).flat_map(|(service, instances)| {
+            instances.iter().map(|((member, key), state)| {
                 let (service, key) = (Arc::clone(service), Arc::clone(key));
                 (InstanceId { service, member: *member, key }, state)
             })
@@ -124,7 +120,7 @@ impl ServiceIndex {
 
     /// Returns how many instances of the service `name`, or of all services, pass a filter.
     pub(super) fn count(&self, name: Option<&str>, filter: InstanceFilter) -> usize {
-        select(&self.services, name).map(|(_, indexed)| indexed.instances.count(filter)).sum()
+        select(&self.services, name).map(|(_, instances)| instances.count(filter)).sum()
     }
 
     /// Returns the IDs that the instances of a member can have, for one service or for all.
@@ -147,21 +143,26 @@ impl ServiceIndex {
 
     /// Returns the instances of the service `name`, which must be lowercase, or of all services.
     pub(super) fn list(&mut self, name: Option<&str>) -> Arc<InstanceList> {
-        let now = Instant::now();
-        let Some(cache) = self.list_cache(name) else { return Arc::default() };
-        if let Some(cached) = cache.as_ref().filter(|cached| now < cached.expires_at) {
+        let service = match name.map(|name| self.services.get_key_value(name)) {
+            Some(None) => return Arc::default(),
+            found => found.flatten().map(|(name, _)| Arc::clone(name)),
+        };
+        let cached = name.map_or(self.all.as_ref(), |name| self.lists.get(name));
+        if let Some(cached) = cached.filter(|cached| Instant::now() < cached.expires_at) {
             return Arc::clone(&cached.list);
         }
-        let expired = cache.take().map(|cached| cached.list);
+        let expired = cached.map(|cached| Arc::clone(&cached.list));
         self.refresh_rtts(self.states(name).map(|(id, _)| id.member).collect());
         let list = expired.filter(|list| self.has_current_rtts(list)).unwrap_or_else(|| {
             let instances = self.states(name).filter_map(|(id, it)| self.build_instance(&id, it));
             Arc::new(InstanceList::new(instances.collect()))
         });
         let ttl = if name.is_some() { SERVICE_CACHE_TTL } else { ALL_SERVICES_CACHE_TTL };
-        if let Some(cache) = self.list_cache(name) {
-            *cache = Some(CachedList { list: Arc::clone(&list), expires_at: Instant::now() + ttl });
-        }
+        let cached = CachedList { list: Arc::clone(&list), expires_at: Instant::now() + ttl };
+        match service {
+            Some(name) => self.lists.insert(name, cached),
+            None => self.all.replace(cached),
+        };
         list
     }
 
@@ -180,13 +181,6 @@ impl ServiceIndex {
         let rtt = |id| self.members.get(&id)?.info.as_ref()?.rtt;
         let mut members = list.filtered(InstanceFilter::All).iter().map(|it| &it.member);
         members.all(|member| member.rtt.is_some() && member.rtt == rtt(member.id))
-    }
-
-    fn list_cache(&mut self, name: Option<&str>) -> Option<&mut Option<CachedList>> {
-        match name {
-            Some(name) => Some(&mut self.services.get_mut(name)?.cached),
-            None => Some(&mut self.all),
-        }
     }
 
     fn build_instance(&self, id: &InstanceId, state: &InstanceState) -> Option<Instance> {
@@ -212,12 +206,13 @@ impl ServiceIndex {
         let info = read_member(&self.swim, id, member.info.as_ref().and_then(|it| it.rtt));
         let previous = std::mem::replace(&mut member.info, info.clone());
 
-        // Every listed instance has a copy of its member.
+        // Every listed instance has a copy of its member. A member can have thousands of services,
+        // so go through whichever are fewer.
         self.all = None;
-        for name in member.keys.keys() {
-            if let Some(service) = self.services.get_mut(name) {
-                service.cached = None;
-            }
+        if self.lists.len() < member.keys.len() {
+            self.lists.retain(|name, _| !member.keys.contains_key(name));
+        } else {
+            member.keys.keys().for_each(|name| _ = self.lists.remove(name));
         }
 
         let kept = previous.zip(info).filter(|(before, after)| {
@@ -293,17 +288,18 @@ impl ServiceIndex {
 
     fn edit(&mut self, service: Arc<str>) -> &mut ServiceHealth {
         self.unsettled.insert(Arc::clone(&service));
-        &mut self.services.entry(service).or_default().instances
+        self.services.entry(service).or_default()
     }
 
     fn settle_service(&mut self, name: &Arc<str>) {
         let Some(service) = self.services.get_mut(name) else { return };
-        for (member, key) in service.instances.settle() {
-            service.cached = None;
+        for (member, key) in service.settle() {
+            self.lists.remove(name);
             self.all = None;
             self.log.push(Change::Instance(InstanceId { service: Arc::clone(name), member, key }));
         }
-        if service.instances.is_empty() {
+        if service.is_empty() {
+            self.lists.remove(name);
             self.services.remove(name);
         }
     }
