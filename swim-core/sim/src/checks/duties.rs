@@ -79,8 +79,6 @@ pub(super) struct Duties {
     direct_acks_at_last_join: u64,
     /// When the node last sent a ping, or dropped a packet whose sender must be admitted first.
     reacted_at: Option<Instant>,
-    /// Whether the schedule has removed a row, so the node may be alone without having noticed.
-    has_lost_row: bool,
 }
 
 impl Duties {
@@ -93,8 +91,7 @@ impl Duties {
     ) -> Result<(), Violation> {
         let Some(node) = cluster.node(index) else { return Ok(()) };
         let process = &cluster.processes[index];
-        let is_excused =
-            !cluster.are_timers_running(index) || (self.has_lost_row && node.is_alone());
+        let is_excused = !cluster.are_timers_running(index);
         let mut margin = cluster.limits.interval;
         if process.has_stopped_polling {
             margin += node.config().pause_tolerance.max(node.config().probe_interval);
@@ -157,10 +154,6 @@ impl Duties {
             Message::Ping(_) | Message::JoinRequired(_) => self.reacted_at = Some(now),
             _ => {}
         }
-    }
-
-    pub fn record_lost_row(&mut self) {
-        self.has_lost_row = true;
     }
 }
 

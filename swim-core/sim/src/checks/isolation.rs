@@ -39,7 +39,7 @@ pub(super) struct IsolationOracle {
 }
 
 impl IsolationOracle {
-    pub fn remove_peer(&mut self, id: NodeId) {
+    fn remove_peer(&mut self, id: NodeId) {
         self.silent_peers.remove(&id);
     }
 

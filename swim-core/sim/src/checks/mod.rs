@@ -91,10 +91,6 @@ impl Checks {
     pub fn record_lost_row(&mut self, index: usize, id: NodeId) {
         self.oracle.clear_observed_row(index, id);
         self.contacts.remove(index, id);
-        self.isolation[index].remove_peer(id);
-        if let Some(observers) = &mut self.observers {
-            observers.record_lost_row(index, id);
-        }
     }
 
     /// Records the faults that are in effect now, and may last until `until`.

@@ -187,14 +187,6 @@ impl Observers {
         observed.waits.record_new_membership();
     }
 
-    /// Records that a row was removed without an event.
-    pub fn record_lost_row(&mut self, node: usize, id: NodeId) {
-        let observed = entry_or_default(&mut self.nodes, node);
-        observed.reported.forget(id);
-        observed.duties.record_lost_row();
-        observed.waits.restart_wait();
-    }
-
     /// Records a new `start_alone_after`, which takes effect only when the node next runs.
     pub fn record_start_alone_timeout(&mut self, node: usize) {
         entry_or_default(&mut self.nodes, node).waits.restart_wait();

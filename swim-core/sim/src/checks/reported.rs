@@ -76,11 +76,6 @@ impl Reported {
         self.check_node(node)
     }
 
-    /// Records that a row was removed without an event.
-    pub fn forget(&mut self, id: NodeId) {
-        self.states.remove(&id);
-    }
-
     /// Records that the application tells its node to rejoin, which has no event.
     pub fn record_rejoin(&mut self) {
         self.has_lost_id = false;

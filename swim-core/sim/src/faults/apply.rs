@@ -84,7 +84,6 @@ impl Cluster {
             }
             Wake { member } => _ = self.with_node(member.0, |node, now| node.wake(now)),
             SetMetadata { member, byte } => _ = self.set_metadata(member.0, &[byte; 5]),
-            Forget { member, forgotten } => _ = self.forget_member(member.0, forgotten.0),
             Block { from, to } => self.network.block_link(from.0, to.0),
             Mute { member } => (0..self.len()).for_each(|to| self.network.block_link(member.0, to)),
             StopPolling { member } => self.network.stop_polling(member.0),

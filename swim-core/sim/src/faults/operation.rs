@@ -85,10 +85,6 @@ pub enum Operation {
     Wake { member: Name },
     /// A member sets its metadata to five times `byte`.
     SetMetadata { member: Name, byte: u8 },
-    /// A row disappears from a member's table without an event, so that anti-entropy must repair
-    /// it. No real fault does this.
-    #[doc(hidden)]
-    Forget { member: Name, forgotten: Name },
     /// A link fails in one direction.
     Block { from: Name, to: Name },
     /// All packets from a member are lost, but it still receives.
@@ -248,7 +244,6 @@ impl Operation {
             | Restart { member: one, seed: other }
             | RestartAtNewAddress { member: one, seed: other }
             | RestartOnNewPort { member: one, seed: other }
-            | Forget { member: one, forgotten: other }
             | Block { from: one, to: other } => vec![one, other],
             RestartAtAddressOf { member, former, seed } => vec![member, former, seed],
             Partition { side } => side.iter_mut().collect(),
@@ -302,7 +297,6 @@ impl fmt::Display for Operation {
             Sleep { member, seconds } => write!(f, "{member} announces a sleep of {seconds} s"),
             Wake { member } => write!(f, "{member} wakes"),
             SetMetadata { member, byte } => write!(f, "{member} fills its metadata with {byte}"),
-            Forget { member, forgotten } => write!(f, "{member} loses its row of {forgotten}"),
             Block { from, to } => write!(f, "the link from {from} to {to} fails"),
             Mute { member } => write!(f, "{member} can no longer send"),
             StopPolling { member } => write!(f, "{member}'s driver stops polling for packets"),

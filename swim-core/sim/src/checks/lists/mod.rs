@@ -99,17 +99,8 @@ impl ListOracle {
         }
     }
 
-    pub fn record_link_fault(&mut self, one: usize, other: usize, until: Instant) {
+    fn record_link_fault(&mut self, one: usize, other: usize, until: Instant) {
         self.limit_promises(one, other, Promise::None, until);
-    }
-
-    /// Restarts the limits for a row that the simulator removes. The row can return before the next
-    /// check, and without its suspicion.
-    pub fn record_lost_row(&mut self, observer: usize, subject: usize, now: Instant) {
-        self.record_link_fault(observer, subject, now);
-        if let Some(pair) = self.pairs.get_mut(observer).and_then(|it| it.get_mut(subject)) {
-            pair.stale_since = None;
-        }
     }
 
     /// Records that one packet was lost or read late, which restarts the time limits at both ends.
