@@ -12,8 +12,8 @@ impl Cluster {
     }
 
     /// Kills a process but leaves its host running. The host responds to packets for the process
-    /// with ICMP [port unreachable](Node::handle_port_unreachable) errors, which can themselves
-    /// be lost.
+    /// with ICMP [port unreachable](swim_protocol::Node::handle_port_unreachable) errors, which
+    /// can themselves be lost.
     pub fn kill_process(&mut self, node: usize) {
         self.stop_process(node, true);
     }
