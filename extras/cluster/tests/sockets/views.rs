@@ -203,6 +203,22 @@ async fn two_tasks_cannot_both_hold_a_lease_of_one_candidate() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn try_lead_returns_a_lease_only_if_no_other_one_is_valid() {
+    let cluster = Fixture::new("try-lead");
+    let [a, b, _c] = cluster.three_voters().await;
+    let (first, lease, second) = leader_and_successor(&a, &b).await;
+    assert!(first.try_lead().is_none() && second.try_lead().is_none());
+    drop(lease);
+    assert!(second.try_lead().is_none(), "the first candidate is still the leader");
+    let lease = first.try_lead().expect("the leader has no other lease");
+    assert!(lease.is_valid());
+    let token = lease.token();
+    drop((first, lease));
+    sleep(HANDOVER_TIME).await;
+    assert!(second.try_lead().is_some_and(|lease| lease.is_valid() && lease.token() > token));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_dropped_candidate_leads_until_its_lease_is_dropped() {
     let cluster = Fixture::new("drop");
     let [a, b, _c] = cluster.three_voters().await;
