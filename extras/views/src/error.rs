@@ -2,8 +2,8 @@
 
 use swim_protocol::NodeId;
 
+use crate::limits::{MAX_CANDIDACIES, MIN_DATAGRAM_LEN};
 use crate::membership_view::MAX_ROLE_LEN;
-use crate::views::{MAX_CANDIDACIES, MIN_DATAGRAM_LEN};
 
 /// The error returned by [`Views::new`](crate::Views::new) when the node or the configuration is
 /// unsuitable.

@@ -110,6 +110,7 @@ extern crate alloc;
 
 mod error;
 mod frame;
+mod limits;
 mod member_lookup;
 mod membership_view;
 mod views;
@@ -119,8 +120,9 @@ use swim_protocol::Capabilities;
 
 pub use error::{BootstrapError, CampaignError, StartError};
 pub use frame::FRAME_KIND;
+pub use limits::MAX_CANDIDACIES;
 pub use membership_view::{ALL_MEMBERS, MAX_ROLE_LEN, MAX_SEATS, MAX_VOTERS, View};
-pub use views::{BootstrapMode, Candidacy, Lease, MAX_CANDIDACIES, Stats, Views, ViewsConfig};
+pub use views::{BootstrapMode, Candidacy, Lease, Stats, Views, ViewsConfig};
 pub use voter_persistence::{DiskStatus, RestoreOutcome};
 
 /// The bit that a member running this layer sets in

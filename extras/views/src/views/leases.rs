@@ -19,11 +19,10 @@ use swim_protocol::{Instant, NodeId};
 use super::Views;
 use crate::error::CampaignError;
 use crate::frame::{CandidacyRequest, LeaseAge};
+use crate::limits::MAX_CANDIDACIES;
 use crate::member_lookup::MemberLookup;
 use crate::membership_view::{ALL_MEMBERS, MAX_SEATS, MAX_VOTERS, Seat, ViewChange, is_valid_role};
 
-/// The maximum number of candidacies that one member can have at a time.
-pub const MAX_CANDIDACIES: usize = 16;
 /// A successor waits one lease duration plus a margin, which is the lease duration divided by this
 /// number. The margin covers two clocks that drift by 3% in opposite directions.
 const DRIFT_MARGIN_DIVISOR: u32 = 16;

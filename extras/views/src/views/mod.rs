@@ -25,6 +25,7 @@ use swim_protocol::{Address, Instant, Label, Node, NodeId, Status};
 use crate::CAPABILITY;
 use crate::error::{BootstrapError, StartError};
 use crate::frame::{AcceptorState, Frame, FrameBody, LeaseAge};
+use crate::limits::MIN_DATAGRAM_LEN;
 use crate::member_lookup::MemberLookup;
 use crate::membership_view::{
     ALL_MEMBERS, DiskId, LEASE_MILLIS, MAX_SEATS, Seat, View, ViewChange, Voter,
@@ -36,13 +37,11 @@ use catch_up::{CONFIRMATION_TTL, CatchUpState};
 use grant_log::GrantLog;
 use lease_renewal::RenewalState;
 use leases::LeaseTracker;
-pub use leases::{Candidacy, Lease, MAX_CANDIDACIES};
+pub use leases::{Candidacy, Lease};
 use paxos::PaxosRound;
 use status::StatusCache;
 use view_change_planner::ViewChangePlanner;
 
-/// The smallest `max_datagram_len` that fits every frame of this layer.
-pub(crate) const MIN_DATAGRAM_LEN: u16 = 1_200;
 /// The outbox must have a slot for every member, because a chosen change is sent to all of them at
 /// once.
 const MAX_OUTBOX_LEN: usize = MAX_SEATS + 64;

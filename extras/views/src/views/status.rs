@@ -6,9 +6,10 @@ use alloc::vec::Vec;
 
 use swim_protocol::{Instant, NodeId};
 
+use super::Views;
 use super::recent_reports::RecentReports;
-use super::{MAX_CANDIDACIES, Views};
 use crate::frame::FrameBody;
+use crate::limits::MAX_CANDIDACIES;
 use crate::member_lookup::MemberLookup;
 
 /// Longer names are not remembered, which bounds the saved state.

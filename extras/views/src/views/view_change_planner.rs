@@ -10,9 +10,10 @@ use core::time::Duration;
 
 use swim_protocol::{Instant, NodeId, Status};
 
+use super::Views;
 use super::leases::expiry_bound;
-use super::{MAX_CANDIDACIES, Views};
 use crate::frame::{CandidacyRequest, MAX_SEATS_LEN, MembershipIntent};
+use crate::limits::MAX_CANDIDACIES;
 use crate::member_lookup::MemberLookup;
 use crate::membership_view::{
     ALL_MEMBERS, MAX_SEATS, MAX_VOTERS, Seat, SeatRemoval, ViewChange, Voter, is_valid_role,

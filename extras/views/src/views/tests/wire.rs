@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::frame::MAX_SEATS_LEN;
+use crate::limits::MAX_CANDIDACIES;
 use crate::membership_view::{MAX_ROLE_LEN, MAX_VOTERS};
 
 /// Encryption, the longest header, and the length and kind of the frame.
