@@ -69,10 +69,11 @@
 mod layer;
 mod message;
 mod messenger;
+mod resources;
 
-pub use layer::{MessageMemory, MessageResources};
 pub use message::{IncomingQuery, Message};
 pub use messenger::{Messenger, SEND_TIMEOUT, SendError};
+pub use resources::{MessageMemory, MessageResources};
 pub use swim_messages::{self, LamportTime, MessagesConfig};
 
 /// Compiles the example in this crate's README as a doctest.

@@ -14,8 +14,8 @@ use swim_protocol::storage::Fixed;
 use swim_protocol::unstable::ContextExt;
 use swim_protocol::{Address, Ipv4Endpoint, Lifecycle, Member, NodeId};
 
-use crate::layer::{MessageMemory, MessageResources};
 use crate::message::{IncomingQuery, Message};
+use crate::resources::{MessageMemory, MessageResources};
 
 /// How long [`Messenger::send`] waits for the recipient's acknowledgment.
 pub const SEND_TIMEOUT: Duration = Duration::from_secs(10);
