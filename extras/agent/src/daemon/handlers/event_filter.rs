@@ -3,8 +3,7 @@
 use std::str::FromStr;
 
 use clap::ValueEnum;
-
-use crate::daemon::services::SERVICE_KEY_PREFIX;
+use swim_cluster::services::ServiceEntry;
 
 /// The type of event that triggers a handler. The order matters: departures sort before joins, and
 /// Serf's types sort before the others.
@@ -110,7 +109,7 @@ impl EventFilter {
         // Service names are case-insensitive, as in DNS.
         let Some(prefix_of_name) = name.get(..wanted_name.len()) else { return false };
         let is_service_key =
-            name.starts_with(SERVICE_KEY_PREFIX) && wanted_name.starts_with(SERVICE_KEY_PREFIX);
+            name.starts_with(ServiceEntry::PREFIX) && wanted_name.starts_with(ServiceEntry::PREFIX);
         prefix_of_name == wanted_name
             || (is_service_key && prefix_of_name.eq_ignore_ascii_case(wanted_name))
     }
@@ -154,7 +153,7 @@ impl FromStr for EventFilter {
         match (EventType::from_str(kind, false), name) {
             (Err(_), None) if text == "*" => Ok(Self::All),
             (Err(_), Some(name)) if kind == "service" && !name.is_empty() => {
-                Ok(Self::Named(EventType::State, format!("{SERVICE_KEY_PREFIX}{name}/")))
+                Ok(Self::Named(EventType::State, format!("{}{name}/", ServiceEntry::PREFIX)))
             }
             (Ok(event), None) => Ok(Self::Type(event)),
             (Ok(event), Some(name)) if event.supports_name_filter() && !name.is_empty() => {

@@ -6,8 +6,8 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use swim_tokio::unstable::run_on_thread;
 use tokio::net::{TcpSocket, TcpStream};
 
+use super::check_error::{CheckError, is_resource_exhaustion};
 use super::definition::{CheckAddress, ServiceDefinition};
-use super::run_check::{CheckError, is_resource_exhaustion};
 
 /// The host and port that a health check connects to.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::run_check::CheckError;
+use super::check_error::CheckError;
 
 /// The number of consecutive failures that make a check unhealthy. A definitive failure, such as a
 /// closed port, makes the check unhealthy immediately.

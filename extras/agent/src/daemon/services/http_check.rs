@@ -17,8 +17,8 @@ use tokio::io::{
 use tokio::time::timeout;
 
 use super::check_connection::{CheckEndpoint, is_same_host, strip_brackets};
+use super::check_error::CheckError;
 use super::definition::{HTTP_PORT, HttpOptions};
-use super::run_check::CheckError;
 
 /// Maximum number of response bytes to read.
 const MAX_RESPONSE_LEN: u64 = 1 << 20;

@@ -7,9 +7,9 @@ use swim_cluster::services::{CheckResult, CheckStatus, ServiceEntry};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+use super::check_error::sanitize_reason;
 use super::definition::{Check, ServiceDefinition};
 use super::health_tracker::{Failure, HealthState};
-use super::run_check::sanitize_reason;
 use super::ttl_report::TtlReport;
 use crate::daemon::Access;
 

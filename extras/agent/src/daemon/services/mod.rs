@@ -3,6 +3,7 @@
 //! maintenance state changes, and at a limited rate when a check's output changes.
 
 mod check_connection;
+mod check_error;
 pub mod definition;
 mod edit;
 mod health_tracker;
@@ -33,6 +34,7 @@ use super::persistent_map::ChangeError;
 use crate::cli_error::CliError;
 use crate::daemon::Access;
 use crate::print::escape_unprintable;
+use check_error::sanitize_reason;
 use definition::{Check, ServiceDefinition};
 pub use edit::ServiceEdit;
 use health_tracker::HealthState;
@@ -43,7 +45,6 @@ pub use periodic_checker::ServiceWithInitialChecks;
 use port_watcher::PortWatcher;
 pub use registry::ServiceSelector;
 use registry::{Registry, log_health};
-use run_check::sanitize_reason;
 pub use saved_services::SavedServices;
 use service_table::ServiceTable;
 

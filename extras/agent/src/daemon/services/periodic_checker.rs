@@ -7,11 +7,12 @@ use std::time::Duration;
 use swim_cluster::Cluster;
 use tokio::time::{Instant, timeout};
 
+use super::check_error::{CheckError, PORT_CLOSED};
 use super::definition::{Check, ServiceDefinition};
 use super::health_tracker::{Failure, HealthState, HealthTracker};
 use super::heartbeat_file::HeartbeatFileTracker;
 use super::port_watcher::PortWatcher;
-use super::run_check::{CheckError, PORT_CLOSED, check_port_open};
+use super::run_check::check_port_open;
 use crate::print::escape_unprintable;
 
 /// How long agent startup or a service registration waits for the initial checks.

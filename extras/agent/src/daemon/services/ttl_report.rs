@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use swim_cluster::services::CheckStatus;
 use tokio::time::Instant;
 
-use super::run_check::sanitize_reason;
+use super::check_error::sanitize_reason;
 use crate::unix_time::duration_to_ms;
 
 /// The maximum time between two tests of whether a TTL report has expired or has new output to
