@@ -3,18 +3,15 @@
 use core::any::Any;
 
 use swim_messages::{HeapMemory, LayerKind, MessagesConfig};
-use swim_protocol::Capabilities;
+use swim_protocol::{Capabilities, Instant};
 use swim_sim::{Application, Cluster, Host, Scenario, SimLayer, SimNode, Violation};
 use swim_state::{Limits, Replica, ReplicaConfig};
 
-use crate::layer_stack::LayerStack;
-use crate::messaging::MessageEvent;
-use crate::messaging_layer::MessagingLayer;
-use crate::views::{ViewOracle, ViewScenario, ViewsHost};
-
-/// A function that returns the messaging configuration and memory for the node with a given index.
-/// A node with embedded storage has fixed memory instead.
-pub type MessagingConfigFn = fn(usize) -> (MessagesConfig, HeapMemory);
+use crate::layer_stack::{LayerStack, with_views};
+use crate::message_event::MessageEvent;
+use crate::messaging_layer::{MessagingConfigFn, MessagingLayer};
+use crate::view_oracle::ViewOracle;
+use crate::views_host::{DiskFault, ViewScenario, ViewsHost};
 
 /// The layers that run on every node of a cluster. By default, there are none.
 #[derive(Clone, Copy, Debug, Default)]
@@ -128,7 +125,8 @@ impl Application for LayerApplication {
             return Ok(());
         };
         if let Some(bytes) = views.poll_save() {
-            machine.views.start_disk_write(bytes, scenario.max_save_time, host);
+            let due_at = machine.views.start_disk_write(bytes, scenario.max_save_time, host);
+            schedule_disk_write(host, due_at);
         }
         self.view_oracle.check(views, &mut machine.views, host, node_count)
     }
@@ -158,4 +156,42 @@ fn start_replica(limits: Limits, host: &mut Host<'_>, node: &SimNode) -> Replica
     let config = ReplicaConfig::default().with_limits(limits);
     let now = host.clock.to_local_time(host.now);
     Replica::new(node, config, host.rng.next_u64(), now)
+}
+
+fn schedule_disk_write(host: &mut Host<'_>, due_at: Instant) {
+    let node = host.index;
+    host.schedule(due_at, move |cluster| complete_disk_write(cluster, node));
+}
+
+fn complete_disk_write(cluster: &mut Cluster, node: usize) {
+    let views = &machine(cluster, node).views;
+    // The write may belong to an earlier process.
+    if !views.is_disk_write_due(cluster.now()) {
+        return;
+    }
+    // A frozen process cannot learn the result.
+    let fault = if cluster.is_responsive(node) { views.fault } else { DiskFault::Hung };
+    match fault {
+        DiskFault::None => {
+            with_machine(cluster, node, |machine, _| machine.views.commit_disk_write());
+            with_views(cluster, node, |views, cx, _| views.handle_save_result(cx, true));
+        }
+        DiskFault::Failing => {
+            with_machine(cluster, node, |machine, host| {
+                machine.views.interrupt_disk_write(host.rng)
+            });
+            with_views(cluster, node, |views, cx, _| views.handle_save_result(cx, false));
+        }
+        DiskFault::Hung => {
+            with_machine(cluster, node, |machine, host| {
+                if let Some(due_at) = machine.views.postpone_disk_write(host.now) {
+                    schedule_disk_write(host, due_at);
+                }
+            });
+        }
+        DiskFault::CrashDuringSave => {
+            with_machine(cluster, node, |machine, _| machine.views.fault = DiskFault::None);
+            cluster.crash_host(node);
+        }
+    }
 }

@@ -8,7 +8,8 @@ use swim_protocol::Instant;
 use swim_protocol::internals::fnv1a;
 use swim_sim::Cluster;
 
-use crate::messaging::{MessageEvent, MessageEventKind, Messaging};
+use crate::message_event::{MessageEvent, MessageEventKind};
+use crate::messaging::Messaging;
 
 /// Tolerance around a node's start time. A message sent within this margin of the start may or may
 /// not be delivered to the node.

@@ -4,11 +4,11 @@ use swim_messages::{Event as MessagesEvent, LamportTime};
 use swim_protocol::internals::fnv1a;
 use swim_protocol::layer::Layer;
 use swim_protocol::{AcceptedPacket, Event, Instant, NodeId, Transmit};
-use swim_sim::{SimAddress, SimContext, SimStorage};
+use swim_sim::{Cluster, SimAddress, SimContext, SimStorage};
 use swim_state::Replica;
 use swim_views::Views;
 
-use crate::messaging::{MessageEvent, MessageEventKind};
+use crate::message_event::{MessageEvent, MessageEventKind};
 use crate::messaging_layer::MessagingLayer;
 
 /// Runs the layers in the order of its fields, reads their events and counts their traffic.
@@ -102,4 +102,16 @@ impl Layer<SimAddress, SimStorage> for LayerStack {
     fn flush(&mut self, cx: &mut SimContext<'_>, requested_at: Instant) -> Option<Instant> {
         self.layers().flush(cx, requested_at)
     }
+}
+
+/// Runs `command` on the views layer of `node`, unless the node is down or frozen.
+pub(crate) fn with_views<R>(
+    cluster: &mut Cluster,
+    node: usize,
+    command: impl FnOnce(&mut Views, &SimContext<'_>, Instant) -> R,
+) -> Option<R> {
+    // A command can make the layer's timer due immediately.
+    cluster.with_layer_and_timers(node, |stack: &mut LayerStack, cx| {
+        command(stack.views.as_mut().expect("the node must have a views layer"), cx, cx.now())
+    })
 }

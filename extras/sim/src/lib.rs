@@ -24,16 +24,20 @@ mod application;
 mod delivery_tracker;
 pub mod fuzz_targets;
 mod layer_stack;
+mod message_event;
 mod messaging;
 mod messaging_layer;
 mod replication;
+mod view_oracle;
 mod views;
+mod views_host;
 
-pub use application::{Layers, MessagingConfigFn};
+pub use application::Layers;
 pub use delivery_tracker::{DeliveryReport, DeliveryTracker};
-pub use messaging::{MessageEvent, MessageEventKind, Messaging};
-pub use messaging_layer::MessagingLayer;
+pub use message_event::{MessageEvent, MessageEventKind};
+pub use messaging::Messaging;
+pub use messaging_layer::{MessagingConfigFn, MessagingLayer};
 pub use replication::Replication;
-pub use views::{
-    ConsistentViews, DiskFault, LeaseTarget, ROLE, ViewHistoryStats, ViewScenario, run_view_history,
-};
+pub use view_oracle::LeaseTarget;
+pub use views::{ConsistentViews, ROLE, ViewHistoryStats, run_view_history};
+pub use views_host::{DiskFault, ViewScenario};

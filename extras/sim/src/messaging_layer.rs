@@ -3,8 +3,8 @@
 use core::time::Duration;
 
 use swim_messages::{
-    Event, FixedMemory, HeapMemory, LamportTime, Members, Messages, PayloadKind, Queries, Receipt,
-    SendError, Stats,
+    Event, FixedMemory, HeapMemory, LamportTime, Members, Messages, MessagesConfig, PayloadKind,
+    Queries, Receipt, SendError, Stats,
 };
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Storage;
@@ -12,7 +12,9 @@ use swim_protocol::{AcceptedPacket, Instant, NodeId, Transmit};
 use swim_sim::storage::SimLimits;
 use swim_sim::{Host, SimAddress, SimContext, SimNode, SimStorage};
 
-use crate::application::MessagingConfigFn;
+/// A function that returns the messaging configuration and memory for the node with a given index.
+/// A node with embedded storage has fixed memory instead.
+pub type MessagingConfigFn = fn(usize) -> (MessagesConfig, HeapMemory);
 
 /// A [`Messages`] with either kind of memory.
 #[derive(Debug)]

@@ -8,8 +8,10 @@ use swim_protocol::unstable::NodeExt;
 use swim_sim::{Cluster, Failure};
 use swim_views::View;
 
-use super::{ConsistentViews, DiskFault, LeaseTarget, view_oracle};
+use super::{ConsistentViews, view_oracle};
 use crate::application::machine;
+use crate::view_oracle::LeaseTarget;
+use crate::views_host::DiskFault;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_VACANT_LEASES: u32 = 3;

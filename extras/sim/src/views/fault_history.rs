@@ -10,8 +10,10 @@ use swim_sim::{CheckLevel, Cluster, Failure, Link, Scenario, storage};
 use swim_views::{BootstrapMode, ViewsConfig};
 
 use super::availability::AvailabilityCheck;
-use super::{ConsistentViews, DiskFault, LeaseTarget, ViewScenario, view_oracle};
+use super::{ConsistentViews, view_oracle};
 use crate::application::{Layers, machine};
+use crate::view_oracle::LeaseTarget;
+use crate::views_host::{DiskFault, ViewScenario};
 
 const SECOND: Duration = Duration::from_secs(1);
 const FAULT_PHASE_DURATION: Duration = Duration::from_secs(120);

@@ -2,47 +2,24 @@
 
 mod availability;
 mod fault_history;
-mod host;
-mod oracle;
 
 use core::time::Duration;
 
 use swim_protocol::Instant;
-use swim_sim::{Cluster, SimContext};
-use swim_views::{BootstrapError, BootstrapMode, Candidacy, Views, ViewsConfig};
+use swim_sim::Cluster;
+use swim_views::{BootstrapError, BootstrapMode, Candidacy, Views};
 
 use crate::application::{LayerApplication, machine, with_machine};
-use crate::layer_stack::LayerStack;
+use crate::layer_stack::{LayerStack, with_views};
+use crate::view_oracle::{LeaseTarget, ViewOracle};
+use crate::views_host::DiskFault;
 
 pub use fault_history::{ViewHistoryStats, run_view_history};
-pub use host::DiskFault;
-pub(crate) use host::ViewsHost;
-pub use oracle::LeaseTarget;
-pub(crate) use oracle::ViewOracle;
 
 /// The role in whose leader election the simulated applications run as candidates.
 pub const ROLE: &str = "job";
 /// The Unix time at the start of a run.
 const START_UNIX_TIME: Duration = Duration::from_secs(1_800_000_000);
-
-/// The configuration of the views layer in a scenario. The layer also requires
-/// [keys](swim_sim::Scenario::keys).
-#[derive(Clone, Copy, Debug)]
-pub struct ViewScenario {
-    /// The views configuration of every node.
-    pub config: ViewsConfig,
-    /// Only nodes with an index below this value may vote. Default: all nodes.
-    pub voting_nodes: usize,
-    /// Maximum duration of a disk write. Default: 10 ms.
-    pub max_save_time: Duration,
-}
-
-impl Default for ViewScenario {
-    fn default() -> Self {
-        let max_save_time = Duration::from_millis(10);
-        Self { config: ViewsConfig::default(), voting_nodes: usize::MAX, max_save_time }
-    }
-}
 
 /// Commands for a cluster [with views](crate::Layers::with_views).
 pub trait ConsistentViews {
@@ -206,15 +183,4 @@ fn release_leases(cluster: &mut Cluster, node: usize, candidacy: Option<Candidac
     cluster.with_application(node, |application: &mut LayerApplication, host| {
         application.view_oracle.release_leases(node, start_count, candidacy, host.now);
     });
-}
-
-fn with_views<R>(
-    cluster: &mut Cluster,
-    node: usize,
-    command: impl FnOnce(&mut Views, &SimContext<'_>, Instant) -> R,
-) -> Option<R> {
-    // A command can make the layer's timer due immediately.
-    cluster.with_layer_and_timers(node, |stack: &mut LayerStack, cx| {
-        command(stack.views.as_mut().expect("the node must have a views layer"), cx, cx.now())
-    })
 }

@@ -4,14 +4,30 @@ use core::time::Duration;
 
 use swim_protocol::Instant;
 use swim_protocol::internals::Rng;
-use swim_sim::{Cluster, Host, SimNode};
-use swim_views::{Candidacy, StartError, Views};
-
-use super::{ConsistentViews, ViewScenario, with_views};
-use crate::application::{machine, with_machine};
+use swim_sim::{Host, SimNode};
+use swim_views::{Candidacy, StartError, Views, ViewsConfig};
 
 /// The retry interval for a disk write that cannot complete yet.
 const SAVE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The configuration of the views layer in a scenario. The layer also requires
+/// [keys](swim_sim::Scenario::keys).
+#[derive(Clone, Copy, Debug)]
+pub struct ViewScenario {
+    /// The views configuration of every node.
+    pub config: ViewsConfig,
+    /// Only nodes with an index below this value may vote. Default: all nodes.
+    pub voting_nodes: usize,
+    /// Maximum duration of a disk write. Default: 10 ms.
+    pub max_save_time: Duration,
+}
+
+impl Default for ViewScenario {
+    fn default() -> Self {
+        let max_save_time = Duration::from_millis(10);
+        Self { config: ViewsConfig::default(), voting_nodes: usize::MAX, max_save_time }
+    }
+}
 
 /// How a voter's simulated disk handles a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,12 +52,12 @@ pub(crate) struct ViewsHost {
     corrupted_bytes: usize,
     /// The disk write in progress, and its completion time.
     pending_save: Option<(Vec<u8>, Instant)>,
-    pub(super) fault: DiskFault,
+    pub fault: DiskFault,
     /// The number of times the process has started.
-    pub(super) start_count: u32,
-    pub(super) candidacy: Option<Candidacy>,
+    pub start_count: u32,
+    pub candidacy: Option<Candidacy>,
     /// The number of the last view that the oracle checked.
-    pub(super) checked_number: u64,
+    pub checked_number: u64,
 }
 
 impl ViewsHost {
@@ -66,9 +82,27 @@ impl ViewsHost {
     }
 
     /// Starts to write `bytes` to the vote file, which takes a random time below `max_time`.
-    pub fn start_disk_write(&mut self, bytes: Vec<u8>, max_time: Duration, host: &mut Host<'_>) {
-        let time = host.rng.duration_below(max_time);
-        self.schedule_disk_write(bytes, time, host);
+    /// Returns when the write is due.
+    pub fn start_disk_write(
+        &mut self,
+        bytes: Vec<u8>,
+        max_time: Duration,
+        host: &mut Host<'_>,
+    ) -> Instant {
+        let due_at = host.now.saturating_add(host.rng.duration_below(max_time));
+        self.pending_save = Some((bytes, due_at));
+        due_at
+    }
+
+    pub fn is_disk_write_due(&self, now: Instant) -> bool {
+        self.pending_save.as_ref().is_some_and(|(_, due_at)| *due_at == now)
+    }
+
+    /// Returns when the write in progress is due again, if there is one.
+    pub fn postpone_disk_write(&mut self, now: Instant) -> Option<Instant> {
+        let (_, due_at) = self.pending_save.as_mut()?;
+        *due_at = now.saturating_add(SAVE_RETRY_INTERVAL);
+        Some(*due_at)
     }
 
     /// Interrupts any disk write in progress, as when the process stops. The data may or may not
@@ -83,7 +117,7 @@ impl ViewsHost {
     }
 
     /// Deletes or corrupts the vote file.
-    pub(super) fn destroy_vote_file(&mut self, rng: &mut Rng) {
+    pub fn destroy_vote_file(&mut self, rng: &mut Rng) {
         let Some(bytes) = &mut self.vote_file else { return };
         if rng.below(2) == 0 {
             let position = rng.below(bytes.len());
@@ -94,50 +128,8 @@ impl ViewsHost {
         }
     }
 
-    fn schedule_disk_write(&mut self, bytes: Vec<u8>, time: Duration, host: &mut Host<'_>) {
-        let completes_at = host.now.saturating_add(time);
-        self.pending_save = Some((bytes, completes_at));
-        let node = host.index;
-        host.schedule(completes_at, move |cluster| complete_disk_write(cluster, node));
-    }
-
-    fn postpone_disk_write(&mut self, host: &mut Host<'_>) {
-        if let Some((bytes, _)) = self.pending_save.take() {
-            self.schedule_disk_write(bytes, SAVE_RETRY_INTERVAL, host);
-        }
-    }
-
-    fn commit_disk_write(&mut self) {
+    pub fn commit_disk_write(&mut self) {
         self.vote_file = self.pending_save.take().map(|(bytes, _)| bytes);
         self.corrupted_bytes = 0;
-    }
-}
-
-fn complete_disk_write(cluster: &mut Cluster, node: usize) {
-    let ViewsHost { pending_save, fault, .. } = &machine(cluster, node).views;
-    // The write may belong to an earlier process.
-    if pending_save.as_ref().is_none_or(|(_, completes_at)| *completes_at != cluster.now()) {
-        return;
-    }
-    // A frozen process cannot learn the result.
-    let fault = if cluster.is_responsive(node) { *fault } else { DiskFault::Hung };
-    match fault {
-        DiskFault::None => {
-            with_machine(cluster, node, |machine, _| machine.views.commit_disk_write());
-            with_views(cluster, node, |views, cx, _| views.handle_save_result(cx, true));
-        }
-        DiskFault::Failing => {
-            with_machine(cluster, node, |machine, host| {
-                machine.views.interrupt_disk_write(host.rng)
-            });
-            with_views(cluster, node, |views, cx, _| views.handle_save_result(cx, false));
-        }
-        DiskFault::Hung => {
-            with_machine(cluster, node, |machine, host| machine.views.postpone_disk_write(host));
-        }
-        DiskFault::CrashDuringSave => {
-            cluster.set_disk_fault(node, DiskFault::None);
-            cluster.crash_host(node);
-        }
     }
 }

@@ -8,7 +8,7 @@ use swim_protocol::Instant;
 use swim_sim::{Host, Violation};
 use swim_views::{Candidacy, Lease, View, Views};
 
-use super::ViewsHost;
+use crate::views_host::ViewsHost;
 
 /// Maximum cluster size for which per-key leases are checked. In larger clusters, only leader
 /// leases are checked, because finding a key's owner scans the whole view.
@@ -17,7 +17,7 @@ const MAX_NODES_FOR_KEY_CHECKS: usize = 64;
 /// The subject of a lease: either the leadership or the ownership of one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaseTarget {
-    /// Whether the holder is chosen among the candidates for [`ROLE`](super::ROLE), rather than
+    /// Whether the holder is chosen among the candidates for [`ROLE`](crate::ROLE), rather than
     /// among all members.
     pub is_for_role: bool,
     /// The key that is owned, or `None` for the leadership lease.
@@ -44,7 +44,7 @@ struct LeaseHolder {
 impl LeaseTarget {
     /// The leadership among all members.
     pub const LEADER: Self = Self { is_for_role: false, key: None };
-    /// The leader lease that the candidates for [`ROLE`](super::ROLE) compete for.
+    /// The leader lease that the candidates for [`ROLE`](crate::ROLE) compete for.
     pub const ROLE_LEADER: Self = Self { is_for_role: true, key: None };
 
     /// Returns all lease targets that the oracle checks.
@@ -53,7 +53,7 @@ impl LeaseTarget {
         keys.into_iter().flat_map(|key| [false, true].map(|is_for_role| Self { is_for_role, key }))
     }
 
-    pub(super) fn held_lease(
+    pub(crate) fn held_lease(
         self,
         views: &Views,
         role: Option<Candidacy>,
@@ -133,7 +133,7 @@ impl ViewOracle {
 
     /// Ends the leases of one process that it won as the candidate `candidacy`, or all of its
     /// leases if `candidacy` is `None`.
-    pub(super) fn release_leases(
+    pub(crate) fn release_leases(
         &mut self,
         node: usize,
         starts: u32,
