@@ -81,6 +81,7 @@
 
 #![forbid(unsafe_code)]
 
+mod mismatch;
 mod tcp;
 #[cfg(feature = "tls")]
 mod tls;
@@ -88,6 +89,8 @@ mod tls;
 /// The version of rustls that [`Tls::from_rustls`] takes.
 #[cfg(feature = "tls")]
 pub use rustls;
+#[cfg(feature = "tls")]
+pub use tcp::TcpWithTls;
 pub use tcp::{Tcp, TcpDiagnostics, TcpStats};
 #[cfg(feature = "tls")]
-pub use tls::{TcpWithTls, Tls, TlsFiles, TlsFilesError};
+pub use tls::{Tls, TlsFiles, TlsFilesError};

@@ -7,7 +7,7 @@ use std::{fmt, mem};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::mismatch::Mismatch;
+use crate::mismatch::Mismatch;
 
 const WINDOW: Duration = Duration::from_secs(1);
 const MAX_LINES_PER_WINDOW: u32 = 10;

@@ -9,15 +9,17 @@
 //! confirms the number, the connections from the previous process are closed too.
 
 mod attempts;
+mod clients;
 mod failure_log;
 mod incoming;
-pub(crate) mod mismatch;
 mod outgoing;
 mod proxy;
-pub(crate) mod security;
+mod security;
 #[cfg(test)]
 mod tests;
 mod wire;
+#[cfg(feature = "tls")]
+mod with_tls;
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -33,12 +35,13 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::clients::Clients;
 use self::failure_log::FailureLog;
-use self::incoming::Incoming;
-use self::mismatch::Mismatch;
 use self::outgoing::Outgoing;
-use self::security::Security;
+use self::security::{Security, find_mismatch};
 use self::wire::Hello;
+#[cfg(feature = "tls")]
+pub use self::with_tls::TcpWithTls;
 
 /// When a sender closes an unused connection: before firewalls usually forget it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -46,6 +49,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const BACKLOG: u32 = 1_024;
 /// How many free TCP ports a fallback with port 0 tries, to find one that is also free for UDP.
 const MAX_PORT_TRIES: usize = 16;
+/// `WSAEMFILE`, or `ENFILE` and `EMFILE`. They have no `io::ErrorKind`.
+const OUT_OF_DESCRIPTORS: &[i32] = if cfg!(windows) { &[10_024] } else { &[23, 24] };
 
 /// The settings of a TCP transport. See [the crate documentation](crate) for an example.
 #[derive(Clone, Copy, Debug)]
@@ -109,7 +114,7 @@ struct Shared {
 struct Sockets {
     /// Not owned by its task, because an aborted task is dropped too late for an immediate rebind.
     listener: TcpListener,
-    incoming: Incoming,
+    incoming: Clients,
     outgoing: Outgoing,
 }
 
@@ -188,7 +193,7 @@ impl Tcp {
         self.back_up_udp(member, Security::Cleartext)
     }
 
-    pub(crate) fn back_up_udp(
+    fn back_up_udp(
         self,
         member: Builder,
         security: Security,
@@ -205,7 +210,7 @@ impl Tcp {
         Ok(endpoint.attach(member, Builder::fallback))
     }
 
-    pub(crate) fn replace_udp(
+    fn replace_udp(
         self,
         member: Builder,
         security: Security,
@@ -239,7 +244,7 @@ impl Endpoint {
             _ => StartError::Socket { address, source },
         })?;
         let sockets =
-            Sockets { listener, incoming: Incoming::default(), outgoing: Outgoing::default() };
+            Sockets { listener, incoming: Clients::default(), outgoing: Outgoing::default() };
         let port =
             if settings.advertised_port == 0 { address.port() } else { settings.advertised_port };
         let shared = Arc::new(Shared {
@@ -286,13 +291,30 @@ impl Shared {
         Ok(act(sockets.as_mut().ok_or(io::ErrorKind::NotConnected)?))
     }
 
+    /// Closes the connection of a stranger if `error` is a lack of file descriptors. Returns the
+    /// error if it is another one, or if there is no stranger.
+    async fn free_descriptor(&self, error: io::Error) -> io::Result<()> {
+        if !error.raw_os_error().is_some_and(|code| OUT_OF_DESCRIPTORS.contains(&code)) {
+            return Err(error);
+        }
+        let stranger = self.with_sockets(|Sockets { incoming, outgoing, .. }| {
+            incoming.remove_stranger(&|address| outgoing.instance_at(address))
+        })?;
+        let task = stranger.ok_or(error)?;
+        self.stats.lock().evictions += 1;
+        task.abort();
+        // The descriptor is free only once the task has ended.
+        let _ = task.await;
+        Ok(())
+    }
+
     async fn with_timeout<T>(&self, io: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         time::timeout(self.settings.timeout, io).await?
     }
 
     /// Counts and logs why a connection has failed. `connection` is "to" or "from", and an address.
     fn report(&self, connection: fmt::Arguments<'_>, peer: IpAddr, error: &io::Error) {
-        if let Some(mismatch) = Mismatch::find(error) {
+        if let Some(mismatch) = find_mismatch(error) {
             self.stats.lock().tls_errors += 1;
             return self.failures.warn(connection, peer, &mismatch);
         }

@@ -16,14 +16,12 @@ use tokio_util::bytes::Bytes;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::attempts::{Attempt, Attempts};
-use super::incoming::{Incoming, free_descriptor};
-use super::wire::{Frames, encode_address};
+use super::clients::Clients;
+use super::wire::{Frames, MAX_IN_FLIGHT, encode_address};
 use super::{IDLE_TIMEOUT, Shared, new_socket, set_options};
 
 /// The number of packets that can wait for one peer. Further packets are dropped.
 pub(super) const MAX_QUEUED: usize = 256;
-/// The number of unacknowledged frames, which bounds what waits in both kernels.
-pub(super) const MAX_IN_FLIGHT: usize = 64;
 /// The number of retired connections that may finish sending. Beyond that, the oldest is reset.
 pub(super) const MAX_CLOSING: usize = 32;
 /// An attempt keeps its slot for at least the timeout divided by this number, for each round trip.
@@ -76,7 +74,7 @@ impl Outgoing {
     pub(super) fn send(
         &mut self,
         shared: &Arc<Shared>,
-        incoming: &Incoming,
+        incoming: &Clients,
         packet: &[u8],
         to: SocketAddr,
     ) -> io::Result<()> {
@@ -261,7 +259,7 @@ impl Sender {
         let socket = loop {
             match new_socket(to) {
                 Ok(socket) => break socket,
-                Err(error) => free_descriptor(&self.shared, error).await?,
+                Err(error) => self.shared.free_descriptor(error).await?,
             }
         };
         // The peer replies to the source address. On a multihomed host, the route could choose one

@@ -7,8 +7,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use swim_tokio::swim_protocol::limits::MAX_DATAGRAM_LEN;
 use tokio_util::bytes::{Bytes, BytesMut};
 
-use super::outgoing::MAX_IN_FLIGHT;
-use super::wire::{Frames, decode_address};
+use super::wire::{Frames, MAX_IN_FLIGHT, decode_address};
 
 /// The bytes of packets that are kept until the address arrives. Further packets are dropped.
 pub(super) const MAX_EARLY_LEN: usize = 128 << 10;

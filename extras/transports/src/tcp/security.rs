@@ -8,6 +8,7 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::wire::Frames;
+use crate::mismatch::Mismatch;
 #[cfg(feature = "tls")]
 use crate::tls::Tls;
 
@@ -16,7 +17,7 @@ use crate::tls::Tls;
 pub(super) const MAX_TLS_AGE: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Debug)]
-pub(crate) enum Security {
+pub(super) enum Security {
     Cleartext,
     #[cfg(feature = "tls")]
     Tls(Tls),
@@ -69,4 +70,14 @@ impl Security {
     pub(super) fn is_overdue(&self, opened_at: Instant) -> bool {
         !matches!(self, Self::Cleartext) && opened_at.elapsed() > 2 * MAX_TLS_AGE
     }
+}
+
+/// Returns the cause of `error` if only an operator can remove it.
+pub(super) fn find_mismatch(error: &io::Error) -> Option<Mismatch> {
+    let inner = error.get_ref()?;
+    #[cfg(feature = "tls")]
+    if let Some(error) = inner.downcast_ref() {
+        return Some(crate::tls::explain(error));
+    }
+    inner.downcast_ref().cloned()
 }

@@ -15,8 +15,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_util::bytes::Bytes;
 
-use super::outgoing::{MAX_CLOSING, MAX_IN_FLIGHT, MAX_QUEUED};
-use super::wire::Frames;
+use super::outgoing::{MAX_CLOSING, MAX_QUEUED};
+use super::wire::{Frames, MAX_IN_FLIGHT};
 use super::*;
 
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -14,7 +14,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::bytes::{Bytes, BytesMut};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
-use super::mismatch::Mismatch;
+use crate::mismatch::Mismatch;
+
+/// The number of unacknowledged frames, which bounds what waits in both kernels.
+pub(super) const MAX_IN_FLIGHT: usize = 64;
 
 /// Names the format and its version.
 const MAGIC: &[u8] = b"swimtcp1";

@@ -2,7 +2,7 @@
 
 use rustls::{AlertDescription as Alert, CertificateError, Error, InvalidMessage};
 
-use crate::tcp::mismatch::Mismatch;
+use crate::mismatch::Mismatch;
 
 pub(super) const CLOSED_IN_HANDSHAKE: Mismatch = Mismatch::new(
     "the peer closed the connection in the TLS handshake; it may not use TLS, may not allow this \

@@ -16,11 +16,12 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, Error, RootCertStore, ServerConfig};
 
 use super::verifier::{PeerName, PeerVerifier};
-use super::{Configs, Tls, causes, renewal};
+use super::{Configs, causes};
 
 const MAX_FILE_LEN: u64 = 1 << 20;
 
-/// The paths of a member's PEM files, from which [`load`](Self::load) creates a [`Tls`].
+/// The paths of a member's PEM files, from which [`load`](Self::load) creates a
+/// [`Tls`](super::Tls).
 ///
 /// ```no_run
 /// use swim_tokio::Swim;
@@ -62,7 +63,7 @@ pub struct TlsFiles {
 
 /// The reason why [`TlsFiles`] cannot be used. The message names the file and the cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TlsFilesError(String);
+pub struct TlsFilesError(pub(super) String);
 
 /// The text of the three files.
 #[derive(Clone, PartialEq, Eq)]
@@ -97,23 +98,6 @@ impl TlsFiles {
     pub fn peer_name(mut self, name: impl Into<String>) -> Self {
         self.peer_names.push(name.into());
         self
-    }
-
-    /// Reads the files, which blocks briefly, and starts the thread that
-    /// [watches them](Self#renewal). The thread ends after the last clone of the result is dropped.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if a file is unreadable, damaged or larger than 1 MiB, if the key does not
-    /// match, or if a peer with the same settings would reject the certificate.
-    pub fn load(self) -> Result<Tls, TlsFilesError> {
-        let contents = self.read()?;
-        let Configs { client, server } = self.configs(&contents)?;
-        let tls = Tls::from_rustls(client, server, None);
-        renewal::watch(self, contents, &tls).map_err(|error| {
-            TlsFilesError(format!("cannot start the thread that watches the TLS files: {error}"))
-        })?;
-        Ok(tls)
     }
 
     pub(super) fn certificate(&self) -> &Path {

@@ -12,17 +12,14 @@ use std::{fmt, io};
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
-use swim_tokio::Builder;
-use swim_tokio::error::StartError;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 pub(crate) use self::causes::explain;
 pub use self::files::{TlsFiles, TlsFilesError};
-use crate::tcp::security::Security;
-use crate::tcp::{Tcp, TcpDiagnostics};
 
-/// A member's certificate, and the rules for those of its peers. Pass it to [`Tcp::tls`].
+/// A member's certificate, and the rules for those of its peers. Pass it to
+/// [`Tcp::tls`](crate::Tcp::tls).
 ///
 /// [`TlsFiles`] creates it from PEM files, and [`from_rustls`](Self::from_rustls) from your own
 /// configuration. Clones share their certificates.
@@ -30,14 +27,6 @@ use crate::tcp::{Tcp, TcpDiagnostics};
 pub struct Tls {
     current: Arc<Mutex<Current>>,
     server_name: Option<ServerName<'static>>,
-}
-
-/// The settings of a TCP transport with mutual TLS. Created by [`Tcp::tls`].
-#[derive(Clone, Debug)]
-#[must_use = "the settings do nothing until `listen` is called"]
-pub struct TcpWithTls {
-    tcp: Tcp,
-    tls: Tls,
 }
 
 struct Current {
@@ -48,45 +37,6 @@ struct Current {
 struct Configs {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
-}
-
-impl Tcp {
-    /// Requires mutual TLS on all connections. Call it after the other settings.
-    pub fn tls(self, tls: Tls) -> TcpWithTls {
-        TcpWithTls { tcp: self, tls }
-    }
-}
-
-impl TcpWithTls {
-    /// Like [`Tcp::listen`]: all packets use TLS, and the member has no UDP socket.
-    ///
-    /// # Errors
-    ///
-    /// Returns the same errors as [`Tcp::listen`].
-    ///
-    /// # Panics
-    ///
-    /// Panics if called outside a tokio runtime with I/O enabled.
-    pub fn listen(self, member: Builder) -> Result<(Builder, TcpDiagnostics), StartError> {
-        self.tcp.replace_udp(member, Security::Tls(self.tls))
-    }
-
-    /// Like [`Tcp::listen_as_fallback`]. **TLS does not protect the UDP packets**, so also give the
-    /// member an encryption key.
-    ///
-    /// # Errors
-    ///
-    /// Returns the same errors as [`Tcp::listen`].
-    ///
-    /// # Panics
-    ///
-    /// Panics if called outside a tokio runtime with I/O enabled.
-    pub fn listen_as_fallback(
-        self,
-        member: Builder,
-    ) -> Result<(Builder, TcpDiagnostics), StartError> {
-        self.tcp.back_up_udp(member, Security::Tls(self.tls))
-    }
 }
 
 impl Tls {

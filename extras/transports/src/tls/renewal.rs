@@ -1,4 +1,4 @@
-//! Follows changes of the PEM files, on a thread of its own because a disk can stall.
+//! Loads the PEM files, and follows their changes on a thread of its own because a disk can stall.
 //!
 //! The thread compares contents. File times and notifications miss some ways of replacing a file,
 //! such as the swap of a directory link with which Kubernetes updates a secret.
@@ -22,7 +22,26 @@ struct Watcher {
     polls_since_check: u32,
 }
 
-pub(super) fn watch(files: TlsFiles, in_use: Contents, tls: &Tls) -> io::Result<()> {
+impl TlsFiles {
+    /// Reads the files, which blocks briefly, and starts the thread that
+    /// [watches them](Self#renewal). The thread ends after the last clone of the result is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a file is unreadable, damaged or larger than 1 MiB, if the key does not
+    /// match, or if a peer with the same settings would reject the certificate.
+    pub fn load(self) -> Result<Tls, TlsFilesError> {
+        let contents = self.read()?;
+        let Configs { client, server } = self.configs(&contents)?;
+        let tls = Tls::from_rustls(client, server, None);
+        watch(self, contents, &tls).map_err(|error| {
+            TlsFilesError(format!("cannot start the thread that watches the TLS files: {error}"))
+        })?;
+        Ok(tls)
+    }
+}
+
+fn watch(files: TlsFiles, in_use: Contents, tls: &Tls) -> io::Result<()> {
     let current = Arc::downgrade(&tls.current);
     let last_read = Ok(in_use.clone());
     let mut watcher =

@@ -19,15 +19,6 @@ impl Mismatch {
     pub(crate) const fn new(cause: &'static str) -> Self {
         Self { cause, detail: None }
     }
-
-    pub(crate) fn find(error: &io::Error) -> Option<Self> {
-        let inner = error.get_ref()?;
-        #[cfg(feature = "tls")]
-        if let Some(error) = inner.downcast_ref() {
-            return Some(crate::tls::explain(error));
-        }
-        inner.downcast_ref().cloned()
-    }
 }
 
 impl fmt::Display for Mismatch {
