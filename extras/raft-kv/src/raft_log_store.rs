@@ -8,23 +8,12 @@ use std::sync::{Arc, Mutex};
 
 use openraft::alias::{EntryOf, LogIdOf, VoteOf};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use serde::{Deserialize, Serialize};
 
 use crate::Types;
-use crate::storage::LogFile;
+use crate::disk::log_file::{LogFile, LogFileRecord};
 
 type LogId = LogIdOf<Types>;
 type Entry = EntryOf<Types>;
-
-/// One line of the log file.
-#[derive(Serialize, Deserialize)]
-pub enum LogFileRecord {
-    Vote(VoteOf<Types>),
-    Committed(Option<LogId>),
-    Entry(Entry),
-    TruncateFrom(u64),
-    Purge(LogId),
-}
 
 #[derive(Clone)]
 pub struct LogStore(Arc<Mutex<LogStoreState>>);

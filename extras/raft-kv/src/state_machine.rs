@@ -1,7 +1,8 @@
-//! The Raft state machine: a map from keys to values.
+//! The Raft state machine: a map from keys to values, and its snapshot.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use futures_util::{Stream, StreamExt};
@@ -9,9 +10,13 @@ use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, SnapshotMeta, StoredMembership};
 use serde::{Deserialize, Serialize};
+use swim_cluster::private_file;
 
 use crate::Types;
-use crate::storage::SnapshotFile;
+use crate::disk::saved_file::{file_error, parse, read_file};
+
+/// Far more than Raft can send to another node.
+pub const MAX_SNAPSHOT_LEN: u64 = 4 << 30;
 
 /// The complete replicated state. A snapshot is a copy of this state.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -30,6 +35,33 @@ impl ReplicatedState {
     pub fn into_snapshot(self) -> SnapshotOf<Types, Self> {
         let (last_log_id, last_membership) = (self.applied, self.members.clone());
         Snapshot { meta: SnapshotMeta { last_log_id, last_membership }, snapshot: self }
+    }
+}
+
+/// The latest snapshot of the state machine, as JSON.
+#[derive(Clone)]
+pub struct SnapshotFile(PathBuf);
+
+impl SnapshotFile {
+    pub fn new(directory: &Path) -> Self {
+        Self(directory.join("snapshot"))
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub fn read(&self) -> io::Result<Option<ReplicatedState>> {
+        let Some(bytes) = read_file(&self.0, MAX_SNAPSHOT_LEN)? else { return Ok(None) };
+        parse(&bytes, 1).map(Some).map_err(|reason| file_error(&self.0, reason))
+    }
+
+    pub fn write(&self, state: &ReplicatedState) -> io::Result<()> {
+        let bytes = serde_json::to_vec(state)?;
+        if bytes.len() as u64 > MAX_SNAPSHOT_LEN {
+            return Err(file_error(&self.0, format!("it would exceed {MAX_SNAPSHOT_LEN} bytes")));
+        }
+        private_file::replace(&self.0, bytes)
     }
 }
 

@@ -1,14 +1,15 @@
 //! Starts from the files that commit 9fcb9391 wrote, whole and damaged.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
 use std::path::PathBuf;
 
 use openraft::Vote;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 
 use super::*;
-use crate::raft_log_store::LogFileRecord;
+use crate::disk::log_file::LogFileRecord;
+use crate::state_machine::MAX_SNAPSHOT_LEN;
 
 /// A node that got a snapshot with `color`, and then the entry for `city`.
 const LOG: &[u8] = include_bytes!("9fcb9391/log");
@@ -84,8 +85,8 @@ fn files_are_written_as_the_release_wrote_them() {
     let mut records = Vec::<LogFileRecord>::new();
     SavedLog::read(&source.0, |record| records.push(record)).unwrap();
     SavedLog::read(&target.0, drop).unwrap().open().unwrap().append(&records, true).unwrap();
-    let state = SnapshotFile(source.0.join("snapshot")).read().unwrap().unwrap();
-    SnapshotFile(target.0.join("snapshot")).write(&state).unwrap();
+    let state = SnapshotFile::new(&source.0).read().unwrap().unwrap();
+    SnapshotFile::new(&target.0).write(&state).unwrap();
     assert_eq!((&*target.files()["log"], &*target.files()["snapshot"]), (LOG, SNAPSHOT));
     assert_eq!(target.complaints(), "");
 }

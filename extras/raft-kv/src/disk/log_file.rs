@@ -7,17 +7,29 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
+use openraft::alias::{EntryOf, LogIdOf, VoteOf};
+use serde::{Deserialize, Serialize};
 use swim_cluster::private_file;
 
-use super::{RESTORE, check_version, file_error, open_file, parse, read_file};
-use crate::raft_log_store::LogFileRecord;
+use super::saved_file::{RESTORE, check_version, file_error, open_file, parse, read_file};
+use crate::Types;
 
 /// About ten times the longest write, after JSON has escaped each of its bytes.
 const MAX_RECORD_LEN: usize = 1 << 20;
 const MAX_LENGTH_FILE_LEN: u64 = 4 << 10;
 
+/// One line of the log file.
+#[derive(Serialize, Deserialize)]
+pub enum LogFileRecord {
+    Vote(VoteOf<Types>),
+    Committed(Option<LogIdOf<Types>>),
+    Entry(EntryOf<Types>),
+    TruncateFrom(u64),
+    Purge(LogIdOf<Types>),
+}
+
 /// A log that has been read, but not changed.
-pub(super) struct SavedLog {
+pub struct SavedLog {
     path: PathBuf,
     /// The locked file, unless it does not exist yet.
     file: Option<File>,
@@ -37,7 +49,7 @@ pub struct LogFile {
 
 impl SavedLog {
     /// Locks the log, and passes each of its records to `apply`.
-    pub(super) fn read(directory: &Path, mut apply: impl FnMut(LogFileRecord)) -> io::Result<Self> {
+    pub fn read(directory: &Path, mut apply: impl FnMut(LogFileRecord)) -> io::Result<Self> {
         let path = directory.join("log");
         let file = open_file(&path)?.map(|_| lock(&path)).transpose()?;
         let (mut len, mut line) = (0, Vec::new());
@@ -91,24 +103,24 @@ impl SavedLog {
         Ok(())
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    pub(super) fn has_lost_records(&self) -> bool {
+    pub fn has_lost_records(&self) -> bool {
         self.len < self.synced_len
     }
 
-    pub(super) fn warnings(&self) -> &[String] {
+    pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
     /// Sets a partial last record aside, so that the next record starts a line.
-    pub(super) fn open(mut self) -> io::Result<LogFile> {
+    pub fn open(mut self) -> io::Result<LogFile> {
         let mut file = match self.file.take() {
             Some(file) => file,
             None => private_file::create(&self.path).and_then(|_| lock(&self.path))?,

@@ -1,0 +1,4 @@
+//! Reading and writing the files of the data directory.
+
+pub mod log_file;
+pub mod saved_file;
