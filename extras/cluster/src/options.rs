@@ -196,7 +196,7 @@ pub enum StartError {
     DatagramTooShort,
     /// An entry passed to [`Builder::entry`](crate::Builder::entry) was rejected.
     #[error("cannot set an initial entry")]
-    Entry(#[source] crate::state::EntryError),
+    Entry(#[source] crate::entry_error::EntryError),
     /// The data directory cannot be used because the path is invalid, permission was denied, or the
     /// member has neither a name nor an ID. A full or read-only disk is reported by
     /// [`Cluster::data_error`](crate::Cluster::data_error) instead.

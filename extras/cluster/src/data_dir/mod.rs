@@ -12,7 +12,7 @@ use std::time::Duration;
 use swim_protocol::driver::SnapshotRecord;
 use swim_protocol::{Event, Instant, NodeId};
 use swim_tokio::Snapshot;
-use swim_tokio::unstable::{ExtensionContext, run_on_thread};
+use swim_tokio::unstable::{ExtensionContext, Node, run_on_thread};
 use tokio::task::JoinSet;
 use tokio::time;
 
@@ -20,7 +20,7 @@ use crate::disk::data_error::DataError;
 use crate::disk::private_file;
 use crate::disk::saved_file::{self, ReadError};
 use crate::options::{Options, StartError};
-use crate::shared::{Node, Shared};
+use crate::shared::Shared;
 
 use state_file::{SavedLocalState, SavedState};
 

@@ -9,11 +9,13 @@ use std::time::Duration;
 use futures_core::Stream;
 use swim_messages::{Filter, LamportTime, NamedEvent, PayloadKind, QueryResponse};
 use swim_protocol::NodeId;
+use swim_tokio::layer::LayerHandle;
 
-use super::message::{IncomingQuery, Message, SendError};
-use super::query::Query;
+use crate::drivers::messages::MessageDriver;
+use crate::drivers::query::Query;
 use crate::handle::Cluster;
 use crate::mailbox::Receiver;
+use crate::shared::message::{IncomingQuery, Message, SendError};
 
 /// The maximum number of bytes that the [`swim_messages`] encoding adds to the name, payload and
 /// filter.
@@ -93,7 +95,7 @@ impl Cluster {
     /// Returns [`SendError::Disabled`], [`SendError::Leaving`] or [`SendError::Closed`] if this
     /// member cannot broadcast.
     pub async fn wait_lamport_time(&self) -> Result<(), SendError> {
-        let driver = self.shared.messaging.driver()?;
+        let driver = self.message_driver()?;
         let mut outcome = driver.call(|driver, _| driver.subscribe_to_time_fetch()).await?;
         outcome.changed().await.map_err(|_| SendError::Closed)?;
         *outcome.borrow()
@@ -248,7 +250,7 @@ impl Cluster {
     ) -> Result<Query, SendError> {
         let (seq, request) = self.encode_query(filter, name, payload.as_ref());
         let filter = filter.to_owned();
-        let driver = self.shared.messaging.driver()?;
+        let driver = self.message_driver()?;
         driver.call(move |driver, cx| driver.query(cx, seq, &filter, &request)).await?
     }
 
@@ -283,7 +285,7 @@ impl Cluster {
         kind: PayloadKind,
         message: Vec<u8>,
     ) -> Result<LamportTime, SendError> {
-        let driver = self.shared.messaging.driver()?;
+        let driver = self.message_driver()?;
         driver.call(move |driver, cx| driver.broadcast(cx, kind, &message)).await?
     }
 
@@ -295,10 +297,14 @@ impl Cluster {
         message: Vec<u8>,
         timeout: Duration,
     ) -> Result<(), SendError> {
-        let driver = self.shared.messaging.driver()?;
+        let driver = self.message_driver()?;
         let sent = driver.call(move |driver, cx| driver.send(cx, to, (kind, &message), timeout));
         let delivery = sent.await??;
         delivery.await.map_err(|_| SendError::Closed)?
+    }
+
+    fn message_driver(&self) -> Result<&LayerHandle<MessageDriver>, SendError> {
+        self.message_driver.as_ref().ok_or(SendError::Disabled)
     }
 
     /// Encodes a query and returns it with its sequence number. The number is random, so that
@@ -321,7 +327,7 @@ impl Cluster {
     /// Returns [`SendError::Disabled`] if messaging is disabled, or [`SendError::Closed`] if this
     /// member has stopped.
     pub async fn message_stats(&self) -> Result<MessageStats, SendError> {
-        let driver = self.shared.messaging.driver()?;
+        let driver = self.message_driver()?;
         Ok(MessageStats(driver.call(|driver, _| driver.stats()).await?))
     }
 }
@@ -351,8 +357,7 @@ impl IncomingQuery {
         let (to, payload) = (self.from.id, response.as_ref());
         let response = QueryResponse { seq: self.seq, payload };
         let message = encode_message_body(payload.len(), |buffer| response.write(buffer));
-        let queued = self.driver.call(move |driver, cx| driver.respond(cx, to, message));
-        let delivery = queued.await??;
+        let delivery = self.endpoint.respond(to, message).await?;
         delivery.await.map_err(|_| SendError::Closed)?
     }
 }

@@ -30,7 +30,6 @@ mod instance_list;
 mod memory_budget;
 mod ranking;
 mod registration_rules;
-pub(crate) mod rtt_requests;
 mod service_entry;
 mod service_health;
 mod service_index;

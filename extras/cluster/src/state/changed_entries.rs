@@ -6,7 +6,7 @@ use std::sync::Arc;
 use swim_protocol::NodeId;
 use tokio::sync::broadcast::Receiver;
 
-use super::replica::{ChangedEntry, SharedState};
+use crate::shared::replica::{ChangedEntry, SharedState};
 use crate::watch::change_tracking::ChangeSubscriber;
 
 /// Tracks changes to the entries under a prefix. Unlike a watch it keeps no entries, so it suits an

@@ -11,7 +11,7 @@ use swim_tokio::unstable::Exclusions;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::watch;
 
-use super::replica::{ChangedEntry, SharedState};
+use crate::shared::replica::{ChangedEntry, SharedState};
 use crate::watch::change_tracking::{ChangeSubscriber, ChangeTrackingMap};
 use crate::watch::shared_tracker::{ChangeTracker, SharedTracker};
 use crate::watch::{RequiredHealth, Watch, WatchSource};

@@ -8,9 +8,9 @@ use swim_protocol::unstable::HealthFilter;
 use swim_tokio::testing::TestNetwork;
 use tokio::time::{sleep, timeout};
 
-use super::replica::MAX_QUEUED_CHANGES;
 use super::*;
 use crate::random_cluster::{RandomCluster, start_member};
+use crate::shared::replica::MAX_QUEUED_CHANGES;
 use crate::{Cluster, Watch};
 
 const PREFIX: &str = "shard/";

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swim_protocol::{Instant, NodeId};
+use swim_tokio::error::{CallError, Closed};
 use swim_tokio::layer::LayerHandle;
 use swim_views::{BootstrapMode, CampaignError, DiskStatus, RestoreOutcome, Stats, View};
 use thiserror::Error;
 use tokio::time;
 
 use super::lease::Candidate;
-use super::{SharedViews, ViewsDriver};
+use crate::drivers::views::ViewsDriver;
 use crate::handle::Cluster;
-use crate::shared::{CallError, Closed};
+use crate::shared::views::SharedViews;
 
 /// How long to wait for the peers and the disk to be ready when bootstrapping the first membership
 /// view.

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swim_protocol::Instant;
+use swim_tokio::error::Closed;
 use swim_views::Candidacy;
 
-use super::shared::{GuardId, SharedViews};
-use crate::shared::Closed;
+use crate::shared::views::{GuardId, SharedViews};
 
 /// This member's candidacy for a role. Created by
 /// [`Views::campaign`](super::Views::campaign).

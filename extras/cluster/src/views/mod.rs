@@ -39,11 +39,8 @@
 //! forgotten a vote can elect a second leader. See `extras/docs/consensus.md` in the repository for
 //! operations, and [`swim_views`] for the protocol and its guarantees.
 
-mod driver;
 mod handle;
 mod lease;
-mod shared;
-mod voter_file;
 
 pub use swim_views::{
     BootstrapError, BootstrapMode, CampaignError, DiskStatus, RestoreOutcome, StartError, Stats,
@@ -52,9 +49,6 @@ pub use swim_views::{
 
 pub use handle::{BootstrapFailure, ProbeReport, ViewWatch, Views, ViewsDisabled};
 pub use lease::{Candidate, Lease};
-
-pub(crate) use driver::ViewsDriver;
-pub(crate) use shared::SharedViews;
 
 /// Whether a member is eligible to vote. Passed to [`Builder::views`](crate::Builder::views).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,12 +10,12 @@ use std::{fmt, vec};
 
 use parking_lot::Mutex;
 use swim_tokio::Changes;
+use swim_tokio::error::Closed;
 use tokio::sync::watch::Receiver;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::debouncer::ChangeDebouncer;
 use self::shared_tracker::{Reader, SharedTracker, TrackedList};
-use crate::shared::Closed;
 
 /// The minimum delay between two polls for changes, as a multiple of the time that the previous
 /// poll took. The delay prevents a member that constantly changes thousands of entries from keeping

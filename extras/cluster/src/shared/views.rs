@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use swim_protocol::Instant;
+use swim_tokio::error::Closed;
+use swim_tokio::unstable::Clock;
 use swim_views::{Candidacy, Lease, View, Views};
 use tokio::sync::{mpsc, watch};
-
-use crate::shared::{Clock, Closed};
 
 /// The views state that the runner shares with the handles. No I/O is performed while its lock is
 /// held.

@@ -1,23 +1,15 @@
-//! The types of messaging that handles share with the runner.
+//! What the messaging layer passes to the application.
 
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
 
-use parking_lot::Mutex;
-use swim_messages::{LamportTime, Queries};
+use swim_messages::LamportTime;
 use swim_protocol::NodeId;
-use swim_tokio::layer::LayerHandle;
+use swim_tokio::MemberInfo;
+use swim_tokio::error::Closed;
 use thiserror::Error;
 use tokio::sync::oneshot;
-
-use super::driver::MessageDriver;
-use super::query::Response;
-use crate::mailbox::{self, Receiver, Sender};
-use crate::options::Options;
-use crate::shared::{Clock, Closed, MemberInfo};
-
-/// The upper limit of [`subscriber_capacity`](crate::config::MessageOptions::subscriber_capacity).
-const MAX_SUBSCRIBER_CAPACITY: usize = 1 << 20;
 
 /// A message from another member, or a notification that messages were lost. All subscribers share
 /// the same payload allocation.
@@ -92,8 +84,18 @@ pub struct IncomingQuery {
     pub is_direct: bool,
     /// The position in the order of all broadcasts, or `None` if the query is direct.
     pub time: Option<LamportTime>,
-    pub(super) seq: u32,
-    pub(super) driver: LayerHandle<MessageDriver>,
+    pub(crate) seq: u32,
+    pub(crate) endpoint: Arc<dyn QueryEndpoint>,
+}
+
+/// One member's response to a query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Response {
+    /// A snapshot of the responding member, taken when the response arrived.
+    pub from: MemberInfo,
+    /// The payload.
+    pub payload: Arc<[u8]>,
 }
 
 /// The error returned when a message was not sent or not acknowledged.
@@ -146,7 +148,7 @@ impl From<Closed> for SendError {
 }
 
 impl SendError {
-    pub(super) fn from_layer_error(error: swim_messages::SendError) -> Self {
+    pub(crate) fn from_layer_error(error: swim_messages::SendError) -> Self {
         match error {
             swim_messages::SendError::TooLong { len, max_len } => Self::TooLong { len, max_len },
             swim_messages::SendError::Full => Self::Full,
@@ -163,98 +165,15 @@ impl SendError {
 /// message.
 pub(crate) type Delivery = oneshot::Receiver<Result<(), SendError>>;
 
-/// The messaging state that handles access without a command.
-#[derive(Debug)]
-pub(crate) struct SharedMessaging {
-    /// Set before the member runs, unless messaging is disabled.
-    pub driver: OnceLock<LayerHandle<MessageDriver>>,
-    pub subscribers: MessageSubscribers,
-    /// How long to wait for message acknowledgments and query responses.
-    pub timeout: Duration,
-    pub queries: Mutex<Queries<Sender<Response>>>,
-    /// Generates the sequence numbers of queries.
-    pub rng: Mutex<fastrand::Rng>,
-    /// The Lamport clock, on its way from and to the data directory.
-    pub lamport_clock: Mutex<u64>,
-}
+/// Resolves once the member's task has taken a response.
+pub(crate) type QueuedResponse<'a> =
+    Pin<Box<dyn Future<Output = Result<Delivery, SendError>> + Send + 'a>>;
 
-impl SharedMessaging {
-    pub(crate) fn new(options: &Options, seed: u64) -> Self {
-        let settings = options.messages.unwrap_or_default();
-        let capacity = settings.subscriber_capacity.clamp(1, MAX_SUBSCRIBER_CAPACITY);
-        Self {
-            driver: OnceLock::new(),
-            subscribers: MessageSubscribers::new(capacity, options.messages.is_some()),
-            timeout: settings.timeout,
-            queries: Mutex::default(),
-            rng: Mutex::new(fastrand::Rng::with_seed(seed)),
-            lamport_clock: Mutex::default(),
-        }
-    }
+/// What a query needs from the running member. This is a trait because the driver, which provides
+/// it, also creates the queries.
+pub(crate) trait QueryEndpoint: fmt::Debug + Send + Sync {
+    /// Queues the encoded response to a query from `to`.
+    fn respond(&self, to: NodeId, bytes: Vec<u8>) -> QueuedResponse<'_>;
 
-    pub(super) fn driver(&self) -> Result<&LayerHandle<MessageDriver>, SendError> {
-        self.driver.get().ok_or(SendError::Disabled)
-    }
-
-    /// Returns `true` if messaging is disabled or the member has stopped.
-    pub(super) fn is_closed(&self) -> bool {
-        self.subscribers.inboxes.lock().is_none()
-    }
-
-    /// Ends all subscriptions and then all queries, whose callers check `is_closed`.
-    pub(crate) fn close(&self) {
-        self.subscribers.close();
-        self.queries.lock().close_all();
-    }
-}
-
-/// The local subscribers to incoming messages.
-#[derive(Debug)]
-pub(crate) struct MessageSubscribers {
-    /// One mailbox per subscriber, or `None` if messaging is disabled or the member has stopped.
-    inboxes: Mutex<Option<Vec<Sender<Message>>>>,
-    max_items: usize,
-}
-
-impl MessageSubscribers {
-    fn new(max_items: usize, is_open: bool) -> Self {
-        let inboxes = Mutex::new(is_open.then(Vec::new));
-        Self { inboxes, max_items }
-    }
-
-    pub(super) fn subscribe(&self) -> Receiver<Message> {
-        let (sender, receiver) = mailbox::mailbox(self.max_items);
-        if let Some(inboxes) = self.inboxes.lock().as_mut() {
-            inboxes.push(sender);
-        }
-        receiver
-    }
-
-    /// Delivers a message of `len` bytes to all subscribers. The `message` closure is only called
-    /// if there is a subscriber.
-    pub(super) fn publish(&self, len: usize, message: impl FnOnce() -> Option<Message>) {
-        let mut inboxes = self.inboxes.lock();
-        let Some(inboxes) = inboxes.as_mut() else { return };
-        inboxes.retain(|inbox| !inbox.is_receiver_dropped());
-        if inboxes.is_empty() {
-            return;
-        }
-        let Some(message) = message() else { return };
-        for inbox in inboxes {
-            inbox.push(message.clone(), len);
-        }
-    }
-
-    fn close(&self) {
-        *self.inboxes.lock() = None;
-    }
-}
-
-/// Returns `found`, or a dead placeholder if the member has been removed from the table.
-pub(super) fn or_placeholder(found: Option<MemberInfo>, id: NodeId, clock: Clock) -> MemberInfo {
-    found.unwrap_or_else(|| {
-        let mut unknown = MemberInfo::placeholder(id);
-        unknown.since = clock.system_time();
-        unknown
-    })
+    fn member(&self, id: NodeId) -> Option<MemberInfo>;
 }

@@ -19,10 +19,14 @@ use tokio::sync::mpsc;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time;
 
-use super::SharedViews;
 use super::voter_file::VoterFile;
 use crate::disk::saved_file::ReadError;
 use crate::options::{Options, StartError};
+use crate::shared::views::SharedViews;
+
+/// Lies under the public module, so that a log filter for `swim_cluster::views` applies.
+#[cfg(feature = "tracing")]
+const LOG_TARGET: &str = "swim_cluster::views::driver";
 
 /// How long shutdown waits for a save in progress, which holds the lock on the voter file.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -81,7 +85,10 @@ impl ViewsDriver {
         if let (RestoreOutcome::Corrupt, Some(file)) = (layer.restore_outcome(), &file) {
             file.keep_damaged_copy().await?;
             #[cfg(feature = "tracing")]
-            tracing::warn!("the saved votes are damaged; this member is a new voter");
+            tracing::warn!(
+                target: LOG_TARGET,
+                "the saved votes are damaged; this member is a new voter"
+            );
         }
         let (sender, wakeups) = mpsc::channel(1);
         Ok(Some(Self {
@@ -179,9 +186,13 @@ impl ViewsDriver {
     fn log_disk_status(&self) {
         let error = self.shared.lock().save_error.clone();
         match self.disk_status {
-            DiskStatus::Failed => tracing::warn!(error, "not voting: cannot save votes"),
-            DiskStatus::Hung => tracing::warn!("not voting: the disk does not respond"),
-            DiskStatus::Healthy => tracing::info!("votes can be saved again"),
+            DiskStatus::Failed => {
+                tracing::warn!(target: LOG_TARGET, error, "not voting: cannot save votes")
+            }
+            DiskStatus::Hung => {
+                tracing::warn!(target: LOG_TARGET, "not voting: the disk does not respond")
+            }
+            DiskStatus::Healthy => tracing::info!(target: LOG_TARGET, "votes can be saved again"),
             _ => {}
         }
     }

@@ -13,7 +13,7 @@ use tokio::sync::{broadcast, watch};
 use crate::options::Options;
 
 /// The number of changes that are queued for a watch. One that falls behind rereads all entries.
-pub(super) const MAX_QUEUED_CHANGES: usize = 1_024;
+pub(crate) const MAX_QUEUED_CHANGES: usize = 1_024;
 
 /// The member and key of an entry that may have changed. A key of `None` means that any of the
 /// member's entries may have changed.
@@ -80,29 +80,29 @@ impl SharedState {
         self.member_changes.subscribe()
     }
 
-    pub(super) fn subscribe_entry_changes(&self) -> broadcast::Receiver<ChangedEntry> {
+    pub(crate) fn subscribe_entry_changes(&self) -> broadcast::Receiver<ChangedEntry> {
         self.changes.subscribe()
     }
 
-    pub(super) fn is_live(&self, id: NodeId) -> bool {
+    pub(crate) fn is_live(&self, id: NodeId) -> bool {
         self.live.lock().contains_key(&id)
     }
 
     /// Returns `true` if the member is live and its stored entries come from its current process.
-    pub(super) fn has_current_entries(&self, replica: &Replica, id: NodeId) -> bool {
+    pub(crate) fn has_current_entries(&self, replica: &Replica, id: NodeId) -> bool {
         self.is_live(id) && replica.is_current(id)
     }
 
-    pub(super) fn live_count(&self) -> usize {
+    pub(crate) fn live_count(&self) -> usize {
         self.live.lock().len()
     }
 
-    pub(super) fn health_by_id(&self, id: NodeId) -> MemberHealth {
+    pub(crate) fn health_by_id(&self, id: NodeId) -> MemberHealth {
         self.live.lock().get(&id).copied().unwrap_or(MemberHealth::Unavailable)
     }
 
     /// Records that a member has changed. `health` is `None` if it is not live.
-    pub(super) fn set_health(&self, id: NodeId, health: Option<MemberHealth>) {
+    pub(crate) fn set_health(&self, id: NodeId, health: Option<MemberHealth>) {
         // Hold the replica lock, so that no watch reads entries before the change is published.
         let _replica = self.lock_replica();
         let previous = match health {
@@ -116,7 +116,7 @@ impl SharedState {
         }
     }
 
-    pub(super) fn publish_change(&self, member: NodeId, key: Option<Arc<str>>) {
+    pub(crate) fn publish_change(&self, member: NodeId, key: Option<Arc<str>>) {
         // Sending fails only if there are no watches.
         let _ = self.changes.send((member, key));
     }

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time;
 
-use crate::nearest::Nearest;
+use super::measurements::Nearest;
 
 /// The pause between two batches, each of which may copy the member table.
 const BATCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -49,7 +49,7 @@ pub(crate) struct RttRequestDriver {
 }
 
 impl RttRequests {
-    pub(super) fn add(&self, nearest: &Nearest, member: NodeId) {
+    pub(crate) fn add(&self, nearest: &Nearest, member: NodeId) {
         let mut next = self.next.lock();
         let batch = next
             .get_or_insert_with(|| Batch { nearest: nearest.clone(), members: BTreeSet::new() });

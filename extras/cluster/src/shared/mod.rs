@@ -1,19 +1,21 @@
 //! State that the layers share with the handles.
 
+pub(crate) mod message;
+pub(crate) mod messaging;
+pub(crate) mod replica;
+pub(crate) mod views;
+
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use swim_tokio::unstable::Clock;
 
+use self::messaging::SharedMessaging;
+use self::replica::SharedState;
+use self::views::SharedViews;
 use crate::disk::data_error::DataError;
-use crate::handle::LayerStats;
-use crate::messages::SharedMessaging;
-use crate::services::rtt_requests::RttRequests;
-use crate::state::SharedState;
-use crate::views::SharedViews;
-
-pub(crate) use swim_tokio::MemberInfo;
-pub(crate) use swim_tokio::error::{CallError, Closed};
-pub(crate) use swim_tokio::unstable::{Clock, Node};
+use crate::layer_stats::LayerStats;
+use crate::rtt::requests::RttRequests;
 
 /// The state that handles can access directly, without sending a command.
 #[derive(Debug)]

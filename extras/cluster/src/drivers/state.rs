@@ -11,14 +11,14 @@ use swim_protocol::storage::Growable;
 use swim_protocol::unstable::{NodeExt, SeedCount};
 use swim_protocol::{AcceptedPacket, Event, Instant, Lifecycle, NodeId, Transmit};
 use swim_state::{EntryUpdate, Replica, ReplicaEvent};
+use swim_tokio::MemberInfo;
 use swim_tokio::layer::Context;
 use swim_tokio::unstable::{Closing, Extension, ExtensionContext};
 use tokio::sync::watch;
 
-use super::entries::EntryError;
-use super::replica::SharedState;
 use crate::data_dir::DataDirWriter;
-use crate::shared::MemberInfo;
+use crate::entry_error::EntryError;
+use crate::shared::replica::SharedState;
 
 /// How long a bootstrap waits for saved peers, which may be recovering from a network outage or a
 /// failure of all hosts. The wait has a limit, because a deployment may not start the other members
@@ -82,7 +82,7 @@ impl StateDriver {
 
     /// Records that the application is waiting for synchronization, and returns whether this member
     /// is already synchronized.
-    pub(super) fn mark_sync_awaited(
+    pub(crate) fn mark_sync_awaited(
         &mut self,
         member: &mut ExtensionContext<'_>,
     ) -> Result<bool, EntryError> {
@@ -98,7 +98,7 @@ impl StateDriver {
     }
 
     /// Bootstraps the cluster on an operator's command, without waiting for a synchronized member.
-    pub(super) fn force_bootstrap(&self, cx: &Context<'_>) -> Result<(), EntryError> {
+    pub(crate) fn force_bootstrap(&self, cx: &Context<'_>) -> Result<(), EntryError> {
         match cx.lifecycle() {
             Lifecycle::IdLost => Err(EntryError::IdLost),
             Lifecycle::Left => Err(EntryError::Left),

@@ -10,10 +10,12 @@ use std::time::Duration;
 use futures_core::Stream;
 use swim_messages::LamportTime;
 use swim_protocol::NodeId;
+use swim_tokio::MemberInfo;
 
-use super::message::{SendError, or_placeholder};
 use crate::mailbox::{self, Receiver, Sender};
-use crate::shared::{MemberInfo, Shared};
+use crate::shared::Shared;
+use crate::shared::message::{Response, SendError};
+use crate::shared::messaging::or_placeholder;
 
 /// The messaging layer's record of a query that is in progress.
 type OpenQuery = swim_messages::Query<Sender<Response>>;
@@ -24,25 +26,15 @@ type OpenQuery = swim_messages::Query<Sender<Response>>;
 pub struct Query {
     responses: Receiver<Response>,
     seq: u32,
-    pub(super) time: Option<LamportTime>,
+    pub(crate) time: Option<LamportTime>,
     unsupported: Vec<NodeId>,
     shared: Arc<Shared>,
-}
-
-/// One member's response to a query.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Response {
-    /// A snapshot of the responding member, taken when the response arrived.
-    pub from: MemberInfo,
-    /// The payload.
-    pub payload: Arc<[u8]>,
 }
 
 impl Query {
     /// Registers a query that expects responses from `members`. `unsupported` lists the matching
     /// members that have messaging disabled.
-    pub(super) fn open(
+    pub(crate) fn open(
         seq: u32,
         members: Vec<NodeId>,
         unsupported: Vec<NodeId>,
@@ -90,9 +82,9 @@ impl Query {
     }
 
     fn look_up_members<'i>(&self, ids: impl IntoIterator<Item = &'i NodeId>) -> Vec<MemberInfo> {
-        let driver = self.shared.messaging.driver.get();
+        let endpoint = self.shared.messaging.endpoint.get();
         let look_up =
-            |id| or_placeholder(driver.and_then(|it| it.member(id)), id, self.shared.clock);
+            |id| or_placeholder(endpoint.and_then(|it| it.member(id)), id, self.shared.clock);
         ids.into_iter().copied().map(look_up).collect()
     }
 }

@@ -12,14 +12,18 @@ use swim_messages::{
 use swim_protocol::layer::Layer;
 use swim_protocol::storage::Growable;
 use swim_protocol::{AcceptedPacket, Instant, Lifecycle, Member, NodeId, Transmit};
-use swim_tokio::layer::Context;
-use swim_tokio::unstable::{Extension, ExtensionContext};
+use swim_tokio::MemberInfo;
+use swim_tokio::layer::{Context, LayerHandle};
+use swim_tokio::unstable::{Extension, ExtensionContext, Node};
 use tokio::sync::{oneshot, watch};
 
-use super::message::{self, Delivery, Message, SendError};
-use super::query::{self, Query};
+use super::query::Query;
 use crate::options::Options;
-use crate::shared::{MemberInfo, Node, Shared};
+use crate::shared::Shared;
+use crate::shared::message::{
+    Delivery, IncomingQuery, Message, QueryEndpoint, QueuedResponse, Response, SendError,
+};
+use crate::shared::messaging::or_placeholder;
 
 /// The channel that tells a waiting caller whether its message was delivered.
 type DeliveryNotifier = oneshot::Sender<Result<(), SendError>>;
@@ -100,7 +104,7 @@ impl MessageDriver {
     /// calls that are waiting for them.
     fn dispatch_received(&mut self, member: &mut ExtensionContext<'_>) {
         let node = member.node();
-        let sender = |id| message::or_placeholder(member.member(id), id, member.clock());
+        let sender = |id| or_placeholder(member.member(id), id, member.clock());
         while let Some(event) = self.messages.poll_event() {
             self.waiting.has_freed_capacity |=
                 matches!(event, Event::Delivered(_) | Event::TimedOut(_));
@@ -143,7 +147,7 @@ impl MessageDriver {
         }
     }
 
-    pub(super) fn subscribe_to_time_fetch(&self) -> watch::Receiver<Result<(), SendError>> {
+    pub(crate) fn subscribe_to_time_fetch(&self) -> watch::Receiver<Result<(), SendError>> {
         self.time_fetch.subscribe()
     }
 
@@ -172,7 +176,7 @@ impl MessageDriver {
         }
     }
 
-    pub(super) fn broadcast(
+    pub(crate) fn broadcast(
         &mut self,
         cx: &Context<'_>,
         kind: PayloadKind,
@@ -185,7 +189,7 @@ impl MessageDriver {
     }
 
     /// Queues the encoded response to a query. The returned channel does not wait for its delivery.
-    pub(super) fn respond(
+    fn respond(
         &mut self,
         cx: &Context<'_>,
         to: NodeId,
@@ -205,13 +209,13 @@ impl MessageDriver {
         Ok(outcome)
     }
 
-    pub(super) fn stats(&self) -> swim_messages::Stats {
+    pub(crate) fn stats(&self) -> swim_messages::Stats {
         *self.messages.stats()
     }
 
     /// Sends a message to one member, and returns a channel that receives the outcome. Dropping the
     /// channel early cancels the message.
-    pub(super) fn send(
+    pub(crate) fn send(
         &mut self,
         cx: &Context<'_>,
         to: NodeId,
@@ -291,7 +295,7 @@ impl MessageDriver {
     }
 
     /// Sends a query to all other members that match `filter`.
-    pub(super) fn query(
+    pub(crate) fn query(
         &mut self,
         cx: &Context<'_>,
         seq: u32,
@@ -313,6 +317,16 @@ impl MessageDriver {
             query.time = Some(self.broadcast(cx, PayloadKind::Query, message)?);
         }
         Ok(query)
+    }
+}
+
+impl QueryEndpoint for LayerHandle<MessageDriver> {
+    fn respond(&self, to: NodeId, bytes: Vec<u8>) -> QueuedResponse<'_> {
+        Box::pin(async move { self.call(move |driver, cx| driver.respond(cx, to, bytes)).await? })
+    }
+
+    fn member(&self, id: NodeId) -> Option<MemberInfo> {
+        LayerHandle::member(self, id)
     }
 }
 
@@ -398,7 +412,7 @@ fn handle_query_response(shared: &Shared, from: MemberInfo, bytes: &[u8]) {
     shared.messaging.queries.lock().handle_response((seq, from.id), |responses| {
         let fits = responses.can_fit(payload.len());
         if fits {
-            responses.push(query::Response { from, payload: payload.into() }, payload.len());
+            responses.push(Response { from, payload: payload.into() }, payload.len());
         }
         fits
     });
@@ -422,9 +436,8 @@ fn to_owned_message(
         }
         Body::Query(QueryRequest { seq, name, payload, .. }) => {
             let (name, payload) = (name.into(), payload.into());
-            let driver = shared.messaging.driver.get()?.clone();
-            let incoming =
-                message::IncomingQuery { from, name, payload, is_direct, time, seq, driver };
+            let endpoint = Arc::clone(shared.messaging.endpoint.get()?);
+            let incoming = IncomingQuery { from, name, payload, is_direct, time, seq, endpoint };
             Message::Query(incoming)
         }
         // Skip responses, and message kinds added by a later release of the layer.
