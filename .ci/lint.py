@@ -3,6 +3,7 @@
 
 Each check yields one line per problem. Only files that git tracks are read.
 """
+import functools
 import graphlib
 import os
 import re
@@ -13,9 +14,9 @@ from pathlib import Path
 MAX_COLUMNS = 100
 MAX_README_CODE_COLUMNS = 80
 MAX_CORE_DEPENDENCIES = 10
-# The modules in each of these directories form layers: their imports have no cycle.
-LAYERED = ["swim-core/src", "swim-core/sim/src", "swim-tokio/src", "extras/agent/src",
-           "extras/agent/src/commands"]
+# The modules in each of these directories form layers: their imports have no cycle. The same holds
+# for every source directory in `extras`.
+LAYERED = ["swim-core/src", "swim-core/sim/src", "swim-tokio/src", "extras/agent/src"]
 # State machines below `node` that can be read and tested without a `Node`.
 STATE_MACHINES = ["detection/prober", "anti_entropy/reconcile", "anti_entropy/sync_schedule",
                   "joining/id_claim", "joining/address_check"]
@@ -69,17 +70,21 @@ def readme_code():
 
 
 def layering():
-    for directory in filter(is_present, LAYERED):
-        graph = import_graph(directory)
-        if directory.endswith("src"):
-            # A re-export would hide the module that an item comes from.
-            for module, imports in graph.items():
-                for name in imports - graph.keys():
-                    yield f"{directory}/{module}: imports {name} through the crate root"
+    """A module may use what its parent defines, but siblings must not depend on each other."""
+    sources = [path for path, _ in files("extras/*/src/*.rs") if not is_test(path)]
+    directories = {str(Path(path).parent) for path in sources}
+    for directory in sorted(directories.union(filter(is_present, LAYERED))):
         try:
-            graphlib.TopologicalSorter(graph).prepare()
+            graphlib.TopologicalSorter(import_graph(directory)).prepare()
         except graphlib.CycleError as error:
             yield f"{directory}: import cycle: {' <- '.join(error.args[1])}"
+    for directory in filter(is_present, LAYERED):
+        # A re-export would hide the module that an item comes from.
+        modules = read_crate(directory)
+        for module, text in modules.items():
+            for path in used_paths(module, code(text), modules):
+                if module and path and path[:1] not in modules:
+                    yield f"{directory}/{module[0]}: imports {path[0]} through the crate root"
     for module, imports in import_graph("extras/agent/src/daemon").items():
         if "sources" in imports:
             yield f"extras/agent/src/daemon/{module}: imports the event sources"
@@ -162,20 +167,82 @@ def quotations():
 
 
 def import_graph(directory):
-    """Maps each module in `directory` to the names that it imports from its parent."""
-    absolute = "crate" + directory.partition("/src")[2].replace("/", "::") + "::"
+    """Maps each module in `directory` to the siblings whose items it uses or re-exports."""
+    if not is_present(directory):
+        return {}
+    root = next(path for path in [Path(directory), *Path(directory).parents] if is_crate_root(path))
+    parent = Path(directory).relative_to(root).parts
+    modules = read_crate(str(root))
+
+    def sibling(module):
+        return module[len(parent)] if module[:-1][:len(parent)] == parent and module else None
+
     graph = {}
-    for path, text in files(f"{directory}/*.rs"):
-        parts = Path(path).relative_to(directory).with_suffix("").parts
-        if is_test(path) or parts[0] in ("lib", "main", "mod"):
-            continue
-        relative = "super::" * (len(parts) - parts.count("mod"))
-        imports = graph.setdefault(parts[0], set())
-        for tree in re.findall(rf"(?:{absolute}|{relative})(\w+|{{[^;]*)", code(text)):
-            # Reduces `{a::{B, C}, d::E}` to `{a, d}`.
-            roots = re.sub(r"::(\w+|{[^{}]*})", "", tree)
-            imports.update(set(re.findall(r"\w+", roots)) - {parts[0]})
+    for module, text in modules.items():
+        if name := sibling(module):
+            paths = used_paths(module, text, modules)
+            imports = {sibling(defining_module(path, modules)) for path in paths}
+            graph.setdefault(name, set()).update(imports - {name, None})
     return graph
+
+
+def is_crate_root(directory):
+    return (directory / "lib.rs").exists() or (directory / "main.rs").exists()
+
+
+@functools.cache
+def read_crate(root):
+    """Maps the path of each module, such as `("tcp", "wire")`, to its code."""
+    modules = {}
+    for path, text in files(f"{root}/*.rs"):
+        parts = Path(path).relative_to(root).with_suffix("").parts
+        if not is_test(path):
+            module = parts[:-1] if parts[-1] in ("lib", "main", "mod") else parts
+            modules[module] = modules.get(module, "") + without_comments_and_tests(text)
+    return modules
+
+
+def used_paths(module, text, modules):
+    """Returns the paths into the crate that `text` imports or spells out, from the crate root."""
+    paths = [path for _, path in use_declarations(text)]
+    paths += re.findall(r"(?<![\w:])\w+(?:::\w+)+", re.sub(r"\buse [^;]*", "", text))
+    return {absolute_path(module, path, modules) for path in paths} - {None}
+
+
+@functools.cache
+def use_declarations(text):
+    """Returns each imported name with its path."""
+    declarations = []
+    for tree in re.findall(r"\buse ([^;]*)", text):
+        tree = re.sub(r"\s", "", tree.replace(" as ", "="))
+        # Expands `a::{B, C}` to `a::B,a::C`, from the inside out.
+        while group := re.search(r"([\w:]*){([^{}]*)}", tree):
+            items = ",".join(group[1] + item for item in group[2].split(",") if item)
+            tree = tree[:group.start()] + items + tree[group.end():]
+        for item in tree.replace("::self", "").split(","):
+            declarations.append((re.split("::|=", item)[-1], item.partition("=")[0]))
+    return declarations
+
+
+def absolute_path(module, path, modules):
+    """Returns `None` unless `path` starts at a module of this crate."""
+    parts = tuple(path.removeprefix("self::").split("::"))
+    if parts[0] == "crate":
+        return parts[1:]
+    if levels := parts.count("super"):
+        return module[:-levels] + parts[levels:]
+    return module + parts if module + parts[:1] in modules else None
+
+
+def defining_module(path, modules, seen=()):
+    """Follows re-exports, so that they cannot hide a cycle."""
+    depth = max(length for length in range(len(path) + 1) if path[:length] in modules)
+    module, item = path[:depth], path[depth:]
+    for name, source in use_declarations(modules[module]):
+        source = absolute_path(module, source, modules)
+        if item[:1] == (name,) and source and source not in seen:
+            return defining_module(source + item[1:], modules, (*seen, source))
+    return module
 
 
 def dependencies(manifest, *options):
@@ -205,8 +272,12 @@ def is_test(path):
 
 def code(text):
     """Removes comments, public re-exports, and the test module at the end."""
+    return re.sub(r"pub use [^;]*", "", without_comments_and_tests(text))
+
+
+def without_comments_and_tests(text):
     text = re.split(r"\n#\[cfg\((?:all\()?test\b.*\nmod \w+ {", text)[0]
-    return re.sub(r"//.*|pub use [^;]*", "", text)
+    return re.sub(r"//.*", "", text)
 
 
 def run(*command):
