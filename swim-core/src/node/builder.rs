@@ -165,7 +165,7 @@ impl<A: Address> Builder<A> {
             node.set_keys(keys, EncryptionMode::Require, nonces, now)
                 .map_err(InitError::Datagram)?;
         }
-        if !node.is_address_allowed(&self.address) {
+        if !node.core.is_address_allowed(&self.address) {
             return Err(BuildError::PublicAddress);
         }
         node.restore(self.snapshot.records(), now);

@@ -11,7 +11,7 @@ use core::time::Duration;
 use crate::address::Address;
 use crate::member::{Incarnation, NodeId, Status};
 use crate::merge::{Accusers, MAX_ACCUSERS};
-use crate::node::Node;
+use crate::node::Core;
 use crate::storage::Storage;
 use crate::wire::{RejectReason, Update};
 
@@ -127,14 +127,13 @@ pub enum Decision<A> {
     Dropped(u32),
 }
 
-/// # Explaining decisions
 #[cfg(feature = "alloc")]
-impl<A: Address, S: Storage> Node<A, S> {
-    pub(crate) fn record_decisions(&mut self) {
+impl<A: Address, S: Storage> Core<A, S> {
+    pub(super) fn record_decisions(&mut self) {
         self.decisions.get_or_insert_default();
     }
 
-    pub(crate) fn poll_decision(&mut self) -> Option<Decision<A>> {
+    pub(super) fn poll_decision(&mut self) -> Option<Decision<A>> {
         self.decisions.as_mut()?.pop()
     }
 
@@ -155,7 +154,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
 /// Without an allocator no decisions are recorded, and the compiler removes all of these calls.
 #[cfg(not(feature = "alloc"))]
-impl<A: Address, S: Storage> Node<A, S> {
+impl<A: Address, S: Storage> Core<A, S> {
     const fn is_recording_decisions(&self) -> bool {
         false
     }
@@ -163,7 +162,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn log_decision(&self, _: impl FnOnce(&Self) -> Decision<A>) {}
 }
 
-impl<A: Address, S: Storage> Node<A, S> {
+impl<A: Address, S: Storage> Core<A, S> {
     /// Resolves accusers to node IDs. An accuser that is not in the table yields `None`.
     pub(super) fn accuser_ids(&self, accusers: &Accusers) -> AccuserIds {
         let members = accusers.without_closed_port();
@@ -195,8 +194,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             let member = update.id;
             let state = &update.state;
             let incarnation = state.incarnation;
-            self.log_decision(|node| {
-                let accusers = node.accuser_ids(&state.accusers);
+            self.log_decision(|core| {
+                let accusers = core.accuser_ids(&state.accusers);
                 let host_responded = state.accusers.has_host_response();
                 Decision::StatusChanged {
                     member,

@@ -83,7 +83,7 @@ impl<A: Address, S: Storage> NodeExt<A, S> for Node<A, S> {
     }
 
     fn is_alone(&self) -> bool {
-        Self::is_alone(self)
+        self.core.is_alone()
     }
 
     fn members_after(&self, after: Option<NodeId>) -> impl Iterator<Item = Member<'_, A>> {
@@ -112,11 +112,11 @@ impl<A: Address, S: Storage> NodeExt<A, S> for Node<A, S> {
 
     #[cfg(feature = "alloc")]
     fn record_decisions(&mut self) {
-        Self::record_decisions(self)
+        self.core.record_decisions()
     }
 
     #[cfg(feature = "alloc")]
     fn poll_decision(&mut self) -> Option<Decision<A>> {
-        Self::poll_decision(self)
+        self.core.poll_decision()
     }
 }

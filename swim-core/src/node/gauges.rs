@@ -64,9 +64,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns the gauges to export along with the [counters](Self::stats).
     pub fn gauges(&self) -> Gauges {
         Gauges {
-            live_members: self.live_count(),
+            live_members: self.core.live_count(),
             synchronized: self.is_synchronized(),
-            isolated: self.is_isolated(),
+            isolated: self.core.is_isolated,
             flapping: self.local().is_flapping(),
             congestion_backoff: self.congestion_backoff(),
             health_score: self.health_score(),

@@ -41,34 +41,34 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Schedules a burst of reconnect attempts without waiting for the regular interval. Used when
     /// this node is alone, or gets its first saved peer.
     pub(in crate::node) fn start_reconnect_burst(&mut self) {
-        let soon = self.rng.duration_below(self.config.min_join_retry);
+        let soon = self.core.rng.duration_below(self.core.config.min_join_retry);
         let attempts = self.lost_peers.max_len();
-        self.reconnect.start_burst(attempts, self.now.saturating_add(soon));
+        self.reconnect.start_burst(attempts, self.core.now.saturating_add(soon));
     }
 
     /// Returns when the next reconnect attempt is due. The timer runs even while there is no node
     /// to ping, because it would otherwise be overdue on all members when the first one dies.
     pub(in crate::node) fn reconnect_deadline(&self) -> Instant {
         // Saved peers may be the only way into the cluster, so they are tried like seeds.
-        let is_joining = self.is_alone() && !self.is_synchronized();
-        let is_enabled = is_joining || !self.config.reconnect_interval.is_zero();
+        let is_joining = self.core.is_alone() && !self.is_synchronized();
+        let is_enabled = is_joining || !self.core.config.reconnect_interval.is_zero();
         if is_enabled { self.reconnect.next_at } else { Instant::MAX }
     }
 
     /// Pings one lost node if a reconnect attempt is due.
     pub(in crate::node) fn reconnect_if_due(&mut self) {
-        if self.reconnect_deadline() > self.now || !self.outbox.is_empty_or_can_fit(1) {
+        if self.reconnect_deadline() > self.core.now || !self.core.outbox.is_empty_or_can_fit(1) {
             return;
         }
         let expired = self
             .lost_peers
-            .expire(const { CompactDuration::from_std(LOST_PEER_TIMEOUT) }, self.now);
-        self.stats.lost_peers_expired.inc_by(expired);
+            .expire(const { CompactDuration::from_std(LOST_PEER_TIMEOUT) }, self.core.now);
+        self.core.stats.lost_peers_expired.inc_by(expired);
         #[cfg(feature = "alloc")]
         self.advance_saved_peers();
         self.schedule_reconnect();
         // Lost peers and tombstones get equal shares, unless one kind has no node to ping.
-        let has_pinged = self.rng.below(2) == 0 && self.ping_random_dead_member();
+        let has_pinged = self.core.rng.below(2) == 0 && self.ping_random_dead_member();
         if !has_pinged && !self.ping_lost_peer() {
             self.ping_random_dead_member();
         }
@@ -80,37 +80,37 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(in crate::node) fn accept_reconnect_ack(&mut self, seq: u32, sender: NodeId) -> bool {
         let is_acked = self.reconnect.take_outstanding_seq(seq);
         if is_acked {
-            self.stats.reconnects_acked.inc();
+            self.core.stats.reconnects_acked.inc();
             self.lost_peers.remove(sender, None);
         }
-        is_acked && matches!(self.lifecycle(), Lifecycle::Alive | Lifecycle::Leaving)
+        is_acked && matches!(self.core.lifecycle, Lifecycle::Alive | Lifecycle::Leaving)
     }
 
     fn schedule_reconnect(&mut self) {
-        let has_contact = !self.is_alone() && !self.is_isolated();
+        let has_contact = !self.core.is_alone() && !self.core.is_isolated;
         if self.reconnect.take_burst_ping() || !has_contact {
-            let min = self.config.min_join_retry;
-            let max = self.config.max_join_retry;
-            self.reconnect.back_off(min, max, &mut self.rng, self.now);
+            let min = self.core.config.min_join_retry;
+            let max = self.core.config.max_join_retry;
+            self.reconnect.back_off(min, max, &mut self.core.rng, self.core.now);
         } else {
-            let interval = self.config.reconnect_interval_for(self.table.live_count());
-            self.reconnect.schedule_next(interval, &mut self.rng, self.now);
+            let interval = self.core.config.reconnect_interval_for(self.core.table.live_count());
+            self.reconnect.schedule_next(interval, &mut self.core.rng, self.core.now);
         }
     }
 
     fn ping_random_dead_member(&mut self) -> bool {
-        let dead = self.table.pick_random_tombstone(&mut self.rng, |row| {
+        let dead = self.core.table.pick_random_tombstone(&mut self.core.rng, |row| {
             row.status() == Status::Dead && row.address().is_some()
         });
-        let Some(row) = dead.and_then(|row| self.table.row(row)) else { return false };
+        let Some(row) = dead.and_then(|row| self.core.table.row(row)) else { return false };
         let Some(address) = row.address() else { return false };
         self.send_reconnect_ping(row.id, address, Some(row.announced_state().into()));
         true
     }
 
     fn ping_lost_peer(&mut self) -> bool {
-        let Some(peer) = self.lost_peers.next_ping_target(self.now) else { return false };
-        let known_state = match self.table.find_row(peer.id) {
+        let Some(peer) = self.lost_peers.next_ping_target(self.core.now) else { return false };
+        let known_state = match self.core.table.find_row(peer.id) {
             Some(row) if row.is_presumed_dead() => Some(row.announced_state().into()),
             _ => peer
                 .incarnation
@@ -129,12 +129,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         address: A,
         known_state: Option<KnownTargetState>,
     ) {
-        self.stats.reconnects.inc();
-        let new_seq = self.random_seq();
+        self.core.stats.reconnects.inc();
+        let new_seq = self.core.random_seq();
         let seq = self.reconnect.record_ping(new_seq);
-        let ping = Ping { seq, target, known_state, digest: self.digest(seq) };
+        let ping = Ping { seq, target, known_state, digest: self.core.digest(seq) };
         let outgoing = OutgoingPacket::new(address, Message::Ping(ping));
-        self.enqueue(outgoing.with_record(self.id()));
+        self.core.enqueue(outgoing.with_record(self.core.id()));
     }
 }
 

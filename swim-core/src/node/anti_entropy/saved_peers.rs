@@ -63,7 +63,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let mut peers = BTreeMap::from_iter(peers);
         self.saved.peers.append(&mut peers);
         // Nodes that restart together begin with different peers.
-        self.saved.cursor = self.id().sort_key();
+        self.saved.cursor = self.core.id().sort_key();
         if self.saved.peers.is_empty() {
             return;
         }
@@ -73,7 +73,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.readiness.departed_tried_at = Instant::MAX;
         }
         if departed < self.saved.peers.len() {
-            let delay = self.config.probe_interval.saturating_mul(INTERVALS_BEFORE_DEPARTED);
+            let delay = self.core.config.probe_interval.saturating_mul(INTERVALS_BEFORE_DEPARTED);
             self.saved.contact_departed_at = Some(now.saturating_add(delay));
         }
         self.expect_former_peers();
@@ -84,7 +84,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 impl<A: Address, S: Storage> Node<A, S> {
     /// Prepares a reconnect ping, by giving the slots of pinged saved peers to the next ones.
     pub(super) fn advance_saved_peers(&mut self) {
-        let now = self.now;
+        let now = self.core.now;
         let is_due = self.saved.contact_departed_at.take_if(|at| *at <= now).is_some();
         if is_due && self.saved.iter().any(|peer| peer.has_departed) {
             self.start_reconnect_burst();
@@ -94,10 +94,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !is_holding_back && self.saved.departed_pings_left > 0 {
             self.saved.departed_pings_left = self.saved.departed_pings_left.saturating_sub(1);
             if self.saved.departed_pings_left == 0 {
-                self.readiness.departed_tried_at = now.saturating_add(self.config.probe_timeout);
+                self.readiness.departed_tried_at =
+                    now.saturating_add(self.core.config.probe_timeout);
             }
         }
-        let keeps_peers = self.is_alone() || is_holding_back;
+        let keeps_peers = self.core.is_alone() || is_holding_back;
         for _ in 0..self.saved.peers.len() {
             let Some(peer) = self.saved.next_peer() else { return };
             if !self.lost_peers.can_add_saved_peer() {

@@ -12,8 +12,8 @@ use crate::member::NodeId;
 use crate::node::Node;
 use crate::node::anti_entropy::sync_schedule::{PageOutcome, SyncKind, SyncPeer, SyncSession};
 use crate::node::anti_entropy::{at_least_min_datagram_len, to_sync_peer};
+use crate::node::packets::context::PacketContext;
 use crate::node::packets::outbox::{Body, OutgoingPacket};
-use crate::node::packets::receive::PacketContext;
 use crate::storage::{Counter, MAX_SYNC_SESSIONS, Storage};
 use crate::table::Candidates;
 use crate::wire::{Busy, Cookie, Message, Page, Pull};
@@ -32,28 +32,29 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Downloads the whole member table, requesting one part from `peer` and the other parts from
     /// random members.
     pub(super) fn start_table_pull(&mut self, peer: SyncPeer<A>, members: u32) {
-        let page_len = usize::from(self.config.max_datagram_len) / TYPICAL_ROW_LEN;
+        let page_len = usize::from(self.core.config.max_datagram_len) / TYPICAL_ROW_LEN;
         let pages = (members as usize).checked_div(page_len.saturating_mul(2)).unwrap_or(0);
         let slices = pages.clamp(1, self.sync.sessions.max_sessions());
         let width = u64::MAX.checked_div(slices as u64).unwrap_or(u64::MAX);
         // If this node has already converged, the members that it knows lack the same rows as it
         // does, so pull only from `peer`.
         let wanted = if self.sync.sessions.is_converged() { 0 } else { slices };
-        let others = self.table.pick_random::<MAX_SYNC_SESSIONS>(
+        let others = self.core.table.pick_random::<MAX_SYNC_SESSIONS>(
             wanted,
             Candidates::Live,
-            &mut self.rng,
+            &mut self.core.rng,
             |row| row.address() != Some(peer.address),
         );
         // Pick the slice at random, so that nodes joining through the same seed pull different
         // slices from it.
-        let peer_slice = self.rng.below(slices);
+        let peer_slice = self.core.rng.below(slices);
         for slice in 0..slices {
             let from = width.wrapping_mul(slice as u64);
             let is_last = slice.saturating_add(1) == slices;
             let last =
                 if is_last { u64::MAX } else { from.saturating_add(width).saturating_sub(1) };
-            let other = others.get(slice).and_then(|&row| to_sync_peer(self.table.record(row)?));
+            let other =
+                others.get(slice).and_then(|&row| to_sync_peer(self.core.table.record(row)?));
             let source = match other {
                 Some(other) if slice != peer_slice => other,
                 _ => peer,
@@ -65,16 +66,19 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Handles a page of a peer's table and requests the next page. `learned` is the number of rows
     /// in the page that were new to this node.
     pub(in crate::node) fn handle_pull_response(&mut self, page: Page, by: NodeId, learned: usize) {
-        self.stats.pages_received.inc();
+        self.core.stats.pages_received.inc();
         let outcome = self.sync.sessions.record_page(page.seq, page.next);
         if outcome == PageOutcome::Stale {
             return;
         }
         self.sync.sessions.record_transferred_rows(learned, 0);
-        let session =
-            self.sync.sessions.record_response(page.seq, self.sync_backoff().timeout, self.now);
+        let session = self.sync.sessions.record_response(
+            page.seq,
+            self.sync_backoff().timeout,
+            self.core.now,
+        );
         let Some(session) = session else { return };
-        if outcome == PageOutcome::More && !self.has_partial_view() {
+        if outcome == PageOutcome::More && !self.core.has_partial_view() {
             self.send_sync_request(session);
             return;
         }
@@ -83,7 +87,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         // because it may be the only peer whose table differs.
         let may_differ =
             self.sync.sessions.is_converged() && !self.sync.sessions.may_pull_full_table();
-        if may_differ && !self.has_partial_view() && self.sync.reply.supports_reconciliation() {
+        if may_differ && !self.core.has_partial_view() && self.sync.reply.supports_reconciliation()
+        {
             self.reconcile_with(session.peer);
         }
     }
@@ -101,7 +106,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.sync.sessions.is_converged() {
             self.sweep_for_missed_departures(members);
         }
-        self.sync.sessions.record_response(seq, self.sync_backoff().timeout, self.now);
+        self.sync.sessions.record_response(seq, self.sync_backoff().timeout, self.core.now);
         // A new session would count as a pull by choice, and be followed by another reconciliation.
         let session =
             self.sync.sessions.update_session(seq, |session| session.kind = SyncKind::WHOLE_TABLE);
@@ -113,7 +118,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Starts a sweep if this node lists more members than a peer with which it cannot reconcile.
     /// Pages have only live rows, so a pull does not show which members have died or left.
     pub(super) fn sweep_for_missed_departures(&mut self, peer_members: u32) {
-        if self.reported_live_count() > peer_members {
+        if self.core.reported_live_count() > peer_members {
             self.start_sweep();
         }
     }
@@ -121,7 +126,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Responds to a pull request with a page of the table. The rows are read later, when
     /// `poll_transmit` encodes the packet.
     pub(in crate::node) fn handle_pull(&mut self, pull: Pull, context: &PacketContext<'_, A>) {
-        if !self.crypto.secret.is_valid_cookie(pull.cookie, context.from, self.now) {
+        if !self.core.crypto.secret.is_valid_cookie(pull.cookie, context.from, self.core.now) {
             self.send_cookie_challenge(pull.seq, context);
             return;
         }
@@ -129,18 +134,18 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.send_busy(pull.seq, context);
             return;
         };
-        self.stats.pages_sent.inc();
+        self.core.stats.pages_sent.inc();
         let body = Body::TablePage(pull);
         let max_len = at_least_min_datagram_len(pull.max_len);
         let reply = OutgoingPacket::updates(to);
-        self.enqueue(OutgoingPacket { body, max_len, ..reply });
+        self.core.enqueue(OutgoingPacket { body, max_len, ..reply });
     }
 
     /// Asks the requester to repeat its request with a cookie, which verifies its address.
     pub(super) fn send_cookie_challenge(&mut self, seq: u32, context: &PacketContext<'_, A>) {
-        let cookie = self.crypto.secret.address_cookie(context.from, self.now);
+        let cookie = self.core.crypto.secret.address_cookie(context.from, self.core.now);
         let reply = context.build_reply(Message::Cookie(Cookie { seq, cookie }));
-        self.enqueue_reply(reply, context);
+        self.core.enqueue_reply(reply, context);
     }
 
     /// Returns where to send the requested rows, or `None` to decline the request. The later steps
@@ -150,13 +155,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         step: RequestStep,
         context: &PacketContext<'_, A>,
     ) -> Option<A> {
-        if !self.is_alive() || self.has_partial_view() {
+        if !self.core.is_alive() || self.core.has_partial_view() {
             return None;
         }
         // An outsider can get the cookie of any address into an encrypted request, by forwarding it
         // to the requester. It cannot change the requester's record.
-        let to = if context.is_encrypted() && !self.is_from_listed_address(context) {
-            self.sender_row(context)?.address()?
+        let to = if context.is_encrypted() && !self.core.is_from_listed_address(context) {
+            self.core.sender_row(context)?.address()?
         } else {
             context.from
         };
@@ -164,14 +169,14 @@ impl<A: Address, S: Storage> Node<A, S> {
             RequestStep::First => &mut self.sync.page_limiter,
             RequestStep::Later => &mut self.sync.step_limiter,
         };
-        limiter.try_acquire(self.now).then_some(to)
+        limiter.try_acquire(self.core.now).then_some(to)
     }
 
     /// Declines a sync request. This reply is not rate-limited, so it is never longer than the
     /// request.
     pub(super) fn send_busy(&mut self, seq: u32, context: &PacketContext<'_, A>) {
-        self.stats.busy_sent.inc();
+        self.core.stats.busy_sent.inc();
         let busy = context.build_reply(Message::Busy(Busy { seq })).without_gossip();
-        self.enqueue(OutgoingPacket { max_len: context.len, ..busy });
+        self.core.enqueue(OutgoingPacket { max_len: context.len, ..busy });
     }
 }

@@ -63,7 +63,7 @@ fn fill(node: &mut Node<SocketAddrV4, impl Storage>, numbers: Range<u32>, rng: &
         node.merge_update(&update, Spread::LocalOnly);
         while node.poll_event().is_some() {}
     }
-    node.table.clear_gossip_queue();
+    node.core.table.clear_gossip_queue();
     rows_len
 }
 
@@ -115,7 +115,7 @@ fn table_transfer_cost(max_len: u16) -> f64 {
     empty.merge_update(&met, Spread::LocalOnly);
     empty.maybe_start_sync(peer(2), 10_001);
     let bytes = exchange_packets(&mut empty, &mut full, START);
-    assert_eq!(empty.table.live_count(), 10_002, "they have met as well");
+    assert_eq!(empty.core.table.live_count(), 10_002, "they have met as well");
     println!("a table of 10,000 in {max_len}-byte datagrams: {bytes} bytes for {rows_len}");
     bytes as f64 / rows_len as f64
 }

@@ -78,18 +78,19 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(in crate::node) fn detect_stall(&mut self, now: Instant) {
         let Some(due) = self.next_deadline() else { return };
         let lateness = now.compact_since(due);
-        let tolerated = self.config.scaled.min_stall.max(self.config.scaled.min_ack_timeout);
+        let tolerated =
+            self.core.config.scaled.min_stall.max(self.core.config.scaled.min_ack_timeout);
         if lateness <= tolerated {
             return;
         }
         // Without peers, or outside the cluster, the node runs no probes that a stall could fail.
-        if self.is_alone() || !self.is_alive() {
+        if self.core.is_alone() || !self.core.is_alive() {
             return;
         }
-        self.detector.stall.record_stall(self.now, now);
-        self.now = now;
-        self.stats.stalls.inc();
-        self.log_decision(|_| Decision::Stalled { lateness: lateness.into() });
+        self.detector.stall.record_stall(self.core.now, now);
+        self.core.now = now;
+        self.core.stats.stalls.inc();
+        self.core.log_decision(|_| Decision::Stalled { lateness: lateness.into() });
         // The tolerated part counts as time, so that the node makes progress even if every call is
         // late.
         let excess = lateness.saturating_sub(tolerated);
@@ -97,7 +98,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.detector.relays.delay(excess);
         self.detector.skip_pause(excess);
         self.detector.health.worsen();
-        if lateness < self.config.scaled.min_ack_timeout.saturating_mul(LONG_STALL_ACK_TIMEOUTS) {
+        if lateness
+            < self.core.config.scaled.min_ack_timeout.saturating_mul(LONG_STALL_ACK_TIMEOUTS)
+        {
             self.detector.flaps.record_bad_probe();
         } else {
             self.detector.flaps.record_long_stall();
@@ -108,7 +111,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn record_silent_relays(&mut self, silence: CompactDuration) {
         self.detector.health.worsen();
         // Relays are also silent if they are overloaded or behind a partition.
-        if self.now.compact_since(self.detector.last_contact_at) >= silence {
+        if self.core.now.compact_since(self.detector.last_contact_at) >= silence {
             self.detector.flaps.record_bad_probe();
         }
     }
@@ -116,14 +119,15 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Counts an acked probe as evidence that this node is stable, or as evidence of flapping if
     /// the ack was slow or the first stage got no response.
     pub(super) fn record_acked_probe(&mut self, acked: MatchedProbeAck) {
-        let limit = self.config.probe_timeout;
+        let limit = self.core.config.probe_timeout;
         let is_slow = matches!(acked.ack_source, AckSource::Target(Some(took)) if took > limit);
         if !is_slow && !acked.was_first_stage_silent {
             self.record_good_probe();
             return;
         }
         // A late ack from a flapping member says nothing about this node's own health.
-        if self.table.find_record(acked.target.id).is_some_and(|target| !target.is_flapping()) {
+        if self.core.table.find_record(acked.target.id).is_some_and(|target| !target.is_flapping())
+        {
             self.detector.flaps.record_bad_probe();
         }
     }
@@ -132,8 +136,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// succeeded.
     pub(super) fn record_good_probe(&mut self) {
         let has_recovered = self.detector.flaps.record_good_probe();
-        if has_recovered && self.is_alive() {
-            self.raise_incarnation(self.incarnation());
+        if has_recovered && self.core.is_alive() {
+            self.raise_incarnation(self.core.incarnation());
         }
     }
 

@@ -10,8 +10,8 @@
 use crate::address::Address;
 use crate::member::{NodeId, Status};
 use crate::node::Node;
+use crate::node::packets::context::PacketContext;
 use crate::node::packets::outbox::{Body, OutgoingPacket};
-use crate::node::packets::receive::PacketContext;
 use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_RELAYS, Storage};
 use crate::time::{CompactDuration, Instant};
 use crate::wire::{
@@ -98,24 +98,24 @@ impl<A: Address, S: Storage> Node<A, S> {
         context: &PacketContext<'_, A>,
     ) {
         let PingRequest { seq, target, known_state, .. } = request;
-        if target == self.id() {
+        if target == self.core.id() {
             if let Some(ack) = self.build_correcting_ack(Ack::new(seq), known_state, context) {
-                self.enqueue_reply(ack, context);
+                self.core.enqueue_reply(ack, context);
             }
             return;
         }
         if self.sleep.is_asleep() {
-            self.stats.relays_rejected.inc();
+            self.core.stats.relays_rejected.inc();
             return;
         }
-        let row = self.table.find_row(target);
+        let row = self.core.table.find_row(target);
         let is_asleep = row.is_some_and(|row| row.is_asleep());
         // The requester has missed a leave, and a nack would make it report a death.
         if let Some(row) = row
             && row.status() == Status::Left
             && known_state.is_some_and(|known| known.incarnation <= row.incarnation)
         {
-            self.reply_with_record(target, context);
+            self.core.reply_with_record(target, context);
             return;
         }
         // A partial view has no row to spare for the tombstone of a leave.
@@ -125,19 +125,19 @@ impl<A: Address, S: Storage> Node<A, S> {
         {
             let body = Body::Leave(leave);
             let reply = OutgoingPacket { body, ..OutgoingPacket::updates(context.from) };
-            self.enqueue_reply(reply, context);
+            self.core.enqueue_reply(reply, context);
             return;
         }
         // A sleeping target would not ack, and the resulting nack would count as an accusation.
         if is_asleep {
-            self.reply_with_record(target, context);
+            self.core.reply_with_record(target, context);
             return;
         }
         let corrected = self.correct_outdated_requester(&request, context);
         let address = corrected.unwrap_or(request.address);
-        if !self.is_address_allowed(&address) {
-            self.stats.ignored_forbidden.inc();
-            self.stats.relays_rejected.inc();
+        if !self.core.is_address_allowed(&address) {
+            self.core.stats.ignored_forbidden.inc();
+            self.core.stats.relays_rejected.inc();
             return;
         }
         self.start_relayed_probe(&request, address, context);
@@ -154,7 +154,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         request: &PingRequest<A>,
         context: &PacketContext<'_, A>,
     ) -> Option<A> {
-        let target = self.table.find_record(request.target).filter(|row| row.is_live())?;
+        let target = self.core.table.find_record(request.target).filter(|row| row.is_live())?;
         let incarnation = target.record_version()?.incarnation;
         let address = target.address()?;
         let known = request.known_state?;
@@ -162,7 +162,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !has_moved && incarnation <= known.incarnation {
             return None;
         }
-        self.reply_with_record(request.target, context);
+        self.core.reply_with_record(request.target, context);
         Some(address)
     }
 
@@ -176,32 +176,33 @@ impl<A: Address, S: Storage> Node<A, S> {
         let relay = RelayedProbe {
             target: request.target,
             address,
-            seq: self.random_seq(),
+            seq: self.core.random_seq(),
             requester: context.from,
             request_seq: request.seq,
             sent_at: context.packet_number.map(PacketNumber::seconds),
             known_state: request.known_state,
-            max_len: self.max_reply_len(context),
-            is_requester_listed: self.is_from_listed_address(context),
+            max_len: self.core.max_reply_len(context),
+            is_requester_listed: self.core.is_from_listed_address(context),
         };
         if let Some(running) = self.detector.relays.find_duplicate(&relay) {
-            self.stats.relays_duplicate.inc();
+            self.core.stats.relays_duplicate.inc();
             self.send_relayed_ping(&running);
             return;
         }
         let mut timing = self.relay_timing(&relay, request.nack_after_ms);
         // In an ID check, a nack evicts the holder, whose RTT can exceed the longest ack timeout.
         if request.target == context.packet.header.sender && !timing.nack_after.is_zero() {
-            let time = self.detector.ack_timeout_for_id(relay.target, &self.table, &self.config);
+            let time =
+                self.detector.ack_timeout_for_id(relay.target, &self.core.table, &self.core.config);
             timing.nack_after = timing.nack_after.max(time.path_rtt.saturating_mul(2));
         }
         let running = self.detector.relays.in_flight.len();
-        if self.detector.relays.add(relay, timing, self.now) {
-            self.stats.relays.inc();
+        if self.detector.relays.add(relay, timing, self.core.now) {
+            self.core.stats.relays.inc();
             self.send_relayed_ping(&relay);
         }
         // Either this request is dropped, or the one that it displaces.
-        self.stats.relays_rejected.inc_if(self.detector.relays.in_flight.len() == running);
+        self.core.stats.relays_rejected.inc_if(self.detector.relays.in_flight.len() == running);
     }
 
     /// Returns the retransmission and nack timing for a relayed ping.
@@ -211,21 +212,22 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// is sent early enough for its ack to arrive before the nack is due.
     fn relay_timing(&self, relay: &RelayedProbe<A>, nack_after_ms: u32) -> RelayTiming {
         let requested = CompactDuration::from_millis(nack_after_ms.into());
-        let time = self.detector.ack_timeout_for_id(relay.target, &self.table, &self.config);
+        let time =
+            self.detector.ack_timeout_for_id(relay.target, &self.core.table, &self.core.config);
         RelayTiming {
             retry_after: time.timeout.saturating_sub(time.path_rtt).divided_by(2),
             nack_after: match requested {
                 CompactDuration::ZERO => requested,
                 _ => requested.max(time.timeout),
             },
-            lifetime: self.response_timeout(),
+            lifetime: self.core.response_timeout(),
         }
     }
 
     fn send_relayed_ping(&mut self, relay: &RelayedProbe<A>) {
         let RelayedProbe { target, address, seq, known_state, .. } = *relay;
         let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
-        self.enqueue(OutgoingPacket {
+        self.core.enqueue(OutgoingPacket {
             max_len: relay.max_len,
             ..OutgoingPacket::new(address, ping)
         });
@@ -233,8 +235,8 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Retransmits relayed pings, and sends nacks for those that were not acked in time.
     pub(in crate::node) fn run_relayed_probe_timers(&mut self) {
-        while self.outbox.is_empty_or_can_fit(1)
-            && let Some(step) = self.detector.relays.poll_action(self.now)
+        while self.core.outbox.is_empty_or_can_fit(1)
+            && let Some(step) = self.detector.relays.poll_action(self.core.now)
         {
             match step {
                 RelayAction::PingAgain(relay) => self.send_relayed_ping(&relay),
@@ -256,7 +258,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             .is_some_and(|update| update.state.status == Status::Left)
         {
             let record = OutgoingPacket::updates(relay.requester).with_record(relay.target);
-            self.enqueue(OutgoingPacket { max_len: relay.max_len, ..record.without_gossip() });
+            self.core.enqueue(OutgoingPacket { max_len: relay.max_len, ..record.without_gossip() });
             return;
         }
         self.reply_to_requester(relay, Message::Ack(Ack::new(relay.request_seq)));
@@ -272,12 +274,12 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Sends an ack or a nack to the requester. If the target's incarnation is newer than the one
     /// in the request, its record is included, because the result may be about a restarted process.
     fn reply_to_requester(&mut self, relay: &RelayedProbe<A>, message: Message<A>) {
-        let target = self.table.find_record(relay.target).filter(|row| row.is_live());
+        let target = self.core.table.find_record(relay.target).filter(|row| row.is_live());
         let current = target.and_then(|row| row.record_version()).map(|record| record.incarnation);
         let is_outdated = current
             .zip(relay.known_state)
             .is_some_and(|(current, known)| current > known.incarnation);
-        self.enqueue(OutgoingPacket {
+        self.core.enqueue(OutgoingPacket {
             subject: is_outdated.then_some(relay.target),
             max_len: relay.max_len,
             // As in any reply, gossip goes only to a listed address.

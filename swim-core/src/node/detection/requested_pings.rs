@@ -40,27 +40,28 @@ impl<L: Limits> RequestedPings<L> {
 impl<A: Address, S: Storage> Node<A, S> {
     /// Starts timing a ping that has just been queued.
     pub(in crate::node) fn time_requested_ping(&mut self, id: NodeId, seq: u32) {
-        let Some(record) = self.table.find_record(id) else { return };
+        let Some(record) = self.core.table.find_record(id) else { return };
         let Some(target) = record.record_version() else { return };
         // Two layers that ping at the same instant get the same sequence number.
         self.detector.requested_pings.cancel(id, seq);
         if self.detector.requested_pings.0.is_full()
             && let Some(oldest) = self.detector.requested_pings.0.remove(0)
         {
-            self.stats.pings_untimed.inc_if(self.is_measurable(&oldest));
+            self.core.stats.pings_untimed.inc_if(self.is_measurable(&oldest));
         }
         // Cannot fail: a full list has just lost an entry.
-        let _ = self.detector.requested_pings.0.push(SentPing { target, seq, sent_at: self.now });
+        let _ =
+            self.detector.requested_pings.0.push(SentPing { target, seq, sent_at: self.core.now });
     }
 
     /// Records an RTT sample if this is the first ack of a timed ping.
     pub(in crate::node) fn handle_requested_ack(&mut self, sender: NodeId, seq: u32) {
         if let Some(ping) = self.detector.requested_pings.take(sender, seq)
             && self.is_measurable(&ping)
-            && let Some(row) = self.table.find_row_index(sender)
+            && let Some(row) = self.core.table.find_row_index(sender)
         {
-            self.table.record_rtt(row, self.now.compact_since(ping.sent_at));
-            self.table.track_changed_member(sender);
+            self.core.table.record_rtt(row, self.core.now.compact_since(ping.sent_at));
+            self.core.table.track_changed_member(sender);
         }
     }
 
@@ -68,9 +69,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// than a former path or a pause of either node.
     fn is_measurable(&self, ping: &SentPing) -> bool {
         // Only an alive node notices its stalls.
-        let has_kept_running = self.is_alive() && self.detector.stall.ended_at() <= ping.sent_at;
+        let has_kept_running =
+            self.core.is_alive() && self.detector.stall.ended_at() <= ping.sent_at;
         has_kept_running
-            && self.now.compact_since(ping.sent_at) <= self.config.ack_timeout_bounds().max
+            && self.core.now.compact_since(ping.sent_at)
+                <= self.core.config.ack_timeout_bounds().max
             && self.unchanged_target_record(ping.target).is_some()
     }
 }

@@ -18,7 +18,7 @@ use crate::address::Address;
 use crate::member::{Accuser, NodeId, Status};
 use crate::merge::Accusers;
 use crate::node::Node;
-use crate::node::packets::receive::Dispatch;
+use crate::node::packets::context::Dispatch;
 use crate::storage::{Counter, List, Storage};
 use crate::table::{Input, Phase, Row};
 use crate::time::{CompactDuration, Instant};
@@ -79,7 +79,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn count_failed_probe(&mut self) {
         self.sweeper.excess_failures = self.sweeper.excess_failures.saturating_add(1);
         if self.sweeper.excess_failures >= MIN_EXCESS_FAILURES {
-            self.start_sweep_with(Sweep { is_after_failures: true, ..Sweep::new(self.now) });
+            self.start_sweep_with(Sweep { is_after_failures: true, ..Sweep::new(self.core.now) });
         }
     }
 
@@ -97,7 +97,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Starts a sweep, unless one is running or there is no member to ping.
     pub(in crate::node) fn start_sweep(&mut self) {
-        self.start_sweep_with(Sweep::new(self.now));
+        self.start_sweep_with(Sweep::new(self.core.now));
     }
 
     fn start_sweep_with(&mut self, sweep: Sweep) {
@@ -107,8 +107,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.for_each_peer(&|row| row.phase() == Phase::Alive, &mut |node, row| {
             node.step_member(row, Input::SweepStarted);
         });
-        if self.table.next_matching_peer(0, &|row| self.is_sweep_target(row)).is_some() {
-            self.stats.sweeps.inc();
+        if self.core.table.next_matching_peer(0, &|row| self.is_sweep_target(row)).is_some() {
+            self.core.stats.sweeps.inc();
             self.sweeper.running = Some(sweep);
         }
     }
@@ -125,7 +125,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     pub(in crate::node) fn run_sweep_timer(&mut self) {
         let Some(mut sweep) = self.sweeper.running else { return };
-        if sweep.deadline > self.now {
+        if sweep.deadline > self.core.now {
             return;
         }
         if sweep.cursor.is_none()
@@ -134,7 +134,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.finish_sweep(outcome, sweep.started_at);
             return;
         }
-        if self.outbox.is_empty_or_can_fit(self.max_sweep_batch_len()) {
+        if self.core.outbox.is_empty_or_can_fit(self.max_sweep_batch_len()) {
             self.send_sweep_batch(&mut sweep);
         }
         self.sweeper.running = Some(sweep);
@@ -143,13 +143,13 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Handles an ack if it responds to a ping of the running sweep.
     pub(in crate::node) fn handle_sweep_ack(&mut self, seq: u32, sender: NodeId) -> Dispatch {
         let Some(mut sweep) = self.sweeper.running else { return Dispatch::Unmatched };
-        if seq != self.derive_ping_seq(sender, sweep.started_at) {
+        if seq != self.core.derive_ping_seq(sender, sweep.started_at) {
             return Dispatch::Unmatched;
         }
-        let Some(index) = self.table.find_row_index(sender) else { return Dispatch::Handled };
+        let Some(index) = self.core.table.find_row_index(sender) else { return Dispatch::Handled };
         self.revive_if_presumed_dead(index);
         // A node that has left still acks, but cannot be a reference peer.
-        if self.table.record(index).is_some_and(|row| row.is_live()) {
+        if self.core.table.record(index).is_some_and(|row| row.is_live()) {
             self.step_member(index, Input::SweepOver);
             sweep.record_ack(sender);
             self.sweeper.running = Some(sweep);
@@ -166,16 +166,16 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_target = |row: &Row<'_, A>| {
             self.is_sweep_target(row) || (is_first_round && row.phase() == Phase::Alive)
         };
-        self.table.next_matching_peer(from, &is_target).map(|(_, id)| id)
+        self.core.table.next_matching_peer(from, &is_target).map(|(_, id)| id)
     }
 
     fn is_sweep_target(&self, row: &Row<'_, A>) -> bool {
         // During an isolation, the much slower reconnect pings look for the members presumed dead.
-        is_awaiting_sweep_ack(row) || (row.is_presumed_dead() && !self.is_isolated())
+        is_awaiting_sweep_ack(row) || (row.is_presumed_dead() && !self.core.is_isolated)
     }
 
     fn max_sweep_batch_len(&self) -> usize {
-        self.outbox.max_len() / 2
+        self.core.outbox.max_len() / 2
     }
 
     /// Pings the next members that have not acked. After the last one, pings the reference peer.
@@ -195,8 +195,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.send_reference_pings(sweep);
             return;
         }
-        let delay = self.config.probe_interval.divided_by(BATCHES_PER_PROBE_INTERVAL);
-        sweep.record_batch(cursor, self.now.saturating_add(delay));
+        let delay = self.core.config.probe_interval.divided_by(BATCHES_PER_PROBE_INTERVAL);
+        sweep.record_batch(cursor, self.core.now.saturating_add(delay));
     }
 
     /// Sends the last pings of a round, and starts waiting for its acks.
@@ -206,13 +206,13 @@ impl<A: Address, S: Storage> Node<A, S> {
                 self.send_sweep_ping(reference_peer, sweep);
             }
         }
-        let timeout = self.detector.any_member_ack_timeout(&self.config);
-        sweep.record_batch(None, self.now.saturating_add(timeout));
+        let timeout = self.detector.any_member_ack_timeout(&self.core.config);
+        sweep.record_batch(None, self.core.now.saturating_add(timeout));
     }
 
     /// Pings one member, and returns the number of packets sent.
     fn send_sweep_ping(&mut self, target: NodeId, sweep: &Sweep) -> usize {
-        let Some(row) = self.table.find_row(target) else { return 0 };
+        let Some(row) = self.core.table.find_row(target) else { return 0 };
         let Some(mut request) = self.build_derived_ping(&row, sweep.started_at) else { return 0 };
         // Reporting a presumed death would make every member of the cluster gossip a refutation.
         if row.can_be_revived()
@@ -258,11 +258,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn suspect_silent_members(&mut self) {
-        let accusers = Accusers::single(Accuser::from(self.id()));
+        let accusers = Accusers::single(Accuser::from(self.core.id()));
         self.for_each_peer(&is_awaiting_sweep_ack, &mut |node, row| {
-            let Some(member) = node.table.record(row) else { return };
+            let Some(member) = node.core.table.record(row) else { return };
             if node.is_holding_down(member.pause_tolerance) {
-                node.stats.suspicions_held_down.inc();
+                node.core.stats.suspicions_held_down.inc();
             } else if let Some(target) = member.record_version() {
                 node.mark_suspect(target, accusers, CompactDuration::ZERO);
             }

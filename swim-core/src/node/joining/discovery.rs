@@ -135,7 +135,7 @@ impl<A: Address> Discovery<A> {
         now: Instant,
     ) {
         let Some(packet) = DiscoveryPacket::<A>::read(datagram) else { return };
-        if !node.config.accepts_label(packet.label) {
+        if !node.core.config.accepts_label(packet.label) {
             return;
         }
         if packet.kind == KIND_OFFER && packet.nonce == self.offer_nonce {
@@ -143,6 +143,7 @@ impl<A: Address> Discovery<A> {
         }
         // A known ID at a different address means a move or an ID conflict. A join resolves both.
         let is_member = node
+            .core
             .table
             .find_record(packet.sender)
             .is_some_and(|row| row.is_live() && row.address() == Some(packet.address));
@@ -151,8 +152,8 @@ impl<A: Address> Discovery<A> {
         }
         if packet.kind == KIND_REQUEST && self.offer_at == Instant::MAX {
             self.offer_nonce = packet.nonce;
-            let max_delay = node.config.probe_interval.divided_by(OFFER_DELAY_DIVISOR);
-            self.offer_at = now.saturating_add(node.rng.duration_below(max_delay));
+            let max_delay = node.core.config.probe_interval.divided_by(OFFER_DELAY_DIVISOR);
+            self.offer_at = now.saturating_add(node.core.rng.duration_below(max_delay));
         } else if packet.kind == KIND_OFFER && self.pending_nonce == Some(packet.nonce) {
             self.pending_nonce = None;
             self.schedule_request(node, now);
@@ -183,7 +184,7 @@ impl<A: Address> Discovery<A> {
         };
         let packet = DiscoveryPacket {
             kind,
-            label: node.config.label,
+            label: node.core.config.label,
             nonce,
             sender: node.id(),
             address: node.address(),
@@ -217,8 +218,10 @@ impl<A: Address> Discovery<A> {
         self.remove_offered_seed(node);
         // On average, one member per cluster sends a request. A partial view has too few members.
         let factor = if node.has_partial_view() { PARTIAL_VIEW_SIZE_FACTOR } else { 1 };
-        let is_chosen = node.rng.below(node.table.live_count().saturating_mul(factor)) == 0;
-        self.pending_nonce = (is_chosen && is_alive_and_awake(node)).then(|| node.random_seq());
+        let is_chosen =
+            node.core.rng.below(node.core.table.live_count().saturating_mul(factor)) == 0;
+        self.pending_nonce =
+            (is_chosen && is_alive_and_awake(node)).then(|| node.core.random_seq());
         self.pending_nonce
     }
 
@@ -249,8 +252,8 @@ impl<A: Address> Discovery<A> {
     }
 
     fn schedule_request<S: Storage>(&mut self, node: &mut Node<A, S>, now: Instant) {
-        let interval = node.config.probe_interval.saturating_mul(PROBE_INTERVALS_PER_REQUEST);
-        self.request_at = now.saturating_add(node.rng.jittered(interval));
+        let interval = node.core.config.probe_interval.saturating_mul(PROBE_INTERVALS_PER_REQUEST);
+        self.request_at = now.saturating_add(node.core.rng.jittered(interval));
     }
 }
 
@@ -283,5 +286,5 @@ impl<A: Address> DiscoveryPacket<A> {
 }
 
 fn is_alive_and_awake<A: Address, S: Storage>(node: &Node<A, S>) -> bool {
-    node.is_alive() && !node.sleep.is_asleep()
+    node.core.is_alive() && !node.sleep.is_asleep()
 }

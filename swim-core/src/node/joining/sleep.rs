@@ -68,8 +68,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.sleep = SleepState { until: Some(until), is_announcing: true, event: None };
         self.expect_stale_time(duration);
         self.sync.sessions.cancel_all();
-        self.raise_incarnation(self.incarnation());
-        self.table.mark_local_asleep_until(until.saturating_add(self.config.sleep_margin));
+        self.raise_incarnation(self.core.incarnation());
+        self.core
+            .table
+            .mark_local_asleep_until(until.saturating_add(self.core.config.sleep_margin));
         self.start_announcement();
         Ok(())
     }
@@ -101,7 +103,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn fall_asleep(&mut self, outcome: AnnouncementOutcome) {
         self.sleep.is_announcing = false;
         self.sleep.event = Some(outcome);
-        self.stats.sleeps.inc();
+        self.core.stats.sleeps.inc();
         self.cancel_all_probes();
     }
 
@@ -113,14 +115,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         // The application waits for `Asleep`, even if the announcement has outlasted the sleep.
         let outcome = self.sleep.is_announcing.then_some(self.announcement_outcome());
         self.sleep = SleepState { event: outcome.or(self.sleep.event), ..SleepState::default() };
-        self.now = self.now.max(now);
+        self.core.now = self.core.now.max(now);
         self.announce_awake();
     }
 
     /// Cancels any sleep because this node is leaving the cluster.
     pub(in crate::node) fn cancel_sleep(&mut self) {
         self.sleep.end();
-        self.table.wake_local();
+        self.core.table.wake_local();
     }
 
     /// Handles another member's announcement that it sleeps for `asleep`. The member is not probed
@@ -133,13 +135,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         if change.after != Status::Alive || asleep.is_zero() {
             return;
         }
-        self.stats.sleeps_received.inc();
-        let Some(sleeper) = self.table.record(change.row).map(|row| row.id) else { return };
+        self.core.stats.sleeps_received.inc();
+        let Some(sleeper) = self.core.table.record(change.row).map(|row| row.id) else { return };
         self.detector.prober.cancel_probes(sleeper);
         let max_sleep = const { CompactDuration::from_std(MAX_SLEEP) };
-        let granted = asleep.min(max_sleep).saturating_add(self.config.sleep_margin);
+        let granted = asleep.min(max_sleep).saturating_add(self.core.config.sleep_margin);
         self.step_member(change.row, Input::SleepAnnounced);
-        self.table.set_deadline(change.row, self.now.saturating_add(granted));
+        self.core.table.set_deadline(change.row, self.core.now.saturating_add(granted));
     }
 
     /// Announces that this node is awake again.
@@ -147,9 +149,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn announce_awake(&mut self) {
         self.resume_after_sleep();
         self.wait_for_shared_time();
-        self.table.wake_local();
-        if self.is_alive() {
-            self.raise_incarnation(self.incarnation());
+        self.core.table.wake_local();
+        if self.core.is_alive() {
+            self.raise_incarnation(self.core.incarnation());
             self.announce_local_record();
         }
     }
@@ -157,7 +159,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Restarts probes, suspicions and syncs. An overdue probe starts at once.
     fn resume_after_sleep(&mut self) {
         self.cancel_all_probes();
-        self.detector.stall.record_wake_up(self.now);
+        self.detector.stall.record_wake_up(self.core.now);
         self.accumulate_sleep();
         self.sync_soon();
     }

@@ -5,11 +5,11 @@ use crate::address::Address;
 use crate::crypto::DecryptionError;
 use crate::crypto::key_mismatch::SenderTrustLevel;
 use crate::error::PacketError;
-use crate::node::Node;
+use crate::node::Core;
+use crate::node::packets::context::PacketContext;
 use crate::node::packets::outbox::OutgoingPacket;
-use crate::node::packets::receive::PacketContext;
 use crate::storage::{Counter, Storage};
-use crate::wire::{Header, KEY_HINT_FRAME_LEN, KeyId, Message, Packet};
+use crate::wire::{Header, KEY_HINT_FRAME_LEN, KeyId, Message, Packet, ParseError};
 
 /// Details of a packet that could not be decrypted.
 pub(in crate::node) struct UndecryptedPacket<A> {
@@ -18,9 +18,13 @@ pub(in crate::node) struct UndecryptedPacket<A> {
     /// Whether the packet is a cleartext join request.
     pub is_cleartext_join: bool,
     pub is_bound: bool,
+    /// Whether a join request to `from` awaits its response.
+    pub is_from_seed: bool,
+    /// This node's period number, for the header of a hint.
+    pub period: u16,
 }
 
-impl<A: Address, S: Storage> Node<A, S> {
+impl<A: Address, S: Storage> Core<A, S> {
     /// Counts a packet that could not be decrypted and returns the matching error. If the packet
     /// may come from a member, sends a key hint, which reveals the key in use and the current time.
     pub(in crate::node) fn reject_undecrypted(
@@ -47,7 +51,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 if packet.is_cleartext_join || self.table.find_row_index(header.sender).is_some() {
                     self.crypto.mismatch.cleartext_rejected.record(packet.from, self.now);
                 }
-                let sender = self.classify_sender(&header, packet.from);
+                let sender = self.classify_sender(&header, &packet);
                 // Add the encryption overhead to the length of a cleartext packet from a known
                 // member. A key hint is sent only in reply to a longer packet, and most cleartext
                 // packets would otherwise be too short.
@@ -59,14 +63,14 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             DecryptionError::UnknownKey(key, header) => {
                 self.stats.rejected_unknown_key.inc();
-                let sender = self.classify_sender(&header, packet.from);
+                let sender = self.classify_sender(&header, &packet);
                 self.crypto.mismatch.record_unknown_key(key, packet.from, sender, self.now);
                 self.send_key_hint(sender, self.crypto.packets.primary_key_id(), &packet);
                 PacketError::UnknownKey(key)
             }
             DecryptionError::Stale(key, header) => {
                 self.stats.rejected_stale.inc();
-                let sender = match self.classify_sender(&header, packet.from) {
+                let sender = match self.classify_sender(&header, &packet) {
                     SenderTrustLevel::Known => SenderTrustLevel::Known,
                     _ => SenderTrustLevel::Keyholder,
                 };
@@ -77,9 +81,17 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    fn classify_sender(&self, header: &Header, from: A) -> SenderTrustLevel {
-        if self.table.is_at_address(header.sender, from) || self.seeds.has_pending_request_to(from)
-        {
+    pub(in crate::node) fn reject_malformed(&mut self, error: ParseError) -> PacketError {
+        match error {
+            ParseError::UnsupportedVersion(_) => &mut self.stats.rejected_version,
+            _ => &mut self.stats.rejected_malformed,
+        }
+        .inc();
+        PacketError::Malformed(error)
+    }
+
+    fn classify_sender(&self, header: &Header, packet: &UndecryptedPacket<A>) -> SenderTrustLevel {
+        if self.table.is_at_address(header.sender, packet.from) || packet.is_from_seed {
             SenderTrustLevel::Known
         } else {
             SenderTrustLevel::Unknown
@@ -104,7 +116,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         let Some(key) = key else { return };
         let hint = OutgoingPacket::new_key_hint(packet.from, key);
-        let header_len = self.header(&hint).encoded_len();
+        let header_len = self.header(&hint, packet.period).encoded_len();
         let hint_len = header_len.saturating_add(KEY_HINT_FRAME_LEN).saturating_add(overhead_len);
         let share = self.crypto.secret.rate_limit_bucket(packet.from);
         if packet.len > hint_len

@@ -28,14 +28,16 @@ impl<A: Address, S: Storage> Node<A, S> {
         let now = self.advance_clock(now);
         let overhead =
             if encryption_mode >= EncryptionMode::Send { ENCRYPTION_OVERHEAD } else { 0 };
-        self.record_size(self.address(), overhead).check_datagram(self.local().metadata.len())?;
-        self.crypto.packets.set_keys(keys, encryption_mode, nonces, now);
+        self.core
+            .record_size(self.core.address(), overhead)
+            .check_datagram(self.local().metadata.len())?;
+        self.core.crypto.packets.set_keys(keys, encryption_mode, nonces, now);
         Ok(())
     }
 
     /// Returns the node's keys and encryption mode, or `None` if no keys are set.
     pub fn keys(&self) -> Option<(&KeyRing, EncryptionMode)> {
-        self.crypto.packets.keys.as_ref().map(|state| (&state.ring, state.encryption_mode))
+        self.core.crypto.packets.keys.as_ref().map(|state| (&state.ring, state.encryption_mode))
     }
 
     /// Replaces the salt of the [`NonceParams`]. Has no effect if no keys are set.
@@ -44,7 +46,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// this before sending. The salt must come from a random number generator that detects such
     /// cloning.
     pub fn set_nonce_salt(&mut self, salt: u64) {
-        if let Some(state) = &mut self.crypto.packets.keys {
+        if let Some(state) = &mut self.core.crypto.packets.keys {
             state.set_salt(salt);
         }
     }

@@ -33,7 +33,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     pub(in crate::node) fn expect_stale_time(&mut self, sleep: Duration) {
-        if sleep > MAX_SHORT_SLEEP && self.crypto.packets.sends_without_wall_clock() {
+        if sleep > MAX_SHORT_SLEEP && self.core.crypto.packets.sends_without_wall_clock() {
             self.stale_time = StaleTime::AfterThisSleep;
         }
     }
@@ -41,8 +41,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Call this at the end of a sleep.
     pub(in crate::node) fn wait_for_shared_time(&mut self) {
         if let StaleTime::AfterThisSleep = self.stale_time {
-            let wait = self.config.probe_timeout.saturating_mul(MAX_WAIT_TIMEOUTS);
-            self.stale_time = StaleTime::LayersWaitUntil(self.now.saturating_add(wait));
+            let wait = self.core.config.probe_timeout.saturating_mul(MAX_WAIT_TIMEOUTS);
+            self.stale_time = StaleTime::LayersWaitUntil(self.core.now.saturating_add(wait));
         }
     }
 

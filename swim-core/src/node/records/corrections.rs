@@ -11,8 +11,8 @@ use crate::address::Address;
 use crate::member::Status;
 use crate::merge::MemberState;
 use crate::node::Node;
+use crate::node::packets::context::PacketContext;
 use crate::node::packets::outbox::OutgoingPacket;
-use crate::node::packets::receive::PacketContext;
 use crate::storage::Storage;
 use crate::wire::{Ack, Header, Introduction, KnownTargetState, Message, Update};
 
@@ -21,9 +21,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// own. The sender then refutes it (SWIM section 4.2), or finds that it has been replaced.
     pub(in crate::node) fn correct_sender(&mut self, context: &PacketContext<'_, A>) {
         let Header { sender, incarnation, .. } = context.packet.header;
-        let Some(known) = self.sender_row(context).map(|row| row.state()) else { return };
+        let Some(known) = self.core.sender_row(context).map(|row| row.state()) else { return };
         let alive = MemberState::new(incarnation, Status::Alive);
-        if known.cmp_precedence(&alive).is_le() || !self.is_alive() {
+        if known.cmp_precedence(&alive).is_le() || !self.core.is_alive() {
             return;
         }
         // The sender is already checking the process that has its ID. Each correction would make it
@@ -38,7 +38,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let claimed = claimed.or(context.packet.message.map(|_| alive));
         if claimed.is_some_and(|claimed| known.cmp_precedence(&claimed).is_gt()) {
             let correction = OutgoingPacket::gossip(context.from, sender).with_record(sender);
-            self.enqueue_reply(correction.without_gossip(), context);
+            self.core.enqueue_reply(correction.without_gossip(), context);
         }
     }
 
@@ -53,7 +53,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         known_state: Option<KnownTargetState>,
         context: &PacketContext<'_, A>,
     ) -> Option<OutgoingPacket<A>> {
-        let is_current = known_state == Some(self.table.local_row().state().into());
+        let is_current = known_state == Some(self.core.table.local_row().state().into());
         if is_current {
             self.record_admission();
         }
@@ -61,18 +61,18 @@ impl<A: Address, S: Storage> Node<A, S> {
             && !is_current
         {
             let state = MemberState::new(known.incarnation, known.status);
-            self.try_refute(&Update::from_state(self.id(), state), context);
-            if known.incarnation > self.incarnation()
+            self.try_refute(&Update::from_state(self.core.id(), state), context);
+            if known.incarnation > self.core.incarnation()
                 || self.id_conflict.claim.rival() == Some(known.incarnation)
             {
                 return None;
             }
         }
         let incarnation = context.packet.header.incarnation;
-        if self.sender_row(context).is_none_or(|known| known.incarnation < incarnation) {
+        if self.core.sender_row(context).is_none_or(|known| known.incarnation < incarnation) {
             ack.introduction = Introduction::UnknownSender;
         }
-        let subject = (!is_current).then(|| self.id());
+        let subject = (!is_current).then(|| self.core.id());
         Some(OutgoingPacket { subject, ..context.build_reply(Message::Ack(ack)) })
     }
 }

@@ -14,8 +14,8 @@ use crate::member::{Incarnation, NodeId, Status};
 use crate::merge::{Accusers, MemberState, StateMergeAction};
 use crate::node::Node;
 use crate::node::decisions::Decision;
+use crate::node::packets::context::PacketContext;
 use crate::node::packets::outbox::OutgoingPacket;
-use crate::node::packets::receive::PacketContext;
 use crate::rate_limit::RateLimiter;
 use crate::storage::{Counter, Storage};
 use crate::table::{Phase, Row};
@@ -56,38 +56,38 @@ impl<A: Address, S: Storage> Node<A, S> {
         context: &PacketContext<'_, A>,
     ) -> bool {
         let sender = context.packet.header.sender;
-        let is_own = update.state.incarnation.generation() == self.incarnation().generation();
+        let is_own = update.state.incarnation.generation() == self.core.incarnation().generation();
         // A process that leaves must not mark its successor as left.
-        if !is_own && !self.is_alive() {
+        if !is_own && !self.core.is_alive() {
             return false;
         }
         if is_own {
             self.detect_own_death(&update.state, sender);
         }
-        let merged = self.table.local_row().compute_merge(update);
+        let merged = self.core.table.local_row().compute_merge(update);
         if merged.state == StateMergeAction::Keep && !merged.info_replaced {
             return false;
         }
         if !self.may_supersede(update, context) {
             return false;
         }
-        if !self.refutation.rate_limiter.try_acquire(self.now) {
-            self.stats.refutations_deferred.inc();
+        if !self.refutation.rate_limiter.try_acquire(self.core.now) {
+            self.core.stats.refutations_deferred.inc();
             return false;
         }
         let Some(superseded) = self.check_for_twin(update) else { return false };
-        self.stats.refutations.inc();
+        self.core.stats.refutations.inc();
         if is_own {
             self.record_refutation(update.state.status);
         }
         self.raise_incarnation(superseded);
         self.send_refutation_to_accusers(&update.state.accusers);
         // While other members could not reach this node, it also missed their gossip.
-        self.sync.sessions.schedule_session(self.now);
-        self.log_decision(|node| Decision::Refuted {
+        self.sync.sessions.schedule_session(self.core.now);
+        self.core.log_decision(|core| Decision::Refuted {
             claimed: update.state.status,
-            incarnation: node.incarnation(),
-            accusers: node.accuser_ids(&update.state.accusers),
+            incarnation: core.incarnation(),
+            accusers: core.accuser_ids(&update.state.accusers),
             by: sender,
         });
         true
@@ -100,17 +100,17 @@ impl<A: Address, S: Storage> Node<A, S> {
         // A sleeper could not respond. With this node's own incarnation, the other address may lead
         // here, and the node would lose the ID to itself.
         if let Some(info) = &update.info
-            && info.address != self.address()
+            && info.address != self.core.address()
             && update.asleep.is_zero()
-            && incarnation > self.incarnation()
+            && incarnation > self.core.incarnation()
         {
             self.check_rival(Holder { incarnation, address: info.address }, context);
             return false;
         }
-        if incarnation.generation() != self.incarnation().generation() {
+        if incarnation.generation() != self.core.incarnation().generation() {
             // A ping for a running successor has no address to check, and may have been redirected.
             // A node with members gets the full record from them.
-            if status == Status::Alive && update.info.is_none() && !self.is_alone() {
+            if status == Status::Alive && update.info.is_none() && !self.core.is_alone() {
                 return false;
             }
             if let Some(rival) = self.id_conflict.claim.rival() {
@@ -122,24 +122,25 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
         }
         // Only a member that lies can name the last epoch. A refutation would be corrected forever.
-        self.incarnation().superseding(incarnation).is_some()
+        self.core.incarnation().superseding(incarnation).is_some()
     }
 
     /// Direct notification: sends the refutation to the accusers, whose suspicions time out first.
     fn send_refutation_to_accusers(&mut self, accusers: &Accusers) {
         for &accuser in accusers.as_slice() {
-            let Some(accuser) = self.table.member_by_accuser(accuser) else { continue };
+            let Some(accuser) = self.core.table.member_by_accuser(accuser) else { continue };
             let Some(to) = accuser.address() else { continue };
-            if to == self.address() {
+            if to == self.core.address() {
                 continue;
             }
             let id = accuser.id;
-            if !self.refutation.replies.try_acquire(self.now) {
-                self.stats.direct_refutations_skipped.inc();
+            if !self.refutation.replies.try_acquire(self.core.now) {
+                self.core.stats.direct_refutations_skipped.inc();
                 continue;
             }
-            let outgoing = OutgoingPacket::gossip(to, id).with_record(self.id()).without_gossip();
-            self.enqueue(outgoing);
+            let outgoing =
+                OutgoingPacket::gossip(to, id).with_record(self.core.id()).without_gossip();
+            self.core.enqueue(outgoing);
         }
     }
 
@@ -147,7 +148,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn detect_own_death(&mut self, state: &MemberState, by: NodeId) {
         let is_news =
             !state.status.is_live() && state.incarnation >= self.own_deaths.first_unreported;
-        if is_news && self.is_alive() {
+        if is_news && self.core.is_alive() {
             self.own_deaths.first_unreported = state.incarnation.next();
             self.own_deaths.reported_by = Some(by);
         }
@@ -167,7 +168,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         match row.map(|row| row.phase()) {
             Some(Phase::Dead(DeathCause::Silence)) => Some(row?.incarnation),
             Some(Phase::Dead(DeathCause::Exit))
-                if row?.accusers().as_slice().contains(&self.id().into()) =>
+                if row?.accusers().as_slice().contains(&self.core.id().into()) =>
             {
                 Some(row?.incarnation)
             }
@@ -180,11 +181,11 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Sends a death notice if the process that died at `died_at` is live again.
     pub(super) fn send_death_notice(&mut self, id: NodeId, died_at: Incarnation) {
-        let Some(row) = self.table.find_row(id) else { return };
+        let Some(row) = self.core.table.find_row(id) else { return };
         let Some(address) = row.address() else { return };
         let is_revived = row.is_live() && row.incarnation.generation() == died_at.generation();
         if is_revived && let Some(notice) = self.build_unmatched_ping(id, address, Some(died_at)) {
-            self.enqueue(notice);
+            self.core.enqueue(notice);
         }
     }
 }

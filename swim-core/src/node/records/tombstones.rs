@@ -33,25 +33,25 @@ impl<A: Address, S: Storage> Node<A, S> {
         // dead to left. The change is therefore gossiped a second time later.
         let next = match (before, change.after) {
             (Some(Status::Dead), Status::Left) => {
-                self.config.pause_tolerance.saturating_mul(REMOVAL_REGOSSIP_FACTOR)
+                self.core.config.pause_tolerance.saturating_mul(REMOVAL_REGOSSIP_FACTOR)
             }
-            _ => self.tombstone_timeout(),
+            _ => self.core.tombstone_timeout(),
         };
-        self.table.set_deadline(row, self.now.saturating_add(next));
+        self.core.table.set_deadline(row, self.core.now.saturating_add(next));
         if before.is_some_and(Status::is_live) {
             self.update_isolation_on_departure(change);
         }
         if change.after == Status::Left {
             self.end_isolation_if_all_left();
         }
-        if let Some(ended) = self.table.row(row) {
+        if let Some(ended) = self.core.table.row(row) {
             self.detector.prober.cancel_probes(ended.id);
             self.seeds.handle_departure(ended.id, self.next_join_at());
-            if change.after == Status::Left && self.has_partial_view() {
+            if change.after == Status::Left && self.core.has_partial_view() {
                 self.recent_leaves.add(ended.id, ended.state());
             }
         }
-        if self.is_alone() {
+        if self.core.is_alone() {
             // No member is left to tell this node about others, so rejoin through the seeds.
             self.seeds.retry_all(self.next_join_at());
             self.start_reconnect_burst();
@@ -60,20 +60,17 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Removes a tombstone if it has expired, and otherwise gossips it again.
     pub(super) fn expire_tombstone(&mut self, row: RowId) {
-        let Some(tombstone) = self.table.record(row) else { return };
-        let end = tombstone.since.saturating_add(self.tombstone_timeout());
-        if end > self.now {
-            self.table.queue_gossip(row);
-            self.table.set_deadline(row, end);
-        } else if self.table.remove(row) {
-            self.stats.reaped.inc();
+        let Some(tombstone) = self.core.table.record(row) else { return };
+        let end = tombstone.since.saturating_add(self.core.tombstone_timeout());
+        if end > self.core.now {
+            self.core.table.queue_gossip(row);
+            self.core.table.set_deadline(row, end);
+        } else if self.core.table.remove(row) {
+            self.core.stats.reaped.inc();
         } else {
-            self.table.set_deadline(row, self.now.saturating_add(TOMBSTONE_REAP_RETRY_DELAY));
+            self.core
+                .table
+                .set_deadline(row, self.core.now.saturating_add(TOMBSTONE_REAP_RETRY_DELAY));
         }
-    }
-
-    /// Returns how long the tombstone of a dead or departed member is kept.
-    pub(in crate::node) fn tombstone_timeout(&self) -> CompactDuration {
-        self.config.tombstone_timeout.max(self.crypto.packets.min_tombstone_timeout())
     }
 }

@@ -179,7 +179,7 @@ impl<'n, A: Address, S: Storage> Seeds<'n, A, S> {
     pub fn unresponsive(&self) -> impl Iterator<Item = A> + use<'n, A, S> {
         let node = self.node;
         // A node that has left or lost its ID sends no join requests.
-        node.is_alive().then(|| node.seeds.unresponsive(node.now)).into_iter().flatten()
+        node.core.is_alive().then(|| node.seeds.unresponsive(node.core.now)).into_iter().flatten()
     }
 
     /// Returns whether a seed has been [removed](Node::remove_seed), and no new one added since. A

@@ -123,7 +123,7 @@ enum Lookup<A> {
 impl<A: Address, S: Storage> Seeds<'_, A, S> {
     /// Returns how far joining through `name` has come, or `None` if it is not a seed.
     pub fn status(&self, name: &str) -> Option<JoinStatus> {
-        Some(self.node.seeds.find_by_name(name)?.status(self.node.now))
+        Some(self.node.seeds.find_by_name(name)?.status(self.node.core.now))
     }
 
     /// Returns whether `name` is a seed with an address that the node contacts.
@@ -139,8 +139,8 @@ impl<A: Address, S: Storage> Seeds<'_, A, S> {
     pub fn needs_label(&self, name: &str, addresses: &[A]) -> bool {
         let is_loopback =
             !addresses.is_empty() && addresses.iter().all(|it| it.reach() == Reach::Host);
-        let is_identified = self.node.config.config().chosen_label().is_some()
-            || self.node.crypto.packets.requires_encryption();
+        let is_identified = self.node.core.config.config().chosen_label().is_some()
+            || self.node.core.crypto.packets.requires_encryption();
         !(is_identified || is_loopback || is_ip_address(name))
     }
 
@@ -153,7 +153,7 @@ impl<A: Address, S: Storage> Seeds<'_, A, S> {
     /// Removed seeds still count until the next new seed is added, because a cluster may exist
     /// behind them. From then on, only the current list counts, even if it is shorter.
     pub fn count(&self) -> SeedCount {
-        self.node.seeds.count(&self.node.table)
+        self.node.seeds.count(&self.node.core.table)
     }
 }
 
@@ -197,10 +197,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// node is unchanged. It replaces the newest name that has admitted it or does not respond.
     pub fn add_seed_name(&mut self, name: &str, now: Instant) -> Result<(), AddSeedError> {
         let now = self.advance_clock(now);
-        if !self.is_alive() {
+        if !self.core.is_alive() {
             return Err(AddSeedError::NotAlive);
         }
-        let is_added = self.seeds.add_name(name, &mut self.rng, now);
+        let is_added = self.seeds.add_name(name, &mut self.core.rng, now);
         is_added.then_some(()).ok_or(AddSeedError::TooManySeeds)
     }
 
@@ -243,7 +243,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             Some(addresses) => Lookup::Found(self.allowed_seed_addresses(addresses)),
         };
-        let may_send = matches!(self.lifecycle(), Lifecycle::Alive | Lifecycle::IdLost)
+        let may_send = matches!(self.core.lifecycle, Lifecycle::Alive | Lifecycle::IdLost)
             && !self.sleep.is_asleep();
         let (seeds, mut context) = self.seeds_with_context();
         seeds.handle_lookup(name, found, may_send, &mut context);
@@ -252,15 +252,16 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Ignores this node's address, which a driver substitutes for its loopback address.
     fn needs_label_for_others(&self, name: &str, addresses: &[A]) -> bool {
-        let others: Vec<_> = addresses.iter().copied().filter(|it| *it != self.address()).collect();
+        let others: Vec<_> =
+            addresses.iter().copied().filter(|it| *it != self.core.address()).collect();
         !others.is_empty() && self.seeds().needs_label(name, &others)
     }
 
     fn allowed_seed_addresses(&mut self, addresses: &[A]) -> Vec<SeedAddress<A>> {
         let mut allowed = Vec::new();
         for &address in addresses {
-            if address == self.address() || self.is_address_allowed(&address) {
-                allowed.push(SeedAddress::new(address, self.random_seq()));
+            if address == self.core.address() || self.core.is_address_allowed(&address) {
+                allowed.push(SeedAddress::new(address, self.core.random_seq()));
             }
         }
         allowed

@@ -1,15 +1,16 @@
 //! What a node offers to the layers above it.
 //!
 //! A layer gets a [`Context`] instead of the node. Through it, the layer looks up its peers, writes
-//! packets, and can ping a peer outside of failure detection, as a
-//! [`Monitor`](crate::Monitor) does. A node with a partial view may not list the sender of
-//! a layer's packet, so it keeps [`ReturnPaths`] over which the layer can respond.
+//! packets, and can ping a peer.
+
+mod pings;
+pub(super) mod return_paths;
+
+pub use pings::{AckId, PingError};
 
 use core::fmt;
 use core::ops::Deref;
 use core::time::Duration;
-
-use thiserror::Error;
 
 use crate::address::Address;
 use crate::capabilities::Capabilities;
@@ -18,22 +19,14 @@ use crate::error::{FrameError, ProbeError, SendError};
 use crate::member::NodeId;
 use crate::node::Node;
 use crate::node::lifecycle::{DeferredLeave, LayerQueues};
-use crate::node::packets::outbox::{OutgoingPacket, Transmit};
-use crate::storage::{Counter, EmbeddedLimits, List, Storage};
-use crate::table::{LOCAL, RingPosition};
+use crate::node::packets::outbox::Transmit;
+use crate::storage::Storage;
+use crate::table::RingPosition;
 use crate::time::Instant;
-use crate::wire::{Message, MonitorPing, PacketWriter};
+use crate::wire::PacketWriter;
 
 /// The maximum number of members to skip when searching for one that runs a given layer.
 const MAX_SKIPPED_MEMBERS: usize = 1_024;
-
-/// A ping is queued only if the outbox has space for this many packets. Otherwise pings would fill
-/// the outbox while a link is down.
-const MIN_FREE_OUTBOX_SLOTS: usize = EmbeddedLimits::MAX_OUTBOX_LEN / 2;
-
-/// Maximum number of return paths. A new path replaces the one in its slot. That is harmless,
-/// because a member that awaits a response repeats its request.
-const MAX_RETURN_PATHS: usize = 4;
 
 /// What a [`Layer`](crate::layer::Layer) may do with the node that it runs on.
 ///
@@ -77,46 +70,9 @@ pub struct Peer {
     pub capabilities: Capabilities,
 }
 
-/// Identifies an ack by its sender and sequence number. See [`ContextExt::ping`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "defmt", derive(defmt::Format))]
-pub struct AckId {
-    pub(super) sender: NodeId,
-    pub(super) seq: u32,
-}
-
-/// The error returned when [`ContextExt::ping`] cannot send a ping.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[cfg_attr(feature = "defmt", derive(defmt::Format))]
-pub enum PingError {
-    /// The target is unknown, dead or asleep, has left, or is this node.
-    #[error("no other live, awake member has this ID")]
-    NoSuchMember,
-    /// This node is asleep, has left, or has lost its ID.
-    #[error("this node is asleep or has left the cluster")]
-    Inactive,
-}
-
-/// The unlisted members that have recently sent a layer's packet.
-pub(super) struct ReturnPaths<A>([Option<ReturnPath<A>>; MAX_RETURN_PATHS]);
-
-#[derive(Clone, Copy)]
-pub(super) struct ReturnPath<A> {
-    pub id: NodeId,
-    pub generation: u16,
-    /// The source address of the member's packets.
-    pub address: A,
-    /// The maximum length of a response, or `u16::MAX` once a cookie has verified the address.
-    pub max_len: u16,
-}
-
 impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn is_active(&self) -> bool {
-        self.is_alive() && !self.is_leave_pending()
-    }
-
-    pub(super) fn is_complete(&self) -> bool {
-        !self.has_partial_view() && !self.is_table_full()
+        self.core.is_alive() && !self.is_leave_pending()
     }
 
     /// Makes every later [`leave`](Self::leave) wait for the layers.
@@ -127,16 +83,16 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Announces that this node runs further layers. [`Layered::new`](crate::Layered::new) calls
     /// this method.
     pub(crate) fn add_capabilities(&mut self, capabilities: Capabilities) {
-        self.table.add_local_capabilities(capabilities);
-        self.raise_incarnation(self.incarnation());
+        self.core.table.add_local_capabilities(capabilities);
+        self.raise_incarnation(self.core.incarnation());
     }
 
     /// Returns until when a leave should wait for new metadata to spread. The announcement of the
     /// leave supersedes the metadata's update, and does not repeat it.
     pub(crate) fn flush_metadata(&self, requested_at: Instant, now: Instant) -> Option<Instant> {
         let changed_at = self.local.metadata_changed_at?.min(requested_at);
-        let until = changed_at.saturating_add(self.config.probe_interval);
-        (now < until && !self.is_alone()).then_some(until)
+        let until = changed_at.saturating_add(self.core.config.probe_interval);
+        (now < until && !self.core.is_alone()).then_some(until)
     }
 
     /// Returns the pending leave if it is time to ask the layers whether they have flushed.
@@ -163,33 +119,6 @@ impl<A: Address, S: Storage> Node<A, S> {
             leave.check_at = now;
         }
     }
-
-    /// Omits gossip from the ack to a monitor's ping. Each update is gossiped only a few times. A
-    /// monitor pings so often that its acks would use up all of those transmissions.
-    ///
-    /// A pending refutation is still included, but does not count as a transmission.
-    pub(super) fn omit_gossip_for_monitor(&self, ack: &mut OutgoingPacket<A>) {
-        ack.has_gossip = false;
-        let has_news = self.table.is_queued_for_gossip(LOCAL) || !self.is_active();
-        ack.subject = has_news.then(|| self.id());
-    }
-
-    /// Returns whether an ack responds to [`ContextExt::ping`]. The false positive rate is 1 in
-    /// 65,536.
-    pub(super) fn is_ack_for_monitor(&self, sender: NodeId, seq: u32) -> bool {
-        seq == self.monitor_ping_seq(sender, seq as u16)
-    }
-
-    /// Builds a sequence number from a secret nonce and a keyed hash of that nonce. An attacker can
-    /// predict neither half, and the node recognizes the acks without storing any state.
-    fn monitor_ping_seq(&self, target: NodeId, nonce: u16) -> u32 {
-        let tag = self.crypto.secret.keyed_hash(
-            HashDomain::MonitorPing,
-            target.number(),
-            &nonce.to_le_bytes(),
-        );
-        (tag as u32) << 16 | u32::from(nonce)
-    }
 }
 
 /// # This node
@@ -202,8 +131,8 @@ impl<'n, A: Address, S: Storage> Context<'n, A, S> {
     /// Makes the pending leave wait until the layers have no packet left. Returns when it gives up,
     /// or `None` if the wait is over.
     pub(crate) fn flush_queues(&mut self, requested_at: Instant) -> Option<Instant> {
-        let until = requested_at.saturating_add(self.node.config.leave_timeout);
-        if self.now >= until || self.node.is_alone() {
+        let until = requested_at.saturating_add(self.node.core.config.leave_timeout);
+        if self.now >= until || self.node.core.is_alone() {
             return None;
         }
         let leave = self.node.local.pending_leave.as_mut()?;
@@ -265,30 +194,15 @@ impl<A: Address, S: Storage> Context<'_, A, S> {
     /// would count, which would shorten the timeouts of the failure detector.
     pub(crate) fn ping_untimed(&mut self, id: NodeId, round: Instant) -> Result<AckId, PingError> {
         self.node.advance_clock(self.now);
-        if !self.node.is_alive() || self.node.sleep.is_asleep() {
+        if !self.node.core.is_alive() || self.node.sleep.is_asleep() {
             return Err(PingError::Inactive);
         }
-        let member = self.node.member(id).ok_or(PingError::NoSuchMember)?;
-        if id == self.node.id() || !member.status.is_live() || member.withheld || member.asleep {
-            return Err(PingError::NoSuchMember);
-        }
-        let address = member.address.ok_or(PingError::NoSuchMember)?;
-        let nonce =
-            self.node.crypto.secret.keyed_hash(HashDomain::MonitorPing, round.as_micros(), &[0])
-                as u16;
-        let seq = self.node.monitor_ping_seq(id, nonce);
+        let ack = self.node.core.ping_for_layer(id, round)?;
         if round != self.now {
             // Karn's algorithm: an ack could belong to either transmission.
-            self.node.detector.requested_pings.cancel(id, seq);
+            self.node.detector.requested_pings.cancel(id, ack.seq);
         }
-        let ping = Message::MonitorPing(MonitorPing { seq, target: id });
-        let outgoing = OutgoingPacket::new(address, ping).without_gossip();
-        if self.node.outbox.is_empty_or_can_fit(MIN_FREE_OUTBOX_SLOTS) {
-            self.node.enqueue(outgoing);
-        } else {
-            self.node.stats.outbox_full.inc();
-        }
-        Ok(AckId { sender: id, seq })
+        Ok(ack)
     }
 }
 
@@ -379,7 +293,7 @@ pub trait ContextExt {
 impl<A: Address, S: Storage> ContextExt for Context<'_, A, S> {
     fn secret(&self) -> u64 {
         let epoch = self.node.incarnation().epoch();
-        self.node.crypto.secret.keyed_hash(HashDomain::LayerSecret, epoch.into(), &[])
+        self.node.core.crypto.secret.keyed_hash(HashDomain::LayerSecret, epoch.into(), &[])
     }
 
     fn stall_queueing_delay(&self, now: Instant) -> Duration {
@@ -387,12 +301,12 @@ impl<A: Address, S: Storage> ContextExt for Context<'_, A, S> {
     }
 
     fn check_cookie(&mut self, id: NodeId, cookie: u32) -> bool {
-        let address = match self.node.table.find_record(id) {
+        let address = match self.node.core.table.find_record(id) {
             Some(row) => row.address(),
             None => self.node.return_paths.get(id).map(|path| path.address),
         };
         let is_valid = address.is_some_and(|address| {
-            self.node.crypto.secret.is_valid_cookie(cookie, address, self.now)
+            self.node.core.crypto.secret.is_valid_cookie(cookie, address, self.now)
         });
         if is_valid && let Some(path) = self.node.return_paths.get_mut(id) {
             path.max_len = u16::MAX;
@@ -413,7 +327,7 @@ impl<A: Address, S: Storage> ContextExt for Context<'_, A, S> {
     }
 
     fn peer(&self, id: NodeId) -> Option<Peer> {
-        let row = self.node.table.find_record(id)?;
+        let row = self.node.core.table.find_record(id)?;
         Some(Peer {
             generation: row.generation(),
             is_live: row.status().is_live(),
@@ -423,11 +337,11 @@ impl<A: Address, S: Storage> ContextExt for Context<'_, A, S> {
     }
 
     fn is_complete(&self) -> bool {
-        self.node.is_complete()
+        self.node.core.is_complete()
     }
 
     fn ring_position(&self, id: NodeId) -> Option<RingPosition> {
-        self.node.table.ring_position(self.node.table.find_row_index(id)?)
+        self.node.core.table.ring_position(self.node.core.table.find_row_index(id)?)
     }
 
     fn next_in_ring(
@@ -435,7 +349,7 @@ impl<A: Address, S: Storage> ContextExt for Context<'_, A, S> {
         position: RingPosition,
         capability: Capabilities,
     ) -> Option<(RingPosition, NodeId)> {
-        let following = self.node.table.iter_ring_after(position).take(MAX_SKIPPED_MEMBERS);
+        let following = self.node.core.table.iter_ring_after(position).take(MAX_SKIPPED_MEMBERS);
         let mut members = following.map(|row| row.as_member());
         let next = members.find(|member| member.capabilities.contains(capability))?;
         Some((RingPosition::new(next.id, next.address?), next.id))
@@ -454,30 +368,4 @@ impl<A: Address, S: Storage> fmt::Debug for Context<'_, A, S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Context").field("node", &self.node).field("now", &self.now).finish()
     }
-}
-
-impl<A: Copy + PartialEq> ReturnPaths<A> {
-    pub(super) const fn new() -> Self {
-        Self([None; MAX_RETURN_PATHS])
-    }
-
-    /// Records a packet from `address`, which allows responses of `max_len`.
-    pub(super) fn record(&mut self, id: NodeId, generation: u16, address: A, max_len: u16) {
-        let Some(slot) = self.0.get_mut(slot_index(id)) else { return };
-        let known = slot.filter(|known| known.address == address);
-        let max_len = known.map_or(max_len, |known| known.max_len.max(max_len));
-        *slot = Some(ReturnPath { id, generation, address, max_len });
-    }
-
-    pub(super) fn get(&self, id: NodeId) -> Option<&ReturnPath<A>> {
-        self.0.get(slot_index(id))?.as_ref().filter(|path| path.id == id)
-    }
-
-    pub(super) fn get_mut(&mut self, id: NodeId) -> Option<&mut ReturnPath<A>> {
-        self.0.get_mut(slot_index(id))?.as_mut().filter(|path| path.id == id)
-    }
-}
-
-fn slot_index(id: NodeId) -> usize {
-    id.sort_key() as usize % MAX_RETURN_PATHS
 }

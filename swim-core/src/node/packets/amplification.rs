@@ -1,0 +1,66 @@
+//! Limits the replies to an unverified address, so that spoofed packets cannot flood it.
+
+use crate::address::{Address, encoded_address_len};
+use crate::member::NodeId;
+use crate::node::Core;
+use crate::node::packets::context::PacketContext;
+use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::packets::record_size::MAX_OVERHEAD_LEN;
+use crate::storage::{List, Storage};
+
+/// The replies to a packet whose source is not its sender's address in the table add up to at most
+/// this multiple of that packet (compare QUIC, RFC 9000, section 8.1).
+const MAX_AMPLIFICATION: u16 = 3;
+
+impl<A: Address, S: Storage> Core<A, S> {
+    /// Queues a reply to a received packet, within the [limit](Self::max_reply_len).
+    pub(in crate::node) fn enqueue_reply(
+        &mut self,
+        mut reply: OutgoingPacket<A>,
+        context: &PacketContext<'_, A>,
+    ) {
+        if !self.is_from_listed_address(context) {
+            reply.max_len = reply.max_len.min(self.max_reply_len(context));
+            // Gossip would use up the limit, and may go to a spoofed address.
+            reply.has_gossip = false;
+            reply.shares_limit = context.has_reply.replace(true);
+        }
+        self.enqueue(reply);
+    }
+
+    /// Replies with a member's record.
+    pub(in crate::node) fn reply_with_record(
+        &mut self,
+        id: NodeId,
+        context: &PacketContext<'_, A>,
+    ) {
+        self.enqueue_reply(OutgoingPacket::updates(context.from).with_record(id), context);
+    }
+
+    /// Returns the maximum length of the replies to a packet. This is the only rule against
+    /// amplification, apart from those for requests for the table.
+    pub(in crate::node) fn max_reply_len(&self, context: &PacketContext<'_, A>) -> u16 {
+        if self.is_from_listed_address(context) {
+            u16::MAX
+        } else {
+            context.len.saturating_mul(MAX_AMPLIFICATION)
+        }
+    }
+
+    /// Subtracts the `len` bytes of a reply from the limit of further replies to the same packet.
+    pub(super) fn charge_further_replies(&mut self, sent: &OutgoingPacket<A>, len: usize) {
+        let len = u16::try_from(len).unwrap_or(u16::MAX);
+        let queued = self.outbox.as_mut_slice().iter_mut().filter(|packet| packet.to == sent.to);
+        for reply in queued.take_while(|packet| packet.shares_limit) {
+            reply.max_len = reply.max_len.saturating_sub(len);
+        }
+    }
+}
+
+/// Returns the length to which a ping is padded, so that its ack can carry a record with this
+/// address and metadata even if the target does not list the ping's source.
+pub(in crate::node) fn padded_ping_len<A: Address>(address: &A, metadata: &[u8]) -> u16 {
+    let record_len = encoded_address_len(address).saturating_add(metadata.len());
+    let ack_len = record_len.saturating_add(MAX_OVERHEAD_LEN);
+    u16::try_from(ack_len).unwrap_or(u16::MAX).div_ceil(MAX_AMPLIFICATION)
+}

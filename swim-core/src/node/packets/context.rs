@@ -1,0 +1,125 @@
+//! A received packet as its handlers see it, and what the table says about its sender.
+
+use core::cell::Cell;
+
+use crate::address::{Address, as_listed};
+use crate::member::NodeId;
+use crate::node::Core;
+use crate::node::anti_entropy::sync_schedule::SyncPeer;
+use crate::node::packets::outbox::OutgoingPacket;
+use crate::storage::Storage;
+use crate::table::{Row, RowId};
+use crate::wire::{Message, Packet, PacketNumber, Receiver, Update};
+
+/// A received packet, together with its source address and the other details needed to reply.
+pub(in crate::node) struct PacketContext<'p, A> {
+    pub packet: &'p Packet<'p, A>,
+    /// The source address, to which replies are sent.
+    pub from: A,
+    /// The sender's row index at the time the packet arrived. See [`Core::sender_row`].
+    pub row: Option<RowId>,
+    /// The length of the datagram, plus the encryption overhead if only the reply will be
+    /// encrypted.
+    pub len: u16,
+    /// The packet number, or `None` if the packet was cleartext.
+    pub packet_number: Option<PacketNumber>,
+    /// Whether a reply has been queued that counts toward the [limit](Core::max_reply_len).
+    pub has_reply: Cell<bool>,
+}
+
+/// Whether a message was meant for the mechanism that it was offered to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum Dispatch {
+    Handled,
+    Unmatched,
+}
+
+impl<A: Address, S: Storage> Core<A, S> {
+    pub(in crate::node) fn packet_context<'p>(
+        &self,
+        packet: &'p Packet<'p, A>,
+        from: A,
+        len: usize,
+        packet_number: Option<PacketNumber>,
+    ) -> PacketContext<'p, A> {
+        let overhead_len =
+            if packet_number.is_some() { 0 } else { self.crypto.packets.overhead_len() };
+        let len = u16::try_from(len.saturating_add(overhead_len)).unwrap_or(u16::MAX);
+        PacketContext {
+            packet,
+            from,
+            row: self.table.find_row_index(packet.header.sender),
+            len,
+            packet_number,
+            has_reply: Cell::new(false),
+        }
+    }
+
+    /// Returns the table row of the packet's sender, if there is one.
+    pub(in crate::node) fn sender_row(&self, context: &PacketContext<'_, A>) -> Option<Row<'_, A>> {
+        let id = context.packet.header.sender;
+        let row = context.row.filter(|&row| self.table.contains(row));
+        let row = row.and_then(|row| self.table.row(row)).filter(|row| row.id == id);
+        // The packet's own updates may have added the sender to the table.
+        row.or_else(|| self.table.find_row(id))
+    }
+
+    /// Returns the sender's ID if the packet comes from a live member. A process that has restarted
+    /// under that member's ID does not count until it has been admitted.
+    pub(in crate::node) fn live_sender(&self, context: &PacketContext<'_, A>) -> Option<NodeId> {
+        let row = self.sender_row(context)?;
+        let is_listed = row.generation() == context.packet.header.incarnation.generation();
+        (row.is_live() && is_listed).then_some(row.id)
+    }
+
+    /// Returns whether a packet comes from the address that the table has for its sender.
+    pub(in crate::node) fn is_from_listed_address(&self, context: &PacketContext<'_, A>) -> bool {
+        let listed = self.sender_row(context).and_then(|row| row.address());
+        listed.is_some_and(|address| context.is_from(address))
+    }
+
+    /// Returns where to send the packets that an ack triggers: its sender's address in the table.
+    /// The sequence number does not prove the ack's source address, which may be spoofed.
+    pub(in crate::node) fn follow_up_address(&self, context: &PacketContext<'_, A>) -> Option<A> {
+        self.table.address_of(context.packet.header.sender)
+    }
+}
+
+impl<'p, A: Address> PacketContext<'p, A> {
+    /// Returns whether the packet was encrypted, which proves that its sender has the key.
+    pub(in crate::node) const fn is_encrypted(&self) -> bool {
+        cfg!(feature = "crypto") && self.packet_number.is_some()
+    }
+
+    /// Returns whether the packet comes from an advertised address. The source may have a further,
+    /// local part, such as the scope ID of an IPv6 address.
+    pub(in crate::node) fn is_from(&self, advertised: A) -> bool {
+        self.from == advertised || as_listed(self.from) == advertised
+    }
+
+    /// Returns whether the packet's updates are rows copied from the sender's table, rather than
+    /// gossip.
+    pub(in crate::node) fn carries_table_rows(&self) -> bool {
+        let Some(message) = &self.packet.message else { return false };
+        matches!(
+            message,
+            Message::Page(_) | Message::Welcome(_) | Message::Sync(_) | Message::SyncReply(_)
+        )
+    }
+
+    /// Returns the packet's first update about the member `id`.
+    pub(in crate::node) fn find_update(&self, id: NodeId) -> Option<Update<'p, A>> {
+        self.packet.updates().find(|update| update.id == id)
+    }
+
+    /// Creates a packet to the source address.
+    pub(in crate::node) fn build_reply(&self, message: Message<A>) -> OutgoingPacket<A> {
+        OutgoingPacket::new(self.from, message)
+    }
+
+    /// Returns the sender as a sync peer. `cookie` is the cookie that the sender provided, or 0.
+    pub(in crate::node) fn sync_peer(&self, cookie: u32) -> SyncPeer<A> {
+        let receiver = Receiver::Member(self.packet.header.sender);
+        SyncPeer { address: self.from, receiver, cookie }
+    }
+}
