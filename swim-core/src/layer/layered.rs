@@ -62,7 +62,7 @@ impl<A: Address, N: BorrowNode<Address = A>, L: Layer<A, N::Storage>> Layered<N,
     /// that other members send this node their packets.
     pub fn new(node: N, layers: L) -> Self {
         let mut layered = Self { node, layers };
-        layered.node.borrow_mut().attach_layers();
+        layered.node.borrow_mut().flush.attach_layers();
         layered.announce_capabilities();
         layered
     }
@@ -104,12 +104,12 @@ impl<A: Address, N: BorrowNode<Address = A>, L: Layer<A, N::Storage>> Layered<N,
     pub fn poll_transmit(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Transmit<A>> {
         let node = self.node.borrow_mut();
         let transmit = node.poll_transmit(now, buffer);
-        if transmit.is_some() || now < node.layers_wait_until() {
+        if transmit.is_some() || now < node.stale_time.layers_wait_until() {
             return transmit;
         }
         let transmit = self.layers.poll_transmit(&mut Context::new(node, now), buffer);
         if transmit.is_none() {
-            node.record_drained_layers(now);
+            node.flush.record_drained_layers(now);
         }
         transmit
     }
@@ -132,7 +132,7 @@ impl<A: Address, N: BorrowNode<Address = A>, L: Layer<A, N::Storage>> Layered<N,
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         let node = self.node.borrow();
-        let earliest = node.now().max(node.layers_wait_until());
+        let earliest = node.now().max(node.stale_time.layers_wait_until());
         let layers = self.layers.poll_timeout().map(|deadline| deadline.max(earliest));
         earliest_deadline(node.poll_timeout(), layers)
     }
@@ -170,19 +170,19 @@ impl<A: Address, N: BorrowNode<Address = A>, L: Layer<A, N::Storage>> Layered<N,
     #[must_use]
     pub fn flush(&mut self, requested_at: Instant, now: Instant) -> Option<Instant> {
         let node = self.node.borrow_mut();
-        node.clear_unconfirmed_data();
+        node.flush.has_unconfirmed_data = false;
         self.layers.flush(&mut Context::new(node, now), requested_at)
     }
 
     /// Begins a pending leave, unless the layers or new metadata need more time.
     fn flush_if_due(&mut self, now: Instant) {
-        let Some(leave) = self.due_leave(now) else { return };
+        let Some(leave) = self.node.borrow().flush.due_leave(now) else { return };
         if self.lifecycle() == Lifecycle::Alive {
             let layers = self.flush(leave.requested_at, now);
             let node = self.node.borrow_mut();
-            let metadata = node.flush_metadata(leave.requested_at, now);
+            let metadata = Context::new(node, now).flush_metadata(leave.requested_at);
             if let Some(check_at) = earliest_deadline(layers, metadata) {
-                node.postpone_leave(leave.requested_at, check_at);
+                node.flush.postpone_leave(leave.requested_at, check_at);
                 return;
             }
         }

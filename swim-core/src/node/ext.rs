@@ -95,7 +95,7 @@ impl<A: Address, S: Storage> NodeExt<A, S> for Node<A, S> {
     }
 
     fn is_leave_pending(&self) -> bool {
-        Self::is_leave_pending(self)
+        self.flush.is_leave_pending()
     }
 
     fn check_sleep(&self, duration: Duration) -> Result<(), SleepError> {

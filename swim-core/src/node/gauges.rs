@@ -3,10 +3,6 @@
 use core::fmt;
 use core::time::Duration;
 
-use crate::address::Address;
-use crate::node::Node;
-use crate::storage::Storage;
-
 /// The current condition of a node, for metrics. `docs/operations.md` in the repository has the
 /// alerts.
 ///
@@ -22,17 +18,17 @@ use crate::storage::Storage;
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[non_exhaustive]
 pub struct Gauges {
-    /// See [`Node::live_count`].
+    /// See [`Node::live_count`](crate::Node::live_count).
     pub live_members: usize,
-    /// See [`Node::is_synchronized`].
+    /// See [`Node::is_synchronized`](crate::Node::is_synchronized).
     pub synchronized: bool,
-    /// See [`Node::is_isolated`].
+    /// See [`Node::is_isolated`](crate::Node::is_isolated).
     pub isolated: bool,
     /// Whether the local member is [flapping](crate::Member::is_flapping).
     pub flapping: bool,
-    /// See [`Node::congestion_backoff`].
+    /// See [`Node::congestion_backoff`](crate::Node::congestion_backoff).
     pub congestion_backoff: Duration,
-    /// See [`Node::health_score`].
+    /// See [`Node::health_score`](crate::Node::health_score).
     pub health_score: u8,
 }
 
@@ -56,21 +52,6 @@ impl Gauges {
             ("health_score", score, "Lifeguard's local health: 0 is best, and 8 worst."),
         ]
         .into_iter()
-    }
-}
-
-/// # Metrics
-impl<A: Address, S: Storage> Node<A, S> {
-    /// Returns the gauges to export along with the [counters](Self::stats).
-    pub fn gauges(&self) -> Gauges {
-        Gauges {
-            live_members: self.core.live_count(),
-            synchronized: self.is_synchronized(),
-            isolated: self.core.is_isolated,
-            flapping: self.local().is_flapping(),
-            congestion_backoff: self.congestion_backoff(),
-            health_score: self.health_score(),
-        }
     }
 }
 

@@ -7,13 +7,13 @@ use crate::address::{Address, AddressPredicate};
 use crate::config::ValidatedConfig;
 use crate::crypto::CryptoState;
 use crate::crypto::secret::HashDomain;
-use crate::member::{Incarnation, NodeId};
+use crate::member::{Incarnation, NodeId, RecordVersion};
 use crate::node::Lifecycle;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::rng::Rng;
 use crate::stats::Stats;
 use crate::storage::{EmbeddedLimits, Limits, MAX_OUTBOX_LEN, Storage};
-use crate::table::{MemberTable, Row};
+use crate::table::{MemberRecord, MemberTable, Row};
 use crate::time::{CompactDuration, Instant};
 use crate::wire::{Digest, HashHalf};
 
@@ -78,6 +78,15 @@ impl<A: Address, S: Storage> Core<A, S> {
     /// Returns the number of members that the application sees as live.
     pub(super) fn live_count(&self) -> usize {
         self.table.live_count().saturating_add(self.withheld_count())
+    }
+
+    /// Returns the record of a probe's target, or `None` if the member has since restarted, moved
+    /// or raised its incarnation.
+    pub(super) fn unchanged_target_record(
+        &self,
+        target: RecordVersion,
+    ) -> Option<&MemberRecord<A>> {
+        self.table.find_record(target.id).filter(|row| row.record_version() == Some(target))
     }
 
     pub(super) fn is_alive(&self) -> bool {

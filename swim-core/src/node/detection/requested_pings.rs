@@ -5,7 +5,8 @@
 
 use crate::address::Address;
 use crate::member::{NodeId, RecordVersion};
-use crate::node::Node;
+use crate::node::Core;
+use crate::node::detection::FailureDetector;
 use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_REQUESTED_PINGS, Storage};
 use crate::time::Instant;
 
@@ -37,43 +38,50 @@ impl<L: Limits> RequestedPings<L> {
     }
 }
 
-impl<A: Address, S: Storage> Node<A, S> {
+impl<A: Address, L: Limits> FailureDetector<A, L> {
     /// Starts timing a ping that has just been queued.
-    pub(in crate::node) fn time_requested_ping(&mut self, id: NodeId, seq: u32) {
-        let Some(record) = self.core.table.find_record(id) else { return };
+    pub(in crate::node) fn time_requested_ping(
+        &mut self,
+        core: &mut Core<A, impl Storage<Limits = L>>,
+        id: NodeId,
+        seq: u32,
+    ) {
+        let Some(record) = core.table.find_record(id) else { return };
         let Some(target) = record.record_version() else { return };
         // Two layers that ping at the same instant get the same sequence number.
-        self.detector.requested_pings.cancel(id, seq);
-        if self.detector.requested_pings.0.is_full()
-            && let Some(oldest) = self.detector.requested_pings.0.remove(0)
+        self.requested_pings.cancel(id, seq);
+        if self.requested_pings.0.is_full()
+            && let Some(oldest) = self.requested_pings.0.remove(0)
         {
-            self.core.stats.pings_untimed.inc_if(self.is_measurable(&oldest));
+            core.stats.pings_untimed.inc_if(self.is_measurable(core, &oldest));
         }
         // Cannot fail: a full list has just lost an entry.
-        let _ =
-            self.detector.requested_pings.0.push(SentPing { target, seq, sent_at: self.core.now });
+        let _ = self.requested_pings.0.push(SentPing { target, seq, sent_at: core.now });
     }
 
     /// Records an RTT sample if this is the first ack of a timed ping.
-    pub(in crate::node) fn handle_requested_ack(&mut self, sender: NodeId, seq: u32) {
-        if let Some(ping) = self.detector.requested_pings.take(sender, seq)
-            && self.is_measurable(&ping)
-            && let Some(row) = self.core.table.find_row_index(sender)
+    pub(in crate::node) fn handle_requested_ack(
+        &mut self,
+        core: &mut Core<A, impl Storage<Limits = L>>,
+        sender: NodeId,
+        seq: u32,
+    ) {
+        if let Some(ping) = self.requested_pings.take(sender, seq)
+            && self.is_measurable(core, &ping)
+            && let Some(row) = core.table.find_row_index(sender)
         {
-            self.core.table.record_rtt(row, self.core.now.compact_since(ping.sent_at));
-            self.core.table.track_changed_member(sender);
+            core.table.record_rtt(row, core.now.compact_since(ping.sent_at));
+            core.table.track_changed_member(sender);
         }
     }
 
     /// Returns whether an ack that arrives now would measure the current path to the target, rather
     /// than a former path or a pause of either node.
-    fn is_measurable(&self, ping: &SentPing) -> bool {
+    fn is_measurable(&self, core: &Core<A, impl Storage<Limits = L>>, ping: &SentPing) -> bool {
         // Only an alive node notices its stalls.
-        let has_kept_running =
-            self.core.is_alive() && self.detector.stall.ended_at() <= ping.sent_at;
+        let has_kept_running = core.is_alive() && self.stall.ended_at() <= ping.sent_at;
         has_kept_running
-            && self.core.now.compact_since(ping.sent_at)
-                <= self.core.config.ack_timeout_bounds().max
-            && self.unchanged_target_record(ping.target).is_some()
+            && core.now.compact_since(ping.sent_at) <= core.config.ack_timeout_bounds().max
+            && core.unchanged_target_record(ping.target).is_some()
     }
 }

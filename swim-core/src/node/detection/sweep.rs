@@ -261,7 +261,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let accusers = Accusers::single(Accuser::from(self.core.id()));
         self.for_each_peer(&is_awaiting_sweep_ack, &mut |node, row| {
             let Some(member) = node.core.table.record(row) else { return };
-            if node.is_holding_down(member.pause_tolerance) {
+            if node.detector.is_holding_down(&node.core, member.pause_tolerance) {
                 node.core.stats.suspicions_held_down.inc();
             } else if let Some(target) = member.record_version() {
                 node.mark_suspect(target, accusers, CompactDuration::ZERO);

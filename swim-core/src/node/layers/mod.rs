@@ -18,7 +18,6 @@ use crate::crypto::secret::HashDomain;
 use crate::error::{FrameError, ProbeError, SendError};
 use crate::member::NodeId;
 use crate::node::Node;
-use crate::node::lifecycle::{DeferredLeave, LayerQueues};
 use crate::node::packets::outbox::Transmit;
 use crate::storage::Storage;
 use crate::table::RingPosition;
@@ -70,57 +69,6 @@ pub struct Peer {
     pub capabilities: Capabilities,
 }
 
-impl<A: Address, S: Storage> Node<A, S> {
-    pub(super) fn is_active(&self) -> bool {
-        self.core.is_alive() && !self.is_leave_pending()
-    }
-
-    /// Makes every later [`leave`](Self::leave) wait for the layers.
-    pub(crate) const fn attach_layers(&mut self) {
-        self.local.has_layers = true;
-    }
-
-    /// Announces that this node runs further layers. [`Layered::new`](crate::Layered::new) calls
-    /// this method.
-    pub(crate) fn add_capabilities(&mut self, capabilities: Capabilities) {
-        self.core.table.add_local_capabilities(capabilities);
-        self.raise_incarnation(self.core.incarnation());
-    }
-
-    /// Returns until when a leave should wait for new metadata to spread. The announcement of the
-    /// leave supersedes the metadata's update, and does not repeat it.
-    pub(crate) fn flush_metadata(&self, requested_at: Instant, now: Instant) -> Option<Instant> {
-        let changed_at = self.local.metadata_changed_at?.min(requested_at);
-        let until = changed_at.saturating_add(self.core.config.probe_interval);
-        (now < until && !self.core.is_alone()).then_some(until)
-    }
-
-    /// Returns the pending leave if it is time to ask the layers whether they have flushed.
-    pub(crate) fn due_leave(&self, now: Instant) -> Option<DeferredLeave> {
-        self.local.pending_leave.filter(|leave| leave.check_at <= now)
-    }
-
-    pub(crate) const fn clear_unconfirmed_data(&mut self) {
-        self.local.has_unconfirmed_data = false;
-    }
-
-    /// Records a leave that waits for the layers, which are asked again at `check_at`.
-    pub(crate) fn postpone_leave(&mut self, requested_at: Instant, check_at: Instant) {
-        let queues = self.local.pending_leave.map_or(LayerQueues::Ignored, |leave| leave.queues);
-        self.local.pending_leave = Some(DeferredLeave { requested_at, check_at, queues });
-    }
-
-    /// Records that the layers have no packet left, and resumes a leave that waits for that.
-    pub(crate) fn record_drained_layers(&mut self, now: Instant) {
-        if let Some(leave) = &mut self.local.pending_leave
-            && leave.queues == LayerQueues::Awaited
-        {
-            leave.queues = LayerQueues::Drained;
-            leave.check_at = now;
-        }
-    }
-}
-
 /// # This node
 impl<'n, A: Address, S: Storage> Context<'n, A, S> {
     /// Creates the context for a call to a layer at `now`. Drain the outputs afterward.
@@ -132,15 +80,16 @@ impl<'n, A: Address, S: Storage> Context<'n, A, S> {
     /// or `None` if the wait is over.
     pub(crate) fn flush_queues(&mut self, requested_at: Instant) -> Option<Instant> {
         let until = requested_at.saturating_add(self.node.core.config.leave_timeout);
-        if self.now >= until || self.node.core.is_alone() {
-            return None;
-        }
-        let leave = self.node.local.pending_leave.as_mut()?;
-        if leave.queues == LayerQueues::Drained {
-            return None;
-        }
-        leave.queues = LayerQueues::Awaited;
-        Some(until)
+        let may_wait = self.now < until && !self.node.core.is_alone();
+        (may_wait && self.node.flush.await_layer_queues()).then_some(until)
+    }
+
+    /// Returns until when a leave should wait for new metadata to spread. The announcement of the
+    /// leave supersedes the metadata's update, and does not repeat it.
+    pub(crate) fn flush_metadata(&self, requested_at: Instant) -> Option<Instant> {
+        let changed_at = self.node.flush.metadata_changed_at?.min(requested_at);
+        let until = changed_at.saturating_add(self.node.core.config.probe_interval);
+        (self.now < until && !self.node.core.is_alone()).then_some(until)
     }
 
     /// Returns the time of this call.
@@ -158,7 +107,7 @@ impl<'n, A: Address, S: Storage> Context<'n, A, S> {
     /// with [`Unconfirmed`](crate::error::LeaveError::Unconfirmed). Call this in each
     /// [`flush`](crate::layer::Layer::flush) to which it applies, because only the last one counts.
     pub const fn report_unconfirmed_data(&mut self) {
-        self.node.local.has_unconfirmed_data = true;
+        self.node.flush.has_unconfirmed_data = true;
     }
 }
 
@@ -317,7 +266,7 @@ impl<A: Address, S: Storage> ContextExt for Context<'_, A, S> {
     fn ping(&mut self, id: NodeId, round: Instant) -> Result<AckId, PingError> {
         let ack = self.ping_untimed(id, round)?;
         if round == self.now {
-            self.node.time_requested_ping(id, ack.seq);
+            self.node.detector.time_requested_ping(&mut self.node.core, id, ack.seq);
         }
         Ok(ack)
     }

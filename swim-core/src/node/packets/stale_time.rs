@@ -5,9 +5,8 @@
 
 use core::time::Duration;
 
-use crate::address::Address;
-use crate::node::Node;
-use crate::storage::Storage;
+use crate::config::ValidatedConfig;
+use crate::crypto::CryptoState;
 use crate::time::Instant;
 
 /// A sleep after which the time is still recent, even if the timer is 10% slow.
@@ -17,39 +16,38 @@ const MAX_WAIT_TIMEOUTS: u32 = 4;
 
 /// Whether a sleep has made this node's time stale.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::node) enum StaleTime {
+pub(crate) enum StaleTime {
     No,
     AfterThisSleep,
     LayersWaitUntil(Instant),
 }
 
-impl<A: Address, S: Storage> Node<A, S> {
+impl StaleTime {
     /// Returns the time before which the layers are not polled for packets.
-    pub(crate) fn layers_wait_until(&self) -> Instant {
-        match self.stale_time {
-            StaleTime::LayersWaitUntil(until) if cfg!(feature = "crypto") => until,
+    pub(crate) fn layers_wait_until(self) -> Instant {
+        match self {
+            Self::LayersWaitUntil(until) if cfg!(feature = "crypto") => until,
             _ => Instant::ZERO,
         }
     }
 
-    pub(in crate::node) fn expect_stale_time(&mut self, sleep: Duration) {
-        if sleep > MAX_SHORT_SLEEP && self.core.crypto.packets.sends_without_wall_clock() {
-            self.stale_time = StaleTime::AfterThisSleep;
+    pub(in crate::node) fn start_sleep<A>(&mut self, sleep: Duration, crypto: &CryptoState<A>) {
+        if sleep > MAX_SHORT_SLEEP && crypto.packets.sends_without_wall_clock() {
+            *self = Self::AfterThisSleep;
         }
     }
 
-    /// Call this at the end of a sleep.
-    pub(in crate::node) fn wait_for_shared_time(&mut self) {
-        if let StaleTime::AfterThisSleep = self.stale_time {
-            let wait = self.core.config.probe_timeout.saturating_mul(MAX_WAIT_TIMEOUTS);
-            self.stale_time = StaleTime::LayersWaitUntil(self.core.now.saturating_add(wait));
+    pub(in crate::node) fn end_sleep(&mut self, config: &ValidatedConfig, now: Instant) {
+        if let Self::AfterThisSleep = self {
+            let wait = config.probe_timeout.saturating_mul(MAX_WAIT_TIMEOUTS);
+            *self = Self::LayersWaitUntil(now.saturating_add(wait));
         }
     }
 
     /// Call this for each decrypted packet, which has told this node the time.
     pub(in crate::node) fn record_shared_time(&mut self) {
-        if let StaleTime::LayersWaitUntil(_) = self.stale_time {
-            self.stale_time = StaleTime::No;
+        if let Self::LayersWaitUntil(_) = self {
+            *self = Self::No;
         }
     }
 }

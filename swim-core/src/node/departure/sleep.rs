@@ -66,7 +66,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         let until = now.saturating_add(duration);
         self.sleep = SleepState { until: Some(until), is_announcing: true, event: None };
-        self.expect_stale_time(duration);
+        self.stale_time.start_sleep(duration, &self.core.crypto);
         self.sync.sessions.cancel_all();
         self.raise_incarnation(self.core.incarnation());
         self.core
@@ -148,7 +148,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     #[cold]
     fn announce_awake(&mut self) {
         self.resume_after_sleep();
-        self.wait_for_shared_time();
+        self.stale_time.end_sleep(&self.core.config, self.core.now);
         self.core.table.wake_local();
         if self.core.is_alive() {
             self.raise_incarnation(self.core.incarnation());
@@ -160,7 +160,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn resume_after_sleep(&mut self) {
         self.cancel_all_probes();
         self.detector.stall.record_wake_up(self.core.now);
-        self.accumulate_sleep();
+        if self.absence.record_sleep(&self.core) {
+            self.mark_rows_stale();
+        }
         self.sync_soon();
     }
 }

@@ -24,9 +24,21 @@ const MIN_RETRY_INTERVAL: CompactDuration = CompactDuration::from_millis(1);
 /// How many members a retry pings, because many may have failed without this node knowing.
 const PINGS_PER_RETRY: usize = 3;
 
+/// The progress of a leave, or of the announcement of a sleep.
+#[derive(Default)]
+pub(in crate::node) struct Departure {
+    announcement: Announcement,
+    linger: Linger,
+    /// The deadline for responses to outstanding requests. A node that knows no other member waits
+    /// for those responses before it leaves or falls asleep.
+    response_deadline: Instant,
+    /// The [`Event::LeftCluster`](crate::Event::LeftCluster) that is waiting to be polled.
+    pub leave_event: Option<AnnouncementOutcome>,
+}
+
 /// The progress of the latest announcement.
 #[derive(Default)]
-pub(in crate::node) struct Announcement {
+struct Announcement {
     /// The sequence number of all its pings, or `None` before the first announcement.
     seq: Option<u32>,
     /// The sort key from which to look for the next member to ping.
@@ -39,7 +51,7 @@ pub(in crate::node) struct Announcement {
 /// Until when other members may need an ack from this node for their own announcements. They get no
 /// gossip, so they would ping this node until their timeout if it exited before they asked.
 #[derive(Default)]
-pub(in crate::node) struct Linger {
+struct Linger {
     for_leavers: Instant,
     for_sleepers: Instant,
 }
@@ -49,7 +61,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     #[cfg_attr(feature = "std", inline(never))] // see precompiled.rs
     pub(crate) fn begin_leave(&mut self, now: Instant) {
         self.advance_clock(now);
-        self.local.pending_leave = None;
+        self.flush.cancel();
         match self.core.lifecycle {
             Lifecycle::Alive => self.enter(Lifecycle::Leaving),
             // The ID now belongs to another node, which is not leaving, so announce nothing.
@@ -60,10 +72,10 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Starts to announce the local record, which says that this node leaves or sleeps.
     pub(in crate::node) fn start_announcement(&mut self) {
-        self.local.response_deadline =
+        self.departure.response_deadline =
             self.core.now.saturating_add(self.core.config.min_join_retry);
         self.announce_local_record();
-        self.local.announcement = Announcement {
+        self.departure.announcement = Announcement {
             seq: Some(self.core.random_seq()),
             next_key: self.core.id().sort_key(),
             is_acked: false,
@@ -71,6 +83,19 @@ impl<A: Address, S: Storage> Node<A, S> {
             timeout_at: self.core.now.saturating_add(self.core.config.leave_timeout),
         };
         self.ping_next_recipient();
+    }
+
+    /// Gossips that this node leaves, sleeps or returns.
+    pub(in crate::node) fn announce_local_record(&mut self) {
+        let awaits_response = self.awaits_response();
+        self.gossip.announce_local_record(&mut self.core, awaits_response);
+    }
+
+    /// Returns whether a node that is leaving or falling asleep waits for responses to its last
+    /// requests. A seed or a lost peer may already list it, and would otherwise report its death.
+    pub(in crate::node) fn awaits_response(&self) -> bool {
+        self.core.now < self.departure.response_deadline
+            && (self.seeds.is_awaiting_response() || self.reconnect.has_outstanding_pings())
     }
 
     fn is_announcing(&self) -> bool {
@@ -84,7 +109,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns when the timer expires. It keeps running after an ack, to end any lingering.
     pub(in crate::node) fn announcement_deadline(&self) -> Instant {
-        let Announcement { retry_at, timeout_at, .. } = self.local.announcement;
+        let Announcement { retry_at, timeout_at, .. } = self.departure.announcement;
         if self.is_announcing() { retry_at.min(timeout_at) } else { Instant::MAX }
     }
 
@@ -93,7 +118,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.announcement_deadline() > self.core.now {
             return;
         }
-        self.local.announcement.retry_at = self.next_announcement_retry();
+        self.departure.announcement.retry_at = self.next_announcement_retry();
         for _ in 0..self.core.table.count_matching_live_peers(PINGS_PER_RETRY, &is_awake_peer) {
             self.ping_next_recipient();
         }
@@ -103,7 +128,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// the members whose partial views list this node.
     fn ping_next_recipient(&mut self) {
         let Announcement { seq: Some(seq), next_key, is_acked: false, .. } =
-            self.local.announcement
+            self.departure.announcement
         else {
             return;
         };
@@ -114,7 +139,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let next = next.or_else(|| self.core.table.next_matching_peer(0, &is_awake_peer));
         let Some(row) = next.and_then(|(row, _)| self.core.table.row(row)) else { return };
         let Some(to) = row.address() else { return };
-        self.local.announcement.next_key = row.id.sort_key().wrapping_add(1);
+        self.departure.announcement.next_key = row.id.sort_key().wrapping_add(1);
         let known_state = Some(row.state().into());
         let ping = Message::Ping(Ping { seq, target: row.id, known_state, digest: None });
         self.core
@@ -127,12 +152,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         ack: &Ack,
         context: &PacketContext<'_, A>,
     ) -> Dispatch {
-        if self.local.announcement.seq != Some(ack.seq) {
+        if self.departure.announcement.seq != Some(ack.seq) {
             return Dispatch::Unmatched;
         }
         if self.core.sender_row(context).is_some_and(|row| is_awake_peer(&row)) {
             // A member with a full table acks without having stored the record.
-            self.local.announcement.is_acked |= ack.introduction == Introduction::NotNeeded;
+            self.departure.announcement.is_acked |= ack.introduction == Introduction::NotNeeded;
         } else {
             // The sender is departing too. If all members are, each must be asked before it exits.
             self.ping_next_recipient();
@@ -146,9 +171,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         let Some(sender) = self.core.sender_row(context) else { return };
         let until = self.core.now.saturating_add(self.core.config.probe_timeout);
         if sender.status() == Status::Left {
-            self.local.linger.for_leavers = until;
+            self.departure.linger.for_leavers = until;
         } else if sender.is_asleep() {
-            self.local.linger.for_sleepers = until;
+            self.departure.linger.for_sleepers = until;
         }
     }
 
@@ -166,18 +191,18 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn is_announcement_done(&self) -> bool {
-        let Announcement { is_acked, timeout_at, .. } = self.local.announcement;
+        let Announcement { is_acked, timeout_at, .. } = self.departure.announcement;
         if self.core.now >= timeout_at {
             return true;
         }
-        if self.core.now < self.local.linger.for_leavers {
+        if self.core.now < self.departure.linger.for_leavers {
             return false;
         }
         if self.core.has_awake_peer() {
             return is_acked && !self.core.table.is_queued_for_gossip(LOCAL);
         }
         // Only a node without awake peers waits for sleepers, so they do not keep each other awake.
-        if self.core.now < self.local.linger.for_sleepers {
+        if self.core.now < self.departure.linger.for_sleepers {
             return false;
         }
         // No other member is left to tell a replacement that its ID is free.
@@ -185,7 +210,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return false;
         }
         if self.core.is_alone() {
-            return !self.has_gossip_recipients();
+            return !self.awaits_response();
         }
         // All peers are listed as asleep, but one whose margin has begun is probably awake.
         self.core.table.next_deadline()
@@ -194,7 +219,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns the outcome of the announcement if it ends now.
     pub(super) fn announcement_outcome(&self) -> AnnouncementOutcome {
-        if self.local.announcement.is_acked {
+        if self.departure.announcement.is_acked {
             AnnouncementOutcome::Acknowledged
         } else if self.core.has_awake_peer() || self.core.is_isolated {
             // An isolated node only presumes that its peers are gone.
