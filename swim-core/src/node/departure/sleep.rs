@@ -67,7 +67,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let until = now.saturating_add(duration);
         self.sleep = SleepState { until: Some(until), is_announcing: true, event: None };
         self.stale_time.start_sleep(duration, &self.core.crypto);
-        self.sync.sessions.cancel_all();
+        self.sync.cancel_all();
         self.raise_incarnation(self.core.incarnation());
         self.core
             .table
@@ -163,7 +163,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.absence.record_sleep(&self.core) {
             self.mark_rows_stale();
         }
-        self.sync_soon();
+        self.sync.sync_soon(&mut self.core);
     }
 }
 

@@ -5,11 +5,10 @@ use core::cell::Cell;
 use crate::address::{Address, as_listed};
 use crate::member::NodeId;
 use crate::node::Core;
-use crate::node::anti_entropy::sync_schedule::SyncPeer;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::storage::Storage;
 use crate::table::{Row, RowId};
-use crate::wire::{Message, Packet, PacketNumber, Receiver, Update};
+use crate::wire::{Message, Packet, PacketNumber, Update};
 
 /// A received packet, together with its source address and the other details needed to reply.
 pub(in crate::node) struct PacketContext<'p, A> {
@@ -115,11 +114,5 @@ impl<'p, A: Address> PacketContext<'p, A> {
     /// Creates a packet to the source address.
     pub(in crate::node) fn build_reply(&self, message: Message<A>) -> OutgoingPacket<A> {
         OutgoingPacket::new(self.from, message)
-    }
-
-    /// Returns the sender as a sync peer. `cookie` is the cookie that the sender provided, or 0.
-    pub(in crate::node) fn sync_peer(&self, cookie: u32) -> SyncPeer<A> {
-        let receiver = Receiver::Member(self.packet.header.sender);
-        SyncPeer { address: self.from, receiver, cookie }
     }
 }

@@ -83,7 +83,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.raise_incarnation(superseded);
         self.send_refutation_to_accusers(&update.state.accusers);
         // While other members could not reach this node, it also missed their gossip.
-        self.sync.sessions.schedule_session(self.core.now);
+        self.sync.schedule(self.core.now);
         self.core.log_decision(|core| Decision::Refuted {
             claimed: update.state.status,
             incarnation: core.incarnation(),
@@ -174,7 +174,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             // Left includes removals. A member that did leave ignores the notice.
             Some(Phase::Dead(_) | Phase::Left) if sender == id => Some(row?.incarnation),
-            None if sender == id => self.lost_peers.incarnation_at_death(id),
+            None if sender == id => self.reconnect.lost_peers().incarnation_at_death(id),
             _ => None,
         }
     }

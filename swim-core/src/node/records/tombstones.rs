@@ -54,7 +54,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.core.is_alone() {
             // No member is left to tell this node about others, so rejoin through the seeds.
             self.seeds.retry_all(self.next_join_at());
-            self.start_reconnect_burst();
+            self.reconnect.start_burst(&mut self.core);
         }
     }
 

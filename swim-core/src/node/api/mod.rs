@@ -1,5 +1,7 @@
 //! The methods that most applications need. Those of optional mechanisms are in their own files.
 
+mod restart;
+
 use core::time::Duration;
 
 use crate::address::{Address, AddressPredicate, as_advertised};
@@ -325,12 +327,12 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
             // Its own leave must not become a removal, which receivers would doubt.
             Some(member) if member.status() == Status::Left => {
-                self.forget_lost_peer(id, None, None);
+                self.reconnect.forget_lost_peer(id, None, None);
                 return Ok(());
             }
             Some(member) => member.incarnation,
             None => {
-                let lost = self.lost_and_saved_peers().find(|peer| peer.id == id);
+                let lost = self.reconnect.lost_and_saved_peers().find(|peer| peer.id == id);
                 // A saved peer started before this run, so its epoch is earlier if clocks set both.
                 lost.ok_or(ForceLeaveError::NoSuchMember)?
                     .incarnation
@@ -338,7 +340,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
         };
         // A full table has no row for the tombstone.
-        self.forget_lost_peer(id, None, None);
+        self.reconnect.forget_lost_peer(id, None, None);
         let accusers = Accusers::single(self.core.id().into());
         let left = MemberState { incarnation, status: Status::Left, accusers };
         self.merge_state(id, left, Spread::Gossip);

@@ -11,8 +11,10 @@ use alloc::collections::BTreeMap;
 use crate::address::Address;
 use crate::config::LOST_PEER_TIMEOUT;
 use crate::member::NodeId;
-use crate::node::Node;
-use crate::node::anti_entropy::lost_peers::{LostPeer, SnapshotRecord};
+use crate::node::Core;
+use crate::node::reconnect::Reconnect;
+use crate::node::reconnect::lost_peers::{LostPeer, check_saved_peer, is_listed_as_live_or_left};
+use crate::node::snapshot::SnapshotRecord;
 use crate::storage::Storage;
 use crate::time::Instant;
 
@@ -30,25 +32,18 @@ pub(in crate::node) struct SavedPeers<A> {
     contact_departed_at: Option<Instant>,
     /// How many more reconnect pings the departed peers get before the node may start alone.
     departed_pings_left: usize,
+    /// When the last of those pings times out.
+    pub(super) departed_tried_at: Instant,
 }
 
-/// # Peers from a previous run
-impl<A: Address, S: Storage> Node<A, S> {
-    /// Makes a new node contact the peers in the [snapshot](Node::snapshot) of its previous run.
-    ///
-    /// The node pings them round-robin for as long as it is alone, and afterward until each has had
-    /// its turn. It is not [synchronized](Node::is_synchronized) until a peer or a seed responds,
-    /// even if it cannot use any of the addresses. If all peers have
-    /// [departed](SnapshotRecord::Departed), it waits only until it has pinged up to 16 of them.
-    /// With [`Config::lan`](crate::Config::lan), that takes a second for two, and at most 20 s.
-    ///
-    /// Peers that the node already lists are skipped, unless they are dead.
-    ///
-    /// **This method does not restore the epoch**, which a node gets when it is created. The
-    /// builder's `restore` does both. With [`Node::new`], put
-    /// [`Snapshot::next_epoch`](crate::Snapshot::next_epoch) in the identity.
-    pub fn restore(&mut self, records: impl IntoIterator<Item = SnapshotRecord<A>>, now: Instant) {
-        let now = self.advance_clock(now);
+impl<A: Address, S: Storage> Reconnect<A, S> {
+    /// Adds the peers of a snapshot. Returns whether there are any to ping.
+    pub(in crate::node) fn restore(
+        &mut self,
+        core: &mut Core<A, S>,
+        records: impl IntoIterator<Item = SnapshotRecord<A>>,
+    ) -> bool {
+        let now = core.now;
         let peers = records.into_iter().filter_map(|record| {
             let (id, address, generation) = match record {
                 SnapshotRecord::Local { .. } => return None,
@@ -57,48 +52,45 @@ impl<A: Address, S: Storage> Node<A, S> {
             };
             let has_departed = matches!(record, SnapshotRecord::Departed { .. });
             let peer = LostPeer { has_departed, ..LostPeer::new(id, address, now) };
-            (!self.is_listed_as_live_or_left(id)).then_some((id.sort_key(), (peer, generation)))
+            (!is_listed_as_live_or_left(core, id)).then_some((id.sort_key(), (peer, generation)))
         });
         // Building a map at once is faster than inserting the peers one by one.
         let mut peers = BTreeMap::from_iter(peers);
         self.saved.peers.append(&mut peers);
         // Nodes that restart together begin with different peers.
-        self.saved.cursor = self.core.id().sort_key();
+        self.saved.cursor = core.id().sort_key();
         if self.saved.peers.is_empty() {
-            return;
+            return false;
         }
         let departed = self.saved.iter().filter(|peer| peer.has_departed).count();
         if departed > 0 {
             self.saved.departed_pings_left = departed.min(self.lost_peers.max_len());
-            self.readiness.departed_tried_at = Instant::MAX;
+            self.saved.departed_tried_at = Instant::MAX;
         }
         if departed < self.saved.peers.len() {
-            let delay = self.core.config.probe_interval.saturating_mul(INTERVALS_BEFORE_DEPARTED);
+            let delay = core.config.probe_interval.saturating_mul(INTERVALS_BEFORE_DEPARTED);
             self.saved.contact_departed_at = Some(now.saturating_add(delay));
         }
-        self.expect_former_peers();
-        self.start_reconnect_burst();
+        self.start_burst(core);
+        true
     }
-}
 
-impl<A: Address, S: Storage> Node<A, S> {
     /// Prepares a reconnect ping, by giving the slots of pinged saved peers to the next ones.
-    pub(super) fn advance_saved_peers(&mut self) {
-        let now = self.core.now;
+    pub(super) fn advance_saved_peers(&mut self, core: &mut Core<A, S>) {
+        let now = core.now;
         let is_due = self.saved.contact_departed_at.take_if(|at| *at <= now).is_some();
         if is_due && self.saved.iter().any(|peer| peer.has_departed) {
-            self.start_reconnect_burst();
+            self.start_burst(core);
         }
         let is_holding_back = self.saved.contact_departed_at.is_some();
         // A fixed deadline could pass during a pause, before any ping is sent.
         if !is_holding_back && self.saved.departed_pings_left > 0 {
             self.saved.departed_pings_left = self.saved.departed_pings_left.saturating_sub(1);
             if self.saved.departed_pings_left == 0 {
-                self.readiness.departed_tried_at =
-                    now.saturating_add(self.core.config.probe_timeout);
+                self.saved.departed_tried_at = now.saturating_add(core.config.probe_timeout);
             }
         }
-        let keeps_peers = self.core.is_alone() || is_holding_back;
+        let keeps_peers = core.is_alone() || is_holding_back;
         for _ in 0..self.saved.peers.len() {
             let Some(peer) = self.saved.next_peer() else { return };
             if !self.lost_peers.can_add_saved_peer() {
@@ -111,7 +103,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             let age = now.saturating_duration_since(peer.lost_at);
             let is_expired = !keeps_peers && age >= LOST_PEER_TIMEOUT;
             let is_held_back = peer.has_departed && is_holding_back;
-            if !is_expired && !is_held_back && self.check_saved_peer(peer.id, peer.address).is_ok()
+            if !is_expired && !is_held_back && check_saved_peer(core, peer.id, peer.address).is_ok()
             {
                 self.lost_peers.add_saved_peer(LostPeer { lost_at: now, ..peer });
             }
@@ -126,6 +118,7 @@ impl<A: Copy> SavedPeers<A> {
             cursor: 0,
             contact_departed_at: None,
             departed_pings_left: 0,
+            departed_tried_at: Instant::ZERO,
         }
     }
 

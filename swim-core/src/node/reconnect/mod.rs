@@ -7,11 +7,16 @@
 //!
 //! Rule in `PROTOCOL.md`: **Reconnect pings**.
 
+mod lost_peers;
+#[cfg(feature = "alloc")]
+mod saved_peers;
+
 use crate::address::Address;
 use crate::config::LOST_PEER_TIMEOUT;
 use crate::member::{NodeId, Status};
 use crate::node::packets::outbox::OutgoingPacket;
-use crate::node::{Lifecycle, Node};
+use crate::node::reconnect::lost_peers::LostPeers;
+use crate::node::{Core, Lifecycle};
 use crate::rng::Rng;
 use crate::storage::{Counter, List, Storage};
 use crate::time::{CompactDuration, Instant};
@@ -24,9 +29,17 @@ const ATTEMPTS_PER_DELAY: u64 = 4;
 /// Maximum number of sequence numbers that await an ack. Further pings reuse them round-robin.
 const MAX_OUTSTANDING_SEQS: usize = 4;
 
+/// The members that this node has lost, and the pings with which it looks for them.
+pub(super) struct Reconnect<A, S: Storage> {
+    schedule: ReconnectSchedule,
+    lost_peers: LostPeers<A, S::Limits>,
+    #[cfg(feature = "alloc")]
+    saved: saved_peers::SavedPeers<A>,
+}
+
 /// The schedule of reconnect pings, and the pings that are still waiting for an ack.
 #[derive(Debug)]
-pub(crate) struct ReconnectSchedule {
+struct ReconnectSchedule {
     /// When the next ping is due.
     next_at: Instant,
     /// Pings left in the current burst.
@@ -37,117 +50,144 @@ pub(crate) struct ReconnectSchedule {
     outstanding_seqs: heapless::Vec<u32, MAX_OUTSTANDING_SEQS, u8>,
 }
 
-impl<A: Address, S: Storage> Node<A, S> {
+impl<A: Address, S: Storage> Reconnect<A, S> {
+    pub(super) fn new(local: NodeId, limits: &S::Limits, first_at: Instant) -> Self {
+        Self {
+            schedule: ReconnectSchedule::new(first_at),
+            lost_peers: LostPeers::new(local, limits),
+            #[cfg(feature = "alloc")]
+            saved: saved_peers::SavedPeers::new(),
+        }
+    }
+
+    pub(super) const fn lost_peers(&self) -> &LostPeers<A, S::Limits> {
+        &self.lost_peers
+    }
+
+    /// Returns when the last ping to the departed peers of a previous run times out.
+    pub(super) const fn departed_tried_at(&self) -> Instant {
+        cfg_select! {
+            feature = "alloc" => self.saved.departed_tried_at,
+            _ => Instant::ZERO,
+        }
+    }
+
+    /// Returns whether any reconnect ping is still waiting for an ack.
+    pub(super) fn has_outstanding_pings(&self) -> bool {
+        !self.schedule.outstanding_seqs.is_empty()
+    }
+
     /// Schedules a burst of reconnect attempts without waiting for the regular interval. Used when
     /// this node is alone, or gets its first saved peer.
-    pub(in crate::node) fn start_reconnect_burst(&mut self) {
-        let soon = self.core.rng.duration_below(self.core.config.min_join_retry);
+    pub(in crate::node) fn start_burst(&mut self, core: &mut Core<A, S>) {
+        let soon = core.rng.duration_below(core.config.min_join_retry);
         let attempts = self.lost_peers.max_len();
-        self.reconnect.start_burst(attempts, self.core.now.saturating_add(soon));
+        self.schedule.start_burst(attempts, core.now.saturating_add(soon));
     }
 
     /// Returns when the next reconnect attempt is due. The timer runs even while there is no node
     /// to ping, because it would otherwise be overdue on all members when the first one dies.
-    pub(in crate::node) fn reconnect_deadline(&self) -> Instant {
+    pub(in crate::node) fn deadline(&self, core: &Core<A, S>, is_synchronized: bool) -> Instant {
         // Saved peers may be the only way into the cluster, so they are tried like seeds.
-        let is_joining = self.core.is_alone() && !self.is_synchronized();
-        let is_enabled = is_joining || !self.core.config.reconnect_interval.is_zero();
-        if is_enabled { self.reconnect.next_at } else { Instant::MAX }
+        let is_joining = core.is_alone() && !is_synchronized;
+        let is_enabled = is_joining || !core.config.reconnect_interval.is_zero();
+        if is_enabled { self.schedule.next_at } else { Instant::MAX }
     }
 
     /// Pings one lost node if a reconnect attempt is due.
-    pub(in crate::node) fn reconnect_if_due(&mut self) {
-        if self.reconnect_deadline() > self.core.now || !self.core.outbox.is_empty_or_can_fit(1) {
+    pub(in crate::node) fn ping_if_due(&mut self, core: &mut Core<A, S>, is_synchronized: bool) {
+        if self.deadline(core, is_synchronized) > core.now || !core.outbox.is_empty_or_can_fit(1) {
             return;
         }
         let expired = self
             .lost_peers
-            .expire(const { CompactDuration::from_std(LOST_PEER_TIMEOUT) }, self.core.now);
-        self.core.stats.lost_peers_expired.inc_by(expired);
+            .expire(const { CompactDuration::from_std(LOST_PEER_TIMEOUT) }, core.now);
+        core.stats.lost_peers_expired.inc_by(expired);
         #[cfg(feature = "alloc")]
-        self.advance_saved_peers();
-        self.schedule_reconnect();
+        self.advance_saved_peers(core);
+        self.schedule_next(core);
         // Lost peers and tombstones get equal shares, unless one kind has no node to ping.
-        let has_pinged = self.core.rng.below(2) == 0 && self.ping_random_dead_member();
-        if !has_pinged && !self.ping_lost_peer() {
-            self.ping_random_dead_member();
+        let has_pinged = core.rng.below(2) == 0 && self.ping_random_dead_member(core);
+        if !has_pinged && !self.ping_lost_peer(core) {
+            self.ping_random_dead_member(core);
         }
     }
 
     /// Handles an ack that may respond to a reconnect attempt. Returns `true` if the ack matches a
     /// reconnect attempt and this node is alive or leaving. The caller then follows up with the
     /// sender.
-    pub(in crate::node) fn accept_reconnect_ack(&mut self, seq: u32, sender: NodeId) -> bool {
-        let is_acked = self.reconnect.take_outstanding_seq(seq);
+    pub(in crate::node) fn accept_ack(
+        &mut self,
+        core: &mut Core<A, S>,
+        seq: u32,
+        sender: NodeId,
+    ) -> bool {
+        let is_acked = self.schedule.take_outstanding_seq(seq);
         if is_acked {
-            self.core.stats.reconnects_acked.inc();
+            core.stats.reconnects_acked.inc();
             self.lost_peers.remove(sender, None);
         }
-        is_acked && matches!(self.core.lifecycle, Lifecycle::Alive | Lifecycle::Leaving)
+        is_acked && matches!(core.lifecycle, Lifecycle::Alive | Lifecycle::Leaving)
     }
 
-    fn schedule_reconnect(&mut self) {
-        let has_contact = !self.core.is_alone() && !self.core.is_isolated;
-        if self.reconnect.take_burst_ping() || !has_contact {
-            let min = self.core.config.min_join_retry;
-            let max = self.core.config.max_join_retry;
-            self.reconnect.back_off(min, max, &mut self.core.rng, self.core.now);
+    fn schedule_next(&mut self, core: &mut Core<A, S>) {
+        let has_contact = !core.is_alone() && !core.is_isolated;
+        if self.schedule.take_burst_ping() || !has_contact {
+            let min = core.config.min_join_retry;
+            let max = core.config.max_join_retry;
+            self.schedule.back_off(min, max, &mut core.rng, core.now);
         } else {
-            let interval = self.core.config.reconnect_interval_for(self.core.table.live_count());
-            self.reconnect.schedule_next(interval, &mut self.core.rng, self.core.now);
+            let interval = core.config.reconnect_interval_for(core.table.live_count());
+            self.schedule.schedule_next(interval, &mut core.rng, core.now);
         }
     }
 
-    fn ping_random_dead_member(&mut self) -> bool {
-        let dead = self.core.table.pick_random_tombstone(&mut self.core.rng, |row| {
+    fn ping_random_dead_member(&mut self, core: &mut Core<A, S>) -> bool {
+        let dead = core.table.pick_random_tombstone(&mut core.rng, |row| {
             row.status() == Status::Dead && row.address().is_some()
         });
-        let Some(row) = dead.and_then(|row| self.core.table.row(row)) else { return false };
+        let Some(row) = dead.and_then(|row| core.table.row(row)) else { return false };
         let Some(address) = row.address() else { return false };
-        self.send_reconnect_ping(row.id, address, Some(row.announced_state().into()));
+        self.send_ping(core, row.id, address, Some(row.announced_state().into()));
         true
     }
 
-    fn ping_lost_peer(&mut self) -> bool {
-        let Some(peer) = self.lost_peers.next_ping_target(self.core.now) else { return false };
-        let known_state = match self.core.table.find_row(peer.id) {
+    fn ping_lost_peer(&mut self, core: &mut Core<A, S>) -> bool {
+        let Some(peer) = self.lost_peers.next_ping_target(core.now) else { return false };
+        let known_state = match core.table.find_row(peer.id) {
             Some(row) if row.is_presumed_dead() => Some(row.announced_state().into()),
             _ => peer
                 .incarnation
                 .map(|incarnation| KnownTargetState { incarnation, status: Status::Dead }),
         };
-        self.send_reconnect_ping(peer.id, peer.address, known_state);
+        self.send_ping(core, peer.id, peer.address, known_state);
         true
     }
 
     /// Pings a lost peer, reporting its locally known state so that the peer refutes that state in
     /// its ack. The ping also carries the local record, because the peer may consider this node
     /// dead.
-    fn send_reconnect_ping(
+    fn send_ping(
         &mut self,
+        core: &mut Core<A, S>,
         target: NodeId,
         address: A,
         known_state: Option<KnownTargetState>,
     ) {
-        self.core.stats.reconnects.inc();
-        let new_seq = self.core.random_seq();
-        let seq = self.reconnect.record_ping(new_seq);
-        let ping = Ping { seq, target, known_state, digest: self.core.digest(seq) };
+        core.stats.reconnects.inc();
+        let new_seq = core.random_seq();
+        let seq = self.schedule.record_ping(new_seq);
+        let ping = Ping { seq, target, known_state, digest: core.digest(seq) };
         let outgoing = OutgoingPacket::new(address, Message::Ping(ping));
-        self.core.enqueue(outgoing.with_record(self.core.id()));
+        core.enqueue(outgoing.with_record(core.id()));
     }
 }
 
 impl ReconnectSchedule {
     /// Creates a schedule whose first ping is due at `first_at`.
-    pub(crate) const fn new(first_at: Instant) -> Self {
+    const fn new(first_at: Instant) -> Self {
         let outstanding_seqs = heapless::Vec::new();
         Self { next_at: first_at, burst_remaining: 0, delay_ns: 0, outstanding_seqs }
-    }
-
-    /// Returns whether any reconnect ping is still waiting for an ack.
-    pub(crate) fn has_outstanding_pings(&self) -> bool {
-        !self.outstanding_seqs.is_empty()
     }
 
     /// Starts a burst of `attempts` pings, the first of which is due no later than `first_at`.

@@ -1,5 +1,5 @@
 //! Lost peers: members that a node keeps pinging after their tombstones expire or after it
-//! restarts. `reconnect.rs` sends the pings.
+//! restarts.
 //!
 //! The two sides of a partition must find each other even after their tombstones have expired, for
 //! up to `LOST_PEER_TIMEOUT`. Each node therefore keeps a sample of the dead members, chosen by a
@@ -7,24 +7,19 @@
 //! depend on the order of the deaths, so some node is likely to remember each member.
 //!
 //! The same list holds *saved peers*, which are not known to have died. They come from the
-//! [`Node::snapshot`] of a previous run, or from the table of a node that has lost its ID. They can
+//! snapshot of a previous run, or from the table of a node that has lost its ID. They can
 //! outnumber the slots, so they are added round-robin, and evicted first when a member dies.
 //!
 //! Rule in `PROTOCOL.md`: the targets of **Reconnect pings**.
 
-use serde::{Deserialize, Serialize};
-
-use crate::address::{Address, MAX_ADDRESS_LEN};
+use crate::address::Address;
 use crate::error::AddSavedPeerError;
 use crate::member::{Incarnation, NodeId, Status};
-use crate::node::Node;
+use crate::node::Core;
+use crate::node::reconnect::Reconnect;
 use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_LOST_PEERS, Storage};
 use crate::table::RowChange;
 use crate::time::{CompactDuration, Instant};
-
-/// Maximum length of a postcard-encoded [`SnapshotRecord`], in bytes: 1 for the variant, 10 for the
-/// ID, 4 for the generation, and the address.
-pub const MAX_SNAPSHOT_RECORD_LEN: usize = 15 + MAX_ADDRESS_LEN;
 
 /// A bounded list of dead members and saved peers, which the node `local` keeps pinging to heal
 /// partitions.
@@ -48,55 +43,19 @@ pub(in crate::node) struct LostPeer<A> {
     pub(super) pinged_at: Option<Instant>,
 }
 
-/// One record of the state that a node needs after a restart. Each record fits in a small buffer.
-/// See [`Node::snapshot`].
-///
-/// Records have no checksum, so store a checksum alongside them. Always replace an old snapshot as
-/// a whole.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum SnapshotRecord<A> {
-    /// The local node. This is the first record of a snapshot.
-    Local {
-        /// The node's ID.
-        id: NodeId,
-        /// The node's incarnation. The next run starts in a later [epoch](Incarnation::epoch).
-        incarnation: Incarnation,
-    },
-    /// A member that may still run. Restore it with `Node::restore` (feature `alloc`) or
-    /// [`Node::add_saved_peer`].
-    Member {
-        /// The member's ID.
-        id: NodeId,
-        /// The member's address.
-        address: A,
-        /// The [generation](crate::Member::generation) of its process, if the member was live.
-        generation: Option<u16>,
-    },
-    /// A member that had left before this node, and may restart after a planned stop of the whole
-    /// cluster. Only `Node::restore` uses this record.
-    Departed {
-        /// The member's ID.
-        id: NodeId,
-        /// The member's address.
-        address: A,
-    },
-}
-
-/// # Saving state for a restart
-impl<A: Address, S: Storage> Node<A, S> {
+impl<A: Address, S: Storage> Reconnect<A, S> {
     /// Updates the lost peer list: adds a member that has died, and removes a member that is alive
     /// again or has left.
-    pub(in crate::node) fn update_lost_peers(&mut self, change: &RowChange) {
-        let Some(row) = self.core.table.record(change.row) else { return };
+    pub(in crate::node) fn update_lost_peers(&mut self, core: &mut Core<A, S>, change: &RowChange) {
+        let Some(row) = core.table.record(change.row) else { return };
         if change.after != Status::Dead {
             self.forget_lost_peer(row.id, row.address(), row.is_live().then(|| row.generation()));
             return;
         }
         let Some(address) = row.address() else { return };
         let incarnation = row.incarnation;
-        if !self.lost_peers.add_dead(row.id, address, incarnation, self.core.now) {
-            self.core.stats.lost_peers_full.inc();
+        if !self.lost_peers.add_dead(row.id, address, incarnation, core.now) {
+            core.stats.lost_peers_full.inc();
         }
     }
 
@@ -125,160 +84,37 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.lost_and_saved_peers().next().is_some()
     }
 
-    /// Returns whether the table shows that a member is not lost. That includes this node.
-    pub(super) fn is_listed_as_live_or_left(&self, id: NodeId) -> bool {
-        self.core.table.find_record(id).is_some_and(|row| row.status() != Status::Dead)
-    }
-
-    /// Checks that a peer from a previous run can be pinged.
-    pub(super) fn check_saved_peer(
-        &mut self,
-        id: NodeId,
-        address: A,
-    ) -> Result<(), AddSavedPeerError> {
-        if self.is_listed_as_live_or_left(id) || address == self.core.address() {
-            return Err(AddSavedPeerError::AlreadyKnown);
-        }
-        if !self.core.is_address_allowed(&address) {
-            self.core.stats.ignored_forbidden.inc();
-            return Err(AddSavedPeerError::Forbidden);
-        }
-        Ok(())
-    }
-
     /// Replaces the lost peers with live members, before this node forgets its table.
-    pub(in crate::node) fn keep_members_as_lost_peers(&mut self) {
-        if self.core.is_alone() {
+    pub(in crate::node) fn keep_members_as_lost_peers(&mut self, core: &Core<A, S>) {
+        if core.is_alone() {
             return;
         }
         // Live members are more likely to respond than the dead ones in the list.
         self.lost_peers.clear();
-        for row in self.core.table.live_peers() {
+        for row in core.table.live_peers() {
             let Some(address) = row.address() else { continue };
-            if !self.lost_peers.add_saved_peer(LostPeer::new(row.id, address, self.core.now)) {
+            if !self.lost_peers.add_saved_peer(LostPeer::new(row.id, address, core.now)) {
                 return;
             }
         }
     }
 
-    /// Returns the state to save for a restart, as small records that serde can encode. The local
-    /// node comes first, then the listed members, and then the lost peers. This method does not
-    /// allocate, and one small buffer is enough to encode any number of members.
-    ///
-    /// A node that has left saves those that left after it as ordinary members, so that it waits
-    /// for them. Take that snapshot right after the leave, because their tombstones expire.
-    ///
-    /// With `alloc`, collect the records into a `Snapshot`, which restores the peers and the epoch.
-    /// Otherwise, build the [`Identity`](crate::node::Identity) from the `Local` record after the
-    /// restart, and pass each member to
-    /// [`add_saved_peer`](Node::add_saved_peer), which takes only a few at a time. If any of them
-    /// is still alive, the node needs no seed.
-    ///
-    /// ```
-    /// use swim_protocol::storage::Fixed;
-    /// use swim_protocol::{Config, Identity, Instant, Node, NodeId};
-    /// use swim_protocol::driver::{MAX_SNAPSHOT_RECORD_LEN, SnapshotRecord};
-    ///
-    /// type SmallNode = Node<u16, Fixed<32, 16>>;
-    ///
-    /// /// Appends the snapshot of a node to `file`.
-    /// fn save(node: &SmallNode, file: &mut Vec<u8>) -> Result<(), Box<dyn std::error::Error>> {
-    ///     let mut buffer = [0; MAX_SNAPSHOT_RECORD_LEN];
-    ///     for record in node.snapshot() {
-    ///         file.extend_from_slice(postcard::to_slice(&record, &mut buffer)?);
-    ///     }
-    ///     Ok(())
-    /// }
-    ///
-    /// /// Creates a node from the snapshot of its last run.
-    /// fn restore(mut file: &[u8], address: u16, secret: u128, now: Instant) -> Option<SmallNode> {
-    ///     let (first, rest) = postcard::take_from_bytes(file).ok()?;
-    ///     let SnapshotRecord::<u16>::Local { id, incarnation } = first else { return None };
-    ///     let epoch = incarnation.epoch().saturating_add(1);
-    ///     let identity = Identity::new(id, address).with_epoch(epoch);
-    ///     let mut node = Node::new(identity, Config::radio(), Fixed::new(), secret, now).ok()?;
-    ///     file = rest;
-    ///     while let Ok((record, rest)) = postcard::take_from_bytes(file) {
-    ///         if let SnapshotRecord::Member { id, address, .. } = record {
-    ///             // Fails if the list is full. Retry later while the node is alone.
-    ///             let _ = node.add_saved_peer(id, address, now);
-    ///         }
-    ///         file = rest;
-    ///     }
-    ///     Some(node)
-    /// }
-    ///
-    /// let identity = Identity::new(NodeId::new(7), 1);
-    /// let mut node: SmallNode =
-    ///     Node::new(identity, Config::radio(), Fixed::new(), 41, Instant::ZERO)?;
-    /// node.add_saved_peer(NodeId::new(8), 2, Instant::ZERO)?;
-    /// let mut file = Vec::new();
-    /// save(&node, &mut file)?;
-    ///
-    /// let again = restore(&file, 1, 42, Instant::ZERO).expect("a valid snapshot");
-    /// assert_eq!((again.id(), again.incarnation().epoch()), (NodeId::new(7), 1));
-    /// assert_eq!(again.snapshot().count(), 2);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn snapshot(&self) -> impl Iterator<Item = SnapshotRecord<A>> {
-        let local =
-            SnapshotRecord::Local { id: self.core.id(), incarnation: self.core.incarnation() };
-        let own = self.core.table.local_record();
-        let left_at = if own.is_live() { Instant::MAX } else { own.since };
-        // Skip the first row, which is the local node. Dead members count too, because the lost
-        // peers are only a sample, which may have none of the latest deaths.
-        let listed = self.core.table.iter().skip(1).filter_map(move |row| {
-            let has_departed = row.status() == Status::Left && row.since < left_at;
-            let generation = row.visible_status().is_live().then(|| row.generation());
-            Some(peer_record(row.id, row.address()?, has_departed, generation))
-        });
-        let lost = self
-            .lost_and_saved_peers()
-            .filter(|peer| self.core.table.address_of(peer.id).is_none());
-        let lost = lost.map(|peer| peer_record(peer.id, peer.address, peer.has_departed, None));
-        core::iter::once(local).chain(listed).chain(lost)
-    }
-}
-
-const fn peer_record<A: Copy>(
-    id: NodeId,
-    address: A,
-    has_departed: bool,
-    generation: Option<u16>,
-) -> SnapshotRecord<A> {
-    if has_departed {
-        SnapshotRecord::Departed { id, address }
-    } else {
-        SnapshotRecord::Member { id, address, generation }
-    }
-}
-
-/// # Peers from a previous run
-impl<A: Address, S: Storage> Node<A, S> {
-    /// Adds a member that is known from a previous run. The member is pinged soon, and then
-    /// periodically until it acks, for up to 24 hours. A node without seeds then starts alone.
-    ///
-    /// # Errors
-    ///
-    /// Returns an [`AddSavedPeerError`] if the member is known or not allowed, or the list is
-    /// full.
-    pub fn add_saved_peer(
+    /// Adds a peer from a previous run. Returns whether it is the only lost peer.
+    pub(in crate::node) fn add_saved_peer(
         &mut self,
+        core: &mut Core<A, S>,
         id: NodeId,
         address: A,
-        now: Instant,
-    ) -> Result<(), AddSavedPeerError> {
-        let now = self.advance_clock(now);
-        self.check_saved_peer(id, address)?;
+    ) -> Result<bool, AddSavedPeerError> {
+        check_saved_peer(core, id, address)?;
         let is_first = self.lost_peers.is_empty();
-        if !self.lost_peers.add_saved_peer(LostPeer::new(id, address, now)) {
+        if !self.lost_peers.add_saved_peer(LostPeer::new(id, address, core.now)) {
             return Err(AddSavedPeerError::Full);
         }
         if is_first {
-            self.expect_former_peers();
-            self.start_reconnect_burst();
+            self.start_burst(core);
         }
-        Ok(())
+        Ok(is_first)
     }
 }
 
@@ -420,6 +256,30 @@ impl<A> LostPeer<A> {
             None => Instant::ZERO,
         }
     }
+}
+
+/// Returns whether the table shows that a member is not lost. That includes this node.
+pub(super) fn is_listed_as_live_or_left<A: Address, S: Storage>(
+    core: &Core<A, S>,
+    id: NodeId,
+) -> bool {
+    core.table.find_record(id).is_some_and(|row| row.status() != Status::Dead)
+}
+
+/// Checks that a peer from a previous run can be pinged.
+pub(super) fn check_saved_peer<A: Address, S: Storage>(
+    core: &mut Core<A, S>,
+    id: NodeId,
+    address: A,
+) -> Result<(), AddSavedPeerError> {
+    if is_listed_as_live_or_left(core, id) || address == core.address() {
+        return Err(AddSavedPeerError::AlreadyKnown);
+    }
+    if !core.is_address_allowed(&address) {
+        core.stats.ignored_forbidden.inc();
+        return Err(AddSavedPeerError::Forbidden);
+    }
+    Ok(())
 }
 
 #[cfg(test)]

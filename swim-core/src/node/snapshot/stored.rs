@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::member::NodeId;
-use crate::node::anti_entropy::lost_peers::SnapshotRecord;
+use crate::node::snapshot::SnapshotRecord;
 
 /// The state that a node needs after a restart: its epoch, and the addresses of its peers.
 ///

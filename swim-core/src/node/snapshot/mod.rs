@@ -1,0 +1,89 @@
+//! The state that a node needs after a restart, as records that need no allocator.
+
+#[cfg(feature = "alloc")]
+mod stored;
+
+#[cfg(feature = "alloc")]
+pub use stored::Snapshot;
+
+use serde::{Deserialize, Serialize};
+
+use crate::address::{Address, MAX_ADDRESS_LEN};
+use crate::member::{Incarnation, NodeId, Status};
+use crate::node::Core;
+use crate::node::reconnect::Reconnect;
+use crate::storage::Storage;
+use crate::time::Instant;
+
+/// Maximum length of a postcard-encoded [`SnapshotRecord`], in bytes: 1 for the variant, 10 for the
+/// ID, 4 for the generation, and the address.
+pub const MAX_SNAPSHOT_RECORD_LEN: usize = 15 + MAX_ADDRESS_LEN;
+
+/// One record of the state that a node needs after a restart. Each record fits in a small buffer.
+/// See [`Node::snapshot`](crate::Node::snapshot).
+///
+/// Records have no checksum, so store a checksum alongside them. Always replace an old snapshot as
+/// a whole.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SnapshotRecord<A> {
+    /// The local node. This is the first record of a snapshot.
+    Local {
+        /// The node's ID.
+        id: NodeId,
+        /// The node's incarnation. The next run starts in a later [epoch](Incarnation::epoch).
+        incarnation: Incarnation,
+    },
+    /// A member that may still run. Restore it with `Node::restore` (feature `alloc`) or
+    /// [`Node::add_saved_peer`](crate::Node::add_saved_peer).
+    Member {
+        /// The member's ID.
+        id: NodeId,
+        /// The member's address.
+        address: A,
+        /// The [generation](crate::Member::generation) of its process, if the member was live.
+        generation: Option<u16>,
+    },
+    /// A member that had left before this node, and may restart after a planned stop of the whole
+    /// cluster. Only `Node::restore` uses this record.
+    Departed {
+        /// The member's ID.
+        id: NodeId,
+        /// The member's address.
+        address: A,
+    },
+}
+
+/// Returns the records of [`Node::snapshot`](crate::Node::snapshot).
+pub(super) fn records<A: Address, S: Storage>(
+    core: &Core<A, S>,
+    reconnect: &Reconnect<A, S>,
+) -> impl Iterator<Item = SnapshotRecord<A>> {
+    let local = SnapshotRecord::Local { id: core.id(), incarnation: core.incarnation() };
+    let own = core.table.local_record();
+    let left_at = if own.is_live() { Instant::MAX } else { own.since };
+    // Skip the first row, which is the local node. Dead members count too, because the lost
+    // peers are only a sample, which may have none of the latest deaths.
+    let listed = core.table.iter().skip(1).filter_map(move |row| {
+        let has_departed = row.status() == Status::Left && row.since < left_at;
+        let generation = row.visible_status().is_live().then(|| row.generation());
+        Some(peer_record(row.id, row.address()?, has_departed, generation))
+    });
+    let lost =
+        reconnect.lost_and_saved_peers().filter(|peer| core.table.address_of(peer.id).is_none());
+    let lost = lost.map(|peer| peer_record(peer.id, peer.address, peer.has_departed, None));
+    core::iter::once(local).chain(listed).chain(lost)
+}
+
+const fn peer_record<A: Copy>(
+    id: NodeId,
+    address: A,
+    has_departed: bool,
+    generation: Option<u16>,
+) -> SnapshotRecord<A> {
+    if has_departed {
+        SnapshotRecord::Departed { id, address }
+    } else {
+        SnapshotRecord::Member { id, address, generation }
+    }
+}
