@@ -75,11 +75,11 @@ pub trait NodeExt<A: Address, S: Storage> {
 
 impl<A: Address, S: Storage> NodeExt<A, S> for Node<A, S> {
     fn seeds(&self) -> Seeds<'_, A, S> {
-        Seeds { node: self }
+        Seeds::new(&self.join, &self.core)
     }
 
     fn expect_seeds_until(&mut self, deadline: Instant) {
-        self.readiness.expects_seeds_until = deadline;
+        self.join.expect_seeds_until(deadline);
     }
 
     fn is_alone(&self) -> bool {
@@ -91,7 +91,7 @@ impl<A: Address, S: Storage> NodeExt<A, S> for Node<A, S> {
     }
 
     fn address_source(&self) -> AddressSource {
-        self.address_policy.source()
+        self.join.address_source()
     }
 
     fn is_leave_pending(&self) -> bool {
@@ -103,11 +103,11 @@ impl<A: Address, S: Storage> NodeExt<A, S> for Node<A, S> {
     }
 
     fn is_syncing(&self) -> bool {
-        Self::is_syncing(self)
+        self.join.is_syncing(&self.core)
     }
 
     fn id_holder(&self) -> Option<IdHolder<A>> {
-        Self::id_holder(self)
+        self.join.id_holder(&self.core)
     }
 
     #[cfg(feature = "alloc")]

@@ -67,6 +67,12 @@ impl<A: Address, S: Storage> Core<A, S> {
         self.table.local_address()
     }
 
+    /// Returns whether `seed` is the advertised address, or a wildcard with its port.
+    pub(super) fn is_own_address(&self, seed: A) -> bool {
+        let own = self.address();
+        seed == own || (seed.wildcard_to_loopback().is_some() && seed.with_host_of(own) == own)
+    }
+
     pub(super) fn incarnation(&self) -> Incarnation {
         self.table.local_record().incarnation
     }
@@ -95,6 +101,16 @@ impl<A: Address, S: Storage> Core<A, S> {
 
     pub(super) fn is_alone(&self) -> bool {
         self.table.live_count() == 1
+    }
+
+    /// Returns when to contact a seed whose state changes now.
+    pub(super) fn next_join_at(&self) -> Instant {
+        self.now.saturating_add(self.config.min_join_retry)
+    }
+
+    /// Returns whether this node lists no other member, or none responds.
+    pub(super) fn lacks_peer(&self) -> bool {
+        self.is_alone() || self.is_isolated
     }
 
     pub(super) fn has_awake_peer(&self) -> bool {

@@ -1,21 +1,17 @@
 //! The methods that most applications need. Those of optional mechanisms are in their own files.
 
+mod joining;
 mod restart;
 
 use core::time::Duration;
 
-use crate::address::{Address, AddressPredicate, as_advertised};
+use crate::address::{Address, AddressPredicate};
 use crate::config::Config;
-use crate::error::{
-    AddSeedError, ForceLeaveError, InitError, InvalidAddress, MetadataTooLong, PacketError,
-    ProbeError,
-};
+use crate::error::{ForceLeaveError, InitError, MetadataTooLong, PacketError, ProbeError};
 use crate::event::Event;
 use crate::member::{Incarnation, Member, NodeId, Status};
 use crate::merge::{Accusers, MemberState};
 use crate::node::gauges::Gauges;
-use crate::node::joining::address_check::AddressCheck;
-use crate::node::joining::advertised_address::{AddressPolicy, AddressSource};
 use crate::node::packets::outbox::Transmit;
 use crate::node::records::Spread;
 use crate::node::{AcceptedPacket, Identity, Lifecycle, Node, Setup};
@@ -141,48 +137,8 @@ impl<A: Address> Node<A, Growable> {
     }
 }
 
-/// # Joining and leaving
+/// # Leaving and rejoining
 impl<A: Address, S: Storage> Node<A, S> {
-    /// Adds a seed, through which this node joins the cluster that the seed belongs to.
-    ///
-    /// The node retries indefinitely with exponential backoff until the seed responds, and then
-    /// emits [`Event::JoinAccepted`]. It keeps the seed until it is removed, and
-    /// contacts it again whenever no live member has that address, so that clusters with a common
-    /// seed merge. For host names, use `add_seed_name`, which needs the `alloc` feature.
-    ///
-    /// A seed is also *pinned*: a node with a [partial view](Self::has_partial_view) never evicts
-    /// it. Add the members that the application depends on, such as its gateway, and call
-    /// [`Node::remove_seed`] to unpin one.
-    ///
-    /// All members can share one list of seeds, because a node does not wait for its own address.
-    /// A node on `0.0.0.0` recognizes an address of its host when its request comes back to it,
-    /// unless it requires encryption. Call [`offer_address`](Self::offer_address) first then.
-    ///
-    /// # Errors
-    ///
-    /// Returns an [`AddSeedError`] if the node is not alive, the seed is not allowed, or there are
-    /// already [`MAX_SEEDS`](crate::storage::MAX_SEEDS) seeds. The node is unchanged.
-    #[doc(alias = "join")]
-    pub fn add_seed(&mut self, seed: A, now: Instant) -> Result<(), AddSeedError> {
-        let now = self.advance_clock(now);
-        if !self.core.is_alive() {
-            return Err(AddSeedError::NotAlive);
-        }
-        if self.is_own_address(seed) {
-            self.seeds.includes_self = true;
-            return Ok(());
-        }
-        if !self.core.is_address_allowed(&seed) {
-            return Err(AddSeedError::Forbidden);
-        }
-        let seq = self.core.random_seq();
-        if self.seeds.add_address(seed, seq, now) {
-            Ok(())
-        } else {
-            Err(AddSeedError::TooManySeeds)
-        }
-    }
-
     /// Leaves the cluster gracefully, so that the other members do not report this node as dead.
     /// Keep driving the node until it emits [`Event::LeftCluster`],
     /// which says whether a member has acknowledged the leave.
@@ -212,11 +168,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// A node that has [lost its ID](Lifecycle::IdLost) rejoins by itself, unless it reaches no
     /// member. If you call this method earlier, it loses the ID again to a holder that responds.
     pub fn rejoin(&mut self, now: Instant) {
-        self.advance_clock(now);
-        self.flush.cancel();
-        if !self.core.is_alive() {
-            self.enter(Lifecycle::Alive);
-        }
+        self.become_member(now);
     }
 
     /// Returns this node's lifecycle state.
@@ -422,46 +374,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         Ok(())
     }
 
-    /// Replaces the address at which the other members reach this node, and gossips it. Setting the
-    /// current address again sends nothing.
-    ///
-    /// The node keeps this address even if it is unreachable. A wildcard such as `0.0.0.0` sets
-    /// only the port, and lets the node [choose](Self::offer_address) its IP address again.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`InvalidAddress`] if the address cannot be advertised to other members. The node is
-    /// unchanged.
-    pub fn set_address(&mut self, address: A, now: Instant) -> Result<(), InvalidAddress> {
-        self.offer_address(address, AddressSource::Explicit, now)
-    }
-
-    /// Tells the node about a local address, such as the source address of the route to a peer,
-    /// with the bound port. The node advertises it unless it has one from a stronger `source`.
-    ///
-    /// Calling this is optional. Unless its address is explicit, a node that its peers cannot reach
-    /// also tries the IP address from which they see its packets come. It takes the observed port
-    /// only if two peers report the same one.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`InvalidAddress`] if the address would be chosen, but cannot be advertised, or is
-    /// neither explicit nor [allowed](Self::set_address_filter). The node is unchanged.
-    pub fn offer_address(
-        &mut self,
-        address: A,
-        source: AddressSource,
-        now: Instant,
-    ) -> Result<(), InvalidAddress> {
-        self.advance_clock(now);
-        let policy = self.address_policy.after_offer(address, source);
-        if source == AddressSource::Explicit {
-            self.announce_address(policy)
-        } else {
-            self.follow_address_policy(policy)
-        }
-    }
-
     /// Returns Lifeguard's local health multiplier (section IV-A). Zero means healthy.
     pub fn health_score(&self) -> u8 {
         self.detector.health.score()
@@ -536,39 +448,6 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !self.deferred_metadata.try_defer() {
             self.raise_incarnation(self.core.incarnation());
         }
-    }
-
-    /// Stores an automatic choice, and announces its address if that is a new one.
-    pub(super) fn follow_address_policy(
-        &mut self,
-        policy: AddressPolicy<A>,
-    ) -> Result<(), InvalidAddress> {
-        if policy.advertised() == self.address_policy.advertised() {
-            self.address_policy = policy;
-            return Ok(());
-        }
-        // Members with the same filter would ignore this node.
-        if !self.core.is_allowed_at(&policy.advertised(), &policy.advertised()) {
-            return Err(InvalidAddress);
-        }
-        self.announce_address(policy)
-    }
-
-    fn announce_address(&mut self, policy: AddressPolicy<A>) -> Result<(), InvalidAddress> {
-        let address = as_advertised(policy.advertised()).ok_or(InvalidAddress)?;
-        // A new incarnation refutes suspicions, so repeated calls would keep a node that cannot
-        // receive in every healthy list.
-        if address == self.core.address() {
-            self.address_policy = policy;
-            return Ok(());
-        }
-        let size = self.core.record_size(address, self.core.crypto.packets.overhead_len());
-        size.check_datagram(self.local().metadata.len()).map_err(|_| InvalidAddress)?;
-        self.address_policy = policy;
-        self.core.table.set_local_address(address);
-        self.address_check = AddressCheck::new();
-        self.raise_incarnation(self.core.incarnation());
-        Ok(())
     }
 }
 

@@ -95,7 +95,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// requests. A seed or a lost peer may already list it, and would otherwise report its death.
     pub(in crate::node) fn awaits_response(&self) -> bool {
         self.core.now < self.departure.response_deadline
-            && (self.seeds.is_awaiting_response() || self.reconnect.has_outstanding_pings())
+            && (self.join.seeds().is_awaiting_response() || self.reconnect.has_outstanding_pings())
     }
 
     fn is_announcing(&self) -> bool {
@@ -206,7 +206,9 @@ impl<A: Address, S: Storage> Node<A, S> {
             return false;
         }
         // No other member is left to tell a replacement that its ID is free.
-        if self.core.lifecycle == Lifecycle::Leaving && self.expects_query_from_rival() {
+        if self.core.lifecycle == Lifecycle::Leaving
+            && self.join.expects_query_from_rival(&self.core)
+        {
             return false;
         }
         if self.core.is_alone() {

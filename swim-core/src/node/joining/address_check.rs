@@ -1,5 +1,5 @@
 //! The state machine that finds out whether the advertised address is reachable. It sends nothing:
-//! `admission.rs` gives it the responses to join requests, and acts on its verdicts.
+//! it gets the responses to join requests, and `own_address.rs` acts on its verdicts.
 //!
 //! A member sends its challenge to the advertised address, and its report to the source address.
 //! So if several requests in a row get only a report, the advertised address is unreachable.

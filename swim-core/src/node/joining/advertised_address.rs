@@ -3,7 +3,7 @@
 //! The driver supplies a *local* address, of which the one with the strongest source counts. While
 //! peers cannot reach it, the node tries the addresses that they observe.
 //!
-//! Rule in `PROTOCOL.md`: **Advertised address**. The observations come from `admission`.
+//! Rule in `PROTOCOL.md`: **Advertised address**. The observations come from `own_address`.
 
 use crate::address::{Address, Reach};
 

@@ -55,7 +55,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ) -> Option<OutgoingPacket<A>> {
         let is_current = known_state == Some(self.core.table.local_row().state().into());
         if is_current {
-            self.record_admission();
+            self.join.record_admission(&self.core);
         }
         if let Some(known) = known_state
             && !is_current
@@ -63,7 +63,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             let state = MemberState::new(known.incarnation, known.status);
             self.try_refute(&Update::from_state(self.core.id(), state), context);
             if known.incarnation > self.core.incarnation()
-                || self.id_conflict.claim.rival() == Some(known.incarnation)
+                || self.join.rival() == Some(known.incarnation)
             {
                 return None;
             }

@@ -75,7 +75,13 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.core.stats.refutations_deferred.inc();
             return false;
         }
-        let Some(superseded) = self.check_for_twin(update) else { return false };
+        let superseded = match self.join.check_for_twin(&mut self.core, update) {
+            Ok(superseded) => superseded,
+            Err(finding) => {
+                self.react_to_join(finding);
+                return false;
+            }
+        };
         self.core.stats.refutations.inc();
         if is_own {
             self.record_refutation(update.state.status);
@@ -104,7 +110,11 @@ impl<A: Address, S: Storage> Node<A, S> {
             && update.asleep.is_zero()
             && incarnation > self.core.incarnation()
         {
-            self.check_rival(Holder { incarnation, address: info.address }, context);
+            self.join.check_rival(
+                &mut self.core,
+                Holder { incarnation, address: info.address },
+                context,
+            );
             return false;
         }
         if incarnation.generation() != self.core.incarnation().generation() {
@@ -113,12 +123,12 @@ impl<A: Address, S: Storage> Node<A, S> {
             if status == Status::Alive && update.info.is_none() && !self.core.is_alone() {
                 return false;
             }
-            if let Some(rival) = self.id_conflict.claim.rival() {
+            if let Some(rival) = self.join.rival() {
                 if status.is_live() || incarnation < rival {
                     return false;
                 }
                 // The rival is gone. Replays of its records must not keep this node checking.
-                self.id_conflict.claim.cancel();
+                self.join.cancel_rival_check();
             }
         }
         // Only a member that lies can name the last epoch. A refutation would be corrected forever.

@@ -46,14 +46,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         if let Some(ended) = self.core.table.row(row) {
             self.detector.prober.cancel_probes(ended.id);
-            self.seeds.handle_departure(ended.id, self.next_join_at());
+            self.join.seeds_mut().handle_departure(ended.id, self.core.next_join_at());
             if change.after == Status::Left && self.core.has_partial_view() {
                 self.recent_leaves.add(ended.id, ended.state());
             }
         }
         if self.core.is_alone() {
             // No member is left to tell this node about others, so rejoin through the seeds.
-            self.seeds.retry_all(self.next_join_at());
+            self.join.seeds_mut().retry_all(self.core.next_join_at());
             self.reconnect.start_burst(&mut self.core);
         }
     }

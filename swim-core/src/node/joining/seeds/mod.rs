@@ -18,14 +18,15 @@ pub(crate) mod names;
 use alloc::boxed::Box;
 #[cfg(feature = "alloc")]
 use alloc::vec::Vec;
-use core::slice;
+use core::{fmt, slice};
 
 use crate::address::{Address, Reach};
 use crate::config::{RECONNECT_INTERVAL_PER_MEMBER, ValidatedConfig};
-use crate::error::UnknownSeed;
+use crate::error::{AddSeedError, UnknownSeed};
 use crate::event::{Event, Warning};
 use crate::member::NodeId;
-use crate::node::Node;
+use crate::node::Core;
+use crate::node::joining::Joining;
 use crate::rng::Rng;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SEEDS, Storage};
 use crate::table::{MemberTable, Row};
@@ -50,9 +51,9 @@ const CLUSTER_REVISIT_INTERVAL: CompactDuration = CompactDuration::from_millis(2
 const NO_CLUSTER_LIMIT: CompactDuration = CompactDuration::ZERO;
 
 /// The state of a node's seeds, from [`seeds`](crate::unstable::NodeExt::seeds).
-#[derive(Debug)]
 pub struct Seeds<'n, A: Address, S: Storage> {
-    pub(in crate::node) node: &'n Node<A, S>,
+    list: &'n SeedList<A, S::Limits>,
+    core: &'n Core<A, S>,
 }
 
 /// A node's seeds.
@@ -61,12 +62,12 @@ pub(crate) struct SeedList<A, L: Limits> {
     #[cfg(feature = "alloc")]
     names: Vec<Seed<A>>,
     /// Whether the application will add seeds later, or discovers them.
-    pub are_expected: bool,
+    are_expected: bool,
     /// Whether the application has listed the local node's address as a seed.
-    pub includes_self: bool,
+    includes_self: bool,
     /// Whether the application has removed a seed or stopped discovery, and added no new seed
     /// since. The cluster behind it may still exist, so the node goes on as if it were silent.
-    pub has_removed_seed: bool,
+    has_removed_seed: bool,
     /// Those seeds, which are no longer contacted but still [counted](Seeds::count).
     #[cfg(feature = "alloc")]
     removed: Vec<Seed<A>>,
@@ -97,7 +98,7 @@ pub(crate) enum JoinResponse {
 }
 
 /// One seed, and the progress of joining through it.
-pub(super) struct Seed<A> {
+struct Seed<A> {
     target: Target<A>,
     schedule: Schedule,
     /// The address whose response has not been reported to the application yet.
@@ -106,7 +107,7 @@ pub(super) struct Seed<A> {
     deferred_sync: Option<A>,
     silence_warning: SilenceWarning,
     /// Whether the seed came from an offer, which any host on the link can send.
-    pub is_discovered: bool,
+    is_discovered: bool,
     /// Whether the seed has turned out to be another address of the local node's socket.
     is_local: bool,
 }
@@ -174,34 +175,69 @@ enum RequestKind {
 }
 
 impl<'n, A: Address, S: Storage> Seeds<'n, A, S> {
+    pub(in crate::node) const fn new(join: &'n Joining<A, S>, core: &'n Core<A, S>) -> Self {
+        Self { list: &join.seeds, core }
+    }
+
     /// Returns the addresses that have not responded to a join request for 1.5 s, and that the node
     /// keeps trying.
     pub fn unresponsive(&self) -> impl Iterator<Item = A> + use<'n, A, S> {
-        let node = self.node;
         // A node that has left or lost its ID sends no join requests.
-        node.core.is_alive().then(|| node.seeds.unresponsive(node.core.now)).into_iter().flatten()
+        self.core.is_alive().then(|| self.list.unresponsive(self.core.now)).into_iter().flatten()
     }
 
-    /// Returns whether a seed has been [removed](Node::remove_seed), and no new one added since. A
+    /// Returns whether a seed has been [removed](crate::Node::remove_seed), and no new one added since. A
     /// cluster may exist behind it, so the node still counts it among its seeds.
     pub const fn has_removed(&self) -> bool {
-        self.node.seeds.has_removed_seed
+        self.list.has_removed_seed
     }
 }
 
-/// # Removing seeds
-impl<A: Address, S: Storage> Node<A, S> {
-    /// Removes a seed that was passed to [`add_seed`](Self::add_seed), and stops sending join
-    /// requests to it.
-    ///
-    /// This never makes the node [synchronized](Self::is_synchronized), even if the seed was the
-    /// last one. Add another seed, or call [`start_alone_after`](Node::start_alone_after).
-    ///
-    /// # Errors
-    ///
-    /// Returns [`UnknownSeed`] if the address is not a seed.
-    pub fn remove_seed(&mut self, seed: A) -> Result<(), UnknownSeed> {
-        if self.is_own_address(seed) && self.seeds.includes_self {
+impl<A: Address, S: Storage> fmt::Debug for Seeds<'_, A, S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.list.all_addresses()).finish()
+    }
+}
+
+impl<'n, A: Address, S: Storage> SeedContext<'n, A, S> {
+    pub(super) const fn new(core: &'n mut Core<A, S>, congestion_multiplier: u32) -> Self {
+        let has_partial_view = core.has_partial_view();
+        let Core { config, table, rng, now, .. } = core;
+        Self { config, table, has_partial_view, congestion_multiplier, rng, now: *now }
+    }
+}
+
+impl<A: Address, S: Storage> Joining<A, S> {
+    pub(in crate::node) fn add_seed(
+        &mut self,
+        core: &mut Core<A, S>,
+        seed: A,
+    ) -> Result<(), AddSeedError> {
+        let now = core.now;
+        if !core.is_alive() {
+            return Err(AddSeedError::NotAlive);
+        }
+        if core.is_own_address(seed) {
+            self.seeds.includes_self = true;
+            return Ok(());
+        }
+        if !core.is_address_allowed(&seed) {
+            return Err(AddSeedError::Forbidden);
+        }
+        let seq = core.random_seq();
+        if self.seeds.add_address(seed, seq, now) {
+            Ok(())
+        } else {
+            Err(AddSeedError::TooManySeeds)
+        }
+    }
+
+    pub(in crate::node) fn remove_seed(
+        &mut self,
+        core: &Core<A, S>,
+        seed: A,
+    ) -> Result<(), UnknownSeed> {
+        if core.is_own_address(seed) && self.seeds.includes_self {
             self.seeds.includes_self = false;
             return Ok(());
         }
@@ -212,7 +248,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 }
 
 impl<A: Address, L: Limits> SeedList<A, L> {
-    pub(crate) fn new(limits: &L) -> Self {
+    pub(super) fn new(limits: &L) -> Self {
         Self {
             addresses: limits.new_short_list(),
             #[cfg(feature = "alloc")]
@@ -229,7 +265,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
 
     /// Adds `address`, or starts over if it is a seed already. In a full list, it replaces a
     /// discovered seed. Returns `false` if there is none.
-    pub(crate) fn add_address(&mut self, address: A, seq: u32, now: Instant) -> bool {
+    pub(super) fn add_address(&mut self, address: A, seq: u32, now: Instant) -> bool {
         if self.remove_address(address).is_none() {
             if self.addresses.is_full()
                 && self.addresses.remove_first_matching(|seed| seed.is_discovered).is_none()
@@ -241,7 +277,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
         self.addresses.push(Seed::new(Target::Address(SeedAddress::new(address, seq)), now)).is_ok()
     }
 
-    pub(super) fn remove_address(&mut self, address: A) -> Option<Seed<A>> {
+    fn remove_address(&mut self, address: A) -> Option<Seed<A>> {
         self.addresses.remove_first_matching(|seed| seed.find_address(address).is_some())
     }
 
@@ -317,7 +353,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
     /// Handles a request of the local node that has come back from `from`. If that is also where it
     /// was sent, the node stops waiting for the seed. It keeps contacting it, because a load
     /// balancer with source NAT can look the same.
-    pub(crate) fn detect_own_address(&mut self, seq: u32, from: A) {
+    pub(super) fn detect_own_address(&mut self, seq: u32, from: A) {
         for seed in self.addresses.as_mut_slice() {
             let [to] = seed.addresses() else { continue };
             // An IPv4 address may be mapped into IPv6.
@@ -348,13 +384,13 @@ impl<A: Address, L: Limits> SeedList<A, L> {
     }
 
     /// Joins through all seeds as at startup, whatever the member table says about them.
-    pub(crate) fn start_over(&mut self, at: Instant) {
+    pub(super) fn start_over(&mut self, at: Instant) {
         self.iter_mut().for_each(|seed| seed.restart(SeedState::New, at));
     }
 
     /// Defers the table sync with the address whose requests have sequence number `seq`. The sync
     /// must not be dropped, because the seed may be the only known member of another cluster.
-    pub(super) fn defer_sync(&mut self, seq: u32) {
+    pub(crate) fn defer_sync(&mut self, seq: u32) {
         for seed in self.iter_mut() {
             if let Some(found) = seed.addresses().iter().find(|entry| entry.seq == seq) {
                 seed.deferred_sync = Some(found.address);
@@ -370,7 +406,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
         self.iter_mut().find_map(|seed| seed.deferred_sync.take())
     }
 
-    pub(crate) fn has_event(&self) -> bool {
+    pub(super) fn has_event(&self) -> bool {
         #[cfg(feature = "alloc")]
         if self.needs_label_warning.is_some() {
             return true;
@@ -379,7 +415,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
             .any(|seed| seed.unreported.is_some() || seed.silence_warning == SilenceWarning::Due)
     }
 
-    pub(crate) fn pop_event(&mut self) -> Option<Event<A>> {
+    pub(super) fn pop_event(&mut self) -> Option<Event<A>> {
         #[cfg(feature = "alloc")]
         if let Some(warning) = self.needs_label_warning.take() {
             return Some(Event::Warning(warning));
@@ -414,13 +450,35 @@ impl<A: Address, L: Limits> SeedList<A, L> {
         self.includes_self || self.iter().any(is_local) || !self.may_lead_to_peers()
     }
 
-    /// Returns the seed that was added as `address`.
-    pub(super) fn find_by_address(&mut self, address: A) -> Option<&mut Seed<A>> {
-        self.addresses.as_mut_slice().iter_mut().find(|seed| seed.find_address(address).is_some())
+    /// Lets discovery count as a seed, so that a lone node does not join any cluster that pings it.
+    pub(crate) const fn start_discovery(&mut self) {
+        self.are_expected = true;
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.addresses.is_full()
+    pub(crate) fn stop_discovery(&mut self) {
+        self.has_removed_seed |= core::mem::take(&mut self.are_expected);
+    }
+
+    /// Returns whether an offered address can be added without affecting the application's seeds.
+    pub(crate) fn has_room_for_offer(&mut self, address: A) -> bool {
+        !self.addresses.is_full() && self.find_by_address(address).is_none()
+    }
+
+    /// Marks a seed as offered. Returns whether `address` is one.
+    pub(crate) fn mark_discovered(&mut self, address: A) -> bool {
+        self.find_by_address(address).map(|seed| seed.is_discovered = true).is_some()
+    }
+
+    /// Removes an offered seed, unless the application has since added the same address.
+    pub(crate) fn remove_discovered(&mut self, address: A) {
+        if self.find_by_address(address).is_some_and(|seed| seed.is_discovered) {
+            self.remove_address(address);
+        }
+    }
+
+    /// Returns the seed that was added as `address`.
+    fn find_by_address(&mut self, address: A) -> Option<&mut Seed<A>> {
+        self.addresses.as_mut_slice().iter_mut().find(|seed| seed.find_address(address).is_some())
     }
 
     /// Returns whether the member `id` at `address` is a seed, or has responded on behalf of one.

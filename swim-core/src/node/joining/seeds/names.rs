@@ -18,12 +18,12 @@ use crate::address::{Address, Reach};
 use crate::error::{AddSeedError, UnknownSeed};
 use crate::event::Warning;
 use crate::member::NodeId;
-use crate::node::ext::NodeExt;
+use crate::node::joining::Joining;
 use crate::node::joining::seeds::{
     CLUSTER_RETRY_INTERVAL, JoinResponse, RESPONSE_TIMEOUT, Seed, SeedAddress, SeedContext,
     SeedList, SeedState, Seeds, Target,
 };
-use crate::node::{Lifecycle, Node};
+use crate::node::{Core, Lifecycle};
 use crate::rng::Rng;
 use crate::storage::{Limits, Storage};
 use crate::table::MemberTable;
@@ -123,12 +123,12 @@ enum Lookup<A> {
 impl<A: Address, S: Storage> Seeds<'_, A, S> {
     /// Returns how far joining through `name` has come, or `None` if it is not a seed.
     pub fn status(&self, name: &str) -> Option<JoinStatus> {
-        Some(self.node.seeds.find_by_name(name)?.status(self.node.core.now))
+        Some(self.list.find_by_name(name)?.status(self.core.now))
     }
 
     /// Returns whether `name` is a seed with an address that the node contacts.
     pub fn has_addresses(&self, name: &str) -> bool {
-        self.node.seeds.find_by_name(name).is_some_and(|seed| !seed.addresses().is_empty())
+        self.list.find_by_name(name).is_some_and(|seed| !seed.addresses().is_empty())
     }
 
     /// Returns whether the node refuses `name` as a seed if it has these addresses, or if they are
@@ -139,8 +139,8 @@ impl<A: Address, S: Storage> Seeds<'_, A, S> {
     pub fn needs_label(&self, name: &str, addresses: &[A]) -> bool {
         let is_loopback =
             !addresses.is_empty() && addresses.iter().all(|it| it.reach() == Reach::Host);
-        let is_identified = self.node.core.config.config().chosen_label().is_some()
-            || self.node.core.crypto.packets.requires_encryption();
+        let is_identified = self.core.config.config().chosen_label().is_some()
+            || self.core.crypto.packets.requires_encryption();
         !(is_identified || is_loopback || is_ip_address(name))
     }
 
@@ -153,115 +153,77 @@ impl<A: Address, S: Storage> Seeds<'_, A, S> {
     /// Removed seeds still count until the next new seed is added, because a cluster may exist
     /// behind them. From then on, only the current list counts, even if it is shorter.
     pub fn count(&self) -> SeedCount {
-        self.node.seeds.count(&self.node.core.table)
+        self.list.count(&self.core.table)
     }
 }
 
-/// # Host names
-impl<A: Address, S: Storage> Node<A, S> {
-    /// Like [`add_seed`](crate::Node::add_seed), but for a name whose addresses may change, such as
-    /// a host name. A name that resolves only to this node does not make it ready, because its
-    /// other addresses may be late: the node [waits](Self::start_alone_after) for a second member.
-    ///
-    /// A host name needs a [label](crate::Config::label) or a key, unless it resolves only to
-    /// loopback. Otherwise the node does not contact it, and reports [`Warning::SeedNeedsLabel`].
-    ///
-    /// The node decides when to resolve `name` and which addresses to contact, and the driver does
-    /// the lookups:
-    ///
-    /// ```
-    /// use std::net::{SocketAddr, ToSocketAddrs};
-    /// use swim_protocol::storage::Fixed;
-    /// use swim_protocol::{Config, Identity, Instant, Label, Node, NodeId};
-    ///
-    /// let now = Instant::ZERO;
-    /// let identity = Identity::new(NodeId::new(1), SocketAddr::from(([10, 0, 0, 1], 7946)));
-    /// let config = Config::lan().with_label(Label::new("production"));
-    /// let mut node = Node::new(identity, config, Fixed::<8, 0>::new(), 41, now)?;
-    /// node.add_seed_name("localhost:7947", now)?;
-    ///
-    /// node.handle_timeout(now);
-    /// while let Some(name) = node.poll_lookup() {
-    ///     // This blocks, so a real event loop does it on another thread.
-    ///     let found: Option<Vec<_>> = name.to_socket_addrs().ok().map(Iterator::collect);
-    ///     node.handle_lookup(&name, found.as_deref(), now);
-    /// }
-    /// assert_eq!(node.poll_transmit(now, &mut [0; 1400]).map(|join| join.to.port()), Some(7947));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// Returns an [`AddSeedError`] if the node is not alive, or if it already has
-    /// [`MAX_SEED_NAMES`](crate::limits::MAX_SEED_NAMES) names and can replace none of them. The
-    /// node is unchanged. It replaces the newest name that has admitted it or does not respond.
-    pub fn add_seed_name(&mut self, name: &str, now: Instant) -> Result<(), AddSeedError> {
-        let now = self.advance_clock(now);
-        if !self.core.is_alive() {
+impl<A: Address, S: Storage> Joining<A, S> {
+    pub(in crate::node) fn add_seed_name(
+        &mut self,
+        core: &mut Core<A, S>,
+        name: &str,
+    ) -> Result<(), AddSeedError> {
+        let now = core.now;
+        if !core.is_alive() {
             return Err(AddSeedError::NotAlive);
         }
-        let is_added = self.seeds.add_name(name, &mut self.core.rng, now);
+        let is_added = self.seeds.add_name(name, &mut core.rng, now);
         is_added.then_some(()).ok_or(AddSeedError::TooManySeeds)
     }
 
-    /// Stops resolving and contacting a name. See [`remove_seed`](crate::Node::remove_seed).
-    ///
-    /// # Errors
-    ///
-    /// Returns [`UnknownSeed`] if the name is not a seed.
-    pub fn remove_seed_name(&mut self, name: &str) -> Result<(), UnknownSeed> {
+    pub(in crate::node) fn remove_seed_name(&mut self, name: &str) -> Result<(), UnknownSeed> {
         let removed = self.seeds.remove_name(name).ok_or(UnknownSeed)?;
         self.seeds.record_removal(removed);
         Ok(())
     }
 
-    /// Returns the next name to resolve. Call this after
-    /// [`handle_timeout`](crate::Node::handle_timeout) until it returns `None`. Skip a name whose
-    /// previous lookup is still running.
-    #[must_use]
-    pub fn poll_lookup(&mut self) -> Option<String> {
+    pub(in crate::node) fn poll_lookup(&mut self) -> Option<String> {
         self.seeds.pop_lookup()
     }
 
-    /// Handles the result of a lookup: all addresses of `name`, including this node's own, in any
-    /// order. Pass an empty list if there is no such name: the node drops the previous addresses
-    /// once that has lasted for two minutes. Pass `None` if the lookup failed, as after a timeout,
-    /// to keep them.
-    ///
-    /// The node ignores addresses that are not [allowed](crate::Node::set_address_filter), and
-    /// keeps a random sample of 256 if there are more. Poll for packets afterward.
-    pub fn handle_lookup(&mut self, name: &str, addresses: Option<&[A]>, now: Instant) {
-        self.advance_clock(now);
+    pub(in crate::node) fn handle_lookup(
+        &mut self,
+        core: &mut Core<A, S>,
+        name: &str,
+        addresses: Option<&[A]>,
+        is_asleep: bool,
+        congestion_multiplier: u32,
+    ) {
         let found = match addresses {
             None => Lookup::Failed,
             Some([]) => Lookup::NoSuchName,
-            Some(addresses) if self.needs_label_for_others(name, addresses) => {
-                if self.seeds().status(name).is_some_and(|it| it != JoinStatus::NeedsLabel) {
+            Some(addresses) if self.needs_label_for_others(core, name, addresses) => {
+                if Seeds::new(self, core)
+                    .status(name)
+                    .is_some_and(|it| it != JoinStatus::NeedsLabel)
+                {
                     self.seeds.needs_label_warning = Some(Warning::SeedNeedsLabel);
                 }
                 Lookup::NeedsLabel
             }
-            Some(addresses) => Lookup::Found(self.allowed_seed_addresses(addresses)),
+            Some(addresses) => Lookup::Found(self.allowed_seed_addresses(core, addresses)),
         };
-        let may_send = matches!(self.core.lifecycle, Lifecycle::Alive | Lifecycle::IdLost)
-            && !self.sleep.is_asleep();
-        let (seeds, mut context) = self.seeds_with_context();
-        seeds.handle_lookup(name, found, may_send, &mut context);
-        self.send_join_requests();
+        let may_send = matches!(core.lifecycle, Lifecycle::Alive | Lifecycle::IdLost) && !is_asleep;
+        let mut context = SeedContext::new(core, congestion_multiplier);
+        self.seeds.handle_lookup(name, found, may_send, &mut context);
+        self.send_join_requests(core);
     }
 
     /// Ignores this node's address, which a driver substitutes for its loopback address.
-    fn needs_label_for_others(&self, name: &str, addresses: &[A]) -> bool {
-        let others: Vec<_> =
-            addresses.iter().copied().filter(|it| *it != self.core.address()).collect();
-        !others.is_empty() && self.seeds().needs_label(name, &others)
+    fn needs_label_for_others(&self, core: &Core<A, S>, name: &str, addresses: &[A]) -> bool {
+        let others: Vec<_> = addresses.iter().copied().filter(|it| *it != core.address()).collect();
+        !others.is_empty() && Seeds::new(self, core).needs_label(name, &others)
     }
 
-    fn allowed_seed_addresses(&mut self, addresses: &[A]) -> Vec<SeedAddress<A>> {
+    fn allowed_seed_addresses(
+        &mut self,
+        core: &mut Core<A, S>,
+        addresses: &[A],
+    ) -> Vec<SeedAddress<A>> {
         let mut allowed = Vec::new();
         for &address in addresses {
-            if address == self.core.address() || self.core.is_address_allowed(&address) {
-                allowed.push(SeedAddress::new(address, self.core.random_seq()));
+            if address == core.address() || core.is_address_allowed(&address) {
+                allowed.push(SeedAddress::new(address, core.random_seq()));
             }
         }
         allowed

@@ -109,8 +109,7 @@ impl<A: Address> Discovery<A> {
     /// Starts discovery. The first request is due immediately. As with a seed, a new `node` is not
     /// [synchronized](Node::is_synchronized) until it has found a peer or started alone.
     pub const fn new<S: Storage>(node: &mut Node<A, S>, now: Instant) -> Self {
-        // Discovery counts as a seed, so that a lone node does not join any cluster that pings it.
-        node.seeds.are_expected = true;
+        node.join.seeds_mut().start_discovery();
         Self {
             request_at: now,
             pending_nonce: None,
@@ -203,7 +202,7 @@ impl<A: Address> Discovery<A> {
     /// Like [removing a seed](Node::remove_seed), this does not end the wait for the
     /// member list.
     pub fn stop<S: Storage>(mut self, node: &mut Node<A, S>) {
-        node.seeds.has_removed_seed |= core::mem::take(&mut node.seeds.are_expected);
+        node.join.seeds_mut().stop_discovery();
         self.remove_offered_seed(node);
     }
 
@@ -227,27 +226,18 @@ impl<A: Address> Discovery<A> {
 
     /// Adds an offered address as a seed, unless that would interfere with the application's seeds.
     fn join_offered_seed<S: Storage>(&mut self, node: &mut Node<A, S>, address: A, now: Instant) {
-        let seeds = &mut node.seeds;
-        if seeds.is_full()
-            || seeds.find_by_address(address).is_some()
-            || node.is_own_address(address)
+        if node.join.seeds_mut().has_room_for_offer(address)
+            && !node.core.is_own_address(address)
+            && node.add_seed(address, now).is_ok()
+            && node.join.seeds_mut().mark_discovered(address)
         {
-            return;
-        }
-        if node.add_seed(address, now).is_ok()
-            && let Some(seed) = node.seeds.find_by_address(address)
-        {
-            seed.is_discovered = true;
             self.seed = Some(address);
         }
     }
 
-    /// Removes the offered seed, unless the application has since joined the same address.
     fn remove_offered_seed<S: Storage>(&mut self, node: &mut Node<A, S>) {
-        if let Some(seed) = self.seed.take()
-            && node.seeds.find_by_address(seed).is_some_and(|seed| seed.is_discovered)
-        {
-            node.seeds.remove_address(seed);
+        if let Some(seed) = self.seed.take() {
+            node.join.seeds_mut().remove_discovered(seed);
         }
     }
 
