@@ -1,20 +1,148 @@
-//! What reacts to what.
+//! What reacts to what: to the advance of the clock, a new period, a contact, a changed row, and
+//! the findings of the components.
 //!
-//! Components do not call each other. Each returns what it has found, and this file passes that on
-//! to the others. The order within a reaction decides the order of packets and random numbers.
+//! A component changes only its own state and the core. It returns what it has found, and this file
+//! passes that on. The order within a reaction decides the order of packets and random numbers.
 
 use crate::address::Address;
+use crate::member::Status;
+use crate::merge::StateMergeAction;
 use crate::node::anti_entropy::sync_schedule::SyncPeer;
 use crate::node::anti_entropy::{AntiEntropy, SyncContext, SyncFindings};
 use crate::node::joining::initial_sync::SyncInput;
 use crate::node::joining::{JoinFinding, WelcomeFinding};
 use crate::node::packets::context::PacketContext;
+use crate::node::records::Spread;
 use crate::node::{Lifecycle, Node};
-use crate::storage::Storage;
-use crate::time::Instant;
+use crate::storage::{Counter, Storage};
+use crate::table::{Input, Row, RowChange};
+use crate::time::{CompactDuration, Instant};
 use crate::wire::{TableCoverage, Welcome};
 
 impl<A: Address, S: Storage> Node<A, S> {
+    /// Advances the clock to the time of an input, never moving it backward. Also wakes the node if
+    /// its sleep has expired, detects process stalls and long absences, and saves gossip ticks
+    /// while there is nothing to gossip.
+    #[cfg_attr(feature = "std", inline(never))] // see precompiled.rs
+    pub(super) fn advance_clock(&mut self, now: Instant) -> Instant {
+        self.join.update_readiness(&self.core);
+        if self.sleep.is_asleep() {
+            self.detector.skip_pause(now.compact_since(self.core.now));
+        }
+        self.wake_if_due(now);
+        if now.compact_since(self.core.now) > self.core.config.scaled.min_stall {
+            self.detect_stall(now);
+        }
+        self.core.now = self.core.now.max(now);
+        if self.core.is_alive() && !self.sleep.is_asleep() && self.absence.record_input(&self.core)
+        {
+            self.mark_rows_stale();
+        }
+        if self.core.table.gossip_queue_len() == 0 {
+            self.gossip.timer.save_idle_ticks(self.core.config.gossip_interval, self.core.now);
+        }
+        self.core.now
+    }
+
+    /// Reacts to a new protocol period, for the mechanisms that count periods instead of keeping a
+    /// deadline.
+    pub(super) fn react_to_new_period(&mut self) {
+        self.detector.congestion.update(&self.core.config, self.core.now);
+        self.age_partial_view();
+        self.join.end_sync_interval(&self.core);
+        self.deferred_metadata.end_interval();
+        self.join.report_beaten_twin(&mut self.core);
+    }
+
+    /// Reacts to a *contact*: a response to one of this node's requests. Other packets do not count,
+    /// because they also reach a node that cannot send.
+    pub(super) fn react_to_contact(&mut self, context: &PacketContext<'_, A>) {
+        let Some(sender) = self.core.live_sender(context) else { return };
+        self.confirm_row(sender);
+        self.join.step_initial_sync(&self.core, SyncInput::Response);
+        let was_out_of_contact = self.end_silence();
+        self.repeat_unwitnessed_probe();
+        if was_out_of_contact {
+            self.end_isolation();
+            // After an isolation, a sweep must have a reference peer and include the presumed
+            // deaths. One that began earlier may lack either.
+            self.stop_sweep();
+            self.start_sweep();
+        }
+    }
+
+    /// Reacts to a changed row. `asleep` is the remaining sleep that the member has announced, or
+    /// zero.
+    pub(super) fn react_to_row_change(
+        &mut self,
+        change: RowChange,
+        asleep: CompactDuration,
+        spread: Spread,
+    ) {
+        self.core.stats.updates_applied.inc();
+        self.update_change_stats(&change);
+        self.reconnect.update_lost_peers(&mut self.core, &change);
+        match change.after {
+            Status::Alive => {
+                // Cancel the suspicion timeout, if there was one.
+                self.core.table.clear_deadline(change.row);
+                if let Some(row) = self.core.table.record(change.row)
+                    && let Some(record) = row.record_version()
+                {
+                    self.detector.prober.follow_record(record, row.since);
+                }
+                self.handle_member_sleep(&change, asleep);
+            }
+            Status::Suspect if change.merge_action == StateMergeAction::Replace => {
+                self.step_member(change.row, Input::SuspicionStarted);
+            }
+            Status::Suspect => self.step_member(change.row, Input::EvidenceChanged),
+            Status::Dead | Status::Left => self.react_to_death_or_leave(&change),
+        }
+        if change.before.is_some_and(Status::is_live) != change.after.is_live() {
+            self.partial_view.record_table_change();
+        }
+        if spread == Spread::Gossip && self.should_gossip_change(&change) {
+            self.core.table.queue_gossip(change.row);
+            // A suspicion waits for the next tick, so that its refutation overtakes it. From a
+            // closed port, none is expected.
+            let is_closed = |row: Row<'_, A>| row.accusers().has_closed_port();
+            if change.after != Status::Suspect
+                || self.core.table.row(change.row).is_some_and(is_closed)
+            {
+                self.gossip.timer.request_eager_round();
+            }
+        }
+    }
+
+    /// Reacts to a member that has died or left.
+    fn react_to_death_or_leave(&mut self, change: &RowChange) {
+        // A further remover must not cancel the second gossip.
+        let has_new_accuser = matches!(change.merge_action, StateMergeAction::MergeAccusers(_));
+        if has_new_accuser && change.after == Status::Left {
+            return;
+        }
+        self.core.keep_tombstone(change);
+        if change.before.is_some_and(Status::is_live) {
+            self.update_isolation_on_departure(change);
+        }
+        if change.after == Status::Left {
+            self.end_isolation_if_all_left();
+        }
+        if let Some(ended) = self.core.table.row(change.row) {
+            self.detector.prober.cancel_probes(ended.id);
+            self.join.seeds_mut().handle_departure(ended.id, self.core.next_join_at());
+            if change.after == Status::Left && self.core.has_partial_view() {
+                self.recent_leaves.add(ended.id, ended.state());
+            }
+        }
+        if self.core.is_alone() {
+            // No member is left to tell this node about others, so rejoin through the seeds.
+            self.join.seeds_mut().retry_all(self.core.next_join_at());
+            self.reconnect.start_burst(&mut self.core);
+        }
+    }
+
     /// Reacts to a welcome. After an admission, this node fetches the table of its seed.
     pub(super) fn react_to_welcome(&mut self, welcome: Welcome, context: &PacketContext<'_, A>) {
         if welcome.table == TableCoverage::Partial {
@@ -25,7 +153,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             WelcomeFinding::None => {}
             WelcomeFinding::SourceFound => self.sync.schedule(self.core.now),
             WelcomeFinding::Admitted => {
-                self.record_contact(context);
+                self.react_to_contact(context);
                 self.join.expect_seed_table(&self.core, welcome, context.packet.header.sender);
                 if self.sync.sessions().may_start_session(self.core.now) {
                     let seed = SyncPeer::sender_of(context, welcome.cookie);

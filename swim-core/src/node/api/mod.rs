@@ -125,6 +125,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         let flush_at = self.flush.deadline().map(|at| at.max(self.core.now));
         earliest_deadline(self.next_deadline(), flush_at)
     }
+
+    /// Returns the time of the latest input.
+    pub(crate) const fn now(&self) -> Instant {
+        self.core.now
+    }
 }
 
 /// # Creating a node on an operating system

@@ -8,7 +8,7 @@
 use crate::address::Address;
 use crate::event::AnnouncementOutcome;
 use crate::member::Status;
-use crate::node::packets::context::{Dispatch, PacketContext};
+use crate::node::packets::context::PacketContext;
 use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::shared::is_awake_peer;
 use crate::node::{Lifecycle, Node};
@@ -146,15 +146,11 @@ impl<A: Address, S: Storage> Node<A, S> {
             .enqueue(OutgoingPacket::new(to, ping).with_record(self.core.id()).without_gossip());
     }
 
-    /// Handles an ack if it responds to an announcement.
     pub(in crate::node) fn handle_announcement_ack(
         &mut self,
         ack: &Ack,
         context: &PacketContext<'_, A>,
-    ) -> Dispatch {
-        if self.departure.announcement.seq != Some(ack.seq) {
-            return Dispatch::Unmatched;
-        }
+    ) {
         if self.core.sender_row(context).is_some_and(|row| is_awake_peer(&row)) {
             // A member with a full table acks without having stored the record.
             self.departure.announcement.is_acked |= ack.introduction == Introduction::NotNeeded;
@@ -162,7 +158,6 @@ impl<A: Address, S: Storage> Node<A, S> {
             // The sender is departing too. If all members are, each must be asked before it exits.
             self.ping_next_recipient();
         }
-        Dispatch::Handled
     }
 
     /// Records a packet from a member that leaves or sleeps. That counts before an announcement
@@ -229,5 +224,11 @@ impl<A: Address, S: Storage> Node<A, S> {
         } else {
             AnnouncementOutcome::NoPeers
         }
+    }
+}
+
+impl Departure {
+    pub(in crate::node) fn is_ack_of_announcement(&self, seq: u32) -> bool {
+        self.announcement.seq == Some(seq)
     }
 }

@@ -18,7 +18,6 @@ use crate::address::Address;
 use crate::member::{Accuser, NodeId, Status};
 use crate::merge::Accusers;
 use crate::node::Node;
-use crate::node::packets::context::Dispatch;
 use crate::storage::{Counter, List, Storage};
 use crate::table::{Input, Phase, Row};
 use crate::time::{CompactDuration, Instant};
@@ -140,13 +139,15 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.sweeper.running = Some(sweep);
     }
 
-    /// Handles an ack if it responds to a ping of the running sweep.
-    pub(in crate::node) fn handle_sweep_ack(&mut self, seq: u32, sender: NodeId) -> Dispatch {
-        let Some(mut sweep) = self.sweeper.running else { return Dispatch::Unmatched };
-        if seq != self.core.derive_ping_seq(sender, sweep.started_at) {
-            return Dispatch::Unmatched;
-        }
-        let Some(index) = self.core.table.find_row_index(sender) else { return Dispatch::Handled };
+    pub(in crate::node) fn is_ack_of_sweep(&self, seq: u32, sender: NodeId) -> bool {
+        self.sweeper
+            .running
+            .is_some_and(|it| seq == self.core.derive_ping_seq(sender, it.started_at))
+    }
+
+    pub(in crate::node) fn handle_sweep_ack(&mut self, sender: NodeId) {
+        let Some(mut sweep) = self.sweeper.running else { return };
+        let Some(index) = self.core.table.find_row_index(sender) else { return };
         self.revive_if_presumed_dead(index);
         // A node that has left still acks, but cannot be a reference peer.
         if self.core.table.record(index).is_some_and(|row| row.is_live()) {
@@ -155,7 +156,6 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.sweeper.running = Some(sweep);
             self.detector.responders.record_response(sender);
         }
-        Dispatch::Handled
     }
 
     /// Returns the first member from the sort key `from` on that the current round pings.

@@ -26,13 +26,6 @@ pub(in crate::node) struct PacketContext<'p, A> {
     pub has_reply: Cell<bool>,
 }
 
-/// Whether a message was meant for the mechanism that it was offered to.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::node) enum Dispatch {
-    Handled,
-    Unmatched,
-}
-
 impl<A: Address, S: Storage> Core<A, S> {
     pub(in crate::node) fn packet_context<'p>(
         &self,

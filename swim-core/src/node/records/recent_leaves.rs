@@ -41,7 +41,7 @@ impl<L: Limits> RecentLeaves<L> {
 
     /// Records a leave. In a full list, it replaces the oldest one. A removal is not recorded,
     /// because it would be passed on as the member's own leave, which is not checked.
-    pub(super) fn add(&mut self, id: NodeId, left: MemberState) {
+    pub(in crate::node) fn add(&mut self, id: NodeId, left: MemberState) {
         let incarnation = left.incarnation;
         if left.is_removal() || self.find(id, incarnation).is_some() {
             return;
