@@ -8,24 +8,31 @@ use crate::address::Address;
 use crate::member::Status;
 use crate::merge::StateMergeAction;
 use crate::node::anti_entropy::sync_schedule::SyncPeer;
-use crate::node::anti_entropy::{AntiEntropy, SyncContext, SyncFindings};
+use crate::node::anti_entropy::{SyncFindings, Syncer};
 use crate::node::joining::initial_sync::SyncInput;
-use crate::node::joining::{JoinFinding, WelcomeFinding};
-use crate::node::packets::context::PacketContext;
+use crate::node::joining::{JoinFinding, Joiner, WelcomeFinding};
 use crate::node::records::Spread;
-use crate::node::{Lifecycle, Node};
+use crate::node::{Lifecycle, Node, PacketContext};
 use crate::storage::{Counter, Storage};
 use crate::table::{Input, Row, RowChange};
 use crate::time::{CompactDuration, Instant};
 use crate::wire::{TableCoverage, Welcome};
 
 impl<A: Address, S: Storage> Node<A, S> {
+    pub(super) const fn joiner(&mut self) -> Joiner<'_, A, S> {
+        self.join.with(&mut self.core, &self.reconnect)
+    }
+
+    pub(super) const fn syncer(&mut self) -> Syncer<'_, A, S> {
+        self.sync.with(&mut self.core, &self.detector.rtt_estimator)
+    }
+
     /// Advances the clock to the time of an input, never moving it backward. Also wakes the node if
     /// its sleep has expired, detects process stalls and long absences, and saves gossip ticks
     /// while there is nothing to gossip.
     #[cfg_attr(feature = "std", inline(never))] // see precompiled.rs
     pub(super) fn advance_clock(&mut self, now: Instant) -> Instant {
-        self.join.update_readiness(&self.core);
+        self.joiner().update_readiness();
         if self.sleep.is_asleep() {
             self.detector.skip_pause(now.compact_since(self.core.now));
         }
@@ -49,9 +56,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn react_to_new_period(&mut self) {
         self.detector.congestion.update(&self.core.config, self.core.now);
         self.age_partial_view();
-        self.join.end_sync_interval(&self.core);
+        self.joiner().end_sync_interval();
         self.deferred_metadata.end_interval();
-        self.join.report_beaten_twin(&mut self.core);
+        self.joiner().report_beaten_twin();
     }
 
     /// Reacts to a *contact*: a response to one of this node's requests. Other packets do not count,
@@ -59,7 +66,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn react_to_contact(&mut self, context: &PacketContext<'_, A>) {
         let Some(sender) = self.core.live_sender(context) else { return };
         self.confirm_row(sender);
-        self.join.step_initial_sync(&self.core, SyncInput::Response);
+        self.joiner().step_initial_sync(SyncInput::Response);
         let was_out_of_contact = self.end_silence();
         self.repeat_unwitnessed_probe();
         if was_out_of_contact {
@@ -149,16 +156,15 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.partial_view.record_partial_peer();
         }
         let is_converged = self.sync.sessions().is_converged();
-        match self.join.handle_welcome(&mut self.core, welcome, context, is_converged) {
+        match self.joiner().handle_welcome(welcome, context, is_converged) {
             WelcomeFinding::None => {}
             WelcomeFinding::SourceFound => self.sync.schedule(self.core.now),
             WelcomeFinding::Admitted => {
                 self.react_to_contact(context);
-                self.join.expect_seed_table(&self.core, welcome, context.packet.header.sender);
+                self.joiner().expect_seed_table(welcome, context.packet.header.sender);
                 if self.sync.sessions().may_start_session(self.core.now) {
                     let seed = SyncPeer::sender_of(context, welcome.cookie);
-                    let (sync, mut cx) = self.sync_with_context();
-                    sync.maybe_start_sync(&mut cx, seed, welcome.members);
+                    self.syncer().maybe_start_sync(seed, welcome.members);
                 } else {
                     self.join.seeds_mut().defer_sync(welcome.seq);
                     self.sync.schedule(self.core.now);
@@ -193,25 +199,17 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Reacts to what anti-entropy has found out about the table.
     pub(super) fn react_to_sync(&mut self, findings: SyncFindings<A>) {
         if let Some(members) = findings.peer_members {
-            self.join.step_initial_sync(&self.core, SyncInput::Reported { members });
+            self.joiner().step_initial_sync(SyncInput::Reported { members });
         }
         if findings.may_list_departed {
             self.start_sweep();
         }
         if let Some(peer) = findings.synced_with {
-            self.join.record_table_synced(
-                &mut self.core,
-                peer,
-                self.sync.sessions().is_converged(),
-            );
+            let is_converged = self.sync.sessions().is_converged();
+            self.joiner().record_table_synced(peer, is_converged);
         }
         if let Some(peer) = findings.still_differs_from {
-            let (sync, mut cx) = self.sync_with_context();
-            sync.reconcile_with(&mut cx, peer);
+            self.syncer().reconcile_with(peer);
         }
-    }
-
-    pub(super) fn sync_with_context(&mut self) -> (&mut AntiEntropy<A, S>, SyncContext<'_, A, S>) {
-        (&mut self.sync, SyncContext { core: &mut self.core, rtt: &self.detector.rtt_estimator })
     }
 }

@@ -3,7 +3,7 @@
 use crate::address::Address;
 use crate::member::Status;
 use crate::node::Core;
-use crate::node::anti_entropy::AntiEntropy;
+use crate::node::anti_entropy::{AntiEntropy, Syncer};
 use crate::node::packets::outbox::{Body, OutgoingPacket};
 use crate::storage::{Counter, Storage};
 use crate::wire::{Message, PacketWriter, Page, Pull, Sync};
@@ -29,15 +29,16 @@ impl<A: Address, S: Storage> AntiEntropy<A, S> {
             _ => false,
         }
     }
+}
 
+impl<A: Address, S: Storage> Syncer<'_, A, S> {
     pub(in crate::node) fn write_request(
         &mut self,
-        core: &mut Core<A, S>,
         sync: Sync,
         writer: &mut PacketWriter<'_>,
     ) -> Option<()> {
-        let rows = self.write_step(core, sync.seq, sync.step, writer)?;
-        self.sessions.record_transferred_rows(0, rows);
+        let rows = self.write_step(sync.seq, sync.step, writer)?;
+        self.state.sessions.record_transferred_rows(0, rows);
         Some(())
     }
 
@@ -46,20 +47,19 @@ impl<A: Address, S: Storage> AntiEntropy<A, S> {
     /// number of differing rows written.
     pub(in crate::node) fn write_step(
         &mut self,
-        core: &mut Core<A, S>,
         seq: u32,
         step: u8,
         writer: &mut PacketWriter<'_>,
     ) -> Option<usize> {
-        if !self.reply.supports_reconciliation() {
-            core.write_member_sample(writer);
+        if !self.state.reply.supports_reconciliation() {
+            self.core.write_member_sample(writer);
             return Some(0);
         }
-        let rows = self.reply.write(seq, &core.table, writer)?;
-        core.stats.updates_sent.inc_by(rows);
+        let rows = self.state.reply.write(seq, &self.core.table, writer)?;
+        self.core.stats.updates_sent.inc_by(rows);
         // Include departed members only in the first step that each side sends.
         if step <= 1 {
-            core.write_left_members(writer);
+            self.core.write_left_members(writer);
         }
         Some(rows)
     }

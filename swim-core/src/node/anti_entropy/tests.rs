@@ -113,8 +113,7 @@ fn table_transfer_cost(max_len: u16) -> f64 {
     let rows_len = fill(&mut full, 0..10_000, &mut rng);
     let met = Update::alive(full.id(), NodeInfo::new(full.incarnation(), full.address()));
     empty.merge_update(&met, Spread::LocalOnly);
-    let (sync, mut cx) = empty.sync_with_context();
-    sync.maybe_start_sync(&mut cx, peer(2), 10_001);
+    empty.syncer().maybe_start_sync(peer(2), 10_001);
     let bytes = exchange_packets(&mut empty, &mut full, START);
     assert_eq!(empty.core.table.live_count(), 10_002, "they have met as well");
     println!("a table of 10,000 in {max_len}-byte datagrams: {bytes} bytes for {rows_len}");
@@ -141,8 +140,7 @@ fn an_embedded_node_pulls_a_whole_table_and_responds_to_a_reconciliation_with_me
     let mut embedded: Small = node(1, &mut rng, 127, Fixed::new());
     let mut server = server(2, &mut rng, 127);
     fill(&mut server, 0..20, &mut rng);
-    let (sync, mut cx) = embedded.sync_with_context();
-    sync.reconcile_with(&mut cx, peer(2));
+    embedded.syncer().reconcile_with(peer(2));
     exchange_packets(&mut embedded, &mut server, START);
     assert_eq!((embedded.live_count(), embedded.stats().pages_received > 5), (22, true));
     fill(&mut embedded, 20..21, &mut rng);
@@ -155,8 +153,7 @@ fn an_embedded_node_pulls_a_whole_table_and_responds_to_a_reconciliation_with_me
             "a response has random members"
         );
         server.sync.cancel_all();
-        let (sync, mut cx) = server.sync_with_context();
-        sync.reconcile_with(&mut cx, peer(1));
+        server.syncer().reconcile_with(peer(1));
         embedded.handle_timeout(now);
         server.handle_timeout(now);
         exchange_packets(&mut server, &mut embedded, now);

@@ -36,7 +36,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     #[doc(alias = "join")]
     pub fn add_seed(&mut self, seed: A, now: Instant) -> Result<(), AddSeedError> {
         self.advance_clock(now);
-        self.join.add_seed(&mut self.core, seed)
+        self.joiner().add_seed(seed)
     }
 
     /// Removes a seed that was passed to [`add_seed`](Self::add_seed), and stops sending join
@@ -49,7 +49,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// Returns [`UnknownSeed`] if the address is not a seed.
     pub fn remove_seed(&mut self, seed: A) -> Result<(), UnknownSeed> {
-        self.join.remove_seed(&self.core, seed)
+        self.joiner().remove_seed(seed)
     }
 
     /// Like [`add_seed`](crate::Node::add_seed), but for a name whose addresses may change, such as
@@ -91,7 +91,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     #[cfg(feature = "alloc")]
     pub fn add_seed_name(&mut self, name: &str, now: Instant) -> Result<(), AddSeedError> {
         self.advance_clock(now);
-        self.join.add_seed_name(&mut self.core, name)
+        self.joiner().add_seed_name(name)
     }
 
     /// Stops resolving and contacting a name. See [`remove_seed`](crate::Node::remove_seed).
@@ -125,7 +125,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.advance_clock(now);
         let (is_asleep, multiplier) =
             (self.sleep.is_asleep(), self.detector.congestion.multiplier());
-        self.join.handle_lookup(&mut self.core, name, addresses, is_asleep, multiplier);
+        self.joiner().handle_lookup(name, addresses, is_asleep, multiplier);
     }
 }
 
@@ -213,7 +213,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         now: Instant,
     ) -> Result<(), InvalidAddress> {
         self.advance_clock(now);
-        let finding = self.join.offer_address(&mut self.core, address, source)?;
+        let finding = self.joiner().offer_address(address, source)?;
         self.react_to_join(finding);
         Ok(())
     }

@@ -90,7 +90,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub fn restore(&mut self, records: impl IntoIterator<Item = SnapshotRecord<A>>, now: Instant) {
         self.advance_clock(now);
         if self.reconnect.restore(&mut self.core, records) {
-            self.join.expect_former_peers(&self.core);
+            self.joiner().expect_former_peers();
         }
     }
 
@@ -110,7 +110,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.advance_clock(now);
         let is_first = self.reconnect.add_saved_peer(&mut self.core, id, address)?;
         if is_first {
-            self.join.expect_former_peers(&self.core);
+            self.joiner().expect_former_peers();
         }
         Ok(())
     }

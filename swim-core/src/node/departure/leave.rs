@@ -8,10 +8,8 @@
 use crate::address::Address;
 use crate::event::AnnouncementOutcome;
 use crate::member::Status;
-use crate::node::packets::context::PacketContext;
-use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::shared::is_awake_peer;
-use crate::node::{Lifecycle, Node};
+use crate::node::{Lifecycle, Node, OutgoingPacket, PacketContext};
 use crate::storage::{List, Storage};
 use crate::table::LOCAL;
 use crate::time::{CompactDuration, Instant};

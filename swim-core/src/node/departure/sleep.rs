@@ -163,7 +163,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.absence.record_sleep(&self.core) {
             self.mark_rows_stale();
         }
-        self.sync.sync_soon(&mut self.core);
+        self.syncer().sync_soon();
     }
 }
 

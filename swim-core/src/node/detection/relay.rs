@@ -9,9 +9,8 @@
 
 use crate::address::Address;
 use crate::member::{NodeId, Status};
-use crate::node::Node;
-use crate::node::packets::context::PacketContext;
 use crate::node::packets::outbox::{Body, OutgoingPacket};
+use crate::node::{Node, PacketContext};
 use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_RELAYS, Storage};
 use crate::time::{CompactDuration, Instant};
 use crate::wire::{

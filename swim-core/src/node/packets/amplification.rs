@@ -2,10 +2,8 @@
 
 use crate::address::{Address, encoded_address_len};
 use crate::member::NodeId;
-use crate::node::Core;
-use crate::node::packets::context::PacketContext;
-use crate::node::packets::outbox::OutgoingPacket;
 use crate::node::packets::record_size::MAX_OVERHEAD_LEN;
+use crate::node::{Core, OutgoingPacket, PacketContext};
 use crate::storage::{List, Storage};
 
 /// The replies to a packet whose source is not its sender's address in the table add up to at most

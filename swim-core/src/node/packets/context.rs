@@ -4,8 +4,7 @@ use core::cell::Cell;
 
 use crate::address::{Address, as_listed};
 use crate::member::NodeId;
-use crate::node::Core;
-use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::{Core, OutgoingPacket};
 use crate::storage::Storage;
 use crate::table::{Row, RowId};
 use crate::wire::{Message, Packet, PacketNumber, Update};

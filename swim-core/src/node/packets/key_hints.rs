@@ -5,9 +5,7 @@ use crate::address::Address;
 use crate::crypto::DecryptionError;
 use crate::crypto::key_mismatch::SenderTrustLevel;
 use crate::error::PacketError;
-use crate::node::Core;
-use crate::node::packets::context::PacketContext;
-use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::{Core, OutgoingPacket, PacketContext};
 use crate::storage::{Counter, Storage};
 use crate::wire::{Header, KEY_HINT_FRAME_LEN, KeyId, Message, Packet, ParseError};
 

@@ -10,9 +10,7 @@
 use crate::address::Address;
 use crate::member::Status;
 use crate::merge::MemberState;
-use crate::node::Node;
-use crate::node::packets::context::PacketContext;
-use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::{Node, OutgoingPacket, PacketContext};
 use crate::storage::Storage;
 use crate::wire::{Ack, Header, Introduction, KnownTargetState, Message, Update};
 
@@ -55,7 +53,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ) -> Option<OutgoingPacket<A>> {
         let is_current = known_state == Some(self.core.table.local_row().state().into());
         if is_current {
-            self.join.record_admission(&self.core);
+            self.joiner().record_admission();
         }
         if let Some(known) = known_state
             && !is_current

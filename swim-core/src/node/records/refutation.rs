@@ -12,10 +12,8 @@ use crate::address::Address;
 use crate::event::{DeathCause, Event};
 use crate::member::{Incarnation, NodeId, Status};
 use crate::merge::{Accusers, MemberState, StateMergeAction};
-use crate::node::Node;
 use crate::node::decisions::Decision;
-use crate::node::packets::context::PacketContext;
-use crate::node::packets::outbox::OutgoingPacket;
+use crate::node::{Node, OutgoingPacket, PacketContext};
 use crate::rate_limit::RateLimiter;
 use crate::storage::{Counter, Storage};
 use crate::table::{Phase, Row};
@@ -75,7 +73,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.core.stats.refutations_deferred.inc();
             return false;
         }
-        let superseded = match self.join.check_for_twin(&mut self.core, update) {
+        let superseded = match self.joiner().check_for_twin(update) {
             Ok(superseded) => superseded,
             Err(finding) => {
                 self.react_to_join(finding);
@@ -110,11 +108,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             && update.asleep.is_zero()
             && incarnation > self.core.incarnation()
         {
-            self.join.check_rival(
-                &mut self.core,
-                Holder { incarnation, address: info.address },
-                context,
-            );
+            self.joiner().check_rival(Holder { incarnation, address: info.address }, context);
             return false;
         }
         if incarnation.generation() != self.core.incarnation().generation() {

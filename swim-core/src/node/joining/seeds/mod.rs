@@ -26,7 +26,7 @@ use crate::error::{AddSeedError, UnknownSeed};
 use crate::event::{Event, Warning};
 use crate::member::NodeId;
 use crate::node::Core;
-use crate::node::joining::Joining;
+use crate::node::joining::{Joiner, Joining};
 use crate::rng::Rng;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SEEDS, Storage};
 use crate::table::{MemberTable, Row};
@@ -207,42 +207,34 @@ impl<'n, A: Address, S: Storage> SeedContext<'n, A, S> {
     }
 }
 
-impl<A: Address, S: Storage> Joining<A, S> {
-    pub(in crate::node) fn add_seed(
-        &mut self,
-        core: &mut Core<A, S>,
-        seed: A,
-    ) -> Result<(), AddSeedError> {
-        let now = core.now;
-        if !core.is_alive() {
+impl<A: Address, S: Storage> Joiner<'_, A, S> {
+    pub(in crate::node) fn add_seed(&mut self, seed: A) -> Result<(), AddSeedError> {
+        let now = self.core.now;
+        if !self.core.is_alive() {
             return Err(AddSeedError::NotAlive);
         }
-        if core.is_own_address(seed) {
-            self.seeds.includes_self = true;
+        if self.core.is_own_address(seed) {
+            self.state.seeds.includes_self = true;
             return Ok(());
         }
-        if !core.is_address_allowed(&seed) {
+        if !self.core.is_address_allowed(&seed) {
             return Err(AddSeedError::Forbidden);
         }
-        let seq = core.random_seq();
-        if self.seeds.add_address(seed, seq, now) {
+        let seq = self.core.random_seq();
+        if self.state.seeds.add_address(seed, seq, now) {
             Ok(())
         } else {
             Err(AddSeedError::TooManySeeds)
         }
     }
 
-    pub(in crate::node) fn remove_seed(
-        &mut self,
-        core: &Core<A, S>,
-        seed: A,
-    ) -> Result<(), UnknownSeed> {
-        if core.is_own_address(seed) && self.seeds.includes_self {
-            self.seeds.includes_self = false;
+    pub(in crate::node) fn remove_seed(&mut self, seed: A) -> Result<(), UnknownSeed> {
+        if self.core.is_own_address(seed) && self.state.seeds.includes_self {
+            self.state.seeds.includes_self = false;
             return Ok(());
         }
-        let removed = self.seeds.remove_address(seed).ok_or(UnknownSeed)?;
-        self.seeds.record_removal(removed);
+        let removed = self.state.seeds.remove_address(seed).ok_or(UnknownSeed)?;
+        self.state.seeds.record_removal(removed);
         Ok(())
     }
 }

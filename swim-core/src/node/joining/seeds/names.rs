@@ -18,11 +18,11 @@ use crate::address::{Address, Reach};
 use crate::error::{AddSeedError, UnknownSeed};
 use crate::event::Warning;
 use crate::member::NodeId;
-use crate::node::joining::Joining;
 use crate::node::joining::seeds::{
     CLUSTER_RETRY_INTERVAL, JoinResponse, RESPONSE_TIMEOUT, Seed, SeedAddress, SeedContext,
     SeedList, SeedState, Seeds, Target,
 };
+use crate::node::joining::{Joiner, Joining};
 use crate::node::{Core, Lifecycle};
 use crate::rng::Rng;
 use crate::storage::{Limits, Storage};
@@ -158,19 +158,6 @@ impl<A: Address, S: Storage> Seeds<'_, A, S> {
 }
 
 impl<A: Address, S: Storage> Joining<A, S> {
-    pub(in crate::node) fn add_seed_name(
-        &mut self,
-        core: &mut Core<A, S>,
-        name: &str,
-    ) -> Result<(), AddSeedError> {
-        let now = core.now;
-        if !core.is_alive() {
-            return Err(AddSeedError::NotAlive);
-        }
-        let is_added = self.seeds.add_name(name, &mut core.rng, now);
-        is_added.then_some(()).ok_or(AddSeedError::TooManySeeds)
-    }
-
     pub(in crate::node) fn remove_seed_name(&mut self, name: &str) -> Result<(), UnknownSeed> {
         let removed = self.seeds.remove_name(name).ok_or(UnknownSeed)?;
         self.seeds.record_removal(removed);
@@ -181,9 +168,25 @@ impl<A: Address, S: Storage> Joining<A, S> {
         self.seeds.pop_lookup()
     }
 
+    /// Ignores this node's address, which a driver substitutes for its loopback address.
+    fn needs_label_for_others(&self, core: &Core<A, S>, name: &str, addresses: &[A]) -> bool {
+        let others: Vec<_> = addresses.iter().copied().filter(|it| *it != core.address()).collect();
+        !others.is_empty() && Seeds::new(self, core).needs_label(name, &others)
+    }
+}
+
+impl<A: Address, S: Storage> Joiner<'_, A, S> {
+    pub(in crate::node) fn add_seed_name(&mut self, name: &str) -> Result<(), AddSeedError> {
+        let now = self.core.now;
+        if !self.core.is_alive() {
+            return Err(AddSeedError::NotAlive);
+        }
+        let is_added = self.state.seeds.add_name(name, &mut self.core.rng, now);
+        is_added.then_some(()).ok_or(AddSeedError::TooManySeeds)
+    }
+
     pub(in crate::node) fn handle_lookup(
         &mut self,
-        core: &mut Core<A, S>,
         name: &str,
         addresses: Option<&[A]>,
         is_asleep: bool,
@@ -192,38 +195,29 @@ impl<A: Address, S: Storage> Joining<A, S> {
         let found = match addresses {
             None => Lookup::Failed,
             Some([]) => Lookup::NoSuchName,
-            Some(addresses) if self.needs_label_for_others(core, name, addresses) => {
-                if Seeds::new(self, core)
+            Some(addresses) if self.state.needs_label_for_others(self.core, name, addresses) => {
+                if Seeds::new(self.state, self.core)
                     .status(name)
                     .is_some_and(|it| it != JoinStatus::NeedsLabel)
                 {
-                    self.seeds.needs_label_warning = Some(Warning::SeedNeedsLabel);
+                    self.state.seeds.needs_label_warning = Some(Warning::SeedNeedsLabel);
                 }
                 Lookup::NeedsLabel
             }
-            Some(addresses) => Lookup::Found(self.allowed_seed_addresses(core, addresses)),
+            Some(addresses) => Lookup::Found(self.allowed_seed_addresses(addresses)),
         };
-        let may_send = matches!(core.lifecycle, Lifecycle::Alive | Lifecycle::IdLost) && !is_asleep;
-        let mut context = SeedContext::new(core, congestion_multiplier);
-        self.seeds.handle_lookup(name, found, may_send, &mut context);
-        self.send_join_requests(core);
+        let may_send =
+            matches!(self.core.lifecycle, Lifecycle::Alive | Lifecycle::IdLost) && !is_asleep;
+        let mut context = SeedContext::new(self.core, congestion_multiplier);
+        self.state.seeds.handle_lookup(name, found, may_send, &mut context);
+        self.send_join_requests();
     }
 
-    /// Ignores this node's address, which a driver substitutes for its loopback address.
-    fn needs_label_for_others(&self, core: &Core<A, S>, name: &str, addresses: &[A]) -> bool {
-        let others: Vec<_> = addresses.iter().copied().filter(|it| *it != core.address()).collect();
-        !others.is_empty() && Seeds::new(self, core).needs_label(name, &others)
-    }
-
-    fn allowed_seed_addresses(
-        &mut self,
-        core: &mut Core<A, S>,
-        addresses: &[A],
-    ) -> Vec<SeedAddress<A>> {
+    fn allowed_seed_addresses(&mut self, addresses: &[A]) -> Vec<SeedAddress<A>> {
         let mut allowed = Vec::new();
         for &address in addresses {
-            if address == core.address() || core.is_address_allowed(&address) {
-                allowed.push(SeedAddress::new(address, core.random_seq()));
+            if address == self.core.address() || self.core.is_address_allowed(&address) {
+                allowed.push(SeedAddress::new(address, self.core.random_seq()));
             }
         }
         allowed
