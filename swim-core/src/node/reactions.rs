@@ -11,8 +11,7 @@ use crate::node::anti_entropy::sync_schedule::SyncPeer;
 use crate::node::anti_entropy::{SyncFindings, Syncer};
 use crate::node::joining::initial_sync::SyncInput;
 use crate::node::joining::{JoinFinding, Joiner, WelcomeFinding};
-use crate::node::records::Spread;
-use crate::node::{Lifecycle, Node, PacketContext};
+use crate::node::{Lifecycle, Node, PacketContext, Spread};
 use crate::storage::{Counter, Storage};
 use crate::table::{Input, Row, RowChange};
 use crate::time::{CompactDuration, Instant};
@@ -20,11 +19,11 @@ use crate::wire::{TableCoverage, Welcome};
 
 impl<A: Address, S: Storage> Node<A, S> {
     pub(super) const fn joiner(&mut self) -> Joiner<'_, A, S> {
-        self.join.with(&mut self.core, &self.reconnect)
+        Joiner { state: &mut self.join, core: &mut self.core, lost: &self.reconnect }
     }
 
     pub(super) const fn syncer(&mut self) -> Syncer<'_, A, S> {
-        self.sync.with(&mut self.core, &self.detector.rtt_estimator)
+        Syncer { state: &mut self.sync, core: &mut self.core, rtt: &self.detector.rtt_estimator }
     }
 
     /// Advances the clock to the time of an input, never moving it backward. Also wakes the node if

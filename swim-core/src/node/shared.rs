@@ -27,7 +27,7 @@ const LOST_CONTACT_PROBE_INTERVALS: u32 = 10;
 // Keeps the fields in this order. Microcontrollers reach a low offset with shorter instructions, so
 // the most used fields come first and the largest last.
 #[repr(C)]
-pub(super) struct Core<A: Address, S: Storage> {
+pub(crate) struct Core<A: Address, S: Storage> {
     /// The time of the latest input.
     pub now: Instant,
     /// Only `lifecycle.rs` changes this.
@@ -76,6 +76,11 @@ impl<A: Address, S: Storage> Core<A, S> {
         self.table.local_record().incarnation
     }
 
+    /// Returns the time at which `delay` will have passed.
+    pub(super) fn after(&self, delay: CompactDuration) -> Instant {
+        self.now.saturating_add(delay)
+    }
+
     pub(super) const fn has_partial_view(&self) -> bool {
         self.partial_view_intervals > 0
     }
@@ -104,7 +109,7 @@ impl<A: Address, S: Storage> Core<A, S> {
 
     /// Returns when to contact a seed whose state changes now.
     pub(super) fn next_join_at(&self) -> Instant {
-        self.now.saturating_add(self.config.min_join_retry)
+        self.after(self.config.min_join_retry)
     }
 
     /// Returns whether this node lists no other member, or none responds.

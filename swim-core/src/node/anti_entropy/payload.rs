@@ -22,7 +22,7 @@ const MAX_DEPARTED_MEMBERS_PER_SYNC: usize = 32;
 impl<A: Address, S: Storage> AntiEntropy<A, S> {
     /// Returns whether a later sync has replaced the contents of this queued packet, which happens
     /// if a driver reads several packets before it polls.
-    pub(in crate::node) fn is_replaced(&self, outgoing: &OutgoingPacket<A>) -> bool {
+    pub(crate) fn is_replaced(&self, outgoing: &OutgoingPacket<A>) -> bool {
         match outgoing.body {
             Body::Message(Message::Sync(sync)) => self.reply.is_replaced(sync.seq),
             Body::Message(Message::SyncReply(reply)) => self.reply.is_replaced(reply.seq),
@@ -32,7 +32,7 @@ impl<A: Address, S: Storage> AntiEntropy<A, S> {
 }
 
 impl<A: Address, S: Storage> Syncer<'_, A, S> {
-    pub(in crate::node) fn write_request(
+    pub(crate) fn write_request(
         &mut self,
         sync: Sync,
         writer: &mut PacketWriter<'_>,
@@ -45,7 +45,7 @@ impl<A: Address, S: Storage> Syncer<'_, A, S> {
     /// Writes the sort key ranges and member records for one packet of a table reconciliation. A
     /// node that does not support reconciliation writes a sample of members instead. Returns the
     /// number of differing rows written.
-    pub(in crate::node) fn write_step(
+    pub(crate) fn write_step(
         &mut self,
         seq: u32,
         step: u8,
@@ -78,7 +78,7 @@ impl<A: Address, S: Storage> Core<A, S> {
 
     /// Writes a page of the table: as many of the requested live rows as fit, followed by a message
     /// with the sort key of the next row.
-    pub(in crate::node) fn write_table_page(
+    pub(crate) fn write_table_page(
         &mut self,
         pull: Pull,
         writer: &mut PacketWriter<'_>,

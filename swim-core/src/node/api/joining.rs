@@ -101,7 +101,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns [`UnknownSeed`] if the name is not a seed.
     #[cfg(feature = "alloc")]
     pub fn remove_seed_name(&mut self, name: &str) -> Result<(), UnknownSeed> {
-        self.join.remove_seed_name(name)
+        self.join.seeds_mut().remove_seed_name(name)
     }
 
     /// Returns the next name to resolve. Call this after
@@ -110,7 +110,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     #[must_use]
     #[cfg(feature = "alloc")]
     pub fn poll_lookup(&mut self) -> Option<String> {
-        self.join.poll_lookup()
+        self.join.seeds_mut().pop_lookup()
     }
 
     /// Handles the result of a lookup: all addresses of `name`, including this node's own, in any
@@ -123,8 +123,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     #[cfg(feature = "alloc")]
     pub fn handle_lookup(&mut self, name: &str, addresses: Option<&[A]>, now: Instant) {
         self.advance_clock(now);
-        let (is_asleep, multiplier) =
-            (self.sleep.is_asleep(), self.detector.congestion.multiplier());
+        let is_asleep = self.sleep.is_asleep();
+        let multiplier = self.detector.congestion.multiplier();
         self.joiner().handle_lookup(name, addresses, is_asleep, multiplier);
     }
 }

@@ -13,7 +13,7 @@ use crate::storage::Storage;
 use crate::time::{CompactDuration, Instant};
 
 /// How long this node has been away.
-pub(in crate::node) struct Absence {
+pub(crate) struct Absence {
     /// The time of the latest input that this node handled as an awake member.
     present_at: Instant,
     /// How long this node has slept in total since it last marked its rows as stale.
@@ -21,15 +21,12 @@ pub(in crate::node) struct Absence {
 }
 
 impl Absence {
-    pub(in crate::node) const fn new(now: Instant) -> Self {
+    pub(crate) const fn new(now: Instant) -> Self {
         Self { present_at: now, slept: CompactDuration::ZERO }
     }
 
     /// Records an input of an awake member. Returns whether it ends a long absence.
-    pub(in crate::node) fn record_input(
-        &mut self,
-        core: &Core<impl Address, impl Storage>,
-    ) -> bool {
+    pub(crate) fn record_input(&mut self, core: &Core<impl Address, impl Storage>) -> bool {
         let absence = core.now.compact_since(self.present_at);
         self.present_at = core.now;
         let limit = core.silence_timeout().min(max_excused_sleep(core));
@@ -40,16 +37,13 @@ impl Absence {
     /// Counts the sleep that has just ended, and returns whether the sleeps add up to a long
     /// absence. A device that sleeps often cannot afford a sweep each time, but needs one
     /// eventually, because its probes may never have time to fail.
-    pub(in crate::node) fn record_sleep(
-        &mut self,
-        core: &Core<impl Address, impl Storage>,
-    ) -> bool {
+    pub(crate) fn record_sleep(&mut self, core: &Core<impl Address, impl Storage>) -> bool {
         self.slept = self.slept.saturating_add(core.now.compact_since(self.present_at));
         self.present_at = core.now;
         self.slept > max_excused_sleep(core)
     }
 
-    pub(in crate::node) fn record_stale_rows(&mut self) {
+    pub(crate) fn record_stale_rows(&mut self) {
         self.slept = CompactDuration::ZERO;
     }
 }

@@ -60,7 +60,7 @@ impl Flush {
     }
 
     /// Returns whether a leave that is requested `now` has to wait for the layers, and records it.
-    pub(in crate::node) fn try_postpone_leave(&mut self, now: Instant) -> bool {
+    pub(crate) fn try_postpone_leave(&mut self, now: Instant) -> bool {
         if self.has_layers {
             self.postpone_leave(self.pending_leave.map_or(now, |leave| leave.requested_at), now);
         }
@@ -68,20 +68,20 @@ impl Flush {
     }
 
     /// Makes the pending leave wait until the layers have no packet left. Returns whether it does.
-    pub(in crate::node) fn await_layer_queues(&mut self) -> bool {
+    pub(crate) fn await_layer_queues(&mut self) -> bool {
         let leave = self.pending_leave.as_mut().filter(|it| it.queues != LayerQueues::Drained);
         leave.map(|leave| leave.queues = LayerQueues::Awaited).is_some()
     }
 
-    pub(in crate::node) fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         self.pending_leave.map(|leave| leave.check_at)
     }
 
-    pub(in crate::node) const fn is_leave_pending(&self) -> bool {
+    pub(crate) const fn is_leave_pending(&self) -> bool {
         self.pending_leave.is_some()
     }
 
-    pub(in crate::node) const fn cancel(&mut self) {
+    pub(crate) const fn cancel(&mut self) {
         self.pending_leave = None;
     }
 }

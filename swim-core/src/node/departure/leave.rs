@@ -24,7 +24,7 @@ const PINGS_PER_RETRY: usize = 3;
 
 /// The progress of a leave, or of the announcement of a sleep.
 #[derive(Default)]
-pub(in crate::node) struct Departure {
+pub(crate) struct Departure {
     announcement: Announcement,
     linger: Linger,
     /// The deadline for responses to outstanding requests. A node that knows no other member waits
@@ -69,29 +69,28 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Starts to announce the local record, which says that this node leaves or sleeps.
-    pub(in crate::node) fn start_announcement(&mut self) {
-        self.departure.response_deadline =
-            self.core.now.saturating_add(self.core.config.min_join_retry);
+    pub(crate) fn start_announcement(&mut self) {
+        self.departure.response_deadline = self.core.after(self.core.config.min_join_retry);
         self.announce_local_record();
         self.departure.announcement = Announcement {
             seq: Some(self.core.random_seq()),
             next_key: self.core.id().sort_key(),
             is_acked: false,
             retry_at: self.next_announcement_retry(),
-            timeout_at: self.core.now.saturating_add(self.core.config.leave_timeout),
+            timeout_at: self.core.after(self.core.config.leave_timeout),
         };
         self.ping_next_recipient();
     }
 
     /// Gossips that this node leaves, sleeps or returns.
-    pub(in crate::node) fn announce_local_record(&mut self) {
+    pub(crate) fn announce_local_record(&mut self) {
         let awaits_response = self.awaits_response();
         self.gossip.announce_local_record(&mut self.core, awaits_response);
     }
 
     /// Returns whether a node that is leaving or falling asleep waits for responses to its last
     /// requests. A seed or a lost peer may already list it, and would otherwise report its death.
-    pub(in crate::node) fn awaits_response(&self) -> bool {
+    pub(crate) fn awaits_response(&self) -> bool {
         self.core.now < self.departure.response_deadline
             && (self.join.seeds().is_awaiting_response() || self.reconnect.has_outstanding_pings())
     }
@@ -102,16 +101,16 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     fn next_announcement_retry(&self) -> Instant {
         let interval = self.core.config.probe_timeout.divided_by(RETRIES_PER_TIMEOUT);
-        self.core.now.saturating_add(interval.max(MIN_RETRY_INTERVAL))
+        self.core.after(interval.max(MIN_RETRY_INTERVAL))
     }
 
     /// Returns when the timer expires. It keeps running after an ack, to end any lingering.
-    pub(in crate::node) fn announcement_deadline(&self) -> Instant {
+    pub(crate) fn announcement_deadline(&self) -> Instant {
         let Announcement { retry_at, timeout_at, .. } = self.departure.announcement;
         if self.is_announcing() { retry_at.min(timeout_at) } else { Instant::MAX }
     }
 
-    pub(in crate::node) fn run_announcement_timer(&mut self) {
+    pub(crate) fn run_announcement_timer(&mut self) {
         self.finish_announcement_if_done();
         if self.announcement_deadline() > self.core.now {
             return;
@@ -144,11 +143,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             .enqueue(OutgoingPacket::new(to, ping).with_record(self.core.id()).without_gossip());
     }
 
-    pub(in crate::node) fn handle_announcement_ack(
-        &mut self,
-        ack: &Ack,
-        context: &PacketContext<'_, A>,
-    ) {
+    pub(crate) fn handle_announcement_ack(&mut self, ack: &Ack, context: &PacketContext<'_, A>) {
         if self.core.sender_row(context).is_some_and(|row| is_awake_peer(&row)) {
             // A member with a full table acks without having stored the record.
             self.departure.announcement.is_acked |= ack.introduction == Introduction::NotNeeded;
@@ -160,9 +155,9 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Records a packet from a member that leaves or sleeps. That counts before an announcement
     /// too, so that the last member of a cluster stays to ack the others.
-    pub(in crate::node) fn linger_for_departing_sender(&mut self, context: &PacketContext<'_, A>) {
+    pub(crate) fn linger_for_departing_sender(&mut self, context: &PacketContext<'_, A>) {
         let Some(sender) = self.core.sender_row(context) else { return };
-        let until = self.core.now.saturating_add(self.core.config.probe_timeout);
+        let until = self.core.after(self.core.config.probe_timeout);
         if sender.status() == Status::Left {
             self.departure.linger.for_leavers = until;
         } else if sender.is_asleep() {
@@ -171,7 +166,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Completes the leave, or falls asleep, if there is nothing left to wait for.
-    pub(in crate::node) fn finish_announcement_if_done(&mut self) {
+    pub(crate) fn finish_announcement_if_done(&mut self) {
         if !self.is_announcing() || !self.is_announcement_done() {
             return;
         }
@@ -208,8 +203,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return !self.awaits_response();
         }
         // All peers are listed as asleep, but one whose margin has begun is probably awake.
-        self.core.table.next_deadline()
-            > self.core.now.saturating_add(self.core.config.sleep_margin)
+        self.core.table.next_deadline() > self.core.after(self.core.config.sleep_margin)
     }
 
     /// Returns the outcome of the announcement if it ends now.
@@ -226,7 +220,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 }
 
 impl Departure {
-    pub(in crate::node) fn is_ack_of_announcement(&self, seq: u32) -> bool {
+    pub(crate) fn is_ack_of_announcement(&self, seq: u32) -> bool {
         self.announcement.seq == Some(seq)
     }
 }

@@ -10,6 +10,8 @@
 //!
 //! Rule in `PROTOCOL.md`: **Sleep**.
 
+use core::time::Duration;
+
 use crate::address::Address;
 use crate::config::MAX_SLEEP;
 use crate::error::SleepError;
@@ -54,11 +56,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// Returns a [`SleepError`] if `duration` is zero or exceeds [`MAX_SLEEP`], or if this node is
     /// leaving or has left. The node is unchanged.
-    pub fn sleep(
-        &mut self,
-        duration: core::time::Duration,
-        now: Instant,
-    ) -> Result<(), SleepError> {
+    pub fn sleep(&mut self, duration: Duration, now: Instant) -> Result<(), SleepError> {
         let now = self.advance_clock(now);
         self.check_sleep(duration)?;
         if self.sleep.is_asleep() {
@@ -76,10 +74,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         Ok(())
     }
 
-    pub(in crate::node) fn check_sleep(
-        &self,
-        duration: core::time::Duration,
-    ) -> Result<(), SleepError> {
+    pub(crate) fn check_sleep(&self, duration: Duration) -> Result<(), SleepError> {
         if !self.is_active() {
             return Err(SleepError::NotAlive);
         }
@@ -108,7 +103,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Ends a sleep whose duration has elapsed at `now`.
-    pub(in crate::node) fn wake_if_due(&mut self, now: Instant) {
+    pub(crate) fn wake_if_due(&mut self, now: Instant) {
         if self.sleep.until.is_none_or(|until| now < until) {
             return;
         }
@@ -120,18 +115,14 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Cancels any sleep because this node is leaving the cluster.
-    pub(in crate::node) fn cancel_sleep(&mut self) {
+    pub(crate) fn cancel_sleep(&mut self) {
         self.sleep.end();
         self.core.table.wake_local();
     }
 
     /// Handles another member's announcement that it sleeps for `asleep`. The member is not probed
     /// during that time, which is capped at [`MAX_SLEEP`].
-    pub(in crate::node) fn handle_member_sleep(
-        &mut self,
-        change: &RowChange,
-        asleep: CompactDuration,
-    ) {
+    pub(crate) fn handle_member_sleep(&mut self, change: &RowChange, asleep: CompactDuration) {
         if change.after != Status::Alive || asleep.is_zero() {
             return;
         }
@@ -141,7 +132,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         let max_sleep = const { CompactDuration::from_std(MAX_SLEEP) };
         let granted = asleep.min(max_sleep).saturating_add(self.core.config.sleep_margin);
         self.step_member(change.row, Input::SleepAnnounced);
-        self.core.table.set_deadline(change.row, self.core.now.saturating_add(granted));
+        self.core.table.set_deadline(change.row, self.core.after(granted));
     }
 
     /// Announces that this node is awake again.
@@ -183,11 +174,11 @@ impl SleepState {
         self.until.unwrap_or(Instant::MAX)
     }
 
-    pub(in crate::node) const fn has_event(&self) -> bool {
+    pub(crate) const fn has_event(&self) -> bool {
         self.event.is_some()
     }
 
-    pub(in crate::node) fn pop_event<A>(&mut self) -> Option<Event<A>> {
+    pub(crate) fn pop_event<A>(&mut self) -> Option<Event<A>> {
         self.event.take().map(Event::Asleep)
     }
 

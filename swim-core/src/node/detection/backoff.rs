@@ -86,7 +86,7 @@ impl CongestionBackoff {
     }
 
     /// Returns the factor by which retries slow down, which is one unless the backoff is active.
-    pub(in crate::node) const fn multiplier(&self) -> u32 {
+    pub(crate) const fn multiplier(&self) -> u32 {
         if self.is_active() { 1 << self.doublings } else { 1 }
     }
 
@@ -159,23 +159,23 @@ impl CongestionBackoff {
     }
 
     /// Applies the remaining steps again, if any, and starts counting on-time acks anew.
-    pub(in crate::node) const fn resume(&mut self) {
+    pub(crate) const fn resume(&mut self) {
         self.on_time_acks_needed = ON_TIME_ACKS;
     }
 
     /// Drops the steps that have expired, which includes the time of a sleep or a stall.
-    pub(in crate::node) fn update(&mut self, config: &ValidatedConfig, now: Instant) {
+    pub(crate) fn update(&mut self, config: &ValidatedConfig, now: Instant) {
         let remaining = self.ends_at.compact_since(now).as_micros();
         let doublings = remaining.saturating_sub(1).checked_div(step_time(1, config).as_micros());
         // Timers can run at an earlier time than the input that has set `ends_at`.
         self.doublings = doublings.unwrap_or(0).min(u64::from(MAX_STEPS - 1)) as u8;
     }
 
-    pub(in crate::node) const fn has_event(&self) -> bool {
+    pub(crate) const fn has_event(&self) -> bool {
         self.has_pending_warning
     }
 
-    pub(in crate::node) fn pop_event<A>(&mut self) -> Option<Event<A>> {
+    pub(crate) fn pop_event<A>(&mut self) -> Option<Event<A>> {
         core::mem::take(&mut self.has_pending_warning)
             .then_some(Event::Warning(Warning::Congestion))
     }

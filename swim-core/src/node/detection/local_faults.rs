@@ -17,9 +17,8 @@
 
 use crate::address::Address;
 use crate::member::Status;
-use crate::node::Node;
-use crate::node::decisions::Decision;
 use crate::node::detection::prober::{AckSource, MatchedProbeAck};
+use crate::node::{Decision, Node};
 use crate::storage::{Counter, Storage};
 use crate::time::{CompactDuration, Instant};
 
@@ -75,7 +74,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Detects that this process stalled, based on an input that arrives long after a timer was
     /// due.
     #[cold]
-    pub(in crate::node) fn detect_stall(&mut self, now: Instant) {
+    pub(crate) fn detect_stall(&mut self, now: Instant) {
         let Some(due) = self.next_deadline() else { return };
         let lateness = now.compact_since(due);
         let tolerated =
@@ -143,7 +142,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Records a refutation. Call this before writing the refutation, so that it carries the
     /// updated flapping flag.
-    pub(in crate::node) fn record_refutation(&mut self, claimed: Status) {
+    pub(crate) fn record_refutation(&mut self, claimed: Status) {
         // Congestion would make many members flap, and the gossip that later clears their flags
         // would fill the link again.
         if self.detector.congestion.is_active() {
@@ -176,16 +175,16 @@ impl StallTracker {
     }
 
     /// Records the end of a sleep, during which no packets were queued.
-    pub(in crate::node) fn record_wake_up(&mut self, now: Instant) {
+    pub(crate) fn record_wake_up(&mut self, now: Instant) {
         *self = Self::new(now);
     }
 
-    pub(in crate::node) const fn ended_at(self) -> Instant {
+    pub(crate) const fn ended_at(self) -> Instant {
         self.ended_at
     }
 
     /// Returns how long a packet read at `now` may have been queued because of a stall.
-    pub(in crate::node) fn max_queueing_delay(self, now: Instant) -> CompactDuration {
+    pub(crate) fn max_queueing_delay(self, now: Instant) -> CompactDuration {
         let is_drained = now.compact_since(self.ended_at) >= BACKLOG_DRAIN_TIME;
         if is_drained { CompactDuration::ZERO } else { self.ended_at.compact_since(self.began_at) }
     }
@@ -208,7 +207,7 @@ impl LocalHealth {
         timeout.saturating_mul(u32::from(self.score / 2).saturating_add(1))
     }
 
-    pub(in crate::node) const fn score(self) -> u8 {
+    pub(crate) const fn score(self) -> u8 {
         self.score
     }
 }
@@ -263,7 +262,7 @@ impl FlapDetector {
         self.local_problem_score = 0;
     }
 
-    pub(in crate::node) fn is_flapping(self) -> bool {
+    pub(crate) fn is_flapping(self) -> bool {
         self.is_flapping
     }
 }

@@ -194,7 +194,7 @@ impl<L: Limits> Prober<L> {
     }
 
     /// Returns when the next action is due.
-    pub(in crate::node) fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         self.probes().filter_map(|probe| probe.stage_deadline).fold(self.next_probe_at, Ord::min)
     }
 
@@ -214,7 +214,7 @@ impl<L: Limits> Prober<L> {
     }
 
     /// Schedules the next probe after `interval`.
-    pub(in crate::node) fn schedule_next(&mut self, interval: CompactDuration, now: Instant) {
+    pub(crate) fn schedule_next(&mut self, interval: CompactDuration, now: Instant) {
         self.next_probe_at = now.saturating_add(interval);
     }
 
@@ -267,7 +267,7 @@ impl<L: Limits> Prober<L> {
     /// Handles an ack by removing the probe that it matches. Returns `None` and does nothing if no
     /// probe matches, if `sender` is neither its target nor one of its relays, or if the late ack
     /// window has passed.
-    pub(in crate::node) fn handle_ack(
+    pub(crate) fn handle_ack(
         &mut self,
         seq: u32,
         sender: NodeId,
@@ -341,7 +341,7 @@ impl<L: Limits> Prober<L> {
 
     /// Cancels all probes of `target` without a result, because its state has been learned from
     /// another source.
-    pub(in crate::node) fn cancel_probes(&mut self, target: NodeId) {
+    pub(crate) fn cancel_probes(&mut self, target: NodeId) {
         self.cancel_repeat(target);
         while self.probes.remove_first_matching(|probe| probe.target.id == target).is_some() {}
     }
@@ -353,7 +353,7 @@ impl<L: Limits> Prober<L> {
 
     /// Lets the probes of a member continue for its new record. If each change of its metadata
     /// restarted them, a member that cannot receive could keep every probe from failing.
-    pub(in crate::node) fn follow_record(&mut self, record: RecordVersion, alive_since: Instant) {
+    pub(crate) fn follow_record(&mut self, record: RecordVersion, alive_since: Instant) {
         // A restart, a move or the end of a suspicion resets `alive_since`, and restarts the probe.
         for probe in self.active_probes_mut() {
             if probe.target.id == record.id && alive_since < probe.started_at {
@@ -387,7 +387,7 @@ impl<L: Limits> Prober<L> {
     }
 
     /// Removes all probes, and returns how many were active.
-    pub(in crate::node) fn clear(&mut self) -> usize {
+    pub(crate) fn clear(&mut self) -> usize {
         let active = self.active_probes().count();
         self.probes.reset();
         self.waiting_repeat = None;

@@ -19,7 +19,7 @@ use crate::wire::{
 
 /// Limits the nack delay that a requester can ask for, and so the time for which its request holds
 /// a slot, in probe intervals.
-pub(in crate::node) const MAX_WAIT_FACTOR: u32 = 9;
+pub(crate) const MAX_WAIT_FACTOR: u32 = 9;
 
 /// Keeps one requester from using all the capacity for relayed probes: it gets at most the capacity
 /// divided by this value. All unlisted requesters together count as one, because a request can be
@@ -91,7 +91,7 @@ struct RelayEntry<A> {
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Handles a ping-req from a member that could not reach the target itself.
-    pub(in crate::node) fn handle_ping_request(
+    pub(crate) fn handle_ping_request(
         &mut self,
         request: PingRequest<A>,
         context: &PacketContext<'_, A>,
@@ -233,7 +233,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Retransmits relayed pings, and sends nacks for those that were not acked in time.
-    pub(in crate::node) fn run_relayed_probe_timers(&mut self) {
+    pub(crate) fn run_relayed_probe_timers(&mut self) {
         while self.core.outbox.is_empty_or_can_fit(1)
             && let Some(step) = self.detector.relays.poll_action(self.core.now)
         {
@@ -245,11 +245,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Forwards the target's ack to the requester, or only the target's record if it is leaving.
-    pub(in crate::node) fn forward_ack(
-        &mut self,
-        relay: &RelayedProbe<A>,
-        context: &PacketContext<'_, A>,
-    ) {
+    pub(crate) fn forward_ack(&mut self, relay: &RelayedProbe<A>, context: &PacketContext<'_, A>) {
         // A successor that checks the target would take an ack to mean that its ID is still in use.
         // The table may list that successor already, so only the packet shows the leave.
         if context
@@ -351,11 +347,7 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
     }
 
     /// Handles an ack from a target by removing and returning the matching request.
-    pub(in crate::node) fn handle_ack(
-        &mut self,
-        seq: u32,
-        sender: NodeId,
-    ) -> Option<RelayedProbe<A>> {
+    pub(crate) fn handle_ack(&mut self, seq: u32, sender: NodeId) -> Option<RelayedProbe<A>> {
         let mut relays = self.in_flight.as_slice().iter().map(|entry| &entry.relay);
         let found = relays.position(|relay| relay.seq == seq && relay.target == sender)?;
         self.in_flight.swap_remove(found).map(|entry| entry.relay)
@@ -404,12 +396,12 @@ impl<A: Copy + PartialEq, L: Limits> RelayedProbes<A, L> {
     }
 
     /// Removes all requests.
-    pub(in crate::node) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.in_flight.reset();
     }
 
     /// Returns when the next action is due, or [`Instant::MAX`] if no request is in flight.
-    pub(in crate::node) fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         self.in_flight.as_slice().iter().map(RelayEntry::next_at).fold(Instant::MAX, Instant::min)
     }
 }

@@ -9,7 +9,7 @@ use crate::address::Address;
 use crate::config::MAX_INDIRECT_PROBES;
 use crate::event::{Event, Warning};
 use crate::member::{NodeId, Status};
-use crate::node::detection::FailureDetector;
+use crate::node::FailureDetector;
 use crate::node::detection::prober::{Probe, is_first_stage_seq};
 use crate::rate_limit::ThrottledEvent;
 use crate::rng::Rng;
@@ -129,7 +129,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
 impl RecentResponders {
     /// Records that the member `id` has responded with a valid sequence number. A new responder
     /// replaces the oldest entry.
-    pub(in crate::node) fn record_response(&mut self, id: NodeId) {
+    pub(crate) fn record_response(&mut self, id: NodeId) {
         self.silent_probes = 0;
         if self.ids.contains(&Some(id)) {
             return;
@@ -156,11 +156,11 @@ impl RecentResponders {
         self.all_failing.record_every(EVENT_INTERVAL, (), now);
     }
 
-    pub(in crate::node) const fn has_event(&self) -> bool {
+    pub(crate) const fn has_event(&self) -> bool {
         self.all_failing.is_pending()
     }
 
-    pub(in crate::node) fn pop_event<A>(&mut self) -> Option<Event<A>> {
+    pub(crate) fn pop_event<A>(&mut self) -> Option<Event<A>> {
         self.all_failing.take().map(|()| Event::Warning(Warning::AllProbesFailing))
     }
 

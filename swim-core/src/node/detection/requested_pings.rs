@@ -5,8 +5,7 @@
 
 use crate::address::Address;
 use crate::member::{NodeId, RecordVersion};
-use crate::node::Core;
-use crate::node::detection::FailureDetector;
+use crate::node::{Core, FailureDetector};
 use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_REQUESTED_PINGS, Storage};
 use crate::time::Instant;
 
@@ -27,7 +26,7 @@ impl<L: Limits> RequestedPings<L> {
     }
 
     /// Stops timing a ping.
-    pub(in crate::node) fn cancel(&mut self, target: NodeId, seq: u32) {
+    pub(crate) fn cancel(&mut self, target: NodeId, seq: u32) {
         self.take(target, seq);
     }
 
@@ -40,7 +39,7 @@ impl<L: Limits> RequestedPings<L> {
 
 impl<A: Address, L: Limits> FailureDetector<A, L> {
     /// Starts timing a ping that has just been queued.
-    pub(in crate::node) fn time_requested_ping(
+    pub(crate) fn time_requested_ping(
         &mut self,
         core: &mut Core<A, impl Storage<Limits = L>>,
         id: NodeId,
@@ -60,7 +59,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
     }
 
     /// Records an RTT sample if this is the first ack of a timed ping.
-    pub(in crate::node) fn handle_requested_ack(
+    pub(crate) fn handle_requested_ack(
         &mut self,
         core: &mut Core<A, impl Storage<Limits = L>>,
         sender: NodeId,

@@ -13,7 +13,7 @@
 
 use crate::address::Address;
 use crate::member::NodeId;
-use crate::node::detection::FailureDetector;
+use crate::node::FailureDetector;
 use crate::rng::Rng;
 use crate::storage::{Limits, Storage};
 use crate::table::{MemberTable, RowId};
@@ -56,7 +56,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
 impl PeriodSynchronizer {
     /// Records the period number in a received packet. Earlier periods are ignored, so replayed
     /// packets have no effect.
-    pub(in crate::node) fn observe(&mut self, period: u16) {
+    pub(crate) fn observe(&mut self, period: u16) {
         if self.latest == 0 || (period != 0 && is_later(period, self.latest)) {
             self.latest = period;
         }
@@ -75,7 +75,7 @@ impl PeriodSynchronizer {
         self.current == next
     }
 
-    pub(in crate::node) const fn current(self) -> u16 {
+    pub(crate) const fn current(self) -> u16 {
         self.current
     }
 

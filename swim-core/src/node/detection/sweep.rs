@@ -38,7 +38,7 @@ const REFERENCE_PINGS: usize = 2;
 
 /// The running sweep, and the evidence that starts the next one.
 #[derive(Default)]
-pub(in crate::node) struct Sweeper {
+pub(crate) struct Sweeper {
     /// By how many the recent failed probes outnumber the acked ones.
     excess_failures: u8,
     running: Option<Sweep>,
@@ -95,7 +95,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Starts a sweep, unless one is running or there is no member to ping.
-    pub(in crate::node) fn start_sweep(&mut self) {
+    pub(crate) fn start_sweep(&mut self) {
         self.start_sweep_with(Sweep::new(self.core.now));
     }
 
@@ -113,7 +113,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Ends the running sweep, if any, without a result.
-    pub(in crate::node) fn stop_sweep(&mut self) {
+    pub(crate) fn stop_sweep(&mut self) {
         self.sweeper.excess_failures = 0;
         if self.sweeper.running.take().is_some() {
             self.for_each_peer(&is_awaiting_sweep_ack, &mut |node, row| {
@@ -122,7 +122,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
-    pub(in crate::node) fn run_sweep_timer(&mut self) {
+    pub(crate) fn run_sweep_timer(&mut self) {
         let Some(mut sweep) = self.sweeper.running else { return };
         if sweep.deadline > self.core.now {
             return;
@@ -139,13 +139,13 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.sweeper.running = Some(sweep);
     }
 
-    pub(in crate::node) fn is_ack_of_sweep(&self, seq: u32, sender: NodeId) -> bool {
+    pub(crate) fn is_ack_of_sweep(&self, seq: u32, sender: NodeId) -> bool {
         self.sweeper
             .running
             .is_some_and(|it| seq == self.core.derive_ping_seq(sender, it.started_at))
     }
 
-    pub(in crate::node) fn handle_sweep_ack(&mut self, sender: NodeId) {
+    pub(crate) fn handle_sweep_ack(&mut self, sender: NodeId) {
         let Some(mut sweep) = self.sweeper.running else { return };
         let Some(index) = self.core.table.find_row_index(sender) else { return };
         self.revive_if_presumed_dead(index);
@@ -196,7 +196,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         let delay = self.core.config.probe_interval.divided_by(BATCHES_PER_PROBE_INTERVAL);
-        sweep.record_batch(cursor, self.core.now.saturating_add(delay));
+        sweep.record_batch(cursor, self.core.after(delay));
     }
 
     /// Sends the last pings of a round, and starts waiting for its acks.
@@ -207,7 +207,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             }
         }
         let timeout = self.detector.any_member_ack_timeout(&self.core.config);
-        sweep.record_batch(None, self.core.now.saturating_add(timeout));
+        sweep.record_batch(None, self.core.after(timeout));
     }
 
     /// Pings one member, and returns the number of packets sent.
@@ -271,11 +271,11 @@ impl<A: Address, S: Storage> Node<A, S> {
 }
 
 impl Sweeper {
-    pub(in crate::node) fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         self.running.map_or(Instant::MAX, |sweep| sweep.deadline)
     }
 
-    pub(in crate::node) const fn is_running(&self) -> bool {
+    pub(crate) const fn is_running(&self) -> bool {
         self.running.is_some()
     }
 

@@ -19,7 +19,7 @@ const REPORTS_BEFORE_UNREACHABLE: u8 = 4;
 /// Matches challenges and address reports to this node's join requests, so that replays do not
 /// count, and finds out whether the advertised address is reachable.
 #[derive(Clone, Copy)]
-pub(in crate::node) struct AddressCheck<A> {
+pub(crate) struct AddressCheck<A> {
     /// The secret number in join requests. Requests share it until one of them gets a response.
     nonce: Option<u32>,
     /// Whether a response has echoed `nonce`. Further reports with it are duplicates.
@@ -65,7 +65,7 @@ pub(super) enum Verdict {
 }
 
 impl<A: Address> AddressCheck<A> {
-    pub(in crate::node) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self {
             nonce: None,
             is_answered: false,
@@ -157,11 +157,11 @@ impl<A: Address> AddressCheck<A> {
         self.event = previous.event;
     }
 
-    pub(in crate::node) const fn has_event(&self) -> bool {
+    pub(crate) const fn has_event(&self) -> bool {
         self.event.is_some()
     }
 
-    pub(in crate::node) const fn pop_event(&mut self) -> Option<Event<A>> {
+    pub(crate) const fn pop_event(&mut self) -> Option<Event<A>> {
         self.event.take()
     }
 }

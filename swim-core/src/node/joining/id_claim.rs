@@ -53,7 +53,7 @@ pub struct IdHolder<A> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::node) enum IdClaim<A> {
+pub(crate) enum IdClaim<A> {
     /// This process has the ID, and checks no rival.
     Held {
         /// The last rival that was found to be gone. Members list that rival until they admit
@@ -66,7 +66,7 @@ pub(in crate::node) enum IdClaim<A> {
 
 /// A check of whether a rival is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::node) struct RivalCheck<A> {
+pub(crate) struct RivalCheck<A> {
     rival: Holder<A>,
     /// Time is counted in queries, so that a pause or a sleep does not end the check.
     queries_sent: u32,
@@ -76,7 +76,7 @@ pub(in crate::node) struct RivalCheck<A> {
 
 /// The rounds of queries in which a process that has lost its ID waits for the holder to go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::node) struct IdWait<A> {
+pub(crate) struct IdWait<A> {
     holder: IdHolder<A>,
     /// The holder's latest known incarnation.
     incarnation: Incarnation,
@@ -209,7 +209,7 @@ impl<A: Copy + PartialEq> IdClaim<A> {
     }
 
     /// Returns the incarnation of the process that is being checked, if any.
-    pub(in crate::node) const fn rival(&self) -> Option<Incarnation> {
+    pub(crate) const fn rival(&self) -> Option<Incarnation> {
         if let Self::Checking(check) = self { Some(check.rival.incarnation) } else { None }
     }
 
@@ -219,11 +219,11 @@ impl<A: Copy + PartialEq> IdClaim<A> {
     }
 
     /// Returns whether the ID is lost, and none of the last round's contacts knew the holder.
-    pub(in crate::node) const fn is_searching(&self) -> bool {
+    pub(crate) const fn is_searching(&self) -> bool {
         matches!(self, Self::Lost(wait) if wait.is_searching)
     }
 
-    pub(in crate::node) const fn deadline(&self) -> Instant {
+    pub(crate) const fn deadline(&self) -> Instant {
         match self {
             Self::Held { .. } => Instant::MAX,
             Self::Checking(check) => check.next_at,
@@ -232,7 +232,7 @@ impl<A: Copy + PartialEq> IdClaim<A> {
     }
 
     /// Ends the conflict without a result.
-    pub(in crate::node) const fn cancel(&mut self) {
+    pub(crate) const fn cancel(&mut self) {
         *self = Self::NEW;
     }
 }

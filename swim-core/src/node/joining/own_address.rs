@@ -13,13 +13,13 @@ use crate::storage::Storage;
 use crate::wire::ObservedAddress;
 
 impl<A: Address, S: Storage> Joining<A, S> {
-    pub(in crate::node) const fn address_source(&self) -> AddressSource {
+    pub(crate) const fn address_source(&self) -> AddressSource {
         self.address_policy.source()
     }
 }
 
 impl<A: Address, S: Storage> Joiner<'_, A, S> {
-    pub(in crate::node) fn offer_address(
+    pub(crate) fn offer_address(
         &mut self,
         address: A,
         source: AddressSource,
@@ -124,7 +124,7 @@ impl<A: Address, S: Storage> Joiner<'_, A, S> {
     }
 
     /// Asks a member on the network for this node's address, if it still advertises loopback.
-    pub(in crate::node) fn ask_for_address(&mut self, member: NodeId) {
+    pub(crate) fn ask_for_address(&mut self, member: NodeId) {
         if self.state.address_policy.is_provisional()
             && let Some(to) = self.core.table.find_row(member).and_then(|row| row.address())
             && to.reach() == Reach::Network

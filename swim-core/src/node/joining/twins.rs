@@ -30,7 +30,7 @@ const TIMEOUTS_TO_FORGET: u32 = 30;
 
 /// The rounds in which other processes at this node's address have superseded it.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::node) struct TwinCheck {
+pub(crate) struct TwinCheck {
     /// The generation of the last such process, and when this node learned of its record.
     last_round: Option<(u16, Instant)>,
     echoes: u8,

@@ -20,8 +20,8 @@ const MIN_FREE_OUTBOX_SLOTS: usize = EmbeddedLimits::MAX_OUTBOX_LEN / 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 pub struct AckId {
-    pub(in crate::node) sender: NodeId,
-    pub(in crate::node) seq: u32,
+    pub(crate) sender: NodeId,
+    pub(crate) seq: u32,
 }
 
 /// The error returned when [`ContextExt::ping`](super::ContextExt::ping) cannot send a ping.
@@ -64,11 +64,7 @@ impl<A: Address, S: Storage> Core<A, S> {
     /// monitor pings so often that its acks would use up all of those transmissions.
     ///
     /// A pending refutation is still included, but does not count as a transmission.
-    pub(in crate::node) fn omit_gossip_for_monitor(
-        &self,
-        ack: &mut OutgoingPacket<A>,
-        is_active: bool,
-    ) {
+    pub(crate) fn omit_gossip_for_monitor(&self, ack: &mut OutgoingPacket<A>, is_active: bool) {
         ack.has_gossip = false;
         let has_news = self.table.is_queued_for_gossip(LOCAL) || !is_active;
         ack.subject = has_news.then(|| self.id());
@@ -76,7 +72,7 @@ impl<A: Address, S: Storage> Core<A, S> {
 
     /// Returns whether an ack responds to a layer's ping. The false positive rate is 1 in
     /// 65,536.
-    pub(in crate::node) fn is_ack_for_monitor(&self, sender: NodeId, seq: u32) -> bool {
+    pub(crate) fn is_ack_for_monitor(&self, sender: NodeId, seq: u32) -> bool {
         seq == self.monitor_ping_seq(sender, seq as u16)
     }
 

@@ -8,10 +8,10 @@ use crate::member::NodeId;
 const MAX_RETURN_PATHS: usize = 4;
 
 /// The unlisted members that have recently sent a layer's packet.
-pub(in crate::node) struct ReturnPaths<A>([Option<ReturnPath<A>>; MAX_RETURN_PATHS]);
+pub(crate) struct ReturnPaths<A>([Option<ReturnPath<A>>; MAX_RETURN_PATHS]);
 
 #[derive(Clone, Copy)]
-pub(in crate::node) struct ReturnPath<A> {
+pub(crate) struct ReturnPath<A> {
     pub id: NodeId,
     pub generation: u16,
     /// The source address of the member's packets.
@@ -21,29 +21,23 @@ pub(in crate::node) struct ReturnPath<A> {
 }
 
 impl<A: Copy + PartialEq> ReturnPaths<A> {
-    pub(in crate::node) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self([None; MAX_RETURN_PATHS])
     }
 
     /// Records a packet from `address`, which allows responses of `max_len`.
-    pub(in crate::node) fn record(
-        &mut self,
-        id: NodeId,
-        generation: u16,
-        address: A,
-        max_len: u16,
-    ) {
+    pub(crate) fn record(&mut self, id: NodeId, generation: u16, address: A, max_len: u16) {
         let Some(slot) = self.0.get_mut(slot_index(id)) else { return };
         let known = slot.filter(|known| known.address == address);
         let max_len = known.map_or(max_len, |known| known.max_len.max(max_len));
         *slot = Some(ReturnPath { id, generation, address, max_len });
     }
 
-    pub(in crate::node) fn get(&self, id: NodeId) -> Option<&ReturnPath<A>> {
+    pub(crate) fn get(&self, id: NodeId) -> Option<&ReturnPath<A>> {
         self.0.get(slot_index(id))?.as_ref().filter(|path| path.id == id)
     }
 
-    pub(in crate::node) fn get_mut(&mut self, id: NodeId) -> Option<&mut ReturnPath<A>> {
+    pub(crate) fn get_mut(&mut self, id: NodeId) -> Option<&mut ReturnPath<A>> {
         self.0.get_mut(slot_index(id))?.as_mut().filter(|path| path.id == id)
     }
 }

@@ -12,7 +12,7 @@ const MAX_AMPLIFICATION: u16 = 3;
 
 impl<A: Address, S: Storage> Core<A, S> {
     /// Queues a reply to a received packet, within the [limit](Self::max_reply_len).
-    pub(in crate::node) fn enqueue_reply(
+    pub(crate) fn enqueue_reply(
         &mut self,
         mut reply: OutgoingPacket<A>,
         context: &PacketContext<'_, A>,
@@ -27,17 +27,13 @@ impl<A: Address, S: Storage> Core<A, S> {
     }
 
     /// Replies with a member's record.
-    pub(in crate::node) fn reply_with_record(
-        &mut self,
-        id: NodeId,
-        context: &PacketContext<'_, A>,
-    ) {
+    pub(crate) fn reply_with_record(&mut self, id: NodeId, context: &PacketContext<'_, A>) {
         self.enqueue_reply(OutgoingPacket::updates(context.from).with_record(id), context);
     }
 
     /// Returns the maximum length of the replies to a packet. This is the only rule against
     /// amplification, apart from those for requests for the table.
-    pub(in crate::node) fn max_reply_len(&self, context: &PacketContext<'_, A>) -> u16 {
+    pub(crate) fn max_reply_len(&self, context: &PacketContext<'_, A>) -> u16 {
         if self.is_from_listed_address(context) {
             u16::MAX
         } else {
@@ -57,7 +53,7 @@ impl<A: Address, S: Storage> Core<A, S> {
 
 /// Returns the length to which a ping is padded, so that its ack can carry a record with this
 /// address and metadata even if the target does not list the ping's source.
-pub(in crate::node) fn padded_ping_len<A: Address>(address: &A, metadata: &[u8]) -> u16 {
+pub(crate) fn padded_ping_len<A: Address>(address: &A, metadata: &[u8]) -> u16 {
     let record_len = encoded_address_len(address).saturating_add(metadata.len());
     let ack_len = record_len.saturating_add(MAX_OVERHEAD_LEN);
     u16::try_from(ack_len).unwrap_or(u16::MAX).div_ceil(MAX_AMPLIFICATION)

@@ -10,7 +10,7 @@ use crate::table::{Row, RowId};
 use crate::wire::{Message, Packet, PacketNumber, Update};
 
 /// A received packet, together with its source address and the other details needed to reply.
-pub(in crate::node) struct PacketContext<'p, A> {
+pub(crate) struct PacketContext<'p, A> {
     pub packet: &'p Packet<'p, A>,
     /// The source address, to which replies are sent.
     pub from: A,
@@ -26,7 +26,7 @@ pub(in crate::node) struct PacketContext<'p, A> {
 }
 
 impl<A: Address, S: Storage> Core<A, S> {
-    pub(in crate::node) fn packet_context<'p>(
+    pub(crate) fn packet_context<'p>(
         &self,
         packet: &'p Packet<'p, A>,
         from: A,
@@ -47,7 +47,7 @@ impl<A: Address, S: Storage> Core<A, S> {
     }
 
     /// Returns the table row of the packet's sender, if there is one.
-    pub(in crate::node) fn sender_row(&self, context: &PacketContext<'_, A>) -> Option<Row<'_, A>> {
+    pub(crate) fn sender_row(&self, context: &PacketContext<'_, A>) -> Option<Row<'_, A>> {
         let id = context.packet.header.sender;
         let row = context.row.filter(|&row| self.table.contains(row));
         let row = row.and_then(|row| self.table.row(row)).filter(|row| row.id == id);
@@ -57,40 +57,40 @@ impl<A: Address, S: Storage> Core<A, S> {
 
     /// Returns the sender's ID if the packet comes from a live member. A process that has restarted
     /// under that member's ID does not count until it has been admitted.
-    pub(in crate::node) fn live_sender(&self, context: &PacketContext<'_, A>) -> Option<NodeId> {
+    pub(crate) fn live_sender(&self, context: &PacketContext<'_, A>) -> Option<NodeId> {
         let row = self.sender_row(context)?;
         let is_listed = row.generation() == context.packet.header.incarnation.generation();
         (row.is_live() && is_listed).then_some(row.id)
     }
 
     /// Returns whether a packet comes from the address that the table has for its sender.
-    pub(in crate::node) fn is_from_listed_address(&self, context: &PacketContext<'_, A>) -> bool {
+    pub(crate) fn is_from_listed_address(&self, context: &PacketContext<'_, A>) -> bool {
         let listed = self.sender_row(context).and_then(|row| row.address());
         listed.is_some_and(|address| context.is_from(address))
     }
 
     /// Returns where to send the packets that an ack triggers: its sender's address in the table.
     /// The sequence number does not prove the ack's source address, which may be spoofed.
-    pub(in crate::node) fn follow_up_address(&self, context: &PacketContext<'_, A>) -> Option<A> {
+    pub(crate) fn follow_up_address(&self, context: &PacketContext<'_, A>) -> Option<A> {
         self.table.address_of(context.packet.header.sender)
     }
 }
 
 impl<'p, A: Address> PacketContext<'p, A> {
     /// Returns whether the packet was encrypted, which proves that its sender has the key.
-    pub(in crate::node) const fn is_encrypted(&self) -> bool {
+    pub(crate) const fn is_encrypted(&self) -> bool {
         cfg!(feature = "crypto") && self.packet_number.is_some()
     }
 
     /// Returns whether the packet comes from an advertised address. The source may have a further,
     /// local part, such as the scope ID of an IPv6 address.
-    pub(in crate::node) fn is_from(&self, advertised: A) -> bool {
+    pub(crate) fn is_from(&self, advertised: A) -> bool {
         self.from == advertised || as_listed(self.from) == advertised
     }
 
     /// Returns whether the packet's updates are rows copied from the sender's table, rather than
     /// gossip.
-    pub(in crate::node) fn carries_table_rows(&self) -> bool {
+    pub(crate) fn carries_table_rows(&self) -> bool {
         let Some(message) = &self.packet.message else { return false };
         matches!(
             message,
@@ -99,12 +99,12 @@ impl<'p, A: Address> PacketContext<'p, A> {
     }
 
     /// Returns the packet's first update about the member `id`.
-    pub(in crate::node) fn find_update(&self, id: NodeId) -> Option<Update<'p, A>> {
+    pub(crate) fn find_update(&self, id: NodeId) -> Option<Update<'p, A>> {
         self.packet.updates().find(|update| update.id == id)
     }
 
     /// Creates a packet to the source address.
-    pub(in crate::node) fn build_reply(&self, message: Message<A>) -> OutgoingPacket<A> {
+    pub(crate) fn build_reply(&self, message: Message<A>) -> OutgoingPacket<A> {
         OutgoingPacket::new(self.from, message)
     }
 }

@@ -14,7 +14,7 @@ use crate::wire::{Ack, DigestComparison, Header, Message, PacketWriter, Receiver
 const WELCOME_SAMPLE_LEN: usize = 8;
 
 impl<A: Address, S: Storage> Core<A, S> {
-    pub(in crate::node) fn header(&self, outgoing: &OutgoingPacket<A>, period: u16) -> Header {
+    pub(crate) fn header(&self, outgoing: &OutgoingPacket<A>, period: u16) -> Header {
         let local = self.table.local_record();
         Header {
             label: outgoing.receiver.binding().xor_into_label(self.config.label),
@@ -26,7 +26,7 @@ impl<A: Address, S: Storage> Core<A, S> {
 
     /// Writes an ack. Its digest is left out if the ack would not fit otherwise, or if it would
     /// leave no space for the record of `subject`, which may be a refutation.
-    pub(in crate::node) fn write_ack(
+    pub(crate) fn write_ack(
         &self,
         ack: Ack,
         subject: Option<NodeId>,
@@ -42,7 +42,7 @@ impl<A: Address, S: Storage> Core<A, S> {
         (is_written || writer.write_message(&Message::<A>::Ack(short))).then_some(())
     }
 
-    pub(in crate::node) fn padded_len(&self, outgoing: &OutgoingPacket<A>) -> u16 {
+    pub(crate) fn padded_len(&self, outgoing: &OutgoingPacket<A>) -> u16 {
         // The ack to a ping that accuses its target has to carry the refutation.
         if let Body::Message(Message::Ping(ping)) = outgoing.body
             && ping.known_state.is_some_and(|known| known.status != Status::Alive)
@@ -54,13 +54,13 @@ impl<A: Address, S: Storage> Core<A, S> {
     }
 
     /// Sets the reference time from which outgoing updates compute each member's remaining sleep.
-    pub(in crate::node) fn update_sleep_reference_time(&mut self) {
+    pub(crate) fn update_sleep_reference_time(&mut self) {
         self.table.set_sleep_reference_time(self.now.saturating_add(self.config.sleep_margin));
     }
 
     /// Writes the record of the member `id`, which the packet is about. If space is short, omits
     /// the accusers. Returns whether the record was written.
-    pub(in crate::node) fn write_subject_record(
+    pub(crate) fn write_subject_record(
         &mut self,
         id: NodeId,
         outgoing: &OutgoingPacket<A>,
@@ -93,7 +93,7 @@ impl<A: Address, S: Storage> Core<A, S> {
 
     /// Writes a random sample of members, so that a joining node can contact peers other than its
     /// seed.
-    pub(in crate::node) fn write_member_sample(&mut self, writer: &mut PacketWriter<'_>) {
+    pub(crate) fn write_member_sample(&mut self, writer: &mut PacketWriter<'_>) {
         const LEN: usize = WELCOME_SAMPLE_LEN;
         let rows = self.table.pick_random::<LEN>(LEN, Candidates::Live, &mut self.rng, |_| true);
         for &row in &rows {

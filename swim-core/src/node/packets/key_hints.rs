@@ -10,7 +10,7 @@ use crate::storage::{Counter, Storage};
 use crate::wire::{Header, KEY_HINT_FRAME_LEN, KeyId, Message, Packet, ParseError};
 
 /// Details of a packet that could not be decrypted.
-pub(in crate::node) struct UndecryptedPacket<A> {
+pub(crate) struct UndecryptedPacket<A> {
     pub from: A,
     pub len: usize,
     /// Whether the packet is a cleartext join request.
@@ -25,7 +25,7 @@ pub(in crate::node) struct UndecryptedPacket<A> {
 impl<A: Address, S: Storage> Core<A, S> {
     /// Counts a packet that could not be decrypted and returns the matching error. If the packet
     /// may come from a member, sends a key hint, which reveals the key in use and the current time.
-    pub(in crate::node) fn reject_undecrypted(
+    pub(crate) fn reject_undecrypted(
         &mut self,
         why: DecryptionError,
         mut packet: UndecryptedPacket<A>,
@@ -79,7 +79,7 @@ impl<A: Address, S: Storage> Core<A, S> {
         }
     }
 
-    pub(in crate::node) fn reject_malformed(&mut self, error: ParseError) -> PacketError {
+    pub(crate) fn reject_malformed(&mut self, error: ParseError) -> PacketError {
         match error {
             ParseError::UnsupportedVersion(_) => &mut self.stats.rejected_version,
             _ => &mut self.stats.rejected_malformed,
@@ -127,7 +127,7 @@ impl<A: Address, S: Storage> Core<A, S> {
 
     /// Handles a key hint, which means that another node could not decrypt a packet from this node.
     /// Notifies the application if the other node uses a different key.
-    pub(in crate::node) fn handle_key_hint(&mut self, context: &PacketContext<'_, A>) {
+    pub(crate) fn handle_key_hint(&mut self, context: &PacketContext<'_, A>) {
         let key = context.packet_number.map(|number| number.key);
         if key != self.crypto.packets.primary_key_id()
             && let Some(key) = key
@@ -138,6 +138,6 @@ impl<A: Address, S: Storage> Core<A, S> {
 }
 
 /// Returns whether `bytes` is a cleartext join request.
-pub(in crate::node) fn is_cleartext_join<A: Address>(bytes: &[u8]) -> bool {
+pub(crate) fn is_cleartext_join<A: Address>(bytes: &[u8]) -> bool {
     Packet::<A>::parse(bytes).is_ok_and(|packet| matches!(packet.message, Some(Message::Join(_))))
 }

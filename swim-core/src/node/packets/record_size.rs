@@ -26,7 +26,7 @@ const MIN_MEASURED_EPOCH: u32 = 1 << 14;
 /// the limit on metadata normally allows for the longest IDs and incarnations. That would leave
 /// nothing on a link with short frames, so short metadata only has to fit with the node's own.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::node) struct RecordSize {
+pub(crate) struct RecordSize {
     /// With the member's own ID and epoch, in both the header and the record.
     actual: usize,
     /// With the longest IDs and incarnations.
@@ -39,19 +39,19 @@ pub(in crate::node) struct RecordSize {
 impl<A: Address, S: Storage> Core<A, S> {
     /// Measures this node's record with `address`, in packets to which encryption adds
     /// `overhead_len` bytes.
-    pub(in crate::node) fn record_size(&self, address: A, overhead_len: usize) -> RecordSize {
+    pub(crate) fn record_size(&self, address: A, overhead_len: usize) -> RecordSize {
         let epoch = self.incarnation().epoch();
         RecordSize::measure(self.id(), epoch, address, self.config.max_datagram_len, overhead_len)
     }
 
-    pub(in crate::node) fn check_metadata_len(&self, len: usize) -> Result<(), MetadataTooLong> {
+    pub(crate) fn check_metadata_len(&self, len: usize) -> Result<(), MetadataTooLong> {
         let size = self.record_size(self.address(), self.crypto.packets.overhead_len());
         size.check_metadata(len, self.table.max_metadata_len())
     }
 }
 
 impl RecordSize {
-    pub(in crate::node) fn measure<A: Address>(
+    pub(crate) fn measure<A: Address>(
         id: NodeId,
         epoch: u32,
         address: A,
@@ -69,7 +69,7 @@ impl RecordSize {
     }
 
     /// Checks new metadata against this limit, and against that of the storage.
-    pub(in crate::node) fn check_metadata(
+    pub(crate) fn check_metadata(
         self,
         len: usize,
         storage_limit: usize,
@@ -80,10 +80,7 @@ impl RecordSize {
     }
 
     /// Checks that a datagram can carry the record with this much metadata, and any other message.
-    pub(in crate::node) fn check_datagram(
-        self,
-        metadata_len: usize,
-    ) -> Result<(), DatagramTooShort> {
+    pub(crate) fn check_datagram(self, metadata_len: usize) -> Result<(), DatagramTooShort> {
         let base = if metadata_len <= SHORT_METADATA_LEN { self.actual } else { self.longest };
         let other_packets = MIN_DATAGRAM_LEN.saturating_add(self.encryption_overhead);
         let min_len = base.saturating_add(metadata_len).max(other_packets);

@@ -31,13 +31,13 @@ impl StaleTime {
         }
     }
 
-    pub(in crate::node) fn start_sleep<A>(&mut self, sleep: Duration, crypto: &CryptoState<A>) {
+    pub(crate) fn start_sleep<A>(&mut self, sleep: Duration, crypto: &CryptoState<A>) {
         if sleep > MAX_SHORT_SLEEP && crypto.packets.sends_without_wall_clock() {
             *self = Self::AfterThisSleep;
         }
     }
 
-    pub(in crate::node) fn end_sleep(&mut self, config: &ValidatedConfig, now: Instant) {
+    pub(crate) fn end_sleep(&mut self, config: &ValidatedConfig, now: Instant) {
         if let Self::AfterThisSleep = self {
             let wait = config.probe_timeout.saturating_mul(MAX_WAIT_TIMEOUTS);
             *self = Self::LayersWaitUntil(now.saturating_add(wait));
@@ -45,7 +45,7 @@ impl StaleTime {
     }
 
     /// Call this for each decrypted packet, which has told this node the time.
-    pub(in crate::node) fn record_shared_time(&mut self) {
+    pub(crate) fn record_shared_time(&mut self) {
         if let Self::LayersWaitUntil(_) = self {
             *self = Self::No;
         }

@@ -15,22 +15,21 @@
 use crate::address::Address;
 use crate::error::AddSavedPeerError;
 use crate::member::{Incarnation, NodeId, Status};
-use crate::node::Core;
-use crate::node::reconnect::Reconnect;
+use crate::node::{Core, Reconnect};
 use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_LOST_PEERS, Storage};
 use crate::table::RowChange;
 use crate::time::{CompactDuration, Instant};
 
 /// A bounded list of dead members and saved peers, which the node `local` keeps pinging to heal
 /// partitions.
-pub(in crate::node) struct LostPeers<A, L: Limits> {
+pub(crate) struct LostPeers<A, L: Limits> {
     local: NodeId,
     peers: L::List<LostPeer<A>, { EmbeddedLimits::MAX_LOST_PEERS }, MAX_LOST_PEERS>,
 }
 
 /// A member that has died, or a saved peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::node) struct LostPeer<A> {
+pub(crate) struct LostPeer<A> {
     pub id: NodeId,
     pub address: A,
     /// The incarnation at which the peer died, or `None` for a saved peer.
@@ -46,7 +45,7 @@ pub(in crate::node) struct LostPeer<A> {
 impl<A: Address, S: Storage> Reconnect<A, S> {
     /// Updates the lost peer list: adds a member that has died, and removes a member that is alive
     /// again or has left.
-    pub(in crate::node) fn update_lost_peers(&mut self, core: &mut Core<A, S>, change: &RowChange) {
+    pub(crate) fn update_lost_peers(&mut self, core: &mut Core<A, S>, change: &RowChange) {
         let Some(row) = core.table.record(change.row) else { return };
         if change.after != Status::Dead {
             self.forget_lost_peer(row.id, row.address(), row.is_live().then(|| row.generation()));
@@ -61,7 +60,7 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
 
     /// Stops pinging a member that has left, or that is alive with `generation`.
     #[cfg_attr(not(feature = "alloc"), expect(unused_variables))]
-    pub(in crate::node) fn forget_lost_peer(
+    pub(crate) fn forget_lost_peer(
         &mut self,
         id: NodeId,
         address: Option<A>,
@@ -73,19 +72,19 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
     }
 
     /// Returns the lost peers, and then the saved peers that are waiting for a slot among them.
-    pub(in crate::node) fn lost_and_saved_peers(&self) -> impl Iterator<Item = &LostPeer<A>> {
+    pub(crate) fn lost_and_saved_peers(&self) -> impl Iterator<Item = &LostPeer<A>> {
         let peers = self.lost_peers.iter();
         #[cfg(feature = "alloc")]
         let peers = peers.chain(self.saved.iter().filter(|it| !self.lost_peers.contains(it.id)));
         peers
     }
 
-    pub(in crate::node) fn has_lost_peers(&self) -> bool {
+    pub(crate) fn has_lost_peers(&self) -> bool {
         self.lost_and_saved_peers().next().is_some()
     }
 
     /// Replaces the lost peers with live members, before this node forgets its table.
-    pub(in crate::node) fn keep_members_as_lost_peers(&mut self, core: &Core<A, S>) {
+    pub(crate) fn keep_members_as_lost_peers(&mut self, core: &Core<A, S>) {
         if core.is_alone() {
             return;
         }
@@ -100,7 +99,7 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
     }
 
     /// Adds a peer from a previous run. Returns whether it is the only lost peer.
-    pub(in crate::node) fn add_saved_peer(
+    pub(crate) fn add_saved_peer(
         &mut self,
         core: &mut Core<A, S>,
         id: NodeId,
@@ -120,7 +119,7 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
 
 impl<A: Copy + PartialEq, L: Limits> LostPeers<A, L> {
     /// Creates an empty list.
-    pub(in crate::node) fn new(local: NodeId, limits: &L) -> Self {
+    pub(crate) fn new(local: NodeId, limits: &L) -> Self {
         Self { local, peers: limits.new_short_list() }
     }
 
@@ -194,18 +193,18 @@ impl<A: Copy + PartialEq, L: Limits> LostPeers<A, L> {
         self.peers.max_len()
     }
 
-    pub(in crate::node) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.peers.is_empty()
     }
 
     /// Iterates over all lost peers.
-    pub(in crate::node) fn iter(&self) -> impl Iterator<Item = &LostPeer<A>> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &LostPeer<A>> {
         self.peers.as_slice().iter()
     }
 
     /// Returns the incarnation at which a lost peer died, even if the member table no longer has
     /// its row.
-    pub(in crate::node) fn incarnation_at_death(&self, id: NodeId) -> Option<Incarnation> {
+    pub(crate) fn incarnation_at_death(&self, id: NodeId) -> Option<Incarnation> {
         self.iter().find(|peer| peer.id == id)?.incarnation
     }
 

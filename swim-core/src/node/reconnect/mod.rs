@@ -78,15 +78,15 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
 
     /// Schedules a burst of reconnect attempts without waiting for the regular interval. Used when
     /// this node is alone, or gets its first saved peer.
-    pub(in crate::node) fn start_burst(&mut self, core: &mut Core<A, S>) {
+    pub(crate) fn start_burst(&mut self, core: &mut Core<A, S>) {
         let soon = core.rng.duration_below(core.config.min_join_retry);
         let attempts = self.lost_peers.max_len();
-        self.schedule.start_burst(attempts, core.now.saturating_add(soon));
+        self.schedule.start_burst(attempts, core.after(soon));
     }
 
     /// Returns when the next reconnect attempt is due. The timer runs even while there is no node
     /// to ping, because it would otherwise be overdue on all members when the first one dies.
-    pub(in crate::node) fn deadline(&self, core: &Core<A, S>, is_synchronized: bool) -> Instant {
+    pub(crate) fn deadline(&self, core: &Core<A, S>, is_synchronized: bool) -> Instant {
         // Saved peers may be the only way into the cluster, so they are tried like seeds.
         let is_joining = core.is_alone() && !is_synchronized;
         let is_enabled = is_joining || !core.config.reconnect_interval.is_zero();
@@ -94,7 +94,7 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
     }
 
     /// Pings one lost node if a reconnect attempt is due.
-    pub(in crate::node) fn ping_if_due(&mut self, core: &mut Core<A, S>, is_synchronized: bool) {
+    pub(crate) fn ping_if_due(&mut self, core: &mut Core<A, S>, is_synchronized: bool) {
         if self.deadline(core, is_synchronized) > core.now || !core.outbox.is_empty_or_can_fit(1) {
             return;
         }
@@ -115,12 +115,7 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
     /// Handles an ack that may respond to a reconnect attempt. Returns `true` if the ack matches a
     /// reconnect attempt and this node is alive or leaving. The caller then follows up with the
     /// sender.
-    pub(in crate::node) fn accept_ack(
-        &mut self,
-        core: &mut Core<A, S>,
-        seq: u32,
-        sender: NodeId,
-    ) -> bool {
+    pub(crate) fn accept_ack(&mut self, core: &mut Core<A, S>, seq: u32, sender: NodeId) -> bool {
         let is_acked = self.schedule.take_outstanding_seq(seq);
         if is_acked {
             core.stats.reconnects_acked.inc();

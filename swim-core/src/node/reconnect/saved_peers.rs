@@ -11,10 +11,9 @@ use alloc::collections::BTreeMap;
 use crate::address::Address;
 use crate::config::LOST_PEER_TIMEOUT;
 use crate::member::NodeId;
-use crate::node::Core;
-use crate::node::reconnect::Reconnect;
 use crate::node::reconnect::lost_peers::{LostPeer, check_saved_peer, is_listed_as_live_or_left};
 use crate::node::snapshot::SnapshotRecord;
+use crate::node::{Core, Reconnect};
 use crate::storage::Storage;
 use crate::time::Instant;
 
@@ -23,7 +22,7 @@ use crate::time::Instant;
 const INTERVALS_BEFORE_DEPARTED: u32 = 2;
 
 /// The saved peers that have not had their turn. A node that is alone keeps all of them.
-pub(in crate::node) struct SavedPeers<A> {
+pub(crate) struct SavedPeers<A> {
     /// By sort key, each with the generation of its process if that was alive.
     peers: BTreeMap<u64, (LostPeer<A>, Option<u16>)>,
     /// The sort key of the peer whose turn was last.
@@ -38,7 +37,7 @@ pub(in crate::node) struct SavedPeers<A> {
 
 impl<A: Address, S: Storage> Reconnect<A, S> {
     /// Adds the peers of a snapshot. Returns whether there are any to ping.
-    pub(in crate::node) fn restore(
+    pub(crate) fn restore(
         &mut self,
         core: &mut Core<A, S>,
         records: impl IntoIterator<Item = SnapshotRecord<A>>,
@@ -112,7 +111,7 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
 }
 
 impl<A: Copy> SavedPeers<A> {
-    pub(in crate::node) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self {
             peers: BTreeMap::new(),
             cursor: 0,

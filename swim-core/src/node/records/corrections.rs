@@ -17,7 +17,7 @@ use crate::wire::{Ack, Header, Introduction, KnownTargetState, Message, Update};
 impl<A: Address, S: Storage> Node<A, S> {
     /// Sends the table's record of the sender back to it, if that record supersedes the sender's
     /// own. The sender then refutes it (SWIM section 4.2), or finds that it has been replaced.
-    pub(in crate::node) fn correct_sender(&mut self, context: &PacketContext<'_, A>) {
+    pub(crate) fn correct_sender(&mut self, context: &PacketContext<'_, A>) {
         let Header { sender, incarnation, .. } = context.packet.header;
         let Some(known) = self.core.sender_row(context).map(|row| row.state()) else { return };
         let alive = MemberState::new(incarnation, Status::Alive);
@@ -45,7 +45,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// Returns `None` if the request is meant for another process: a later one that this node has
     /// not superseded, or the rival, whose address may be a second one of this process.
-    pub(in crate::node) fn build_correcting_ack(
+    pub(crate) fn build_correcting_ack(
         &mut self,
         mut ack: Ack,
         known_state: Option<KnownTargetState>,

@@ -9,30 +9,30 @@ const MAX_SILENT_INTERVALS: u8 = 5;
 
 /// Tracks whether this node receives packets, and the change that waits for one.
 #[derive(Default)]
-pub(in crate::node) struct DeferredMetadata {
+pub(crate) struct DeferredMetadata {
     silent_intervals: u8,
     is_pending: bool,
 }
 
 impl DeferredMetadata {
     /// Records a change, and returns whether its announcement must wait.
-    pub(in crate::node) const fn try_defer(&mut self) -> bool {
+    pub(crate) const fn try_defer(&mut self) -> bool {
         self.is_pending = self.silent_intervals > MAX_SILENT_INTERVALS;
         self.is_pending
     }
 
     /// Records a packet from a peer, and returns whether a change has waited for it.
-    pub(in crate::node) const fn record_packet(&mut self) -> bool {
+    pub(crate) const fn record_packet(&mut self) -> bool {
         self.silent_intervals = 0;
         self.is_pending
     }
 
-    pub(in crate::node) const fn end_interval(&mut self) {
+    pub(crate) const fn end_interval(&mut self) {
         self.silent_intervals = self.silent_intervals.saturating_add(1);
     }
 
     /// Records a new incarnation, which announces the current metadata whatever its reason.
-    pub(in crate::node) const fn record_announcement(&mut self) {
+    pub(crate) const fn record_announcement(&mut self) {
         self.is_pending = false;
     }
 }

@@ -11,7 +11,7 @@ use crate::storage::{Limits, List, MAX_RECENT_LEAVES};
 use crate::wire::Update;
 
 /// The latest leaves, oldest first. They need not expire, because each is about one process.
-pub(in crate::node) struct RecentLeaves<L: Limits> {
+pub(crate) struct RecentLeaves<L: Limits> {
     leaves: L::List<StoredLeave, MAX_RECENT_LEAVES, MAX_RECENT_LEAVES>,
 }
 
@@ -35,13 +35,13 @@ pub(crate) struct Leave {
 }
 
 impl<L: Limits> RecentLeaves<L> {
-    pub(in crate::node) fn new(limits: &L) -> Self {
+    pub(crate) fn new(limits: &L) -> Self {
         Self { leaves: limits.new_short_list() }
     }
 
     /// Records a leave. In a full list, it replaces the oldest one. A removal is not recorded,
     /// because it would be passed on as the member's own leave, which is not checked.
-    pub(in crate::node) fn add(&mut self, id: NodeId, left: MemberState) {
+    pub(crate) fn add(&mut self, id: NodeId, left: MemberState) {
         let incarnation = left.incarnation;
         if left.is_removal() || self.find(id, incarnation).is_some() {
             return;
@@ -55,7 +55,7 @@ impl<L: Limits> RecentLeaves<L> {
     }
 
     /// Returns a leave that a peer has missed if it lists the member `id` at `known`.
-    pub(in crate::node) fn find(&self, id: NodeId, known: Incarnation) -> Option<Leave> {
+    pub(crate) fn find(&self, id: NodeId, known: Incarnation) -> Option<Leave> {
         // The process must match, because a device without a clock can restart with a lower
         // incarnation.
         let process = hash_process(id, known);
@@ -67,7 +67,7 @@ impl<L: Limits> RecentLeaves<L> {
 }
 
 impl Leave {
-    pub(in crate::node) fn to_update<A: Copy>(self) -> Update<'static, A> {
+    pub(crate) fn to_update<A: Copy>(self) -> Update<'static, A> {
         Update::from_state(self.id, MemberState::new(self.incarnation, Status::Left))
     }
 }

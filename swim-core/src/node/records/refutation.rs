@@ -12,8 +12,7 @@ use crate::address::Address;
 use crate::event::{DeathCause, Event};
 use crate::member::{Incarnation, NodeId, Status};
 use crate::merge::{Accusers, MemberState, StateMergeAction};
-use crate::node::decisions::Decision;
-use crate::node::{Node, OutgoingPacket, PacketContext};
+use crate::node::{Decision, Node, OutgoingPacket, PacketContext};
 use crate::rate_limit::RateLimiter;
 use crate::storage::{Counter, Storage};
 use crate::table::{Phase, Row};
@@ -37,7 +36,7 @@ pub(crate) struct RefutationLimiter {
 }
 
 /// The deaths of the local node that other members have reported.
-pub(in crate::node) struct OwnDeaths {
+pub(crate) struct OwnDeaths {
     /// Tombstones below this incarnation are already known: they were reported, or date from a
     /// leave.
     first_unreported: Incarnation,
@@ -48,7 +47,7 @@ pub(in crate::node) struct OwnDeaths {
 impl<A: Address, S: Storage> Node<A, S> {
     /// Handles a record about this node that was received from another node, and returns whether
     /// this node refuted it. Only a record that supersedes the node's own needs a response.
-    pub(in crate::node) fn try_refute(
+    pub(crate) fn try_refute(
         &mut self,
         update: &Update<'_, A>,
         context: &PacketContext<'_, A>,
@@ -195,7 +194,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 }
 
 impl RefutationLimiter {
-    pub(in crate::node) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         let rate_limiter = RateLimiter::new(MAX_REFUTATIONS_PER_SECOND, MAX_REFUTATIONS_PER_SECOND);
         let replies = RateLimiter::new(MAX_ACCUSERS_PER_SECOND, MAX_ACCUSERS_PER_SECOND);
         Self { rate_limiter, replies }
@@ -204,15 +203,15 @@ impl RefutationLimiter {
 
 impl OwnDeaths {
     /// Creates the state of a node that joins or rejoins at `incarnation`.
-    pub(in crate::node) const fn new(incarnation: Incarnation) -> Self {
+    pub(crate) const fn new(incarnation: Incarnation) -> Self {
         Self { first_unreported: incarnation, reported_by: None }
     }
 
-    pub(in crate::node) const fn has_event(&self) -> bool {
+    pub(crate) const fn has_event(&self) -> bool {
         self.reported_by.is_some()
     }
 
-    pub(in crate::node) fn pop_event<A>(&mut self) -> Option<Event<A>> {
+    pub(crate) fn pop_event<A>(&mut self) -> Option<Event<A>> {
         self.reported_by.take().map(|by| Event::DeclaredDead { by })
     }
 }

@@ -21,7 +21,7 @@ const TOMBSTONE_REAP_RETRY_DELAY: CompactDuration = CompactDuration::from_secs(1
 
 impl<A: Address, S: Storage> Core<A, S> {
     /// Keeps the row of a member that has died or left for a while.
-    pub(in crate::node) fn keep_tombstone(&mut self, change: &RowChange) {
+    pub(crate) fn keep_tombstone(&mut self, change: &RowChange) {
         // Digests do not cover tombstones, so anti-entropy would not repair a missed change from
         // dead to left. The change is therefore gossiped a second time later.
         let next = match (change.before, change.after) {

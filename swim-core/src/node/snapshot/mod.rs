@@ -10,8 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::address::{Address, MAX_ADDRESS_LEN};
 use crate::member::{Incarnation, NodeId, Status};
-use crate::node::Core;
-use crate::node::reconnect::Reconnect;
+use crate::node::{Core, Reconnect};
 use crate::storage::Storage;
 use crate::time::Instant;
 

@@ -27,9 +27,8 @@ use crate::event::{Event, Warning};
 use crate::member::NodeId;
 use crate::node::Core;
 use crate::node::joining::{Joiner, Joining};
-use crate::rng::Rng;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SEEDS, Storage};
-use crate::table::{MemberTable, Row};
+use crate::table::Row;
 use crate::time::{CompactDuration, Instant};
 use crate::wire::RejectReason;
 
@@ -77,13 +76,9 @@ pub(crate) struct SeedList<A, L: Limits> {
 
 /// The parts of a node that the seed policy depends on.
 pub(crate) struct SeedContext<'n, A: Address, S: Storage> {
-    pub config: &'n ValidatedConfig,
-    pub table: &'n MemberTable<A, S>,
-    pub has_partial_view: bool,
+    pub core: &'n mut Core<A, S>,
     /// By how much a congestion backoff divides the rate of retries in the cluster.
     pub congestion_multiplier: u32,
-    pub rng: &'n mut Rng,
-    pub now: Instant,
 }
 
 /// The outcome of a join request.
@@ -175,7 +170,7 @@ enum RequestKind {
 }
 
 impl<'n, A: Address, S: Storage> Seeds<'n, A, S> {
-    pub(in crate::node) const fn new(join: &'n Joining<A, S>, core: &'n Core<A, S>) -> Self {
+    pub(crate) const fn new(join: &'n Joining<A, S>, core: &'n Core<A, S>) -> Self {
         Self { list: &join.seeds, core }
     }
 
@@ -199,16 +194,8 @@ impl<A: Address, S: Storage> fmt::Debug for Seeds<'_, A, S> {
     }
 }
 
-impl<'n, A: Address, S: Storage> SeedContext<'n, A, S> {
-    pub(super) const fn new(core: &'n mut Core<A, S>, congestion_multiplier: u32) -> Self {
-        let has_partial_view = core.has_partial_view();
-        let Core { config, table, rng, now, .. } = core;
-        Self { config, table, has_partial_view, congestion_multiplier, rng, now: *now }
-    }
-}
-
 impl<A: Address, S: Storage> Joiner<'_, A, S> {
-    pub(in crate::node) fn add_seed(&mut self, seed: A) -> Result<(), AddSeedError> {
+    pub(crate) fn add_seed(&mut self, seed: A) -> Result<(), AddSeedError> {
         let now = self.core.now;
         if !self.core.is_alive() {
             return Err(AddSeedError::NotAlive);
@@ -228,7 +215,7 @@ impl<A: Address, S: Storage> Joiner<'_, A, S> {
         }
     }
 
-    pub(in crate::node) fn remove_seed(&mut self, seed: A) -> Result<(), UnknownSeed> {
+    pub(crate) fn remove_seed(&mut self, seed: A) -> Result<(), UnknownSeed> {
         if self.core.is_own_address(seed) && self.state.seeds.includes_self {
             self.state.seeds.includes_self = false;
             return Ok(());
@@ -299,7 +286,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
         &mut self,
         context: &mut SeedContext<'_, A, S>,
     ) -> bool {
-        let due = self.iter_mut().find(|seed| seed.schedule.deadline <= context.now);
+        let due = self.iter_mut().find(|seed| seed.schedule.deadline <= context.core.now);
         let Some(seed) = due else { return false };
         seed.handle_timeout(context);
         true
@@ -487,7 +474,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
     }
 
     /// Returns the addresses of all seeds. For a name, these are the result of its last lookup.
-    pub(in crate::node) fn all_addresses(&self) -> impl Iterator<Item = A> {
+    pub(crate) fn all_addresses(&self) -> impl Iterator<Item = A> {
         self.iter().flat_map(Seed::addresses).map(|entry| entry.address)
     }
 
@@ -546,8 +533,8 @@ impl<A: Address> Seed<A> {
 
     fn handle_timeout<S: Storage>(&mut self, context: &mut SeedContext<'_, A, S>) {
         // A node that has lost its ID sends no join requests, so it expects no response.
-        if context.table.local_record().is_live() {
-            self.detect_silence(context.now);
+        if context.core.table.local_record().is_live() {
+            self.detect_silence(context.core.now);
         }
         if !self.schedule.poll_attempt(context) {
             return;
@@ -580,7 +567,7 @@ impl<A: Address> Seed<A> {
         if is_revisit {
             // A server that is away for a restart may return knowing nobody, and is not probed.
             let is_away = |row: &Row<'_, A>| row.is_asleep() && !row.is_device();
-            for member in context.table.iter().filter(|row| row.is_live() && !is_away(row)) {
+            for member in context.core.table.iter().filter(|row| row.is_live() && !is_away(row)) {
                 let found =
                     addresses.binary_search_by_key(&member.address(), |entry| Some(entry.address));
                 if let Some(found) = found.ok().and_then(|index| addresses.get_mut(index)) {
@@ -590,7 +577,7 @@ impl<A: Address> Seed<A> {
         }
         #[cfg(feature = "alloc")]
         if let Target::Name(name) = &mut self.target {
-            name.limit_due_addresses(context.table.live_count());
+            name.limit_due_addresses(context.core.table.live_count());
         }
     }
 
@@ -682,7 +669,7 @@ impl Schedule {
         &mut self,
         context: &mut SeedContext<'_, A, S>,
     ) -> bool {
-        let live = self.state.member().filter(|&id| context.table.is_live(id));
+        let live = self.state.member().filter(|&id| context.core.table.is_live(id));
         if let Some(id) = live {
             // A lost member may have returned by itself.
             self.state = SeedState::Admitted(id);
@@ -694,9 +681,10 @@ impl Schedule {
             return false;
         }
         self.timeouts = self.timeouts.saturating_add(1);
-        self.deadline = context.now.saturating_add(context.rng.jittered(interval));
+        let delay = context.core.rng.jittered(interval);
+        self.deadline = context.core.after(delay);
         // The probability is `interval / (cluster_interval * members)`.
-        let rank = context.rng.below(context.table.live_count()) as u32;
+        let rank = context.core.rng.below(context.core.table.live_count()) as u32;
         cluster_interval.saturating_mul(rank) < interval
     }
 
@@ -706,7 +694,7 @@ impl Schedule {
         is_member_live: bool,
         context: &SeedContext<'_, A, S>,
     ) -> (CompactDuration, CompactDuration) {
-        let config = context.config;
+        let config = &context.core.config;
         let retry =
             backoff(self.timeouts.saturating_sub(FAST_RETRIES), config).min(config.max_join_retry);
         let early_revisit = backoff(self.timeouts, config);
@@ -714,11 +702,11 @@ impl Schedule {
             // The application is waiting for the result, and may be the only one with this seed.
             SeedState::New if self.timeouts < FAST_RETRIES => return (retry, NO_CLUSTER_LIMIT),
             SeedState::New => retry,
-            SeedState::Lost(_) if context.table.live_count() == 1 => {
+            SeedState::Lost(_) if context.core.table.live_count() == 1 => {
                 retry.min(config.lost_seed_retry)
             }
             // With a partial view, the node cannot tell how many members share the work.
-            SeedState::Lost(_) if context.has_partial_view => config.reconnect_interval,
+            SeedState::Lost(_) if context.core.has_partial_view() => config.reconnect_interval,
             SeedState::Lost(_) => config.lost_seed_retry,
             // The member is not in the table, so its death would go unnoticed.
             SeedState::Admitted(_) if !is_member_live => config.reconnect_interval,

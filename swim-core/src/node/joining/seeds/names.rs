@@ -158,16 +158,6 @@ impl<A: Address, S: Storage> Seeds<'_, A, S> {
 }
 
 impl<A: Address, S: Storage> Joining<A, S> {
-    pub(in crate::node) fn remove_seed_name(&mut self, name: &str) -> Result<(), UnknownSeed> {
-        let removed = self.seeds.remove_name(name).ok_or(UnknownSeed)?;
-        self.seeds.record_removal(removed);
-        Ok(())
-    }
-
-    pub(in crate::node) fn poll_lookup(&mut self) -> Option<String> {
-        self.seeds.pop_lookup()
-    }
-
     /// Ignores this node's address, which a driver substitutes for its loopback address.
     fn needs_label_for_others(&self, core: &Core<A, S>, name: &str, addresses: &[A]) -> bool {
         let others: Vec<_> = addresses.iter().copied().filter(|it| *it != core.address()).collect();
@@ -176,7 +166,7 @@ impl<A: Address, S: Storage> Joining<A, S> {
 }
 
 impl<A: Address, S: Storage> Joiner<'_, A, S> {
-    pub(in crate::node) fn add_seed_name(&mut self, name: &str) -> Result<(), AddSeedError> {
+    pub(crate) fn add_seed_name(&mut self, name: &str) -> Result<(), AddSeedError> {
         let now = self.core.now;
         if !self.core.is_alive() {
             return Err(AddSeedError::NotAlive);
@@ -185,7 +175,7 @@ impl<A: Address, S: Storage> Joiner<'_, A, S> {
         is_added.then_some(()).ok_or(AddSeedError::TooManySeeds)
     }
 
-    pub(in crate::node) fn handle_lookup(
+    pub(crate) fn handle_lookup(
         &mut self,
         name: &str,
         addresses: Option<&[A]>,
@@ -208,7 +198,7 @@ impl<A: Address, S: Storage> Joiner<'_, A, S> {
         };
         let may_send =
             matches!(self.core.lifecycle, Lifecycle::Alive | Lifecycle::IdLost) && !is_asleep;
-        let mut context = SeedContext::new(self.core, congestion_multiplier);
+        let mut context = SeedContext { core: self.core, congestion_multiplier };
         self.state.seeds.handle_lookup(name, found, may_send, &mut context);
         self.send_join_requests();
     }
@@ -257,6 +247,12 @@ impl<A: Address, L: Limits> SeedList<A, L> {
         true
     }
 
+    pub(crate) fn remove_seed_name(&mut self, name: &str) -> Result<(), UnknownSeed> {
+        let removed = self.remove_name(name).ok_or(UnknownSeed)?;
+        self.record_removal(removed);
+        Ok(())
+    }
+
     fn remove_name(&mut self, name: &str) -> Option<Seed<A>> {
         let index = self.names.iter().position(|seed| seed.has_name(name))?;
         Some(self.names.remove(index))
@@ -267,7 +263,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
     }
 
     /// Returns the next name for the driver to resolve.
-    fn pop_lookup(&mut self) -> Option<String> {
+    pub(crate) fn pop_lookup(&mut self) -> Option<String> {
         for seed in &mut self.names {
             if let Target::Name(target) = &mut seed.target
                 && mem::take(&mut target.is_lookup_due)
@@ -289,7 +285,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
     ) {
         let Some(seed) = self.names.iter_mut().find(|seed| seed.has_name(name)) else { return };
         let Target::Name(target) = &mut seed.target else { return };
-        target.record_lookup(found, context.table.local_address(), context.now);
+        target.record_lookup(found, context.core.table.local_address(), context.core.now);
         if mem::take(&mut target.is_attempt_deferred) && may_send {
             seed.start_attempt(context);
         }
@@ -398,7 +394,7 @@ impl<A: Address> SeedName<A> {
         if self.is_lookup_recent(state, context) {
             return false;
         }
-        self.last_lookup_at = Some(context.now);
+        self.last_lookup_at = Some(context.core.now);
         self.is_lookup_due = true;
         // Only one attempt waits, so that a resolver that hangs does not stop the retries.
         !mem::replace(&mut self.is_attempt_deferred, true)
@@ -436,8 +432,8 @@ impl<A: Address> SeedName<A> {
         state: SeedState,
         context: &SeedContext<'_, A, S>,
     ) -> bool {
-        let members = u32::try_from(context.table.live_count()).unwrap_or(u32::MAX);
-        let min_retry = context.config.min_join_retry;
+        let members = u32::try_from(context.core.table.live_count()).unwrap_or(u32::MAX);
+        let min_retry = context.core.config.min_join_retry;
         let retry = match state {
             SeedState::New if self.addresses.is_empty() && members == 1 => return false,
             SeedState::New | SeedState::Lost(_) => {
@@ -447,7 +443,7 @@ impl<A: Address> SeedName<A> {
             SeedState::Admitted(_) => min_retry,
         };
         let max_age = retry.saturating_mul(RETRIES_PER_LOOKUP);
-        self.last_lookup_at.is_some_and(|at| context.now.compact_since(at) < max_age)
+        self.last_lookup_at.is_some_and(|at| context.core.now.compact_since(at) < max_age)
     }
 
     fn record_lookup(&mut self, lookup: Lookup<A>, local: A, now: Instant) {
