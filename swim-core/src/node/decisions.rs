@@ -127,42 +127,25 @@ pub enum Decision<A> {
     Dropped(u32),
 }
 
-#[cfg(feature = "alloc")]
 impl<A: Address, S: Storage> Core<A, S> {
-    pub(super) fn record_decisions(&mut self) {
-        self.decisions.get_or_insert_default();
-    }
-
-    pub(super) fn poll_decision(&mut self) -> Option<Decision<A>> {
-        self.decisions.as_mut()?.pop()
-    }
-
+    /// Without an allocator no decisions are recorded, and the compiler removes all of these calls.
     fn is_recording_decisions(&self) -> bool {
-        self.decisions.is_some()
+        cfg_select! {
+            feature = "alloc" => self.decisions.is_some(),
+            _ => false,
+        }
     }
 
     /// Records a decision, if recording is enabled.
+    #[cfg_attr(not(feature = "alloc"), expect(unused_variables))]
     pub(super) fn log_decision(&mut self, decision: impl FnOnce(&Self) -> Decision<A>) {
-        if self.is_recording_decisions() {
-            let decision = decision(self);
-            if let Some(decisions) = &mut self.decisions {
-                decisions.push(decision);
-            }
+        #[cfg(feature = "alloc")]
+        if let Some(mut decisions) = self.decisions.take() {
+            decisions.push(decision(self));
+            self.decisions = Some(decisions);
         }
     }
-}
 
-/// Without an allocator no decisions are recorded, and the compiler removes all of these calls.
-#[cfg(not(feature = "alloc"))]
-impl<A: Address, S: Storage> Core<A, S> {
-    const fn is_recording_decisions(&self) -> bool {
-        false
-    }
-
-    pub(super) fn log_decision(&self, _: impl FnOnce(&Self) -> Decision<A>) {}
-}
-
-impl<A: Address, S: Storage> Core<A, S> {
     /// Resolves accusers to node IDs. An accuser that is not in the table yields `None`.
     pub(super) fn accuser_ids(&self, accusers: &Accusers) -> AccuserIds {
         let members = accusers.without_closed_port();

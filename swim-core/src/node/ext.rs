@@ -112,11 +112,11 @@ impl<A: Address, S: Storage> NodeExt<A, S> for Node<A, S> {
 
     #[cfg(feature = "alloc")]
     fn record_decisions(&mut self) {
-        self.core.record_decisions()
+        self.core.decisions.get_or_insert_default();
     }
 
     #[cfg(feature = "alloc")]
     fn poll_decision(&mut self) -> Option<Decision<A>> {
-        self.core.poll_decision()
+        self.core.decisions.as_mut()?.pop()
     }
 }

@@ -11,9 +11,9 @@ use crate::node::anti_entropy::sync_schedule::SyncPeer;
 use crate::node::anti_entropy::{SyncFindings, Syncer};
 use crate::node::joining::initial_sync::SyncInput;
 use crate::node::joining::{JoinFinding, Joiner, WelcomeFinding};
-use crate::node::{Lifecycle, Node, PacketContext, Spread};
+use crate::node::{Inbound, Lifecycle, Node, Spread};
 use crate::storage::{Counter, Storage};
-use crate::table::{Input, Row, RowChange};
+use crate::table::{Input, RowChange};
 use crate::time::{CompactDuration, Instant};
 use crate::wire::{TableCoverage, Welcome};
 
@@ -40,8 +40,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.detect_stall(now);
         }
         self.core.now = self.core.now.max(now);
-        if self.core.is_alive() && !self.sleep.is_asleep() && self.absence.record_input(&self.core)
-        {
+        let is_present = self.core.is_alive() && !self.sleep.is_asleep();
+        if is_present && self.absence.record_input(&self.core) {
             self.mark_rows_stale();
         }
         if self.core.table.gossip_queue_len() == 0 {
@@ -60,10 +60,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.joiner().report_beaten_twin();
     }
 
-    /// Reacts to a *contact*: a response to one of this node's requests. Other packets do not count,
-    /// because they also reach a node that cannot send.
-    pub(super) fn react_to_contact(&mut self, context: &PacketContext<'_, A>) {
-        let Some(sender) = self.core.live_sender(context) else { return };
+    /// Reacts to a *contact*: a response to one of this node's requests. Other packets do not
+    /// count, because they also reach a node that cannot send.
+    pub(super) fn react_to_contact(&mut self, inbound: &Inbound<'_, A>) {
+        let Some(sender) = self.core.live_sender(inbound) else { return };
         self.confirm_row(sender);
         self.joiner().step_initial_sync(SyncInput::Response);
         let was_out_of_contact = self.end_silence();
@@ -112,10 +112,9 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.core.table.queue_gossip(change.row);
             // A suspicion waits for the next tick, so that its refutation overtakes it. From a
             // closed port, none is expected.
-            let is_closed = |row: Row<'_, A>| row.accusers().has_closed_port();
-            if change.after != Status::Suspect
-                || self.core.table.row(change.row).is_some_and(is_closed)
-            {
+            let row = self.core.table.row(change.row);
+            let is_closed = row.is_some_and(|row| row.accusers().has_closed_port());
+            if change.after != Status::Suspect || is_closed {
                 self.gossip.timer.request_eager_round();
             }
         }
@@ -150,19 +149,19 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Reacts to a welcome. After an admission, this node fetches the table of its seed.
-    pub(super) fn react_to_welcome(&mut self, welcome: Welcome, context: &PacketContext<'_, A>) {
+    pub(super) fn react_to_welcome(&mut self, welcome: Welcome, inbound: &Inbound<'_, A>) {
         if welcome.table == TableCoverage::Partial {
             self.partial_view.record_partial_peer();
         }
         let is_converged = self.sync.sessions().is_converged();
-        match self.joiner().handle_welcome(welcome, context, is_converged) {
+        match self.joiner().handle_welcome(welcome, inbound, is_converged) {
             WelcomeFinding::None => {}
             WelcomeFinding::SourceFound => self.sync.schedule(self.core.now),
             WelcomeFinding::Admitted => {
-                self.react_to_contact(context);
-                self.joiner().expect_seed_table(welcome, context.packet.header.sender);
+                self.react_to_contact(inbound);
+                self.joiner().expect_seed_table(welcome, inbound.sender());
                 if self.sync.sessions().may_start_session(self.core.now) {
-                    let seed = SyncPeer::sender_of(context, welcome.cookie);
+                    let seed = SyncPeer::sender_of(inbound, welcome.cookie);
                     self.syncer().maybe_start_sync(seed, welcome.members);
                 } else {
                     self.join.seeds_mut().defer_sync(welcome.seq);

@@ -11,7 +11,7 @@ use crate::member::{Incarnation, NodeId, RecordVersion};
 use crate::node::{Lifecycle, OutgoingPacket};
 use crate::rng::Rng;
 use crate::stats::Stats;
-use crate::storage::{EmbeddedLimits, Limits, MAX_OUTBOX_LEN, Storage};
+use crate::storage::{EmbeddedLimits, Limits, List, MAX_OUTBOX_LEN, Storage};
 use crate::table::{MemberRecord, MemberTable, Row};
 use crate::time::{CompactDuration, Instant};
 use crate::wire::{Digest, HashHalf};
@@ -81,6 +81,11 @@ impl<A: Address, S: Storage> Core<A, S> {
         self.now.saturating_add(delay)
     }
 
+    /// Returns whether `count` more packets can be queued, or the outbox is empty.
+    pub(super) fn can_send(&self, count: usize) -> bool {
+        self.outbox.is_empty_or_can_fit(count)
+    }
+
     pub(super) const fn has_partial_view(&self) -> bool {
         self.partial_view_intervals > 0
     }
@@ -92,10 +97,7 @@ impl<A: Address, S: Storage> Core<A, S> {
 
     /// Returns the record of a probe's target, or `None` if the member has since restarted, moved
     /// or raised its incarnation.
-    pub(super) fn unchanged_target_record(
-        &self,
-        target: RecordVersion,
-    ) -> Option<&MemberRecord<A>> {
+    pub(super) fn unchanged_record(&self, target: RecordVersion) -> Option<&MemberRecord<A>> {
         self.table.find_record(target.id).filter(|row| row.record_version() == Some(target))
     }
 

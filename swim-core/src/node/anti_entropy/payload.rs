@@ -32,11 +32,7 @@ impl<A: Address, S: Storage> AntiEntropy<A, S> {
 }
 
 impl<A: Address, S: Storage> Syncer<'_, A, S> {
-    pub(crate) fn write_request(
-        &mut self,
-        sync: Sync,
-        writer: &mut PacketWriter<'_>,
-    ) -> Option<()> {
+    pub(crate) fn write_sync(&mut self, sync: Sync, writer: &mut PacketWriter<'_>) -> Option<()> {
         let rows = self.write_step(sync.seq, sync.step, writer)?;
         self.state.sessions.record_transferred_rows(0, rows);
         Some(())
@@ -78,11 +74,7 @@ impl<A: Address, S: Storage> Core<A, S> {
 
     /// Writes a page of the table: as many of the requested live rows as fit, followed by a message
     /// with the sort key of the next row.
-    pub(crate) fn write_table_page(
-        &mut self,
-        pull: Pull,
-        writer: &mut PacketWriter<'_>,
-    ) -> Option<()> {
+    pub(crate) fn write_page(&mut self, pull: Pull, writer: &mut PacketWriter<'_>) -> Option<()> {
         let Pull { seq, from, last, .. } = pull;
         writer.reserve(PAGE_FRAME_LEN).ok()?;
         self.update_sleep_reference_time();

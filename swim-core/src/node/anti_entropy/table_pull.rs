@@ -9,7 +9,7 @@
 
 use crate::address::Address;
 use crate::member::NodeId;
-use crate::node::PacketContext;
+use crate::node::Inbound;
 use crate::node::anti_entropy::sync_schedule::{PageOutcome, SyncKind, SyncPeer, SyncSession};
 use crate::node::anti_entropy::{SyncFindings, Syncer, at_least_min_datagram_len, to_sync_peer};
 use crate::node::packets::outbox::{Body, OutgoingPacket};
@@ -88,8 +88,7 @@ impl<A: Address, S: Storage> Syncer<'_, A, S> {
         // because it may be the only peer whose table differs.
         let may_differ =
             self.state.sessions.is_converged() && !self.state.sessions.may_pull_full_table();
-        if may_differ && !self.core.has_partial_view() && self.state.reply.supports_reconciliation()
-        {
+        if may_differ && !self.core.has_partial_view() && self.state.supports_reconciliation() {
             findings.still_differs_from = Some(session.peer);
         }
         findings
@@ -106,8 +105,7 @@ impl<A: Address, S: Storage> Syncer<'_, A, S> {
     pub(super) fn fall_back_to_pull(&mut self, seq: u32, members: u32) -> SyncFindings<A> {
         self.state.sessions.record_response(seq, self.backoff().timeout, self.core.now);
         // A new session would count as a pull by choice, and be followed by another reconciliation.
-        let session =
-            self.state.sessions.update_session(seq, |session| session.kind = SyncKind::WHOLE_TABLE);
+        let session = self.state.sessions.update_session(seq, |it| it.kind = SyncKind::WHOLE_TABLE);
         if let Some(session) = session {
             self.send_sync_request(session);
         }
@@ -120,13 +118,13 @@ impl<A: Address, S: Storage> Syncer<'_, A, S> {
 
     /// Responds to a pull request with a page of the table. The rows are read later, when
     /// `poll_transmit` encodes the packet.
-    pub(super) fn handle_pull(&mut self, pull: Pull, context: &PacketContext<'_, A>) {
-        if !self.core.crypto.secret.is_valid_cookie(pull.cookie, context.from, self.core.now) {
-            self.send_cookie_challenge(pull.seq, context);
+    pub(super) fn handle_pull(&mut self, pull: Pull, inbound: &Inbound<'_, A>) {
+        if !self.core.crypto.secret.is_valid_cookie(pull.cookie, inbound.from, self.core.now) {
+            self.send_cookie_challenge(pull.seq, inbound);
             return;
         }
-        let Some(to) = self.accept_table_request(RequestStep::First, context) else {
-            self.send_busy(pull.seq, context);
+        let Some(to) = self.accept_table_request(RequestStep::First, inbound) else {
+            self.send_busy(pull.seq, inbound);
             return;
         };
         self.core.stats.pages_sent.inc();
@@ -141,17 +139,17 @@ impl<A: Address, S: Storage> Syncer<'_, A, S> {
     pub(super) fn accept_table_request(
         &mut self,
         step: RequestStep,
-        context: &PacketContext<'_, A>,
+        inbound: &Inbound<'_, A>,
     ) -> Option<A> {
         if !self.core.is_alive() || self.core.has_partial_view() {
             return None;
         }
         // An outsider can get the cookie of any address into an encrypted request, by forwarding it
         // to the requester. It cannot change the requester's record.
-        let to = if context.is_encrypted() && !self.core.is_from_listed_address(context) {
-            self.core.sender_row(context)?.address()?
+        let to = if inbound.is_encrypted() && !self.core.is_from_listed_address(inbound) {
+            self.core.sender_row(inbound)?.address()?
         } else {
-            context.from
+            inbound.from
         };
         let limiter = match step {
             RequestStep::First => &mut self.state.page_limiter,

@@ -17,9 +17,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Adds a seed, through which this node joins the cluster that the seed belongs to.
     ///
     /// The node retries indefinitely with exponential backoff until the seed responds, and then
-    /// emits [`Event::JoinAccepted`](crate::Event::JoinAccepted). It keeps the seed until it is removed, and
-    /// contacts it again whenever no live member has that address, so that clusters with a common
-    /// seed merge. For host names, use `add_seed_name`, which needs the `alloc` feature.
+    /// emits [`Event::JoinAccepted`](crate::Event::JoinAccepted). It keeps the seed until it is
+    /// removed, and contacts it again whenever no live member has that address, so that clusters
+    /// with a common seed merge. For host names, use `add_seed_name`, which needs the `alloc`
+    /// feature.
     ///
     /// A seed is also *pinned*: a node with a [partial view](Self::has_partial_view) never evicts
     /// it. Add the members that the application depends on, such as its gateway, and call
@@ -57,7 +58,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// other addresses may be late: the node [waits](Self::start_alone_after) for a second member.
     ///
     /// A host name needs a [label](crate::Config::label) or a key, unless it resolves only to
-    /// loopback. Otherwise the node does not contact it, and reports [`Warning::SeedNeedsLabel`](crate::Warning::SeedNeedsLabel).
+    /// loopback. Otherwise the node does not contact it, and reports
+    /// [`Warning::SeedNeedsLabel`](crate::Warning::SeedNeedsLabel).
     ///
     /// The node decides when to resolve `name` and which addresses to contact, and the driver does
     /// the lookups:
@@ -141,28 +143,31 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///   once its table is [full](Self::has_partial_view). That usually takes a few round trips.
     /// - At the latest, it is synchronized once its list has not grown during ten probe intervals
     ///   in which a peer responded, or all were asleep. If its list is still shorter than a peer's,
-    ///   it waits for 30 such intervals, and then reports [`Warning::MembersMissing`](crate::Warning::MembersMissing).
+    ///   it waits for 30 such intervals, and then reports
+    ///   [`Warning::MembersMissing`](crate::Warning::MembersMissing).
     ///
     /// Nodes that are all still joining cannot tell a new cluster from an unreachable one. Those
     /// that are their own or each other's seeds, or have saved peers, count as synchronized once
     /// their tables agree, after at least two probe intervals. The others wait for them.
     ///
     /// The result becomes `false` again only if this node has left, [rejoins](Self::rejoin) or
-    /// [loses its ID](crate::Lifecycle::IdLost), or if it is given seeds or saved peers, or is admitted,
-    /// before it has listed a live peer or started alone. It says nothing about
+    /// [loses its ID](crate::Lifecycle::IdLost), or if it is given seeds or saved peers, or is
+    /// admitted, before it has listed a live peer or started alone. It says nothing about
     /// [isolation](Self::is_isolated).
     pub fn is_synchronized(&self) -> bool {
         self.join.is_synchronized(&self.core)
     }
 
     /// Returns what this node waits for, or `None` if it is [synchronized](Self::is_synchronized).
-    /// [`Warning::NotSynchronized`](crate::Warning::NotSynchronized) reports a long wait for a peer.
+    /// [`Warning::NotSynchronized`](crate::Warning::NotSynchronized) reports a long wait for a
+    /// peer.
     pub fn waiting_for(&self) -> Option<WaitingFor> {
         self.join.waiting_for(&self.core, &self.reconnect)
     }
 
     /// Returns why waiting for [`is_synchronized`](Self::is_synchronized) is futile, if it is. A
-    /// node that has [lost its ID](crate::Lifecycle::IdLost) first waits for the other process to go.
+    /// node that has [lost its ID](crate::Lifecycle::IdLost) first waits for the other process to
+    /// go.
     pub fn sync_error(&self) -> Option<SyncError> {
         self.join.sync_error(&self.core)
     }
@@ -171,9 +176,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// [isolated](Self::is_isolated). By default, it does so only if it has no seed, and no saved
     /// peer that may still run.
     ///
-    /// The node is then synchronized as a cluster of one, reports [`Warning::StartedAlone`](crate::Warning::StartedAlone), and
-    /// reports withheld members as dead. It keeps trying its seeds and saved peers. If they are
-    /// only unreachable, there are two clusters until they meet.
+    /// The node is then synchronized as a cluster of one, reports
+    /// [`Warning::StartedAlone`](crate::Warning::StartedAlone), and reports withheld members as
+    /// dead. It keeps trying its seeds and saved peers. If they are only unreachable, there are two
+    /// clusters until they meet.
     pub fn start_alone_after(&mut self, timeout: Duration) {
         self.join.start_alone_after(timeout);
     }

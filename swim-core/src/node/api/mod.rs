@@ -104,7 +104,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     #[must_use]
     #[cfg_attr(feature = "std", inline(never))] // see precompiled.rs
     pub fn poll_transmit(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Transmit<A>> {
-        self.write_next_packet(now, buffer)
+        self.next_packet(now, buffer)
     }
 
     /// Returns the next event for the application. Call this after every input until it returns
@@ -194,10 +194,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         after: Option<NodeId>,
     ) -> impl Iterator<Item = Member<'_, A>> {
         let first = after.map_or(Some(0), |id| id.sort_key().checked_add(1));
-        first
-            .into_iter()
-            .flat_map(|key| self.core.table.iter_from_sort_key(key))
-            .map(|row| row.as_member())
+        let rows = first.into_iter().flat_map(|key| self.core.table.iter_from_sort_key(key));
+        rows.map(|row| row.as_member())
     }
 
     /// Returns the member with this ID, whether or not it is live.
@@ -290,9 +288,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             None => {
                 let lost = self.reconnect.lost_and_saved_peers().find(|peer| peer.id == id);
                 // A saved peer started before this run, so its epoch is earlier if clocks set both.
-                lost.ok_or(ForceLeaveError::NoSuchMember)?
-                    .incarnation
-                    .unwrap_or(self.core.incarnation())
+                lost.ok_or(ForceLeaveError::NoSuchMember)?.incarnation.unwrap_or(self.incarnation())
             }
         };
         // A full table has no row for the tombstone.

@@ -9,8 +9,8 @@ use crate::address::Address;
 use crate::event::AnnouncementOutcome;
 use crate::member::Status;
 use crate::node::shared::is_awake_peer;
-use crate::node::{Lifecycle, Node, OutgoingPacket, PacketContext};
-use crate::storage::{List, Storage};
+use crate::node::{Inbound, Lifecycle, Node, OutgoingPacket};
+use crate::storage::Storage;
 use crate::table::LOCAL;
 use crate::time::{CompactDuration, Instant};
 use crate::wire::{Ack, Introduction, Message, Ping};
@@ -85,7 +85,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Gossips that this node leaves, sleeps or returns.
     pub(crate) fn announce_local_record(&mut self) {
         let awaits_response = self.awaits_response();
-        self.gossip.announce_local_record(&mut self.core, awaits_response);
+        self.gossip.announce(&mut self.core, awaits_response);
     }
 
     /// Returns whether a node that is leaving or falling asleep waits for responses to its last
@@ -129,7 +129,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         else {
             return;
         };
-        if !self.is_announcing() || !self.core.outbox.is_empty_or_can_fit(1) {
+        if !self.is_announcing() || !self.core.can_send(1) {
             return;
         }
         let next = self.core.table.next_matching_peer(next_key, &is_awake_peer);
@@ -139,12 +139,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.departure.announcement.next_key = row.id.sort_key().wrapping_add(1);
         let known_state = Some(row.state().into());
         let ping = Message::Ping(Ping { seq, target: row.id, known_state, digest: None });
-        self.core
-            .enqueue(OutgoingPacket::new(to, ping).with_record(self.core.id()).without_gossip());
+        let ping = OutgoingPacket::new(to, ping).with_record(self.core.id());
+        self.core.enqueue(ping.without_gossip());
     }
 
-    pub(crate) fn handle_announcement_ack(&mut self, ack: &Ack, context: &PacketContext<'_, A>) {
-        if self.core.sender_row(context).is_some_and(|row| is_awake_peer(&row)) {
+    pub(crate) fn handle_announcement_ack(&mut self, ack: &Ack, inbound: &Inbound<'_, A>) {
+        if self.core.sender_row(inbound).is_some_and(|row| is_awake_peer(&row)) {
             // A member with a full table acks without having stored the record.
             self.departure.announcement.is_acked |= ack.introduction == Introduction::NotNeeded;
         } else {
@@ -155,8 +155,8 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Records a packet from a member that leaves or sleeps. That counts before an announcement
     /// too, so that the last member of a cluster stays to ack the others.
-    pub(crate) fn linger_for_departing_sender(&mut self, context: &PacketContext<'_, A>) {
-        let Some(sender) = self.core.sender_row(context) else { return };
+    pub(crate) fn linger_for_departing_sender(&mut self, inbound: &Inbound<'_, A>) {
+        let Some(sender) = self.core.sender_row(inbound) else { return };
         let until = self.core.after(self.core.config.probe_timeout);
         if sender.status() == Status::Left {
             self.departure.linger.for_leavers = until;
@@ -194,9 +194,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return false;
         }
         // No other member is left to tell a replacement that its ID is free.
-        if self.core.lifecycle == Lifecycle::Leaving
-            && self.join.expects_query_from_rival(&self.core)
-        {
+        if self.core.lifecycle == Lifecycle::Leaving && self.join.is_rival_waiting(self.core.now) {
             return false;
         }
         if self.core.is_alone() {

@@ -67,9 +67,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.stale_time.start_sleep(duration, &self.core.crypto);
         self.sync.cancel_all();
         self.raise_incarnation(self.core.incarnation());
-        self.core
-            .table
-            .mark_local_asleep_until(until.saturating_add(self.core.config.sleep_margin));
+        let margin = self.core.config.sleep_margin;
+        self.core.table.mark_local_asleep_until(until.saturating_add(margin));
         self.start_announcement();
         Ok(())
     }

@@ -77,8 +77,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(crate) fn detect_stall(&mut self, now: Instant) {
         let Some(due) = self.next_deadline() else { return };
         let lateness = now.compact_since(due);
-        let tolerated =
-            self.core.config.scaled.min_stall.max(self.core.config.scaled.min_ack_timeout);
+        let min_ack_timeout = self.core.config.scaled.min_ack_timeout;
+        let tolerated = self.core.config.scaled.min_stall.max(min_ack_timeout);
         if lateness <= tolerated {
             return;
         }
@@ -97,9 +97,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         self.detector.relays.delay(excess);
         self.detector.skip_pause(excess);
         self.detector.health.worsen();
-        if lateness
-            < self.core.config.scaled.min_ack_timeout.saturating_mul(LONG_STALL_ACK_TIMEOUTS)
-        {
+        if lateness < min_ack_timeout.saturating_mul(LONG_STALL_ACK_TIMEOUTS) {
             self.detector.flaps.record_bad_probe();
         } else {
             self.detector.flaps.record_long_stall();
@@ -125,8 +123,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         // A late ack from a flapping member says nothing about this node's own health.
-        if self.core.table.find_record(acked.target.id).is_some_and(|target| !target.is_flapping())
-        {
+        if self.core.table.find_record(acked.target.id).is_some_and(|row| !row.is_flapping()) {
             self.detector.flaps.record_bad_probe();
         }
     }

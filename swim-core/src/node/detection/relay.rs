@@ -10,7 +10,7 @@
 use crate::address::Address;
 use crate::member::{NodeId, Status};
 use crate::node::packets::outbox::{Body, OutgoingPacket};
-use crate::node::{Node, PacketContext};
+use crate::node::{Inbound, Node};
 use crate::storage::{Counter, EmbeddedLimits, Limits, List, MAX_RELAYS, Storage};
 use crate::time::{CompactDuration, Instant};
 use crate::wire::{
@@ -94,12 +94,12 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(crate) fn handle_ping_request(
         &mut self,
         request: PingRequest<A>,
-        context: &PacketContext<'_, A>,
+        inbound: &Inbound<'_, A>,
     ) {
         let PingRequest { seq, target, known_state, .. } = request;
         if target == self.core.id() {
-            if let Some(ack) = self.build_correcting_ack(Ack::new(seq), known_state, context) {
-                self.core.enqueue_reply(ack, context);
+            if let Some(ack) = self.build_correcting_ack(Ack::new(seq), known_state, inbound) {
+                self.core.enqueue_reply(ack, inbound);
             }
             return;
         }
@@ -114,7 +114,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             && row.status() == Status::Left
             && known_state.is_some_and(|known| known.incarnation <= row.incarnation)
         {
-            self.core.reply_with_record(target, context);
+            self.core.reply_with_record(target, inbound);
             return;
         }
         // A partial view has no row to spare for the tombstone of a leave.
@@ -123,23 +123,23 @@ impl<A: Address, S: Storage> Node<A, S> {
             && let Some(leave) = self.recent_leaves.find(target, known.incarnation)
         {
             let body = Body::Leave(leave);
-            let reply = OutgoingPacket { body, ..OutgoingPacket::updates(context.from) };
-            self.core.enqueue_reply(reply, context);
+            let reply = OutgoingPacket { body, ..OutgoingPacket::updates(inbound.from) };
+            self.core.enqueue_reply(reply, inbound);
             return;
         }
         // A sleeping target would not ack, and the resulting nack would count as an accusation.
         if is_asleep {
-            self.core.reply_with_record(target, context);
+            self.core.reply_with_record(target, inbound);
             return;
         }
-        let corrected = self.correct_outdated_requester(&request, context);
+        let corrected = self.correct_outdated_requester(&request, inbound);
         let address = corrected.unwrap_or(request.address);
         if !self.core.is_address_allowed(&address) {
             self.core.stats.ignored_forbidden.inc();
             self.core.stats.relays_rejected.inc();
             return;
         }
-        self.start_relayed_probe(&request, address, context);
+        self.start_relayed_probe(&request, address, inbound);
     }
 
     /// If the sender of a ping-req has an outdated record of the target, sends it the current
@@ -151,7 +151,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     fn correct_outdated_requester(
         &mut self,
         request: &PingRequest<A>,
-        context: &PacketContext<'_, A>,
+        inbound: &Inbound<'_, A>,
     ) -> Option<A> {
         let target = self.core.table.find_record(request.target).filter(|row| row.is_live())?;
         let incarnation = target.record_version()?.incarnation;
@@ -161,7 +161,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !has_moved && incarnation <= known.incarnation {
             return None;
         }
-        self.core.reply_with_record(request.target, context);
+        self.core.reply_with_record(request.target, inbound);
         Some(address)
     }
 
@@ -170,18 +170,18 @@ impl<A: Address, S: Storage> Node<A, S> {
         &mut self,
         request: &PingRequest<A>,
         address: A,
-        context: &PacketContext<'_, A>,
+        inbound: &Inbound<'_, A>,
     ) {
         let relay = RelayedProbe {
             target: request.target,
             address,
             seq: self.core.random_seq(),
-            requester: context.from,
+            requester: inbound.from,
             request_seq: request.seq,
-            sent_at: context.packet_number.map(PacketNumber::seconds),
+            sent_at: inbound.packet_number.map(PacketNumber::seconds),
             known_state: request.known_state,
-            max_len: self.core.max_reply_len(context),
-            is_requester_listed: self.core.is_from_listed_address(context),
+            max_len: self.core.max_reply_len(inbound),
+            is_requester_listed: self.core.is_from_listed_address(inbound),
         };
         if let Some(running) = self.detector.relays.find_duplicate(&relay) {
             self.core.stats.relays_duplicate.inc();
@@ -190,7 +190,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
         let mut timing = self.relay_timing(&relay, request.nack_after_ms);
         // In an ID check, a nack evicts the holder, whose RTT can exceed the longest ack timeout.
-        if request.target == context.packet.header.sender && !timing.nack_after.is_zero() {
+        if request.target == inbound.sender() && !timing.nack_after.is_zero() {
             let time =
                 self.detector.ack_timeout_for_id(relay.target, &self.core.table, &self.core.config);
             timing.nack_after = timing.nack_after.max(time.path_rtt.saturating_mul(2));
@@ -224,17 +224,14 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     fn send_relayed_ping(&mut self, relay: &RelayedProbe<A>) {
-        let RelayedProbe { target, address, seq, known_state, .. } = *relay;
+        let RelayedProbe { target, address, seq, known_state, max_len, .. } = *relay;
         let ping = Message::Ping(Ping { seq, target, known_state, digest: None });
-        self.core.enqueue(OutgoingPacket {
-            max_len: relay.max_len,
-            ..OutgoingPacket::new(address, ping)
-        });
+        self.core.enqueue(OutgoingPacket { max_len, ..OutgoingPacket::new(address, ping) });
     }
 
     /// Retransmits relayed pings, and sends nacks for those that were not acked in time.
     pub(crate) fn run_relayed_probe_timers(&mut self) {
-        while self.core.outbox.is_empty_or_can_fit(1)
+        while self.core.can_send(1)
             && let Some(step) = self.detector.relays.poll_action(self.core.now)
         {
             match step {
@@ -245,13 +242,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Forwards the target's ack to the requester, or only the target's record if it is leaving.
-    pub(crate) fn forward_ack(&mut self, relay: &RelayedProbe<A>, context: &PacketContext<'_, A>) {
+    pub(crate) fn forward_ack(&mut self, relay: &RelayedProbe<A>, inbound: &Inbound<'_, A>) {
         // A successor that checks the target would take an ack to mean that its ID is still in use.
         // The table may list that successor already, so only the packet shows the leave.
-        if context
-            .find_update(relay.target)
-            .is_some_and(|update| update.state.status == Status::Left)
-        {
+        if inbound.find_update(relay.target).is_some_and(|it| it.state.status == Status::Left) {
             let record = OutgoingPacket::updates(relay.requester).with_record(relay.target);
             self.core.enqueue(OutgoingPacket { max_len: relay.max_len, ..record.without_gossip() });
             return;

@@ -41,7 +41,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
     /// Starts timing a ping that has just been queued.
     pub(crate) fn time_requested_ping(
         &mut self,
-        core: &mut Core<A, impl Storage<Limits = L>>,
+        core: &mut Core<A, impl Storage>,
         id: NodeId,
         seq: u32,
     ) {
@@ -61,7 +61,7 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
     /// Records an RTT sample if this is the first ack of a timed ping.
     pub(crate) fn handle_requested_ack(
         &mut self,
-        core: &mut Core<A, impl Storage<Limits = L>>,
+        core: &mut Core<A, impl Storage>,
         sender: NodeId,
         seq: u32,
     ) {
@@ -76,11 +76,11 @@ impl<A: Address, L: Limits> FailureDetector<A, L> {
 
     /// Returns whether an ack that arrives now would measure the current path to the target, rather
     /// than a former path or a pause of either node.
-    fn is_measurable(&self, core: &Core<A, impl Storage<Limits = L>>, ping: &SentPing) -> bool {
+    fn is_measurable(&self, core: &Core<A, impl Storage>, ping: &SentPing) -> bool {
         // Only an alive node notices its stalls.
         let has_kept_running = core.is_alive() && self.stall.ended_at() <= ping.sent_at;
         has_kept_running
             && core.now.compact_since(ping.sent_at) <= core.config.ack_timeout_bounds().max
-            && core.unchanged_target_record(ping.target).is_some()
+            && core.unchanged_record(ping.target).is_some()
     }
 }

@@ -133,16 +133,15 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.finish_sweep(outcome, sweep.started_at);
             return;
         }
-        if self.core.outbox.is_empty_or_can_fit(self.max_sweep_batch_len()) {
+        if self.core.can_send(self.max_sweep_batch_len()) {
             self.send_sweep_batch(&mut sweep);
         }
         self.sweeper.running = Some(sweep);
     }
 
     pub(crate) fn is_ack_of_sweep(&self, seq: u32, sender: NodeId) -> bool {
-        self.sweeper
-            .running
-            .is_some_and(|it| seq == self.core.derive_ping_seq(sender, it.started_at))
+        let Some(sweep) = self.sweeper.running else { return false };
+        seq == self.core.derive_ping_seq(sender, sweep.started_at)
     }
 
     pub(crate) fn handle_sweep_ack(&mut self, sender: NodeId) {

@@ -34,7 +34,7 @@ pub(crate) struct AddressCheck<A> {
     observation: Option<Observation<A>>,
     /// The observed address in the last event.
     reported_source: Option<A>,
-    event: Option<Event<A>>,
+    pub event: Option<Event<A>>,
 }
 
 /// The source address in the last report.
@@ -155,13 +155,5 @@ impl<A: Address> AddressCheck<A> {
     pub(super) const fn keep_warning_of(&mut self, previous: Self) {
         self.reported_source = previous.reported_source;
         self.event = previous.event;
-    }
-
-    pub(crate) const fn has_event(&self) -> bool {
-        self.event.is_some()
-    }
-
-    pub(crate) const fn pop_event(&mut self) -> Option<Event<A>> {
-        self.event.take()
     }
 }

@@ -28,15 +28,12 @@ impl<A: Address, S: Storage> Joiner<'_, A, S> {
         if source == AddressSource::Explicit {
             self.advertise(policy)
         } else {
-            self.follow_address_policy(policy)
+            self.follow_policy(policy)
         }
     }
 
     /// Stores an automatic choice, which may change the advertised address.
-    fn follow_address_policy(
-        &mut self,
-        policy: AddressPolicy<A>,
-    ) -> Result<JoinFinding, InvalidAddress> {
+    fn follow_policy(&mut self, policy: AddressPolicy<A>) -> Result<JoinFinding, InvalidAddress> {
         if policy.advertised() == self.state.address_policy.advertised() {
             self.state.address_policy = policy;
             return Ok(JoinFinding::None);
@@ -57,8 +54,8 @@ impl<A: Address, S: Storage> Joiner<'_, A, S> {
             return Ok(JoinFinding::None);
         }
         let size = self.core.record_size(address, self.core.crypto.packets.overhead_len());
-        size.check_datagram(self.core.table.local_row().as_member().metadata.len())
-            .map_err(|_| InvalidAddress)?;
+        let metadata = self.core.table.local_row().as_member().metadata;
+        size.check_datagram(metadata.len()).map_err(|_| InvalidAddress)?;
         self.state.address_policy = policy;
         self.core.table.set_local_address(address);
         self.state.address_check = AddressCheck::new();
@@ -118,7 +115,7 @@ impl<A: Address, S: Storage> Joiner<'_, A, S> {
     fn try_address(&mut self, policy: AddressPolicy<A>) -> Option<JoinFinding> {
         // A new address resets the check.
         let previous = self.state.address_check;
-        let result = self.follow_address_policy(policy);
+        let result = self.follow_policy(policy);
         self.state.address_check.keep_warning_of(previous);
         result.ok()
     }

@@ -146,7 +146,7 @@ impl<A: Address, S: Storage> Context<'_, A, S> {
         if !self.node.core.is_alive() || self.node.sleep.is_asleep() {
             return Err(PingError::Inactive);
         }
-        let ack = self.node.core.ping_for_layer(id, round)?;
+        let ack = self.node.core.ping_member(id, round)?;
         if round != self.now {
             // Karn's algorithm: an ack could belong to either transmission.
             self.node.detector.requested_pings.cancel(id, ack.seq);
@@ -196,7 +196,8 @@ pub trait ContextExt {
     ///
     /// The first ack updates the member's [RTT](crate::Member::rtt), unless the ping was
     /// retransmitted, this node stalled, the member's record changed, or the ack took longer than
-    /// any probe would wait. Up to 128 pings are timed at once, or 4 with [`EmbeddedLimits`].
+    /// any probe would wait. Up to 128 pings are timed at once, or 4 with
+    /// [`EmbeddedLimits`](crate::storage::EmbeddedLimits).
     ///
     /// Returns the value that [`AcceptedPacket::ack_id`](crate::AcceptedPacket::ack_id) will return
     /// for the matching ack. The value depends on `id` and `round`, so pass `now` as `round` for a

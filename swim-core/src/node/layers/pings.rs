@@ -37,11 +37,7 @@ pub enum PingError {
 }
 
 impl<A: Address, S: Storage> Core<A, S> {
-    pub(super) fn ping_for_layer(
-        &mut self,
-        id: NodeId,
-        round: Instant,
-    ) -> Result<AckId, PingError> {
+    pub(super) fn ping_member(&mut self, id: NodeId, round: Instant) -> Result<AckId, PingError> {
         let member = self.table.find_row(id).ok_or(PingError::NoSuchMember)?.as_member();
         if id == self.id() || !member.status.is_live() || member.withheld || member.asleep {
             return Err(PingError::NoSuchMember);

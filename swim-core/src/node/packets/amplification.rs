@@ -3,7 +3,7 @@
 use crate::address::{Address, encoded_address_len};
 use crate::member::NodeId;
 use crate::node::packets::record_size::MAX_OVERHEAD_LEN;
-use crate::node::{Core, OutgoingPacket, PacketContext};
+use crate::node::{Core, Inbound, OutgoingPacket};
 use crate::storage::{List, Storage};
 
 /// The replies to a packet whose source is not its sender's address in the table add up to at most
@@ -12,32 +12,28 @@ const MAX_AMPLIFICATION: u16 = 3;
 
 impl<A: Address, S: Storage> Core<A, S> {
     /// Queues a reply to a received packet, within the [limit](Self::max_reply_len).
-    pub(crate) fn enqueue_reply(
-        &mut self,
-        mut reply: OutgoingPacket<A>,
-        context: &PacketContext<'_, A>,
-    ) {
-        if !self.is_from_listed_address(context) {
-            reply.max_len = reply.max_len.min(self.max_reply_len(context));
+    pub(crate) fn enqueue_reply(&mut self, mut reply: OutgoingPacket<A>, inbound: &Inbound<'_, A>) {
+        if !self.is_from_listed_address(inbound) {
+            reply.max_len = reply.max_len.min(self.max_reply_len(inbound));
             // Gossip would use up the limit, and may go to a spoofed address.
             reply.has_gossip = false;
-            reply.shares_limit = context.has_reply.replace(true);
+            reply.shares_limit = inbound.has_reply.replace(true);
         }
         self.enqueue(reply);
     }
 
     /// Replies with a member's record.
-    pub(crate) fn reply_with_record(&mut self, id: NodeId, context: &PacketContext<'_, A>) {
-        self.enqueue_reply(OutgoingPacket::updates(context.from).with_record(id), context);
+    pub(crate) fn reply_with_record(&mut self, id: NodeId, inbound: &Inbound<'_, A>) {
+        self.enqueue_reply(OutgoingPacket::updates(inbound.from).with_record(id), inbound);
     }
 
     /// Returns the maximum length of the replies to a packet. This is the only rule against
     /// amplification, apart from those for requests for the table.
-    pub(crate) fn max_reply_len(&self, context: &PacketContext<'_, A>) -> u16 {
-        if self.is_from_listed_address(context) {
+    pub(crate) fn max_reply_len(&self, inbound: &Inbound<'_, A>) -> u16 {
+        if self.is_from_listed_address(inbound) {
             u16::MAX
         } else {
-            context.len.saturating_mul(MAX_AMPLIFICATION)
+            inbound.len.saturating_mul(MAX_AMPLIFICATION)
         }
     }
 

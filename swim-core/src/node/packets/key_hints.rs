@@ -5,7 +5,7 @@ use crate::address::Address;
 use crate::crypto::DecryptionError;
 use crate::crypto::key_mismatch::SenderTrustLevel;
 use crate::error::PacketError;
-use crate::node::{Core, OutgoingPacket, PacketContext};
+use crate::node::{Core, Inbound, OutgoingPacket};
 use crate::storage::{Counter, Storage};
 use crate::wire::{Header, KEY_HINT_FRAME_LEN, KeyId, Message, Packet, ParseError};
 
@@ -127,12 +127,12 @@ impl<A: Address, S: Storage> Core<A, S> {
 
     /// Handles a key hint, which means that another node could not decrypt a packet from this node.
     /// Notifies the application if the other node uses a different key.
-    pub(crate) fn handle_key_hint(&mut self, context: &PacketContext<'_, A>) {
-        let key = context.packet_number.map(|number| number.key);
+    pub(crate) fn handle_key_hint(&mut self, inbound: &Inbound<'_, A>) {
+        let key = inbound.packet_number.map(|number| number.key);
         if key != self.crypto.packets.primary_key_id()
             && let Some(key) = key
         {
-            self.crypto.mismatch.packets_rejected.record((key, context.from), self.now);
+            self.crypto.mismatch.packets_rejected.record((key, inbound.from), self.now);
         }
     }
 }

@@ -28,9 +28,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         let now = self.advance_clock(now);
         let overhead =
             if encryption_mode >= EncryptionMode::Send { ENCRYPTION_OVERHEAD } else { 0 };
-        self.core
-            .record_size(self.core.address(), overhead)
-            .check_datagram(self.local().metadata.len())?;
+        let size = self.core.record_size(self.address(), overhead);
+        size.check_datagram(self.local().metadata.len())?;
         self.core.crypto.packets.set_keys(keys, encryption_mode, nonces, now);
         Ok(())
     }

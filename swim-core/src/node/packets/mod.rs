@@ -1,9 +1,9 @@
 //! The path of a packet: receiving, dispatching, queueing and encoding.
 
 pub(crate) mod amplification;
-pub(crate) mod context;
 pub(crate) mod dispatch;
 mod frames;
+pub(crate) mod inbound;
 pub(crate) mod key_hints;
 #[cfg(feature = "crypto")]
 pub(crate) mod keys;

@@ -89,7 +89,7 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
             return;
         }
         // Live members are more likely to respond than the dead ones in the list.
-        self.lost_peers.clear();
+        self.lost_peers.peers.reset();
         for row in core.table.live_peers() {
             let Some(address) = row.address() else { continue };
             if !self.lost_peers.add_saved_peer(LostPeer::new(row.id, address, core.now)) {
@@ -105,7 +105,7 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
         id: NodeId,
         address: A,
     ) -> Result<bool, AddSavedPeerError> {
-        check_saved_peer(core, id, address)?;
+        core.check_saved_peer(id, address)?;
         let is_first = self.lost_peers.is_empty();
         if !self.lost_peers.add_saved_peer(LostPeer::new(id, address, core.now)) {
             return Err(AddSavedPeerError::Full);
@@ -114,6 +114,29 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
             self.start_burst(core);
         }
         Ok(is_first)
+    }
+}
+
+impl<A: Address, S: Storage> Core<A, S> {
+    /// Returns whether the table shows that a member is not lost. That includes this node.
+    pub(super) fn is_listed_as_live_or_left(&self, id: NodeId) -> bool {
+        self.table.find_record(id).is_some_and(|row| row.status() != Status::Dead)
+    }
+
+    /// Checks that a peer from a previous run can be pinged.
+    pub(super) fn check_saved_peer(
+        &mut self,
+        id: NodeId,
+        address: A,
+    ) -> Result<(), AddSavedPeerError> {
+        if self.is_listed_as_live_or_left(id) || address == self.address() {
+            return Err(AddSavedPeerError::AlreadyKnown);
+        }
+        if !self.is_address_allowed(&address) {
+            self.stats.ignored_forbidden.inc();
+            return Err(AddSavedPeerError::Forbidden);
+        }
+        Ok(())
     }
 }
 
@@ -182,10 +205,6 @@ impl<A: Copy + PartialEq, L: Limits> LostPeers<A, L> {
         let before = self.peers.len();
         self.peers.retain(|peer| now.compact_since(peer.lost_at) < timeout);
         before.saturating_sub(self.peers.len())
-    }
-
-    fn clear(&mut self) {
-        self.peers.reset();
     }
 
     /// Returns the capacity of the list.
@@ -257,40 +276,12 @@ impl<A> LostPeer<A> {
     }
 }
 
-/// Returns whether the table shows that a member is not lost. That includes this node.
-pub(super) fn is_listed_as_live_or_left<A: Address, S: Storage>(
-    core: &Core<A, S>,
-    id: NodeId,
-) -> bool {
-    core.table.find_record(id).is_some_and(|row| row.status() != Status::Dead)
-}
-
-/// Checks that a peer from a previous run can be pinged.
-pub(super) fn check_saved_peer<A: Address, S: Storage>(
-    core: &mut Core<A, S>,
-    id: NodeId,
-    address: A,
-) -> Result<(), AddSavedPeerError> {
-    if is_listed_as_live_or_left(core, id) || address == core.address() {
-        return Err(AddSavedPeerError::AlreadyKnown);
-    }
-    if !core.is_address_allowed(&address) {
-        core.stats.ignored_forbidden.inc();
-        return Err(AddSavedPeerError::Forbidden);
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
-    use core::net::{Ipv6Addr, SocketAddr};
-
     use super::*;
     use crate::storage::ServerLimits;
 
     const HOUR: CompactDuration = CompactDuration::from_secs(3_600);
-
-    type Record = SnapshotRecord<SocketAddr>;
 
     fn list(local: u64) -> LostPeers<u16, ServerLimits> {
         LostPeers::new(NodeId::new(local), &ServerLimits)
@@ -316,11 +307,6 @@ mod tests {
         let mut ids: Vec<u64> = list.iter().map(|peer| peer.id.number()).collect();
         ids.sort_unstable();
         ids
-    }
-
-    fn encoded(record: &Record) -> Vec<u8> {
-        let mut buffer = [0; MAX_SNAPSHOT_RECORD_LEN];
-        postcard::to_slice(record, &mut buffer).unwrap().to_vec()
     }
 
     #[test]
@@ -458,28 +444,5 @@ mod tests {
         assert_eq!((peer.address, peer.incarnation, peer.lost_at), expected);
         assert_eq!(list.expire(HOUR, at(7_600)), 1);
         assert!(list.is_empty() && list.next_ping_target(at(7_600)).is_none());
-    }
-
-    #[test]
-    fn the_longest_snapshot_records_fit_and_read_back_equal() {
-        let id = NodeId::new(u64::MAX);
-        let address = SocketAddr::from((Ipv6Addr::from_bits(u128::MAX), u16::MAX));
-        let local =
-            Record::Local { id, incarnation: Incarnation::new(u32::MAX, u16::MAX, u16::MAX) };
-        for record in [local, Record::Member { id, address, generation: Some(u16::MAX) }] {
-            assert_eq!(postcard::from_bytes(&encoded(&record)), Ok(record));
-        }
-    }
-
-    #[test]
-    fn snapshot_records_need_no_separator() {
-        let member = |id| Record::Member {
-            id: NodeId::new(id),
-            address: SocketAddr::from(([10, 0, 0, 1], 7_946)),
-            generation: None,
-        };
-        let bytes = [encoded(&member(1)), encoded(&member(1 << 50))].concat();
-        let (first, rest) = postcard::take_from_bytes::<Record>(&bytes).unwrap();
-        assert_eq!((first, postcard::from_bytes(rest)), (member(1), Ok(member(1 << 50))));
     }
 }

@@ -29,7 +29,7 @@ const ATTEMPTS_PER_DELAY: u64 = 4;
 const MAX_OUTSTANDING_SEQS: usize = 4;
 
 /// The members that this node has lost, and the pings with which it looks for them.
-pub(super) struct Reconnect<A, S: Storage> {
+pub(crate) struct Reconnect<A, S: Storage> {
     schedule: ReconnectSchedule,
     lost_peers: LostPeers<A, S::Limits>,
     #[cfg(feature = "alloc")]
@@ -95,12 +95,11 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
 
     /// Pings one lost node if a reconnect attempt is due.
     pub(crate) fn ping_if_due(&mut self, core: &mut Core<A, S>, is_synchronized: bool) {
-        if self.deadline(core, is_synchronized) > core.now || !core.outbox.is_empty_or_can_fit(1) {
+        if self.deadline(core, is_synchronized) > core.now || !core.can_send(1) {
             return;
         }
-        let expired = self
-            .lost_peers
-            .expire(const { CompactDuration::from_std(LOST_PEER_TIMEOUT) }, core.now);
+        let timeout = const { CompactDuration::from_std(LOST_PEER_TIMEOUT) };
+        let expired = self.lost_peers.expire(timeout, core.now);
         core.stats.lost_peers_expired.inc_by(expired);
         #[cfg(feature = "alloc")]
         self.advance_saved_peers(core);

@@ -11,7 +11,7 @@ use alloc::collections::BTreeMap;
 use crate::address::Address;
 use crate::config::LOST_PEER_TIMEOUT;
 use crate::member::NodeId;
-use crate::node::reconnect::lost_peers::{LostPeer, check_saved_peer, is_listed_as_live_or_left};
+use crate::node::reconnect::lost_peers::LostPeer;
 use crate::node::snapshot::SnapshotRecord;
 use crate::node::{Core, Reconnect};
 use crate::storage::Storage;
@@ -51,7 +51,7 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
             };
             let has_departed = matches!(record, SnapshotRecord::Departed { .. });
             let peer = LostPeer { has_departed, ..LostPeer::new(id, address, now) };
-            (!is_listed_as_live_or_left(core, id)).then_some((id.sort_key(), (peer, generation)))
+            (!core.is_listed_as_live_or_left(id)).then_some((id.sort_key(), (peer, generation)))
         });
         // Building a map at once is faster than inserting the peers one by one.
         let mut peers = BTreeMap::from_iter(peers);
@@ -102,7 +102,7 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
             let age = now.saturating_duration_since(peer.lost_at);
             let is_expired = !keeps_peers && age >= LOST_PEER_TIMEOUT;
             let is_held_back = peer.has_departed && is_holding_back;
-            if !is_expired && !is_held_back && check_saved_peer(core, peer.id, peer.address).is_ok()
+            if !is_expired && !is_held_back && core.check_saved_peer(peer.id, peer.address).is_ok()
             {
                 self.lost_peers.add_saved_peer(LostPeer { lost_at: now, ..peer });
             }

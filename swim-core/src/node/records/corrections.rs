@@ -10,33 +10,33 @@
 use crate::address::Address;
 use crate::member::Status;
 use crate::merge::MemberState;
-use crate::node::{Node, OutgoingPacket, PacketContext};
+use crate::node::{Inbound, Node, OutgoingPacket};
 use crate::storage::Storage;
 use crate::wire::{Ack, Header, Introduction, KnownTargetState, Message, Update};
 
 impl<A: Address, S: Storage> Node<A, S> {
     /// Sends the table's record of the sender back to it, if that record supersedes the sender's
     /// own. The sender then refutes it (SWIM section 4.2), or finds that it has been replaced.
-    pub(crate) fn correct_sender(&mut self, context: &PacketContext<'_, A>) {
-        let Header { sender, incarnation, .. } = context.packet.header;
-        let Some(known) = self.core.sender_row(context).map(|row| row.state()) else { return };
+    pub(crate) fn correct_sender(&mut self, inbound: &Inbound<'_, A>) {
+        let Header { sender, incarnation, .. } = inbound.packet.header;
+        let Some(known) = self.core.sender_row(inbound).map(|row| row.state()) else { return };
         let alive = MemberState::new(incarnation, Status::Alive);
         if known.cmp_precedence(&alive).is_le() || !self.core.is_alive() {
             return;
         }
         // The sender is already checking the process that has its ID. Each correction would make it
         // repeat this request.
-        if let Some(Message::PingRequest(request)) = context.packet.message
+        if let Some(Message::PingRequest(request)) = inbound.packet.message
             && request.target == sender
         {
             return;
         }
         // A correction has neither a message nor its sender's record, so it gets no reply.
-        let claimed = context.find_update(sender).map(|update| update.state);
-        let claimed = claimed.or(context.packet.message.map(|_| alive));
+        let claimed = inbound.find_update(sender).map(|update| update.state);
+        let claimed = claimed.or(inbound.packet.message.map(|_| alive));
         if claimed.is_some_and(|claimed| known.cmp_precedence(&claimed).is_gt()) {
-            let correction = OutgoingPacket::gossip(context.from, sender).with_record(sender);
-            self.core.enqueue_reply(correction.without_gossip(), context);
+            let correction = OutgoingPacket::gossip(inbound.from, sender).with_record(sender);
+            self.core.enqueue_reply(correction.without_gossip(), inbound);
         }
     }
 
@@ -49,7 +49,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         &mut self,
         mut ack: Ack,
         known_state: Option<KnownTargetState>,
-        context: &PacketContext<'_, A>,
+        inbound: &Inbound<'_, A>,
     ) -> Option<OutgoingPacket<A>> {
         let is_current = known_state == Some(self.core.table.local_row().state().into());
         if is_current {
@@ -59,18 +59,18 @@ impl<A: Address, S: Storage> Node<A, S> {
             && !is_current
         {
             let state = MemberState::new(known.incarnation, known.status);
-            self.try_refute(&Update::from_state(self.core.id(), state), context);
+            self.try_refute(&Update::from_state(self.core.id(), state), inbound);
             if known.incarnation > self.core.incarnation()
                 || self.join.rival() == Some(known.incarnation)
             {
                 return None;
             }
         }
-        let incarnation = context.packet.header.incarnation;
-        if self.core.sender_row(context).is_none_or(|known| known.incarnation < incarnation) {
+        let incarnation = inbound.packet.header.incarnation;
+        if self.core.sender_row(inbound).is_none_or(|known| known.incarnation < incarnation) {
             ack.introduction = Introduction::UnknownSender;
         }
         let subject = (!is_current).then(|| self.core.id());
-        Some(OutgoingPacket { subject, ..context.build_reply(Message::Ack(ack)) })
+        Some(OutgoingPacket { subject, ..inbound.build_reply(Message::Ack(ack)) })
     }
 }

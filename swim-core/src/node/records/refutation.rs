@@ -12,7 +12,7 @@ use crate::address::Address;
 use crate::event::{DeathCause, Event};
 use crate::member::{Incarnation, NodeId, Status};
 use crate::merge::{Accusers, MemberState, StateMergeAction};
-use crate::node::{Decision, Node, OutgoingPacket, PacketContext};
+use crate::node::{Decision, Inbound, Node, OutgoingPacket};
 use crate::rate_limit::RateLimiter;
 use crate::storage::{Counter, Storage};
 use crate::table::{Phase, Row};
@@ -47,12 +47,8 @@ pub(crate) struct OwnDeaths {
 impl<A: Address, S: Storage> Node<A, S> {
     /// Handles a record about this node that was received from another node, and returns whether
     /// this node refuted it. Only a record that supersedes the node's own needs a response.
-    pub(crate) fn try_refute(
-        &mut self,
-        update: &Update<'_, A>,
-        context: &PacketContext<'_, A>,
-    ) -> bool {
-        let sender = context.packet.header.sender;
+    pub(crate) fn try_refute(&mut self, update: &Update<'_, A>, inbound: &Inbound<'_, A>) -> bool {
+        let sender = inbound.sender();
         let is_own = update.state.incarnation.generation() == self.core.incarnation().generation();
         // A process that leaves must not mark its successor as left.
         if !is_own && !self.core.is_alive() {
@@ -65,7 +61,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if merged.state == StateMergeAction::Keep && !merged.info_replaced {
             return false;
         }
-        if !self.may_supersede(update, context) {
+        if !self.may_supersede(update, inbound) {
             return false;
         }
         if !self.refutation.rate_limiter.try_acquire(self.core.now) {
@@ -98,7 +94,7 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     /// Returns whether a record that supersedes this node's own may be refuted right away. A record
     /// of another process that may be running starts a check instead.
-    fn may_supersede(&mut self, update: &Update<'_, A>, context: &PacketContext<'_, A>) -> bool {
+    fn may_supersede(&mut self, update: &Update<'_, A>, inbound: &Inbound<'_, A>) -> bool {
         let MemberState { incarnation, status, .. } = update.state;
         // A sleeper could not respond. With this node's own incarnation, the other address may lead
         // here, and the node would lose the ID to itself.
@@ -107,7 +103,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             && update.asleep.is_zero()
             && incarnation > self.core.incarnation()
         {
-            self.joiner().check_rival(Holder { incarnation, address: info.address }, context);
+            self.joiner().check_rival(Holder { incarnation, address: info.address }, inbound);
             return false;
         }
         if incarnation.generation() != self.core.incarnation().generation() {

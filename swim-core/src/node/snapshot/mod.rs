@@ -86,3 +86,40 @@ const fn peer_record<A: Copy>(
         SnapshotRecord::Member { id, address, generation }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use core::net::{Ipv6Addr, SocketAddr};
+
+    use super::*;
+
+    type Record = SnapshotRecord<SocketAddr>;
+
+    fn encoded(record: &Record) -> Vec<u8> {
+        let mut buffer = [0; MAX_SNAPSHOT_RECORD_LEN];
+        postcard::to_slice(record, &mut buffer).unwrap().to_vec()
+    }
+
+    #[test]
+    fn the_longest_snapshot_records_fit_and_read_back_equal() {
+        let id = NodeId::new(u64::MAX);
+        let address = SocketAddr::from((Ipv6Addr::from_bits(u128::MAX), u16::MAX));
+        let local =
+            Record::Local { id, incarnation: Incarnation::new(u32::MAX, u16::MAX, u16::MAX) };
+        for record in [local, Record::Member { id, address, generation: Some(u16::MAX) }] {
+            assert_eq!(postcard::from_bytes(&encoded(&record)), Ok(record));
+        }
+    }
+
+    #[test]
+    fn snapshot_records_need_no_separator() {
+        let member = |id| Record::Member {
+            id: NodeId::new(id),
+            address: SocketAddr::from(([10, 0, 0, 1], 7_946)),
+            generation: None,
+        };
+        let bytes = [encoded(&member(1)), encoded(&member(1 << 50))].concat();
+        let (first, rest) = postcard::take_from_bytes::<Record>(&bytes).unwrap();
+        assert_eq!((first, postcard::from_bytes(rest)), (member(1), Ok(member(1 << 50))));
+    }
+}

@@ -181,8 +181,8 @@ impl<'n, A: Address, S: Storage> Seeds<'n, A, S> {
         self.core.is_alive().then(|| self.list.unresponsive(self.core.now)).into_iter().flatten()
     }
 
-    /// Returns whether a seed has been [removed](crate::Node::remove_seed), and no new one added since. A
-    /// cluster may exist behind it, so the node still counts it among its seeds.
+    /// Returns whether a seed has been [removed](crate::Node::remove_seed), and no new one added
+    /// since. A cluster may exist behind it, so the node still counts it among its seeds.
     pub const fn has_removed(&self) -> bool {
         self.list.has_removed_seed
     }
@@ -196,7 +196,6 @@ impl<A: Address, S: Storage> fmt::Debug for Seeds<'_, A, S> {
 
 impl<A: Address, S: Storage> Joiner<'_, A, S> {
     pub(crate) fn add_seed(&mut self, seed: A) -> Result<(), AddSeedError> {
-        let now = self.core.now;
         if !self.core.is_alive() {
             return Err(AddSeedError::NotAlive);
         }
@@ -208,11 +207,8 @@ impl<A: Address, S: Storage> Joiner<'_, A, S> {
             return Err(AddSeedError::Forbidden);
         }
         let seq = self.core.random_seq();
-        if self.state.seeds.add_address(seed, seq, now) {
-            Ok(())
-        } else {
-            Err(AddSeedError::TooManySeeds)
-        }
+        let is_added = self.state.seeds.add_address(seed, seq, self.core.now);
+        is_added.ok_or(AddSeedError::TooManySeeds)
     }
 
     pub(crate) fn remove_seed(&mut self, seed: A) -> Result<(), UnknownSeed> {
@@ -487,7 +483,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
     }
 
     /// Returns whether a join request to `address` may still get a response.
-    pub(crate) fn has_pending_request_to(&self, address: A) -> bool {
+    pub(crate) fn awaits_reply_from(&self, address: A) -> bool {
         self.find_pending(&|entry| entry.address == address).is_some()
     }
 
@@ -702,9 +698,7 @@ impl Schedule {
             // The application is waiting for the result, and may be the only one with this seed.
             SeedState::New if self.timeouts < FAST_RETRIES => return (retry, NO_CLUSTER_LIMIT),
             SeedState::New => retry,
-            SeedState::Lost(_) if context.core.table.live_count() == 1 => {
-                retry.min(config.lost_seed_retry)
-            }
+            SeedState::Lost(_) if context.core.is_alone() => retry.min(config.lost_seed_retry),
             // With a partial view, the node cannot tell how many members share the work.
             SeedState::Lost(_) if context.core.has_partial_view() => config.reconnect_interval,
             SeedState::Lost(_) => config.lost_seed_retry,

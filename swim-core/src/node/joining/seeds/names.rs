@@ -31,7 +31,7 @@ use crate::time::{CompactDuration, Instant};
 use crate::wire::RejectReason;
 
 /// The maximum number of names that a node has as seeds. See
-/// [`Node::add_seed_name`].
+/// [`Node::add_seed_name`](crate::Node::add_seed_name).
 pub const MAX_SEED_NAMES: usize = 64;
 
 /// If a name has more addresses, each lookup keeps a different random sample.
@@ -186,10 +186,8 @@ impl<A: Address, S: Storage> Joiner<'_, A, S> {
             None => Lookup::Failed,
             Some([]) => Lookup::NoSuchName,
             Some(addresses) if self.state.needs_label_for_others(self.core, name, addresses) => {
-                if Seeds::new(self.state, self.core)
-                    .status(name)
-                    .is_some_and(|it| it != JoinStatus::NeedsLabel)
-                {
+                let status = Seeds::new(self.state, self.core).status(name);
+                if status.is_some_and(|it| it != JoinStatus::NeedsLabel) {
                     self.state.seeds.needs_label_warning = Some(Warning::SeedNeedsLabel);
                 }
                 Lookup::NeedsLabel

@@ -10,7 +10,7 @@ use crate::table::{Row, RowId};
 use crate::wire::{Message, Packet, PacketNumber, Update};
 
 /// A received packet, together with its source address and the other details needed to reply.
-pub(crate) struct PacketContext<'p, A> {
+pub(crate) struct Inbound<'p, A> {
     pub packet: &'p Packet<'p, A>,
     /// The source address, to which replies are sent.
     pub from: A,
@@ -26,17 +26,17 @@ pub(crate) struct PacketContext<'p, A> {
 }
 
 impl<A: Address, S: Storage> Core<A, S> {
-    pub(crate) fn packet_context<'p>(
+    pub(crate) fn inbound<'p>(
         &self,
         packet: &'p Packet<'p, A>,
         from: A,
         len: usize,
         packet_number: Option<PacketNumber>,
-    ) -> PacketContext<'p, A> {
+    ) -> Inbound<'p, A> {
         let overhead_len =
             if packet_number.is_some() { 0 } else { self.crypto.packets.overhead_len() };
         let len = u16::try_from(len.saturating_add(overhead_len)).unwrap_or(u16::MAX);
-        PacketContext {
+        Inbound {
             packet,
             from,
             row: self.table.find_row_index(packet.header.sender),
@@ -47,9 +47,9 @@ impl<A: Address, S: Storage> Core<A, S> {
     }
 
     /// Returns the table row of the packet's sender, if there is one.
-    pub(crate) fn sender_row(&self, context: &PacketContext<'_, A>) -> Option<Row<'_, A>> {
-        let id = context.packet.header.sender;
-        let row = context.row.filter(|&row| self.table.contains(row));
+    pub(crate) fn sender_row(&self, inbound: &Inbound<'_, A>) -> Option<Row<'_, A>> {
+        let id = inbound.sender();
+        let row = inbound.row.filter(|&row| self.table.contains(row));
         let row = row.and_then(|row| self.table.row(row)).filter(|row| row.id == id);
         // The packet's own updates may have added the sender to the table.
         row.or_else(|| self.table.find_row(id))
@@ -57,26 +57,31 @@ impl<A: Address, S: Storage> Core<A, S> {
 
     /// Returns the sender's ID if the packet comes from a live member. A process that has restarted
     /// under that member's ID does not count until it has been admitted.
-    pub(crate) fn live_sender(&self, context: &PacketContext<'_, A>) -> Option<NodeId> {
-        let row = self.sender_row(context)?;
-        let is_listed = row.generation() == context.packet.header.incarnation.generation();
+    pub(crate) fn live_sender(&self, inbound: &Inbound<'_, A>) -> Option<NodeId> {
+        let row = self.sender_row(inbound)?;
+        let is_listed = row.generation() == inbound.packet.header.incarnation.generation();
         (row.is_live() && is_listed).then_some(row.id)
     }
 
     /// Returns whether a packet comes from the address that the table has for its sender.
-    pub(crate) fn is_from_listed_address(&self, context: &PacketContext<'_, A>) -> bool {
-        let listed = self.sender_row(context).and_then(|row| row.address());
-        listed.is_some_and(|address| context.is_from(address))
+    pub(crate) fn is_from_listed_address(&self, inbound: &Inbound<'_, A>) -> bool {
+        let listed = self.sender_row(inbound).and_then(|row| row.address());
+        listed.is_some_and(|address| inbound.is_from(address))
     }
 
     /// Returns where to send the packets that an ack triggers: its sender's address in the table.
     /// The sequence number does not prove the ack's source address, which may be spoofed.
-    pub(crate) fn follow_up_address(&self, context: &PacketContext<'_, A>) -> Option<A> {
-        self.table.address_of(context.packet.header.sender)
+    pub(crate) fn follow_up_address(&self, inbound: &Inbound<'_, A>) -> Option<A> {
+        self.table.address_of(inbound.sender())
     }
 }
 
-impl<'p, A: Address> PacketContext<'p, A> {
+impl<'p, A: Address> Inbound<'p, A> {
+    /// Returns the ID that the sender claims.
+    pub(crate) const fn sender(&self) -> NodeId {
+        self.packet.header.sender
+    }
+
     /// Returns whether the packet was encrypted, which proves that its sender has the key.
     pub(crate) const fn is_encrypted(&self) -> bool {
         cfg!(feature = "crypto") && self.packet_number.is_some()
