@@ -64,7 +64,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// count, because they also reach a node that cannot send.
     pub(super) fn react_to_contact(&mut self, inbound: &Inbound<'_, A>) {
         let Some(sender) = self.core.live_sender(inbound) else { return };
-        self.confirm_row(sender);
+        if sender.is_stale() {
+            self.confirm_row(sender.id);
+        }
         self.joiner().step_initial_sync(SyncInput::Response);
         let was_out_of_contact = self.end_silence();
         self.repeat_unwitnessed_probe();

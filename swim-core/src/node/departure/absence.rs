@@ -27,11 +27,10 @@ impl Absence {
 
     /// Records an input of an awake member. Returns whether it ends a long absence.
     pub(crate) fn record_input(&mut self, core: &Core<impl Address, impl Storage>) -> bool {
-        let absence = core.now.compact_since(self.present_at);
-        self.present_at = core.now;
-        let limit = core.silence_timeout().min(max_excused_sleep(core));
+        let absence = core.now.compact_since(core::mem::replace(&mut self.present_at, core.now));
         // An idle node has an input in every probe interval.
-        absence.saturating_sub(core.config.probe_interval) > limit
+        let excess = absence.saturating_sub(core.config.probe_interval);
+        !excess.is_zero() && excess > core.silence_timeout().min(max_excused_sleep(core))
     }
 
     /// Counts the sleep that has just ended, and returns whether the sleeps add up to a long

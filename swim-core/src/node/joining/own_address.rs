@@ -64,11 +64,7 @@ impl<A: Address, S: Storage> Joiner<'_, A, S> {
 
     /// Handles the report that accompanies a challenge. If only reports arrive, the advertised
     /// address is unreachable.
-    pub(super) fn handle_observed_address(
-        &mut self,
-        report: ObservedAddress<A>,
-        by: NodeId,
-    ) -> JoinFinding {
+    pub(super) fn handle_report(&mut self, report: ObservedAddress<A>, by: NodeId) -> JoinFinding {
         let ObservedAddress { join, address: observed } = report;
         if !self.state.address_check.is_recent(join.nonce) || !self.core.is_alive() {
             return JoinFinding::None;

@@ -26,6 +26,7 @@ pub(crate) struct Inbound<'p, A> {
 }
 
 impl<A: Address, S: Storage> Core<A, S> {
+    #[inline]
     pub(crate) fn inbound<'p>(
         &self,
         packet: &'p Packet<'p, A>,
@@ -55,12 +56,11 @@ impl<A: Address, S: Storage> Core<A, S> {
         row.or_else(|| self.table.find_row(id))
     }
 
-    /// Returns the sender's ID if the packet comes from a live member. A process that has restarted
-    /// under that member's ID does not count until it has been admitted.
-    pub(crate) fn live_sender(&self, inbound: &Inbound<'_, A>) -> Option<NodeId> {
-        let row = self.sender_row(inbound)?;
-        let is_listed = row.generation() == inbound.packet.header.incarnation.generation();
-        (row.is_live() && is_listed).then_some(row.id)
+    /// Returns the sender's row if the packet comes from a live member. A process that has
+    /// restarted under that member's ID does not count until it has been admitted.
+    pub(crate) fn live_sender(&self, inbound: &Inbound<'_, A>) -> Option<Row<'_, A>> {
+        let generation = inbound.packet.header.incarnation.generation();
+        self.sender_row(inbound).filter(|row| row.is_live() && row.generation() == generation)
     }
 
     /// Returns whether a packet comes from the address that the table has for its sender.
@@ -72,7 +72,7 @@ impl<A: Address, S: Storage> Core<A, S> {
     /// Returns where to send the packets that an ack triggers: its sender's address in the table.
     /// The sequence number does not prove the ack's source address, which may be spoofed.
     pub(crate) fn follow_up_address(&self, inbound: &Inbound<'_, A>) -> Option<A> {
-        self.table.address_of(inbound.sender())
+        self.sender_row(inbound)?.address()
     }
 }
 
