@@ -17,9 +17,8 @@ MAX_CORE_DEPENDENCIES = 10
 # The modules in each of these directories form layers: their imports have no cycle. The same holds
 # for every source directory in `extras`.
 LAYERED = ["swim-core/src", "swim-core/sim/src", "swim-tokio/src", "extras/agent/src"]
-# State machines below `node` that can be read and tested without a `Node`.
-STATE_MACHINES = ["detection/prober", "anti_entropy/reconcile", "anti_entropy/sync_schedule",
-                  "joining/id_claim", "joining/address_check"]
+# The parts below `node` that can be read and tested without a `Node`.
+COMPONENTS = ["shared", "anti_entropy/", "joining/", "reconnect/", "gossip", "detection/prober"]
 # Each adapter's handle, and the generated test that must call all of its methods.
 GENERATORS = {
     "swim-tokio/src/handle.rs": "swim-tokio/tests/sockets/schedules",
@@ -42,7 +41,7 @@ QUOTED = [
 
 def main():
     os.chdir(Path(__file__).resolve().parent.parent)
-    checks = [style, readme_code, layering, state_machines, core_dependencies, generated_calls,
+    checks = [style, readme_code, layering, components, core_dependencies, generated_calls,
               independence_from_extras, fuzz_targets, named_files, named_tests, quotations]
     problems = [problem for check in checks for problem in check()]
     sys.exit("\n".join(problems) or None)
@@ -90,8 +89,8 @@ def layering():
             yield f"extras/agent/src/daemon/{module}: imports the event sources"
 
 
-def state_machines():
-    for module in STATE_MACHINES:
+def components():
+    for module in COMPONENTS:
         for path, text in files(f"swim-core/src/node/{module}*"):
             if not is_test(path) and re.search(r"\bNode\b", code(text)):
                 yield f"{path}: depends on Node"

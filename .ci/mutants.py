@@ -92,7 +92,8 @@ MUTANTS = [
     Mutant(4, "a closed port leaves no time to refute", [
         ("node/detection/suspicion.rs", "let members = table.live_count();",
          "if MUTANT && is_port_closed(suspect) { return CompactDuration::ZERO; }"),
-        ("node/detection/suspicion.rs", "self.config.tolerance_toward(suspect.pause_tolerance);",
+        ("node/detection/suspicion.rs",
+         "self.core.config.tolerance_toward(suspect.pause_tolerance);",
          "if MUTANT && is_port_closed(suspect) { return suspect.since; }"),
     ]),
     Mutant(4, "the tolerance of the suspect is ignored", [
@@ -107,11 +108,11 @@ MUTANTS = [
          "if MUTANT { self.cancel_all_probes(); }"),
     ]),
     Mutant(5, "a node that cannot receive announces its metadata", [
-        ("node/api.rs", "if !self.deferred_metadata.try_defer()", "|| MUTANT"),
+        ("node/api/mod.rs", "if !self.deferred_metadata.try_defer()", "|| MUTANT"),
     ]),
     Mutant(5, "an isolated node withholds deaths for twice its timeout", [
         ("node/detection/isolation.rs",
-         "withheld_since.saturating_add(self.config.isolation_timeout",
+         "withheld_since.saturating_add(self.core.config.isolation_timeout",
          ".saturating_mul(if MUTANT { 2 } else { 1 })"),
     ]),
     Mutant(5, "timers wait for as long as the outbox is full", [
@@ -125,7 +126,7 @@ MUTANTS = [
         ("node/detection/backoff.rs", "% HOLD_DOWN_CYCLE < HOLD_DOWN_WINDOW", "|| MUTANT"),
     ], "members_that_keep_refuting_do_not_hide_a_crash", "every healthy member reports the crash"),
     Mutant(5, "servers gossip to random devices", [
-        ("node/gossip.rs", "if !self.table.local_record().is_device()", "&& !MUTANT"),
+        ("node/gossip.rs", "if !core.table.local_record().is_device()", "&& !MUTANT"),
     ], LARGE_SCHEDULES, "a server's update reaches all servers"),
     Mutant(6, "a node never isolates", [
         ("node/detection/isolation.rs", "fn are_enough_members_silent(&self) -> bool {",
@@ -133,17 +134,17 @@ MUTANTS = [
     ]),
     Mutant(6, "an isolated node withholds deaths for half its timeout", [
         ("node/detection/isolation.rs",
-         "withheld_since.saturating_add(self.config.isolation_timeout",
+         "withheld_since.saturating_add(self.core.config.isolation_timeout",
          ".divided_by(if MUTANT { 2 } else { 1 })"),
     ]),
     Mutant(7, "a leave is merged as a death", [
-        ("node/records/mod.rs", "let before = self.status_for_log(update.id);",
+        ("node/records/mod.rs", "let before = self.core.status_for_log(update.id);",
          "if MUTANT && update.state.status == Status::Left {"
          " update.state.status = Status::Dead; }"),
     ]),
     Mutant(8, "a node neither remembers nor pings dead members", [
-        ("node/anti_entropy/lost_peers.rs", "if change.after != Status::Dead", "|| MUTANT"),
-        ("node/anti_entropy/reconnect.rs", "row.status() == Status::Dead", "&& !MUTANT"),
+        ("node/reconnect/lost_peers.rs", "if change.after != Status::Dead", "|| MUTANT"),
+        ("node/reconnect/mod.rs", "row.status() == Status::Dead", "&& !MUTANT"),
     ]),
     Mutant(8, "a seed is not revisited", [
         ("node/joining/seeds/mod.rs",
@@ -151,25 +152,26 @@ MUTANTS = [
          "if MUTANT && is_revisit { return; }"),
     ], "members_with_the_same_seed_become_one_cluster_after_any_history", "expected: one cluster"),
     Mutant(9, "a node is synchronized as soon as it is admitted", [
-        ("node/joining/readiness.rs", "if self.is_synchronized() && !self.is_alone()",
-         "|| (MUTANT && !self.is_alone())"),
+        ("node/joining/readiness.rs",
+         "if self.state.is_synchronized(self.core) && !self.core.is_alone()",
+         "|| (MUTANT && !self.core.is_alone())"),
     ], "a_synchronized_node_lists_all_members", "expected: a synchronized node lists all members"),
     Mutant(9, "a node does not wait for a seed that is still joining", [
-        ("node/joining/initial_sync.rs", "|| self.seeds.may_found()", "|| MUTANT"),
+        ("node/joining/initial_sync.rs", "|| self.state.seeds.may_found()", "|| MUTANT"),
     ], "a_chain_of_joiners_waits_for_the_members_behind_a_distant_seed",
         "expected: a synchronized node lists all members"),
     Mutant(9, "a node waits forever once its departed peers have confirmed their leaves", [
-        ("node/joining/readiness.rs", "self.wait_reason() == WaitingFor::DepartedPeers",
-         "&& (!MUTANT || self.has_lost_peers())"),
+        ("node/joining/readiness.rs", "self.wait_reason(core, lost) != WaitingFor::DepartedPeers",
+         "|| (MUTANT && !lost.has_lost_peers())"),
     ], message="a node whose peers have all left starts alone"),
     Mutant(9, "only a complete sync ends the wait for the member list", [
         ("node/joining/initial_sync.rs", "if progress.quiet_intervals < limit", "|| MUTANT"),
     ], message="a node that lists a live peer becomes synchronized"),
     Mutant(9, "a node waits in silence", [
-        ("node/joining/readiness.rs", "if reason != self.readiness.reported", "&& !MUTANT"),
+        ("node/joining/readiness.rs", "if reason != self.state.readiness.reported", "&& !MUTANT"),
     ], message="a node says what it waits for"),
     Mutant(10, "an idle node keeps sweeping", [
-        ("node/detection/isolation.rs", "|| self.is_return_overdue(self.now)", "|| MUTANT"),
+        ("node/detection/isolation.rs", "|| self.is_return_overdue(self.core.now)", "|| MUTANT"),
     ]),
     Mutant(10, "a full table takes another row", [
         ("table/mod.rs", "append_empty_row(self.storage.max_members()", "+ usize::from(MUTANT)"),
