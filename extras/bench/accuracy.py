@@ -2,7 +2,7 @@
 
 Each scenario gets a new cluster, because detectors adapt to earlier faults. Only one runs at a
 time, so that one system's storm does not starve another. Each result is saved in FILE as JSON, and
-is not measured again. The output is the tables for docs/comparison.md.
+is not measured again. The output is the tables for docs/performance.md.
 """
 import itertools
 import json

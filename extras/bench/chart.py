@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Draws docs/comparison.svg from the tables in docs/comparison.md, which `peers.py` prints."""
+"""Draws docs/comparison.svg from the tables in docs/performance.md, which `peers.py` prints."""
 import re
 from pathlib import Path
 from typing import NamedTuple
@@ -68,7 +68,7 @@ BLUE, GRAY, BLACK, MUTED = '#0072b2', '#a0a8b0', '#1f2328', '#59636e'
 
 
 def main():
-    tables = read_tables((DOCS / 'comparison.md').read_text())
+    tables = read_tables((DOCS / 'performance.md').read_text())
     elements = '\n'.join(draw(tables))
     (DOCS / 'comparison.svg').write_text(
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{HEIGHT}" '

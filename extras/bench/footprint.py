@@ -2,7 +2,7 @@
 """Measures the small programs that `peers.py` runs: `footprint.py [PROGRAM...]`.
 
 Builds each from nothing, with Cargo's default release profile, and prints a table for
-docs/comparison.md. Takes about five CPU minutes, and requires `strip`.
+docs/performance.md. Takes about five CPU minutes, and requires `strip`.
 """
 
 import argparse

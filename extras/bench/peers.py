@@ -3,7 +3,7 @@
 
 Runs one cluster of each on this machine, with default settings and without encryption. Each member
 has its own network namespace, attached to its cluster's bridge. In each round, the same fault hits
-the same member of every cluster at the same time. The output is tables for docs/comparison.md,
+the same member of every cluster at the same time. The output is tables for docs/performance.md,
 from which `chart.py` draws the chart. `footprint.py` measures the builds of the Rust programs.
 
 `peers.py --accuracy FILE` counts false deaths instead, in about an hour. See `accuracy.py`.
