@@ -1,5 +1,5 @@
-//! A φ-accrual failure detector for a single member. `docs/decisions/failure-detection.md` explains
-//! the choice of model.
+//! A φ-accrual failure detector for a single member. `docs/design.md` explains why it does not
+//! watch all members.
 
 use core::fmt;
 use core::time::Duration;

@@ -1,4 +1,5 @@
-//! Every arrow and box in the sequence diagrams of PROTOCOL.md occurs in a run of real nodes.
+//! Every arrow and box in the sequence diagrams of `docs/how-it-works.md` occurs in a run of real
+//! nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use swim_protocol::Instant;
 use swim_sim::{Cluster, Failure, Scenario, storage};
 
-const PROTOCOL: &str = include_str!("../../../PROTOCOL.md");
+const PAGE: &str = include_str!("../../../docs/how-it-works.md");
 const MEMBERS: usize = 20;
 /// A diagram shows one run, so one of this many must match it.
 const SEEDS: u64 = 30;
@@ -23,7 +24,7 @@ struct Step<N> {
 
 #[test]
 fn the_diagram_of_a_crash_shows_a_real_run() -> Result<(), Failure> {
-    check_diagram("### A host crashes", 40.0, |cluster| {
+    check_diagram("## A host crashes", 40.0, |cluster| {
         let target = MEMBERS - 1;
         cluster.crash_host(target);
         cluster.run_for(Duration::from_secs(8))?;
@@ -33,7 +34,7 @@ fn the_diagram_of_a_crash_shows_a_real_run() -> Result<(), Failure> {
 
 #[test]
 fn the_diagram_of_a_join_shows_a_real_run() -> Result<(), Failure> {
-    check_diagram("### A node joins", 1.0, |cluster| {
+    check_diagram("## A node joins", 1.0, |cluster| {
         cluster.add_nodes(1);
         cluster.join(MEMBERS, 0);
         cluster.run_for(Duration::from_millis(20))?;
@@ -49,7 +50,7 @@ fn check_diagram(
     story: fn(&mut Cluster) -> Result<usize, Failure>,
 ) -> Result<(), Failure> {
     let drawn = parse_diagram(heading);
-    assert!(!drawn.is_empty(), "PROTOCOL.md has no diagram under {heading:?}");
+    assert!(!drawn.is_empty(), "how-it-works.md has no diagram under {heading:?}");
     let mut most_matched = 0;
     for seed in 0..SEEDS {
         let mut cluster = Cluster::new(Scenario::new("diagrams", seed, storage::server(32, 0)));
@@ -70,7 +71,7 @@ fn check_diagram(
 
 /// Parses lines such as `P->>R: 0.77 s ping-req` and `Note over P: 1.38 s MemberSuspected`.
 fn parse_diagram(heading: &str) -> Vec<Step<char>> {
-    let (_, section) = PROTOCOL.split_once(heading).expect(heading);
+    let (_, section) = PAGE.split_once(heading).expect(heading);
     let block = section.split("```").nth(1).expect(heading);
     let lines = block.lines().filter_map(|line| line.trim().split_once(": "));
     let steps = lines.map(|(ends, label)| {

@@ -7,10 +7,14 @@
 //!
 //! The model takes from the node what the protocol leaves open (sequence numbers, relays, the
 //! other targets of gossip, random delays, the order of timers that expire together), and what it
-//! does not cover: whether a packet is admitted, the node's own record, and when a sync runs.
+//! does not cover: admission, the node's own record and address, flap damping, ID checks,
+//! discovery, key warnings, and when and what the node syncs. ID checks have an exhaustive search
+//! instead, in `node/joining/id_claim/tests.rs`. The model follows the core's structure, so it
+//! detects changes better than gaps in the specification.
 //!
 //! Hostile packets are predicted like any other. But the model *stops* for the rest of a case at
-//! each call of [`Model::stop`].
+//! each call of [`Model::stop`]: after a lost ID, misuse or a few rare ambiguities. Only the
+//! invariants are then checked. Tests require the model to compare 80% of the steps of `node`.
 
 mod congestion;
 mod deferred_metadata;
