@@ -26,11 +26,11 @@ const MINUTE: Duration = Duration::from_secs(60);
 const RADIO_DEVICES: usize = 24;
 /// The longest metadata that fits in a 114-byte datagram.
 const METADATA_LEN: usize = 35;
-/// Longer than any death or return took to propagate in a thousand hours at 30% loss.
+/// Longer than any death or return takes to propagate in a thousand hours at 30% loss.
 const MAX_PROPAGATION_TIME: Duration = Duration::from_secs(300);
-/// Longer than any restarted device took to fetch the member table in those thousand hours.
+/// Longer than any restarted device takes to fetch the member table in those thousand hours.
 const MAX_FETCH_TIME: Duration = Duration::from_secs(600);
-/// Longer than any join took in 180 runs at 30% loss. The slowest took 15 minutes.
+/// Twice as long as the slowest join in 180 runs at 30% loss.
 const MAX_JOIN_TIME: Duration = Duration::from_secs(30 * 60);
 
 // Clusters in which some members have the limits of a server, and others those of a device.

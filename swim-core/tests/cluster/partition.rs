@@ -472,7 +472,7 @@ fn restart_all_from_snapshots(
     cluster.expect("it is whole again", met.is_some())?;
     let conflicts = cluster.sum_stat(|stats| stats.conflicts);
     cluster.expect("there is no id conflict", conflicts == 0)?;
-    // The maximum over 200 seeds was 118.
+    // The limit is just above the maximum over 200 seeds.
     cluster.expect("no node is overrun", busiest <= 120)
 }
 

@@ -464,7 +464,7 @@ fn a_relay_forwards_the_leave_of_its_target_instead_of_the_ack() {
 
 // Pings, acks and indirect probes (ping-req): what they carry, and which acks count.
 
-/// Scenario 16 (HandlePing_WrongNode)
+/// memberlist: HandlePing_WrongNode.
 #[test]
 fn a_ping_for_another_target_is_not_acked() {
     let mut world = alone_with(passive(), &[B]);
@@ -474,7 +474,7 @@ fn a_ping_for_another_target_is_not_acked() {
     assert_eq!(world.stats(A).pings_misdirected, 1);
 }
 
-/// Scenario 17 (HandleIndirectPing)
+/// memberlist: HandleIndirectPing.
 #[test]
 fn a_relay_asked_about_itself_acks_with_the_request_seq() {
     let mut world = alone_with(passive(), &[B]);
@@ -486,7 +486,7 @@ fn a_relay_asked_about_itself_acks_with_the_request_seq() {
     assert!(world.sent().is_empty(), "and with no nack");
 }
 
-/// Scenario 32 without a ping to the suspect: a node notifies the suspect in an ack.
+/// A node notifies a suspect in an ack, even without a ping to it.
 #[test]
 fn an_ack_notifies_a_suspected_prober() {
     let mut world = cluster(quiet().with_gossip_interval(Duration::ZERO), &[A, B]);

@@ -11,7 +11,7 @@ use crate::harness::*;
 
 // How updates change the member table, and which of them are gossiped.
 
-/// Scenario 21 (AliveNode_NewNode)
+/// memberlist: AliveNode_NewNode.
 #[test]
 fn a_new_live_member_is_reported_and_gossiped() {
     let mut world = world(passive());
@@ -23,7 +23,7 @@ fn a_new_live_member_is_reported_and_gossiped() {
     assert_eq!(world.poll_gossip(A).updates(), [alive(B, 0)]);
 }
 
-/// Scenario 23 (AliveNode_Idempotent)
+/// memberlist: AliveNode_Idempotent.
 #[test]
 fn the_same_alive_twice_is_one_event_and_one_broadcast() {
     let mut world = world(passive());
@@ -39,7 +39,7 @@ fn the_same_alive_twice_is_one_event_and_one_broadcast() {
     assert_eq!(world.stats(A).updates_applied, 1);
 }
 
-/// Scenario 24 (AliveNode_ChangeMeta)
+/// memberlist: AliveNode_ChangeMeta.
 #[test]
 fn new_metadata_is_visible_when_the_update_is_reported() {
     let mut world = alone_with(passive(), &[B]);
@@ -49,7 +49,7 @@ fn new_metadata_is_visible_when_the_update_is_reported() {
     assert_eq!(world.poll_gossip(A).updates(), [alive_with(B, 2, b"new")]);
 }
 
-/// Scenario 25 (AliveNode_Refute)
+/// memberlist: AliveNode_Refute.
 #[test]
 fn a_node_refutes_forged_updates_about_itself() {
     let mut world = world(passive());
@@ -65,7 +65,7 @@ fn a_node_refutes_forged_updates_about_itself() {
     assert_eq!(world.events(A), []);
 }
 
-/// Scenario 25: an echo of the node's own update is not a suspicion.
+/// An echo of the node's own update is not a suspicion.
 #[test]
 fn an_echo_of_its_own_update_is_not_refuted() {
     let mut world = world(passive());
@@ -76,8 +76,8 @@ fn an_echo_of_its_own_update_is_not_refuted() {
     assert_eq!((world.node(A).incarnation(), world.stats(A).refutations), (1, 0));
 }
 
-/// Scenario 27 (DeadNodeLeft): the member needs a higher incarnation, because updates are merged as
-/// a lattice.
+/// memberlist: DeadNodeLeft. The member needs a higher incarnation, because updates are merged as a
+/// lattice.
 #[test]
 fn a_member_that_left_returns_at_another_address_without_delay() {
     let mut world = alone_with(passive(), &[B]);
@@ -95,7 +95,7 @@ fn a_member_that_left_returns_at_another_address_without_delay() {
     assert_eq!(world.events(A), [Event::MemberJoined(id(B))]);
 }
 
-/// Scenario 28 (SuspectNode_NoNode)
+/// memberlist: SuspectNode_NoNode.
 #[test]
 fn a_suspicion_of_an_unknown_node_is_ignored() {
     let mut world = world(passive());
@@ -105,7 +105,7 @@ fn a_suspicion_of_an_unknown_node_is_ignored() {
     assert_eq!((world.events(A), world.poll_gossip(A).updates()), (vec![], vec![]));
 }
 
-/// Scenario 28 (DeadNode_NoNode): the death is not reported, but is stored so that a late Alive
+/// memberlist: DeadNode_NoNode. The death is not reported, but is stored so that a late Alive
 /// update cannot revive the node.
 #[test]
 fn the_death_of_an_unknown_node_is_stored_and_not_reported() {
@@ -126,7 +126,7 @@ fn the_death_of_an_unknown_node_is_stored_and_not_reported() {
     }
 }
 
-/// Scenario 34 (DeadNode_Double): unlike memberlist, the node stores the higher incarnation.
+/// memberlist: DeadNode_Double. Unlike memberlist, the node stores the higher incarnation.
 /// Otherwise an Alive update between the two incarnations would revive the member.
 #[test]
 fn a_repeated_death_is_reported_once_and_keeps_the_highest_incarnation() {
@@ -147,7 +147,7 @@ fn a_repeated_death_is_reported_once_and_keeps_the_highest_incarnation() {
     assert_eq!((world.events(A), world.stats(A).died), (vec![], 1));
 }
 
-/// Scenario 35 (DeadNode_AliveReplay)
+/// memberlist: DeadNode_AliveReplay.
 #[test]
 fn an_alive_update_at_the_same_incarnation_revives_no_dead_member() {
     let mut world = alone_with(passive(), &[B]);
@@ -180,7 +180,7 @@ fn a_suspects_probe_also_delivers_the_refutations_of_others() {
     assert_eq!(world.known(A, C), Some((Status::Alive, 1)));
 }
 
-/// Scenario 36 (MergeState)
+/// memberlist: MergeState.
 #[test]
 fn dead_members_of_a_received_table_become_suspects() {
     let mut world = alone_with(passive(), &[B, C, D]);
@@ -199,7 +199,7 @@ fn dead_members_of_a_received_table_become_suspects() {
     assert!(events.contains(&Event::MemberJoined(id(E))));
 }
 
-/// Scenario 36: a member that has left is listed as left, regardless of the source.
+/// A member that has left is listed as left, regardless of the source.
 #[test]
 fn a_received_table_is_merged_with_members_that_left() {
     let mut world = alone_with(passive(), &[B]);

@@ -30,6 +30,7 @@ fn a_level_is_gossiped_unchanged_whether_its_member_is_awake_or_asleep() {
     }
 }
 
+/// memberlist: Wrong_VSN.
 #[test]
 fn a_level_is_unchanged_in_table_copies_and_corrections() {
     let mut world = alone_with(passive(), &[B]);

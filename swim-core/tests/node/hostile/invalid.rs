@@ -49,7 +49,7 @@ fn reject(world: &mut World, bytes: &[u8]) -> Result<(), PacketError> {
 proptest! {
     #![proptest_config(random_cases(6_000, FAILURES))]
 
-    /// Scenario 63 (DecodeCompound)
+    /// memberlist: DecodeCompound.
     #[test]
     fn random_bytes_are_rejected_and_counted_without_effect(
         bytes in prop::collection::vec(any::<u8>(), 0..200),
@@ -59,7 +59,7 @@ proptest! {
         prop_assert!(reject(&mut world, &bytes).is_err());
     }
 
-    /// Scenario 63 (DecodeCompound): random bytes after a valid header.
+    /// memberlist: DecodeCompound. Random bytes after a valid header.
     #[test]
     fn random_frames_after_a_valid_header_are_rejected_or_harmless(
         frames in prop::collection::vec(any::<u8>(), 0..100),
@@ -80,7 +80,7 @@ proptest! {
     }
 
 
-    /// Scenario 63 (DecodeCompound): a valid packet that is modified or truncated.
+    /// memberlist: DecodeCompound. A valid packet that is modified or truncated.
     #[test]
     fn a_damaged_packet_is_rejected_or_harmless(
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
@@ -102,7 +102,7 @@ proptest! {
     }
 }
 
-/// Scenario 54 (VerifyProtocol), with one version byte instead of a vector.
+/// memberlist: VerifyProtocol, with one version byte instead of a vector.
 #[test]
 fn another_wire_version_is_rejected_and_counted() {
     let mut world = alone_with(passive(), &[B]);
@@ -114,7 +114,7 @@ fn another_wire_version_is_rejected_and_counted() {
     assert_eq!(world.stats(A).rejected_version, 255);
 }
 
-/// Scenario 54: frames from later releases are skipped.
+/// Frames from later releases are skipped.
 #[test]
 fn frames_of_unknown_kind_and_surplus_bytes_are_skipped() {
     let mut world = alone_with(passive(), &[B]);
@@ -130,6 +130,7 @@ fn frames_of_unknown_kind_and_surplus_bytes_are_skipped() {
     assert_eq!(world.sent()[0].ack().unwrap().seq, 7);
 }
 
+/// memberlist: Gossip_MismatchedKeys.
 #[test]
 fn a_node_without_a_key_rejects_encrypted_packets() {
     let mut world = alone_with(passive(), &[B]);
@@ -143,8 +144,7 @@ fn a_node_without_a_key_rejects_encrypted_packets() {
     assert_eq!(world.stats(A).rejected_unknown_key, 1);
 }
 
-/// Scenario 62 (HandleCompoundPing): a packet carries one message, so three pings take three
-/// packets.
+/// memberlist: HandleCompoundPing. A packet carries one message, so three pings take three packets.
 #[test]
 fn three_pings_get_three_acks_and_two_in_one_packet_get_none() {
     let mut world = alone_with(passive(), &[B]);
@@ -160,7 +160,7 @@ fn three_pings_get_three_acks_and_two_in_one_packet_get_none() {
     assert_eq!(world.stats(A).rejected_malformed, 1);
 }
 
-/// Scenario 64 (ReadRemoteState_Limits)
+/// memberlist: ReadRemoteState_Limits.
 #[test]
 fn lengths_beyond_the_end_are_rejected() {
     let mut world = alone_with(passive(), &[B]);
