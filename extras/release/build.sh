@@ -7,6 +7,8 @@
 #   c      The headers, the examples, and libswim.a for servers and microcontrollers. Then links an
 #          example.
 #
+# Each run replaces the contents of that directory, and writes their checksums to SHA256SUMS.
+#
 # Requires rustup, binutils and a C compiler, and for the agent clang and musl-tools. Installs
 # missing targets and cargo-deb.
 set -euo pipefail

@@ -261,6 +261,8 @@ def served_certificate(host):
 
 
 def tls(hosts):
+    # Attack: eavesdropping. A capture shows addresses, sizes and times, but no name, tag or
+    # certificate.
     *members, outsider = hosts
     secrets = [b'host-', b'database', b'confidential']
     cleartext = capture(members, lambda _: [])

@@ -320,6 +320,8 @@ def check_large_cluster(browser, swim, pictures):
     rows = browser.run(
         '[...document.querySelectorAll("#instances tr")].slice(1).map(it => it.innerText)')
     assert rows and all('orders' in row and '503' in row for row in rows), rows
+    # Attack: cross-site scripting through a member's name or tags. The web UI renders them only as
+    # text, and runs only scripts from its own agent.
     assert browser.run('window.hurt') is None, 'text from a member was executed as a script'
     assert browser.run('document.querySelectorAll("main img, main script").length') == 0
     violations = [line for line in browser.log() if 'Content Security Policy' in line]

@@ -295,6 +295,7 @@ static void a_paused_node_learns_that_it_was_declared_dead(void) {
     EXPECT(nodes[0].events[SWIM_NODE_DECLARED_DEAD], 0);
 }
 
+// Attack: sending arbitrary bytes. The C library leaves all parsing to the core.
 static void a_cluster_larger_than_its_tables_survives_damaged_datagrams(void) {
     is_noisy = true;
     accepted = 0;

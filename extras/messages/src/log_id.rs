@@ -1,4 +1,9 @@
 //! Log identifiers, and the three kinds of logs: broadcast, direct and state.
+//!
+//! All three share one replication mechanism. Code that only one kind needs is in
+//! `messages/loss_reports.rs`, `messages/direct_message.rs` and `messages/node_state_logs.rs`.
+//! Whether a broadcast is meant for this process follows from its age: `clock.rs` bounds the age,
+//! and `delivery_window.rs` decides.
 
 use serde::{Deserialize, Serialize};
 use swim_protocol::NodeId;

@@ -447,6 +447,8 @@ mod tests {
 
     use super::*;
 
+    /// Attack: putting line breaks in service names, addresses or failure reasons. Commands escape
+    /// control characters.
     #[tokio::test]
     async fn the_reason_of_a_failing_service_adds_no_line() {
         let swim = crate::start_test_member().await;

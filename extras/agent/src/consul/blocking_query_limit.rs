@@ -139,6 +139,8 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3_600);
 
+    /// Attack: occupying all slots for blocking queries. The oldest query gets its response early,
+    /// and its client can retry.
     #[tokio::test(start_paused = true)]
     async fn the_oldest_client_is_displaced_and_a_disconnect_frees_a_slot() {
         let waiting =

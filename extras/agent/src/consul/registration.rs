@@ -458,6 +458,9 @@ mod tests {
         }
     }
 
+    /// Attack: injecting a command, a second request or a service option into a registration. The
+    /// fields are never parsed as `--service` options, and are escaped in the state entry. The fuzz
+    /// target `registration` also checks this.
     #[test]
     fn no_client_string_can_inject_a_command_or_an_option() {
         let mut accepted = 0;

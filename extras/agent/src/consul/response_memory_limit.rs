@@ -118,6 +118,9 @@ impl Drop for MemoryTrackedBody {
 mod tests {
     use super::*;
 
+    /// Attack: requesting long lists without reading them. Such clients can hold 256 MiB. New lists
+    /// larger than 16 KiB then fail, until those connections time out after 30 s. Changes still
+    /// work.
     #[test]
     fn a_response_counts_until_its_last_client_has_read_it() {
         let first = track_response_memory(vec![0; MAX_TOTAL_LEN + 1]);

@@ -339,6 +339,8 @@ mod tests {
         timeout(Duration::from_secs(20), done.notified()).await.expect("it is completed");
     }
 
+    /// Attack: starving health checks or DNS with reads or connections. `/healthz` and `/readyz`
+    /// bypass the queue of reads.
     #[tokio::test]
     async fn a_probe_is_served_behind_more_endless_reads_than_there_are_connections() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

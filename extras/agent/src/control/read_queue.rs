@@ -94,6 +94,8 @@ mod tests {
 
     use super::*;
 
+    /// Attack: starving health checks or DNS with reads or connections. Reads go through a fair
+    /// queue, so a change such as a TTL update does not wait for them.
     #[tokio::test]
     async fn other_tasks_do_not_wait_for_requests_in_the_fair_queue() {
         let queue = Arc::new(ExpensiveRequestQueue::default());

@@ -1,5 +1,9 @@
 //! Writes snapshots to a file in the background, so that no lock is held while waiting for a slow
 //! disk.
+//!
+//! A change hands over a snapshot of its map (`snapshot_map.rs`). Another thread serializes the new
+//! values and replaces the whole file, because appending only the change would need a format in
+//! which a torn write is harmless.
 
 use std::io;
 use std::time::Duration;

@@ -276,6 +276,8 @@ fn unknown_and_unsupported_requests_fail_with_a_reason() {
     assert!(machine.failure(&public, 2).contains("needs --http-token-file"));
 }
 
+/// Attack: registering a service, to take over another service's clients. A change requires the
+/// token, or a client socket of root or the agent's user.
 #[test]
 fn web_pages_get_nothing_and_other_users_register_nothing() {
     let mut machine = Machine::new("consul-access");
@@ -396,6 +398,8 @@ fn agents_whose_api_is_not_on_loopback_are_the_service_consul() {
     assert_ne!(local.call("GET health/service/consul?passing", "").json()[0]["Service"]["Port"], 0);
 }
 
+/// Attack: starving health checks or DNS with reads or connections. The listeners of the Consul API
+/// and the control interface together use at most three quarters of the file descriptor limit.
 #[test]
 fn clients_cannot_exhaust_the_file_descriptors_of_the_agent() {
     const FILES: usize = 128;

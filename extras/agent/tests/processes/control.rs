@@ -316,6 +316,11 @@ fn slow_requests_do_not_delay_fast_ones() {
     }
 }
 
+/// Attack: sending commands to the control socket. The socket has mode 0600 before the agent
+/// accepts clients. The agent does not use a directory that other users can write to, unless
+/// `--control` names it. Commands refuse another user's agent, unless the agent or the command runs
+/// as root.
+///
 /// Another user may have write access to the directory of `--control`, and plant a socket there.
 #[test]
 fn a_command_does_not_connect_to_the_agent_of_another_user() {

@@ -82,6 +82,8 @@ fn an_agent_that_lacks_the_entries_of_others_responds_with_an_error() {
     assert_eq!(services(&machine, "first").len(), 1);
 }
 
+/// Attack: giving an arbitrary web server a name in the internal domain, so that browsers treat its
+/// pages as internal.
 #[test]
 fn only_addresses_of_members_and_services_have_names() {
     let mut machine = Machine::new("addresses");

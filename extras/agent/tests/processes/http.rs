@@ -43,6 +43,8 @@ fn token_file(machine: &Machine, mode: u32) -> PathBuf {
     path
 }
 
+/// Attack: reaching the agent from a web page in a local browser. An agent without a token rejects
+/// requests that have an `Origin` header, or whose `Host` is a domain name (DNS rebinding).
 #[test]
 fn without_a_token_programs_can_only_read() {
     let mut machine = Machine::new("http");
@@ -76,6 +78,7 @@ fn without_a_token_programs_can_only_read() {
     assert!(machine.failure(&used, 1).contains(&format!("cannot listen on {address}: ")));
 }
 
+/// Attack: sending commands over TCP.
 #[test]
 fn other_machines_need_a_token() {
     let mut machine = Machine::new("token");

@@ -88,6 +88,7 @@ impl Fixture {
     }
 }
 
+/// Attack: claiming or imitating another member's name.
 #[test]
 fn names_that_differ_only_in_case_conflict() {
     let mut cluster = Fixture::new("names-case");

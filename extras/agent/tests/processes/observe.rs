@@ -167,6 +167,9 @@ fn the_monitor_shows_the_log_from_before_its_start_and_then_events() {
     wait(&mut monitor);
 }
 
+/// Attack: subscribing to events without reading them, to exhaust memory. Such clients lose events,
+/// and are told how many.
+///
 /// Without a shared limit, each monitor could retain many large events. These events are six times
 /// as long in JSON.
 #[cfg(target_os = "linux")]

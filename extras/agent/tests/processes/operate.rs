@@ -350,6 +350,10 @@ fn a_member_whose_key_is_rejected_reports_it_and_recovers_with_a_command() {
     machine.output(&["info", "--agent", "b"]).contains("good");
 }
 
+/// Attack: impersonating a member that is down, so that an agent rotates its keys alone. Only
+/// packets encrypted with one of the agent's keys count as evidence that other members reject its
+/// key, and only `swim keys --local-only` changes the keys of a single agent.
+///
 /// Any host can send packets with a fake key ID in the name of a member that is down.
 #[test]
 fn packets_with_a_forged_key_id_do_not_isolate_an_agent() {

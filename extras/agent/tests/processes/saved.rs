@@ -341,6 +341,8 @@ fn a_saved_peer_can_be_removed_although_it_is_not_listed() {
     assert!(machine.failure(&["remove", "typo", "--agent", "a"], 1).contains("no member"));
 }
 
+/// Attack: making the agent run a command as a health check.
+///
 /// A user that can write the data directory cannot run commands as the user of the agent.
 #[test]
 fn a_saved_service_runs_no_command() {
@@ -356,6 +358,9 @@ fn a_saved_service_runs_no_command() {
     assert!(!ran.exists());
 }
 
+/// Attack: planting files in the data directory. The agent creates the directory with mode 0700. In
+/// a directory that others can write to, it accepts only its own files and those of root, but those
+/// users can still delete them.
 #[test]
 fn a_file_that_another_user_has_put_into_the_directory_prevents_the_start() {
     let machine = Machine::new("saved-foreign");

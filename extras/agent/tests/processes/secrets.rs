@@ -87,6 +87,8 @@ fn log_of(machine: &mut Machine) -> String {
     log
 }
 
+/// Attack: reading credentials from the commands of handlers and checks. Logs and events name only
+/// the program.
 #[test]
 fn a_failed_handler_is_named_without_its_arguments() {
     let mut machine = Machine::new("handler-name");
@@ -128,6 +130,8 @@ fn a_command_of_a_leader_is_named_without_its_arguments() {
     }
 }
 
+/// Attack: reading credentials from the commands of handlers and checks. A script's output goes
+/// only to its agent's log and to clients with full access, unless the service has `share-output`.
 #[test]
 fn the_output_of_a_script_stays_on_its_agent() {
     let mut machine = Machine::new("script-output");
@@ -181,6 +185,8 @@ fn a_reload_starts_and_stops_sharing_the_output_of_a_script() {
     assert!(error.contains("share-output needs script="), "{error}");
 }
 
+/// Attack: using the token of Prometheus or the web UI to change the cluster. The read-only token
+/// runs no handler either.
 #[test]
 fn the_read_only_token_reads_but_changes_nothing() {
     let mut machine = Machine::new("read-token");
@@ -213,6 +219,8 @@ fn the_read_only_token_reads_but_changes_nothing() {
     assert_eq!(status(&a.consul, deregister, TOKEN), 200);
 }
 
+/// Attack: using the token of Prometheus or the web UI to change the cluster. The read-only token
+/// reads neither the other token nor the log.
 #[test]
 fn the_read_only_token_reads_no_secret() {
     let mut machine = Machine::new("read-no-secret");

@@ -3,6 +3,10 @@
 //! The index is updated lazily on each read, and a change touches only the instances that it
 //! concerns. Lists are built when they are asked for. The protocol task never takes the index's
 //! lock, so readers cannot delay the protocol.
+//!
+//! This module applies a change, and `service_health.rs` finds the fallbacks and avoided instances
+//! that depend on it. Watches and feeds then read it from `change_log.rs`. All readers share the
+//! lists and their rankings (`instance_list.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

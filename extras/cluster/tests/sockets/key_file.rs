@@ -21,6 +21,8 @@ fn create(path: &Path, text: &str) {
     swim_cluster::private_file::create(path).unwrap().write_all(text.as_bytes()).unwrap();
 }
 
+/// Attack: reading key and token files. A file whose owner is neither the program's user nor root
+/// is rejected too.
 #[cfg(unix)]
 #[test]
 fn a_file_that_others_can_read_or_write_is_rejected() {

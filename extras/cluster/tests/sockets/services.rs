@@ -48,6 +48,8 @@ async fn a_registered_service_is_listed_while_its_member_is_healthy() {
     assert_eq!(web.with_failing().first(), None);
 }
 
+/// Attack: registering another member's service at addresses of its choice. At most 256 of a
+/// member's instances count per service name.
 #[tokio::test(start_paused = true)]
 async fn a_member_has_one_share_and_a_limited_number_of_instances() {
     let network = TestNetwork::new(2);
@@ -67,6 +69,8 @@ async fn a_member_has_one_share_and_a_limited_number_of_instances() {
     assert!((35..=65).contains(&honest_firsts), "{honest_firsts}");
 }
 
+/// Attack: publishing very many or very large entries. The memory budgets evict the largest
+/// publisher first. DNS queries wait while the list of all services is rebuilt.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_exceeds_the_budget_of_the_catalog_displaces_no_other() {
     let network = TestNetwork::new(3);

@@ -1,5 +1,19 @@
 //! The parts that are specific to per-node state: publishing the local state, the initial sync of
 //! all other members' states, and the memory limits for those states.
+//!
+//! A new member gets the state of the cluster in these steps:
+//!
+//! 1. Each member appends its state entries to its own log (`extras/state/src/local_entries.rs`).
+//! 2. The new member sends Digest frames (`messages/node_state_logs.rs`). A peer responds with a
+//!    Have frame for each log that the new member lacks (`messages/anti_entropy.rs`).
+//! 3. `messages/frame_handlers.rs` reads each Have, and finds that bytes are missing.
+//! 4. `messages/fetcher.rs` sends Pull frames to the peer that `fetch_policy.rs` chooses. The peer
+//!    responds with Data frames (`messages/pull_responder.rs`), and the fetcher stores the bytes.
+//! 5. When a Digest shows that no log is missing, a synchronized peer responds with Complete, and
+//!    the new member becomes synchronized too. If no member is synchronized,
+//!    `extras/state/src/bootstrap.rs` decides whether to bootstrap the cluster.
+//! 6. Each complete record becomes an `Event::Record`, which `extras/state/src/remote_entries.rs`
+//!    applies.
 
 use swim_protocol::unstable::CompactDuration;
 use swim_protocol::{Instant, NodeId};

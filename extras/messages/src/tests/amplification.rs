@@ -25,6 +25,8 @@ fn amplification_factor(cluster: &mut TestCluster, fill: impl Fn(&mut PacketWrit
     (cluster.bytes_to(VICTIM) - before) / spent
 }
 
+/// Attack: forged requests for messages, to flood a victim with the responses. A response is no
+/// longer than its request, unless the request contains the cookie that was sent to that address.
 #[test]
 fn forged_requests_flood_no_address() {
     for members in [3, 60] {

@@ -53,6 +53,7 @@ fn fill(cluster: &mut TestCluster, from: u16, to: u16, message: &[u8]) -> Vec<Re
     std::iter::from_fn(send).collect()
 }
 
+/// Attack: stalling.
 #[test]
 fn a_paused_member_does_not_block_messages_to_others() {
     for len in [9, 100_000] {

@@ -23,6 +23,7 @@ fn frames_that_cannot_be_read_are_counted_and_change_nothing() {
     assert!(cluster.sent.iter().all(|sent| !sent.is_of_layer));
 }
 
+/// Attack: sending arbitrary bytes. Memory is reserved only for bytes that the node has requested.
 #[test]
 fn bytes_that_were_not_requested_take_no_memory() {
     let mut cluster = TestCluster::new(false, 3);

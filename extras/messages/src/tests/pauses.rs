@@ -83,6 +83,8 @@ fn a_paused_relay_passes_no_old_message_to_a_member_that_started_meanwhile() {
     }
 }
 
+/// Attack: delaying packets, so that old broadcasts look new. A member takes the age of a log's
+/// messages only from a prompt response.
 #[test]
 fn a_delayed_packet_brings_no_old_message_to_a_new_member() {
     let mut cluster = TestCluster::new(false, 2);

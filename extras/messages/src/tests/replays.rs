@@ -22,6 +22,8 @@ fn a_restarted_member_delivers_no_message_from_before_its_start() {
     assert_eq!(cluster.count(3, b"deploy v1"), 1);
 }
 
+/// Attack: replaying messages or state to a restarted member or to a different member.
+///
 /// Packets for the previous process are then valid for the new one.
 #[test]
 fn replays_repeat_no_broadcast_after_a_restart_with_the_same_generation() {
@@ -42,6 +44,8 @@ fn replays_repeat_no_broadcast_after_a_restart_with_the_same_generation() {
     assert_eq!(cluster.missed(3), []);
 }
 
+/// Attack: replaying messages or state to a restarted member or to a different member. A packet is
+/// bound to the ID and generation of its receiver.
 #[test]
 fn a_message_to_one_member_reaches_no_other() {
     let mut cluster = TestCluster::new(true, 4);
@@ -73,6 +77,8 @@ fn packets_to_another_member_do_not_make_messages_vanish() {
     assert_eq!(cluster.confirmed(1), 10);
 }
 
+/// Attack: replaying a packet with messages to its original receiver.
+///
 /// Replaying any packet of the last minute to its receiver causes no response.
 #[test]
 fn a_replayed_request_gets_no_response() {
@@ -89,6 +95,8 @@ fn a_replayed_request_gets_no_response() {
     }
 }
 
+/// Attack: replaying a packet with messages to its original receiver. A member with more active
+/// peers than logs also rejects some genuine packets, which are sent again.
 #[test]
 fn a_replayed_request_gets_no_response_from_a_member_with_more_peers_than_sessions() {
     let mut cluster = TestCluster::new(true, 4);

@@ -7,6 +7,10 @@
 //! Both sides begin with a [`Hello`], whose random instance number reveals a restart. A client with
 //! a new number makes this member reconnect to the client's address. When the listener there
 //! confirms the number, the connections from the previous process are closed too.
+//!
+//! `attempts.rs` limits the pending connections, `clients.rs` limits the accepted ones, and
+//! `proxy.rs` finds the address of a client behind a sidecar. `security.rs` puts TLS under the
+//! frames of `wire.rs`. `swim-tokio` decides which peers use a fallback.
 
 mod attempts;
 mod clients;

@@ -175,6 +175,7 @@ async fn a_restarted_peer_replaces_both_connections() {
     assert!(next(&mut client).await.is_some());
 }
 
+/// Attack: claiming another address. The client cannot receive the packets for that address.
 #[tokio::test]
 async fn a_client_that_claims_the_port_of_a_peer_takes_none_of_its_packets() {
     let [a, b] = [open(), open()];
@@ -281,6 +282,8 @@ async fn slow_handshakes_and_idle_clients_time_out() {
     assert_eq!(next(&mut idle).await, None);
 }
 
+/// Attack: sending arbitrary bytes, or holding connections open. Frames, queues and connections
+/// have limits, and strangers displace mainly each other.
 #[tokio::test]
 async fn a_flood_neither_evicts_a_peer_nor_locks_out_a_new_one() {
     let a = Endpoint::open(settings().max_connections(8), Security::Cleartext).unwrap();

@@ -165,6 +165,7 @@ mod tests {
     }
 
     proptest! {
+        /// Attack: sending arbitrary bytes, or holding connections open.
         #[test]
         fn any_stream_yields_exactly_its_valid_frames_however_it_is_split(
             (port, instance) in (0..4u16, any::<u64>()),

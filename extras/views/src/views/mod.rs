@@ -1,4 +1,19 @@
 //! The [`Views`] state machine: its public commands, and the dispatch of frames and timers.
+//!
+//! A failover to a new leader takes these steps:
+//!
+//! 1. The node declares the leader dead, or a majority of the voters reports that its lease has
+//!    expired (`views/grant_log.rs`). On each tick, a voter drafts a view change from the member
+//!    table and the members' requests, and proposes it at once, because it replaces a leader
+//!    (`views/view_change_planner.rs`).
+//! 2. The voter runs Paxos among the voters (`views/paxos.rs`). A vote is sent only after the
+//!    driver has saved it (`voter_persistence.rs`). A voter that has accepted the change grants no
+//!    more leases on the old view.
+//! 3. The proposer sends the chosen change to all members. A member that misses it learns the new
+//!    view number with its next renewal (`views/lease_renewal.rs`), and fetches the change
+//!    (`views/catch_up.rs`).
+//! 4. The successor waits until the old leader's lease has expired. It then holds its own lease for
+//!    as long as a majority confirms its view (`views/leases.rs`).
 
 mod catch_up;
 mod grant_log;

@@ -46,6 +46,10 @@ mod tests {
 
     use super::*;
 
+    /// Attack: reflecting responses at a victim. One response can be hundreds of times as long as
+    /// its query. Beyond half of the budget, responses are no longer than the query. The budgets
+    /// are 1,024 counters, which addresses share by a hash that changes every second, so spoofed
+    /// addresses use no memory.
     #[tokio::test(start_paused = true)]
     async fn a_flood_gets_complete_responses_then_truncated_ones_then_none() {
         let query = Query::parse(b"\0\x07\0\0\0\x01\0\0\0\0\0\0\x01a\0\0\x01\0\x01").unwrap();

@@ -67,6 +67,7 @@ impl RateLimiter {
 mod tests {
     use super::*;
 
+    /// Attack: flooding the agent with queries, to starve other clients.
     #[test]
     fn each_source_has_its_own_limit_and_loopback_has_none() {
         let mut budgets = RateLimiter::new(100);

@@ -582,6 +582,7 @@ mod tests {
         }
     }
 
+    /// Attack: registering another member's service at addresses of its choice.
     #[test]
     fn a_member_has_one_share_however_many_addresses_it_has() {
         let candidate = |member, last| {

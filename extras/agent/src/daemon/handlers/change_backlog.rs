@@ -192,6 +192,8 @@ mod tests {
         std::iter::from_fn(|| backlog.pop()).position(|(member, ..)| member == REAL).unwrap()
     }
 
+    /// Attack: registering thousands of instances, to keep handlers busy. Failures and removals are
+    /// handled first, and members are served round-robin.
     #[test]
     fn a_failure_waits_neither_for_new_instances_nor_for_busy_members() {
         let mut backlog = ChangeBacklog::default();

@@ -213,6 +213,7 @@ mod tests {
 
     use super::*;
 
+    /// Attack: putting line breaks in service names, addresses or failure reasons.
     #[tokio::test]
     async fn handlers_get_only_instances_and_each_on_one_line() {
         let swim = crate::start_test_member().await;

@@ -346,6 +346,8 @@ mod tests {
         assert!(request("http=http://[::1]/").encode().contains("host: [::1]\r\n"));
     }
 
+    /// Attack: redirecting an HTTP check, to make the agent send requests elsewhere. The agent
+    /// stays on the same host, and reads at most 1 MiB per response.
     #[test]
     fn redirects_stay_on_the_host_and_only_read_other_ports() {
         let tokens = "http=http://a:81/b/c?q method=PUT header=Host=site header=Key=k";

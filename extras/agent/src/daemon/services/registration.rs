@@ -1,4 +1,16 @@
 //! Adds, edits and removes local services, for clients and for the configuration.
+//!
+//! A registration through Consul's API takes these steps:
+//!
+//! 1. `consul/routes.rs` checks the client's access, and `consul/registration.rs` builds a
+//!    `ServiceDefinition` from the JSON fields. The `--service` option is parsed into the same type
+//!    (`daemon/services/definition.rs`).
+//! 2. `daemon/services/registration.rs` validates the change against the indexes of
+//!    `daemon/services/service_table.rs`, runs each health check once, publishes the service as a
+//!    state entry, and starts a task for each check. The entry is replicated like any other.
+//! 3. On another agent, `consul/catalog.rs` takes the changed instances from the catalog's
+//!    `ChangeFeed`. Each gets a new index (`consul/change_index.rs`), which wakes the blocking
+//!    query of a load balancer in `consul/catalog_api.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

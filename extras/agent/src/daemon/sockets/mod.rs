@@ -109,6 +109,8 @@ mod tests {
         (stream, ConnectionIdentity { client, server: listener.local_addr().unwrap(), inode })
     }
 
+    /// Attack: registering a service, to take over another service's clients. A closed or reset
+    /// socket belongs to no user, even if Linux reports it as root's.
     #[tokio::test]
     async fn a_client_is_trusted_only_while_its_process_holds_the_socket() {
         for (bind, host) in

@@ -8,6 +8,7 @@ use super::{READ_TOKEN, Server, TOKEN, send, status, write_token};
 use crate::launch::wait_until;
 use crate::machine::{Machine, next};
 
+/// Attack: reading on after a token was replaced, or crowding out writes with the read-only token.
 #[test]
 fn a_replaced_token_ends_its_streams_and_no_others() {
     for (file, replaced, kept) in [("full", TOKEN, READ_TOKEN), ("read", READ_TOKEN, TOKEN)] {
@@ -34,6 +35,8 @@ fn a_replaced_token_ends_its_streams_and_no_others() {
     }
 }
 
+/// Attack: reading on after a token was replaced, or crowding out writes with the read-only token.
+/// Readers get only half of the slots that writes use.
 #[test]
 fn streams_of_the_read_only_token_leave_room_for_the_full_token() {
     let mut machine = Machine::new("reader-quota");

@@ -16,6 +16,8 @@ type Outcome = Result<(), Failure>;
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// Attack: replaying, delaying or reordering packets. A lease is measured from the time of the
+/// request, and a release applies only to the candidacy that it names.
 #[test]
 fn random_faults_break_no_guarantee_of_views() -> Outcome {
     run_histories("random_faults_break_no_guarantee_of_views", test_rng_seeds(0..20))

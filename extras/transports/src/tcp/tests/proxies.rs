@@ -107,6 +107,7 @@ async fn the_allow_list_applies_to_the_client_and_not_to_the_proxy() {
     assert_eq!(soon(old.read(&mut [0])).await.unwrap_or(0), 0);
 }
 
+/// Attack: claiming another address.
 #[test]
 fn only_a_connection_from_this_host_may_claim_an_address() {
     let is_local = |from: &str, to: &str| is_local(from.parse().unwrap(), to.parse().unwrap());

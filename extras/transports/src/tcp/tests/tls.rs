@@ -70,6 +70,7 @@ async fn members_with_tls_form_a_cluster() {
     until(|| a.live_count() == 2 && b.live_count() == 2).await;
 }
 
+/// Attack: connecting or listening without an accepted certificate.
 #[tokio::test]
 async fn another_ca_is_refused_in_both_directions_even_with_the_same_name() {
     for subject in ["other", "ca"] {
@@ -160,6 +161,7 @@ async fn without_a_server_name_an_own_configuration_checks_the_address() {
     b.deliver_to(&a).await;
 }
 
+/// Attack: keeping a connection after its certificate has expired, or its CA was removed.
 #[tokio::test]
 async fn no_connection_outlives_its_handshake_by_more_than_ten_minutes() {
     let pki = Pki::new();

@@ -3,6 +3,7 @@
 use super::*;
 use crate::frame::ViewPage;
 
+/// Attack: sending arbitrary frames with the key. The fuzz target `views` also checks this.
 #[test]
 fn floods_of_frames_take_bounded_memory() {
     let mut voter = established(3, 0);
@@ -56,6 +57,7 @@ fn invalid_changes_are_neither_accepted_nor_applied() {
     assert_eq!(voter.stats().frames_rejected, 10);
 }
 
+/// Attack: adding a fake member at a victim's address, and requesting the view in its name.
 #[test]
 fn a_fetch_without_the_cookie_gets_only_a_short_response() {
     let mut member = established(30, 0);

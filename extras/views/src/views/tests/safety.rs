@@ -126,6 +126,8 @@ fn a_voter_keeps_its_votes_through_a_change_of_the_label() {
     }
 }
 
+/// Attack: corrupting a voter's file, or replacing it with the file of another member or cluster.
+/// The member becomes a new voter, or refuses to start.
 #[test]
 fn a_member_without_its_own_intact_file_does_not_vote() {
     let mut all = members(3);
