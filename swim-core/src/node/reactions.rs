@@ -44,9 +44,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if is_present && self.absence.record_input(&self.core) {
             self.mark_rows_stale();
         }
-        if self.core.table.gossip_queue_len() == 0 {
-            self.gossip.timer.save_idle_ticks(self.core.config.gossip_interval, self.core.now);
-        }
+        self.gossip.save_idle_ticks(&self.core);
         self.core.now
     }
 
@@ -117,7 +115,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             let row = self.core.table.row(change.row);
             let is_closed = row.is_some_and(|row| row.accusers().has_closed_port());
             if change.after != Status::Suspect || is_closed {
-                self.gossip.timer.request_eager_round();
+                self.gossip.request_eager_round();
             }
         }
     }

@@ -28,7 +28,7 @@ impl Absence {
     /// Records an input of an awake member. Returns whether it ends a long absence.
     pub(crate) fn record_input(&mut self, core: &Core<impl Address, impl Storage>) -> bool {
         let absence = core.now.compact_since(core::mem::replace(&mut self.present_at, core.now));
-        // An idle node has an input in every probe interval.
+        // An idle node has an input in every probe interval, so the limit is rarely needed.
         let excess = absence.saturating_sub(core.config.probe_interval);
         !excess.is_zero() && excess > core.silence_timeout().min(max_excused_sleep(core))
     }
@@ -40,10 +40,6 @@ impl Absence {
         self.slept = self.slept.saturating_add(core.now.compact_since(self.present_at));
         self.present_at = core.now;
         self.slept > max_excused_sleep(core)
-    }
-
-    pub(crate) fn record_stale_rows(&mut self) {
-        self.slept = CompactDuration::ZERO;
     }
 }
 

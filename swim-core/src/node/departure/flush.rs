@@ -70,7 +70,9 @@ impl Flush {
     /// Makes the pending leave wait until the layers have no packet left. Returns whether it does.
     pub(crate) fn await_layer_queues(&mut self) -> bool {
         let leave = self.pending_leave.as_mut().filter(|it| it.queues != LayerQueues::Drained);
-        leave.map(|leave| leave.queues = LayerQueues::Awaited).is_some()
+        let Some(leave) = leave else { return false };
+        leave.queues = LayerQueues::Awaited;
+        true
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {

@@ -94,9 +94,8 @@ impl<A: Address, S: Storage> Joiner<'_, A, S> {
                 }
                 self.state.address_check.warn(advertised, observed);
                 // Start over, because the local address may work by now.
-                return self
-                    .try_address(self.state.address_policy.without_translation())
-                    .unwrap_or(JoinFinding::None);
+                let local = self.state.address_policy.without_translation();
+                return self.try_address(local).unwrap_or(JoinFinding::None);
             }
         }
         JoinFinding::None

@@ -441,7 +441,9 @@ impl<A: Address, L: Limits> SeedList<A, L> {
 
     /// Marks a seed as offered. Returns whether `address` is one.
     pub(crate) fn mark_discovered(&mut self, address: A) -> bool {
-        self.find_by_address(address).map(|seed| seed.is_discovered = true).is_some()
+        let Some(seed) = self.find_by_address(address) else { return false };
+        seed.is_discovered = true;
+        true
     }
 
     /// Removes an offered seed, unless the application has since added the same address.

@@ -167,11 +167,10 @@ impl<A: Address, S: Storage> Joining<A, S> {
 
 impl<A: Address, S: Storage> Joiner<'_, A, S> {
     pub(crate) fn add_seed_name(&mut self, name: &str) -> Result<(), AddSeedError> {
-        let now = self.core.now;
         if !self.core.is_alive() {
             return Err(AddSeedError::NotAlive);
         }
-        let is_added = self.state.seeds.add_name(name, &mut self.core.rng, now);
+        let is_added = self.state.seeds.add_name(name, &mut self.core.rng, self.core.now);
         is_added.then_some(()).ok_or(AddSeedError::TooManySeeds)
     }
 
