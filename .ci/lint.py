@@ -26,9 +26,8 @@ GENERATORS = {
 }
 # (source, pattern, documents, format): a document has each match of the pattern, in that format.
 QUOTED = [
-    ("swim-core/sim/src/rule.rs", r'"(.+)"', "PROTOCOL.md docs/guarantees.md", "**{}"),
-    ("swim-core/sim/src/checks/exemption.rs", r'"(.+)"',
-     "docs/guarantees.md proptest-regressions/exemptions/README.md", "| {} |"),
+    ("swim-core/sim/src/rule.rs", r'"(.+)"', "PROTOCOL.md swim-core/sim/CHECKS.md", "**{}"),
+    ("swim-core/sim/src/checks/exemption.rs", r'"(.+)"', "swim-core/sim/CHECKS.md", "| {} |"),
     ("swim-core/tests/cluster/guide.rs", r"(?s)\n(use .*)", "docs/testing.md", "{}"),
     ("extras/agent/src/commands/api_routes.rs", r'request: "(.+?)"',
      "extras/docs/commands.md", "| `{}` |"),

@@ -20,6 +20,9 @@ from typing import NamedTuple
 ROOT = Path(__file__).resolve().parent.parent
 # The copy has its own target directory, so that no other build can pick up a mutant.
 COPY = ROOT / "target/mutants"
+GUARANTEES = "docs/guarantees.md"
+# Repeats the names of the guarantees, and has a table of their tests.
+CHECKS = "swim-core/sim/CHECKS.md"
 SCHEDULES = "the_guarantees_hold_for_any_schedule"
 LARGE_SCHEDULES = "the_guarantees_hold_in_any_large_cluster"
 TOKIO_SCHEDULES = "the_documented_behavior_holds_for_any_schedule"
@@ -234,18 +237,22 @@ def main():
 
 def read_guarantees():
     """Maps each number to its name. Fails unless the mutants have exactly the named tests."""
-    section = (ROOT / "docs/guarantees.md").read_text().partition("\n## ")[0]
-    names, named_tests = {}, set()
-    for digits, name, text in re.findall(r"(?m)^(\d+)\. \*\*(.+?)\.\*\*(.*(?:\n .*)*)", section):
-        number = int(digits)
-        names[number] = name
-        named_tests |= {(number, test) for test in re.findall(r"Test:\s+`(\w+)`", text)}
-        if number not in WITHOUT_SCHEDULES:
-            named_tests.add((number, SCHEDULES))
+    checks = (ROOT / CHECKS).read_text()
+    names = numbered_names(checks)
+    if names != numbered_names((ROOT / GUARANTEES).read_text().partition("\n## ")[0]):
+        sys.exit(f"{CHECKS} and {GUARANTEES} disagree about the names of the guarantees")
+    rows = re.findall(r"(?m)^\| (\d+) \| `(\w+)` \|$", checks)
+    named_tests = {(int(number), test) for number, test in rows}
+    named_tests |= {(number, SCHEDULES) for number in names.keys() - WITHOUT_SCHEDULES}
     covered = {(mutant.guarantee, mutant.test) for mutant in MUTANTS if mutant.guarantee}
     if difference := named_tests ^ covered:
-        sys.exit(f".ci/mutants.py and docs/guarantees.md disagree about {sorted(difference)}")
+        sys.exit(f".ci/mutants.py and {CHECKS} disagree about {sorted(difference)}")
     return names
+
+
+def numbered_names(text):
+    items = re.findall(r"(?m)^(\d+)\. \*\*(.+?)\.\*\*", text)
+    return {int(number): name for number, name in items}
 
 
 def mutated_sources():

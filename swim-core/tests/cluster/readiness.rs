@@ -236,7 +236,7 @@ fn a_merge_syncs_although_its_first_welcome_is_lost() -> Result<(), Failure> {
     Ok(())
 }
 
-/// `docs/limitations.md` gives these rates. Behind the slower link with the longer queue, the
+/// `swim-core/sim/CHECKS.md` gives these rates. Behind the slower link with the longer queue, the
 /// joiners would be suspected, and the pings of all members would keep the link full for minutes.
 #[test]
 #[ignore = "slow"]

@@ -1,5 +1,5 @@
 //! An outsider, who never drops or changes a packet, replays packets to nodes that are starting and
-//! from their own source. The tests assert the bounds that SECURITY.md states, and print their
+//! from their own source. The tests assert the bounds that ATTACKS.md states, and print their
 //! figures with `--nocapture`.
 
 use std::collections::HashMap;
@@ -158,7 +158,7 @@ fn a_redirected_join_of_a_duplicate_evicts_no_member() {
 
 /// The runs cover a whole probe interval, so in some the newcomer probes the duplicate before the
 /// challenge arrives. If the newcomer has a nearby seed, gossip can also win the race for the ID
-/// that SECURITY.md describes, and only then may the member be evicted.
+/// that ATTACKS.md describes, and only then may the member be evicted.
 #[test]
 fn a_redirected_join_evicts_no_member_if_the_seed_is_far() {
     for (newcomer_seed, runs) in [(None, 40), (Some(1), 40), (Some(2), 200)] {

@@ -2,8 +2,7 @@
 //!
 //! A node is never asked what it remembers, because forgetting a peer would then excuse it from
 //! finding that peer. A process knows the seeds that the schedule gave it, and every member that it
-//! has ever reported, until the schedule does something after which `docs/guarantees.md` lets it
-//! forget.
+//! has ever reported, until the schedule does something after which `CHECKS.md` lets it forget.
 
 use std::collections::BTreeMap;
 

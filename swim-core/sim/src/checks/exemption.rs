@@ -1,5 +1,4 @@
-//! The exemptions from the guarantees, which `docs/guarantees.md` states under the same names.
-//! The rare ones are in `proptest-regressions/exemptions/README.md`, beside their schedules.
+//! The exemptions from the guarantees, which `CHECKS.md` states under the same names.
 //!
 //! An oracle that is about to overlook something asks `ClusterView::grants` first. A test can
 //! therefore revoke one exemption, and show that its saved schedule fails without it.

@@ -1,4 +1,4 @@
-//! The time limits of the guarantees, as `docs/guarantees.md` derives them from the configuration.
+//! The time limits of the guarantees, as `CHECKS.md` derives them from the configuration.
 
 use core::time::Duration;
 
@@ -88,8 +88,9 @@ mod tests {
 
     #[test]
     fn the_limits_are_those_of_the_specification() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guarantees.md");
-        let specification = std::fs::read_to_string(path).unwrap();
+        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+        let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
+        let (specification, summary) = (read("CHECKS.md"), read("../../docs/guarantees.md"));
         for fast in [Config::lan_fast(), Config::local()] {
             let columns = [Config::lan(), fast, Config::wan(), Config::radio()];
             let columns = columns.map(|it| TimeLimits::new(&it));
@@ -104,8 +105,11 @@ mod tests {
             ];
             for (name, times) in rows {
                 let row = specification.lines().find(|line| line.starts_with(name)).expect(name);
+                let repeated = summary.lines().find(|line| line.starts_with(name));
                 let cells = times.map(|time| format!(" {} s |", time.as_secs_f64())).concat();
-                assert!(row.replace(',', "").ends_with(&cells), "{row} should end in {cells}");
+                for row in std::iter::once(row).chain(repeated) {
+                    assert!(row.replace(',', "").ends_with(&cells), "{row} should end in {cells}");
+                }
             }
         }
     }

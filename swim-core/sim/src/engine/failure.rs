@@ -115,7 +115,7 @@ impl Cluster {
         text.extend(node.map(|node| format!(", on {} (node {node})", Name(node))));
         text.extend([": ", problem]);
         text.extend(violation.rule().map(|rule| {
-            format!("\nThis breaks \"{rule}\"; see docs/guarantees.md or PROTOCOL.md.")
+            format!("\nThis breaks \"{rule}\"; see swim-core/sim/CHECKS.md or PROTOCOL.md.")
         }));
         self.write_history(&mut text, node).expect("a string grows");
         Failure { violation, report: Box::new(self.run_summary()), text }
