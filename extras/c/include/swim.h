@@ -10,6 +10,9 @@
  *   two processes may keep using a node.
  * - `now` is a monotonic timestamp in microseconds. If it wraps, stops or is in a coarser unit, the
  *   node keeps acking but detects no failure, and does not warn.
+ * - The library rejects NULL, zeroed memory and a node that was moved. Too little memory,
+ *   concurrent calls, use after free, and memory that was neither started nor zeroed cause
+ *   undefined behavior.
  * - Strings are NUL-terminated UTF-8.
  * - Functions that return int return 0 on success, or a negative enum swim_node_error. A failed
  *   call does not change any member or setting.
@@ -107,7 +110,8 @@ struct swim_node_settings {
      * exceed that of the previous run, the node can appear suspect or left for a moment. */
     uint32_t epoch;
     /* The maximum size of a datagram, from 64 to SWIM_NODE_MAX_DATAGRAM bytes. 0 selects the
-     * preset's value. The node's name and tags must fit in one datagram, also with encryption. */
+     * preset's value. The node's name and tags must fit in one datagram, also with encryption.
+     * On a radio or a bus, use the payload of one frame; the IP addresses can be arbitrary. */
     uint32_t max_datagram_len;
     /* How long this node may be unresponsive before it is declared dead, in microseconds, from 1 ms
      * to 1 hour. 0 selects the preset's value. Use 7 s on Wi-Fi. */
@@ -166,7 +170,8 @@ int swim_node_handle_port_unreachable(swim_node *node, const struct swim_node_ad
 
 /* Writes the next outgoing datagram to `buffer` and its destination to `to`, and returns its
  * length. After each call above, call this function repeatedly until it returns 0. It always
- * returns 0 if `size` is less than the node's max_datagram_len. SWIM_NODE_MAX_DATAGRAM suffices. */
+ * returns 0 if `size` is less than the node's max_datagram_len, because otherwise only large
+ * datagrams would be lost, and only once the cluster had grown. SWIM_NODE_MAX_DATAGRAM suffices. */
 size_t swim_node_poll_transmit(swim_node *node, struct swim_node_address *to, void *buffer,
                                size_t size, uint64_t now);
 enum { SWIM_NODE_MAX_DATAGRAM = 1232 };
@@ -183,8 +188,9 @@ bool swim_node_is_isolated(const swim_node *node);
  * fetches the list of another cluster that it has found. */
 bool swim_node_is_synchronized(const swim_node *node);
 /* Returns true while another running process has this node's name. The node then owns nothing: it
- * has forgotten all members and lists itself as left. Keep driving it, and it rejoins as soon as a
- * member reports that the other process has died or left. */
+ * has forgotten all members and lists itself as left. Either exit, or keep driving it, and it
+ * rejoins as soon as a member reports that the other process has died or left. Limit that wait
+ * yourself, because no member may be left to report it. */
 bool swim_node_has_lost_name(const swim_node *node);
 /* Returns the epoch that the node has reached. It rises above the one in the settings if the
  * cluster remembers a later run, so check it after driving the node, and save it if it changed. */

@@ -1,6 +1,7 @@
 /* Runs a swim node on a POSIX UDP socket, in any event loop. Include this header, or copy and adapt
  * it. On Linux it reads ICMP errors, so a killed process is suspected within a second or two (and
- * dead 5 s later), and a process may pause for 10 s instead of 5 s.
+ * dead 5 s later, because a firewall sends the same error as a closed port), and a process may
+ * pause for 10 s instead of 5 s.
  *
  * Start the node with swim_node_udp_start. Then call swim_node_udp_process:
  *
@@ -28,6 +29,8 @@
 #include "swim.h"
 
 /* Like swim_node_start, but generates the secret and binds a socket to the address in `settings`.
+ * That address is also advertised, so it must be a local IP address that other members can reach:
+ * not 0.0.0.0, and not behind a port mapping.
  * The epoch is at least the Unix time, so only a machine with an unreliable clock has to save it.
  * Returns the socket, which the caller must close, or a negative enum swim_node_error. */
 static inline int swim_node_udp_start(swim_node *node, size_t size,
@@ -37,7 +40,8 @@ static inline int swim_node_udp_start(swim_node *node, size_t size,
  * can read and write it. A file of root may also be readable by its group. */
 static inline int swim_node_udp_read_keys(swim_node *node, const char *path);
 /* Receives pending datagrams, fires expired timers and sends outgoing datagrams. Never blocks.
- * Returns the timeout until the next call, in milliseconds (0 to 1000). */
+ * Returns the timeout until the next call, in milliseconds (0 to 1000). Works with edge-triggered
+ * epoll. */
 static inline int swim_node_udp_process(swim_node *node, int udp);
 /* Returns the current time, to pass as `now` to the functions in swim.h. */
 static inline uint64_t swim_node_udp_now(void);

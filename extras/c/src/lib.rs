@@ -1,4 +1,5 @@
 //! The C bindings for `swim_protocol`. Most functions wrap the `Node` method of the same name.
+//! Names begin with `swim_node`, because Tarantool and DAOS already use `swim_`.
 //!
 //! # Safety
 //!

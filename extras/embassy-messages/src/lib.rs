@@ -46,6 +46,11 @@
 //! To run [a layer of your own](swim_embassy::LayerHandle) as well, pass a pair:
 //! `runner.run_with((messenger, own))`.
 //!
+//! # Fleets larger than the member table
+//!
+//! Broadcasts reach every device of such a fleet. A device confirms direct messages and can `reply`
+//! to queries from members that it does not list, but it can `send` only to listed members.
+//!
 //! # Leaving and sleeping
 //!
 //! After a broadcast, [`Swim::leave`](swim_embassy::Swim::leave) waits up to ten seconds for other

@@ -7,6 +7,16 @@ use swim_messages::{FixedMemory, Memory, Messages};
 
 /// The capacity for messages: the latest `LEN` bytes from each of `LOGS` members, plus `LOCAL`
 /// bytes each for outgoing broadcasts and outgoing direct messages. See [`FixedMemory`].
+///
+/// With a `LEN` of 72, a device receives events whose name and payload have up to 66 bytes, and
+/// reports a longer broadcast as `Message::Missed`.
+///
+/// A device needs one log for each process that has broadcast within a day, and one for each that
+/// has sent it a direct message within four minutes. With more, it evicts the log that has been
+/// idle the longest. It then skips broadcasts that are no newer than that log's last one. It cannot
+/// tell whether it has already delivered them, so it reports `Message::Missed` about once each time
+/// all logs have been replaced. Such direct messages are not accepted either, and time out at their
+/// senders.
 pub type MessageMemory<const LOGS: usize, const LEN: usize, const LOCAL: usize> =
     FixedMemory<LOGS, LEN, LOCAL, false>;
 

@@ -6,6 +6,10 @@ use swim_protocol::{DisplayName, Member, NodeId, Tags};
 use crate::log_record::PayloadKind;
 
 /// A message payload, decoded according to its [`PayloadKind`].
+///
+/// The `send` and `broadcast_event` of `swim-cluster` arrive as a [`NamedEvent`], and its requests
+/// as a [`QueryRequest`]. Respond by passing an encoded [`QueryResponse`] to `Messages::send_to`,
+/// as [`PayloadKind::Response`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Body<'a> {

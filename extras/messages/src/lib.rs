@@ -142,6 +142,11 @@
 //! | queued frames | [`Memory`] | dropped and counted; later frames make up for them |
 //! | open queries | 1,024 | [`SendError::TooManyOpen`] |
 //!
+//! The lost broadcasts of a departed sender are not reported if a partition lasts longer than a
+//! day, or if all members evict its log during a partition or a short absence. A member that has
+//! not yet received a message from a sender cannot report how many it has missed. A large broadcast
+//! just before a leave may need a higher [`MessagesConfig::linger`] on a very slow link.
+//!
 //! # Cargo features
 //!
 //! - `alloc`: enables `HeapMemory`, which stores logs on the heap, and `Queries`.

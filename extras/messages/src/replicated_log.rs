@@ -12,6 +12,8 @@ use crate::log_record::{MAX_HEADER_LEN, PayloadKind, RecordHeader, RecordInfo};
 
 /// For how long after they were written the obsolete records of a state log are kept, capacity
 /// permitting. A reader has this long to fetch a state, however soon its owner compacts again.
+/// Otherwise a distant reader would start again at every compaction, and never finish. Compacting
+/// less often would also help, but the longer logs would not fit on devices.
 pub(crate) const OBSOLETE_STATE_RETENTION: CompactDuration = CompactDuration::from_secs(10);
 
 /// Whether the local node reads a log.

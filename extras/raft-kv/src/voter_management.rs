@@ -1,5 +1,8 @@
 //! Drives Raft membership from swim. The leader promotes live nodes to voters, and replaces dead
 //! voters with new nodes. When the leader fails, another node takes over immediately.
+//!
+//! A killed leader is suspected at once, because its host rejects connections and pings. A firewall
+//! that rejects the packets of most voters therefore causes an election too.
 
 use std::collections::BTreeMap;
 use std::future::ready;

@@ -99,6 +99,10 @@ while steps.next().is_some() {
 //! | records per second | 20 | changes are coalesced, and the latest value wins |
 //! | published bytes per second | 256 KiB, bursts of 1 MiB | changes are delayed and coalesced |
 //!
+//! One restart in 65,536 draws the same generation. Members then show the previous process's
+//! entries until the new process learns of them in its initial sync, and no entries from then until
+//! it publishes its own.
+//!
 //! # Cargo features
 //!
 //! - `alloc`: enables `Replica` and `State`, which need a heap.

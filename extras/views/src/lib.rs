@@ -102,7 +102,17 @@
 //! | responses to probes | [`MAX_SEATS`] | the oldest is forgotten | `frames_dropped` |
 //! | changes kept for lagging members | 64 | they load the whole view | `views_loaded` |
 //!
-//! A voter's member table must have capacity for the whole cluster.
+//! - A voter's member table must have capacity for the whole cluster. Its load grows with the
+//!   cluster, because the voters handle all renewals.
+//! - A new cluster with one or two eligible members has one voter, one with three or four has
+//!   three, and a larger one has five. A failed voter keeps its vote if none can replace it.
+//! - A new member starts loading the view again whenever the view changes. With thousands of
+//!   members and a high RTT, it can join only while the view is stable.
+//! - A new candidate waits 17/16 of a lease, even for a vacant role, so keys that move to it have
+//!   no holder for that long. The successor of a leader that can send but not receive also waits a
+//!   whole lease after that leader's removal.
+//! - While a link is full, renewals can be lost or late, so a role may have no leader. Leases stay
+//!   exclusive while the failure detector backs off, and a failover does not wait for it.
 #![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
 

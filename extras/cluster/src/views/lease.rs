@@ -60,6 +60,9 @@ impl Candidate {
     /// role's candidates by rendezvous hashing, so this method waits for as long as another
     /// candidate owns the key. Cancel safe.
     ///
+    /// Each renewal recomputes the owner of every key on which the application holds a lease. Use
+    /// hundreds of shards as keys, not millions of records.
+    ///
     /// # Errors
     ///
     /// Returns [`Closed`] if this member has stopped.

@@ -1,4 +1,18 @@
 //! The files of the data directory. A start reads and checks all of them before it changes any.
+//! Only the node's user can read them.
+//!
+//! | file | contents | size limit |
+//! |---|---|---|
+//! | `log` | votes and entries, as one JSON record on each line | 1 MiB for a record |
+//! | `log.length` | how many bytes of the log have been synced | 4 KiB |
+//! | `snapshot` | all values, as JSON | 4 GiB |
+//!
+//! A node refuses to start if another node uses the directory, if the log or snapshot is damaged or
+//! lost, or if a file is too large, belongs to another user or has a later format version.
+//!
+//! If only the end of the log is missing, the node prints a warning on standard output, starts, and
+//! gets the entries from the leader. It moves a partial last record, as a crash can leave it, to
+//! `log.torn.N`.
 
 #[cfg(test)]
 mod tests;

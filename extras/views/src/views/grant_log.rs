@@ -3,7 +3,29 @@
 //! A lease needs grants from a majority, and any two majorities intersect. If a majority has
 //! granted a member nothing for some time, all of that member's leases are at least that old. A
 //! successor subtracts that age from its wait, and a member whose leases have expired is removed
-//! even if it is alive. `extras/docs/decisions/layers.md` has the full argument.
+//! even if it is alive.
+//!
+//! # Why a successor may shorten its wait
+//!
+//! A voter that accepts a removal reports the *age* of its last grant to the removed holder. The
+//! successor subtracts the lowest age in the accepting majority *Q* from its wait. A lease counts
+//! from the time that its request was sent, so this is safe if some voter in *Q* counts from a
+//! later time:
+//!
+//! - If the voters have not changed, the granting majority intersects *Q*. A voter in both granted
+//!   after the request was sent, and grants nothing once it has accepted.
+//! - If that voter has restarted, it counts from its start, which is later than the grant.
+//! - If the voters have changed, or one has a new disk, the request was sent before that change was
+//!   chosen. Every voter resets its records when it learns of such a change or skips views.
+//! - If the grant predates the holder's seat, the record starts when the voter learns of the seat.
+//!
+//! No record is ever evicted, because a voter has exactly one for each member of the view.
+//!
+//! The age is measured on a voter's clock, and the rest of the wait later, on the successor's.
+//! Together they are 17/16 of a lease. If both clocks are 3% fast and the holder's is 3% slow,
+//! 1.03 / 0.97 = 1.062 leases are needed. Slow saves, delayed frames and fetched changes only make
+//! the lease older than reported. The reports that *trigger* a removal need not be right, because
+//! they shorten no wait.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

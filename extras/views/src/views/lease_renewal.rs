@@ -14,6 +14,8 @@ use crate::member_lookup::MemberLookup;
 /// Renewing after a quarter of a lease leaves three quarters for an outage and for stopping work.
 const RENEWALS_PER_LEASE: u32 = 4;
 /// The most retries per round trip, so that a lost one does not cost a whole slow round trip.
+/// More would keep a slow link full. The detector's congestion backoff cannot pace the retries,
+/// because it decays while they fill the link.
 const ATTEMPTS_PER_RTT: u32 = 2;
 /// The amount that each grant subtracts from the packet loss score. Each request to a voter adds
 /// one, so the score grows if fewer than a third of the requests are granted. For comparison, half
