@@ -24,8 +24,25 @@
 //! # }
 //! ```
 //!
-//! See `docs/testing.md` in the repository for a failover test, a profile that makes such tests
-//! faster, and how to use turmoil instead.
+//! The network carries only swim's packets, not your application's other connections. Partitions
+//! are cumulative, and outlast restarts. There are no ICMP errors or process pauses, so every crash
+//! looks like a dead host. See `docs/testing.md` in the repository for a failover test.
+//!
+//! # Making tests faster
+//!
+//! An unoptimized build is slow, especially with a key. Optimize the dependencies, which include
+//! the core and the ciphers, in your workspace's `Cargo.toml`:
+//!
+//! ```toml
+//! [profile.dev.package."*"]
+//! opt-level = 2
+//! ```
+//!
+//! # Keeping tests deterministic
+//!
+//! Use a current-thread runtime with a paused clock, and avoid files, UDP sockets and the system
+//! resolver. `tokio::select!` picks a random branch unless you add `biased;`. tokio also wakes
+//! tasks in random order if several of them wait on watches of the same member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

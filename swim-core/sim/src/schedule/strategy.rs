@@ -17,10 +17,20 @@ use crate::name::Name;
 /// schedule shrinks to fewer members, fewer faults and shorter times.
 ///
 /// Schedules use every [`Preset`](super::Preset), and datagrams as short as 114 bytes. If your
-/// layer needs more, overwrite those fields of the [`Setup`].
+/// layer needs more, overwrite those fields of the [`Setup`]. Members have 8 or 16 bytes of
+/// metadata, which a schedule may overwrite. For other settings, inject faults by hand, as the
+/// crate's documentation shows.
+///
+/// A schedule sends no commands to your layer. Let the layer act on its own timers, or call
+/// `with_layer` on the converged cluster. A simulated address is a `SocketAddrV4`, and the storage
+/// is `SimStorage`, so implement `Layer<A, S>` for any address and storage to use the same layer in
+/// your program. A panic in the layer is reported like a broken guarantee.
 ///
 /// If the environment variable `SWIM_SCHEDULE` is set, as in the command that a
-/// [`Failure`](crate::Failure) prints, the strategy returns only that schedule.
+/// [`Failure`](crate::Failure) prints, the strategy returns only that schedule. To keep it as a
+/// regression test, move the test's body into a function, and call that with the quoted text:
+/// `check(r#"(setup:...)"#.parse()?)`. The seeds that proptest saves in `proptest-regressions` stop
+/// matching when the strategy changes.
 ///
 /// # Panics
 ///

@@ -32,7 +32,8 @@ use crate::node::snapshot::SnapshotRecord;
 /// [`next_epoch`](Self::next_epoch) and [`records`](Self::records).
 ///
 /// A snapshot also has the members that had left, so that a cluster forms again after all of its
-/// members were stopped gracefully. See [`departed`](Self::departed).
+/// members were stopped gracefully. Take the last snapshot right after the leave, because the node
+/// forgets its peers ten minutes later. See [`departed`](Self::departed).
 ///
 /// Later releases read the snapshots of earlier ones if the format is self-describing, such as JSON
 /// or TOML, but not postcard or bincode. An outdated snapshot is safe, provided that the cluster

@@ -121,7 +121,7 @@ impl Application {
         }
     }
 
-    /// The loop under "Stepping down" in docs/embedding.md, restarted after each error.
+    /// The loop under "Stepping down" in docs/member-list.md, restarted after each error.
     pub async fn step_down_when_unsure(self: Rc<Self>) {
         let mut events = self.swim.events();
         while !self.swim.is_closed() {
