@@ -145,7 +145,8 @@ enum Profile {
     /// Servers on one local network that never stall. Detects crashes sooner but sends more
     /// packets. A machine that stalls for one second may be declared dead.
     LanFast,
-    /// Servers in several regions. Uses longer timeouts, so crashes take longer to detect.
+    /// Servers in several regions. Has the detection timers of `lan`, but waits longer for a leave,
+    /// remembers dead members for longer, and pings them less often.
     Wan,
     /// Processes on one machine, for tests and development.
     Local,
