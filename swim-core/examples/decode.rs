@@ -6,8 +6,14 @@
 //!
 //! `KEY_FILE` has the cluster's keys in Base64, one per line. Without it, only the header of an
 //! encrypted packet is shown. Spaces and colons in the dump are ignored. If a line has
-//! tab-separated fields, the last one is decoded, and the others are echoed. `docs/operations.md`
-//! shows how to capture packets.
+//! tab-separated fields, the last one is decoded, and the others are echoed. To decode live
+//! traffic:
+//!
+//! ```text
+//! tshark -l -i any -f 'udp port 7946' -T fields \
+//!     -e frame.time_relative -e ip.src -e ip.dst -e udp.payload |
+//!     cargo run -p swim-protocol --features crypto,unstable --example decode swim.key
+//! ```
 
 use std::error::Error;
 use std::io::{self, Write};

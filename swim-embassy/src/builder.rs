@@ -32,6 +32,22 @@ const DEFAULT_CONFIG: ValidatedConfig = match Config::lan().validate() {
 /// crate.
 ///
 /// `A` is the [address type](Transport::Address) of the transport.
+///
+/// # Saving RAM
+///
+/// Make the member table smaller than the cluster, or shrink the buffers: `Resources<16, 16, 127>`
+/// and `demux::Buffers<32, 127>`, with `Config::with_max_datagram_len(127)`.
+///
+/// Servers can keep their default datagram size, but the device then misses their long gossip
+/// packets. With buffers this small, it also cannot be their seed, and the guarantees do not cover
+/// it. Each server's record must fit in a short datagram, or the device stops waiting for it and
+/// reports `Warning::MembersMissing`. If no peer's record fits, the device stays alone and waits
+/// for a seed.
+///
+/// The linker cannot detect a stack overflow, so measure the usage, as
+/// `firmware/src/stack_usage.rs` in the repository does. Creating the node takes almost as much
+/// stack as running it with encryption, so if space is tight, call `set_keys` from a different
+/// task.
 pub struct Resources<
     const MEMBERS: usize,
     const METADATA: usize,

@@ -12,7 +12,103 @@ use crate::error::InitError;
 /// The link may lose, repeat and reorder datagrams, but must not corrupt them: the protocol has no
 /// checksum unless it is encrypted. It must carry datagrams of
 /// [`max_datagram_len`](swim_protocol::Config::max_datagram_len) bytes between any two members.
-/// `docs/microcontrollers.md` in the repository has a complete transport for a radio.
+/// `docs/microcontrollers.md` in the repository explains how much bandwidth it needs.
+///
+/// # Examples
+///
+/// This transport for a radio puts the destination and the source in front of each datagram:
+///
+/// ```no_run
+/// use static_cell::ConstStaticCell;
+/// use swim_embassy::swim_protocol::Config;
+/// use swim_embassy::{Builder, Remote, Resources, Transport, TransportError};
+///
+/// const HEADER_LEN: usize = 4;
+/// /// The `max_datagram_len` of `Config::radio()`.
+/// const DATAGRAM_LEN: usize = 114;
+/// const BROADCAST: u16 = 0xffff;
+///
+/// /// Your driver. Every device hears every frame, and frames with a wrong CRC are errors.
+/// trait Modem {
+///     /// Waits for a whole frame. Dropping the future must not lose one.
+///     async fn read(&mut self, frame: &mut [u8]) -> Result<usize, ()>;
+///     async fn write(&mut self, frame: &[u8]) -> Result<(), ()>;
+/// }
+///
+/// struct Radio<M> {
+///     modem: M,
+///     address: u16,
+/// }
+///
+/// impl<M: Modem> Transport for Radio<M> {
+///     type Address = u16;
+///
+///     fn local_address(&self) -> Option<u16> {
+///         Some(self.address)
+///     }
+///
+///     async fn receive(
+///         &mut self,
+///         buffer: &mut [u8],
+///     ) -> Result<(usize, Remote<u16>), TransportError> {
+///         let mut frame = [0; HEADER_LEN + DATAGRAM_LEN];
+///         loop {
+///             let len = self.modem.read(&mut frame).await.map_err(|()| TransportError::Link)?;
+///             let &[to_low, to_high, from_low, from_high, ref datagram @ ..] = &frame[..len]
+///             else {
+///                 return Err(TransportError::Link);
+///             };
+///             let from = u16::from_le_bytes([from_low, from_high]);
+///             let remote = match u16::from_le_bytes([to_low, to_high]) {
+///                 BROADCAST => Remote::Broadcast,
+///                 to if to == self.address => Remote::Unicast(from),
+///                 _ => continue,
+///             };
+///             let target = buffer.get_mut(..datagram.len()).ok_or(TransportError::Truncated)?;
+///             target.copy_from_slice(datagram);
+///             return Ok((datagram.len(), remote));
+///         }
+///     }
+///
+///     async fn send(&mut self, to: Remote<u16>, datagram: &[u8]) -> Result<(), TransportError> {
+///         let to = match to {
+///             Remote::Unicast(to) => to,
+///             Remote::Broadcast => BROADCAST,
+///         };
+///         let mut frame = [0; HEADER_LEN + DATAGRAM_LEN];
+///         let frame =
+///             frame.get_mut(..HEADER_LEN + datagram.len()).ok_or(TransportError::Oversized)?;
+///         frame[..2].copy_from_slice(&to.to_le_bytes());
+///         frame[2..HEADER_LEN].copy_from_slice(&self.address.to_le_bytes());
+///         frame[HEADER_LEN..].copy_from_slice(datagram);
+///         self.modem.write(frame).await.map_err(|()| TransportError::Link)
+///     }
+///
+///     // These two are only needed on a link with a broadcast address.
+///     fn supports_broadcast(&self) -> bool {
+///         true
+///     }
+///
+///     fn is_unicast(address: u16) -> bool {
+///         address != BROADCAST
+///     }
+/// }
+///
+/// static MEMBERS: ConstStaticCell<Resources<16, 16, DATAGRAM_LEN, u16>> =
+///     ConstStaticCell::new(Resources::new());
+///
+/// async fn member(radio: Radio<impl Modem>, name: &str, epoch: u32, secret: u128) -> ! {
+///     let config = const { Config::radio().validate() }.unwrap();
+///     let builder = Builder::new(name, epoch, secret).label("greenhouse").config(&config);
+///     let (swim, runner) = builder.start(MEMBERS.take(), radio).await.unwrap();
+///     swim.start_discovery().unwrap(); // or `swim.add_seed(1)`
+///     runner.run().await
+/// }
+/// ```
+///
+/// To test on a host, enable the features `mock-driver` and `generic-queue-128` of `embassy-time`,
+/// and `std` of `critical-section`. Advance the `MockDriver`, and drop a runner to crash its
+/// member.
 #[expect(async_fn_in_trait, reason = "embassy tasks need not be `Send`")]
 pub trait Transport {
     /// The address of a member on this link.

@@ -34,7 +34,23 @@ const MAX_SIXLOWPAN_DATAGRAM_LEN: usize = 88;
 ///
 /// Except on bare IP links, the socket depends on the stack's neighbor cache. A node starts only if
 /// that has two entries for each row of its member table, so set
-/// `SMOLTCP_IFACE_NEIGHBOR_CACHE_COUNT` in the build's environment.
+/// `SMOLTCP_IFACE_NEIGHBOR_CACHE_COUNT` in the build's environment. For 32 rows, add this to
+/// `.cargo/config.toml`:
+///
+/// ```toml
+/// [env]
+/// SMOLTCP_IFACE_NEIGHBOR_CACHE_COUNT = "64"
+/// ```
+///
+/// smoltcp still looks up only one neighbor per second, and keeps a replaced host's MAC address for
+/// a minute.
+///
+/// # 6LoWPAN
+///
+/// Use link-local addresses that are derived from the MAC address, and
+/// `Config::radio().with_max_datagram_len(88)`. Each datagram then fits in one frame, which `start`
+/// checks. That is too short for a key, which needs 111 bytes plus the metadata, so rely on
+/// link-layer security, or call `allow_fragments`.
 pub struct UdpTransport<'d, A = Ipv4Endpoint> {
     stack: Stack<'d>,
     socket: UdpSocket<'d>,
@@ -103,6 +119,10 @@ impl<'d, A: Copy + Into<SocketAddr>> UdpTransport<'d, A> {
     ///
     /// Call this only if the firmware enables smoltcp's feature `proto-sixlowpan-fragmentation`,
     /// without which the stack drops longer datagrams.
+    ///
+    /// Fragments cause slow joins and false deaths, because smoltcp has a single reassembly buffer,
+    /// which a datagram that has lost a fragment holds for 60 s. Raise
+    /// `SMOLTCP_REASSEMBLY_BUFFER_COUNT` in the build's environment, at 1.5 KB of RAM per buffer.
     pub fn allow_fragments(&mut self) {
         self.allows_fragments = true;
     }

@@ -388,6 +388,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// start of a backoff. The value is zero again after 16 on-time acks in a row, but a slow ack
     /// can restore it for up to 384 probe intervals after the congestion.
     ///
+    /// At full backoff with `Config::lan`, detecting a killed process takes 6 s longer with a key,
+    /// a restart at another address waits up to 6.4 s for the ID check, and this node notices its
+    /// own isolation a few seconds later. With `Config::radio`, all times are ten times as long.
+    ///
     /// [`Warning::Congestion`]: crate::Warning::Congestion
     pub fn congestion_backoff(&self) -> Duration {
         self.detector.longest_backoff(&self.core.config).into()
