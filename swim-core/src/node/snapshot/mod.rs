@@ -122,4 +122,28 @@ mod tests {
         let (first, rest) = postcard::take_from_bytes::<Record>(&bytes).unwrap();
         assert_eq!((first, postcard::from_bytes(rest)), (member(1), Ok(member(1 << 50))));
     }
+
+    /// Devices store these bytes, so a later release must read them. Add variants, but no fields.
+    #[test]
+    fn stored_records_keep_their_encoding() {
+        let incarnation = Incarnation::new(1_700_000_000, 0xbeef, 5);
+        let (v4, v6) = ("10.0.0.2:7946".parse().unwrap(), "[fd00::3]:7946".parse().unwrap());
+        let stored: [(&[u8], Record); 3] = [
+            (
+                &[0, 172, 2, 128, 226, 207, 170, 6, 239, 190, 5],
+                Record::Local { id: NodeId::new(300), incarnation },
+            ),
+            (
+                &[1, 2, 0, 10, 0, 0, 2, 138, 62, 1, 129, 4],
+                Record::Member { id: NodeId::new(2), address: v4, generation: Some(513) },
+            ),
+            (
+                &[2, 3, 1, 253, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 3, 138, 62],
+                Record::Departed { id: NodeId::new(3), address: v6 },
+            ),
+        ];
+        for (bytes, record) in stored {
+            assert_eq!(postcard::from_bytes(bytes), Ok(record));
+        }
+    }
 }
