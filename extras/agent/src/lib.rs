@@ -60,6 +60,9 @@ struct Cli {
     /// Increase logging on standard error: -v logs progress, -vv also logs protocol decisions and
     /// their reasons. RUST_LOG overrides this option, globally (`debug`) or per target
     /// (`info,swim_tokio=debug`).
+    ///
+    /// Span and field filters are not supported. The target swim_tokio is off unless you name it,
+    /// because it repeats the events.
     #[arg(short, long, global = true, display_order = 100, action = ArgAction::Count)]
     verbose: u8,
 }

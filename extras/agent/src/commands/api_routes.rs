@@ -1,4 +1,34 @@
 //! The routes of the control API. `docs/commands.md` documents their parameters and responses.
+//!
+//! An unknown query parameter is rejected with status 400, and an unknown field in a body with
+//! status 422. These endpoints need more explanation than the guide's table has:
+//!
+//! - `GET /v1/members`: the first entry is the agent, with its `health_score` unless that is 0, and
+//!   the reason for its `isolation` if it is isolated.
+//! - `GET /v1/phi/{name}`: status 429 if the agent already runs 32 monitors.
+//! - `GET /v1/events/{level}`: the level is `warn`, `info` or `debug`.
+//! - `GET /v1/recent-events`: each event has a `sequence` number, no tags, and texts cut to 400
+//!   characters. It needs `--http` and a token file.
+//! - `POST /v1/query`: `tags` is a filter such as `role=db,zone=eu`.
+//! - `POST /v1/tags` and `POST /v1/state`: `delete` lists keys, and `set` is an object.
+//! - `GET /v1/state-changes`: the entries of all members, `{"complete":true}`, then every change.
+//! - `GET /v1/coordinates`: a `coordinate` has `position` and `height` in seconds, and `error`. The
+//!   response is `null` without `--coordinates`.
+//! - `GET /v1/views`: `responding` and `holds_lease` are `null`, and so is the response without
+//!   `--views`. `POST /v1/views/probe` first probes all voters and leaders, and `POST
+//!   /v1/views/bootstrap` responds once the view is saved.
+//! - `GET /v1/services`: status 503 until the agent is synchronized.
+//! - `POST /v1/services`: `add` has definitions as for `--service`, `remove` has names, IDs or
+//!   `NAME:PORT`, and `maintenance` and `resume` have names. Services that do not fit in the
+//!   agent's state or its share of the catalog get status 409 before any of their checks runs. A
+//!   successful response lists all of the agent's services, so with hundreds of them, send many
+//!   changes in one request.
+//! - `GET /v1/ui`: the URL contains the read-only token if the agent has one.
+//! - `POST /v1/keys`: `install` is a line of a key file, and `use` and `remove` are key IDs.
+//! - `GET /v1/stats` and `GET /metrics/cluster` query all agents.
+//! - `POST /v1/leave`: the stream ends when the agent has left. It includes `leave_unacknowledged`
+//!   if no member has acked, and `leave_unconfirmed` if none has the last state changes or events.
+//! - `GET /healthz` and `GET /readyz`: status 503 comes with the reason.
 
 use axum::extract::{self, Query, State};
 use axum::http::StatusCode;

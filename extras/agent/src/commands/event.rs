@@ -18,6 +18,13 @@ const LAMPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Broadcast a user event to all other members, whose agents print it. Event handlers
 /// (`swim agent --on`) run on every member, including this one.
+///
+/// Each event has a Lamport time (SERF_USER_LTIME, or `ltime` in JSON), which is greater than that
+/// of all events and queries that its sender had seen. SWIM_ORDER (`order`) also breaks ties. An
+/// agent that has just joined waits up to 1 s for the cluster's time. It then logs a warning and
+/// sends the event anyway, which a handler that compares times may ignore. The time is saved in the
+/// data directory. If all agents lose theirs, it starts again at 1, so delete any times that
+/// handlers have stored.
 #[derive(clap::Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[command(after_help = "\

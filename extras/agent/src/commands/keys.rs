@@ -36,6 +36,12 @@ use key_responses::ClusterKeyReport;
 ///
 /// Anyone who has the old key can read the new key while it is being installed. If a key has
 /// leaked, copy the new key into the key files manually instead, and send SIGHUP to the agents.
+///
+/// Run `swim remove NAME` for a member that is gone for good, or add --force to proceed without all
+/// missing members. An agent that missed only --install recovers automatically, provided that it
+/// returns before the cluster switches to the new key: it asks five members, and any of them that
+/// has been running since the installation sends the key. An agent whose key all other members
+/// reject says so in its output and in `swim info`, and fails /healthz and /readyz.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:

@@ -35,6 +35,16 @@ use crate::unix_time::{from_unix_ms, to_unix_ms};
 ///
 /// Shows each member's name, address, status, time of the last status change, typical round-trip
 /// time (RTT), and tags. Members that have died or left remain listed for a while.
+///
+/// A member whose ID is not the hash of its name, such as some microcontrollers, is shown as
+/// NAME@ID, or as @ID if its name is unknown. Commands accept both forms, but the member has no DNS
+/// name. A member that is `alive, flapping` is excluded from DNS and the Consul API.
+///
+/// In JSON, a member has an `epoch` (usually its start time in Unix seconds), a random `generation`
+/// and an `incarnation` number. Text shows them as EPOCH.GENERATION.NUMBER, with the generation in
+/// hexadecimal. Of two processes with one name, the cluster prefers the greater triple. That is not
+/// always the process that started later, and it is not a fencing token. `level` is the protocol
+/// level of the member's release, and `pause_tolerance_ms` is the tolerance that it announces.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:

@@ -25,6 +25,18 @@ use crate::stderr;
 ///
 /// Events are printed in the same format as the agent's own output. Ctrl-C stops this command, not
 /// the agent.
+///
+/// The marker of a line is `+` if a member joined, restarted or recovered, `?` if it is suspected
+/// or unresponsive, `x` if it is dead, `-` if it left, and `~` if it was forgotten because the
+/// member table is full or the agent lost its name. `*` is a change of address or tags, or a
+/// notice, `>` an event or a query, `=` the status of this agent, `.` a log line, and `!` a problem
+/// that needs attention.
+///
+/// A death has a cause: silence (the member did not respond to this agent), exit (its port has
+/// stayed closed), isolation (this agent reached no member) or report (another member declared it
+/// dead). A program that must fail over quickly acts on `member_suspected`. An agent that was
+/// itself declared dead reports `declared_dead` when it has contact again. `ready` follows the
+/// `member_joined` of every member that the agent lists by then.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:

@@ -30,6 +30,11 @@ use crate::unix_time::duration_to_ms;
 /// served by handlers (`swim agent --on`) and by applications that use the library. Members that
 /// did not respond are listed at the end, and make the command exit with status 1. Agents without a
 /// handler for the query are ignored, but the exit status is also 1 if no member has one.
+///
+/// The command waits for a killed member until that member is declared dead. A response may be
+/// empty; an agent without a handler responds with `swim:unknown`. The query ping does not go to
+/// this agent. Queries share the Lamport clock of events. One that is not broadcast, because it is
+/// a library's request or selects only this agent, has the time 0 and an empty SWIM_ORDER.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:

@@ -20,6 +20,13 @@ use crate::daemon::{Access, Agent};
 ///
 /// Links to a service or a member are safe to share: they end in a fragment such as
 /// `#/service/web`, and do not contain the token.
+///
+/// Other fragments are `#/member/db-2` and `#/search/zone=a`. A tab whose URL has no token gets it
+/// from another open tab, or prompts for it. The token is forgotten when the last tab closes.
+///
+/// A search finds the members and instances that match all of its words. `zone=a` matches exactly
+/// this tag or metadata, ignoring case, and `zone=` any value of it. `healthy` and `unhealthy`
+/// match a state. Any other word matches a part of a name, tag, address, status or failure reason.
 #[derive(clap::Args)]
 pub struct Args;
 

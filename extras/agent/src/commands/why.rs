@@ -25,6 +25,10 @@ use crate::unix_time::{from_unix_ms, to_unix_ms};
 ///
 /// Shows the agent's recorded history of the member, a diagnosis, and what you can do about it.
 /// Recording is always on, and the agent keeps the last 12 entries for each member.
+///
+/// It keeps 4,096 entries in total. With --json, the diagnosis for a closed port is `port_closed`
+/// while the member is a suspect, and then `process_exited`. If the same process responds again, it
+/// is `packets_rejected`, and a firewall is at fault.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:

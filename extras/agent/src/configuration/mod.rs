@@ -40,6 +40,31 @@ pub struct ConfigurationArgs {
     /// Read settings from this TOML file. Its keys are the long option names, as in
     /// `join = ["db-1", "db-2", "db-3"]`. Environment variables, such as SWIM_JOIN=db-1,db-2,db-3
     /// for --join, override the file. Command-line options override both.
+    ///
+    /// SWIM_CONFIG also sets the path. Every option that --print-config lists can be set in all
+    /// three ways. Options that take KEY=VALUE can also be TOML tables. A table extends to the next
+    /// header, so put tables last. The agent refuses a line of a table that could be an option,
+    /// unless its key is in quotes.
+    ///
+    /// In a variable, commas separate list items, and `\,` is a literal comma. Spaces and one pair
+    /// of quotes around a value or an item are removed. Quote a value that contains ` # `, which
+    /// would look like a comment. A flag is true, yes, on or 1, or false, no, off or 0, in either
+    /// case. An empty variable counts as unset, except that SWIM_LABEL= and SWIM_ALSO_ACCEPT_LABEL=
+    /// choose the empty label if the file sets none.
+    ///
+    /// In a path, ~/ is the home directory, but variables such as $HOME are not expanded. A
+    /// duration is written as 250ms, 1.5s, 2m, 1h or 7d. The tag `role = "db"` is `role=db`; to
+    /// keep spaces or quotes around a value, add another pair of quotes. Apart from the rule for
+    /// variables, the value of a state entry is kept exactly, unless there is a space before the
+    /// `=`.
+    ///
+    /// Configuration, key, token and PEM files, and JSON requests, can be UTF-8 with or without a
+    /// byte order mark, or UTF-16 with one. Key and token files can have up to 64 KiB, and the
+    /// others 1 MiB.
+    ///
+    /// SIGHUP applies changes to tag, state, service, on, handler-timeout and handlers-without-key.
+    /// During the first milliseconds of startup, it terminates the process; systemd avoids that
+    /// with Type=notify.
     #[arg(long, value_name = "FILE", display_order = 95)]
     config: Option<PathBuf>,
 

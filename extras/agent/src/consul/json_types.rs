@@ -1,4 +1,50 @@
 //! Nodes, services and health checks, and their representation in Consul's JSON format.
+//!
+//! # Differences from Consul
+//!
+//! Responses were compared field by field only with Consul 1.7.3.
+//!
+//! Nodes:
+//!
+//! - `Meta` has the member's tags. In `agent/members`, the tags `role`, `build`, `dc`, `id` and
+//!   `vsn` are those of a Consul client.
+//! - Node IDs and indexes have different values, and each agent reports itself as the leader.
+//! - `Version` is `1.8.0`, because clients compare versions, and `Revision` is `swim`.
+//! - The `serfHealth` of a killed agent becomes critical after about 6 s. Its instances fail
+//!   `_service_suspected:ID` within about a second, but a service's last instance passes for 5 s
+//!   more.
+//! - A dead node and its services remain for ten minutes rather than 72 hours, with a critical
+//!   `serfHealth`. An agent that starts later does not have these services.
+//!
+//! Services:
+//!
+//! - `Proxy`, `Connect`, `ContentHash`, `lan_ipv4` and `wan_ipv4` are absent. `TaggedAddresses` has
+//!   only the registered addresses, at most 16.
+//! - Empty `Meta` and `ServiceTags` are never `null`, and `EnableTagOverride` is always `false`.
+//! - The default `ID` of a `--service` is its name and port, such as `web:8080`.
+//! - The service `consul` lists the agents whose `--consul` address is not loopback. It is absent
+//!   from `agent/services`.
+//! - A host name in `Address` becomes one of its IP addresses, which checks also use. The name is
+//!   resolved again every 1 to 5 s. The address is kept if the name stops resolving, and is
+//!   replaced by another of the name's addresses only if it refuses connections. It is empty if a
+//!   name other than `localhost` resolves to loopback.
+//! - A write to an unknown service or check gets status 404, as in newer versions of Consul.
+//!
+//! Checks:
+//!
+//! - `Type` and `Definition` are absent, `ServiceTags` are always current, and the order of checks
+//!   may differ. Maintenance without a reason has empty `Notes`.
+//! - `Output` is one line of at most 200 characters, and is empty for a passing HTTP or TCP check.
+//!   If only the output changes, other agents learn of it once a minute.
+//! - A new HTTP or TCP check runs before the registration returns. If it takes more than 1 s, it
+//!   is critical until it completes.
+//! - An HTTP check that gets status 429 is critical. So is one that is redirected to another host
+//!   or to `https`.
+//! - A closed port is critical immediately, even with a TTL check. A service without checks always
+//!   passes.
+//! - An instance on probation has the critical check `_service_failing:ID`. One whose agent is
+//!   suspected or flapping has `_service_suspected:ID`, provided that other instances are healthy,
+//!   including one for each of its tags.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -76,6 +76,31 @@ pub struct ConsulArgs {
     /// processes running as root or as the agent's user can also register services. All other
     /// clients need the token from --http-token-file, or to read, the one from
     /// --http-read-token-file.
+    ///
+    /// An address other than loopback requires one of the tokens. An agent without a token ignores
+    /// those that clients send; otherwise, a wrong token gets no access, and web pages never do. A
+    /// client without a token must address the agent as localhost or by IP address, and must not
+    /// half-close its connection (`nc -N`) before the response to a write, because the agent can
+    /// then no longer determine its user. Only the token from --http-token-file shows the output of
+    /// scripts.
+    ///
+    /// The agent rejects the KV store (with status 501, because clients read 404 as "no such key"),
+    /// transactions, sessions, locks, ACLs, the service mesh, prepared queries, `filter`, node
+    /// maintenance, node-level checks, and HTTPS, gRPC and script checks. It also rejects weights
+    /// other than 1, an Address that it cannot resolve, names with punctuation other than `-`, `_`
+    /// and `.`, one check ID for two services, and changes other than maintenance to a service from
+    /// its configuration. It ignores `stale`, `max_stale`, `consistent`, `cached`, `pretty`,
+    /// `merge-central-config`, OutputMaxSize, the TLS fields, and unknown fields that are empty.
+    /// The check field File, with an Interval, corresponds to `file=`. Durations have Go's units,
+    /// up to h.
+    ///
+    /// Up to 4,096 clients can block in a query, or fewer if the hard limit on open files is below
+    /// 8,400. Beyond that, the oldest query returns early. Indexes change only when the response
+    /// does, and never decrease for a client that sends its last index, even behind a load
+    /// balancer. After a restart, service lists get a new index. Until the agent is synchronized,
+    /// list requests fail as DNS queries do. Status 429 means that the agent is busy, and the
+    /// request should be retried. Responses are limited to 32 MiB; if a list is longer, request
+    /// one service or node at a time.
     #[arg(long, value_name = "IP:PORT")]
     consul: Option<SocketAddr>,
 

@@ -57,17 +57,35 @@ pub struct ControlServerArgs {
     /// Also serve the control interface over TCP, as unencrypted HTTP. Without a token, the address
     /// must be a loopback address, and clients can only read members, services, views, metrics and
     /// health probes, and open the web UI.
+    ///
+    /// Cross-site requests from browsers are rejected. A body can have up to 1 MiB. The agent
+    /// closes a connection that sends no request within 2 s, or that stops reading for 30 s.
+    /// Clients cannot delay the protocol, which runs on its own thread.
+    ///
+    /// GET requests are served in turn, except those for events, phi, keys and statistics. /healthz
+    /// and /readyz bypass this queue. To keep connections free for them, further reads get status
+    /// 429 while 192 are pending and the agent is more than 100 ms behind. On the Unix socket,
+    /// clients beyond 256 wait instead. Up to 128 other requests are served concurrently, and
+    /// further ones get status 429. The read-only token can hold half of them, and open 32 streams
+    /// of /v1/events; clients with full access can open another 32. These limits are lower if the
+    /// hard limit on open files is below 1,200, or below 2,400 with --consul.
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
 
     /// Require TCP clients to present the token in this file: at least 16 characters, without
     /// whitespace. As with --key-file, the file must be readable only by this user. SIGHUP reloads
     /// it. The same token grants access to --consul.
+    ///
+    /// Give each other user a copy of the file. Commands run by root can use the file of an agent
+    /// that runs as another user. A reload ends the streams of a token that was replaced.
     #[arg(long, value_name = "FILE")]
     http_token_file: Option<PathBuf>,
 
     /// Like --http-token-file, but for a second token that can only read, for Prometheus and the
     /// web UI. It gives no access to keys, the log or the output of scripts.
+    ///
+    /// It permits every GET request except /v1/keys and the log, and reading through --consul.
+    /// Other requests get status 403. An agent can have either token or both, but they must differ.
     #[arg(long, value_name = "FILE")]
     http_read_token_file: Option<PathBuf>,
 

@@ -17,12 +17,19 @@ pub struct EncryptionArgs {
     /// user's groups. SIGHUP reloads it. To rotate the key of a running cluster: append the new key
     /// on all members, then move it to the first line on all members, then remove the old key on
     /// all members.
+    ///
+    /// A Kubernetes secret with fsGroup has suitable permissions.
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
 
     /// Run without a key, although other machines can reach the agent. Any of them can then join,
     /// read all data and forge packets. An agent needs this option or --key-file, unless it is on
     /// loopback or uses --transport tcp with TLS. If both are given, the key is used.
+    ///
+    /// An agent is on loopback if --bind is a loopback address, and so is --advertise if it is set;
+    /// the only host name that counts is localhost. TLS is not enough with --transport fallback,
+    /// which also opens a UDP port. A reload rejects a configuration with which the agent would not
+    /// start for lack of a key.
     #[arg(long)]
     no_encryption: bool,
 

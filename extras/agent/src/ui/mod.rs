@@ -1,4 +1,12 @@
 //! The web UI: its static assets and the handlers that serve them. `app.js` is the entry point.
+//!
+//! The top of the page lists what is wrong, starting with the services that are down because their
+//! members are dead. If the agent is stopped, frozen or unreachable, the page and its title mark
+//! the data as stale within 5 s, and give its age. They also say when the agent is isolated or not
+//! ready. In all these cases, nothing on the page is green.
+//!
+//! The maps always name this agent and the members in trouble, in a list below the map if it is
+//! full. Other members are named where there is room, in clusters of up to 60, and in tooltips.
 
 pub mod recent_events;
 

@@ -278,7 +278,7 @@ fn is_waiting(client: &mut UnixStream) -> bool {
 fn idle_clients_do_not_starve_others_of_connection_slots() {
     let mut machine = Machine::new("silent");
     machine.start("a", &[]);
-    // After this time (see docs/commands.md), an idle client is closed even without an eviction.
+    // After this time (see the help for --http), an idle client is closed without an eviction.
     let head_timeout = Duration::from_secs(2);
     let deadline = Instant::now() + TIMEOUT;
     loop {

@@ -40,6 +40,35 @@ const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 /// counts once no matter how many agents saw it. The results do not depend on wall clocks. Exits
 /// with status 1 if a live member did not respond or sent an invalid response, but still prints the
 /// statistics of the others.
+///
+/// The first lines name the members that are not covered, because they are dead, sent no valid
+/// response or keep no statistics. An application with the messages layer can send an empty
+/// response to avoid status 1.
+///
+/// Each packet counts once, at its sender, even if the kernel failed to send it. Bytes are UDP
+/// payload, including encryption overhead. Link-layer headers, ICMP errors, discovery broadcasts,
+/// DNS and HTTP are not counted. Membership includes the pings of phi monitors, about 20 packets
+/// per second each. Messages and state, which include services and views, are `layers` in JSON and
+/// metrics.
+///
+/// "All knew" is the delay between the first and the last agent reporting a death. It excludes the
+/// time to detect the crash, and the time for which the member was a suspect. An agent that was
+/// paused or partitioned learns late and appears under "Last", while "Half knew" still shows the
+/// typical delay. The value after ± bounds the error from query latency and from clock drift of up
+/// to 50 ppm, which adds 6 ms for each minute since the death. On overloaded machines it can reach
+/// seconds; increase --timeout if live agents do not respond. On Linux, an agent whose machine was
+/// suspended appears to have learned of earlier deaths later than it did.
+///
+/// A member that restarted or left is not a false positive, but one that was paused or partitioned
+/// is. A false death usually follows a false suspicion, and both count. An agent that hears of a
+/// suspicion only after its refutation never records it.
+///
+/// The history is in memory, so an agent loses it when it restarts, and a dead agent's traffic is
+/// not counted. An agent keeps its latest 4,096 suspicions and deaths, and reports at most 512,
+/// deaths first. In clusters of more than 64 members, the agents share a budget of 32,768, with at
+/// least 16 each. The output names agents whose history was truncated, and lists at most 32 deaths
+/// and 32 members. During a partition, it covers only this agent's side. A member that sends
+/// plausible lies can falsify the statistics.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:

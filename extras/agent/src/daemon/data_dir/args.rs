@@ -24,6 +24,26 @@ pub struct DataDirArgs {
     /// Save the changes made with `swim tags`, `swim state` and `swim service` in this directory.
     /// Unlike the default directory, it also keeps the known members, so that a restarted agent
     /// rejoins its cluster without --join. [default: ~/.local/state/swim on Linux]
+    ///
+    /// The default is `swim` in $XDG_STATE_HOME or ~/.local/state on Linux, in
+    /// ~/Library/Application Support on macOS, and in %LOCALAPPDATA% on Windows. If the agent
+    /// cannot create or write its directory, it runs but refuses changes; only a first start
+    /// without permission for --data-dir fails. A slow disk delays neither checks nor DNS. A change
+    /// to a service takes effect immediately; if it is not saved within 5 s, the command returns
+    /// an error and the agent keeps retrying.
+    ///
+    /// Each name has its own files, so agents with --name can share a directory. Agents with the
+    /// same name get separate subdirectories of the default one if they run at the same time, or
+    /// have different labels and addresses. Without --name, different ports are enough, and the
+    /// files follow the host when its name changes, as in a new container. A voter then becomes a
+    /// new voter, so give it a fixed --name. Under a new --name or --data-dir, the agent starts
+    /// afresh, and says which files it has left behind.
+    ///
+    /// If --tag, --state or --service overrides a saved value, the agent reports that, and keeps
+    /// the former file as `*.overridden`. The agent refuses to start, and names the remedy, if a
+    /// file belongs to another user except root, comes from a later release or is damaged, or if it
+    /// cannot tell whose changes a file has. Damaged files of members and votes do not stop it: it
+    /// keeps them as `*.damaged`, joins through its seeds, and becomes a new voter.
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 

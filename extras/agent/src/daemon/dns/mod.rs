@@ -39,6 +39,24 @@ pub struct DnsArgs {
     /// Serve DNS on this address, over UDP and TCP. NAME.service.swim.internal resolves to the
     /// healthy instances of a service, and NAME.node.swim.internal resolves to a member. Only
     /// clients with loopback or private addresses get a response.
+    ///
+    /// Private addresses include 100.64.0.0/10. Each one other than loopback gets up to 512 KiB of
+    /// complete UDP responses per second, including IP and UDP headers, and then as much again of
+    /// empty, truncated ones. TCP connections are closed after 10 s. Zone transfers and reverse
+    /// (PTR) queries are refused.
+    ///
+    /// SRV records have a stable order: the first instance of each member, then the second of each,
+    /// and so on. The nearest instances have priority 0. A lookup never waits for a round-trip
+    /// time; the agent measures it in the background for later responses. Tags share one TXT
+    /// record, with one string each. A tag of 255 bytes or more gets a record of its own, whose
+    /// strings the client must concatenate.
+    ///
+    /// The first agent of a cluster, which has neither saved members nor a seed other than itself,
+    /// waits 3 s for another member before it serves names. If a seed responds but rejects the
+    /// agent, for example because of its key, the agent serves no instances. An agent without seeds
+    /// becomes ready even if none of its saved members responds, but returns errors instead of
+    /// empty answers until one does, or until `swim bootstrap`. After SIGSTOP or a frozen
+    /// container, the agent waits 0.3 s before it responds, because its copy may be stale.
     #[arg(long, value_name = "IP:PORT")]
     dns: Option<SocketAddr>,
 

@@ -71,11 +71,50 @@ pub struct HandlerArgs {
     /// members, payload or value on standard input, and variables such as SERF_EVENT in its
     /// environment. For a query, its standard output is the response. The commands for member
     /// events run one at a time, in the order of these options.
+    ///
+    /// Every command gets SERF_EVENT, SERF_SELF_NAME, SERF_SELF_ROLE, and each of the agent's tags
+    /// as SERF_TAG_KEY. SWIM_AGENT and SWIM_CONTROL make commands such as `swim members` connect to
+    /// this agent. SWIM_STATE_REMOVED is 1 for a removal, and otherwise empty. A newline is
+    /// appended to a value that lacks one; for the exact bytes, call `swim state get`. To prevent
+    /// impersonation, a member appears as NAME@ID if its ID is not the hash of its name, or if its
+    /// name contains spaces or backslashes, which become `_`. Under service/, handlers receive only
+    /// the instances that `swim services` lists, and control characters and backslashes in their
+    /// values become `?`.
+    ///
+    /// member-suspected is followed by member-recovered, member-failed or member-leave. A member's
+    /// entries are reported as removed when it dies or leaves, but not when it is suspected, and as
+    /// set when it returns. An isolated agent reports no suspicions, and no removals until it
+    /// regains contact or --isolation-timeout expires. `complete` does not fire while no seed
+    /// responds. The built-in queries run only handlers that name them, as in query:uptime.
+    ///
+    /// Members with the same change are batched. Among entry changes, removals and newly unhealthy
+    /// instances come first, and members are served round-robin. A handler gets its earlier member
+    /// events before any other event, and its slow work for state entries delays all member events,
+    /// unless that work has its own --on. Member events and state entries do not wait for user
+    /// events or queries, so a command that subscribes to both kinds can run twice at the same
+    /// time. A query waits for the user events of its handler, even past its own timeout, so give
+    /// it its own --on if it must be answered during a deployment. Up to 16,384 user events and
+    /// queries, or 16 MiB, can be queued for a handler; beyond that, the agent drops the oldest
+    /// and reports the loss. Names from applications are cut to 1,024 bytes, but payloads never
+    /// are.
+    ///
+    /// The agent refuses to start if it cannot run a command. Logs and events name its program, but
+    /// not its arguments. A handler is finished when its own process exits. Background processes
+    /// keep running; redirect their output, because writing it fails after the agent has exited. A
+    /// leaving agent fires member-leave for itself, and kills the commands that remain after 5 s.
+    /// After `kill -9`, they are killed shortly afterward, except on Windows.
+    ///
+    /// SIGHUP interrupts no command, and a handler that it removes still processes its pending
+    /// events. If it changes a command, the new one waits for the old one only for member events,
+    /// so for other events the two must not write the same file.
     #[arg(long, value_name = "[TYPES=]COMMAND", value_parser = str::parse::<HandlerSpec>)]
     on: Vec<HandlerSpec>,
 
     /// Timeout after which a handler command and its child processes are killed, from 1ms to 1h.
     /// [default: none for user events, 30s for all others]
+    ///
+    /// A timeout is reported as `handler_failed`. A command that is still running after 30 s is
+    /// reported as `handler_still_running`, and again whenever its time has doubled.
     #[arg(long, value_name = "TIME", requires = "on", value_parser = parse_up_to_hour)]
     handler_timeout: Option<Duration>,
 

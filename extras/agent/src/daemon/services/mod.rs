@@ -1,6 +1,13 @@
 //! The agent's local services. The agent runs their health checks and publishes each service as an
 //! entry in its per-node state. An entry is updated when a check's status or the service's
 //! maintenance state changes, and at a limited rate when a check's output changes.
+//!
+//! A change to the cluster's catalog costs an agent time in proportion to the instances that it
+//! touches: one for a changed instance, and those of the member for a suspicion or a death. The
+//! first lookup of a service after a change to it, and one per second that checks its RTTs, take
+//! time in proportion to that service. While the catalog is over budget, a change also costs time
+//! for each member that has services, and for each instance of a member above its share, if that
+//! member or the share has changed.
 
 mod check_connection;
 mod check_error;
@@ -74,6 +81,30 @@ pub struct ServiceArgs {
     /// `body=TEXT` and `no-redirects`. `script=COMMAND` takes the rest of the string, up to the
     /// next `check=`. Other members see only its exit status, unless `share-output` comes before
     /// it.
+    ///
+    /// A service without a port needs an explicit check or `no-check`. Only a service with `id=`
+    /// may have uppercase letters, `_` or `.` in its name. A value that starts with a quote is read
+    /// as in a shell; other quotes and backslashes are kept, as in `body={"a":1}`. A space can also
+    /// be written as %20. Quote any argument of a script that looks like an option, such as 'id=5'
+    /// or 'check=x'. The last line of a failing script's output is shown only by its own agent: in
+    /// the log, and to clients of the socket or with the token from --http-token-file.
+    ///
+    /// HTTP checks use only the status code, and tolerate invalid headers and endless bodies. They
+    /// follow up to ten redirects on the same host. A redirect to another port is followed only for
+    /// GET and HEAD, and without the check's headers. Any other redirect, such as one to https,
+    /// fails the check.
+    ///
+    /// If the agent cannot run a check, because it is out of file descriptors, memory or threads,
+    /// or stalls, the check keeps its status and the agent logs a warning. A TTL check can still
+    /// expire during a stall. The agent also warns when a new service takes the port of an
+    /// unhealthy one.
+    ///
+    /// An agent may register instances of up to 32 MiB, and all agents together have 256 MiB. An
+    /// instance counts as 2 KiB, or more with tags, metadata and checks. Instances also count
+    /// toward the agent's 1 MiB of state, which limits it to fewer if they have long tags or
+    /// failure reasons. An agent refuses services beyond its share. If the agents together exceed
+    /// the total, all of them ignore the same instances of the agents that have the most, and count
+    /// them in the metric swim_service_entries_ignored.
     #[arg(long, value_name = "NAME[:PORT] [OPTIONS]")]
     #[arg(value_parser = str::parse::<ServiceDefinition>)]
     pub service: Vec<ServiceDefinition>,
@@ -81,6 +112,9 @@ pub struct ServiceArgs {
     /// Accept instances of a service only from members with these names, where * matches any
     /// characters: `db=db-*,backup-1`. Repeatable. This agent omits instances on other members from
     /// DNS, service lists and handlers, so set the option on every agent. [default: all members]
+    ///
+    /// Changes take effect at a restart. `swim state` still shows the omitted entries. The agent
+    /// logs a warning if its rules exclude one of its own services.
     #[arg(long, value_name = "SERVICE=MEMBERS", value_parser = str::parse::<ServiceAllowList>)]
     pub service_allow: Vec<ServiceAllowList>,
 }
