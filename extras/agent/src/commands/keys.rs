@@ -30,9 +30,9 @@ use key_responses::ClusterKeyReport;
 /// would lock out a member, even one that has died or left, because that member may return. All
 /// members must be agents running with --key-file.
 ///
-/// An agent that was offline during a key rotation needs the new key. Copy another member's key
-/// file to its machine, and run the first two steps there with --local-only. The agent then rejoins
-/// automatically.
+/// An agent that was offline during a key rotation needs the new key, and prints its ID. Copy
+/// another member's key file to its machine, and run the first two steps there with --local-only.
+/// The agent then rejoins automatically.
 ///
 /// Anyone who has the old key can read the new key while it is being installed. If a key has
 /// leaked, copy the new key into the key files manually instead, and send SIGHUP to the agents.

@@ -41,7 +41,7 @@ Examples:
   swim query uptime
   swim query version --tag role=db --timeout 2s")]
 pub struct Args {
-    /// The name of the query.
+    /// The name of the query, at most 1 KiB.
     name: String,
 
     /// An optional text payload.

@@ -89,18 +89,29 @@ pub struct ConsulArgs {
     /// maintenance, node-level checks, and HTTPS, gRPC and script checks. It also rejects weights
     /// other than 1, an Address that it cannot resolve, names with punctuation other than `-`, `_`
     /// and `.`, one check ID for two services, and changes other than maintenance to a service from
-    /// its configuration. It ignores `stale`, `max_stale`, `consistent`, `cached`, `pretty`,
+    /// its configuration. Each agent has one copy of the catalog, so `stale`, `max_stale`,
+    /// `consistent` and `cached` have no effect. The agent also ignores `pretty`,
     /// `merge-central-config`, OutputMaxSize, the TLS fields, and unknown fields that are empty.
     /// The check field File, with an Interval, corresponds to `file=`. Durations have Go's units,
     /// up to h.
+    ///
+    /// An instance on probation has the critical check `_service_failing:ID`. One whose agent is
+    /// suspected or flapping has `_service_suspected:ID`, provided that other instances are
+    /// healthy, including one for each of its tags. A new HTTP or TCP check that takes more than
+    /// 1 s is critical until it completes. A check's Output is one line of at most 200 characters;
+    /// if only that changes, other agents learn of it once a minute.
+    ///
+    /// A host name in Address becomes one of its IP addresses, and is resolved again every 1 to
+    /// 5 s. The address is kept if the name stops resolving, and is replaced by another of the
+    /// name's addresses only if it refuses connections.
     ///
     /// Up to 4,096 clients can block in a query, or fewer if the hard limit on open files is below
     /// 8,400. Beyond that, the oldest query returns early. Indexes change only when the response
     /// does, and never decrease for a client that sends its last index, even behind a load
     /// balancer. After a restart, service lists get a new index. Until the agent is synchronized,
     /// list requests fail as DNS queries do. Status 429 means that the agent is busy, and the
-    /// request should be retried. Responses are limited to 32 MiB; if a list is longer, request
-    /// one service or node at a time.
+    /// request should be retried. Responses are limited to 32 MiB; if a list is longer, request one
+    /// service or node at a time.
     #[arg(long, value_name = "IP:PORT")]
     consul: Option<SocketAddr>,
 

@@ -47,6 +47,8 @@ pub struct ControlServerArgs {
     /// Path of the Unix socket for commands such as `swim members`. Only the user that runs the
     /// agent can connect. [default: swim/NAME.sock in $XDG_RUNTIME_DIR, in /run, or in a private
     /// temporary directory]
+    ///
+    /// On Windows, commands connect over loopback TCP instead.
     #[arg(long, value_name = "PATH", conflicts_with = "no_control")]
     control: Option<PathBuf>,
 
@@ -55,8 +57,8 @@ pub struct ControlServerArgs {
     no_control: bool,
 
     /// Also serve the control interface over TCP, as unencrypted HTTP. Without a token, the address
-    /// must be a loopback address, and clients can only read members, services, views, metrics and
-    /// health probes, and open the web UI.
+    /// must be a loopback address, and clients can only read members, services, views, coordinates,
+    /// metrics and health probes, and open the web UI.
     ///
     /// Cross-site requests from browsers are rejected. A body can have up to 1 MiB. The agent
     /// closes a connection that sends no request within 2 s, or that stops reading for 30 s.
@@ -69,6 +71,12 @@ pub struct ControlServerArgs {
     /// further ones get status 429. The read-only token can hold half of them, and open 32 streams
     /// of /v1/events; clients with full access can open another 32. These limits are lower if the
     /// hard limit on open files is below 1,200, or below 2,400 with --consul.
+    ///
+    /// An unknown query parameter gets status 400, and an unknown field in a body 422. GET
+    /// /v1/services gets 503 until the agent is synchronized, and GET /v1/phi gets 429 if the agent
+    /// already runs 32 monitors. GET /v1/recent-events needs this option and a token file. POST
+    /// /v1/services gets 409 if the services do not fit. Its response lists all of the agent's
+    /// services, so with hundreds of them, send many changes in one request.
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
 

@@ -29,7 +29,8 @@ pub struct EncryptionArgs {
     /// An agent is on loopback if --bind is a loopback address, and so is --advertise if it is set;
     /// the only host name that counts is localhost. TLS is not enough with --transport fallback,
     /// which also opens a UDP port. A reload rejects a configuration with which the agent would not
-    /// start for lack of a key.
+    /// start for lack of a key. --print-config prints such a configuration, and adds the error on
+    /// standard error.
     #[arg(long)]
     no_encryption: bool,
 

@@ -20,6 +20,8 @@ pub struct ProtocolArgs {
 
     /// A second label to accept. To change the label of a running cluster, restart all agents three
     /// times: accept the new label too, then swap the two labels, and then drop the old one.
+    ///
+    /// `swim info` shows an agent's labels.
     #[arg(long, value_name = "CLUSTER")]
     pub also_accept_label: Option<String>,
 

@@ -32,12 +32,17 @@ pub struct DataDirArgs {
     /// to a service takes effect immediately; if it is not saved within 5 s, the command returns
     /// an error and the agent keeps retrying.
     ///
-    /// Each name has its own files, so agents with --name can share a directory. Agents with the
-    /// same name get separate subdirectories of the default one if they run at the same time, or
-    /// have different labels and addresses. Without --name, different ports are enough, and the
-    /// files follow the host when its name changes, as in a new container. A voter then becomes a
-    /// new voter, so give it a fixed --name. Under a new --name or --data-dir, the agent starts
-    /// afresh, and says which files it has left behind.
+    /// A change rewrites its whole file, at about 0.7 KB for each service with one check.
+    /// Registering 1,000 services one by one therefore writes about 370 MB, whereas the changes of
+    /// one POST /v1/services share a write. A TTL update that keeps its status is saved within
+    /// about 10 s.
+    ///
+    /// Each name has its own files, ID.KIND, so agents with --name can share a directory. Agents
+    /// with the same name get separate subdirectories of the default one if they run at the same
+    /// time, or have different labels and addresses. Without --name, different ports are enough,
+    /// and the files follow the host when its name changes, as in a new container. A voter then
+    /// becomes a new voter, so give it a fixed --name. Under a new --name or --data-dir, the agent
+    /// starts afresh, and says which files it has left behind.
     ///
     /// If --tag, --state or --service overrides a saved value, the agent reports that, and keeps
     /// the former file as `*.overridden`. The agent refuses to start, and names the remedy, if a

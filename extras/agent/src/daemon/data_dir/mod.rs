@@ -2,11 +2,9 @@
 //! written until the agent has started and [claims](DataDir::claim) the directory.
 //!
 //! Tags, state entries, services, maintenance and TTL statuses have one file each, and a change
-//! replaces its file as a whole, so that a crash cannot damage it. A service with one check takes
-//! about 0.7 KB, so one registration among 1,000 services writes 0.7 MB, and registering them all
-//! one by one writes about 370 MB. Changes that arrive during a write share the next one, as do
-//! those of one `POST /v1/services`. A TTL update that keeps its status is saved within about
-//! 10 s, together with all others.
+//! replaces its file as a whole, so that a crash cannot damage it. Changes that arrive during a
+//! write share the next one, and TTL updates that keep their status are saved together. The help
+//! for `--data-dir` gives the cost.
 
 mod args;
 mod default_location;

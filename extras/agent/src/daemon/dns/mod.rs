@@ -42,8 +42,9 @@ pub struct DnsArgs {
     ///
     /// Private addresses include 100.64.0.0/10. Each one other than loopback gets up to 512 KiB of
     /// complete UDP responses per second, including IP and UDP headers, and then as much again of
-    /// empty, truncated ones. TCP connections are closed after 10 s. Zone transfers and reverse
-    /// (PTR) queries are refused.
+    /// empty, truncated ones. That budget is renewed once per second. TCP connections are closed
+    /// after 10 s. Zone transfers and reverse (PTR) queries are refused. A name without records
+    /// exists if there are names below it, such as example.com.node above db-1.example.com.node.
     ///
     /// SRV records have a stable order: the first instance of each member, then the second of each,
     /// and so on. The nearest instances have priority 0. A lookup never waits for a round-trip

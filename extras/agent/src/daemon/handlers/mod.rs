@@ -87,26 +87,30 @@ pub struct HandlerArgs {
     /// regains contact or --isolation-timeout expires. `complete` does not fire while no seed
     /// responds. The built-in queries run only handlers that name them, as in query:uptime.
     ///
-    /// Members with the same change are batched. Among entry changes, removals and newly unhealthy
-    /// instances come first, and members are served round-robin. A handler gets its earlier member
-    /// events before any other event, and its slow work for state entries delays all member events,
-    /// unless that work has its own --on. Member events and state entries do not wait for user
-    /// events or queries, so a command that subscribes to both kinds can run twice at the same
-    /// time. A query waits for the user events of its handler, even past its own timeout, so give
-    /// it its own --on if it must be answered during a deployment. Up to 16,384 user events and
-    /// queries, or 16 MiB, can be queued for a handler; beyond that, the agent drops the oldest
-    /// and reports the loss. Names from applications are cut to 1,024 bytes, but payloads never
-    /// are.
+    /// All handlers see the same member events, so one script can add servers to a list and another
+    /// can remove them. Members with the same change are batched. Among entry changes, removals and
+    /// newly unhealthy instances come first, and members are served round-robin. A handler gets its
+    /// earlier member events before any other event, and its slow work for state entries delays all
+    /// member events, unless that work has its own --on. Member events and state entries do not
+    /// wait for user events or queries, so a command that subscribes to both kinds can run twice at
+    /// the same time. A query waits for the user events of its handler, even past its own timeout,
+    /// so give it its own --on if it must be answered during a deployment. Up to 16,384 user events
+    /// and queries, or 16 MiB, can be queued for a handler; beyond that, the agent drops the oldest
+    /// and reports the loss. Names from applications are cut to 1,024 bytes with a warning, but
+    /// payloads never are.
     ///
     /// The agent refuses to start if it cannot run a command. Logs and events name its program, but
-    /// not its arguments. A handler is finished when its own process exits. Background processes
-    /// keep running; redirect their output, because writing it fails after the agent has exited. A
-    /// leaving agent fires member-leave for itself, and kills the commands that remain after 5 s.
-    /// After `kill -9`, they are killed shortly afterward, except on Windows.
+    /// not its arguments; if several handlers run the same program, their event types follow, as in
+    /// `curl (user:deploy)`. A handler is finished when its own process exits. Background processes
+    /// keep running, and their output is ignored. Redirect it, because writing it fails after the
+    /// agent has exited. A leaving agent fires member-leave for itself, kills the commands that
+    /// remain after 5 s, and names them in its log. After `kill -9`, they are killed shortly
+    /// afterward, except on Windows.
     ///
-    /// SIGHUP interrupts no command, and a handler that it removes still processes its pending
-    /// events. If it changes a command, the new one waits for the old one only for member events,
-    /// so for other events the two must not write the same file.
+    /// SIGHUP interrupts no command. A handler that it adds first receives the current members and
+    /// state entries, and one that it removes still processes its pending events. If it changes a
+    /// command, the new one waits for the old one only for member events, so for other events the
+    /// two must not write the same file.
     #[arg(long, value_name = "[TYPES=]COMMAND", value_parser = str::parse::<HandlerSpec>)]
     on: Vec<HandlerSpec>,
 

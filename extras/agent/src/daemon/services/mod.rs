@@ -85,9 +85,10 @@ pub struct ServiceArgs {
     /// A service without a port needs an explicit check or `no-check`. Only a service with `id=`
     /// may have uppercase letters, `_` or `.` in its name. A value that starts with a quote is read
     /// as in a shell; other quotes and backslashes are kept, as in `body={"a":1}`. A space can also
-    /// be written as %20. Quote any argument of a script that looks like an option, such as 'id=5'
-    /// or 'check=x'. The last line of a failing script's output is shown only by its own agent: in
-    /// the log, and to clients of the socket or with the token from --http-token-file.
+    /// be written as %20. Put `script=` last in its check, because the agent refuses other options
+    /// after it. Quote any argument of a script that looks like an option, such as 'id=5' or
+    /// 'check=x'. The last line of a failing script's output is shown only by its own agent: in the
+    /// log, and to clients of the socket or with the token from --http-token-file.
     ///
     /// HTTP checks use only the status code, and tolerate invalid headers and endless bodies. They
     /// follow up to ten redirects on the same host. A redirect to another port is followed only for
@@ -96,8 +97,8 @@ pub struct ServiceArgs {
     ///
     /// If the agent cannot run a check, because it is out of file descriptors, memory or threads,
     /// or stalls, the check keeps its status and the agent logs a warning. A TTL check can still
-    /// expire during a stall. The agent also warns when a new service takes the port of an
-    /// unhealthy one.
+    /// expire during a stall. Services can share a port, but the agent warns when a new service
+    /// takes the port of an unhealthy one.
     ///
     /// An agent may register instances of up to 32 MiB, and all agents together have 256 MiB. An
     /// instance counts as 2 KiB, or more with tags, metadata and checks. Instances also count
@@ -114,7 +115,8 @@ pub struct ServiceArgs {
     /// DNS, service lists and handlers, so set the option on every agent. [default: all members]
     ///
     /// Changes take effect at a restart. `swim state` still shows the omitted entries. The agent
-    /// logs a warning if its rules exclude one of its own services.
+    /// logs a warning if its rules exclude one of its own services. In the configuration file,
+    /// write `service-allow = { db = ["db-*", "backup-1"] }`.
     #[arg(long, value_name = "SERVICE=MEMBERS", value_parser = str::parse::<ServiceAllowList>)]
     pub service_allow: Vec<ServiceAllowList>,
 }
