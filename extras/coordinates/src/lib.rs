@@ -3,7 +3,8 @@
 //! This is Vivaldi with heights (Dabek et al., SIGCOMM 2004), as a sans-IO
 //! [`Layer`](swim_protocol::layer::Layer) that needs no allocator. Once per probe interval, a
 //! member measures the RTT to one peer, and moves its [`Coordinate`] so that their distance gets
-//! closer to that RTT. Failure detection does not use coordinates.
+//! closer to that RTT. Failure detection does not use coordinates, and members that do not run the
+//! layer are unaffected.
 //!
 //! ```
 //! use swim_coordinates::Vivaldi;

@@ -1,5 +1,5 @@
 //! Leader election, leases with fencing tokens, and consistent membership views, as an optional
-//! layer of a SWIM node.
+//! layer of a SWIM node. Members that do not run it are unaffected.
 //!
 //! **This layer is experimental in 0.1.** Its API, wire format and saved state may change.
 //!
@@ -105,7 +105,8 @@
 //! - A voter's member table must have capacity for the whole cluster. Its load grows with the
 //!   cluster, because the voters handle all renewals.
 //! - A new cluster with one or two eligible members has one voter, one with three or four has
-//!   three, and a larger one has five. A failed voter keeps its vote if none can replace it.
+//!   three, and a larger one has five. A failed voter keeps its vote if none can replace it,
+//!   because it may return. A voter whose disk is full or hangs stops voting.
 //! - A new member starts loading the view again whenever the view changes. With thousands of
 //!   members and a high RTT, it can join only while the view is stable.
 //! - A new candidate waits 17/16 of a lease, even for a vacant role, so keys that move to it have
