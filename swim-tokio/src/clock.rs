@@ -9,9 +9,9 @@ const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 
 /// A monotonic clock that measures the time since the member started.
 ///
-/// On Linux, the clock keeps running while the machine is suspended (`CLOCK_BOOTTIME`). A member
-/// must notice that its machine was suspended, or it would suspect other members because of the
-/// acks it missed. Other systems use [`std::time::Instant`], whose behavior during a suspend is
+/// On Linux and macOS, the clock keeps running while the machine is suspended. A member must
+/// notice that its machine was suspended, or it would suspect other members because of the acks
+/// that it missed. Other systems use [`std::time::Instant`], whose behavior during a suspend is
 /// platform-specific. A paused virtual machine cannot detect that it was paused.
 ///
 /// tokio's timers do not advance while the machine is suspended. After a resume, the first incoming
@@ -74,18 +74,24 @@ impl Clock {
 }
 
 /// Returns the total time that the machine has been suspended since it booted.
-#[cfg(target_os = "linux")]
+#[cfg(any(target_os = "linux", target_os = "macos"))]
 fn suspended_time() -> Duration {
+    use nix::libc;
     use nix::time::{ClockId, clock_gettime};
 
-    let read = |clock| clock_gettime(clock).map_or(Duration::ZERO, Duration::from);
-    // Read `CLOCK_BOOTTIME` first, so that a stall between the two reads is not mistaken for a
-    // suspend.
-    let since_boot = read(ClockId::CLOCK_BOOTTIME);
-    since_boot.saturating_sub(read(ClockId::CLOCK_MONOTONIC))
+    // The two clocks run at the same rate, but only the first runs during a suspend.
+    #[cfg(target_os = "linux")]
+    let (total, awake) = (libc::CLOCK_BOOTTIME, libc::CLOCK_MONOTONIC);
+    #[cfg(target_os = "macos")]
+    let (total, awake) = (libc::CLOCK_MONOTONIC_RAW, libc::CLOCK_UPTIME_RAW);
+
+    let read = |id| clock_gettime(ClockId::from_raw(id)).map_or(Duration::ZERO, Duration::from);
+    // In this order, a stall between the two reads is not mistaken for a suspend.
+    let since_boot = read(total);
+    since_boot.saturating_sub(read(awake))
 }
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
 fn suspended_time() -> Duration {
     Duration::ZERO
 }
