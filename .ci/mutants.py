@@ -145,9 +145,9 @@ MUTANTS = [
          "if MUTANT && update.state.status == Status::Left {"
          " update.state.status = Status::Dead; }"),
     ]),
-    Mutant(8, "a node neither remembers nor pings dead members", [
-        ("node/reconnect/lost_peers.rs", "if change.after != Status::Dead", "|| MUTANT"),
-        ("node/reconnect/mod.rs", "row.status() == Status::Dead", "&& !MUTANT"),
+    # The pings are still counted, or a check of the counter would fail before the guarantee does.
+    Mutant(8, "a node does not ping dead members", [
+        ("node/reconnect/mod.rs", "core.stats.reconnects.inc();", "if MUTANT { return; }"),
     ]),
     Mutant(8, "a seed is not revisited", [
         ("node/joining/seeds/mod.rs",
