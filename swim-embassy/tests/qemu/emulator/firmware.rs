@@ -67,9 +67,9 @@ fn output(command: &mut Command) -> Option<String> {
 /// Runs a build in the `firmware` directory of the tested crate, and returns the output directory.
 fn build(arguments: &[&str]) -> PathBuf {
     let program = env::current_exe().expect("a path");
-    // Cargo marks its target directory with this file.
-    let target = program.ancestors().find(|directory| directory.join("CACHEDIR.TAG").exists());
-    let target = target.expect("a program that cargo has built");
+    // Cargo locks the directory of each profile, which is inside the target directory.
+    let profile = program.ancestors().find(|directory| directory.join(".cargo-lock").exists());
+    let target = profile.and_then(Path::parent).expect("a program that cargo has built");
     let built = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("firmware/thumb.sh"))
         .args(["build", TARGET])
         .args(arguments)
