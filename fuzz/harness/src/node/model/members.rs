@@ -338,10 +338,31 @@ impl Member {
 
 impl Model {
     pub(super) fn receive_update(&mut self, update: &Update<'_, Addr>, packet: &Packet<'_, Addr>) {
-        use Message::{Join, Page, Ping, Sync, SyncReply, Welcome};
-        let Header { sender, period, .. } = packet.header;
+        use Message::{Page, Sync, SyncReply, Welcome};
         let is_table_copy =
             matches!(packet.message, Some(Page(_) | Welcome(_) | Sync(_) | SyncReply(_)));
+        self.apply_update(update, packet, is_table_copy);
+        // **Second-hand records**: a removed member that a peer's table lists as alive.
+        if is_table_copy
+            && update.state.status == Status::Alive
+            && let Some(member) = self.members.get(&update.id)
+            && member.state.status() == Status::Left
+            && !member.accusers.is_empty()
+            && let Some(info) = &member.info
+        {
+            let removed_at = Some(member.incarnation);
+            self.expect_spare_ping("Second-hand records", update.id, info.address, removed_at);
+        }
+    }
+
+    fn apply_update(
+        &mut self,
+        update: &Update<'_, Addr>,
+        packet: &Packet<'_, Addr>,
+        is_table_copy: bool,
+    ) {
+        use Message::{Join, Ping};
+        let Header { sender, period, .. } = packet.header;
         let id = update.id;
         let mut record = Record::from(update);
         if self.config.distrust_icmp && record.status == Status::Suspect {
