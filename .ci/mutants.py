@@ -150,7 +150,7 @@ MUTANTS = [
         ("node/reconnect/mod.rs", "core.stats.reconnects.inc();", "if MUTANT { return; }"),
     ]),
     Mutant(8, "a seed is not revisited", [
-        ("node/joining/seeds/mod.rs",
+        ("node/joining/seeds/seed.rs",
          "let is_revisit = self.schedule.request_kind() == RequestKind::Revisit;",
          "if MUTANT && is_revisit { return; }"),
     ], "members_with_the_same_seed_become_one_cluster_after_any_history", "expected: one cluster"),

@@ -1,5 +1,5 @@
 //! Finds the address of a client whose connection may come from a proxy on this host, such as the
-//! sidecar of a service mesh. Replies to the proxy's own address would reach nobody.
+//! sidecar of a service mesh. Replies to the proxy's own address would reach no member.
 //!
 //! The server has to ask for the client's address. Putting it in the handshake would save a round
 //! trip, but members of the first format reject a longer handshake.

@@ -112,7 +112,7 @@ impl DataDir {
         let this = self.clone();
         move |builder| {
             let Self::Open(open) = this else { return builder };
-            // The member would refuse to start, and nobody has asked for this directory.
+            // The member would refuse to start, and the user has not asked for this directory.
             if open.is_default && !open.was_writable {
                 return builder;
             }

@@ -1,53 +1,36 @@
 //! The seed policy: which seed is contacted when.
 //!
-//! A [`Seed`] is an address or a name. Its [`Schedule`] decides when to make an *attempt*, which
+//! A [`Seed`] is an address or a name. Its schedule decides when to make an *attempt*, which
 //! sends one join request each to some of its addresses. Some requests come from a new source port,
 //! to escape a stale NAT flow. A seed that has admitted the node is still
 //! *revisited*, because it may also lead to a separate cluster.
-//!
-//! All members usually have the same seeds. When a timer expires, a member therefore makes its
-//! attempt only with a probability that keeps the rate of the whole cluster constant. Unlike a
-//! longer interval, this follows the cluster size immediately.
 //!
 //! Rule in `PROTOCOL.md`: **Seed policy**.
 
 #[cfg(feature = "alloc")]
 pub(crate) mod names;
+mod schedule;
+mod seed;
 
-#[cfg(feature = "alloc")]
-use alloc::boxed::Box;
 #[cfg(feature = "alloc")]
 use alloc::vec::Vec;
-use core::{fmt, slice};
+use core::fmt;
 
 use crate::address::{Address, Reach};
-use crate::config::{RECONNECT_INTERVAL_PER_MEMBER, ValidatedConfig};
 use crate::error::{AddSeedError, UnknownSeed};
-use crate::event::{Event, Warning};
+use crate::event::Event;
+#[cfg(feature = "alloc")]
+use crate::event::Warning;
 use crate::member::NodeId;
 use crate::node::Core;
 use crate::node::joining::{Joiner, Joining};
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_SEEDS, Storage};
-use crate::table::Row;
-use crate::time::{CompactDuration, Instant};
-use crate::wire::RejectReason;
+use crate::time::Instant;
 
-/// How long an address may be silent before it counts as unresponsive.
-const RESPONSE_TIMEOUT: CompactDuration = CompactDuration::from_millis(1_500);
-
-/// Number of join retries at the minimum delay before the backoff starts. If a thousand nodes join
-/// at once and a third of all packets are lost, the unluckiest node needs about this many retries.
-/// No member table is complete until that node has joined.
-const FAST_RETRIES: u8 = 8;
-
-/// The mean time between two attempts of a whole cluster to reach a seed that it is missing.
-const CLUSTER_RETRY_INTERVAL: CompactDuration = RECONNECT_INTERVAL_PER_MEMBER;
-
-/// The mean time between two revisits of a seed by a whole cluster.
-const CLUSTER_REVISIT_INTERVAL: CompactDuration = CompactDuration::from_millis(2_500);
-
-/// The cluster interval at which a node skips no attempt.
-const NO_CLUSTER_LIMIT: CompactDuration = CompactDuration::ZERO;
+pub(crate) use schedule::SeedContext;
+use schedule::{RequestKind, SeedState};
+pub(crate) use seed::JoinResponse;
+use seed::{Seed, SeedAddress, Target};
 
 /// The state of a node's seeds, from [`seeds`](crate::unstable::NodeExt::seeds).
 pub struct Seeds<'n, A: Address, S: Storage> {
@@ -72,101 +55,6 @@ pub(crate) struct SeedList<A, L: Limits> {
     removed: Vec<Seed<A>>,
     #[cfg(feature = "alloc")]
     needs_label_warning: Option<Warning<A>>,
-}
-
-/// The parts of a node that the seed policy depends on.
-pub(crate) struct SeedContext<'n, A: Address, S: Storage> {
-    pub core: &'n mut Core<A, S>,
-    /// By how much a congestion backoff divides the rate of retries in the cluster.
-    pub congestion_multiplier: u32,
-}
-
-/// The outcome of a join request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum JoinResponse {
-    Admitted {
-        by: NodeId,
-    },
-    Rejected(RejectReason),
-    /// A load balancer has routed the request back to the local node.
-    Hairpin,
-}
-
-/// One seed, and the progress of joining through it.
-struct Seed<A> {
-    target: Target<A>,
-    schedule: Schedule,
-    /// The address whose response has not been reported to the application yet.
-    unreported: Option<A>,
-    /// An address that has admitted the local node, and whose table has not been synced yet.
-    deferred_sync: Option<A>,
-    silence_warning: SilenceWarning,
-    /// Whether the seed came from an offer, which any host on the link can send.
-    is_discovered: bool,
-    /// Whether the seed has turned out to be another address of the local node's socket.
-    is_local: bool,
-}
-
-enum Target<A> {
-    Address(SeedAddress<A>),
-    #[cfg(feature = "alloc")]
-    Name(Box<names::SeedName<A>>),
-}
-
-/// The progress of a seed's only [`Warning::SeedUnresponsive`].
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum SilenceWarning {
-    NotDue,
-    Due,
-    Reported,
-}
-
-/// Decides when a seed is contacted.
-#[derive(Debug)]
-struct Schedule {
-    state: SeedState,
-    deadline: Instant,
-    /// How often the timer has expired in this state.
-    timeouts: u8,
-    /// Whether a request has reached a member in this state.
-    has_reached_member: bool,
-}
-
-/// How far joining through a seed has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SeedState {
-    /// The seed has not admitted the local node yet.
-    New,
-    /// This member has admitted the local node.
-    Admitted(NodeId),
-    /// This member had admitted the local node, but has since died or left.
-    Lost(NodeId),
-}
-
-/// One address of a seed.
-#[derive(Clone, Copy, Debug)]
-struct SeedAddress<A> {
-    address: A,
-    /// The sequence number of the join requests, which responses echo.
-    seq: u32,
-    /// Whether the current attempt has yet to send a request to this address.
-    is_due: bool,
-    /// The last request, until it is admitted. Without one, responses are ignored.
-    request: Option<RequestKind>,
-    /// Whether the last request comes from a new source port.
-    uses_new_port: bool,
-    response: Option<JoinResponse>,
-    /// When the oldest unanswered request was sent, or [`Instant::MAX`] if there is none.
-    silent_since: Instant,
-}
-
-/// The purpose of a join request. Both kinds are the same on the wire.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RequestKind {
-    /// The local node needs to be admitted through the seed.
-    Join,
-    /// The seed has admitted the local node, but may also lead to a separate cluster.
-    Revisit,
 }
 
 impl<'n, A: Address, S: Storage> Seeds<'n, A, S> {
@@ -386,8 +274,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
         if self.needs_label_warning.is_some() {
             return true;
         }
-        self.iter()
-            .any(|seed| seed.unreported.is_some() || seed.silence_warning == SilenceWarning::Due)
+        self.iter().any(Seed::has_event)
     }
 
     pub(super) fn pop_event(&mut self) -> Option<Event<A>> {
@@ -513,295 +400,4 @@ impl<A: Address, L: Limits> SeedList<A, L> {
         let seeds = seeds.chain(&mut self.names);
         seeds
     }
-}
-
-impl<A: Address> Seed<A> {
-    const fn new(target: Target<A>, now: Instant) -> Self {
-        let schedule = Schedule::new(SeedState::New, now);
-        Self {
-            target,
-            schedule,
-            unreported: None,
-            deferred_sync: None,
-            silence_warning: SilenceWarning::NotDue,
-            is_discovered: false,
-            is_local: false,
-        }
-    }
-
-    fn handle_timeout<S: Storage>(&mut self, context: &mut SeedContext<'_, A, S>) {
-        // A node that has lost its ID sends no join requests, so it expects no response.
-        if context.core.table.local_record().is_live() {
-            self.detect_silence(context.core.now);
-        }
-        if !self.schedule.poll_attempt(context) {
-            return;
-        }
-        #[cfg(feature = "alloc")]
-        if let Target::Name(name) = &mut self.target
-            && name.defer_attempt_for_lookup(self.schedule.state, context)
-        {
-            return;
-        }
-        self.start_attempt(context);
-    }
-
-    fn detect_silence(&mut self, now: Instant) {
-        // Any host on the link can offer addresses, and could flood the log with them.
-        if self.is_discovered || self.schedule.state != SeedState::New {
-            return;
-        }
-        let is_silent = self.addresses().iter().any(|entry| entry.is_unresponsive(now));
-        if is_silent && self.silence_warning == SilenceWarning::NotDue {
-            self.silence_warning = SilenceWarning::Due;
-        }
-    }
-
-    /// Selects the addresses that get a join request.
-    fn start_attempt<S: Storage>(&mut self, context: &SeedContext<'_, A, S>) {
-        let is_revisit = self.schedule.request_kind() == RequestKind::Revisit;
-        let addresses = self.addresses_mut();
-        addresses.iter_mut().for_each(|entry| entry.is_due = true);
-        if is_revisit {
-            // A server that is away for a restart may return knowing nobody, and is not probed.
-            let is_away = |row: &Row<'_, A>| row.is_asleep() && !row.is_device();
-            for member in context.core.table.iter().filter(|row| row.is_live() && !is_away(row)) {
-                let found =
-                    addresses.binary_search_by_key(&member.address(), |entry| Some(entry.address));
-                if let Some(found) = found.ok().and_then(|index| addresses.get_mut(index)) {
-                    found.skip();
-                }
-            }
-        }
-        #[cfg(feature = "alloc")]
-        if let Target::Name(name) = &mut self.target {
-            name.limit_due_addresses(context.core.table.live_count());
-        }
-    }
-
-    fn accept_response(
-        &mut self,
-        seq: u32,
-        response: JoinResponse,
-        is_from_same_cluster: bool,
-        revisit_at: Instant,
-    ) -> bool {
-        let Some(sender) = self.addresses_mut().iter_mut().find(|entry| entry.seq == seq) else {
-            return false;
-        };
-        let Some(kind) = sender.request else { return false };
-        // A seed that rejects the node also rejects every retry, so report only changes.
-        let is_changed = sender.record_response(response);
-        let address = sender.address;
-        let is_admission = matches!(response, JoinResponse::Admitted { .. });
-        let is_relevant = match kind {
-            // Another address of the name may have been faster.
-            RequestKind::Join => self.schedule.request_kind() == RequestKind::Join,
-            RequestKind::Revisit => !(is_admission && is_from_same_cluster),
-        };
-        if let JoinResponse::Admitted { by } = response
-            && (is_relevant || kind == RequestKind::Revisit)
-        {
-            self.is_local = false;
-            self.schedule.record_admission(by, revisit_at);
-        }
-        if is_relevant && is_changed {
-            self.unreported = Some(address);
-        }
-        is_relevant
-    }
-
-    fn restart(&mut self, state: SeedState, at: Instant) {
-        self.schedule = Schedule::new(state, at.min(self.schedule.deadline));
-        self.addresses_mut().iter_mut().for_each(SeedAddress::restart);
-        #[cfg(feature = "alloc")]
-        if let Target::Name(name) = &mut self.target {
-            name.restart();
-        }
-    }
-
-    fn pop_event(&mut self) -> Option<Event<A>> {
-        if self.silence_warning == SilenceWarning::Due {
-            self.silence_warning = SilenceWarning::Reported;
-            if let Some(silent) = self.addresses().iter().min_by_key(|entry| entry.silent_since) {
-                return Some(Event::Warning(Warning::SeedUnresponsive { seed: silent.address }));
-            }
-        }
-        let seed = self.unreported.take()?;
-        match self.find_address(seed)?.response? {
-            JoinResponse::Admitted { by } => Some(Event::JoinAccepted { seed, by }),
-            JoinResponse::Rejected(reason) => Some(Event::JoinRejected { seed, reason }),
-            JoinResponse::Hairpin => None,
-        }
-    }
-
-    fn find_address(&self, address: A) -> Option<&SeedAddress<A>> {
-        self.addresses().iter().find(|entry| entry.address == address)
-    }
-
-    /// Returns the addresses in ascending order.
-    fn addresses(&self) -> &[SeedAddress<A>] {
-        match &self.target {
-            Target::Address(address) => slice::from_ref(address),
-            #[cfg(feature = "alloc")]
-            Target::Name(name) => &name.addresses,
-        }
-    }
-
-    fn addresses_mut(&mut self) -> &mut [SeedAddress<A>] {
-        match &mut self.target {
-            Target::Address(address) => slice::from_mut(address),
-            #[cfg(feature = "alloc")]
-            Target::Name(name) => &mut name.addresses,
-        }
-    }
-}
-
-impl Schedule {
-    const fn new(state: SeedState, deadline: Instant) -> Self {
-        Self { state, deadline, timeouts: 0, has_reached_member: false }
-    }
-
-    /// Restarts the expired timer, and returns whether to make an attempt now.
-    fn poll_attempt<A: Address, S: Storage>(
-        &mut self,
-        context: &mut SeedContext<'_, A, S>,
-    ) -> bool {
-        let live = self.state.member().filter(|&id| context.core.table.is_live(id));
-        if let Some(id) = live {
-            // A lost member may have returned by itself.
-            self.state = SeedState::Admitted(id);
-        }
-        let (interval, cluster_interval) = self.intervals(live.is_some(), context);
-        if interval.is_zero() {
-            // Reconnecting is disabled.
-            self.deadline = Instant::MAX;
-            return false;
-        }
-        self.timeouts = self.timeouts.saturating_add(1);
-        let delay = context.core.rng.jittered(interval);
-        self.deadline = context.core.after(delay);
-        // The probability is `interval / (cluster_interval * members)`.
-        let rank = context.core.rng.below(context.core.table.live_count()) as u32;
-        cluster_interval.saturating_mul(rank) < interval
-    }
-
-    /// Returns the mean time between two attempts by this node, and by the whole cluster.
-    fn intervals<A: Address, S: Storage>(
-        &self,
-        is_member_live: bool,
-        context: &SeedContext<'_, A, S>,
-    ) -> (CompactDuration, CompactDuration) {
-        let config = &context.core.config;
-        let retry =
-            backoff(self.timeouts.saturating_sub(FAST_RETRIES), config).min(config.max_join_retry);
-        let early_revisit = backoff(self.timeouts, config);
-        let interval = match self.state {
-            // The application is waiting for the result, and may be the only one with this seed.
-            SeedState::New if self.timeouts < FAST_RETRIES => return (retry, NO_CLUSTER_LIMIT),
-            SeedState::New => retry,
-            SeedState::Lost(_) if context.core.is_alone() => retry.min(config.lost_seed_retry),
-            // With a partial view, the node cannot tell how many members share the work.
-            SeedState::Lost(_) if context.core.has_partial_view() => config.reconnect_interval,
-            SeedState::Lost(_) => config.lost_seed_retry,
-            // The member is not in the table, so its death would go unnoticed.
-            SeedState::Admitted(_) if !is_member_live => config.reconnect_interval,
-            // Groups that start at the same time are the most likely to have missed each other.
-            SeedState::Admitted(_) if early_revisit < config.reconnect_interval => early_revisit,
-            SeedState::Admitted(_) => return (config.reconnect_interval, CLUSTER_REVISIT_INTERVAL),
-        };
-        (interval, CLUSTER_RETRY_INTERVAL.saturating_mul(context.congestion_multiplier))
-    }
-
-    /// Restarts the backoff, because an address check takes several requests. This happens only
-    /// once, so that a node that stays unreachable still backs off.
-    fn record_progress(&mut self, retry_at: Instant) {
-        if !self.has_reached_member && self.request_kind() == RequestKind::Join {
-            self.has_reached_member = true;
-            self.timeouts = 0;
-            self.deadline = self.deadline.min(retry_at);
-        }
-    }
-
-    /// Records an admission. After a join, the first revisit is due at `revisit_at`.
-    fn record_admission(&mut self, by: NodeId, revisit_at: Instant) {
-        match self.request_kind() {
-            RequestKind::Join => *self = Self::new(SeedState::Admitted(by), revisit_at),
-            RequestKind::Revisit => self.state = SeedState::Admitted(by),
-        }
-    }
-
-    const fn request_kind(&self) -> RequestKind {
-        match self.state {
-            SeedState::New | SeedState::Lost(_) => RequestKind::Join,
-            SeedState::Admitted(_) => RequestKind::Revisit,
-        }
-    }
-}
-
-impl SeedState {
-    /// Returns the member that last admitted the local node.
-    const fn member(self) -> Option<NodeId> {
-        match self {
-            Self::New => None,
-            Self::Admitted(id) | Self::Lost(id) => Some(id),
-        }
-    }
-}
-
-impl<A> SeedAddress<A> {
-    const fn new(address: A, seq: u32) -> Self {
-        Self {
-            address,
-            seq,
-            is_due: false,
-            request: None,
-            uses_new_port: false,
-            response: None,
-            silent_since: Instant::MAX,
-        }
-    }
-
-    fn record_request(&mut self, kind: RequestKind, now: Instant) {
-        // Once it is known where the usual flow leads, only a new flow can reach another node. The
-        // ports alternate, because a firewall may accept only the usual one.
-        let is_flow_known = self.response.is_some() || self.is_unresponsive(now);
-        self.uses_new_port = is_flow_known && !self.uses_new_port;
-        self.is_due = false;
-        self.request = Some(kind);
-        self.silent_since = self.silent_since.min(now);
-    }
-
-    /// Returns whether the response differs from the previous one.
-    fn record_response(&mut self, response: JoinResponse) -> bool {
-        if matches!(response, JoinResponse::Admitted { .. }) {
-            self.request = None;
-        }
-        self.silent_since = Instant::MAX;
-        self.response.replace(response) != Some(response)
-    }
-
-    /// Leaves this address out of the current attempt, because a live member has it.
-    const fn skip(&mut self) {
-        self.is_due = false;
-        self.silent_since = Instant::MAX;
-    }
-
-    /// Forgets any silence, and any admission so that the next one is reported.
-    fn restart(&mut self) {
-        self.silent_since = Instant::MAX;
-        self.response.take_if(|response| matches!(response, JoinResponse::Admitted { .. }));
-    }
-
-    fn is_awaiting_response(&self) -> bool {
-        self.request == Some(RequestKind::Join) && self.response.is_none()
-    }
-
-    fn is_unresponsive(&self, now: Instant) -> bool {
-        now.compact_since(self.silent_since) >= RESPONSE_TIMEOUT
-    }
-}
-
-fn backoff(doublings: u8, config: &ValidatedConfig) -> CompactDuration {
-    config.min_join_retry.saturating_mul(1_u32.checked_shl(doublings.into()).unwrap_or(u32::MAX))
 }

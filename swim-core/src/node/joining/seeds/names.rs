@@ -18,10 +18,11 @@ use crate::address::{Address, Reach};
 use crate::error::{AddSeedError, UnknownSeed};
 use crate::event::Warning;
 use crate::member::NodeId;
-use crate::node::joining::seeds::{
-    CLUSTER_RETRY_INTERVAL, JoinResponse, RESPONSE_TIMEOUT, Seed, SeedAddress, SeedContext,
-    SeedList, SeedState, Seeds, Target,
+use crate::node::joining::seeds::schedule::{CLUSTER_RETRY_INTERVAL, SeedContext, SeedState};
+use crate::node::joining::seeds::seed::{
+    JoinResponse, RESPONSE_TIMEOUT, Seed, SeedAddress, Target,
 };
+use crate::node::joining::seeds::{SeedList, Seeds};
 use crate::node::joining::{Joiner, Joining};
 use crate::node::{Core, Lifecycle};
 use crate::rng::Rng;
