@@ -1,6 +1,6 @@
-//! The seed policy: which seed is contacted when.
+//! The list of a node's seeds.
 //!
-//! A [`Seed`] is an address or a name. Its schedule decides when to make an *attempt*, which
+//! A [`Seed`] is an address or a name. Its [`schedule`] decides when to make an *attempt*, which
 //! sends one join request each to some of its addresses. Some requests come from a new source port,
 //! to escape a stale NAT flow. A seed that has admitted the node is still
 //! *revisited*, because it may also lead to a separate cluster.
@@ -16,7 +16,7 @@ mod seed;
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::address::{Address, Reach};
+use crate::address::Address;
 use crate::error::{AddSeedError, UnknownSeed};
 use crate::event::Event;
 #[cfg(feature = "alloc")]
@@ -178,26 +178,13 @@ impl<A: Address, L: Limits> SeedList<A, L> {
 
     /// Returns the address and sequence number of the next join request to send.
     pub(super) fn pop_request(&mut self, now: Instant) -> Option<(A, u32)> {
-        self.iter_mut().find_map(|seed| {
-            let kind = seed.schedule.request_kind();
-            let due = seed.addresses_mut().iter_mut().find(|entry| entry.is_due)?;
-            due.record_request(kind, now);
-            Some((due.address, due.seq))
-        })
+        self.iter_mut().find_map(|seed| seed.pop_request(now))
     }
 
     /// Records that the request with sequence number `seq` has reached a member, so that a delay
     /// is caused by the local node's address or ID.
     pub(super) fn record_progress(&mut self, seq: u32, retry_at: Instant) {
-        for seed in self.iter_mut() {
-            if let Some(address) = seed.addresses_mut().iter_mut().find(|to| to.seq == seq) {
-                // A response at a new port does not show that the usual one works.
-                if !address.uses_new_port {
-                    address.silent_since = Instant::MAX;
-                }
-                seed.schedule.record_progress(retry_at);
-            }
-        }
+        self.iter_mut().for_each(|seed| seed.record_progress(seq, retry_at));
     }
 
     /// Handles the response to a join request. `is_from_same_cluster` says whether its sender was
@@ -218,14 +205,7 @@ impl<A: Address, L: Limits> SeedList<A, L> {
     /// balancer with source NAT can look the same.
     pub(super) fn detect_own_address(&mut self, seq: u32, from: A) {
         for seed in self.addresses.as_mut_slice() {
-            let [to] = seed.addresses() else { continue };
-            // An IPv4 address may be mapped into IPv6.
-            let canonical = to.address.with_host_of(to.address);
-            let is_same_port = from.with_host_of(canonical) == canonical;
-            // Packets to any loopback address come from 127.0.0.1.
-            let is_same_host =
-                canonical.with_host_of(from) == canonical || canonical.reach() == Reach::Host;
-            seed.is_local |= to.seq == seq && is_same_port && is_same_host;
+            seed.detect_own_address(seq, from);
         }
     }
 

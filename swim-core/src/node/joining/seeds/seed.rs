@@ -4,7 +4,7 @@
 use alloc::boxed::Box;
 use core::slice;
 
-use crate::address::Address;
+use crate::address::{Address, Reach};
 use crate::event::{Event, Warning};
 use crate::member::NodeId;
 #[cfg(feature = "alloc")]
@@ -139,6 +139,34 @@ impl<A: Address> Seed<A> {
         }
     }
 
+    pub(super) fn pop_request(&mut self, now: Instant) -> Option<(A, u32)> {
+        let kind = self.schedule.request_kind();
+        let due = self.addresses_mut().iter_mut().find(|entry| entry.is_due)?;
+        due.record_request(kind, now);
+        Some((due.address, due.seq))
+    }
+
+    pub(super) fn record_progress(&mut self, seq: u32, retry_at: Instant) {
+        if let Some(address) = self.addresses_mut().iter_mut().find(|to| to.seq == seq) {
+            // A response at a new port does not show that the usual one works.
+            if !address.uses_new_port {
+                address.silent_since = Instant::MAX;
+            }
+            self.schedule.record_progress(retry_at);
+        }
+    }
+
+    pub(super) fn detect_own_address(&mut self, seq: u32, from: A) {
+        let [to] = self.addresses() else { return };
+        // An IPv4 address may be mapped into IPv6.
+        let canonical = to.address.with_host_of(to.address);
+        let is_same_port = from.with_host_of(canonical) == canonical;
+        // Packets to any loopback address come from 127.0.0.1.
+        let is_same_host =
+            canonical.with_host_of(from) == canonical || canonical.reach() == Reach::Host;
+        self.is_local |= to.seq == seq && is_same_port && is_same_host;
+    }
+
     pub(super) fn accept_response(
         &mut self,
         seq: u32,
@@ -212,7 +240,7 @@ impl<A: Address> Seed<A> {
         }
     }
 
-    pub(super) fn addresses_mut(&mut self) -> &mut [SeedAddress<A>] {
+    fn addresses_mut(&mut self) -> &mut [SeedAddress<A>] {
         match &mut self.target {
             Target::Address(address) => slice::from_mut(address),
             #[cfg(feature = "alloc")]
@@ -234,7 +262,7 @@ impl<A> SeedAddress<A> {
         }
     }
 
-    pub(super) fn record_request(&mut self, kind: RequestKind, now: Instant) {
+    fn record_request(&mut self, kind: RequestKind, now: Instant) {
         // Once it is known where the usual flow leads, only a new flow can reach another node. The
         // ports alternate, because a firewall may accept only the usual one.
         let is_flow_known = self.response.is_some() || self.is_unresponsive(now);
