@@ -1,9 +1,10 @@
-//! Checks that the events a node reports about a member form a valid sequence.
+//! Checks that the events a node reports about a member form a valid sequence, and announce
+//! each change of its record.
 //!
 //! The fuzz harness compiles this file too, without the rest of the simulator, so it may import
 //! only from `swim_protocol`.
 
-use swim_protocol::{Event, Status};
+use swim_protocol::{Capabilities, Event, Member, Status};
 
 /// A member's state as implied by the events reported so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,6 +51,66 @@ impl EventImpliedState {
             Self::Live(reported) => live == Some(reported),
             Self::Unknown | Self::Gone(_) => live.is_none(),
             Self::Missed => true,
+        }
+    }
+}
+
+/// What an application has read about a member at the events that announce a change of its record.
+#[derive(Clone, Debug)]
+pub(super) struct ReportedRecord<A> {
+    generation: Option<u16>,
+    pub address: Option<A>,
+    pub former_addresses: Vec<A>,
+    capabilities: Capabilities,
+    metadata: Vec<u8>,
+    is_asleep: bool,
+}
+
+impl<A: Copy + PartialEq> ReportedRecord<A> {
+    /// Reads the fields whose change the event announces. An error is the broken promise.
+    pub fn read(&mut self, event: &Event<A>, listed: &Member<'_, A>) -> Result<(), &'static str> {
+        match event {
+            Event::MemberRestarted(_) if self.generation == Some(listed.generation) => {
+                return Err("only a new process is reported as a restart");
+            }
+            Event::MemberJoined(_) | Event::MemberRestarted(_) => {
+                self.generation = Some(listed.generation);
+            }
+            Event::MemberUpdated(_) => {}
+            _ => return Ok(()),
+        }
+        if self.address != listed.address {
+            self.former_addresses.extend(self.address);
+        }
+        self.address = listed.address;
+        self.capabilities = listed.capabilities;
+        self.metadata = listed.metadata.to_vec();
+        self.is_asleep = listed.asleep;
+        Ok(())
+    }
+
+    /// Compares the record with the table's row. An error is the broken promise.
+    pub fn check(&self, listed: &Member<'_, A>) -> Result<(), &'static str> {
+        if self.generation != Some(listed.generation) {
+            return Err("a restart is reported");
+        }
+        let is_current = self.address == listed.address
+            && self.capabilities == listed.capabilities
+            && self.metadata.iter().eq(listed.metadata)
+            && self.is_asleep == listed.asleep;
+        is_current.ok_or("a change of its record is reported")
+    }
+}
+
+impl<A> Default for ReportedRecord<A> {
+    fn default() -> Self {
+        Self {
+            generation: None,
+            address: None,
+            former_addresses: Vec::new(),
+            capabilities: Capabilities::default(),
+            metadata: Vec::new(),
+            is_asleep: false,
         }
     }
 }

@@ -4,9 +4,9 @@
 use core::mem::replace;
 use std::collections::{BTreeMap, BTreeSet};
 
-use swim_protocol::{Capabilities, Event, Lifecycle, Member, NodeId, Status, Warning};
+use swim_protocol::{Event, Lifecycle, NodeId, Status, Warning};
 
-use super::event_sequence::EventImpliedState;
+use super::event_sequence::{EventImpliedState, ReportedRecord};
 use crate::rule;
 use crate::scenario::{SimAddress, SimNode};
 use crate::violation::{Violation, require};
@@ -15,7 +15,7 @@ use crate::violation::{Violation, require};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reported {
     states: BTreeMap<NodeId, EventImpliedState>,
-    records: BTreeMap<NodeId, ReportedRecord>,
+    records: BTreeMap<NodeId, ReportedRecord<SimAddress>>,
     /// The members that have admitted the node.
     admitted_by: BTreeSet<NodeId>,
     is_isolated: bool,
@@ -24,16 +24,6 @@ pub(super) struct Reported {
     sleeps: u64,
     were_all_probes_failing: bool,
     was_table_full: bool,
-}
-
-#[derive(Clone, Debug, Default)]
-struct ReportedRecord {
-    generation: u16,
-    address: Option<SimAddress>,
-    former_addresses: Vec<SimAddress>,
-    capabilities: Capabilities,
-    metadata: Vec<u8>,
-    is_asleep: bool,
 }
 
 impl Reported {
@@ -59,19 +49,17 @@ impl Reported {
         let state = self.states.entry(id).or_default();
         let expected = "each event is valid after the previous one";
         *state = state.state_after(event).ok_or(Violation::WrongEvents { id, expected })?;
-        if let Some(listed) = node.member(id) {
-            self.records.entry(id).or_default().read(event, &listed);
-        }
-        Ok(())
+        let Some(listed) = node.member(id) else { return Ok(()) };
+        let record = self.records.entry(id).or_default();
+        record.read(event, &listed).map_err(|expected| Violation::WrongEvents { id, expected })
     }
 
     /// Checks that the events so far add up to the node's own state and to its live records.
     pub fn check(&mut self, node: &SimNode) -> Result<(), Violation> {
         for listed in node.members().filter(|it| it.id != node.id() && it.status.is_live()) {
             let id = listed.id;
-            if let Some(expected) = self.records.entry(id).or_default().missing_event(&listed) {
-                return Err(Violation::WrongEvents { id, expected });
-            }
+            let record = self.records.entry(id).or_default();
+            record.check(&listed).map_err(|expected| Violation::WrongEvents { id, expected })?;
         }
         self.check_node(node)
     }
@@ -118,37 +106,5 @@ impl Reported {
             ("a full table is reported", self.was_table_full || !node.has_partial_view()),
         ];
         checks.into_iter().try_for_each(|(it, holds)| require(rule::EVENTS_ADD_UP, it, holds))
-    }
-}
-
-impl ReportedRecord {
-    /// Reads the fields whose change the event announces.
-    fn read(&mut self, event: &Event<SimAddress>, listed: &Member<'_, SimAddress>) {
-        match event {
-            Event::MemberJoined(_) | Event::MemberRestarted(_) => {
-                self.generation = listed.generation;
-            }
-            Event::MemberUpdated(_) => {}
-            _ => return,
-        }
-        if self.address != listed.address {
-            self.former_addresses.extend(self.address);
-        }
-        self.address = listed.address;
-        self.capabilities = listed.capabilities;
-        self.metadata = listed.metadata.to_vec();
-        self.is_asleep = listed.asleep;
-    }
-
-    /// Returns the promise that a difference from the table's row breaks, if any.
-    fn missing_event(&self, listed: &Member<'_, SimAddress>) -> Option<&'static str> {
-        if self.generation != listed.generation {
-            return Some("a restart is reported");
-        }
-        let is_current = self.address == listed.address
-            && self.capabilities == listed.capabilities
-            && self.metadata.iter().eq(listed.metadata)
-            && self.is_asleep == listed.asleep;
-        (!is_current).then_some("a change of its record is reported")
     }
 }
