@@ -679,3 +679,34 @@ fn the_removal_of_a_crashed_member_reaches_all_members_within_a_second() -> Outc
     }
     Ok(())
 }
+
+#[test]
+#[ignore = "slow"]
+fn halves_that_have_removed_each_other_merge_without_a_burst_of_packets() -> Outcome {
+    const MEMBERS: usize = 200;
+    let name = "halves_that_have_removed_each_other_merge_without_a_burst_of_packets";
+    let peak_rate = |removers: &[usize]| {
+        let scenario = Scenario::new(name, 1, STORAGE);
+        let mut cluster = Cluster::new(Scenario { checks: CheckLevel::Light, ..scenario });
+        cluster.add_nodes(MEMBERS);
+        cluster.fill_tables();
+        cluster.network.partition(&[&Vec::from_iter(0..MEMBERS / 2)]);
+        cluster.run_for(90 * SECOND)?;
+        removers.iter().for_each(|&node| cluster.remove_dead_members(node));
+        cluster.run_for(30 * SECOND)?;
+        cluster.network.heal_partitions();
+        cluster.join(1, MEMBERS - 2);
+        let mut peak = 0;
+        for _ in 0..3 {
+            let before = Vec::from_iter((0..MEMBERS).map(|node| cluster.node_traffic(node)));
+            cluster.run_for(SECOND)?;
+            let sent = (0..MEMBERS).map(|node| cluster.node_traffic(node).since(before[node]));
+            peak = sent.fold(peak, |peak, sent| peak.max(sent.packets_out));
+        }
+        cluster.expect("the halves have merged", cluster.all_tables_complete())?;
+        Ok(peak)
+    };
+    let (plain, after_removals) = (peak_rate(&[])?, peak_rate(&[0, MEMBERS - 1])?);
+    assert!(4 * after_removals <= 5 * plain, "{after_removals}/s, and {plain}/s without removals");
+    Ok(())
+}

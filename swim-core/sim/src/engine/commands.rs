@@ -67,7 +67,7 @@ impl Cluster {
     }
 
     /// Calls `force_leave` for every member that `node` lists as dead, as a cleanup job would.
-    pub(crate) fn remove_dead_members(&mut self, node: usize) {
+    pub fn remove_dead_members(&mut self, node: usize) {
         for other in 0..self.len() {
             let id = self.id(other);
             let listed = self.node(node).and_then(|node| node.member(id));

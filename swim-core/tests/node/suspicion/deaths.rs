@@ -241,3 +241,41 @@ fn after_an_isolation_only_the_isolated_node_reports_its_own_death() {
         assert_eq!(deaths, [1, 0, 0, 0, 0, 0], "after {seconds} s");
     }
 }
+
+#[test]
+fn only_a_requested_page_causes_pings_to_the_removed_members_that_it_lists() {
+    let gone = Vec::from_iter(100..160);
+    let is_removed = |member: &u16| !member.is_multiple_of(3);
+    let mut world = World::<64, 32>::empty(passive());
+    for node in [A, B] {
+        world.start(node);
+        world.introduce(node, &gone);
+    }
+    world.report_dead(A, &gone);
+    for member in &gone {
+        let end = if is_removed(member) { removed(*member, 0, &[C]) } else { left(*member, 0) };
+        world.gossip(A, &[end]);
+    }
+    let pinged = |world: &mut World<64, 32>| {
+        let notices = world.sent().into_iter().filter(is_death_notice);
+        let mut targets = Vec::from_iter(notices.map(|sent| sent.to));
+        targets.sort_unstable();
+        targets
+    };
+    pinged(&mut world);
+
+    world.join(A, B);
+    let page = world.next(|sent| sent.page().is_some());
+    let is_listed = |member: &u16| page.updates().iter().any(|update| update.id == id(*member));
+    let listed = Vec::from_iter(gone.iter().copied().filter(is_removed).filter(is_listed));
+    assert!(listed.len() >= 10, "{listed:?}");
+    world.inject_bytes(A, B, &page.bytes).unwrap();
+    assert_eq!(pinged(&mut world), listed);
+
+    world.run(10_000);
+    pinged(&mut world);
+    world.inject_bytes(A, B, &page.bytes).unwrap();
+    world.gossip_from(B, A, &[alive(listed[0], 0)]);
+    assert!(pinged(&mut world).is_empty(), "a replay or outdated gossip");
+    assert!(listed.iter().all(|&member| world.status(A, member) == Some(Status::Left)));
+}

@@ -342,8 +342,9 @@ impl Model {
         let is_table_copy =
             matches!(packet.message, Some(Page(_) | Welcome(_) | Sync(_) | SyncReply(_)));
         self.apply_update(update, packet, is_table_copy);
-        // **Second-hand records**: a removed member that a peer's table lists as alive.
-        if is_table_copy
+        // **Second-hand records**: a removed member that a requested page lists as alive. The
+        // model does not follow the sync sessions, so it only allows the ping.
+        if matches!(packet.message, Some(Page(_)))
             && update.state.status == Status::Alive
             && let Some(member) = self.members.get(&update.id)
             && member.state.status() == Status::Left
@@ -351,7 +352,7 @@ impl Model {
             && let Some(info) = &member.info
         {
             let removed_at = Some(member.incarnation);
-            self.expect_spare_ping("Second-hand records", update.id, info.address, removed_at);
+            self.allow_spare_ping("Second-hand records", update.id, info.address, removed_at);
         }
     }
 

@@ -749,14 +749,30 @@ impl Model {
         to: Addr,
         died_at: Option<Incarnation>,
     ) {
-        let known =
-            died_at.map(|incarnation| KnownTargetState { incarnation, status: Status::Dead });
-        let slots = self.limits.outbox - 3;
-        let is_sent =
-            self.sent.iter().take(slots).any(|it| !it.is_expected && it.is_ping(target, to, known));
-        if self.is_active && (is_sent || self.sent.len() < slots) {
+        if self.is_active && self.sent.len() < self.spare_slots() {
+            self.expect_ping(rule, target, to, stated_death(died_at), false);
+        } else {
+            self.allow_spare_ping(rule, target, to, died_at);
+        }
+    }
+
+    /// Claims such a ping if the node has sent it.
+    fn allow_spare_ping(
+        &mut self,
+        rule: &'static str,
+        target: NodeId,
+        to: Addr,
+        died_at: Option<Incarnation>,
+    ) {
+        let known = stated_death(died_at);
+        let mut spare = self.sent.iter().take(self.spare_slots());
+        if self.is_active && spare.any(|it| !it.is_expected && it.is_ping(target, to, known)) {
             self.expect_ping(rule, target, to, known, false);
         }
+    }
+
+    fn spare_slots(&self) -> usize {
+        self.limits.outbox - 3
     }
 
     /// Returns the sequence number of the ping that starts a probe.
@@ -961,4 +977,8 @@ fn sort_from(first_key: u64, ids: &mut [NodeId]) {
 /// Converts a duration. One that is practically endless can still be added to a time.
 fn micros(duration: Duration) -> Micros {
     duration.as_micros().min(1 << 61) as Micros
+}
+
+fn stated_death(died_at: Option<Incarnation>) -> Option<KnownTargetState> {
+    died_at.map(|incarnation| KnownTargetState { incarnation, status: Status::Dead })
 }
