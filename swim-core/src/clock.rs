@@ -42,8 +42,9 @@ fn system_time() -> Duration {
     let clock = ClockId::CLOCK_BOOTTIME;
     #[cfg(target_os = "macos")]
     let clock = ClockId::from_raw(nix::libc::CLOCK_MONOTONIC_RAW);
-    // This fails only for a clock that does not exist.
-    clock.now().map_or(Duration::ZERO, Duration::from)
+    // Like `std`, this panics rather than let the time stand still.
+    #[expect(clippy::expect_used, reason = "no input can make this fail")]
+    clock.now().expect("the system has this clock").into()
 }
 
 #[cfg(not(any(target_os = "linux", target_os = "android", target_os = "macos")))]

@@ -133,8 +133,9 @@ impl Lease {
     /// [`Views::now`](super::Views::now). Each renewal extends the deadline. The deadline
     /// can still be in the future after the lease is lost, for example while the member is leaving.
     ///
-    /// The clock is monotonic. On Linux, it keeps running while the machine is suspended. Other
-    /// systems use [`std::time::Instant`], so do not suspend a machine that holds a lease there.
+    /// The clock is monotonic. On Linux and macOS, it keeps running while the machine is suspended.
+    /// Other systems use [`std::time::Instant`], so do not suspend a machine that holds a lease
+    /// there.
     pub fn expires_at(&self) -> Instant {
         self.shared.with_state(|state, now| state.guard_expiry_and_validity(self.id, now).0)
     }
