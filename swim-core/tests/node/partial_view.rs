@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swim_protocol::wire::{KnownTargetState, Message, PingRequest, Pull};
+use swim_protocol::wire::{KnownTargetState, Message, PingRequest, Pull, TableCoverage, Welcome};
 use swim_protocol::{Event, Incarnation, Status, Warning};
 
 use crate::harness::*;
@@ -180,4 +180,19 @@ fn check_leave_is_reported(leaver: u16) {
         assert_eq!(sent.iter().any(|sent| sent.about(leaver) == Some(leave)), has_left);
         assert_eq!(sent.iter().any(|sent| sent.to == leaver), !has_left);
     }
+}
+
+#[test]
+fn a_partial_view_pings_a_removed_member_that_a_welcome_lists() {
+    let mut world = partial_view();
+    world.lose(|sent| sent.to == C);
+    world.until_dead(A, C);
+    world.act(A, |twin, now| twin.force_leave(C, now)).unwrap();
+    world.sent();
+
+    let welcome = Welcome { seq: 1, members: 5, cookie: 0, table: TableCoverage::Complete };
+    world.inject(A, B, Some(Message::Welcome(welcome)), &[alive(C, 0)]).unwrap();
+    let pings = world.sent().into_iter().filter(|sent| sent.to == C).filter_map(|sent| sent.ping());
+    let stated = Vec::from_iter(pings.map(|ping| ping.known_state.map(|state| state.status)));
+    assert_eq!(stated, [Some(Status::Dead)]);
 }

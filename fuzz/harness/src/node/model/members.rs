@@ -337,23 +337,27 @@ impl Member {
 }
 
 impl Model {
-    pub(super) fn receive_update(&mut self, update: &Update<'_, Addr>, packet: &Packet<'_, Addr>) {
+    /// Returns the address and the incarnation of the update's member if it is removed, and may be
+    /// pinged for that (**Second-hand records**). The model does not follow the sync sessions, so
+    /// it does not require the ping.
+    pub(super) fn receive_update(
+        &mut self,
+        update: &Update<'_, Addr>,
+        packet: &Packet<'_, Addr>,
+    ) -> Option<(Addr, Incarnation)> {
         use Message::{Page, Sync, SyncReply, Welcome};
         let is_table_copy =
             matches!(packet.message, Some(Page(_) | Welcome(_) | Sync(_) | SyncReply(_)));
         self.apply_update(update, packet, is_table_copy);
-        // **Second-hand records**: a removed member that a requested page lists as alive. The
-        // model does not follow the sync sessions, so it only allows the ping.
-        if matches!(packet.message, Some(Page(_)))
-            && update.state.status == Status::Alive
-            && let Some(member) = self.members.get(&update.id)
-            && member.state.status() == Status::Left
-            && !member.accusers.is_empty()
-            && let Some(info) = &member.info
-        {
-            let removed_at = Some(member.incarnation);
-            self.allow_spare_ping("Second-hand records", update.id, info.address, removed_at);
-        }
+        let may_ping = match packet.message {
+            Some(Page(_)) => true,
+            Some(Welcome(_)) => self.has_partial_view(),
+            _ => false,
+        };
+        let member = self.members.get(&update.id)?;
+        let is_removed = member.state.status() == Status::Left && !member.accusers.is_empty();
+        (may_ping && is_removed && update.state.status == Status::Alive)
+            .then_some((member.info.as_ref()?.address, member.incarnation))
     }
 
     fn apply_update(

@@ -551,15 +551,20 @@ impl Model {
         self.metadata.silent_periods = 0;
         self.observe_period(packet.header.period);
         let was_listed = self.members.contains_key(&sender);
+        let mut removed = Vec::new();
         for update in packet.updates() {
             if update.id == LOCAL.id() {
                 self.handle_own_state(update.state.incarnation, update.state.status, sender);
             } else {
-                self.receive_update(&update, packet);
+                removed.extend(self.receive_update(&update, packet).map(|it| (update.id, it)));
             }
             if self.stop.is_some() {
                 return;
             }
+        }
+        // A death notice is the same ping, and is required, so it has the first claim.
+        for (id, (address, removed_at)) in removed {
+            self.allow_spare_ping("Second-hand records", id, address, Some(removed_at));
         }
         self.record_implicit_acks(packet);
         match packet.message {
