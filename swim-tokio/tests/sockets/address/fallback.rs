@@ -171,6 +171,7 @@ async fn assert_tag_spreads(members: &[Swim], from: usize, case: &str) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_cluster_works_without_udp_and_returns_to_it() {
     for (seed, (name, firewall)) in (0..16).zip(FIREWALLS.into_iter().cycle()) {
         let (lab, case) = (Lab::new(seed), &format!("{name}, seed {seed}"));

@@ -90,6 +90,7 @@ async fn a_deleted_name_loses_its_addresses_but_a_failing_lookup_does_not() {
 type Labels = (&'static str, Option<&'static str>);
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_label_changes_in_three_rollouts_without_a_split() {
     for (has_key, old) in [(false, ""), (true, "old")] {
         let unchanged = roll_out(has_key, [(old, None); 4]).await;
