@@ -96,7 +96,7 @@ impl MemberHealth {
         let HealthFlags { asleep, flapping, withheld } = flags;
         let is_responsive = match status {
             Status::Alive if !asleep => true,
-            Status::Suspect => withheld,
+            Status::Suspect => withheld && !asleep,
             _ => return Self::Unavailable,
         };
         match (is_responsive, flapping) {

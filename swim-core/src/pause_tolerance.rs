@@ -9,6 +9,15 @@ use crate::time::CompactDuration;
 /// The greatest tolerance that can be configured, and that a received record can claim.
 pub(crate) const MAX_PAUSE_TOLERANCE: Duration = Duration::from_secs(3_600);
 
+/// The tolerance of the slowest preset.
+const MAX_TIME_TO_RESPOND: CompactDuration = CompactDuration::from_secs(30);
+
+/// Returns the part of `tolerance` that times anything but a death. The rest only keeps the place
+/// of a member that is down.
+pub(crate) fn time_to_respond(tolerance: CompactDuration) -> CompactDuration {
+    tolerance.min(MAX_TIME_TO_RESPOND)
+}
+
 /// Each power of ten has the factors 1 to 9.75, in quarters.
 const CODES_PER_DECADE: u32 = 36;
 

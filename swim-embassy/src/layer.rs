@@ -112,13 +112,6 @@ impl<'d, L, const MEMBERS: usize, const METADATA: usize, A: Address>
         self.shared.wake_runner_and_waiters();
         output
     }
-
-    /// **Unstable.** Makes later calls of [`Swim::sleep_until`] wait until `until` before they
-    /// announce the sleep, for example so that other members can request a lost packet again.
-    #[cfg(feature = "unstable")]
-    pub fn delay_sleep(self, until: Instant) {
-        self.shared.signals.awake_until.update(|earlier| earlier.max(Some(until)));
-    }
 }
 
 /// # φ-accrual monitors

@@ -2,14 +2,15 @@
 
 use core::borrow::BorrowMut;
 use core::ops::Deref;
+use core::time::Duration;
 
 use crate::address::{Address, as_listed};
 use crate::capabilities::Capabilities;
-use crate::error::{PacketError, UnverifiedQuote};
+use crate::error::{PacketError, SleepError, UnverifiedQuote};
 use crate::event::Event;
 use crate::layer::{Context, Layer};
 use crate::node::packets::outbox::Transmit;
-use crate::node::{AcceptedPacket, Lifecycle, Node};
+use crate::node::{AcceptedPacket, Node};
 use crate::storage::Storage;
 use crate::time::{Instant, earliest_deadline};
 
@@ -62,8 +63,7 @@ impl<A: Address, N: BorrowNode<Address = A>, L: Layer<A, N::Storage>> Layered<N,
     /// that other members send this node their packets.
     pub fn new(node: N, layers: L) -> Self {
         let mut layered = Self { node, layers };
-        layered.node.borrow_mut().flush.attach_layers();
-        layered.announce_capabilities();
+        layered.attach_layers();
         layered
     }
 
@@ -88,7 +88,7 @@ impl<A: Address, N: BorrowNode<Address = A>, L: Layer<A, N::Storage>> Layered<N,
     /// Handles the expired timers of the node and of all layers. See [`Node::handle_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) {
         // The application may have enabled an optional layer since.
-        self.announce_capabilities();
+        self.attach_layers();
         self.flush_if_due(now);
         let node = self.node.borrow_mut();
         node.run_timers_until(now);
@@ -103,6 +103,7 @@ impl<A: Address, N: BorrowNode<Address = A>, L: Layer<A, N::Storage>> Layered<N,
     #[must_use]
     pub fn poll_transmit(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Transmit<A>> {
         let node = self.node.borrow_mut();
+        node.flush.attach_layers();
         let transmit = node.poll_transmit(now, buffer);
         if transmit.is_some() || now < node.stale_time.layers_wait_until() {
             return transmit;
@@ -160,38 +161,53 @@ impl<A: Address, N: BorrowNode<Address = A>, L: Layer<A, N::Storage>> Layered<N,
     ///
     /// [By default](Layer::flush), the leave waits until the layers' queued packets are sent.
     pub fn leave(&mut self, now: Instant) {
+        self.node.borrow_mut().flush.attach_layers();
         self.node.borrow_mut().leave(now);
         self.flush_if_due(now);
     }
 
-    /// [Flushes](Layer::flush) the layers for a process that will stop without leaving. Returns
-    /// when to call this method again, with the same `requested_at`. Once it returns `None`, check
-    /// [`Node::has_unconfirmed_data`], and send the packets that are still queued.
-    #[must_use]
-    pub fn flush(&mut self, requested_at: Instant, now: Instant) -> Option<Instant> {
-        let node = self.node.borrow_mut();
-        node.flush.has_unconfirmed_data = false;
-        self.layers.flush(&mut Context::new(node, now), requested_at)
+    /// Announces a sleep once the layers have flushed, like [`leave`](Self::leave).
+    ///
+    /// # Errors
+    ///
+    /// See [`Node::sleep`].
+    pub fn sleep(&mut self, duration: Duration, now: Instant) -> Result<(), SleepError> {
+        self.node.borrow_mut().flush.attach_layers();
+        self.node.borrow_mut().sleep(duration, now)?;
+        self.flush_if_due(now);
+        Ok(())
     }
 
-    /// Begins a pending leave, unless the layers or new metadata need more time.
+    /// Like [`sleep`](Self::sleep), for [`Node::sleep_until`].
+    ///
+    /// # Errors
+    ///
+    /// See [`Node::sleep`].
+    pub fn sleep_until(&mut self, until: Instant, now: Instant) -> Result<(), SleepError> {
+        self.node.borrow_mut().flush.attach_layers();
+        self.node.borrow_mut().sleep_until(until, now)?;
+        self.flush_if_due(now);
+        Ok(())
+    }
+
+    /// Begins a pending departure, unless the layers or new metadata need more time.
     fn flush_if_due(&mut self, now: Instant) {
-        let Some(leave) = self.node.borrow().flush.due_leave(now) else { return };
-        if self.lifecycle() == Lifecycle::Alive {
-            let layers = self.flush(leave.requested_at, now);
-            let node = self.node.borrow_mut();
-            let metadata = Context::new(node, now).flush_metadata(leave.requested_at);
-            if let Some(check_at) = earliest_deadline(layers, metadata) {
-                node.flush.postpone_leave(leave.requested_at, check_at);
-                return;
-            }
+        let node = self.node.borrow_mut();
+        let Some(pending) = node.due_departure(now) else { return };
+        node.flush.has_unconfirmed_data = false;
+        let cx = &mut Context::new(node, now);
+        let layers = self.layers.flush(cx, pending.requested_at);
+        let check_at = earliest_deadline(layers, cx.flush_metadata(pending.requested_at));
+        if !check_at.is_some_and(|check_at| node.flush.try_postpone(check_at, now)) {
+            node.begin_departure(now);
         }
-        self.node.borrow_mut().begin_leave(now);
     }
 
-    fn announce_capabilities(&mut self) {
+    /// A `Layered` can also be built from its fields, so more than `new` must do this.
+    fn attach_layers(&mut self) {
         let capabilities = self.layers.capabilities();
         let node = self.node.borrow_mut();
+        node.flush.attach_layers();
         // The first test lets the compiler remove this method for a node without layers.
         if capabilities != Capabilities::NONE && !node.local().capabilities.contains(capabilities) {
             node.add_capabilities(capabilities);

@@ -134,12 +134,12 @@ pub trait Layer<A: Address, S: Storage> {
         None
     }
 
-    /// Flushes pending data ahead of a leave that the application requested at `requested_at`.
-    /// If the node [is still active](Context::is_active), it is stopping for a restart instead.
+    /// Flushes pending data ahead of a departure that the application requested at `requested_at`.
+    /// That is a sleep or a stop if the node [is still active](Context::is_active), or else a leave.
     ///
-    /// By default, the leave waits until [`poll_transmit`](Self::poll_transmit) has returned
-    /// `None`, for at most [`leave_timeout`](crate::Config::leave_timeout). Implement this method
-    /// to wait for something else, such as acknowledgments.
+    /// By default, the departure waits until [`poll_transmit`](Self::poll_transmit) has returned
+    /// `None`. After [`leave_timeout`](crate::Config::leave_timeout), it goes ahead and reports the
+    /// data as unconfirmed. Implement this method to wait for something else, such as acks.
     ///
     /// Returns `None` if the layer has nothing left to send or has given up. Otherwise, returns the
     /// time at which to call this method again. A packet that completes the work causes no earlier

@@ -1,9 +1,6 @@
 //! The unstable methods of a node.
 
-use core::time::Duration;
-
 use crate::address::Address;
-use crate::error::SleepError;
 use crate::member::{Member, NodeId};
 #[cfg(feature = "alloc")]
 use crate::node::decisions::Decision;
@@ -37,13 +34,6 @@ pub trait NodeExt<A: Address, S: Storage> {
 
     /// Returns whether a [`leave`](Node::leave) is still waiting for the layers to flush.
     fn is_leave_pending(&self) -> bool;
-
-    /// Checks whether this node may [`sleep`](Node::sleep), without announcing anything.
-    ///
-    /// # Errors
-    ///
-    /// Returns the error that `sleep` would return.
-    fn check_sleep(&self, duration: Duration) -> Result<(), SleepError>;
 
     /// Returns whether this node is fetching the member list, as it does whenever a seed admits it.
     ///
@@ -96,10 +86,6 @@ impl<A: Address, S: Storage> NodeExt<A, S> for Node<A, S> {
 
     fn is_leave_pending(&self) -> bool {
         self.flush.is_leave_pending()
-    }
-
-    fn check_sleep(&self, duration: Duration) -> Result<(), SleepError> {
-        Self::check_sleep(self, duration)
     }
 
     fn is_syncing(&self) -> bool {

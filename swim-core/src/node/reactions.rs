@@ -69,6 +69,8 @@ impl<A: Address, S: Storage> Node<A, S> {
         let was_out_of_contact = self.end_silence();
         self.repeat_unwitnessed_probe();
         if was_out_of_contact {
+            #[cfg(feature = "alloc")]
+            self.joiner().regain_list();
             self.end_isolation();
             // After an isolation, a sweep must have a reference peer and include the presumed
             // deaths. One that began earlier may lack either.
@@ -186,12 +188,30 @@ impl<A: Address, S: Storage> Node<A, S> {
                 self.enter(Lifecycle::IdLost);
                 // The layers can no longer flush, and regaining the ID would cancel the leave.
                 if self.flush.is_leave_pending() {
-                    self.begin_leave(self.core.now);
+                    self.begin_departure(self.core.now);
                 }
             }
             JoinFinding::IdFree => self.become_member(self.core.now),
             JoinFinding::StartedAlone => self.stop_withholding(Instant::MAX),
         }
+    }
+
+    /// Lists the saved absences once this node is synchronized. Call this after each input.
+    #[cfg(feature = "alloc")]
+    pub(super) fn resume_saved_absences(&mut self) {
+        if self.reconnect.saved_absences().next().is_none() || !self.is_synchronized() {
+            return;
+        }
+        let absences = self.reconnect.take_saved_absences(&mut self.core);
+        // A peer with a complete table knows who is absent now.
+        if self.join.has_found_complete_table() {
+            return;
+        }
+        for (peer, absence) in absences {
+            self.merge_update(&absence.to_update(peer.address, peer.generation), Spread::Gossip);
+        }
+        // Those that have returned may list this node as absent too, and so not probe it.
+        self.reconnect.start_burst(&mut self.core);
     }
 
     /// Reacts to what anti-entropy has found out about the table.

@@ -105,6 +105,16 @@ impl<A: Address, S: Storage> Core<A, S> {
         self.lifecycle == Lifecycle::Alive
     }
 
+    /// Returns whether this process defends its ID. A server that sleeps is about to exit.
+    pub(super) fn claims_id(&self) -> bool {
+        self.is_alive() && !(self.is_server() && self.table.local_record().is_absent())
+    }
+
+    /// Returns whether the rules for servers apply. Firmware without `alloc` does not link them.
+    pub(super) fn is_server(&self) -> bool {
+        cfg!(feature = "alloc") && !self.table.local_record().is_device()
+    }
+
     pub(super) fn is_alone(&self) -> bool {
         self.table.live_count() == 1
     }
@@ -177,6 +187,24 @@ impl<A: Address, S: Storage> Core<A, S> {
     pub(super) fn silence_timeout(&self) -> CompactDuration {
         let by_tolerance = self.config.pause_tolerance.saturating_mul(LOST_CONTACT_TOLERANCES);
         by_tolerance.max(self.config.probe_interval.saturating_mul(LOST_CONTACT_PROBE_INTERVALS))
+    }
+
+    /// Returns after how long without a response this node looks for an isolation. A server does
+    /// not wait longer than its preset would, so that it steps down before its keys move.
+    pub(super) fn contact_timeout(&self) -> CompactDuration {
+        let timeout = self.silence_timeout();
+        if !self.is_server() {
+            return timeout;
+        }
+        let by_preset = self.config.preset_pause_tolerance.saturating_mul(LOST_CONTACT_TOLERANCES);
+        let by_probes = self.config.probe_interval.saturating_mul(LOST_CONTACT_PROBE_INTERVALS);
+        timeout.min(by_preset.max(by_probes))
+    }
+
+    /// Returns how long after its sleep a member with this node's settings is probed again. The
+    /// sleeper announces one margin, and each observer adds another, which it does not pass on.
+    pub(super) fn sleep_margins(&self) -> CompactDuration {
+        self.config.sleep_margin.saturating_mul(2)
     }
 
     /// Returns how long the tombstone of a dead or departed member is kept.

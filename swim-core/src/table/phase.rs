@@ -85,6 +85,8 @@ pub(crate) enum Input {
     DiedDuringIsolation,
     /// The member has had enough time to return from an isolation.
     ReturnOverdue,
+    /// A peer lists the member as absent, at an incarnation that it has since superseded.
+    ReturnMissed,
 }
 
 /// The conditions that transitions depend on. Those of a merge depend on none.
@@ -198,6 +200,9 @@ impl Phase {
             // An isolated node keeps the members that it has lost, for an operator to remove.
             (Dead(_), DiedDuringIsolation) => (Withheld, Action::None),
             (Withheld, ReturnOverdue) => (PresumedDead, Action::None),
+            (PresumedDead, ReturnMissed) if !facts.is_local_isolated => {
+                (Dead(DeathCause::Silence), Action::KeepTombstone)
+            }
             (Withheld, Timeout) => (self, Action::KeepTombstone),
             (PresumedDead, Timeout) if facts.is_local_isolated => (self, Action::KeepTombstone),
             (PresumedDead | Dead(_) | Left, Timeout) => (self, Action::ExpireTombstone),

@@ -30,9 +30,9 @@ fn cluster_with_sleeper() -> (World, Instant) {
     (world, until)
 }
 
-/// Returns the time at which the margin after the sleep of `A` expires.
+/// Returns the time at which both margins after the sleep of `A` have expired.
 fn margin_deadline(world: &World, until: Instant) -> Instant {
-    until.saturating_add(world.config.sleep_margin)
+    until.saturating_add(2 * world.config.sleep_margin)
 }
 
 fn asleep(world: &World, node: u16, member: u16) -> Option<bool> {
@@ -98,7 +98,7 @@ fn gossip_carries_the_remaining_time_of_a_sleep() {
     assert_eq!(asleep(&world, F, A), Some(true));
     let due = margin_deadline(&world, until).saturating_add(Duration::from_millis(300));
     world.run_to(due);
-    assert_eq!(asleep(&world, F, A), Some(false), "the same end as at the others");
+    assert!(may_probe(&mut world, F, A), "the same end as at the others");
 }
 
 #[test]
@@ -122,11 +122,17 @@ fn a_sleep_is_accepted_up_to_the_receivers_maximum() {
     let margin_deadline =
         world.now.saturating_add(MAX_SLEEP).saturating_add(world.config.sleep_margin);
     world.run_to(margin_deadline.saturating_sub(Duration::from_millis(1)));
-    assert_eq!(asleep(&world, A, C), Some(true));
+    assert!(!may_probe(&mut world, A, C));
     world.run(1_000);
-    assert_eq!(asleep(&world, A, C), Some(false));
     world.gossip(A, &[alive(C, 1).with_remaining_sleep(SLEEP_TIME)]);
-    assert_eq!(asleep(&world, A, C), Some(false), "a repeated update is not another sleep");
+    assert!(may_probe(&mut world, A, C), "a repeated update is not another sleep");
+    assert_eq!(asleep(&world, A, C), Some(true), "only a new record ends the absence");
+}
+
+/// Returns whether the time that `node` grants the sleeper is up.
+fn may_probe(world: &mut World, node: u16, sleeper: u16) -> bool {
+    let result = world.act(node, |twin, now| twin.probe_now(sleeper, now));
+    result != Err(swim_protocol::error::ProbeError::NoSuchMember)
 }
 
 #[test]
@@ -137,7 +143,8 @@ fn an_update_at_a_later_incarnation_ends_a_sleep() {
         world.gossip(A, &[suspect(C, 0, B)]);
         assert_eq!((asleep(&world, A, C), world.status(A, C)), (Some(true), Some(Status::Alive)));
         world.gossip(A, &[later]);
-        assert_eq!((asleep(&world, A, C), world.status(A, C)), (Some(false), Some(status)));
+        let is_absent = Some(status == Status::Suspect);
+        assert_eq!((asleep(&world, A, C), world.status(A, C)), (is_absent, Some(status)));
     }
 }
 

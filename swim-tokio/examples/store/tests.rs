@@ -63,17 +63,19 @@ async fn a_whole_zone_can_restart_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_stop_of_all_members_none_serves_until_all_have_returned() {
+async fn after_a_stop_of_all_members_none_reports_a_key_as_missing() {
     with_cluster(async |cluster| {
         let stop = async |host| _ = cluster.store(host).swim.stop_for(RESTART_TIME).await;
         cluster.is_reading.set(false);
         tokio::join!(stop(0), stop(1), stop(2), stop(3), stop(4), stop(5));
-        cluster.is_reading.set(true);
         sleep(DOWNTIME).await;
         tokio::join!(cluster.start(0, None), cluster.start(1, None));
         for host in 2..HOSTS.len() {
             sleep(DOWNTIME).await;
-            assert!(!cluster.store(0).is_ready());
+            // A read fails while all of its replicas are away.
+            for key in keys() {
+                assert!(!matches!(cluster.store(0).get(&key).await, Ok(None)), "{key}");
+            }
             cluster.start(host, None).await;
         }
         sleep(SETTLE_TIME).await;

@@ -68,14 +68,8 @@ impl LocalState {
     }
 }
 
-/// The progress of a graceful leave, as published to handles.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct LeaveState {
-    /// `None` until the leave is complete or canceled.
-    pub result: Option<Result<AnnouncementOutcome, LeaveError>>,
-    /// Whether another node has taken this member's ID, and the conflict is not resolved.
-    pub has_lost_id: bool,
-}
+/// The result of a graceful leave, or `None` until it is complete or canceled.
+pub(crate) type LeaveState = Option<Result<AnnouncementOutcome, LeaveError>>;
 
 impl Runner {
     /// Publishes the node's pending decisions, events and changes.
@@ -98,7 +92,7 @@ impl Runner {
         }
         // This comes last, so that a task that it wakes finds all members in the table.
         self.publish_local_state(LocalState::of(&self.node));
-        self.cancel_withdrawn_stop();
+        self.finish_stop();
     }
 
     /// Makes the local node's current state visible to `Swim` handles. Call this before reporting a
@@ -157,20 +151,9 @@ impl Runner {
                 self.seeds.local_error =
                     Some(JoinFailure::AddressUnreachable { advertised, observed });
             }
-            Event::IdLost { .. } => self.leave_state.send_modify(|state| state.has_lost_id = true),
-            Event::IdDefended { .. } | Event::IdRegained { .. } => {
-                self.leave_state.send_modify(|state| state.has_lost_id = false);
-            }
-            Event::Asleep(outcome) => self.finish_stop(outcome),
-            Event::LeftCluster(outcome) => {
-                let result = match outcome {
-                    _ if self.node.has_unconfirmed_data() => Err(LeaveError::Unconfirmed {
-                        is_acknowledged: outcome != AnnouncementOutcome::Unacknowledged,
-                    }),
-                    AnnouncementOutcome::Unacknowledged => Err(LeaveError::Unacknowledged),
-                    _ => Ok(outcome),
-                };
-                self.leave_state.send_modify(|state| state.result = Some(result));
+            Event::LeftCluster(_) => {
+                let result = self.node.departure_result(self.node.latest_departure());
+                self.leave_state.send_replace(result);
             }
             _ => {}
         }

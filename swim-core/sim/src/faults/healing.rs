@@ -48,7 +48,9 @@ impl Cluster {
     /// Returns whether no process is frozen and no member table lists a member as asleep.
     fn are_all_nodes_awake(&self) -> bool {
         self.processes.iter().all(|process| {
-            let mut members = process.node.iter().flat_map(|node| node.members());
+            // Only a member hears of a return, so the list of any other node keeps its absences.
+            let node = process.node.iter().filter(|_| process.is_running_member());
+            let mut members = node.flat_map(|node| node.members());
             !process.is_frozen() && !members.any(|member| member.asleep)
         })
     }

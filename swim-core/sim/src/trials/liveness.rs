@@ -328,9 +328,15 @@ impl GuaranteeChecker<'_> {
     fn expect_refutation(&mut self, member: usize) -> Result<(), Failure> {
         self.cluster.run_for(self.max_suspicion_time())?;
         let id = self.cluster.id(member);
+        // A tolerance above the preset's outlasts the start of the member's own isolation.
+        let config = self.cluster.view().config_of(member);
+        let may_be_isolated =
+            config.pause_tolerance > config.tuning_values().preset_pause_tolerance;
         let is_accurate = self.cluster.events().iter().all(|it| match it.event {
             Event::MemberDead { .. } => false,
-            Event::MemberSuspected(suspect) => suspect == id,
+            Event::MemberSuspected(suspect) => {
+                suspect == id || (may_be_isolated && it.node == member)
+            }
             _ => true,
         });
         self.cluster.expect("accuracy: no death, and no other suspect", is_accurate)?;

@@ -11,12 +11,13 @@ use crate::error::{ForceLeaveError, InitError, MetadataTooLong, PacketError, Pro
 use crate::event::Event;
 use crate::member::{Incarnation, Member, NodeId, Status};
 use crate::merge::{Accusers, MemberState};
+use crate::node::departure::flush::Goal;
 use crate::node::gauges::Gauges;
 use crate::node::packets::outbox::Transmit;
 use crate::node::{AcceptedPacket, Identity, Lifecycle, Node, Setup, Spread};
 use crate::stats::Stats;
 use crate::storage::{Limits, Metadata, Storage};
-use crate::table::Members;
+use crate::table::{MemberRecord, Members};
 use crate::tags::{self, TagsError};
 use crate::time::{Instant, earliest_deadline};
 #[cfg(feature = "std")]
@@ -70,8 +71,10 @@ impl<A: Address, S: Storage> Node<A, S> {
         now: Instant,
     ) -> Result<AcceptedPacket<'b>, PacketError> {
         self.advance_clock(now);
-        self.process_datagram(from, datagram)
-            .inspect_err(|&error| self.detect_address_reuse(from, error))
+        let result = self.process_datagram(from, datagram);
+        #[cfg(feature = "alloc")]
+        self.resume_saved_absences();
+        result.inspect_err(|&error| self.detect_address_reuse(from, error))
     }
 
     /// Runs all timers that are due at `now`. Calling this early or twice is harmless.
@@ -85,8 +88,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// because this method begins a pending leave without them.
     pub fn handle_timeout(&mut self, now: Instant) {
         // A node that has been taken out of its `Layered` has no layers left to wait for.
-        if self.flush.due_leave(now).is_some() {
-            self.begin_leave(now);
+        if self.due_departure(now).is_some() {
+            self.begin_departure(now);
         }
         self.run_timers_until(now);
     }
@@ -113,7 +116,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     #[must_use]
     #[cfg_attr(feature = "std", inline(never))] // see precompiled.rs
     pub fn poll_event(&mut self) -> Option<Event<A>> {
-        self.pop_event()
+        let event = self.pop_event();
+        if let Some(Event::Asleep(outcome) | Event::LeftCluster(outcome)) = event {
+            self.flush.finish(outcome);
+        }
+        event
     }
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next, or `None` if no timer is
@@ -121,7 +128,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     #[must_use]
     #[cfg_attr(feature = "std", inline(never))] // see precompiled.rs
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let flush_at = self.flush.deadline().map(|at| at.max(self.core.now));
+        let flush_at = self.departure_deadline().map(|at| at.max(self.core.now));
         earliest_deadline(self.next_deadline(), flush_at)
     }
 
@@ -145,19 +152,22 @@ impl<A: Address> Node<A, Growable> {
 impl<A: Address, S: Storage> Node<A, S> {
     /// Leaves the cluster gracefully, so that the other members do not report this node as dead.
     /// Keep driving the node until it emits [`Event::LeftCluster`],
-    /// which says whether a member has acknowledged the leave.
+    /// and then read the [`departure_result`](Self::departure_result).
     ///
-    /// In a [`Layered`](crate::Layered), the layers first [flush](crate::layer::Layer::flush) their
+    /// A node that has seeds or saved peers but lists no member first keeps joining, until it has
+    /// searched for [`leave_timeout`](crate::Config::leave_timeout). In a
+    /// [`Layered`](crate::Layered), the layers then [flush](crate::layer::Layer::flush) their
     /// pending data, and metadata that has just changed gets one probe interval to spread. A
     /// sleeping node spreads nothing, so [wake](Self::wake) it first.
     pub fn leave(&mut self, now: Instant) {
-        if !(self.core.is_alive() && self.flush.try_postpone_leave(now)) {
-            self.begin_leave(now);
+        match self.core.lifecycle {
+            Lifecycle::Alive | Lifecycle::IdLost => self.request_departure(Goal::Leave, now),
+            Lifecycle::Leaving | Lifecycle::Left => _ = self.advance_clock(now),
         }
     }
 
     /// Returns whether a layer has [reported](crate::layer::Context::report_unconfirmed_data) in
-    /// its latest flush that its last data may be lost. Check this at [`Event::LeftCluster`].
+    /// its latest flush that its last data may be lost.
     pub const fn has_unconfirmed_data(&self) -> bool {
         self.flush.has_unconfirmed_data
     }
@@ -251,8 +261,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.start_unscheduled_probe(id) { Ok(()) } else { Err(ProbeError::Busy) }
     }
 
-    /// Marks a dead member as permanently gone, like Serf's `force-leave`. Members that get the
-    /// gossip then list it as left and stop sending it reconnect pings.
+    /// Marks a member as gone, like Serf's `force-leave`. Members that get the gossip then list it
+    /// as left and stop sending it reconnect pings.
+    ///
+    /// The member must be dead, [asleep](crate::Member::asleep), or have been suspect for 30 s of a
+    /// longer `pause_tolerance`. The last two keep their keys until they are removed, and may only
+    /// be restarting, so a cleanup job should remove dead members alone.
     ///
     /// It is safe to call this for every dead member, even during a partition. A node that still
     /// lists the member as live checks the removal like any other death report, and a running
@@ -275,8 +289,11 @@ impl<A: Address, S: Storage> Node<A, S> {
     #[doc(alias = "remove")]
     pub fn force_leave(&mut self, id: NodeId, now: Instant) -> Result<(), ForceLeaveError> {
         self.advance_clock(now);
+        let is_present = |member: &MemberRecord<A>| {
+            member.is_live() && !member.is_absent() && !member.is_down(self.core.now)
+        };
         let incarnation = match self.core.table.find_record(id) {
-            Some(member) if member.is_live() || id == self.core.id() => {
+            Some(member) if is_present(member) || id == self.core.id() => {
                 return Err(ForceLeaveError::Alive);
             }
             // Its own leave must not become a removal, which receivers would doubt.
@@ -407,7 +424,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         Gauges {
             live_members: self.core.live_count(),
             synchronized: self.is_synchronized(),
-            isolated: self.core.is_isolated,
+            isolated: self.is_isolated(),
             flapping: self.local().is_flapping(),
             congestion_backoff: self.congestion_backoff(),
             health_score: self.health_score(),

@@ -11,8 +11,8 @@ use crate::time::Instant;
 /// # Restarts
 impl<A: Address, S: Storage> Node<A, S> {
     /// Returns the state to save for a restart, as small records that serde can encode. The local
-    /// node comes first, then the listed members, and then the lost peers. This method does not
-    /// allocate, and one small buffer is enough to encode any number of members.
+    /// node comes first, then the listed members, the lost peers and, with `alloc`, the absences.
+    /// One small buffer is enough to encode any number of members.
     ///
     /// A node that has left saves those that left after it as ordinary members, so that it waits
     /// for them. Take that snapshot right after the leave, because their tombstones expire.
@@ -78,8 +78,10 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// The node pings them round-robin for as long as it is alone, and afterward until each has had
     /// its turn. It is not [synchronized](Node::is_synchronized) until a peer or a seed responds,
     /// even if it cannot use any of the addresses. If all peers have
-    /// [departed](SnapshotRecord::Departed), it waits only until it has pinged up to 16 of them.
-    /// With [`Config::lan`](crate::Config::lan), that takes a second for two, and at most 20 s.
+    /// [departed](SnapshotRecord::Departed) or were asleep, it waits only until it has pinged up to
+    /// 16 of them. With [`Config::lan`](crate::Config::lan), that takes a second for two, and at
+    /// most 20 s. Unless it has found a running cluster, it then lists the
+    /// [absent](SnapshotRecord::Absent) peers as asleep.
     ///
     /// Peers that the node already lists are skipped, unless they are dead.
     ///

@@ -1,89 +1,240 @@
-//! A leave that waits until the layers have flushed their data, and new metadata has spread.
+//! A departure from its request to its result. A leave or a sleep is announced only once a node
+//! that is still joining has found a peer, and the layers have flushed their data. A leave also
+//! lets new metadata spread.
+//!
+//! Rule in `PROTOCOL.md`: **Departure**.
 
-use crate::time::Instant;
+use crate::address::Address;
+use crate::error::LeaveError;
+use crate::event::AnnouncementOutcome;
+use crate::node::Node;
+use crate::storage::Storage;
+use crate::time::{CompactDuration, Instant};
 
-/// What delays a leave, and the leave that is waiting for it.
+/// The latest departure, and what delays it.
 #[derive(Default)]
 pub(crate) struct Flush {
-    /// Whether the node has been combined with layers, which flush before it leaves.
+    /// Whether the node has been combined with layers, which flush before it departs.
     has_layers: bool,
-    pending_leave: Option<DeferredLeave>,
+    latest: DepartureId,
+    goal: Goal,
+    pending: Option<PendingDeparture>,
+    result: Option<Result<AnnouncementOutcome, LeaveError>>,
     /// Whether a layer has given up on its data in the latest flush.
     pub has_unconfirmed_data: bool,
     pub metadata_changed_at: Option<Instant>,
 }
 
-/// A leave that is waiting for the layers to flush. See [`Layered::leave`](crate::Layered::leave).
+/// Identifies a leave or a sleep of one node. See [`Node::departure_result`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DepartureId(u32);
+
+/// What a departure announces.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Goal {
+    #[default]
+    Leave,
+    /// A sleep that counts from its announcement.
+    SleepFor(CompactDuration),
+    /// A sleep that a device ends with its own timer.
+    SleepUntil(Instant),
+}
+
+/// A departure that has not been announced yet.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct DeferredLeave {
+pub(crate) struct PendingDeparture {
     pub requested_at: Instant,
     /// When to check again whether the layers have flushed.
-    pub check_at: Instant,
+    check_at: Instant,
     queues: LayerQueues,
 }
 
-/// What a pending leave knows about the packets that the layers have queued. A layer cannot be
-/// asked for their number, so the leave learns from the driver's polls when all have been sent.
+/// What a pending departure knows about the packets that the layers have queued. A layer cannot be
+/// asked for their number, so the node learns from the driver's polls when all have been sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LayerQueues {
-    /// Every layer so far decides by itself when it has flushed.
-    Ignored,
+    Unknown,
     Awaited,
     Drained,
 }
 
+/// # The result of a departure
+impl<A: Address, S: Storage> Node<A, S> {
+    /// Identifies the latest [`leave`](Self::leave) or [`sleep`](Self::sleep).
+    pub const fn latest_departure(&self) -> DepartureId {
+        self.flush.latest
+    }
+
+    /// Returns the result of a leave or a sleep, or `None` until its
+    /// [`LeftCluster`](crate::Event::LeftCluster) or [`Asleep`](crate::Event::Asleep) has been
+    /// polled. It is `Ok` only if the layers have lost no data, and a member has acked or there is
+    /// none to tell. A departure that has been withdrawn or replaced is
+    /// [`Canceled`](LeaveError::Canceled).
+    ///
+    /// ```
+    /// use swim_protocol::storage::Fixed;
+    /// use swim_protocol::{AnnouncementOutcome, Config, Identity, Instant, Node, NodeId};
+    ///
+    /// let (identity, now) = (Identity::new(NodeId::from_name("db-1"), 1u16), Instant::ZERO);
+    /// let mut node = Node::new(identity, Config::lan(), Fixed::<32, 16>::new(), 42, now)?;
+    /// node.leave(now);
+    /// let leave = node.latest_departure();
+    /// while node.departure_result(leave).is_none() {
+    ///     node.handle_timeout(now); // and the rest of the event loop
+    ///     while node.poll_event().is_some() {}
+    /// }
+    /// assert_eq!(node.departure_result(leave), Some(Ok(AnnouncementOutcome::NoPeers)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn departure_result(
+        &self,
+        departure: DepartureId,
+    ) -> Option<Result<AnnouncementOutcome, LeaveError>> {
+        let is_latest = departure == self.flush.latest;
+        if is_latest { self.flush.result } else { Some(Err(LeaveError::Canceled)) }
+    }
+
+    /// Starts a departure, and announces it at once if there is nothing to wait for.
+    pub(crate) fn request_departure(&mut self, goal: Goal, now: Instant) {
+        self.flush.request(goal, now);
+        self.sleep.discard_event();
+        let must_wait = self.flush.has_layers || now < self.joins_until();
+        if !must_wait || !self.core.is_alive() {
+            self.begin_departure(now);
+        }
+    }
+
+    /// Returns until when a node that has yet to find its cluster keeps joining before it departs.
+    /// That cluster may list it already, or from an earlier run.
+    fn joins_until(&self) -> Instant {
+        if !self.core.is_alive() || !self.join.expects_cluster(&self.core) {
+            return Instant::ZERO;
+        }
+        self.join.alone_since(&self.core).saturating_add(self.core.config.leave_timeout)
+    }
+
+    /// Returns when to look at the pending departure again, if there is one.
+    pub(crate) fn departure_deadline(&self) -> Option<Instant> {
+        let at = self.flush.pending?.check_at.max(self.joins_until());
+        Some(at.min(self.flush.latest_start()))
+    }
+
+    /// Returns the pending departure if it is time to ask the layers whether they have flushed.
+    pub(crate) fn due_departure(&self, now: Instant) -> Option<PendingDeparture> {
+        self.flush.pending.filter(|_| self.departure_deadline() <= Some(now))
+    }
+
+    /// Announces the pending departure without waiting any longer.
+    #[cfg_attr(feature = "std", inline(never))] // see precompiled.rs
+    pub(crate) fn begin_departure(&mut self, now: Instant) {
+        let now = self.advance_clock(now);
+        if self.flush.pending.take().is_none() {
+            return;
+        }
+        match self.flush.goal {
+            Goal::Leave => self.begin_leave(),
+            Goal::SleepFor(duration) => self.begin_sleep(duration, CompactDuration::ZERO),
+            Goal::SleepUntil(until) => self.begin_timed_sleep(until.compact_since(now)),
+        }
+    }
+}
+
 impl Flush {
-    /// Makes every later leave wait for the layers.
+    /// Makes every later departure wait for the layers.
     pub(crate) const fn attach_layers(&mut self) {
         self.has_layers = true;
     }
 
-    /// Returns the pending leave if it is time to ask the layers whether they have flushed.
-    pub(crate) fn due_leave(&self, now: Instant) -> Option<DeferredLeave> {
-        self.pending_leave.filter(|leave| leave.check_at <= now)
+    fn request(&mut self, goal: Goal, now: Instant) {
+        // A repeated leave is the same departure.
+        if !(self.is_leave_pending() && matches!(goal, Goal::Leave)) {
+            self.latest.0 = self.latest.0.wrapping_add(1);
+            (self.goal, self.result, self.pending) = (goal, None, None);
+            self.has_unconfirmed_data = false;
+        }
+        let queues = LayerQueues::Unknown;
+        let new = PendingDeparture { requested_at: now, check_at: now, queues };
+        self.pending.get_or_insert(new).check_at = now;
     }
 
-    /// Records a leave that waits for the layers, which are asked again at `check_at`.
-    pub(crate) fn postpone_leave(&mut self, requested_at: Instant, check_at: Instant) {
-        let queues = self.pending_leave.map_or(LayerQueues::Ignored, |leave| leave.queues);
-        self.pending_leave = Some(DeferredLeave { requested_at, check_at, queues });
+    /// Returns the time after which an announcement would be pointless.
+    const fn latest_start(&self) -> Instant {
+        match self.goal {
+            Goal::SleepUntil(until) => until,
+            Goal::Leave | Goal::SleepFor(_) => Instant::MAX,
+        }
     }
 
-    /// Records that the layers have no packet left, and resumes a leave that waits for that.
+    /// Lets the layers delay the departure until `check_at`. Returns `false` if it cannot wait.
+    pub(crate) fn try_postpone(&mut self, check_at: Instant, now: Instant) -> bool {
+        if let Some(pending) = &mut self.pending {
+            pending.check_at = check_at;
+            // The layers can queue more packets in the meantime.
+            if pending.queues == LayerQueues::Drained {
+                pending.queues = LayerQueues::Unknown;
+            }
+        }
+        now < self.latest_start()
+    }
+
+    /// Records that the layers have no packet left, and resumes a departure that waits for that.
     pub(crate) fn record_drained_layers(&mut self, now: Instant) {
-        if let Some(leave) = &mut self.pending_leave
-            && leave.queues == LayerQueues::Awaited
+        if let Some(pending) = &mut self.pending
+            && pending.queues == LayerQueues::Awaited
         {
-            leave.queues = LayerQueues::Drained;
-            leave.check_at = now;
+            pending.queues = LayerQueues::Drained;
+            pending.check_at = now;
         }
     }
 
-    /// Returns whether a leave that is requested `now` has to wait for the layers, and records it.
-    pub(crate) fn try_postpone_leave(&mut self, now: Instant) -> bool {
-        if self.has_layers {
-            self.postpone_leave(self.pending_leave.map_or(now, |leave| leave.requested_at), now);
+    /// Makes the pending departure wait until the layers have no packet left, and returns whether
+    /// it does. Unless it `has_time`, the driver only gets one chance to poll them.
+    pub(crate) fn await_layer_queues(&mut self, has_time: bool) -> bool {
+        let Some(pending) = &mut self.pending else { return false };
+        match pending.queues {
+            LayerQueues::Drained => false,
+            LayerQueues::Awaited if !has_time => {
+                self.has_unconfirmed_data = true;
+                false
+            }
+            LayerQueues::Unknown | LayerQueues::Awaited => {
+                pending.queues = LayerQueues::Awaited;
+                true
+            }
         }
-        self.has_layers
     }
 
-    /// Makes the pending leave wait until the layers have no packet left. Returns whether it does.
-    pub(crate) fn await_layer_queues(&mut self) -> bool {
-        let leave = self.pending_leave.as_mut().filter(|it| it.queues != LayerQueues::Drained);
-        let Some(leave) = leave else { return false };
-        leave.queues = LayerQueues::Awaited;
-        true
-    }
-
-    pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.pending_leave.map(|leave| leave.check_at)
+    pub(crate) const fn is_pending(&self) -> bool {
+        self.pending.is_some()
     }
 
     pub(crate) const fn is_leave_pending(&self) -> bool {
-        self.pending_leave.is_some()
+        self.is_pending() && matches!(self.goal, Goal::Leave)
     }
 
-    pub(crate) const fn cancel(&mut self) {
-        self.pending_leave = None;
+    /// Computes the result when the application is told how the announcement has ended.
+    pub(crate) fn finish(&mut self, outcome: AnnouncementOutcome) {
+        let is_acknowledged = outcome != AnnouncementOutcome::Unacknowledged;
+        self.result.get_or_insert(match (self.has_unconfirmed_data, is_acknowledged) {
+            (true, _) => Err(LeaveError::Unconfirmed { is_acknowledged }),
+            (false, false) => Err(LeaveError::Unacknowledged),
+            (false, true) => Ok(outcome),
+        });
+    }
+
+    pub(crate) const fn fail(&mut self, error: LeaveError) {
+        (self.pending, self.result) = (None, Some(Err(error)));
+    }
+
+    pub(crate) const fn cancel_leave(&mut self) {
+        if matches!(self.goal, Goal::Leave) {
+            self.fail(LeaveError::Canceled);
+        }
+    }
+
+    pub(crate) const fn cancel_sleep(&mut self) {
+        if !matches!(self.goal, Goal::Leave) {
+            self.fail(LeaveError::Canceled);
+        }
     }
 }

@@ -6,6 +6,7 @@
 //! Rules in `PROTOCOL.md`: **Leave**, **Acknowledged announcement**, **Lingering**.
 
 use crate::address::Address;
+use crate::error::LeaveError;
 use crate::event::AnnouncementOutcome;
 use crate::member::Status;
 use crate::node::shared::is_awake_peer;
@@ -55,15 +56,14 @@ struct Linger {
 }
 
 impl<A: Address, S: Storage> Node<A, S> {
-    /// Leaves without waiting for the layers.
-    #[cfg_attr(feature = "std", inline(never))] // see precompiled.rs
-    pub(crate) fn begin_leave(&mut self, now: Instant) {
-        self.advance_clock(now);
-        self.flush.cancel();
+    pub(super) fn begin_leave(&mut self) {
         match self.core.lifecycle {
             Lifecycle::Alive => self.enter(Lifecycle::Leaving),
             // The ID now belongs to another node, which is not leaving, so announce nothing.
-            Lifecycle::IdLost => self.finish_leave(AnnouncementOutcome::NoPeers),
+            Lifecycle::IdLost => {
+                self.flush.fail(LeaveError::IdLost);
+                self.finish_leave(AnnouncementOutcome::NoPeers);
+            }
             Lifecycle::Leaving | Lifecycle::Left => {}
         }
     }
@@ -194,22 +194,25 @@ impl<A: Address, S: Storage> Node<A, S> {
             return false;
         }
         // No other member is left to tell a replacement that its ID is free.
-        if self.core.lifecycle == Lifecycle::Leaving && self.join.is_rival_waiting(self.core.now) {
+        if !self.core.claims_id() && self.join.is_rival_waiting(self.core.now) {
             return false;
         }
         if self.core.is_alone() {
             return !self.awaits_response();
         }
         // All peers are listed as asleep, but one whose margin has begun is probably awake.
-        self.core.table.next_deadline() > self.core.after(self.core.config.sleep_margin)
+        self.core.table.next_deadline() > self.core.after(self.core.sleep_margins())
     }
 
     /// Returns the outcome of the announcement if it ends now.
     pub(super) fn announcement_outcome(&self) -> AnnouncementOutcome {
         if self.departure.announcement.is_acked {
             AnnouncementOutcome::Acknowledged
-        } else if self.core.has_awake_peer() || self.core.is_isolated {
-            // An isolated node only presumes that its peers are gone.
+        } else if self.core.has_awake_peer()
+            || self.core.is_isolated
+            || self.join.expects_cluster(&self.core)
+        {
+            // An isolated or joining node does not know that it has no peers.
             AnnouncementOutcome::Unacknowledged
         } else {
             AnnouncementOutcome::NoPeers

@@ -76,18 +76,20 @@ impl<'n, A: Address, S: Storage> Context<'n, A, S> {
         Self { node, now }
     }
 
-    /// Makes the pending leave wait until the layers have no packet left. Returns when it gives up,
-    /// or `None` if the wait is over.
+    /// Makes the pending departure wait until the layers have no packet left. Returns when it gives
+    /// up, or `None` if the wait is over.
     pub(crate) fn flush_queues(&mut self, requested_at: Instant) -> Option<Instant> {
         let until = requested_at.saturating_add(self.node.core.config.leave_timeout);
-        let may_wait = self.now < until && !self.node.core.is_alone();
-        (may_wait && self.node.flush.await_layer_queues()).then_some(until)
+        let has_peers = !self.node.core.is_alone();
+        (has_peers && self.node.flush.await_layer_queues(self.now < until)).then_some(until)
     }
 
     /// Returns until when a leave should wait for new metadata to spread. The announcement of the
     /// leave supersedes the metadata's update, and does not repeat it.
     pub(crate) fn flush_metadata(&self, requested_at: Instant) -> Option<Instant> {
-        let changed_at = self.node.flush.metadata_changed_at?.min(requested_at);
+        let flush = &self.node.flush;
+        let changed_at = flush.metadata_changed_at.filter(|_| flush.is_leave_pending())?;
+        let changed_at = changed_at.min(requested_at);
         let until = changed_at.saturating_add(self.node.core.config.probe_interval);
         (self.now < until && !self.node.core.is_alone()).then_some(until)
     }
@@ -103,8 +105,8 @@ impl<'n, A: Address, S: Storage> Context<'n, A, S> {
         self.node.is_active()
     }
 
-    /// Reports that a layer gives up on data that no member has confirmed, so that the leave fails
-    /// with [`Unconfirmed`](crate::error::LeaveError::Unconfirmed). Call this in each
+    /// Reports that a layer gives up on data that no member has confirmed, so that the departure
+    /// fails with [`Unconfirmed`](crate::error::LeaveError::Unconfirmed). Call this in each
     /// [`flush`](crate::layer::Layer::flush) to which it applies, because only the last one counts.
     pub const fn report_unconfirmed_data(&mut self) {
         self.node.flush.has_unconfirmed_data = true;

@@ -6,6 +6,7 @@ use crate::merge::{Accusers, MemberState, NodeInfo};
 use crate::node::Core;
 use crate::node::packets::amplification::padded_ping_len;
 use crate::node::packets::outbox::{Body, OutgoingPacket};
+use crate::pause_tolerance::time_to_respond;
 use crate::storage::{Counter, Storage};
 use crate::table::{Candidates, RowId};
 use crate::wire::{Ack, DigestComparison, Header, Message, PacketWriter, Receiver, Update};
@@ -95,7 +96,11 @@ impl<A: Address, S: Storage> Core<A, S> {
     /// seed.
     pub(crate) fn write_member_sample(&mut self, writer: &mut PacketWriter<'_>) {
         const LEN: usize = WELCOME_SAMPLE_LEN;
-        let rows = self.table.pick_random::<LEN>(LEN, Candidates::Live, &mut self.rng, |_| true);
+        // A suspect's record may fit without its suspicion, which no digest would reveal.
+        let rows = self.table.pick_random::<LEN>(LEN, Candidates::Live, &mut self.rng, |row| {
+            let tolerance = row.pause_tolerance.duration();
+            row.status() == Status::Alive || time_to_respond(tolerance) == tolerance
+        });
         for &row in &rows {
             self.write_row(row, writer);
         }

@@ -47,6 +47,9 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
     /// again or has left.
     pub(crate) fn update_lost_peers(&mut self, core: &mut Core<A, S>, change: &RowChange) {
         let Some(row) = core.table.record(change.row) else { return };
+        if row.is_absence_saved() {
+            return;
+        }
         if change.after != Status::Dead {
             self.forget_lost_peer(row.id, row.address(), row.is_live().then(|| row.generation()));
             return;
@@ -120,7 +123,9 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
 impl<A: Address, S: Storage> Core<A, S> {
     /// Returns whether the table shows that a member is not lost. That includes this node.
     pub(super) fn is_listed_as_live_or_left(&self, id: NodeId) -> bool {
-        self.table.find_record(id).is_some_and(|row| row.status() != Status::Dead)
+        self.table
+            .find_record(id)
+            .is_some_and(|row| row.status() != Status::Dead && !row.is_absence_saved())
     }
 
     /// Checks that a peer from a previous run can be pinged.

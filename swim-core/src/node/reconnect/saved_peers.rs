@@ -4,7 +4,10 @@
 //! had left before it. Those are therefore pinged too, unless a quick response shows that the
 //! cluster has kept running: their addresses may then belong to other nodes.
 //!
-//! Rule in `PROTOCOL.md`: **Saved peers**.
+//! Absences are remembered only by running members, and by snapshots. A node that becomes ready
+//! without having found a peer with a complete table therefore lists its *saved absences* again.
+//!
+//! Rules in `PROTOCOL.md`: **Saved peers**, **Saved absences**.
 
 use alloc::collections::BTreeMap;
 
@@ -12,7 +15,7 @@ use crate::address::Address;
 use crate::config::LOST_PEER_TIMEOUT;
 use crate::member::NodeId;
 use crate::node::reconnect::lost_peers::LostPeer;
-use crate::node::snapshot::SnapshotRecord;
+use crate::node::snapshot::{SavedAbsence, SavedPeer, Snapshot, SnapshotRecord};
 use crate::node::{Core, Reconnect};
 use crate::storage::Storage;
 use crate::time::Instant;
@@ -33,6 +36,8 @@ pub(crate) struct SavedPeers<A> {
     departed_pings_left: usize,
     /// When the last of those pings times out.
     pub(super) departed_tried_at: Instant,
+    /// The peers to list as absent if no running member remembers them.
+    absences: BTreeMap<NodeId, (SavedPeer<A>, SavedAbsence)>,
 }
 
 impl<A: Address, S: Storage> Reconnect<A, S> {
@@ -43,15 +48,18 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
         records: impl IntoIterator<Item = SnapshotRecord<A>>,
     ) -> bool {
         let now = core.now;
-        let peers = records.into_iter().filter_map(|record| {
-            let (id, address, generation) = match record {
-                SnapshotRecord::Local { .. } => return None,
-                SnapshotRecord::Member { id, address, generation } => (id, address, generation),
-                SnapshotRecord::Departed { id, address } => (id, address, None),
-            };
-            let has_departed = matches!(record, SnapshotRecord::Departed { .. });
-            let peer = LostPeer { has_departed, ..LostPeer::new(id, address, now) };
-            (!core.is_listed_as_live_or_left(id)).then_some((id.sort_key(), (peer, generation)))
+        let (peers, departed, absences) = Snapshot::from_iter(records).into_parts();
+        let mut absences = BTreeMap::from_iter(absences.into_iter().map(|it| (it.id, it)));
+        let peers = peers.iter().map(|it| (it, false)).chain(departed.iter().map(|it| (it, true)));
+        let peers = peers.filter(|(peer, _)| !core.is_listed_as_live_or_left(peer.id));
+        let peers = peers.map(|(&saved, mut has_departed)| {
+            if let Some(absence) = absences.remove(&saved.id) {
+                // Like a peer that has left, an absent one is not worth a wait without a bound.
+                has_departed |= absence.is_announced;
+                self.saved.absences.insert(saved.id, (saved, absence));
+            }
+            let peer = LostPeer { has_departed, ..LostPeer::new(saved.id, saved.address, now) };
+            (saved.id.sort_key(), (peer, saved.generation))
         });
         // Building a map at once is faster than inserting the peers one by one.
         let mut peers = BTreeMap::from_iter(peers);
@@ -72,6 +80,25 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
         }
         self.start_burst(core);
         true
+    }
+
+    /// Returns the restored absences that are not listed yet.
+    pub(crate) fn saved_absences(&self) -> impl Iterator<Item = &(SavedPeer<A>, SavedAbsence)> {
+        self.saved.absences.values()
+    }
+
+    pub(crate) fn has_saved_absence(&self, id: NodeId) -> bool {
+        self.saved.absences.contains_key(&id)
+    }
+
+    /// Removes the restored absences, and returns those of peers that this node may list.
+    pub(crate) fn take_saved_absences(
+        &mut self,
+        core: &mut Core<A, S>,
+    ) -> impl Iterator<Item = (SavedPeer<A>, SavedAbsence)> + use<A, S> {
+        let mut absences = core::mem::take(&mut self.saved.absences);
+        absences.retain(|_, (peer, _)| core.check_saved_peer(peer.id, peer.address).is_ok());
+        absences.into_values()
     }
 
     /// Prepares a reconnect ping, by giving the slots of pinged saved peers to the next ones.
@@ -118,6 +145,7 @@ impl<A: Copy> SavedPeers<A> {
             contact_departed_at: None,
             departed_pings_left: 0,
             departed_tried_at: Instant::ZERO,
+            absences: BTreeMap::new(),
         }
     }
 
@@ -127,6 +155,7 @@ impl<A: Copy> SavedPeers<A> {
 
     /// Removes a peer that has left, or is alive with `live_generation`.
     pub(super) fn remove(&mut self, id: NodeId, live_generation: Option<u16>) {
+        self.absences.remove(&id);
         let Some((_, saved_generation)) = self.peers.remove(&id.sort_key()) else { return };
         let has_kept_running = saved_generation.is_some() && saved_generation == live_generation;
         if has_kept_running && self.contact_departed_at.take().is_some() {

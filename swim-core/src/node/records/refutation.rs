@@ -50,8 +50,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(crate) fn try_refute(&mut self, update: &Update<'_, A>, inbound: &Inbound<'_, A>) -> bool {
         let sender = inbound.sender();
         let is_own = update.state.incarnation.generation() == self.core.incarnation().generation();
-        // A process that leaves must not mark its successor as left.
-        if !is_own && !self.core.is_alive() {
+        // A process that leaves or stops must not supersede its successor.
+        if !is_own && !self.core.claims_id() {
             return false;
         }
         if is_own {
@@ -113,7 +113,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 return false;
             }
             if let Some(rival) = self.join.rival() {
-                if status.is_live() || incarnation < rival {
+                if (status.is_live() && update.asleep.is_zero()) || incarnation < rival {
                     return false;
                 }
                 // The rival is gone. Replays of its records must not keep this node checking.

@@ -7,6 +7,7 @@
 use crate::address::Address;
 use crate::member::Status;
 use crate::node::Core;
+use crate::pause_tolerance::time_to_respond;
 use crate::storage::{Counter, Storage};
 use crate::table::{RowChange, RowId};
 use crate::time::CompactDuration;
@@ -23,10 +24,14 @@ impl<A: Address, S: Storage> Core<A, S> {
     /// Keeps the row of a member that has died or left for a while.
     pub(crate) fn keep_tombstone(&mut self, change: &RowChange) {
         // Digests do not cover tombstones, so anti-entropy would not repair a missed change from
-        // dead to left. The change is therefore gossiped a second time later.
+        // dead to left. The change is therefore gossiped a second time later. So is the removal of
+        // a live member, which a receiver may have turned into a death.
+        let is_removal = self.table.row(change.row).is_some_and(|row| row.state().is_removal());
         let next = match (change.before, change.after) {
-            (Some(Status::Dead), Status::Left) => {
-                self.config.pause_tolerance.saturating_mul(REMOVAL_REGOSSIP_FACTOR)
+            (Some(before), Status::Left)
+                if before == Status::Dead || (before.is_live() && is_removal) =>
+            {
+                time_to_respond(self.config.pause_tolerance).saturating_mul(REMOVAL_REGOSSIP_FACTOR)
             }
             _ => self.tombstone_timeout(),
         };

@@ -1,8 +1,16 @@
 //! The state that a node needs after a restart, as records that need no allocator.
 
 #[cfg(feature = "alloc")]
+mod absence;
+#[cfg(feature = "alloc")]
+mod id_text;
+#[cfg(feature = "alloc")]
 mod stored;
 
+#[cfg(feature = "alloc")]
+pub(super) use absence::SavedAbsence;
+#[cfg(feature = "alloc")]
+pub(super) use stored::SavedPeer;
 #[cfg(feature = "alloc")]
 pub use stored::Snapshot;
 
@@ -51,6 +59,28 @@ pub enum SnapshotRecord<A> {
         /// The member's address.
         address: A,
     },
+    /// An earlier `Member` keeps its place for a while, because it was asleep, or because the local
+    /// node had stopped for a restart. Only a node with the feature `alloc` writes this record and
+    /// the next, after all others, and only `Node::restore` uses them.
+    #[non_exhaustive]
+    Absent {
+        /// The member's ID.
+        id: NodeId,
+        /// The time that was left, in seconds.
+        seconds: u32,
+        /// Whether the member itself had announced an absence.
+        is_announced: bool,
+        /// The member's capabilities, pause tolerance and protocol level, as on the wire.
+        settings: [u8; 3],
+    },
+    /// The next part of the metadata of the last `Absent` member.
+    #[non_exhaustive]
+    Metadata {
+        /// How many of the bytes are used.
+        len: u8,
+        /// The bytes.
+        bytes: [u8; 32],
+    },
 }
 
 /// Returns the records of [`Node::snapshot`](crate::Node::snapshot).
@@ -70,8 +100,26 @@ pub(super) fn records<A: Address, S: Storage>(
     });
     let lost =
         reconnect.lost_and_saved_peers().filter(|peer| core.table.address_of(peer.id).is_none());
+    #[cfg(feature = "alloc")]
+    let lost = lost.filter(|peer| !reconnect.has_saved_absence(peer.id));
     let lost = lost.map(|peer| peer_record(peer.id, peer.address, peer.has_departed, None));
-    core::iter::once(local).chain(listed).chain(lost)
+    let records = core::iter::once(local).chain(listed).chain(lost);
+    #[cfg(feature = "alloc")]
+    let records = records.chain(absence_records(core, reconnect));
+    records
+}
+
+/// Returns the restored peers that wait to be listed as absent, and then all absences.
+#[cfg(feature = "alloc")]
+fn absence_records<A: Address, S: Storage>(
+    core: &Core<A, S>,
+    reconnect: &Reconnect<A, S>,
+) -> impl Iterator<Item = SnapshotRecord<A>> {
+    let restored =
+        || reconnect.saved_absences().filter(|(peer, _)| core.table.address_of(peer.id).is_none());
+    let listed = core.table.iter().skip(1).filter_map(|row| SavedAbsence::of(row, core));
+    let absences = restored().map(|(_, absence)| absence.clone()).chain(listed);
+    restored().map(|(peer, _)| peer.record()).chain(absences.flat_map(SavedAbsence::into_records))
 }
 
 const fn peer_record<A: Copy>(
@@ -106,7 +154,9 @@ mod tests {
         let address = SocketAddr::from((Ipv6Addr::from_bits(u128::MAX), u16::MAX));
         let local =
             Record::Local { id, incarnation: Incarnation::new(u32::MAX, u16::MAX, u16::MAX) };
-        for record in [local, Record::Member { id, address, generation: Some(u16::MAX) }] {
+        let member = Record::Member { id, address, generation: Some(u16::MAX) };
+        let absent = Record::Absent { id, seconds: u32::MAX, is_announced: true, settings: [9; _] };
+        for record in [local, member, absent, Record::Metadata { len: 32, bytes: [255; _] }] {
             assert_eq!(postcard::from_bytes(&encoded(&record)), Ok(record));
         }
     }
@@ -128,7 +178,13 @@ mod tests {
     fn stored_records_keep_their_encoding() {
         let incarnation = Incarnation::new(1_700_000_000, 0xbeef, 5);
         let (v4, v6) = ("10.0.0.2:7946".parse().unwrap(), "[fd00::3]:7946".parse().unwrap());
-        let stored: [(&[u8], Record); 3] = [
+        let id = NodeId::new(2);
+        let stored: [(&[u8], Record); _] = [
+            (
+                &[3, 2, 172, 2, 1, 128, 60, 0],
+                Record::Absent { id, seconds: 300, is_announced: true, settings: [128, 60, 0] },
+            ),
+            (&[4; 34], Record::Metadata { len: 4, bytes: [4; _] }),
             (
                 &[0, 172, 2, 128, 226, 207, 170, 6, 239, 190, 5],
                 Record::Local { id: NodeId::new(300), incarnation },

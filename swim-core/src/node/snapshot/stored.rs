@@ -1,14 +1,15 @@
 //! The [`Snapshot`], with which a restarted node finds its cluster without a seed.
 
-use alloc::string::String;
 use alloc::vec::Vec;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::member::NodeId;
-use crate::node::snapshot::SnapshotRecord;
+use crate::node::snapshot::{SavedAbsence, SnapshotRecord, id_text};
 
-/// The state that a node needs after a restart: its epoch, and the addresses of its peers.
+/// The state that a node needs after a restart: its epoch, the addresses of its peers, and the
+/// records of those that are [absent](crate::Node::sleep).
 ///
 /// Collect one from [`Node::snapshot`](crate::Node::snapshot) after each event,
 /// [removal](crate::Node::force_leave) and leave, store it with serde, and pass it to the builder's
@@ -35,27 +36,33 @@ use crate::node::snapshot::SnapshotRecord;
 /// members were stopped gracefully. Take the last snapshot right after the leave, because the node
 /// forgets its peers ten minutes later. See [`departed`](Self::departed).
 ///
+/// A process that stops for a restart takes its last snapshot after
+/// [`Event::Asleep`](crate::Event::Asleep). If it then finds no running cluster, it lists its saved
+/// peers as asleep for the time that was left, so that they keep their keys. That can include a
+/// member that has gone since, if the cluster runs where this node cannot reach it.
+///
 /// Later releases read the snapshots of earlier ones if the format is self-describing, such as JSON
 /// or TOML, but not postcard or bincode. An outdated snapshot is safe, provided that the cluster
 /// has a [label](crate::Config::label) or a key of its own: otherwise the node joins any other
 /// cluster that runs a member with a saved ID at the saved address.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Snapshot<A> {
     epoch: u32,
     peers: Vec<SavedPeer<A>>,
     #[serde(default = "Vec::new")]
     departed: Vec<SavedPeer<A>>,
+    #[serde(default)]
+    absences: Vec<SavedAbsence>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct SavedPeer<A> {
-    /// Text, because JavaScript and TOML cannot hold every 64-bit number.
-    #[serde(serialize_with = "write_id", deserialize_with = "read_id")]
-    id: NodeId,
-    address: A,
+pub(crate) struct SavedPeer<A> {
+    #[serde(with = "id_text")]
+    pub id: NodeId,
+    pub address: A,
     /// Identifies the peer's process, if the peer was alive.
     #[serde(default)]
-    generation: Option<u16>,
+    pub generation: Option<u16>,
 }
 
 impl<A: Copy> Snapshot<A> {
@@ -100,10 +107,27 @@ impl<A: Copy> Snapshot<A> {
 
     /// Returns the records of all peers, for [`Node::restore`](crate::Node::restore).
     pub fn records(&self) -> impl Iterator<Item = SnapshotRecord<A>> {
-        let peers = self.peers.iter().map(|&SavedPeer { id, address, generation }| {
-            SnapshotRecord::Member { id, address, generation }
-        });
-        peers.chain(self.departed().map(|(id, address)| SnapshotRecord::Departed { id, address }))
+        let departed =
+            self.departed().map(|(id, address)| SnapshotRecord::Departed { id, address });
+        let absences = self.absences.iter().cloned().flat_map(SavedAbsence::into_records);
+        self.peers.iter().map(SavedPeer::record).chain(departed).chain(absences)
+    }
+
+    /// Returns whether two snapshots lead a restarted node to the same peers. They can still differ
+    /// in what changes whenever a peer sleeps or wakes, which is not worth a write each time.
+    pub fn has_same_peers(&self, other: &Self) -> bool
+    where
+        A: PartialEq,
+    {
+        // A device that reboots after each sleep has a new generation.
+        let outline = |peer: &SavedPeer<A>| (peer.id, peer.address, peer.generation.is_some());
+        (self.epoch, &self.departed) == (other.epoch, &other.departed)
+            && self.peers.iter().map(outline).eq(other.peers.iter().map(outline))
+    }
+
+    /// Returns the peers, those that had departed, and the absences.
+    pub(crate) fn into_parts(self) -> (Vec<SavedPeer<A>>, Vec<SavedPeer<A>>, Vec<SavedAbsence>) {
+        (self.peers, self.departed, self.absences)
     }
 
     /// **Unstable.** Returns `true` if any peer was known to be alive when the snapshot was taken.
@@ -113,9 +137,25 @@ impl<A: Copy> Snapshot<A> {
     }
 }
 
+impl<A: Serialize> Serialize for Snapshot<A> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        // Binary formats such as postcard cannot omit a field.
+        let has_absences = !self.absences.is_empty() || !serializer.is_human_readable();
+        let mut fields =
+            serializer.serialize_struct("Snapshot", if has_absences { 4 } else { 3 })?;
+        fields.serialize_field("epoch", &self.epoch)?;
+        fields.serialize_field("peers", &self.peers)?;
+        fields.serialize_field("departed", &self.departed)?;
+        if has_absences {
+            fields.serialize_field("absences", &self.absences)?;
+        }
+        fields.end()
+    }
+}
+
 impl<A> Default for Snapshot<A> {
     fn default() -> Self {
-        Self { epoch: 0, peers: Vec::new(), departed: Vec::new() }
+        Self { epoch: 0, peers: Vec::new(), departed: Vec::new(), absences: Vec::new() }
     }
 }
 
@@ -132,6 +172,21 @@ impl<A> Extend<SnapshotRecord<A>> for Snapshot<A> {
                 SnapshotRecord::Departed { id, address } => {
                     self.departed.push(SavedPeer::new(id, address));
                 }
+                SnapshotRecord::Absent { id, seconds, is_announced, settings } => {
+                    let metadata = Vec::new();
+                    self.absences.push(SavedAbsence {
+                        id,
+                        seconds,
+                        is_announced,
+                        settings,
+                        metadata,
+                    });
+                }
+                SnapshotRecord::Metadata { len, bytes } => {
+                    if let Some(absence) = self.absences.last_mut() {
+                        absence.metadata.extend(bytes.iter().take(len.into()));
+                    }
+                }
             }
         }
     }
@@ -144,6 +199,7 @@ impl<A> FromIterator<SnapshotRecord<A>> for Snapshot<A> {
         // Equal contents give equal snapshots, so that an application can skip the write.
         snapshot.peers.sort_by_key(|peer| peer.id);
         snapshot.departed.sort_by_key(|peer| peer.id);
+        snapshot.absences.sort_by_key(|absence| absence.id);
         snapshot
     }
 }
@@ -154,11 +210,8 @@ impl<A> SavedPeer<A> {
     }
 }
 
-fn write_id<S: Serializer>(id: &NodeId, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_str(id)
-}
-
-fn read_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NodeId, D::Error> {
-    let text = String::deserialize(deserializer)?;
-    u64::from_str_radix(&text, 16).map(NodeId::new).map_err(de::Error::custom)
+impl<A: Copy> SavedPeer<A> {
+    pub(super) const fn record(&self) -> SnapshotRecord<A> {
+        SnapshotRecord::Member { id: self.id, address: self.address, generation: self.generation }
+    }
 }

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use swim_protocol::driver::{AddressPredicate, Discovery, SnapshotRecord};
 use swim_protocol::error::{
-    AddSeedError, ForceLeaveError, InitError, MetadataTooLong, PacketError, SleepError, TagsError,
+    AddSeedError, ForceLeaveError, InitError, MetadataTooLong, PacketError, ProbeError, SleepError,
+    TagsError,
 };
 use swim_protocol::internals::MAX_OUTBOX_LEN;
 use swim_protocol::storage::{Fixed, Growable, ServerLimits, WithLimits};
@@ -172,6 +173,10 @@ impl<const MEMBERS: usize, const METADATA: usize> Twin<MEMBERS, METADATA> {
 
     pub fn wake(&mut self, now: Instant) {
         both!(self, wake(now))
+    }
+
+    pub fn probe_now(&mut self, member: u16, now: Instant) -> Result<(), ProbeError> {
+        both!(self, probe_now(id(member), now))
     }
 
     pub fn has_partial_view(&self) -> bool {

@@ -358,6 +358,8 @@ fn a_node_that_has_left_or_is_asleep_broadcasts_nothing() {
     for leaves in [true, false] {
         let mut link = Link::default();
         link.start(1..=1);
+        // A node that has just started would keep joining for a while.
+        link.run(6);
         // An offer is pending when the node stops.
         link.forge(REQUEST, 1, VICTIM, VICTIM);
         link.run_for(LATENCY);

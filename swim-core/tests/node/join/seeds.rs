@@ -216,6 +216,7 @@ fn a_silent_seed_is_listed_as_unresponsive_while_the_node_needs_it() {
     assert_eq!(driver.node.seeds().unresponsive().count(), 0);
     driver.run(2);
     assert_eq!(Vec::from_iter(driver.node.seeds().unresponsive()), [1]);
+    driver.run(3);
     driver.node.leave(driver.now);
     assert_eq!(driver.node.seeds().unresponsive().count(), 0);
 }

@@ -112,7 +112,9 @@ impl Board {
                 self.require(Instant::now() >= call.begins_at, "a layer delays a sleep");
                 !call.overlaps_wake.get() && (is_over || self.swim.local().asleep)
             }
-            Err(SleepError::Canceled) => call.overlaps_wake.get() || call.overlaps_sleep.get(),
+            Err(SleepError::Canceled) => {
+                call.overlaps_wake.get() || call.overlaps_sleep.get() || call.overlaps_leave.get()
+            }
             Err(SleepError::NotAlive) => {
                 !self.is_alive() || call.overlaps_leave.get() || call.overlaps_rejoin.get()
             }

@@ -270,6 +270,11 @@ impl<A: Address, L: Limits> SeedList<A, L> {
         self.are_expected || self.has_removed_seed || self.iter().any(|seed| !seed.is_local)
     }
 
+    /// Returns whether the application will add seeds.
+    pub(super) const fn are_expected(&self) -> bool {
+        self.are_expected
+    }
+
     /// Returns whether any seed is not known to be only the local node.
     pub(super) fn may_lead_to_peers(&self) -> bool {
         if self.has_removed_seed {

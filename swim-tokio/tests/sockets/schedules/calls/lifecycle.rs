@@ -29,6 +29,7 @@ impl Caller {
         environment.departed.borrow_mut().push(self.swim.id());
         self.requested.borrow_mut().is_leaving = true;
         let rejoins = self.requested.borrow().rejoins_after_leave;
+        let was_synchronized = self.swim.is_synchronized();
         let result = unless_closed(self.swim.leave().await)?;
         let has_rejoined = self.requested.borrow().rejoins_after_leave != rejoins;
         let is_true = match result {
@@ -40,6 +41,8 @@ impl Caller {
         // A member with a full table acks without storing the leave, which does not count.
         let may_fail = environment.has_faults.get()
             || environment.has_small_tables.get()
+            // It may not have found a member to tell.
+            || (!was_synchronized && self.swim.live_count() <= 1)
             || self.config.leave_timeout < SUFFICIENT_LEAVE_TIMEOUT;
         let has_failed = !matches!(result, Ok(_) | Err(LeaveError::Canceled));
         self.require(may_fail || !has_failed, "a leave without faults is acked", &result);
@@ -60,7 +63,8 @@ impl Caller {
     pub(super) async fn check_sleep(&self, duration: Duration) -> Result<(), Closed> {
         let result = unless_closed(self.swim.sleep(duration).await)?;
         let is_true = match result {
-            Ok(()) => self.local().asleep,
+            // A member that is still joining announces the sleep later.
+            Ok(()) => self.local().asleep || !self.swim.is_synchronized(),
             Err(SleepError::ZeroDuration) => duration.is_zero(),
             Err(_) => !self.is_alive() || self.requested.borrow().is_leaving,
         };
