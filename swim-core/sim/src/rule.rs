@@ -10,10 +10,12 @@ pub const ISOLATION_IS_NOTICED: &str = "Isolation is noticed";
 pub const A_LEAVE_IS_NOT_A_DEATH: &str = "A leave is not a death";
 pub const TABLES_CONVERGE: &str = "Tables converge";
 pub const COST_IS_BOUNDED: &str = "Cost is bounded";
+pub const ABSENCE_KEEPS_ITS_PLACE: &str = "An absence keeps its place";
 
 pub const CONGESTION_BACKOFF: &str = "Congestion backoff";
 pub const DATAGRAM_SIZES: &str = "Datagram sizes";
 pub const DEATH_NOTICE: &str = "Death notice";
+pub const DEPARTURE: &str = "Departure";
 pub const DIGESTS: &str = "Digests";
 pub const EXCHANGES: &str = "Exchanges";
 pub const EXCLUSION_CAP: &str = "Exclusion cap";

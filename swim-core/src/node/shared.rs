@@ -7,8 +7,9 @@ use crate::address::{Address, AddressPredicate};
 use crate::config::ValidatedConfig;
 use crate::crypto::CryptoState;
 use crate::crypto::secret::HashDomain;
-use crate::member::{Incarnation, NodeId, RecordVersion};
+use crate::member::{Incarnation, NodeId, RecordVersion, Status};
 use crate::node::{Lifecycle, OutgoingPacket};
+use crate::pause_tolerance::time_to_respond;
 use crate::rng::Rng;
 use crate::stats::Stats;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_OUTBOX_LEN, Storage};
@@ -113,6 +114,16 @@ impl<A: Address, S: Storage> Core<A, S> {
     /// Returns whether the rules for servers apply. Firmware without `alloc` does not link them.
     pub(super) fn is_server(&self) -> bool {
         cfg!(feature = "alloc") && !self.table.local_record().is_device()
+    }
+
+    /// Returns whether a member has had its time to respond to a suspicion, so that only a long
+    /// tolerance keeps its place.
+    pub(super) fn is_down(&self, member: &MemberRecord<A>) -> bool {
+        let tolerance = self.config.tolerance_toward(member.pause_tolerance);
+        let limit = time_to_respond(tolerance);
+        limit < tolerance
+            && member.status() == Status::Suspect
+            && self.now.compact_since(member.since) >= limit
     }
 
     pub(super) fn is_alone(&self) -> bool {

@@ -8,6 +8,8 @@ use swim_protocol::storage::MAX_LOST_PEERS;
 use super::contacts::Contacts;
 use super::exemption::Exemption;
 use super::overlay_graph::OverlayGraph;
+use super::partial_views::are_views_current;
+use super::tables::MemberTableRow;
 use super::view::ClusterView;
 use crate::rule;
 use crate::violation::{Violation, require};
@@ -54,13 +56,26 @@ impl ConvergenceWait {
     }
 }
 
-/// Returns whether all members of a group have the same live rows: one for each of them.
+/// Returns whether all that keeps the tables from agreeing are the rows of absent members, and
+/// complete tables list the same ones.
+pub(crate) fn agree_but_for_absences(cluster: &ClusterView<'_>) -> bool {
+    let members: Vec<_> = cluster.live_nodes().collect();
+    if members.iter().any(|&node| cluster.may_have_partial_view(node)) {
+        return are_views_current(cluster);
+    }
+    members.is_empty() || lists_exactly_itself(cluster, &members)
+}
+
+/// Returns whether all members of a group have the same live rows: one for each of them, and
+/// otherwise only those of absent members.
 pub(crate) fn lists_exactly_itself(cluster: &ClusterView<'_>, group: &[usize]) -> bool {
     let rows = cluster.live_members_seen_by(group[0]);
-    rows.len() == group.len()
+    let is_absent =
+        |row: &&MemberTableRow| row.asleep && group.iter().all(|&node| cluster.id(node) != row.id);
+    rows.len() == group.len() + rows.iter().filter(is_absent).count()
         && group.iter().all(|&node| {
             let process = (cluster.id(node), Some(cluster.address(node)));
-            rows.iter().any(|row| (row.id, row.address) == process)
+            rows.iter().any(|row| (row.id, row.address) == process && !row.asleep)
                 && cluster.live_members_seen_by(node) == rows
         })
 }

@@ -4,6 +4,7 @@
 //! silent for the time for lost contact, they keep counting when it declares them dead, because
 //! that is what a node does that fails to notice its isolation.
 
+use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use swim_protocol::wire::{Message, Packet};
@@ -12,11 +13,11 @@ use swim_protocol::{DeathCause, Event, Instant, NodeId};
 use super::CoveredRules;
 use super::exemption::Exemption;
 use super::lists::ListOracle;
-use super::time_limits::lost_contact_time;
+use super::time_limits::{lost_contact_time, server_lost_contact_time};
 use super::view::ClusterView;
 use crate::rule;
 use crate::scenario::SimAddress;
-use crate::violation::Violation;
+use crate::violation::{Violation, require};
 
 /// A single silent peer is declared dead as usual.
 const MIN_SILENT_PEERS: usize = 2;
@@ -36,6 +37,8 @@ pub(super) struct IsolationOracle {
     pub was_synchronized: bool,
     /// The members that were last reported as left.
     reported_left: BTreeSet<NodeId>,
+    /// How many members the node has reported as dead since a peer could last respond.
+    deaths_while_cut_off: usize,
 }
 
 impl IsolationOracle {
@@ -49,6 +52,9 @@ impl IsolationOracle {
             packet.message,
             Some(Message::Ack(_) | Message::Nack(_) | Message::Welcome(_))
         );
+        if is_response {
+            self.deaths_while_cut_off = 0;
+        }
         if is_response && self.silent_peers.contains_key(&packet.header.sender) {
             self.silent_peers.clear();
         }
@@ -64,8 +70,11 @@ impl IsolationOracle {
     ) -> Result<(), Violation> {
         let cut_off_for = lists.time_without_peers(cluster, observer);
         let is_degraded = lists.time_since_degraded(cluster, observer) < cluster.limits.detection;
-        let limit =
-            if is_degraded { lists.degraded_limit(cluster) } else { cluster.limits.detection };
+        let limit = match (is_degraded, cluster.is_server(observer)) {
+            (true, _) => lists.degraded_limit(cluster),
+            (false, true) => cluster.limits.step_down,
+            (false, false) => cluster.limits.detection,
+        };
         // A host that reports a closed port has responded, which shows that the network works.
         let has_closed_port = cluster.reads_icmp(observer)
             && (0..cluster.len()).any(|peer| {
@@ -79,6 +88,7 @@ impl IsolationOracle {
         let silent_peers = &mut self.silent_peers;
         if cut_off_for.is_zero() || has_closed_port {
             silent_peers.clear();
+            self.deaths_while_cut_off = 0;
             return Ok(());
         }
         // The node cannot wait for a peer whose row has been evicted or has expired.
@@ -116,10 +126,29 @@ impl IsolationOracle {
         if !self.has_lost_contact_with(cluster, lists, observer, id) {
             self.remove_peer(id);
         }
-        if self.may_report_death(cluster, observer, id, cause) {
-            return Ok(());
+        if !self.may_report_death(cluster, observer, id, cause) {
+            return Err(Violation::DeathInIsolation(id));
         }
-        Err(Violation::DeathInIsolation(id))
+        self.check_survivor(cluster, lists, observer)
+    }
+
+    /// Checks that a node does not take all keys because two members have died while it was cut
+    /// off, even if they were absent at first.
+    fn check_survivor(
+        &mut self,
+        cluster: &ClusterView<'_>,
+        lists: &ListOracle,
+        observer: usize,
+    ) -> Result<(), Violation> {
+        let Some(node) = cluster.node(observer) else { return Ok(()) };
+        let undisturbed = time_cut_off_undisturbed(cluster, lists, observer);
+        self.deaths_while_cut_off += usize::from(!undisturbed.is_zero());
+        let must_step_down = self.deaths_while_cut_off >= MIN_SILENT_PEERS
+            && undisturbed >= lost_contact_time(&cluster.config_of(observer))
+            && cluster.processes[observer].start_alone_after.is_none();
+        let serves_all = node.live_count() == 1 && node.is_synchronized() && !node.is_isolated();
+        let expected = "a node that is cut off does not serve all keys";
+        require(rule::ISOLATION_IS_NOTICED, expected, !(must_step_down && serves_all))
     }
 
     fn record_event(
@@ -131,8 +160,12 @@ impl IsolationOracle {
         let now = cluster.local_time(observer);
         let Some(node) = cluster.node(observer) else { return };
         match *event {
-            Event::MemberJoined(id) => _ = self.reported_left.remove(&id),
+            Event::MemberJoined(id) => {
+                self.deaths_while_cut_off = 0;
+                self.reported_left.remove(&id);
+            }
             Event::MemberLeft(id) => {
+                self.deaths_while_cut_off = 0;
                 self.reported_left.insert(id);
                 self.remove_peer(id);
             }
@@ -162,10 +195,7 @@ impl IsolationOracle {
         let silent_peers = &self.silent_peers;
         let Some(since) = silent_peers.get(&id) else { return false };
         let lost_contact = lost_contact_time(&cluster.config_of(observer));
-        // Stalls delay the loss of contact.
-        let undisturbed = lists
-            .time_without_peers(cluster, observer)
-            .min(lists.time_since_degraded(cluster, observer));
+        let undisturbed = time_cut_off_undisturbed(cluster, lists, observer);
         let is_lost = |since: &Instant| cluster.time_since(*since).min(undisturbed) >= lost_contact;
         is_lost(since)
             && silent_peers.values().filter(|since| is_lost(since)).count() >= MIN_SILENT_PEERS
@@ -180,7 +210,12 @@ impl IsolationOracle {
     ) -> bool {
         let Some(node) = cluster.node(observer) else { return true };
         let now = cluster.local_time(observer);
-        let timeout = node.config().isolation_timeout;
+        let mut timeout = node.config().isolation_timeout;
+        if cluster.is_server(observer) {
+            // It has noticed its isolation this much sooner.
+            let config = cluster.config_of(observer);
+            timeout += lost_contact_time(&config) - server_lost_contact_time(&config);
+        }
         // Starting alone ends the timeout. Its warning comes after these events.
         let is_starting_alone = cluster.processes[observer].start_alone_after.is_some()
             && !self.was_synchronized
@@ -192,4 +227,13 @@ impl IsolationOracle {
             || self.reported_left.contains(&id)
             || (is_simultaneous && cluster.grants(Exemption::SimultaneousDeath))
     }
+}
+
+/// Stalls delay the loss of contact, so the time during which the node was degraded does not count.
+fn time_cut_off_undisturbed(
+    cluster: &ClusterView<'_>,
+    lists: &ListOracle,
+    node: usize,
+) -> Duration {
+    lists.time_without_peers(cluster, node).min(lists.time_since_degraded(cluster, node))
 }

@@ -1,6 +1,7 @@
 //! The checks of the guarantees. They see a cluster only through a [`ClusterView`], and keep their
 //! own state, so that no check can change the run that it judges.
 
+mod absences;
 pub(crate) mod contacts;
 pub(crate) mod convergence;
 mod duties;
@@ -14,6 +15,7 @@ pub(crate) mod observers;
 pub(crate) mod oracle;
 pub(crate) mod overlay_graph;
 pub(crate) mod partial_views;
+mod placement;
 pub(crate) mod readiness;
 mod reported;
 pub(crate) mod tables;
@@ -22,15 +24,18 @@ pub(crate) mod view;
 
 use std::collections::BTreeSet;
 
+use swim_protocol::error::LeaveError;
 use swim_protocol::wire::Packet;
-use swim_protocol::{Event, Instant, NodeId};
+use swim_protocol::{AnnouncementOutcome, Event, Instant, Member, NodeId};
 
+use self::absences::AbsenceOracle;
 use self::contacts::Contacts;
 use self::input_counters::InputCounters;
 use self::isolation::IsolationOracle;
 use self::lists::ListOracle;
 use self::observers::Observers;
 use self::oracle::{ObservedRow, Oracle, check_table_counts};
+use self::placement::PlacementOracle;
 use self::view::ClusterView;
 use crate::rule;
 use crate::scenario::{CheckLevel, SimAddress};
@@ -48,6 +53,8 @@ pub(crate) struct Checks {
     pub oracle: Oracle,
     pub lists: ListOracle,
     pub contacts: Contacts,
+    pub absences: AbsenceOracle,
+    pub placement: PlacementOracle,
     /// The further checks of a schedule.
     pub observers: Option<Observers>,
     pub covered_rules: CoveredRules,
@@ -62,6 +69,8 @@ impl Checks {
             oracle: Oracle::new(forbids_false_deaths),
             lists: ListOracle::default(),
             contacts: Contacts::default(),
+            absences: AbsenceOracle::default(),
+            placement: PlacementOracle::default(),
             observers: None,
             covered_rules: CoveredRules::new(),
             isolation: Vec::new(),
@@ -82,6 +91,7 @@ impl Checks {
         self.inputs[index].record_start();
         self.isolation[index] = IsolationOracle::default();
         self.contacts.record_start(index);
+        self.placement.record_start(index);
         if let Some(observers) = &mut self.observers {
             observers.record_start(index);
         }
@@ -110,10 +120,28 @@ impl Checks {
         }
     }
 
-    /// Records that all packets and events of a node have been polled.
-    pub fn record_end_of_output(&mut self, cluster: &ClusterView<'_>, index: usize) {
+    /// Checks a node whose packets and events have all been polled.
+    pub fn check_end_of_output(
+        &mut self,
+        cluster: &ClusterView<'_>,
+        index: usize,
+    ) -> Result<(), Violation> {
         self.isolation[index].was_synchronized =
             cluster.node(index).is_some_and(|node| node.is_synchronized());
+        if self.observers.is_none() {
+            return Ok(());
+        }
+        self.placement.check_node(cluster, index, &mut self.covered_rules)
+    }
+
+    /// Checks the result of a leave or a sleep.
+    pub fn check_departure(
+        &self,
+        cluster: &ClusterView<'_>,
+        index: usize,
+        result: Result<AnnouncementOutcome, LeaveError>,
+    ) -> Result<(), Violation> {
+        absences::check_result(cluster, index, result, self.isolation[index].was_synchronized)
     }
 
     /// Checks the list of every node. An error has the index of the first node that fails.
@@ -141,7 +169,7 @@ impl Checks {
             self.oracle.clear_observed_row(index, id);
         }
         if let Some(member) = event.member().and_then(|id| node.member(id)) {
-            self.oracle.check_row(index, ObservedRow::new(node, &member))?;
+            self.check_row(cluster, index, &member)?;
         }
         if matches!(event, Event::DeclaredDead { .. }) {
             self.oracle.check_declared_dead(node.id(), node.incarnation().generation())?;
@@ -171,10 +199,11 @@ impl Checks {
             && is_accepted
         {
             observers.check_response(index, &cluster.processes[index], packet, cluster.now)?;
+            absences::check_removals(node, packet)?;
         }
         let updated_ids = packet.updates().map(|update| update.id);
         for member in updated_ids.chain([packet.header.sender]).filter_map(|id| node.member(id)) {
-            self.oracle.check_row(index, ObservedRow::new(node, &member))?;
+            self.check_row(cluster, index, &member)?;
         }
         self.isolation[index].record_received(packet);
         Ok(())
@@ -218,8 +247,23 @@ impl Checks {
             rows += 1;
             // A node that is leaving still counts itself as live.
             live_rows += usize::from(member.status.is_live() || member.id == process.id);
-            self.oracle.check_row(index, ObservedRow::new(node, &member))?;
+            self.check_row(cluster, index, &member)?;
         }
         check_table_counts(rows, process.max_rows, live_rows, node.live_count())
+    }
+
+    fn check_row(
+        &mut self,
+        cluster: &ClusterView<'_>,
+        index: usize,
+        listed: &Member<'_, SimAddress>,
+    ) -> Result<(), Violation> {
+        let Some(node) = cluster.node(index) else { return Ok(()) };
+        self.oracle.check_row(index, ObservedRow::new(node, listed))?;
+        let is_checked = self.observers.is_some() && listed.id != node.id();
+        if is_checked && self.absences.check_row(cluster, node, listed)? {
+            self.covered_rules.insert(rule::ABSENCE_KEEPS_ITS_PLACE);
+        }
+        Ok(())
     }
 }

@@ -4,6 +4,7 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use swim_protocol::driver::SnapshotRecord;
 use swim_protocol::storage::MAX_LOST_PEERS;
 use swim_protocol::wire::{Message, OuterHeader, Packet, Page, Pull, Sync, SyncReply};
 use swim_protocol::{Config, Event, Instant, Member, NodeId, Warning};
@@ -268,7 +269,8 @@ fn check_memory(node: &SimNode, process: &Process) -> Result<(), Violation> {
     let rule = rule::COST_IS_BOUNDED;
     require(rule, "the table is within its capacity", node.members().count() <= process.max_rows)?;
     let max_remembered = process.max_rows + MAX_LOST_PEERS + process.restored.len();
-    require(rule, "few lost peers are remembered", node.snapshot().count() <= max_remembered)?;
+    let peers = node.snapshot().take_while(|it| !matches!(it, SnapshotRecord::Absent { .. }));
+    require(rule, "few lost peers are remembered", peers.count() <= max_remembered)?;
     let drops_none = node.stats().outbox_full == 0 || process.has_stopped_polling;
     require(rule, "the outbox drops no packet", drops_none)
 }

@@ -10,10 +10,10 @@ use crate::scenario::{SimAddress, SimNode};
 /// The table size that the guide recommends for a fleet.
 pub(crate) const FLEET_ROWS: u8 = 32;
 
-/// Returns whether every live row is the current record of a running member.
+/// Returns whether every live row is the current record of a running member, or an absence.
 pub(crate) fn are_views_current(cluster: &ClusterView<'_>) -> bool {
     let mut rows = cluster.live_nodes().flat_map(|node| live_rows(cluster, node));
-    rows.all(|listed| process_with_record(cluster, &listed).is_some())
+    rows.all(|listed| process_with_record(cluster, &listed).is_some() || cluster.is_absent(&listed))
 }
 
 /// Returns whether every table with a free row lists what its peers list.
@@ -34,7 +34,8 @@ fn is_filled(cluster: &ClusterView<'_>, node: usize) -> bool {
         return true;
     }
     let peers = live_rows(cluster, node).filter_map(|listed| process_with_record(cluster, &listed));
-    let mut theirs = peers.flat_map(|peer| live_rows(cluster, peer));
+    let theirs = peers.flat_map(|peer| live_rows(cluster, peer));
+    let mut theirs = theirs.filter(|member| !cluster.is_absent(member));
     theirs.all(|member| live_rows(cluster, node).any(|listed| listed.id == member.id))
 }
 

@@ -2,10 +2,11 @@
 //! and stops waiting when nothing is left to wait for, or in bounded time if it has a peer.
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 
 use swim_protocol::driver::{SnapshotRecord, WaitingFor};
 use swim_protocol::unstable::NodeExt;
-use swim_protocol::{Event, Lifecycle, Warning};
+use swim_protocol::{Event, Lifecycle, NodeId, Warning};
 
 use super::view::ClusterView;
 use crate::rule::READINESS;
@@ -83,7 +84,7 @@ impl Waits {
         let lacks_peer = node.is_alone() || node.is_isolated();
         let is_overdue = lacks_peer && self.waited > INTERVALS_BEFORE_REPORT * interval;
         require(READINESS, "a node says what it waits for", self.is_reported || !is_overdue)?;
-        let has_peer = node.snapshot().any(|it| matches!(it, SnapshotRecord::Member { .. }));
+        let has_peer = awaited_peers(&Vec::from_iter(node.snapshot())).next().is_some();
         let is_reason_true = match node.waiting_for() {
             Some(WaitingFor::MemberList) => !lacks_peer,
             Some(WaitingFor::SavedPeer) => lacks_peer && has_peer,
@@ -128,18 +129,28 @@ impl Waits {
     /// Checks a node that is synchronized although it has never met a peer.
     fn check_founder(&self, cluster: &ClusterView<'_>, index: usize) -> Result<(), Violation> {
         let process = &cluster.processes[index];
-        for record in &process.restored {
-            if let SnapshotRecord::Member { id, .. } = *record {
-                let mut peers = cluster.processes.iter().filter(|it| it.id == id);
-                let has_left = peers.any(|it| it.left_at.or(it.removed_at).is_some());
-                let may_start = has_left || process.start_alone_after.is_some();
-                require(READINESS, "a node waits for a saved peer that has not left", may_start)?;
-            }
+        for id in awaited_peers(&process.restored) {
+            let mut peers = cluster.processes.iter().filter(|it| it.id == id);
+            let has_left = peers.any(|it| it.left_at.or(it.removed_at).is_some());
+            let may_start = has_left || process.start_alone_after.is_some();
+            require(READINESS, "a node waits for a saved peer that has not left", may_start)?;
         }
         let has_waited = !process.seeds.is_empty()
             || process.restored.iter().any(|it| !matches!(it, SnapshotRecord::Local { .. }));
         require(READINESS, "a node that starts alone warns", self.has_started_alone || !has_waited)
     }
+}
+
+/// Returns the peers of a snapshot that had neither left nor announced an absence.
+fn awaited_peers(records: &[SnapshotRecord<SimAddress>]) -> impl Iterator<Item = NodeId> {
+    let absent = BTreeSet::from_iter(records.iter().filter_map(|record| match *record {
+        SnapshotRecord::Absent { id, is_announced: true, .. } => Some(id),
+        _ => None,
+    }));
+    records.iter().filter_map(move |record| match *record {
+        SnapshotRecord::Member { id, .. } if !absent.contains(&id) => Some(id),
+        _ => None,
+    })
 }
 
 /// Returns whether no node that lists a live peer is waiting.

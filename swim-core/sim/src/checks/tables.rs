@@ -20,6 +20,8 @@ pub struct MemberTableRow {
     pub address: Option<SimAddress>,
     /// The member's metadata.
     pub metadata: Vec<u8>,
+    /// Whether the member has announced a sleep, and has not returned.
+    pub asleep: bool,
 }
 
 impl ClusterView<'_> {
@@ -33,6 +35,7 @@ impl ClusterView<'_> {
                 generation: member.generation,
                 address: member.address,
                 metadata: member.metadata.to_vec(),
+                asleep: member.asleep,
             })
             .collect();
         view.sort_unstable();
@@ -80,6 +83,13 @@ impl ClusterView<'_> {
                 .iter()
                 .all(|&node| self.live_members_seen_by(node).iter().all(is_known))
             && self.all_tables_complete()
+    }
+
+    /// Returns each running member together with a node that it lists as absent.
+    pub fn listed_absences(&self) -> Vec<(usize, usize)> {
+        let pairs = self.live_nodes().flat_map(|node| (0..self.len()).map(move |it| (node, it)));
+        let listed = |node, other| self.node(node)?.member(self.id(other));
+        pairs.filter(|&(node, it)| listed(node, it).is_some_and(|it| self.is_absent(&it))).collect()
     }
 
     pub fn all_see_the_truth(&self) -> bool {

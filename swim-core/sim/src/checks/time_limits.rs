@@ -23,8 +23,12 @@ pub(crate) struct TimeLimits {
     pub last_chance: Duration,
     /// How long a probe or a sweep that a fault has disrupted can still lead to a suspicion.
     pub recovery: Duration,
-    /// Maximum time until a node suspects a crashed member, or notices its own isolation.
+    /// Maximum time until a node suspects a crashed member, or a device notices its isolation.
     pub detection: Duration,
+    /// Maximum time until a server notices its isolation, whatever its pause tolerance.
+    pub step_down: Duration,
+    /// Maximum time until a replacement has the ID of a process that is gone, likewise.
+    pub takeover: Duration,
     /// Maximum time until a node reports a crashed member as dead.
     pub report: Duration,
     /// Replaces the other limits for a crash while a relay sends no nacks.
@@ -42,12 +46,16 @@ impl TimeLimits {
         let tolerance = config.pause_tolerance.max(Config::local().pause_tolerance);
         let lost_contact = lost_contact_time(config).max(lost_contact_time(&Config::lan()));
         let detection = lost_contact + 15 * interval;
+        let by_preset = server_lost_contact_time(config).max(lost_contact_time(&Config::lan()));
+        let step_down = by_preset + 15 * interval;
         Self {
             interval,
             max_rtt: config.probe_timeout.min(MAX_RADIO_RTT),
             last_chance: tolerance * 3 / 5,
             recovery: 8 * interval,
             detection,
+            step_down,
+            takeover: step_down + Duration::from_secs(120),
             report: detection.saturating_add(config.isolation_timeout.max(4 * tolerance)),
             unwitnessed_report: 3_600 * interval,
             convergence: 12 * lost_contact.max(config.reconnect_interval),
@@ -82,6 +90,12 @@ pub(crate) fn lost_contact_time(config: &Config) -> Duration {
     (2 * config.pause_tolerance).max(10 * config.probe_interval)
 }
 
+/// Like [`lost_contact_time`], for a server.
+pub(crate) fn server_lost_contact_time(config: &Config) -> Duration {
+    let tolerance = config.pause_tolerance.min(config.tuning_values().preset_pause_tolerance);
+    lost_contact_time(&config.with_pause_tolerance(tolerance))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -98,6 +112,8 @@ mod tests {
                 ("| last-chance time |", columns.map(|it| it.last_chance)),
                 ("| recovery time |", columns.map(|it| it.recovery)),
                 ("| detection limit |", columns.map(|it| it.detection)),
+                ("| step-down limit |", columns.map(|it| it.step_down)),
+                ("| takeover limit |", columns.map(|it| it.takeover)),
                 ("| report limit |", columns.map(|it| it.report)),
                 ("| report limit during a backoff |", columns.map(|it| it.during_backoff().report)),
                 ("| report limit without nacks |", columns.map(|it| it.unwitnessed_report)),

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use swim_protocol::storage::Storage;
-use swim_protocol::{Config, Instant, NodeId, Status};
+use swim_protocol::{Config, Instant, Member, NodeId, Status};
 
 use super::exemption::Exemption;
 use super::time_limits::TimeLimits;
@@ -73,6 +73,17 @@ impl<'c> ClusterView<'c> {
         let config = self.scenario.config.with_pause_tolerance(tolerance);
         // Names as seeds need a label, but the empty one will do.
         config.with_label(config.label).with_max_datagram_len(self.scenario.max_datagram_len(node))
+    }
+
+    /// Returns whether a node announces that it is a server, which takes a table of 64 rows.
+    pub fn is_server(&self, node: usize) -> bool {
+        let process = &self.processes[node];
+        process.storage.limits() == SimLimits::Server && process.max_rows >= 64
+    }
+
+    /// Returns whether a row keeps the place of a member that is not running.
+    pub fn is_absent(&self, listed: &Member<'_, SimAddress>) -> bool {
+        listed.asleep && self.live_nodes().all(|node| self.id(node) != listed.id)
     }
 
     pub fn reads_icmp(&self, node: usize) -> bool {

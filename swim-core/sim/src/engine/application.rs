@@ -110,7 +110,7 @@ impl Cluster {
 
     /// Returns the layer of a node, or `None` if its process is not running.
     pub fn layer<L: SimLayer>(&self, node: usize) -> Option<&L> {
-        let layer: &dyn Any = self.processes[node].node.as_ref()?.layers.as_ref();
+        let layer: &dyn Any = self.processes[node].node.as_ref()?.layers.0.as_ref();
         Some(layer.downcast_ref().expect(WRONG_LAYER_TYPE))
     }
 
@@ -122,7 +122,10 @@ impl Cluster {
         command: impl FnOnce(&mut L, &mut SimContext<'_>) -> R,
     ) -> Option<R> {
         self.with_layered_node(node, |layered, now| {
-            command(downcast_layer(&mut layered.layers), &mut Context::new(&mut layered.node, now))
+            command(
+                downcast_layer(&mut layered.layers.0),
+                &mut Context::new(&mut layered.node, now),
+            )
         })
     }
 
@@ -136,7 +139,7 @@ impl Cluster {
     ) -> Option<R> {
         self.with_layered_node(node, |layered, now| {
             let result = command(
-                downcast_layer(&mut layered.layers),
+                downcast_layer(&mut layered.layers.0),
                 &mut Context::new(&mut layered.node, now),
             );
             run_timers(layered, now);
@@ -186,7 +189,7 @@ impl Cluster {
         let process = &mut self.processes[node];
         let mut host = Host::new(node, process, self.now, &mut self.rng, &mut self.queue);
         let Some(layered) = &mut process.node else { return Ok(()) };
-        self.application.after_input(&mut host, layered.layers.as_mut())
+        self.application.after_input(&mut host, layered.layers.0.as_mut())
     }
 }
 

@@ -169,6 +169,11 @@ impl Cluster {
             if checks_lists {
                 self.checks.record_faults_until(&view!(self), until);
             }
+            if self.checks.observers.is_some()
+                && let Err((node, violation)) = self.checks.placement.check_waits(&view!(self))
+            {
+                self.record_first_violation(node, Err(violation));
+            }
             while self.step(until)?.is_some() {}
             if let Err((node, violation)) = self.run_periodic_checks() {
                 self.record_first_violation(node, Err(violation));

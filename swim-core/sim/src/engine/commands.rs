@@ -1,13 +1,13 @@
 //! The commands that an application or an operator gives to a simulated node.
 
-use core::time::Duration;
-
 use swim_protocol::error::AddSeedError;
 use swim_protocol::{Instant, Node, Status};
 
 use super::cluster::Cluster;
 use crate::process::layer::LayeredNode;
+use crate::rule;
 use crate::scenario::SimNode;
+use crate::violation::require;
 
 impl Cluster {
     /// Makes `node` join the cluster through `seed`. Returns `false` if the node is down or frozen.
@@ -27,21 +27,6 @@ impl Cluster {
         for node in (0..self.processes.len()).filter(|&node| node != seed) {
             self.join(node, seed);
         }
-    }
-
-    /// Makes a node announce a planned [sleep](Node::sleep), and returns whether it accepted the
-    /// command. After [`Event::Asleep`](swim_protocol::Event::Asleep), the node only responds to
-    /// incoming packets until it is [powered off](Self::power_off).
-    pub fn sleep(&mut self, node: usize, duration: Duration) -> bool {
-        self.checks.lists.record_node_fault(node, self.now);
-        self.with_node(node, |node, now| node.sleep(duration, now).is_ok()) == Some(true)
-    }
-
-    /// Makes a node send the pending data of its layer, and then leave the cluster. Its process
-    /// keeps running until it is crashed.
-    pub fn leave(&mut self, node: usize) {
-        self.checks.lists.record_node_fault(node, self.now);
-        self.with_layered_node(node, |node, now| node.leave(now));
     }
 
     /// Makes a node that has left rejoin the cluster.
@@ -69,17 +54,32 @@ impl Cluster {
     /// Calls `force_leave` for every member that `node` lists as dead, as a cleanup job would.
     pub fn remove_dead_members(&mut self, node: usize) {
         for other in 0..self.len() {
-            let id = self.id(other);
-            let listed = self.node(node).and_then(|node| node.member(id));
-            let Some(dead) = listed.filter(|it| it.status == Status::Dead || it.withheld) else {
-                continue;
-            };
-            let incarnation = Some(dead.incarnation);
-            for process in self.processes.iter_mut().filter(|process| process.id == id) {
-                process.removed_at = process.removed_at.max(incarnation);
+            let listed = self.node(node).and_then(|node| node.member(self.id(other)));
+            if listed.is_some_and(|it| it.status == Status::Dead || it.withheld) {
+                self.remove(node, other);
             }
-            self.with_node(node, |node, now| node.force_leave(id, now));
         }
+    }
+
+    /// Calls `force_leave` on `node` for `target`, if it lists that member. Returns whether the
+    /// node accepted the command.
+    pub fn remove(&mut self, node: usize, target: usize) -> bool {
+        let id = self.id(target);
+        let Some(remover) = self.node(node).filter(|_| self.is_responsive(node)) else {
+            return false;
+        };
+        let Some(listed) = remover.member(id) else { return false };
+        let (is_absent, incarnation) = (listed.asleep && id != remover.id(), listed.incarnation);
+        let may_accept = listed.status != Status::Alive || listed.withheld || is_absent;
+        for process in self.processes.iter_mut().filter(|it| it.id == id && may_accept) {
+            process.removed_at = process.removed_at.max(Some(incarnation));
+        }
+        let is_accepted =
+            self.with_node(node, |node, now| node.force_leave(id, now)) == Some(Ok(()));
+        let expected = "an absent member can be removed";
+        let outcome = require(rule::ABSENCE_KEEPS_ITS_PLACE, expected, is_accepted || !is_absent);
+        self.record_first_violation(node, outcome);
+        is_accepted
     }
 
     /// Runs `method` on a node and then polls the node's output. Returns `None` without running

@@ -300,6 +300,7 @@ impl Cluster {
         };
         let Some(node) = &process.node else { return Ok(()) };
         self.checks.oracle.update_ground_truth(process.id_index, node.incarnation(), is_healthy);
+        self.checks.absences.record_incarnation(index, node);
         if matches!(node.lifecycle(), Lifecycle::Leaving | Lifecycle::Left) {
             process.left_at = process.left_at.max(Some(node.incarnation()));
         }
@@ -317,7 +318,8 @@ impl Cluster {
         while has_events && self.transmit_next(index)? {
             outputs.next().ok_or(Violation::EndlessOutput)?;
         }
-        self.checks.record_end_of_output(&view!(self), index);
+        self.finish_departure(index)?;
+        self.checks.check_end_of_output(&view!(self), index)?;
         self.notify_application_of_input(index)
     }
 
@@ -330,7 +332,11 @@ impl Cluster {
             process.has_stopped_polling = true;
             return Ok(false);
         }
-        let transmit = node.poll_transmit(now, &mut self.buffer);
+        let transmit = if node.layers.1.as_ref().is_some_and(|backlog| backlog.is_link_busy) {
+            node.node.poll_transmit(now, &mut self.buffer)
+        } else {
+            node.poll_transmit(now, &mut self.buffer)
+        };
         // Polling advances the node's time, which can end its sleep.
         self.checks.oracle.record_incarnation(process.id_index, node.incarnation());
         let Some(transmit) = transmit else { return Ok(false) };

@@ -74,7 +74,10 @@ impl Cluster {
 
     pub(crate) fn stop_process(&mut self, node: usize, host_is_up: bool) {
         self.checks.lists.record_node_fault(node, self.now);
-        if self.processes[node].node.is_some() {
+        if let Some(running) = self.node(node) {
+            if !running.local().asleep {
+                self.checks.placement.record_disturbance();
+            }
             let (application, mut host) = self.application_and_host(node);
             application.stop(&mut host);
         }
@@ -132,7 +135,7 @@ impl Cluster {
 
         let (application, mut host) = self.application_and_host(index);
         let layer = application.start(&mut host, &node);
-        self.processes[index].start(Layered::new(node, layer));
+        self.processes[index].start(Layered::new(node, (layer, None)));
         self.recorder.log_process(self.now, index, "starts");
         self.checks.record_start(index);
         self.drain_output(index)?;

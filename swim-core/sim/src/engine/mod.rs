@@ -6,6 +6,7 @@ pub(crate) mod application;
 pub(crate) mod cluster;
 pub(crate) mod cluster_key_cipher;
 mod commands;
+mod departures;
 mod event_dispatch;
 pub(crate) mod event_queue;
 pub(crate) mod failure;

@@ -3,7 +3,7 @@
 use swim_protocol::driver::{MAX_SNAPSHOT_RECORD_LEN, SnapshotRecord};
 use swim_protocol::{Address, Incarnation, NodeId};
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, view};
 use crate::scenario::SimAddress;
 
 type Record = SnapshotRecord<SimAddress>;
@@ -12,6 +12,7 @@ type Record = SnapshotRecord<SimAddress>;
 impl Cluster {
     /// Saves a snapshot of a running node, as a driver does periodically.
     pub fn save_snapshot(&mut self, node: usize) {
+        self.checks.placement.record_snapshot(&view!(self), node);
         let process = &mut self.processes[node];
         let Some(running) = &process.node else { return };
         self.checks.contacts.record_snapshot(node);

@@ -2,6 +2,8 @@
 
 use core::time::Duration;
 
+use swim_protocol::unstable::NodeExt;
+
 use super::operation::Operation;
 use crate::engine::cluster::Cluster;
 use crate::engine::failure::Failure;
@@ -64,7 +66,10 @@ impl Cluster {
             }
             SaveSnapshot { member } => self.save_snapshot(member.0),
             RestartFromSnapshot { member } => self.restart_from_snapshot(member.0),
-            ChangeAddress { member } => self.change_address(member.0),
+            ChangeAddress { member } => {
+                self.checks.placement.record_disturbance();
+                self.change_address(member.0);
+            }
             Freeze { member, millis } => {
                 self.freeze(member.0, Duration::from_millis(millis.into()))
             }
@@ -82,6 +87,19 @@ impl Cluster {
             Sleep { member, seconds } => {
                 self.sleep(member.0, Duration::from_secs(seconds.into()));
             }
+            StopAndExit { member, seconds, is_host_up } => {
+                self.stop_with_host(member.0, Duration::from_secs(seconds.into()), is_host_up);
+            }
+            StopAll { seconds } => {
+                for node in 0..self.len() {
+                    self.stop_for(node, Duration::from_secs(seconds.into()));
+                }
+            }
+            PowerDown { member, seconds, late_percent } => {
+                self.power_down(member.0, Duration::from_secs(seconds.into()), late_percent);
+            }
+            Remove { member, target } => _ = self.remove(member.0, target.0),
+            QueuePackets { member, count } => self.queue_packets(member.0, count),
             Wake { member } => _ = self.with_node(member.0, |node, now| node.wake(now)),
             SetMetadata { member, byte } => _ = self.set_metadata(member.0, &[byte; 5]),
             Block { from, to } => self.network.block_link(from.0, to.0),
@@ -143,7 +161,11 @@ impl Cluster {
 
     fn leave_and_exit(&mut self, node: usize) -> Result<(), Failure> {
         self.leave(node);
-        let timeout = self.scenario.config.leave_timeout;
+        let mut timeout = self.scenario.config.leave_timeout;
+        if self.node(node).is_some_and(NodeExt::is_leave_pending) {
+            // The wait for a peer or for the layers takes as long again.
+            timeout *= 2;
+        }
         let end = self.now.saturating_add(timeout);
         // Each step checks all lists, which is costly.
         let step = if self.node(node).is_some() { self.limits.interval / 100 } else { timeout };

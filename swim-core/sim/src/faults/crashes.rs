@@ -39,6 +39,7 @@ impl Cluster {
         }
         self.start_with_identity(node, identity);
         self.checks.contacts.record_restore(node);
+        self.checks.placement.record_restore(node);
         let process = &mut self.processes[node];
         process.restored = decode_records(&process.disk).collect();
         let records = process.restored.clone();

@@ -2,8 +2,6 @@
 
 use core::time::Duration;
 
-use swim_protocol::unstable::NodeExt;
-
 use crate::engine::cluster::Cluster;
 use crate::engine::failure::Failure;
 
@@ -12,7 +10,7 @@ use crate::engine::failure::Failure;
 const MAX_RESUME_TIME: Duration = Duration::from_secs(3_600);
 
 impl Cluster {
-    /// Ends all faults, and runs until no node is frozen, asleep or about to leave.
+    /// Ends all faults, and runs until no node is frozen, asleep or about to depart.
     pub(crate) fn clear_all_faults(&mut self) -> Result<(), Failure> {
         self.narrate("all faults end".to_owned());
         self.network.heal_partitions();
@@ -28,11 +26,12 @@ impl Cluster {
         // Packets that a fault has delayed are still on their way.
         self.run_for(self.limits.interval)?;
         self.expect_within(MAX_RESUME_TIME, "all processes run again", |cluster| {
-            let mut processes = cluster.processes.iter();
-            let mut nodes = processes.clone().filter_map(|process| process.node.as_ref());
-            cluster.are_all_nodes_awake()
-                && !nodes.any(|node| node.is_leave_pending())
-                && !processes.any(|process| process.clock.is_catching_up(cluster.now))
+            cluster.processes.iter().all(|process| {
+                let is_asleep = process.node.as_ref().is_some_and(|node| node.local().asleep);
+                let is_departing = process.departure.is_some() && process.is_running_member();
+                !(is_asleep || is_departing || process.is_frozen())
+                    && !process.clock.is_catching_up(cluster.now)
+            })
         })
     }
 
@@ -43,15 +42,5 @@ impl Cluster {
                 self.schedule_wake_up(node, self.now);
             }
         }
-    }
-
-    /// Returns whether no process is frozen and no member table lists a member as asleep.
-    fn are_all_nodes_awake(&self) -> bool {
-        self.processes.iter().all(|process| {
-            // Only a member hears of a return, so the list of any other node keeps its absences.
-            let node = process.node.iter().filter(|_| process.is_running_member());
-            let mut members = node.flat_map(|node| node.members());
-            !process.is_frozen() && !members.any(|member| member.asleep)
-        })
     }
 }

@@ -113,6 +113,32 @@ pub enum Operation {
         #[arbitrary(with = key_steps)]
         steps: u8,
     },
+    /// A member announces an absence, saves a snapshot and exits, as with `Swim::stop_for`.
+    StopAndExit {
+        member: Name,
+        #[arbitrary(with = stop_time)]
+        seconds: u32,
+        is_host_up: bool,
+    },
+    /// All members stop like that at the same time, and their hosts shut down.
+    StopAll {
+        #[arbitrary(with = stop_time)]
+        seconds: u32,
+    },
+    /// A member sleeps with its radio off. It returns late, by this share of what is allowed for.
+    PowerDown {
+        member: Name,
+        #[arbitrary(with = sleep_time)]
+        seconds: u16,
+        #[arbitrary(with = percent)]
+        late_percent: u8,
+    },
+    /// An operator calls `force_leave` on `member` for `target`, whatever its status.
+    Remove { member: Name, target: Name },
+    /// A layer of a member queues packets, which its link takes one by one.
+    #[doc(hidden)]
+    #[arbitrary(skip)]
+    QueuePackets { member: Name, count: u16 },
     /// A member's firewall responds to all packets with "port unreachable". It can still send.
     #[arbitrary(skip)]
     Reject { member: Name },
@@ -165,6 +191,15 @@ fn sleep_time(bytes: &mut Unstructured<'_>) -> arbitrary::Result<u16> {
     bytes.int_in_range(1..=30)
 }
 
+/// The longest absence outlasts any schedule.
+pub(crate) fn stop_time(bytes: &mut Unstructured<'_>) -> arbitrary::Result<u32> {
+    bytes.choose(&[3, 20, 60, 300, 8_000]).copied()
+}
+
+fn percent(bytes: &mut Unstructured<'_>) -> arbitrary::Result<u8> {
+    bytes.int_in_range(0..=100)
+}
+
 fn side(bytes: &mut Unstructured<'_>) -> arbitrary::Result<Vec<Name>> {
     let len = *bytes.choose(&[1, 1, 1, 2, 2, 3, 4, 16])?;
     (0..len).map(|_| bytes.arbitrary()).collect()
@@ -197,8 +232,11 @@ impl Operation {
                 late_loop.phase_millis *= u32::from(factor);
             }
             Self::JumpClock { millis, .. } => *millis *= i32::from(factor),
-            Self::DelayReads { max_millis: time, .. } | Self::Sleep { seconds: time, .. } => {
-                *time *= factor;
+            Self::DelayReads { max_millis: time, .. }
+            | Self::Sleep { seconds: time, .. }
+            | Self::PowerDown { seconds: time, .. } => *time *= factor,
+            Self::StopAndExit { seconds, .. } | Self::StopAll { seconds } => {
+                *seconds *= u32::from(factor);
             }
             _ => {}
         }
@@ -214,6 +252,7 @@ impl Operation {
             | LimitIcmp
             | SetLoss { .. }
             | RotateKeys { .. }
+            | StopAll { .. }
             | AwaitReports => Vec::new(),
             AddMember { seed } => seed.iter_mut().collect(),
             Crash { member }
@@ -228,6 +267,9 @@ impl Operation {
             | LeaveAndExit { member }
             | Rejoin { member }
             | Sleep { member, .. }
+            | StopAndExit { member, .. }
+            | PowerDown { member, .. }
+            | QueuePackets { member, .. }
             | Wake { member }
             | SetMetadata { member, .. }
             | RunLate { member, .. }
@@ -240,6 +282,7 @@ impl Operation {
             | StopPolling { member } => vec![member],
             AddDuplicate { original: one, seed: other }
             | Join { member: one, seed: other }
+            | Remove { member: one, target: other }
             | CrashAllBut { survivors: [one, other] }
             | Restart { member: one, seed: other }
             | RestartAtNewAddress { member: one, seed: other }
@@ -295,6 +338,18 @@ impl fmt::Display for Operation {
             LeaveAndExit { member } => write!(f, "{member} leaves, and then shuts down"),
             Rejoin { member } => write!(f, "{member} rejoins"),
             Sleep { member, seconds } => write!(f, "{member} announces a sleep of {seconds} s"),
+            StopAndExit { member, seconds, is_host_up: true } => {
+                write!(f, "{member} stops for {seconds} s")
+            }
+            StopAndExit { member, seconds, is_host_up: false } => {
+                write!(f, "{member} stops for {seconds} s, and its host shuts down")
+            }
+            StopAll { seconds } => write!(f, "all members stop for {seconds} s"),
+            PowerDown { member, seconds, late_percent: late } => {
+                write!(f, "{member} powers down for {seconds} s, and uses {late}% of its margin")
+            }
+            Remove { member, target } => write!(f, "{member} is asked to remove {target}"),
+            QueuePackets { member, count } => write!(f, "{member} queues {count} packets"),
             Wake { member } => write!(f, "{member} wakes"),
             SetMetadata { member, byte } => write!(f, "{member} fills its metadata with {byte}"),
             Block { from, to } => write!(f, "the link from {from} to {to} fails"),

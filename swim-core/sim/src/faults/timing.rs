@@ -52,7 +52,9 @@ impl Cluster {
             clock.jump_backward(by.min(MAX_BACKWARD_CLOCK_JUMP), self.now);
         } else {
             clock.jump_forward(by);
+            self.checks.absences.record_clock_jump();
         }
+        self.checks.placement.record_disturbance();
         self.checks.oracle.allow_false_deaths();
         self.checks.lists.record_node_fault(node, self.now);
         self.with_node(node, |node, now| node.handle_timeout(now));

@@ -5,6 +5,7 @@ use core::any::Any;
 use swim_protocol::Layered;
 use swim_protocol::layer::{Context, Layer};
 
+use super::backlog::Backlog;
 use crate::scenario::{SimAddress, SimNode};
 use crate::storage::SimStorage;
 
@@ -16,5 +17,5 @@ pub trait SimLayer: Layer<SimAddress, SimStorage> + Any {}
 
 impl<L: Layer<SimAddress, SimStorage> + Any> SimLayer for L {}
 
-/// A node together with the layer of the application.
-pub(crate) type LayeredNode = Layered<SimNode, Box<dyn SimLayer>>;
+/// A node together with the layer of the application, and the packets that a schedule has queued.
+pub(crate) type LayeredNode = Layered<SimNode, (Box<dyn SimLayer>, Option<Backlog>)>;

@@ -1,5 +1,6 @@
 //! A simulated process: its node, its clock, and its packet queue.
 
+pub(crate) mod backlog;
 pub(crate) mod drifting_clock;
 pub(crate) mod late_loop;
 pub(crate) mod layer;
@@ -9,7 +10,7 @@ pub(crate) mod traffic;
 use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};
 
-use swim_protocol::driver::SnapshotRecord;
+use swim_protocol::driver::{DepartureId, SnapshotRecord};
 use swim_protocol::internals::Rng;
 use swim_protocol::storage::Storage;
 use swim_protocol::{Incarnation, Instant, Lifecycle, NodeId};
@@ -81,6 +82,24 @@ pub(crate) struct Process {
     pub removed_at: Option<Incarnation>,
     /// The addresses of this node that other nodes have taken over.
     pub lost_addresses: Vec<SimAddress>,
+    /// The leave or sleep that has no result yet.
+    pub departure: Option<Departure>,
+    /// Until when the latest process is expected back, if it has stopped for a restart.
+    pub absent_until: Instant,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Departure {
+    pub id: DepartureId,
+    pub then: AfterDeparture,
+}
+
+/// What a process does when its departure has a result.
+#[derive(Clone, Copy)]
+pub(crate) enum AfterDeparture {
+    KeepRunning,
+    Exit { is_host_up: bool },
+    PowerOff { until: Instant },
 }
 
 impl Process {
@@ -93,6 +112,8 @@ impl Process {
             left_at: None,
             removed_at: None,
             lost_addresses: Vec::new(),
+            departure: None,
+            absent_until: Instant::ZERO,
             firewalled_from: Vec::new(),
             node: None,
             monitors: PhiMonitors::default(),
@@ -127,6 +148,7 @@ impl Process {
         self.seeds.clear();
         self.restored.clear();
         self.has_stopped_polling = false;
+        self.absent_until = Instant::ZERO;
     }
 
     /// Stops the process, and also its host unless `host_is_up` is set. Returns whether the process
@@ -134,6 +156,7 @@ impl Process {
     pub fn stop(&mut self, host_is_up: bool) -> bool {
         (self.next_deadline_check, self.frozen_until, self.is_powered_off) = (None, None, false);
         self.monitors = PhiMonitors::default();
+        self.departure = None;
         let was_running = self.node.take().is_some();
         self.is_killed_with_host_up = host_is_up && (was_running || self.is_killed_with_host_up);
         was_running

@@ -12,7 +12,7 @@ use crate::engine::cluster::Cluster;
 use crate::rule;
 
 /// The guarantees that schedules check, with their numbers. The ninth has a test of its own.
-const GUARANTEES: [(u8, &str); 9] = [
+const GUARANTEES: [(u8, &str); 10] = [
     (1, rule::RECORDS_MOVE_FORWARD),
     (2, rule::EVENTS_ADD_UP),
     (3, rule::BYSTANDERS_ARE_SAFE),
@@ -22,6 +22,7 @@ const GUARANTEES: [(u8, &str); 9] = [
     (7, rule::A_LEAVE_IS_NOT_A_DEATH),
     (8, rule::TABLES_CONVERGE),
     (10, rule::COST_IS_BOUNDED),
+    (12, rule::ABSENCE_KEEPS_ITS_PLACE),
 ];
 
 /// The capacities that schedules must exceed, and how a finished run shows that it has.

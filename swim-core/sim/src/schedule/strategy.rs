@@ -206,6 +206,7 @@ fn simpler_operations(operation: &Operation) -> Vec<Operation> {
         | RestartAtAddressOf { member, seed, .. } => vec![Restart { member, seed }],
         RotateKeys { steps } => vec![RotateKeys { steps: steps / 2 }],
         StopPolling { member } => vec![Mute { member }],
+        StopAndExit { member, .. } => vec![Crash { member }],
         LeaveAndExit { member } => vec![Leave { member }],
         SetLoss { loss_permille, .. } => vec![SetLoss { loss_permille, duplication_permille: 0 }],
         Partition { ref side } => (0..side.len())

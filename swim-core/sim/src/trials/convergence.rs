@@ -1,6 +1,8 @@
 //! Ends all faults, and runs a cluster until its member tables have converged.
 
-use crate::checks::convergence::{ConvergenceWait, is_connected, lists_exactly_itself};
+use crate::checks::convergence::{
+    ConvergenceWait, agree_but_for_absences, is_connected, lists_exactly_itself,
+};
 use crate::checks::exemption::Exemption;
 use crate::checks::readiness::{READY_IN_TIME, are_all_with_peers_ready};
 use crate::engine::cluster::{Cluster, POLLS_PER_INTERVAL};
@@ -30,7 +32,8 @@ impl Cluster {
     ///
     /// The nodes must find each other on their own, unless two groups of nodes have no current
     /// address for each other. In that case, one group is given a seed from the other group, as an
-    /// operator would do.
+    /// operator would do. Once the tables agree on the members that are down but still listed as
+    /// asleep, the operator removes those.
     ///
     /// # Errors
     ///
@@ -44,6 +47,9 @@ impl Cluster {
         }
         let mut wait = ConvergenceWait::new(self.now);
         while !self.all_tables_agree() || !is_connected(&self.view()) {
+            if self.remove_absent_members() {
+                wait = ConvergenceWait::new(self.now);
+            }
             let groups = self.checks.contacts.groups(&self.view());
             self.check_time_limit(&mut wait, &groups)?;
             if groups.len() > 1 && self.view().grants(Exemption::Strangers) {
@@ -86,6 +92,24 @@ impl Cluster {
         })?;
         self.checked_rule = outer_rule;
         Ok(())
+    }
+
+    /// Removes the absent members if the tables agree on all else, and returns whether it did.
+    fn remove_absent_members(&mut self) -> bool {
+        let mut absences = self.view().listed_absences();
+        if absences.is_empty()
+            || !agree_but_for_absences(&self.view())
+            || self.checks.placement.is_id_owed()
+        {
+            return false;
+        }
+        self.narrate("an operator removes the absent members".to_owned());
+        // A partial view that misses the gossip would list a member until it is due.
+        let first = absences[0].0;
+        let has_partial_views = self.live_nodes().any(|it| self.view().may_have_partial_view(it));
+        absences.retain(|&(node, _)| node == first || has_partial_views);
+        absences.into_iter().for_each(|(node, absent)| _ = self.remove(node, absent));
+        true
     }
 
     /// Checks that tables may still differ.

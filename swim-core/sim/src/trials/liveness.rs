@@ -24,6 +24,7 @@ use swim_protocol::unstable::NodeExt;
 use swim_protocol::{Config, Event, Lifecycle, Node, Stats, Status, Warning};
 
 use crate::checks::exemption::Exemption;
+use crate::checks::time_limits::server_lost_contact_time;
 use crate::engine::cluster::Cluster;
 use crate::engine::failure::Failure;
 use crate::engine::run_report::NodeEvent;
@@ -303,7 +304,7 @@ impl GuaranteeChecker<'_> {
         self.cluster.network.partition(&[&[member]]);
         self.cluster.run_for(self.cluster.view().config_of(member).pause_tolerance)?;
         self.cluster.network.heal_partitions();
-        self.expect_refutation(member)
+        self.expect_refutation(member, self.may_step_down(member))
     }
 
     /// Checks that a firewall that rejects packets does no more harm than one that drops them.
@@ -312,7 +313,7 @@ impl GuaranteeChecker<'_> {
         self.cluster.network.reject_inbound(member);
         self.cluster.run_for(self.cluster.view().config_of(member).pause_tolerance)?;
         self.cluster.network.stop_rejecting();
-        self.expect_refutation(member)
+        self.expect_refutation(member, self.may_step_down(member))
     }
 
     fn check_short_pause_tolerance(&mut self) -> Result<(), Failure> {
@@ -320,22 +321,27 @@ impl GuaranteeChecker<'_> {
         let tolerance = self.cluster.view().config_of(member).pause_tolerance;
         self.cluster.freeze(member, tolerance);
         self.cluster.run_for(tolerance)?;
-        self.expect_refutation(member)
+        self.expect_refutation(member, false)
+    }
+
+    /// Returns whether an outage for a member's tolerance lasts until it has lost contact. Its last
+    /// ack can date from a probe interval before the outage, and the next come as long after it.
+    fn may_step_down(&self, member: usize) -> bool {
+        let view = self.cluster.view();
+        let config = view.config_of(member);
+        let silence = config.pause_tolerance + self.duration_of_probe_intervals(2);
+        view.is_server(member) && silence > server_lost_contact_time(&config)
     }
 
     /// Checks that a member refutes any suspicion after being unresponsive for `pause_tolerance`,
-    /// and that no other member is suspected.
-    fn expect_refutation(&mut self, member: usize) -> Result<(), Failure> {
+    /// and that no other member is suspected, except by that member if it `may_step_down`.
+    fn expect_refutation(&mut self, member: usize, may_step_down: bool) -> Result<(), Failure> {
         self.cluster.run_for(self.max_suspicion_time())?;
         let id = self.cluster.id(member);
-        // A tolerance above the preset's outlasts the start of the member's own isolation.
-        let config = self.cluster.view().config_of(member);
-        let may_be_isolated =
-            config.pause_tolerance > config.tuning_values().preset_pause_tolerance;
         let is_accurate = self.cluster.events().iter().all(|it| match it.event {
             Event::MemberDead { .. } => false,
             Event::MemberSuspected(suspect) => {
-                suspect == id || (may_be_isolated && it.node == member)
+                suspect == id || (may_step_down && it.node == member)
             }
             _ => true,
         });

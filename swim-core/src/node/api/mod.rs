@@ -290,7 +290,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub fn force_leave(&mut self, id: NodeId, now: Instant) -> Result<(), ForceLeaveError> {
         self.advance_clock(now);
         let is_present = |member: &MemberRecord<A>| {
-            member.is_live() && !member.is_absent() && !member.is_down(self.core.now)
+            member.is_live() && !member.is_absent() && !self.core.is_down(member)
         };
         let incarnation = match self.core.table.find_record(id) {
             Some(member) if is_present(member) || id == self.core.id() => {

@@ -144,7 +144,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(super) fn fall_asleep(&mut self, outcome: AnnouncementOutcome) {
         self.sleep.is_announcing = false;
         self.report_sleep(outcome);
-        self.core.stats.sleeps.inc();
+        if self.sleep.has_event() {
+            self.core.stats.sleeps.inc();
+        }
         self.cancel_all_probes();
     }
 

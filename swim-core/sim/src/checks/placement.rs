@@ -1,0 +1,218 @@
+//! Checks that a node knows the owners of keys when it begins to *serve*: when it becomes
+//! synchronized, or its isolation ends. Also checks that a replacement gets its ID in time.
+//!
+//! Faults can make any list short, and any wait long. So both checks apply only to waits during
+//! which links and processes have worked, whatever has happened before.
+
+use std::collections::BTreeSet;
+
+use swim_protocol::{Instant, Lifecycle, Member, NodeId, Status};
+
+use super::CoveredRules;
+use super::view::ClusterView;
+use crate::network::entry_or_default;
+use crate::rule::{ABSENCE_KEEPS_ITS_PLACE, ID_CHECK, READINESS};
+use crate::scenario::SimNode;
+use crate::violation::{Violation, require};
+
+#[derive(Debug, Default)]
+pub(crate) struct PlacementOracle {
+    nodes: Vec<NodeWaits>,
+    is_disturbed: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+struct NodeWaits {
+    is_serving: bool,
+    /// Whether no peer could respond at the last check during a fault.
+    was_cut_off: bool,
+    /// The members that all serving nodes have placed since this one began to wait.
+    placed: Option<BTreeSet<NodeId>>,
+    /// The members that the last snapshot must keep as absent, and those of the restored one.
+    saved: Vec<NodeId>,
+    restored: Vec<NodeId>,
+    /// Since when nothing has kept the node from regaining its ID.
+    id_free_since: Option<Instant>,
+}
+
+impl PlacementOracle {
+    pub fn record_start(&mut self, index: usize) {
+        let waits = entry_or_default(&mut self.nodes, index);
+        let saved = core::mem::take(&mut waits.saved);
+        *waits = NodeWaits { saved, is_serving: true, ..NodeWaits::default() };
+    }
+
+    /// Records which members a snapshot must keep as absent.
+    pub fn record_snapshot(&mut self, cluster: &ClusterView<'_>, index: usize) {
+        let Some(node) = cluster.node(index) else { return };
+        let has_stopped = node.local().asleep && cluster.is_server(index);
+        let is_saved = |it: &Member<'_, _>| {
+            let is_away = it.asleep && is_stopped(cluster, it.id);
+            it.status == Status::Alive && (is_away || (has_stopped && !it.asleep))
+        };
+        self.nodes[index].saved = node.members().filter(is_saved).map(|it| it.id).collect();
+    }
+
+    pub fn record_restore(&mut self, index: usize) {
+        self.nodes[index].restored = self.nodes[index].saved.clone();
+    }
+
+    /// Records a fault that takes no time, such as a crash or a move.
+    pub fn record_disturbance(&mut self) {
+        for waits in &mut self.nodes {
+            (waits.placed, waits.id_free_since) = (None, None);
+        }
+    }
+
+    /// Records the faults that are in effect now, and checks the waits for an ID.
+    pub fn check_waits(&mut self, cluster: &ClusterView<'_>) -> Result<(), (usize, Violation)> {
+        let was_disturbed = core::mem::replace(&mut self.is_disturbed, is_disturbed(cluster));
+        if self.is_disturbed {
+            self.record_disturbance();
+        }
+        for (index, waits) in self.nodes.iter_mut().enumerate() {
+            if !waits.is_serving && self.is_disturbed {
+                let mut peers = (0..cluster.len()).filter(|&peer| peer != index);
+                // A device resumes at its first contact.
+                waits.was_cut_off =
+                    cluster.is_server(index) && !peers.any(|peer| cluster.can_respond(peer, index));
+            } else if was_disturbed && core::mem::take(&mut waits.was_cut_off) {
+                waits.placed = Some(placed_by_others(cluster, index));
+            }
+            if self.is_disturbed || !is_id_free(cluster, index) {
+                waits.id_free_since = None;
+                continue;
+            }
+            let waited = cluster.time_since(*waits.id_free_since.get_or_insert(cluster.now));
+            require(
+                ID_CHECK,
+                "a replacement gets its ID in time",
+                waited < cluster.limits.takeover,
+            )
+            .map_err(|violation| (index, violation))?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether a node is waiting for an ID that it must get.
+    pub fn is_id_owed(&self) -> bool {
+        self.nodes.iter().any(|waits| waits.id_free_since.is_some())
+    }
+
+    /// Checks a node whose output has been polled.
+    pub fn check_node(
+        &mut self,
+        cluster: &ClusterView<'_>,
+        index: usize,
+        covered_rules: &mut CoveredRules,
+    ) -> Result<(), Violation> {
+        let Some(node) = cluster.node(index) else { return Ok(()) };
+        let waits = &mut self.nodes[index];
+        if core::mem::replace(&mut waits.is_serving, is_serving(node)) == waits.is_serving {
+            return Ok(());
+        }
+        if !waits.is_serving {
+            waits.was_cut_off = false;
+            waits.placed = (!is_disturbed(cluster) && !node.is_isolated())
+                .then(|| placed_by_others(cluster, index));
+            return Ok(());
+        }
+        let restored = core::mem::take(&mut waits.restored);
+        let Some(mut placed) = waits.placed.take() else { return Ok(()) };
+        if (0..cluster.len()).any(|it| cluster.may_have_partial_view(it))
+            || cluster.processes[index].start_alone_after.is_some()
+        {
+            return Ok(());
+        }
+        let still_placed = placed_by_others(cluster, index);
+        placed.retain(|id| still_placed.contains(id));
+        let mut others = serving_others(cluster, index);
+        if !others.any(|other| places(node, other.id())) {
+            // The node has not joined them.
+            placed.clear();
+        }
+        let is_complete = placed.iter().all(|&id| places(node, id));
+        require(READINESS, "a node that begins to serve places all members", is_complete)?;
+        for id in restored {
+            if is_stopped(cluster, id) && serving_others(cluster, index).all(|it| places(it, id)) {
+                covered_rules.insert(ABSENCE_KEEPS_ITS_PLACE);
+                let expected = "a restored node places the absent members";
+                require(ABSENCE_KEEPS_ITS_PLACE, expected, places(node, id))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_disturbed(cluster: &ClusterView<'_>) -> bool {
+    !cluster.network.is_fault_free()
+        || cluster.scenario.mixed_datagrams.is_some_and(|it| it.drops_longer)
+        || cluster.processes.iter().any(|process| {
+            process.is_frozen()
+                || process.is_late()
+                || process.drops_nacks
+                || process.clock.is_catching_up(cluster.now)
+        })
+}
+
+fn is_serving(node: &SimNode) -> bool {
+    node.lifecycle() == Lifecycle::Alive && node.is_synchronized() && !node.is_isolated()
+}
+
+/// Returns whether a watch that includes suspects lists the member.
+fn places(node: &SimNode, id: NodeId) -> bool {
+    node.member(id).is_some_and(|it| it.status.is_live())
+}
+
+fn serving_others<'c>(
+    cluster: &ClusterView<'c>,
+    index: usize,
+) -> impl Iterator<Item = &'c SimNode> {
+    let others = (0..cluster.len()).filter(move |&other| cluster.id(other) != cluster.id(index));
+    others.filter_map(|other| cluster.node(other)).filter(|other| is_serving(other))
+}
+
+/// Returns the running and the absent members that all other serving nodes list as alive.
+fn placed_by_others(cluster: &ClusterView<'_>, index: usize) -> BTreeSet<NodeId> {
+    let Some(first) = serving_others(cluster, index).next() else { return BTreeSet::new() };
+    let members = first.members().filter(|listed| {
+        let is_running = cluster
+            .live_nodes()
+            .filter_map(|it| cluster.node(it))
+            .any(|it| (it.id(), it.incarnation()) == (listed.id, listed.incarnation));
+        (is_running || (listed.asleep && is_stopped(cluster, listed.id)))
+            && serving_others(cluster, index).all(|other| {
+                other.member(listed.id).is_some_and(|it| {
+                    (it.status, it.incarnation) == (Status::Alive, listed.incarnation)
+                })
+            })
+    });
+    members.map(|listed| listed.id).collect()
+}
+
+/// Returns whether a member has announced an absence that still runs, and has exited.
+fn is_stopped(cluster: &ClusterView<'_>, id: NodeId) -> bool {
+    let mut processes = cluster.processes.iter().filter(|process| process.id == id);
+    processes
+        .all(|it| it.node.is_none() && it.removed_at.is_none() && cluster.now < it.absent_until)
+}
+
+/// Returns whether a node has lost its ID to a process that is gone, and has a seed to ask.
+fn is_id_free(cluster: &ClusterView<'_>, index: usize) -> bool {
+    let is_rival = |&other: &usize| other != index && cluster.id(other) == cluster.id(index);
+    let can_ask = |seed| {
+        cluster.has_seed(index, seed)
+            && cluster.are_timers_running(seed)
+            && cluster.node(seed).is_some_and(is_serving)
+    };
+    // A device that sleeps keeps its ID, because its process usually goes on.
+    let keeps_id = |other| {
+        let is_listed_asleep =
+            |it: &SimNode| it.member(cluster.id(other)).is_some_and(|it| it.asleep);
+        cluster.node(other).is_some()
+            || (!cluster.is_server(other) && serving_others(cluster, index).any(is_listed_asleep))
+    };
+    cluster.node(index).is_some_and(|node| node.lifecycle() == Lifecycle::IdLost)
+        && !(0..cluster.len()).filter(is_rival).any(keeps_id)
+        && (0..cluster.len()).any(can_ask)
+}
