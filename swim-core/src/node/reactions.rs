@@ -66,11 +66,12 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.confirm_row(sender.id);
         }
         self.joiner().step_initial_sync(SyncInput::Response);
+        if self.has_lost_members_in_isolation() {
+            self.joiner().regain_list();
+        }
         let was_out_of_contact = self.end_silence();
         self.repeat_unwitnessed_probe();
         if was_out_of_contact {
-            #[cfg(feature = "alloc")]
-            self.joiner().regain_list();
             self.end_isolation();
             // After an isolation, a sweep must have a reference peer and include the presumed
             // deaths. One that began earlier may lack either.
@@ -199,7 +200,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Lists the saved absences once this node is synchronized. Call this after each input.
     #[cfg(feature = "alloc")]
     pub(super) fn resume_saved_absences(&mut self) {
-        if self.reconnect.saved_absences().next().is_none() || !self.is_synchronized() {
+        if !self.reconnect.has_saved_absences() || !self.is_synchronized() {
             return;
         }
         let absences = self.reconnect.take_saved_absences(&mut self.core);

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use swim_protocol::error::LeaveError;
 use swim_protocol::unstable::NodeExt;
-use swim_protocol::wire::Packet;
+use swim_protocol::wire::{Header, Packet};
 use swim_protocol::{AnnouncementOutcome, Incarnation, Instant, Member, NodeId, Status};
 
 use super::view::ClusterView;
@@ -94,24 +94,28 @@ impl AbsenceOracle {
         )?;
         Ok(is_running)
     }
-}
 
-/// Checks that a member has believed the removals of absent members in a packet of its peer.
-pub(super) fn check_removals(
-    node: &SimNode,
-    packet: &Packet<'_, SimAddress>,
-) -> Result<(), Violation> {
-    let sender = node.member(packet.header.sender);
-    if !sender.is_some_and(|it| it.is_available() && it.incarnation == packet.header.incarnation) {
-        return Ok(());
+    /// Checks that a node has believed the removals of absent members in a packet of its peer.
+    pub fn check_removals(
+        &self,
+        node: &SimNode,
+        packet: &Packet<'_, SimAddress>,
+    ) -> Result<(), Violation> {
+        let Header { sender, incarnation, .. } = packet.header;
+        // The updates of a sender that must be admitted first are dropped.
+        if !node.member(sender).is_some_and(|it| it.is_available() && it.incarnation == incarnation)
+        {
+            return Ok(());
+        }
+        let leaves = packet.updates().filter(|it| it.state.status == Status::Left);
+        let mut ended = leaves.map(|it| (it.id, it.state.incarnation));
+        let is_ignored = ended.any(|(id, incarnation)| {
+            let listed = node.member(id).filter(|it| it.id != node.id());
+            listed.is_some_and(|it| it.asleep && it.incarnation == incarnation)
+                && self.announced.contains_key(&(id, incarnation))
+        });
+        require(ABSENCE_KEEPS_ITS_PLACE, "a removed absent member has left", !is_ignored)
     }
-    for update in packet.updates().filter(|it| it.state.status == Status::Left) {
-        let listed = node.member(update.id).filter(|it| it.id != node.id());
-        let is_absent =
-            listed.is_some_and(|it| it.asleep && it.incarnation == update.state.incarnation);
-        require(ABSENCE_KEEPS_ITS_PLACE, "a removed absent member has left", !is_absent)?;
-    }
-    Ok(())
 }
 
 /// Checks that the result of a node's departure claims only what is so.

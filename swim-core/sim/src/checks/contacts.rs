@@ -38,6 +38,8 @@ enum ContactState {
         at: Instant,
         incarnation: Incarnation,
     },
+    /// Listed as asleep, and therefore not probed.
+    Absent,
     /// Known from a snapshot, or from before the process lost its ID.
     Saved,
 }
@@ -80,7 +82,7 @@ impl Contacts {
         let contacts = &mut self.current[node];
         if matches!(event, Event::IdLost { .. }) {
             // The live members take the place of the lost peers.
-            contacts.retain(|_, contact| contact.state == ContactState::Live);
+            contacts.retain(|_, it| matches!(it.state, ContactState::Live | ContactState::Absent));
         }
         let Some(id) = event.member() else { return };
         let member = process.node.as_ref().and_then(|node| node.member(id));
@@ -91,6 +93,7 @@ impl Contacts {
             }
             // A warning or an admission can name a member that has already departed.
             (_, Some(member)) if !member.status.is_live() => return,
+            (_, Some(member)) if member.asleep => ContactState::Absent,
             (_, Some(_)) => ContactState::Live,
             (_, None) => ContactState::Saved,
         };
@@ -126,7 +129,9 @@ impl Contacts {
             Some(ContactState::Dead { at, incarnation }) => {
                 (cluster.time_since(at) < cluster.scenario.config.tombstone_timeout, incarnation)
             }
-            Some(ContactState::Saved) => (false, Incarnation::default()),
+            // A device that has announced a sleep is left alone.
+            Some(ContactState::Absent) if !cluster.is_server(other) => return false,
+            Some(ContactState::Saved | ContactState::Absent) => (false, Incarnation::default()),
             Some(ContactState::Live) | None => return false,
         };
         if may_be_superseded(cluster, other, incarnation)

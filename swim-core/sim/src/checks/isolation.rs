@@ -129,6 +129,11 @@ impl IsolationOracle {
         if !self.may_report_death(cluster, observer, id, cause) {
             return Err(Violation::DeathInIsolation(id));
         }
+        if cause == DeathCause::Exit {
+            // Its host has responded.
+            self.deaths_while_cut_off = 0;
+            return Ok(());
+        }
         self.check_survivor(cluster, lists, observer)
     }
 

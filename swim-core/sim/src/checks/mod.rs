@@ -199,7 +199,7 @@ impl Checks {
             && is_accepted
         {
             observers.check_response(index, &cluster.processes[index], packet, cluster.now)?;
-            absences::check_removals(node, packet)?;
+            self.absences.check_removals(node, packet)?;
         }
         let updated_ids = packet.updates().map(|update| update.id);
         for member in updated_ids.chain([packet.header.sender]).filter_map(|id| node.member(id)) {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use swim_protocol::{Instant, Lifecycle, Member, NodeId, Status};
+use swim_protocol::{Incarnation, Instant, Lifecycle, Member, NodeId, Status};
 
 use super::CoveredRules;
 use super::view::ClusterView;
@@ -127,12 +127,23 @@ impl PlacementOracle {
         let still_placed = placed_by_others(cluster, index);
         placed.retain(|id| still_placed.contains(id));
         let mut others = serving_others(cluster, index);
-        if !others.any(|other| places(node, other.id())) {
-            // The node has not joined them.
-            placed.clear();
+        // Otherwise the node has not joined a running cluster.
+        if others.any(|other| placed.contains(&other.id()) && places(node, other.id())) {
+            let is_complete = placed.iter().all(|&id| places(node, id));
+            require(READINESS, "a node that begins to serve places all members", is_complete)?;
+            let is_outdated = |id| {
+                !cluster.processes.iter().any(|it| it.id == id && it.node.is_some())
+                    && serving_others(cluster, index).all(|other| !places(other, id))
+            };
+            // Only a saved absence has such a low incarnation.
+            let is_revived = node.members().any(|it| {
+                it.asleep
+                    && it.incarnation == Incarnation::new(0, it.generation, 0)
+                    && is_outdated(it.id)
+            });
+            let expected = "a running cluster overrules a saved absence";
+            require(ABSENCE_KEEPS_ITS_PLACE, expected, !is_revived)?;
         }
-        let is_complete = placed.iter().all(|&id| places(node, id));
-        require(READINESS, "a node that begins to serve places all members", is_complete)?;
         for id in restored {
             if is_stopped(cluster, id) && serving_others(cluster, index).all(|it| places(it, id)) {
                 covered_rules.insert(ABSENCE_KEEPS_ITS_PLACE);

@@ -89,7 +89,10 @@ impl ClusterView<'_> {
     pub fn listed_absences(&self) -> Vec<(usize, usize)> {
         let pairs = self.live_nodes().flat_map(|node| (0..self.len()).map(move |it| (node, it)));
         let listed = |node, other| self.node(node)?.member(self.id(other));
-        pairs.filter(|&(node, it)| listed(node, it).is_some_and(|it| self.is_absent(&it))).collect()
+        let is_down = |id| self.live_nodes().all(|node| self.id(node) != id);
+        pairs
+            .filter(|&(node, it)| listed(node, it).is_some_and(|it| it.asleep && is_down(it.id)))
+            .collect()
     }
 
     pub fn all_see_the_truth(&self) -> bool {

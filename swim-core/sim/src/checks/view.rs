@@ -81,9 +81,17 @@ impl<'c> ClusterView<'c> {
         process.storage.limits() == SimLimits::Server && process.max_rows >= 64
     }
 
-    /// Returns whether a row keeps the place of a member that is not running.
+    /// Returns whether a row keeps the place of a member that is not running, or is a stranger to
+    /// all others.
     pub fn is_absent(&self, listed: &Member<'_, SimAddress>) -> bool {
-        listed.asleep && self.live_nodes().all(|node| self.id(node) != listed.id)
+        let is_known = |returned: usize| {
+            let process = self.node(returned).map(|node| node.local().generation);
+            self.live_nodes().filter(|&other| other != returned).any(|other| {
+                let row = self.node(other).and_then(|other| other.member(listed.id));
+                row.is_some_and(|row| Some(row.generation) == process)
+            })
+        };
+        listed.asleep && !self.live_nodes().any(|node| self.id(node) == listed.id && is_known(node))
     }
 
     pub fn reads_icmp(&self, node: usize) -> bool {

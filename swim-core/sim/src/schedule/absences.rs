@@ -67,7 +67,8 @@ impl Generator {
         ]
     }
 
-    /// Stops all members but a few. An operator may remove them, or the survivor may be cut off.
+    /// Stops all members but a few. An operator may remove them, the survivor may be cut off, and
+    /// one may return.
     fn scale_down(&mut self, members: &[Name]) -> Vec<Operation> {
         let survivors = self.pick(&[1, 1, 2]).min(members.len() - 1);
         let (member, stopped) = (members[0], &members[survivors..]);
@@ -83,6 +84,10 @@ impl Generator {
             operations.extend(stopped.iter().map(|&target| Remove { member, target }));
         }
         operations.push(self.wait());
+        if self.one_in(3) {
+            // Its snapshot still has the others.
+            operations.extend([RestartFromSnapshot { member: stopped[0] }, self.wait()]);
+        }
         operations
     }
 

@@ -27,12 +27,12 @@ pub(crate) struct LostPeers<A, L: Limits> {
     peers: L::List<LostPeer<A>, { EmbeddedLimits::MAX_LOST_PEERS }, MAX_LOST_PEERS>,
 }
 
-/// A member that has died, or a saved peer.
+/// A member that has died, a server that has stopped, or a saved peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LostPeer<A> {
     pub id: NodeId,
     pub address: A,
-    /// The incarnation at which the peer died, or `None` for a saved peer.
+    /// The incarnation at which the peer died, or `None` for the other kinds.
     pub incarnation: Option<Incarnation>,
     /// Whether this is a saved peer that had left, so that the node does not wait for it.
     pub has_departed: bool,
@@ -43,15 +43,20 @@ pub(crate) struct LostPeer<A> {
 }
 
 impl<A: Address, S: Storage> Reconnect<A, S> {
-    /// Updates the lost peer list: adds a member that has died, and removes a member that is alive
-    /// again or has left.
+    /// Updates the lost peer list: adds a member that has died or stopped, and removes a member
+    /// that is alive again or has left.
     pub(crate) fn update_lost_peers(&mut self, core: &mut Core<A, S>, change: &RowChange) {
         let Some(row) = core.table.record(change.row) else { return };
+        // It is still one of the saved peers, and may have been running all along.
         if row.is_absence_saved() {
             return;
         }
         if change.after != Status::Dead {
             self.forget_lost_peer(row.id, row.address(), row.is_live().then(|| row.generation()));
+            // It is not probed, and may restart without a seed or saved peers, as after a crash.
+            if let Some(address) = row.address().filter(|_| row.is_live() && row.is_stopped()) {
+                self.lost_peers.add_saved_peer(LostPeer::new(row.id, address, core.now));
+            }
             return;
         }
         let Some(address) = row.address() else { return };

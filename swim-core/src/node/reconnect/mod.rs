@@ -71,6 +71,14 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
         }
     }
 
+    /// Returns whether a snapshot has absences that are neither listed nor superseded yet.
+    pub(super) fn has_saved_absences(&self) -> bool {
+        cfg_select! {
+            feature = "alloc" => !self.saved.absences.is_empty(),
+            _ => false,
+        }
+    }
+
     /// Returns whether any reconnect ping is still waiting for an ack.
     pub(super) fn has_outstanding_pings(&self) -> bool {
         !self.schedule.outstanding_seqs.is_empty()

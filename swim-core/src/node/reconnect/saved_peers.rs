@@ -37,7 +37,7 @@ pub(crate) struct SavedPeers<A> {
     /// When the last of those pings times out.
     pub(super) departed_tried_at: Instant,
     /// The peers to list as absent if no running member remembers them.
-    absences: BTreeMap<NodeId, (SavedPeer<A>, SavedAbsence)>,
+    pub(super) absences: BTreeMap<NodeId, (SavedPeer<A>, SavedAbsence)>,
 }
 
 impl<A: Address, S: Storage> Reconnect<A, S> {

@@ -530,6 +530,7 @@ fn healthy_ids(cluster: &ClusterView<'_>, observer: usize) -> Vec<NodeId> {
 fn has_node_fault(cluster: &ClusterView<'_>, node: usize) -> bool {
     let process = &cluster.processes[node];
     !process.is_running_member()
+        || process.departure.is_some()
         || process.is_frozen()
         || process.clock.is_catching_up(cluster.now)
         || cluster.sleeps_until(node).is_some()
