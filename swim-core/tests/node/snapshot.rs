@@ -1,9 +1,10 @@
-//! Restarts from a `Snapshot`, including those of earlier releases.
+//! Restarts from a `Snapshot`, and from what earlier releases have stored.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use swim_protocol::driver::{SnapshotRecord, WaitingFor};
-use swim_protocol::{Instant, Node, Snapshot};
+use swim_protocol::{Config, Instant, Label, Node, Snapshot};
 
 /// The records of a node with a live, a dead and a departed peer, written by commit 9fcb9391.
 const RELEASED_RECORDS: [&[u8]; 4] = [
@@ -30,6 +31,35 @@ fn both_released_forms_give_the_same_whole_snapshot() {
     assert_eq!(serde_json::to_string(&snapshot).unwrap(), RELEASED_JSON);
     assert_eq!(Vec::from_iter(snapshot.records()), [records[2], records[1], records[3]]);
     assert_eq!(snapshot.next_epoch(), 1_800_000_001);
+}
+
+/// TOML has no null, so it omits the generation of a dead peer.
+#[test]
+fn a_released_snapshot_in_toml_equals_its_json() {
+    let json = include_str!("stored/48e5ca09/snapshot.json");
+    let snapshot: Snapshot<SocketAddr> =
+        toml::from_str(include_str!("stored/48e5ca09/snapshot.toml")).unwrap();
+    assert_eq!((snapshot.peers().count(), snapshot.departed().count()), (3, 1));
+    assert_eq!(serde_json::to_string(&snapshot).unwrap(), json);
+}
+
+#[test]
+fn released_configs_keep_their_labels_and_durations() {
+    let changing: Config =
+        toml::from_str(include_str!("stored/48e5ca09/config-changing-label.toml")).unwrap();
+    assert_eq!(changing.label, Label::new("new"));
+    assert_eq!(changing.also_accept_label, Some(Label::new("old")));
+    assert_eq!(changing.pause_tolerance, Duration::from_millis(7_500));
+    assert_eq!(changing.isolation_timeout, Duration::MAX);
+
+    // Unlike a missing label, the empty one allows host names as seeds.
+    let empty: Config =
+        toml::from_str(include_str!("stored/48e5ca09/config-empty-label.toml")).unwrap();
+    assert_eq!(empty, empty.with_label(Label::new("")));
+    let none: Config =
+        serde_json::from_str(include_str!("stored/48e5ca09/config-no-label.json")).unwrap();
+    assert_eq!(none.label, empty.label);
+    assert_ne!(none, none.with_label(Label::new("")));
 }
 
 #[test]

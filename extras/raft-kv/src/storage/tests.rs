@@ -1,4 +1,4 @@
-//! Starts from the files that commit 9fcb9391 wrote, whole and damaged.
+//! Starts from the files that the commits 9fcb9391 and 48e5ca09 wrote, whole and damaged.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -73,6 +73,20 @@ async fn released_files_open_whole() {
     startup.with_id(1).get_initial_state().await.unwrap();
     assert_eq!(machine.get("color").as_deref(), Some("blue"));
     assert_eq!(machine.get("city").as_deref(), Some("München"));
+}
+
+#[test]
+fn a_released_length_file_reveals_a_log_that_has_lost_synced_lines() {
+    let log = include_str!("48e5ca09/log");
+    let directory = Directory::released("length");
+    fs::remove_file(directory.0.join("snapshot")).unwrap();
+    directory.write("log.length", include_bytes!("48e5ca09/log.length"));
+    // The last line was not synced, so only the loss of one more is a fault.
+    for (lost_lines, is_whole) in [(0, true), (1, true), (2, false)] {
+        let kept = log.split_inclusive('\n').take(log.lines().count() - lost_lines);
+        directory.write("log", String::from_iter(kept).as_bytes());
+        assert_eq!(directory.complaints().is_empty(), is_whole, "{lost_lines}");
+    }
 }
 
 #[test]

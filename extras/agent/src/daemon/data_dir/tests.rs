@@ -8,6 +8,8 @@ use crate::daemon::services::SavedServices;
 const BIND: &str = "0.0.0.0:7946";
 /// The files of the agent `a`, as commit 9fcb9391 wrote them.
 const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/9fcb9391");
+/// The files of an agent that is named after its host `lab`, as commit 48e5ca09 wrote them.
+const STORED_WITH_OWNER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/48e5ca09");
 
 #[derive(Parser)]
 struct Cli {
@@ -25,8 +27,12 @@ impl Directory {
     }
 
     fn stored(test: &str) -> Self {
+        Self::copy_of(STORED, test)
+    }
+
+    fn copy_of(source: &str, test: &str) -> Self {
         let directory = Self::new(test);
-        for file in fs::read_dir(STORED).unwrap().flatten() {
+        for file in fs::read_dir(source).unwrap().flatten() {
             fs::copy(file.path(), directory.0.join(file.file_name())).unwrap();
         }
         directory
@@ -178,6 +184,19 @@ async fn the_changes_follow_a_host_through_its_names() {
     }
     assert_eq!(directory.run_on_host("four", "5").await.len(), 5);
     assert_eq!(directory.run_on_host("two", "6").await.len(), 6);
+}
+
+#[tokio::test]
+async fn a_released_owner_file_is_written_back_unchanged_and_leads_a_renamed_host_to_its_data() {
+    let directory = Directory::copy_of(STORED_WITH_OWNER, "released-owner");
+    let path = directory.file("lab", FileKind::Owner);
+    let stored = fs::read(&path).unwrap();
+    let owner: Owner = files::read(&path).unwrap().unwrap();
+    files::write(&path, &owner).unwrap();
+    assert_eq!(fs::read(&path).unwrap(), stored);
+
+    let renamed = Owner { machine_id: owner.machine_id, ..agent("renamed", true, BIND) };
+    assert_eq!(add_tag(&open(&directory.0, &renamed).await.unwrap(), "new").await, ["n"]);
 }
 
 #[tokio::test]
