@@ -20,8 +20,6 @@ impl<const MEMBERS: usize, const METADATA: usize, M: Memory, A: Address>
         received: &AcceptedPacket<'_>,
     ) {
         self.layer.handle_packet(cx, received);
-        // A confirmation or a request restarts the period in which a broadcast may be fetched.
-        self.delay_sleep_for_broadcast();
         // Messages that are never received would fill the buffer, and this node would keep
         // requesting later ones that it has no space for.
         if !self.has_receiver.get() {

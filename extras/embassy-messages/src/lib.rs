@@ -53,9 +53,10 @@
 //!
 //! # Leaving and sleeping
 //!
-//! After a broadcast, [`Swim::leave`](swim_embassy::Swim::leave) waits up to ten seconds for other
-//! members to fetch it. [`Swim::sleep_until`](swim_embassy::Swim::sleep_until) waits until one
-//! second after the broadcast, which may not be enough to deliver a long message.
+//! After a broadcast, [`Swim::leave`](swim_embassy::Swim::leave) and
+//! [`Swim::sleep_until`](swim_embassy::Swim::sleep_until) wait for other members to fetch it, which
+//! usually takes one [`linger`](MessagesConfig::linger) of a second. If no member confirms it within
+//! ten seconds, they fail with `Unconfirmed`. Without a recent message, they do not wait.
 //!
 //! # Features
 //!

@@ -189,14 +189,12 @@ impl<
         kind: PayloadKind,
         message: &[u8],
     ) -> Result<LamportTime, swim_messages::SendError> {
-        let time = self.layer.call(|messages, cx| {
+        self.layer.call(|messages, cx| {
             if !cx.is_active() {
                 return Err(swim_messages::SendError::Leaving);
             }
             messages.broadcast_as(kind, message, now())
-        })?;
-        self.delay_sleep_for_broadcast();
-        Ok(time)
+        })
     }
 
     /// Encodes and queues a named direct message. This function is not `async`, so that the
@@ -244,17 +242,6 @@ impl<
             (!messages.is_unconfirmed(receipt)).then(|| receipt.is_expired(cx, now()))
         });
         if is_late.await { Err(SendError::TimedOut) } else { Ok(()) }
-    }
-}
-
-impl<const MEMBERS: usize, const METADATA: usize, M: Memory, A: Address>
-    Messenger<'_, MEMBERS, METADATA, M, A>
-{
-    /// Keeps the node awake while other members may still fetch its latest broadcast.
-    pub(crate) fn delay_sleep_for_broadcast(&self) {
-        if let Some(until) = self.messages.borrow().linger_until() {
-            self.layer.delay_sleep(until);
-        }
     }
 }
 

@@ -28,11 +28,11 @@ pub struct MessagesConfig {
     /// Minimum time for which a sent broadcast is retained, even if new broadcasts must be rejected
     /// because the send buffer is full. Default: 5 s.
     pub min_retention: Duration,
-    /// How long a node delays a graceful [leave](swim_protocol::Layered::leave) after its last
+    /// How long a node delays a [leave](swim_protocol::Layered::leave) or a sleep after its last
     /// broadcast, or while direct messages are unconfirmed. Default: 500 ms.
     ///
     /// The node waits up to 10 times as long for a peer to confirm a recent broadcast, and up to 40
-    /// times as long while peers are fetching it. If none has it by then, the leave fails with
+    /// times as long while peers are fetching it. If none has it by then, the call fails with
     /// [`Unconfirmed`](swim_protocol::error::LeaveError::Unconfirmed).
     pub linger: Duration,
     /// How long messages are retained so that partitioned members can catch up. Maximum: 1 h.

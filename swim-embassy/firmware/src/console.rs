@@ -1,6 +1,7 @@
 //! The command interpreter for the serial console.
 
 use embassy_time::{Duration, Instant, Timer};
+use swim_embassy::swim_protocol::error::SleepError;
 
 use crate::arguments::{parse_endpoint, parse_seconds, parse_value};
 use crate::semihosting::exit;
@@ -70,6 +71,8 @@ async fn announce_and_sleep(swim: Swim, duration: Duration) {
     let at = Instant::now() + duration;
     match swim.sleep_until(at).await {
         Ok(_) => console_println!("asleep"),
+        // The node sleeps all the same.
+        Err(SleepError::Unconfirmed { .. }) => console_println!("asleep unconfirmed"),
         Err(error) => return console_println!("error sleep={error}"),
     }
     Timer::at(at).await;

@@ -8,13 +8,15 @@ use std::time::Duration;
 use embassy_futures::poll_once;
 use swim_embassy::swim_protocol::AnnouncementOutcome::Acknowledged;
 use swim_embassy::swim_protocol::error::SleepError;
-use swim_embassy::swim_protocol::{Capabilities, Config, Identity, Status};
-use swim_embassy::{LayerHandle, LeaveError, Resources};
+use swim_embassy::swim_protocol::layer::{APPLICATION_FRAME_KINDS, Context, Layer};
+use swim_embassy::swim_protocol::storage::Fixed;
+use swim_embassy::swim_protocol::{Capabilities, Config, Identity, Status, Transmit};
+use swim_embassy::{Ipv4Endpoint, LayerHandle, LeaveError, Resources};
 
 use crate::reports::Reports;
 use crate::world::{Handle, MEMBERS, METADATA, World, endpoint, id, now, secs};
 
-type ReportsHandle = LayerHandle<'static, Reports, MEMBERS, METADATA>;
+type WithLayer<L> = (Handle, LayerHandle<'static, L, MEMBERS, METADATA>);
 
 /// Much shorter than any timer of the protocol, so only a wakeup can be this fast.
 const AT_ONCE: Duration = Duration::from_millis(10);
@@ -113,8 +115,7 @@ fn a_leave_takes_effect_before_the_runner_is_polled() {
 #[test]
 fn a_layer_delays_a_sleep() {
     let (mut world, [(swim, reports), (other, _)]) = two_boards();
-    reports.delay_sleep(swim_embassy::now() + secs(3));
-    reports.delay_sleep(swim_embassy::now() + secs(1));
+    reports.call(|reports, _| reports.send(id(2), 7, swim_embassy::now() + secs(3)));
     let at = embassy_time::Instant::now() + embassy_time::Duration::from_secs(60);
     let asleep = result_of(&mut world, 1, swim.sleep_until(at));
     world.run_for(secs(2));
@@ -125,12 +126,62 @@ fn a_layer_delays_a_sleep() {
     assert!(other.member(id(1)).unwrap().asleep);
 }
 
+/// Has a number of packets for board 2, and the default `flush`.
+#[derive(Default)]
+struct Queue(u32);
+
+impl Layer<Ipv4Endpoint, Fixed<MEMBERS, METADATA>> for Queue {
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::APPLICATION
+    }
+
+    fn poll_transmit(
+        &mut self,
+        cx: &mut Context<'_, Ipv4Endpoint, Fixed<MEMBERS, METADATA>>,
+        buffer: &mut [u8],
+    ) -> Option<Transmit<Ipv4Endpoint>> {
+        self.0 = self.0.checked_sub(1)?;
+        let kind = *APPLICATION_FRAME_KINDS.start();
+        cx.write_packet(id(2), buffer, |packet| packet.write_frame(kind, &self.0)).ok()
+    }
+}
+
+#[test]
+fn a_sleep_waits_for_queued_packets_or_reports_them() {
+    let unconfirmed = Err(SleepError::Unconfirmed { is_acknowledged: true });
+    // The link takes 100 packets per second, and a flush gives up after five.
+    for (queued, expected) in [(300, Ok(Acknowledged)), (1_000, unconfirmed)] {
+        let (mut world, [(swim, queue), (other, _)]) = two_boards_with::<Queue>();
+        world.hub.set_transmit_time(1, |_| 10_000);
+        queue.call(|queue, _| queue.0 = queued);
+        let at = embassy_time::Instant::now() + embassy_time::Duration::from_secs(60);
+        let asleep = result_of(&mut world, 1, async move {
+            (swim.sleep_until(at).await, queue.call(|queue, _| queue.0 == 0))
+        });
+        world.run_until(secs(10), || asleep.get().is_some());
+        assert_eq!(asleep.get(), Some((expected, expected.is_ok())));
+        assert!(other.member(id(1)).unwrap().asleep);
+    }
+}
+
+#[test]
+fn a_sleep_that_a_pending_leave_ends_says_that_the_node_is_not_alive() {
+    let (mut world, [(swim, reports), _]) = two_boards();
+    reports.call(|reports, _| reports.send(id(2), 7, swim_embassy::now() + secs(3)));
+    let at = embassy_time::Instant::now() + embassy_time::Duration::from_secs(60);
+    let asleep = result_of(&mut world, 1, swim.sleep_until(at));
+    world.run_for(AT_ONCE);
+    result_of(&mut world, 1, swim.leave());
+    world.run_for(AT_ONCE);
+    assert_eq!(asleep.get(), Some(Err(SleepError::NotAlive)));
+}
+
 #[test]
 fn a_sleep_that_is_canceled_before_it_begins_fails_at_once() {
     for is_delayed in [false, true] {
         let (mut world, [(swim, reports), (other, _)]) = two_boards();
         if is_delayed {
-            reports.delay_sleep(swim_embassy::now() + secs(3));
+            reports.call(|reports, _| reports.send(id(2), 7, swim_embassy::now() + secs(3)));
         }
         world.hub.set_link(1, false);
         world.run_for(AT_ONCE);
@@ -147,16 +198,23 @@ fn a_sleep_that_is_canceled_before_it_begins_fails_at_once() {
     }
 }
 
+fn two_boards() -> (World, [WithLayer<Reports>; 2]) {
+    two_boards_with()
+}
+
 /// Returns a settled cluster of the boards 1 and 2.
-fn two_boards() -> (World, [(Handle, ReportsHandle); 2]) {
+fn two_boards_with<L>() -> (World, [WithLayer<L>; 2])
+where
+    L: Layer<Ipv4Endpoint, Fixed<MEMBERS, METADATA>> + Default + 'static,
+{
     let mut world = World::new(1);
     let boards = [1, 2].map(|number| {
         let (_, attachment) = world.attached_stack(number, Resources::<MEMBERS, METADATA>::new());
         let identity = Identity::new(id(number), endpoint(number));
         let (swim, runner) = attachment.create(identity, Config::lan(), number.into()).unwrap();
-        let reports = LayerHandle::new(swim, Box::leak(Box::<RefCell<Reports>>::default()));
-        world.spawn(number, async move { runner.run_with(reports).await });
-        (swim, reports)
+        let layer = LayerHandle::new(swim, Box::leak(Box::<RefCell<L>>::default()));
+        world.spawn(number, async move { runner.run_with(layer).await });
+        (swim, layer)
     });
     boards[1].0.add_seed(endpoint(1)).unwrap();
     world.run_for(secs(20));

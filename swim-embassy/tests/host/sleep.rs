@@ -9,10 +9,12 @@ use swim_embassy::swim_protocol::AnnouncementOutcome::{self, Acknowledged};
 use swim_embassy::swim_protocol::error::SleepError;
 use swim_embassy::swim_protocol::{Config, Event, Lifecycle, Status};
 
-use crate::world::{Board, World, id, now, secs};
+use crate::world::{Board, World, endpoint, id, now, secs};
 
 const NAP: Duration = Duration::from_secs(30);
 const SLEEPER: usize = 2;
+/// How long a board may need for its link after it has woken.
+const RECONNECT_TIME: Duration = Duration::from_secs(15);
 
 #[test]
 #[ignore = "slow"]
@@ -45,12 +47,82 @@ fn a_member_that_dies_asleep_is_detected_after_its_wake_time() {
         let wakes_at = announce(&mut world, &boards);
         let sleeper = boards.swap_remove(SLEEPER);
         world.kill(&sleeper);
-        world.run_for(wakes_at - now());
+        world.run_for(wakes_at + NAP / 10 + RECONNECT_TIME - now());
         assert!(boards.iter().all(|board| board.status(3) == Some(Status::Alive)));
-        // The preset's sleep margin, plus the usual time to detect a death.
-        world.run_for(secs(2) + secs(8));
+        // The margins of the sleeper and the observer, plus the usual time to detect a death.
+        world.run_for(2 * Config::lan().sleep_margin + secs(8));
         assert!(boards.iter().all(|board| board.status(3) == Some(Status::Dead)), "seed {seed}");
         assert!(boards.iter().all(|board| board.live().len() == boards.len()));
+    }
+}
+
+#[test]
+fn a_board_with_a_slow_timer_and_a_slow_link_causes_no_suspicion() {
+    for (count, nap) in [(2, secs(10)), (3, secs(10)), (4, secs(300))] {
+        return_late_and_then_never(count, nap);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_board_that_is_late_after_the_longest_sleep_causes_no_suspicion() {
+    return_late_and_then_never(2, Duration::from_hours(24));
+}
+
+/// The last of `count` boards is as late as the default settings allow, and then dies asleep.
+fn return_late_and_then_never(count: u8, nap: Duration) {
+    let mut world = World::new(count.into());
+    let mut boards = world.cluster(count, Config::lan());
+    world.run_for(secs(10));
+    let fall_asleep = |world: &mut World, sleeper: &Board| {
+        let (told, _) = start_sleep(world, sleeper, nap);
+        world.run_until(secs(6), || told.get());
+        world.hub.set_link(count, false);
+    };
+    let oversleep = nap + nap / 10;
+    fall_asleep(&mut world, boards.last().unwrap());
+    world.halt(count, oversleep);
+    world.run_for(oversleep + RECONNECT_TIME);
+    world.hub.set_link(count, true);
+    world.run_for(secs(30));
+    for board in &boards {
+        let mut alarms = board.events();
+        alarms.retain(|(_, event)| {
+            matches!(event, Ok(Event::MemberSuspected(_) | Event::MemberDead { .. }))
+        });
+        assert_eq!(alarms, [], "board {} of {count}, after {nap:?}", board.number);
+        assert!(board.swim.members().all(|it| it.status == Status::Alive && !it.asleep));
+    }
+
+    let sleeper = boards.pop().unwrap();
+    fall_asleep(&mut world, &sleeper);
+    world.kill(&sleeper);
+    world.run_for(oversleep + RECONNECT_TIME + secs(15));
+    assert!(boards.iter().all(|board| board.deaths() == [count]), "{count}, after {nap:?}");
+}
+
+#[test]
+fn a_sleep_or_a_leave_right_after_a_boot_is_acknowledged() {
+    for is_leave in [false, true] {
+        let (mut world, boards) = settled(0);
+        let swim = world.board(7, Config::lan()).swim;
+        let outcome = Rc::new(Cell::new(None));
+        let noted = Rc::clone(&outcome);
+        world.spawn(7, async move {
+            swim.add_seed(endpoint(1)).unwrap();
+            let at = embassy_time::Instant::now() + embassy_time::Duration::from_secs(60);
+            noted.set(match is_leave {
+                true => Some(swim.leave().await.unwrap()),
+                false => Some(swim.sleep_until(at).await.unwrap()),
+            });
+        });
+        world.run_until(secs(2), || outcome.get().is_some());
+        assert_eq!(outcome.get(), Some(Acknowledged));
+        world.power_off(7);
+        world.run_for(secs(20));
+        assert!(boards.iter().all(|board| !board.has_event(Event::MemberSuspected(id(7)))));
+        let listed = boards[0].swim.member(id(7)).unwrap();
+        assert_eq!((listed.status == Status::Left, listed.asleep), (is_leave, !is_leave));
     }
 }
 
@@ -96,7 +168,7 @@ fn an_announcement_waits_for_the_link() {
         world.hub.set_link(3, false);
         world.run_for(Duration::from_millis(50));
         let announced_at = now();
-        let (told, wakes_at) = start_announcement(&mut world, &boards);
+        let (told, wakes_at) = start_sleep(&mut world, &boards[SLEEPER], NAP);
         world.run_for(Duration::from_millis(300));
         assert!(!told.get(), "seed {seed}: no member can have received it");
         world.hub.set_link(3, true);
@@ -116,7 +188,7 @@ fn an_announcement_waits_for_the_link() {
 fn a_link_that_stays_down_is_not_waited_for_too_long() {
     let (mut world, boards) = settled(0);
     world.hub.set_link(3, false);
-    let (told, _) = start_announcement(&mut world, &boards);
+    let (told, _) = start_sleep(&mut world, &boards[SLEEPER], NAP);
     world.run_for(Duration::from_millis(4_900));
     assert!(!told.get());
     world.run_for(Duration::from_millis(300));
@@ -149,18 +221,18 @@ fn settled(seed: u64) -> (World, Vec<Board>) {
 
 /// Announces the sleep and runs until the board may sleep. Returns the wake-up time.
 fn announce(world: &mut World, boards: &[Board]) -> Duration {
-    let (told, wakes_at) = start_announcement(world, boards);
+    let (told, wakes_at) = start_sleep(world, &boards[SLEEPER], NAP);
     world.run_until(secs(6), || told.get());
     wakes_at
 }
 
 /// Starts announcing the sleep. Returns a flag that is set once the board may sleep, and the
 /// wake-up time.
-fn start_announcement(world: &mut World, boards: &[Board]) -> (Rc<Cell<bool>>, Duration) {
-    let (swim, told) = (boards[SLEEPER].swim, Rc::new(Cell::new(false)));
+fn start_sleep(world: &mut World, sleeper: &Board, nap: Duration) -> (Rc<Cell<bool>>, Duration) {
+    let (swim, told) = (sleeper.swim, Rc::new(Cell::new(false)));
     let noted = Rc::clone(&told);
-    let wakes_at = now() + NAP;
-    world.spawn(boards[SLEEPER].number, async move {
+    let wakes_at = now() + nap;
+    world.spawn(sleeper.number, async move {
         let at = embassy_time::Instant::from_micros(wakes_at.as_micros() as u64);
         swim.sleep_until(at).await.unwrap();
         noted.set(true);

@@ -9,7 +9,7 @@ use tokio::runtime::Runtime;
 use crate::emulator::{firmware, footprint};
 
 /// The limits, in bytes.
-const MAX_FLASH: usize = 132 * 1_024;
+const MAX_FLASH: usize = 136 * 1_024;
 const MAX_STATIC_RAM: usize = 16_000;
 const MAX_STACK: usize = 4_000;
 

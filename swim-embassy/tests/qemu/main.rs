@@ -34,6 +34,8 @@ const EXIT_PANIC: i32 = 102;
 /// Longer than it takes to detect a member that goes silent without an announcement.
 const SLEEP: Duration = Duration::from_secs(9);
 const SHORT_SLEEP: Duration = Duration::from_secs(3);
+/// How late `sleep_until` lets a board return from [`SHORT_SLEEP`]: a tenth of it, plus 15 s.
+const ALLOWED_LATENESS: Duration = Duration::from_millis(15_300);
 /// Enough to detect that a member did not return from its sleep, on a machine under load.
 const MAX_MISSED: Duration = Duration::from_secs(30);
 /// How long before the board wakes up its network is restored.
@@ -143,7 +145,7 @@ fn sleep_as_planned(cluster: &mut Cluster) -> NodeId {
     cluster.boards.push(true_to_its_word);
     cluster.wait_until_all_report(lost_id, "dead");
     let missed = lost_at.elapsed();
-    let due = SHORT_SLEEP + Config::lan().sleep_margin;
+    let due = SHORT_SLEEP + ALLOWED_LATENESS + 2 * Config::lan().sleep_margin;
     assert!(due < missed && missed < due + MAX_MISSED, "{lost_id} was dead after {missed:?}");
     cluster.wait_until_agreed();
     assert_eq!(cluster.suspicion_count(id), suspected, "{id} slept as announced");

@@ -11,6 +11,8 @@ use swim_messages::{
     CAPABILITY, Event, Filter, HeapMemory, Messages, MessagesConfig, NamedEvent, PayloadKind,
     QueryResponse,
 };
+use swim_protocol::AnnouncementOutcome::{self, Acknowledged};
+use swim_protocol::error::SleepError;
 use swim_protocol::layer::Context;
 use swim_protocol::storage::Fixed;
 use swim_protocol::unstable::ContextExt;
@@ -382,24 +384,72 @@ fn what_a_board_sends_before_it_leaves_arrives() {
 
 #[test]
 fn what_a_board_sends_before_it_sleeps_arrives() {
-    let mut world = World::new(9);
-    let boards: Vec<_> = (1..=4).map(|number| talker::<32>(&mut world, number)).collect();
-    world.run_until(secs(20), || boards.iter().all(|board| board.swim.live_count() == 4));
-    let Talker { swim, messenger, .. } = boards[2];
-    let is_asleep = Rc::new(Cell::new(false));
-    let noted = Rc::clone(&is_asleep);
-    world.spawn(3, async move {
-        messenger.broadcast_event("temperature", [21]).unwrap();
-        swim.sleep_until(embassy_time::Instant::now() + Duration::from_secs(60)).await.unwrap();
-        noted.set(true);
-    });
-    let waited = world.run_until(secs(5), || is_asleep.get());
+    let (mut world, boards) = four_talkers();
+    boards[2].messenger.broadcast_event("temperature", [21]).unwrap();
+    let (result, waited) = fall_asleep(&mut world, &boards[2]);
+    assert_eq!(result, Ok(Acknowledged));
     assert!(waited >= secs(1), "asleep after {waited:?}");
     world.hub.unplug(3);
     world.run_for(secs(20));
     for number in [0, 1, 3] {
         assert_eq!(boards[number].heard(), [(id(3), "temperature [21]".into())]);
     }
+}
+
+#[test]
+fn a_sleep_waits_only_for_a_recent_broadcast() {
+    let (mut world, boards) = four_talkers();
+    boards[1].messenger.broadcast(b"long ago").unwrap();
+    world.run_for(secs(5));
+    for board in &boards[1..3] {
+        let (result, waited) = fall_asleep(&mut world, board);
+        assert_eq!(result, Ok(Acknowledged));
+        assert!(waited < secs(1), "asleep after {waited:?}");
+    }
+}
+
+#[test]
+fn a_broadcast_is_confirmed_while_most_boards_sleep() {
+    let (mut world, boards) = four_talkers();
+    for number in [3, 2, 1] {
+        boards[number].messenger.broadcast(b"reading").unwrap();
+        let (result, waited) = fall_asleep(&mut world, &boards[number]);
+        assert_eq!(result, Ok(Acknowledged), "board {number}");
+        assert!(waited < secs(4), "board {number} is asleep after {waited:?}");
+        world.hub.unplug(number as u8 + 1);
+    }
+    assert_eq!(boards[0].heard().len(), 3);
+}
+
+#[test]
+fn a_sleep_reports_a_broadcast_that_no_member_has() {
+    let (mut world, boards) = four_talkers();
+    world.hub.unplug(3);
+    boards[2].messenger.broadcast(b"lost").unwrap();
+    let (result, _) = fall_asleep(&mut world, &boards[2]);
+    assert_eq!(result, Err(SleepError::Unconfirmed { is_acknowledged: false }));
+}
+
+fn four_talkers() -> (World, Vec<Talker<32>>) {
+    let mut world = World::new(9);
+    let boards: Vec<_> = (1..=4).map(|number| talker::<32>(&mut world, number)).collect();
+    world.run_until(secs(20), || boards.iter().all(|board| board.swim.live_count() == 4));
+    (world, boards)
+}
+
+/// Starts a sleep of a minute, and returns its result and how long that took.
+fn fall_asleep(
+    world: &mut World,
+    board: &Talker<32>,
+) -> (Result<AnnouncementOutcome, SleepError>, std::time::Duration) {
+    let (swim, result) = (board.swim, Rc::new(Cell::new(None)));
+    let noted = Rc::clone(&result);
+    world.spawn(swim.id().number() as u8, async move {
+        let at = embassy_time::Instant::now() + Duration::from_secs(60);
+        noted.set(Some(swim.sleep_until(at).await));
+    });
+    let waited = world.run_until(secs(20), || result.get().is_some());
+    (result.get().unwrap(), waited)
 }
 
 #[test]

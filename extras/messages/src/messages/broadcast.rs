@@ -52,13 +52,6 @@ impl<M: Memory> Messages<M> {
         Ok(LamportTime { counter, sender: self.id, generation: self.generation })
     }
 
-    /// Returns the time until which this node should stay reachable so that peers can fetch its
-    /// latest broadcast, or `None` if it has never broadcast. Each request for the broadcast
-    /// extends this time. See [`MessagesConfig::linger`](crate::MessagesConfig::linger).
-    pub fn linger_until(&self) -> Option<Instant> {
-        self.last_record.active_at().map(|at| at.saturating_add(self.config.linger))
-    }
-
     /// Appends a message to a local log, and returns the range of positions that the message
     /// occupies.
     pub(super) fn append_to_local_log(

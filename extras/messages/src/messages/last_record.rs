@@ -1,5 +1,5 @@
 //! Tracks whether another member has this node's latest broadcast or state record, and makes a
-//! leave wait for that.
+//! leave or a sleep wait for that.
 
 use swim_protocol::driver::WaitingFor;
 use swim_protocol::layer::Context;
@@ -12,7 +12,7 @@ use super::Messages;
 use crate::members::Members;
 use crate::storage_backends::Memory;
 
-/// A leave gives up after this multiple of [`linger`](crate::MessagesConfig::linger) without a sign
+/// A flush gives up after this multiple of [`linger`](crate::MessagesConfig::linger) without a sign
 /// that a member is fetching the record.
 const MAX_IDLE_LINGERS: u32 = 10;
 /// The limit for a fetch that continues. By default, the leave is then still announced within the
@@ -34,10 +34,6 @@ pub(super) struct LastRecord {
 }
 
 impl LastRecord {
-    pub(super) const fn active_at(&self) -> Option<Instant> {
-        self.active_at
-    }
-
     /// Records that no peer has the bytes from `start` to `end`, where the log now ends.
     pub(super) fn on_written(&mut self, start: u64, end: u64, now: Instant) {
         self.active_at = Some(now);

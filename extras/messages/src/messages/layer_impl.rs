@@ -53,7 +53,7 @@ impl<A: Address, S: Storage, M: Memory> Layer<A, S> for Messages<M> {
         Self::poll_timeout(self)
     }
 
-    /// Delays a graceful leave while a broadcast or state record is unconfirmed or still being
+    /// Delays a leave or a sleep while a broadcast or state record is unconfirmed or still being
     /// fetched, or while a direct message is unconfirmed. Reports the record if it remains
     /// unconfirmed. See [`linger`](crate::MessagesConfig::linger) for the time limits.
     fn flush(&mut self, cx: &mut Context<'_, A, S>, requested_at: Instant) -> Option<Instant> {

@@ -7,7 +7,9 @@ use std::rc::Rc;
 
 use embassy_time::{Duration, Instant};
 use swim_embassy::swim_protocol::encryption::KeyId;
-use swim_embassy::swim_protocol::{Lifecycle, NodeId, Status};
+use swim_embassy::swim_protocol::layer::{Context, Layer};
+use swim_embassy::swim_protocol::storage::Fixed;
+use swim_embassy::swim_protocol::{self, Lifecycle, NodeId, Status};
 use swim_embassy::{Events, Swim};
 use swim_test_support::schedules::{fail, trace};
 
@@ -24,6 +26,7 @@ pub struct Board {
     pub is_encrypted: bool,
     pub salt: u64,
     pub halted_until: Cell<Instant>,
+    pub sleep_delay: SleepDelay,
     /// Whether a leave or a sleep has ended with `NoPeers`. Members that were asleep or had left
     /// may then report this board as dead.
     pub has_uninformed_peers: Cell<bool>,
@@ -42,13 +45,27 @@ pub struct Model {
     pub discovers: bool,
     pub broadcasts_at_stop: u32,
     pub start_alone_after: Option<Duration>,
-    pub sleep_delayed_until: Option<Instant>,
     /// The live peers according to the events.
     pub peers: BTreeMap<NodeId, Status>,
     /// Whether a warning has explained the current wait for the member list.
     pub has_warned: bool,
     pub unplugged_since: Option<Instant>,
     pub waiting_alone_since: Option<Instant>,
+}
+
+/// A layer whose flush delays every sleep until this time.
+#[derive(Clone)]
+pub struct SleepDelay(pub Rc<Cell<Instant>>);
+
+impl Layer<u16, Fixed<MEMBERS, METADATA>> for SleepDelay {
+    fn flush(
+        &mut self,
+        cx: &mut Context<'_, u16, Fixed<MEMBERS, METADATA>>,
+        _: swim_protocol::Instant,
+    ) -> Option<swim_protocol::Instant> {
+        let until = swim_protocol::Instant::from_micros(self.0.get().as_micros());
+        (cx.is_active() && cx.now() < until).then_some(until)
+    }
 }
 
 impl Board {

@@ -1,12 +1,10 @@
 //! The commands that return at once, and their results. `queries.rs` checks their lasting effects.
 
-use std::cell::RefCell;
-
 use embassy_time::{Duration, Instant};
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_embassy::swim_protocol::error::AddSeedError;
-use swim_embassy::swim_protocol::{self, Stats, TagsBuf};
-use swim_embassy::{LayerHandle, MAX_SUBSCRIBERS, SeedError};
+use swim_embassy::swim_protocol::{Stats, TagsBuf};
+use swim_embassy::{MAX_SUBSCRIBERS, SeedError};
 
 use super::board::{Board, METADATA, Model};
 use super::link::{INVALID_ADDRESS, owner};
@@ -92,9 +90,7 @@ impl Board {
             }
             Command::DelaySleep(millis) => {
                 let until = Instant::now() + Duration::from_millis(millis);
-                LayerHandle::new(*swim, &RefCell::new(()))
-                    .delay_sleep(swim_protocol::Instant::from_micros(until.as_micros()));
-                model.sleep_delayed_until = model.sleep_delayed_until.max(Some(until));
+                self.sleep_delay.0.update(|earlier| earlier.max(until));
             }
             Command::Wake => {
                 swim.wake();

@@ -26,6 +26,8 @@ pub struct PendingCall {
     kind: AsyncCall,
     /// When the call was made, or until when a layer delays it.
     begins_at: Instant,
+    /// Whether the board had yet to find its cluster, which it first searches for.
+    was_joining: bool,
     epoch: u32,
 }
 
@@ -33,7 +35,7 @@ impl Board {
     pub async fn await_call(self: Rc<Self>, kind: AsyncCall) {
         let mut begins_at = Instant::now();
         if let AsyncCall::Sleep { .. } = kind {
-            begins_at = begins_at.max(self.model.borrow().sleep_delayed_until.unwrap_or(begins_at));
+            begins_at = begins_at.max(self.sleep_delay.0.get());
         }
         let call = Rc::new(PendingCall {
             abort: Signal::new(),
@@ -43,6 +45,7 @@ impl Board {
             overlaps_sleep: Cell::new(false),
             kind,
             begins_at,
+            was_joining: !self.swim.is_synchronized() && self.swim.live_count() == 1,
             epoch: self.swim.epoch(),
         });
         for other in &*self.calls.borrow() {
@@ -70,13 +73,15 @@ impl Board {
     pub fn check_deadlines(&self) {
         for call in &*self.calls.borrow() {
             let timeout = self.swim.with_node(|node| node.config().leave_timeout);
-            let limit = match call.kind {
+            let mut limit = if call.was_joining { 2 * timeout } else { timeout };
+            let mut start = call.begins_at.max(self.halted_until.get());
+            match call.kind {
                 // New metadata first gets one probe interval to spread.
-                AsyncCall::Leave => timeout + self.swim.with_node(|it| it.config().probe_interval),
-                AsyncCall::Sleep { .. } => timeout,
+                AsyncCall::Leave => limit += self.swim.with_node(|it| it.config().probe_interval),
+                // The layer can extend a flush that has begun.
+                AsyncCall::Sleep { .. } => start = start.max(self.sleep_delay.0.get()),
                 AsyncCall::WaitSynchronized | AsyncCall::WaitEpochAbove => continue,
-            };
-            let start = call.begins_at.max(self.halted_until.get());
+            }
             let deadline = start + Duration::try_from(limit).unwrap() + POLLING_DELAY;
             self.require(Instant::now() <= deadline, "a call ends in time");
         }
@@ -109,11 +114,12 @@ impl Board {
         let is_over = Instant::now() >= until;
         let is_true = match result {
             Ok(_) => {
-                self.require(Instant::now() >= call.begins_at, "a layer delays a sleep");
+                self.require(is_over || Instant::now() >= call.begins_at, "a layer delays a sleep");
                 !call.overlaps_wake.get() && (is_over || self.swim.local().asleep)
             }
             Err(SleepError::Canceled) => {
-                call.overlaps_wake.get() || call.overlaps_sleep.get() || call.overlaps_leave.get()
+                let has_left_and_rejoined = call.overlaps_leave.get() && call.overlaps_rejoin.get();
+                call.overlaps_wake.get() || call.overlaps_sleep.get() || has_left_and_rejoined
             }
             Err(SleepError::NotAlive) => {
                 !self.is_alive() || call.overlaps_leave.get() || call.overlaps_rejoin.get()

@@ -11,7 +11,7 @@ use swim_embassy::swim_protocol::{Config, Identity, NodeId, TagsBuf};
 use swim_embassy::{Resources, ValidatedConfig};
 use swim_test_support::schedules::has_failed;
 
-use super::board::{Board, MEMBERS, METADATA, Model, log};
+use super::board::{Board, MEMBERS, METADATA, Model, SleepDelay, log};
 use super::link::{Link, Network, Port};
 use super::schedule::{Command, Fault, Operation, Preset, Schedule};
 use crate::clock;
@@ -111,7 +111,9 @@ impl Simulation {
         let link = Link(Rc::clone(&port));
         let (swim, runner) =
             swim_embassy::new(resources, link, identity, self.config, self.rng.u128(..)).unwrap();
-        self.executor.spawn(number, async move { runner.run().await });
+        let sleep_delay = SleepDelay(Rc::new(Cell::new(Instant::MIN)));
+        let layer = sleep_delay.clone();
+        self.executor.spawn(number, async move { runner.run_with(layer).await });
         let board = Board {
             swim,
             port,
@@ -119,6 +121,7 @@ impl Simulation {
             is_encrypted: self.is_encrypted,
             salt: self.rng.u64(..),
             halted_until: Cell::new(Instant::MIN),
+            sleep_delay,
             has_uninformed_peers: Cell::new(false),
             calls: RefCell::default(),
             model: RefCell::new(Model { metadata, epoch, ..Model::default() }),
