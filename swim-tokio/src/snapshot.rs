@@ -2,7 +2,8 @@
 
 use std::net::SocketAddr;
 
-/// The state that a member needs after a restart: its epoch, and the addresses of its peers.
+/// The state that a member needs after a restart: its epoch, the addresses of its peers, and their
+/// [absences](crate::Swim::stop_for).
 ///
 /// [`Builder::state_file`](crate::Builder::state_file) keeps it in a file for you. To keep it
 /// elsewhere, take one with [`Swim::snapshot`](crate::Swim::snapshot) after each event,
@@ -26,6 +27,10 @@ use std::net::SocketAddr;
 /// }
 /// # }
 /// ```
+///
+/// A member that has stopped takes no snapshot. So instead of [`stop_for`](crate::Swim::stop_for),
+/// call [`sleep`](crate::Swim::sleep), store the last snapshot after
+/// [`Event::Asleep`](crate::Event::Asleep), and then [shut down](crate::Swim::shutdown).
 ///
 /// See [`swim_protocol::Snapshot`] for the methods, and for the formats that later releases read.
 pub type Snapshot = swim_protocol::Snapshot<SocketAddr>;

@@ -32,16 +32,16 @@ pub(crate) struct StateFile {
 }
 
 impl StateFile {
-    /// Reads the file, and changes nothing. A first start gets the default snapshot.
+    /// Reads the file, and changes nothing. A first start gets no snapshot.
     pub(crate) async fn open(
         path: PathBuf,
         is_deterministic: bool,
-    ) -> Result<(Arc<Self>, Snapshot), StartError> {
+    ) -> Result<(Arc<Self>, Option<Snapshot>), StartError> {
         let given = path.clone();
         let found = run_blocking(is_deterministic, move || read(&given)).await;
         let (path, saved) = found.map_err(|source| StartError::StateFile { path, source })?;
         let (latest, written) = Default::default();
-        Ok((Arc::new(Self { path, is_deterministic, latest, written }), saved.unwrap_or_default()))
+        Ok((Arc::new(Self { path, is_deterministic, latest, written }), saved))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -54,6 +54,10 @@ impl StateFile {
         let has_changed = **latest != snapshot;
         *latest = Arc::new(snapshot);
         has_changed
+    }
+
+    pub(crate) fn has_same_peers(&self, snapshot: &Snapshot) -> bool {
+        self.latest.lock().has_same_peers(snapshot)
     }
 
     /// Writes the latest snapshot, unless the file has it already.

@@ -13,9 +13,10 @@ use swim_protocol::{Event, Instant, Lifecycle, NodeId};
 use super::extension::{Closing, Extension};
 use super::layers::ExtensionContext;
 use super::{Precompiled, Runner};
-use crate::error::StartError;
+use crate::error::{LeaveError, StartError};
 use crate::events::Update;
 use crate::member::MemberInfo;
+use crate::snapshot::Snapshot;
 use crate::state_file::StateFile;
 use crate::table::{Context, Node};
 
@@ -24,35 +25,52 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time, because the removal of a peer that is not listed changes no row. A failed
 /// write is retried after this time too.
 const MAX_INTERVAL: Duration = Duration::from_secs(10);
+/// The shortest time until a snapshot with the same peers is written. The remaining time of a
+/// sleeping peer differs in each one, and so many writes would wear out an SD card.
+const SAME_PEERS_INTERVAL: Duration = Duration::from_secs(60);
 
 struct Saver {
     file: Arc<StateFile>,
     checked_at: Instant,
+    /// When the file last got a new snapshot.
+    changed_at: Instant,
     has_member_changed: bool,
     /// Whether the file lacks a snapshot for which no write has been started.
     needs_write: bool,
+    /// Whether the next check must start a write, even if nothing has changed.
+    needs_retry: bool,
     write: Option<Precompiled<io::Result<()>>>,
     /// The result of a write, until it is handled.
     result: Option<io::Result<()>>,
     is_failing: bool,
-    has_lost_id: bool,
 }
 
 impl Runner {
-    /// Writes the first snapshot, which shows that the file is writable, and later ones as needed.
-    pub(crate) async fn save_state_to(&mut self, file: &Arc<StateFile>) -> Result<(), StartError> {
+    /// Writes the first snapshot, and later ones as needed. A failure stops only a first start,
+    /// where it shows a wrong path: a member with a full volume must run to free space.
+    pub(crate) async fn save_state_to(
+        &mut self,
+        file: &Arc<StateFile>,
+        is_first_start: bool,
+    ) -> Result<(), StartError> {
         file.set(self.node.snapshot().collect());
-        let written = Arc::clone(file).flush().await;
-        written.map_err(|source| StartError::StateFile { path: file.path().to_owned(), source })?;
+        let has_failed = match Arc::clone(file).flush().await {
+            Err(source) if is_first_start => {
+                return Err(StartError::StateFile { path: file.path().to_owned(), source });
+            }
+            written => written.is_err(),
+        };
         self.layers.extensions.push(Box::new(Saver {
             file: Arc::clone(file),
             checked_at: self.clock.now(),
-            has_member_changed: false,
+            changed_at: self.clock.now(),
+            // Nothing has subscribed to the updates yet, so an early retry reports the failure.
+            has_member_changed: has_failed,
             needs_write: false,
+            needs_retry: has_failed,
             write: None,
             result: None,
             is_failing: false,
-            has_lost_id: false,
         }));
         Ok(())
     }
@@ -63,16 +81,9 @@ impl Saver {
         self.checked_at + if self.has_member_changed { MIN_INTERVAL } else { MAX_INTERVAL }
     }
 
-    /// A node that has left forgets its peers in time, so its last snapshot is that of the leave.
-    /// One that has lost its ID has forgotten them already, and may share the file with the winner.
-    fn take_snapshot_if_member(&mut self, node: &Node) {
-        if matches!(node.lifecycle(), Lifecycle::Alive | Lifecycle::Leaving) {
-            self.needs_write |= self.file.set(node.snapshot().collect());
-        }
-    }
-
     /// Reports only the first of consecutive failures.
     fn record_result(&mut self, result: io::Result<()>, member: &ExtensionContext<'_>) {
+        self.needs_retry = result.is_err();
         let was_failing = std::mem::replace(&mut self.is_failing, result.is_err());
         if let Err(error) = result
             && !was_failing
@@ -88,14 +99,11 @@ impl Saver {
 
 impl Layer<SocketAddr, Growable> for Saver {
     fn handle_event(&mut self, cx: &mut Context<'_>, event: &Event<SocketAddr>) {
-        match event {
-            Event::IdLost { .. } => self.has_lost_id = true,
-            Event::IdRegained { .. } => self.has_lost_id = false,
-            // Layers see the event before `Swim::leave` does, which then waits for the write.
-            Event::LeftCluster(_) if !self.has_lost_id => {
-                self.needs_write |= self.file.set(cx.snapshot().collect());
-            }
-            _ => {}
+        // Layers see the event before `Swim::leave` does, which then waits for the write.
+        if let Event::LeftCluster(_) = event
+            && cx.departure_result(cx.latest_departure()) != Some(Err(LeaveError::IdLost))
+        {
+            self.needs_write |= self.file.set(cx.snapshot().collect());
         }
     }
 
@@ -107,8 +115,14 @@ impl Layer<SocketAddr, Growable> for Saver {
         if cx.now() >= self.next_check_at() {
             self.checked_at = cx.now();
             self.has_member_changed = false;
-            self.needs_write |= self.is_failing;
-            self.take_snapshot_if_member(cx);
+            self.needs_write |= self.needs_retry;
+            let Some(snapshot) = snapshot_if_member(cx) else { return };
+            let is_due = cx.now() >= self.changed_at + SAME_PEERS_INTERVAL
+                || !self.file.has_same_peers(&snapshot);
+            if is_due && self.file.set(snapshot) {
+                self.changed_at = cx.now();
+                self.needs_write = true;
+            }
         }
     }
 
@@ -138,15 +152,20 @@ impl Extension for Saver {
         self.has_member_changed = true;
     }
 
-    fn rejoin(&mut self) {
-        self.has_lost_id = false;
-    }
-
     fn close<'a>(&'a mut self, member: &'a ExtensionContext<'_>) -> Closing<'a> {
-        self.take_snapshot_if_member(member.node());
+        if let Some(snapshot) = snapshot_if_member(member.node()) {
+            self.file.set(snapshot);
+        }
         Box::pin(async {
             let result = Arc::clone(&self.file).flush_before_exit().await;
             self.record_result(result, member);
         })
     }
+}
+
+/// A node that has left forgets its peers in time, so its last snapshot is that of the leave. One
+/// that has lost its ID has forgotten them already, and may share the file with the winner.
+fn snapshot_if_member(node: &Node) -> Option<Snapshot> {
+    let is_member = matches!(node.lifecycle(), Lifecycle::Alive | Lifecycle::Leaving);
+    is_member.then(|| node.snapshot().collect())
 }

@@ -29,8 +29,7 @@ impl Runner {
     ) -> Result<oneshot::Receiver<StopResult>, StopError> {
         // The stop that this one replaces may have been canceled since the last round.
         self.finish_stop();
-        let now = self.clock.now();
-        self.layered().sleep(duration, now).map_err(StopError::Refused)?;
+        self.sleep(duration).map_err(StopError::Refused)?;
         self.stop.sleep = Some(self.node.latest_departure());
         let (caller, result) = oneshot::channel();
         self.stop.callers.push(caller);
@@ -56,14 +55,9 @@ impl Runner {
         }
     }
 
-    /// Announces a sleep, after which the member keeps running.
+    /// Announces a sleep once the layers have flushed.
     pub(crate) fn sleep(&mut self, duration: Duration) -> Result<(), SleepError> {
         let now = self.clock.now();
         self.layered().sleep(duration, now)
-    }
-
-    /// Ends a sleep, and cancels a stop.
-    pub(crate) fn wake(&mut self) {
-        self.node.wake(self.clock.now());
     }
 }

@@ -171,13 +171,14 @@ impl MemberWatch {
     /// change is expensive, such as moving data or replacing a Raft voter.
     ///
     /// **This is the watch for stored data.** A member that has
-    /// [stopped for a restart](crate::Swim::stop_for) keeps its keys until it returns, or is
-    /// declared dead after its time is up. Meanwhile, it is not
-    /// [available](MemberInfo::is_available), so use the next of the key's
+    /// [stopped for a restart](crate::Swim::stop_for) keeps its keys until it returns, is
+    /// [removed](crate::Swim::force_leave), or is declared dead after its time is up. Meanwhile, it
+    /// is not [available](MemberInfo::is_available), so use the next of the key's
     /// [`owners`](Self::owners).
     ///
-    /// A member that joins learns of the sleeping members, but not of the current suspects. It
-    /// therefore places their keys elsewhere for a few seconds, until they recover or die.
+    /// A member that has crashed keeps its keys for its
+    /// [`pause_tolerance`](crate::Config::pause_tolerance), so raise that to the time that a restart
+    /// may take.
     #[doc(alias = "stateful")]
     #[must_use]
     pub fn with_suspected(self) -> Self {

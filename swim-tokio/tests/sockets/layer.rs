@@ -1,18 +1,21 @@
 //! An application's own layers and extensions, in virtual time.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use swim_protocol::layer::{APPLICATION_FRAME_KINDS, Context, Layer};
 use swim_protocol::storage::Storage;
 use swim_protocol::{AcceptedPacket, Address, Capabilities, Instant, Monitor, NodeId, Transmit};
+use swim_tokio::AnnouncementOutcome::Acknowledged;
 use swim_tokio::error::CallError::Failed;
 use swim_tokio::error::{Closed, LeaveError, StopError};
 use swim_tokio::layer::LayerHandle;
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::unstable::{Extension, ExtensionContext};
 use swim_tokio::{MemberInfo, Status, Swim};
-use tokio::time::{sleep, timeout};
+use tokio::time::{advance, sleep, timeout};
 
 use crate::common::completes;
 
@@ -280,4 +283,59 @@ async fn a_leave_and_a_stop_fail_if_a_layer_gives_up() {
     assert_eq!(stopped, Err(Failed(StopError::Unconfirmed { is_acknowledged: true })));
     assert!(started_at.elapsed() >= SETTLE && c.is_closed());
     assert!(a.member(c.id()).unwrap().asleep);
+}
+
+/// Has as many packets for the member `a` as the application says, without a call to the runner.
+struct SharedQueue(Arc<AtomicUsize>);
+
+impl<A: Address, S: Storage> Layer<A, S> for SharedQueue {
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::APPLICATION
+    }
+
+    fn poll_transmit(
+        &mut self,
+        cx: &mut Context<'_, A, S>,
+        buffer: &mut [u8],
+    ) -> Option<Transmit<A>> {
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(1)).ok()?;
+        let to = NodeId::from_name("a");
+        cx.write_packet(to, buffer, |packet| packet.write_frame(REPORT, &0_u32)).ok()
+    }
+}
+
+/// Queues packets, and departs at once over a link that takes about 1,000 per second. Returns the
+/// result of `depart`, and how many packets are unsent.
+async fn depart_with_queue<T>(queued: usize, depart: impl AsyncFnOnce(&Swim) -> T) -> (T, usize) {
+    let network = TestNetwork::new(1);
+    let _peer = start(&network, "a").await;
+    let unsent = Arc::new(AtomicUsize::new(0));
+    let (builder, _) = network.builder("b").seed("a").add_layer(SharedQueue(Arc::clone(&unsent)));
+    let swim = builder.start().await.unwrap();
+    sleep(SETTLE).await;
+    unsent.store(queued, Ordering::Relaxed);
+    // The runner sends one batch of 64 packets for each step of the clock.
+    let pace = async {
+        loop {
+            advance(Duration::from_millis(64)).await;
+        }
+    };
+    let result = tokio::select! { biased; result = depart(&swim) => result, never = pace => never };
+    (result, unsent.load(Ordering::Relaxed))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leave_and_a_stop_send_what_was_queued_behind_the_runners_back() {
+    let leave = depart_with_queue(3_000, async |swim| swim.leave().await).await;
+    assert_eq!(leave, (Ok(Acknowledged), 0));
+    let stop = depart_with_queue(3_000, async |swim| swim.stop_for(SETTLE).await).await;
+    assert_eq!(stop, (Ok(Acknowledged), 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leave_and_a_stop_report_packets_that_the_link_has_no_time_for() {
+    let (leave, _) = depart_with_queue(50_000, async |swim| swim.leave().await).await;
+    assert_eq!(leave, Err(Failed(LeaveError::Unconfirmed { is_acknowledged: true })));
+    let (stop, _) = depart_with_queue(50_000, async |swim| swim.stop_for(SETTLE).await).await;
+    assert_eq!(stop, Err(Failed(StopError::Unconfirmed { is_acknowledged: true })));
 }

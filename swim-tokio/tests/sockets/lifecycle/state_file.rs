@@ -21,6 +21,8 @@ const RELEASED: &str = concat!(
     r#""departed":[{"id":"3806880e04cb54","address":"10.0.0.4:7946","generation":null}]}"#,
 );
 
+const MINUTE: Duration = Duration::from_secs(60);
+
 fn read(path: &Path) -> Snapshot {
     serde_json::from_slice(&fs::read(path).unwrap()).unwrap()
 }
@@ -194,6 +196,73 @@ async fn a_failed_write_is_reported_once_and_retried() {
 
     fs::remove_dir(&obstacle).unwrap();
     eventually("the retry", || read(&path).peers().count() == 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_starts_from_a_file_that_it_cannot_replace() {
+    let (network, directory) = (TestNetwork::new(1), TempDir::new());
+    let path = directory.path().join("a.json");
+    let _members = virtual_cluster(&network, 2).await;
+    start(&network, &path, Some("m0")).await.stop_for(MINUTE).await.unwrap();
+    let saved = read(&path);
+    let obstacle = directory.path().join("a.json.new");
+    fs::create_dir(&obstacle).unwrap();
+
+    let swim = start(&network, &path, None).await;
+    let mut events = swim.events();
+    let report =
+        async { while !matches!(events.next().await.unwrap(), Update::StateNotSaved { .. }) {} };
+    timeout(Duration::from_secs(2), report).await.unwrap();
+    assert_eq!((swim.live_count(), read(&path)), (3, saved));
+    fs::remove_dir(&obstacle).unwrap();
+    eventually("the retry", || read(&path).next_epoch() == epoch(&swim) + 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_sleeps_or_reboots_causes_one_write_a_minute() {
+    for reboots in [false, true] {
+        let (network, directory) = (TestNetwork::new(1), TempDir::new());
+        let path = directory.path().join("a.json");
+        let swim = start(&network, &path, None).await;
+        let boot = async || network.builder("sensor").seed("a").start().await.unwrap();
+        let mut sensor = boot().await;
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(read(&path).peers().count(), 1);
+
+        let cycles = async {
+            loop {
+                sensor.sleep(Duration::from_secs(15)).await.unwrap();
+                sleep(Duration::from_secs(14)).await;
+                if reboots {
+                    sensor.shutdown().await;
+                    sensor = boot().await;
+                }
+                sleep(Duration::from_secs(3)).await;
+            }
+        };
+        // Every write brings the file back.
+        let count_writes = async {
+            let mut writes = 0;
+            for _ in 0..2 * 5 * 60 {
+                writes += usize::from(fs::remove_file(&path).is_ok());
+                sleep(Duration::from_millis(500)).await;
+            }
+            writes
+        };
+        fs::remove_file(&path).unwrap();
+        let writes = tokio::select! { writes = count_writes => writes, never = cycles => never };
+        assert!((3..=5).contains(&writes), "{writes} writes in five minutes");
+
+        let _new = network.builder("new").seed("a").start().await.unwrap();
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(read(&path).peers().count(), 2, "other changes do not wait");
+        sensor.sleep(10 * MINUTE).await.unwrap();
+        sleep(Duration::from_secs(2)).await;
+        let last = swim.snapshot().await.unwrap();
+        assert_ne!(read(&path), last);
+        swim.shutdown().await;
+        assert_eq!(read(&path), last, "the exit writes everything");
+    }
 }
 
 #[cfg(unix)]

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use swim_test_support::TempDir;
 use swim_tokio::AnnouncementOutcome::{Acknowledged, NoPeers};
 use swim_tokio::error::CallError::{Closed, Failed};
 use swim_tokio::error::{SleepError, StopError};
@@ -102,6 +103,43 @@ async fn all_members_drop_one_that_never_returns_when_its_time_is_up() {
         sleep(5 * SECOND).await;
         assert!(members.iter().all(|it| listed(it, stopped.id()).is_none()), "seed {seed}");
         assert!(members.iter().all(|it| placement(it) == placement(&members[0])), "seed {seed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn state_files_keep_the_owners_through_a_stop_of_all_members() {
+    for gap in [Duration::ZERO, 5 * SECOND] {
+        let (network, directory) = (TestNetwork::new(1), TempDir::new());
+        let start = async |number: usize, seed: Option<&str>| {
+            let name = format!("m{number}");
+            let builder = network.builder(&name).tag("zone", &name).seeds(seed);
+            builder.state_file(directory.path().join(&name)).start().await.unwrap()
+        };
+        let mut members = Vec::new();
+        for number in 0..5 {
+            members.push(start(number, Some("m0")).await);
+        }
+        sleep(10 * SECOND).await;
+        let expected = placement(&members[0]);
+        for member in members.drain(..) {
+            tokio::spawn(async move { member.stop_for(5 * ABSENCE).await.unwrap() });
+            sleep(gap).await;
+        }
+        // The time that is left counts from the restart.
+        sleep(60 * ABSENCE).await;
+
+        for number in 0..5 {
+            members.push(start(number, None).await);
+            for _ in 0..60 {
+                for member in members.iter().filter(|it| it.is_synchronized()) {
+                    assert_eq!(placement(member), expected, "{number} have started, {gap:?}");
+                    assert!(stores(member).list().iter().all(|it| it.tag("zone") == it.name()));
+                }
+                sleep(SECOND / 2).await;
+            }
+            assert!(number == 0 || members.iter().all(Swim::is_synchronized), "{number}, {gap:?}");
+        }
+        assert!(members.iter().all(|it| it.watch(|_| true).len() == 5), "{gap:?}");
     }
 }
 
