@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::environment::{Environment, host_name, member_id};
 use super::event_log::{Rows, live_rows};
 use super::millis;
-use super::schedule::{Host, Start};
+use super::schedule::{Host, Start, Target};
 use super::settings::{KeyStage, Setting, configure};
 
 /// The tag that [`is_selected`] filters on.
@@ -39,6 +39,8 @@ pub struct Requested {
     pub is_leaving: bool,
     pub rejoins_after_leave: u32,
     pub seeds: Vec<Seed>,
+    /// The seeds of the builder that were running before this process, and were never removed.
+    pub running_seeds: Vec<(Seed, Host)>,
     /// Whether the member has ever had a seed or a saved peer.
     pub expects_peers: bool,
     pub metadata: Vec<u8>,
@@ -55,7 +57,18 @@ impl Application {
     ) -> (Self, Runner) {
         let Start { name, seeds, settings, .. } = start;
         let tags: TagsBuf = TagsBuf::new(&host_name(name)).unwrap();
+        let is_resolver_slow = settings.iter().any(|it| matches!(it, Setting::ResolverDelayMs(_)));
+        let running_seeds = seeds.iter().filter_map(|&target| {
+            let seed_host = match target {
+                Target::Address(host) => host,
+                Target::Name(host) if !is_resolver_slow => host,
+                _ => return None,
+            };
+            let is_running = seed_host != host && environment.is_responsive[seed_host].get();
+            is_running.then(|| (environment.seed(target), seed_host))
+        });
         let requested = Requested {
+            running_seeds: running_seeds.collect(),
             calls: 0,
             is_leaving: false,
             rejoins_after_leave: 0,
@@ -75,6 +88,7 @@ impl Application {
         let (swim, runner) = builder.build().await.expect("the settings are valid");
         assert_eq!(swim.id(), member_id(name));
         assert_eq!(swim.local_addr(), environment.address(host));
+        environment.is_responsive[host].set(true);
         let application = Self {
             host,
             name,
@@ -100,6 +114,11 @@ impl Application {
 
     pub fn is_alive(&self) -> bool {
         self.swim.lifecycle() == Lifecycle::Alive
+    }
+
+    /// Returns whether the member has yet to find its cluster, which a departure first searches for.
+    pub fn is_joining(&self) -> bool {
+        !self.swim.is_synchronized() && self.swim.live_count() == 1
     }
 
     pub async fn follow_changes(self: Rc<Self>) {

@@ -30,6 +30,8 @@ pub struct Environment {
     pub has_small_tables: Cell<bool>,
     /// The members that have left or been removed at any time.
     pub departed: RefCell<Vec<NodeId>>,
+    /// Whether each host has started a process, and has not asked it to leave.
+    pub is_responsive: [Cell<bool>; MAX_HOSTS],
     started_at: Instant,
 }
 
@@ -48,6 +50,7 @@ impl Environment {
             has_faults: Cell::new(false),
             has_small_tables: Cell::new(false),
             departed: RefCell::default(),
+            is_responsive: Default::default(),
             started_at: Instant::now(),
         }
     }

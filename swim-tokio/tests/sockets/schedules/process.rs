@@ -51,6 +51,7 @@ pub struct Process {
 struct PendingCall {
     call: Call,
     started_at: Instant,
+    limit: Duration,
     task: AbortHandle,
 }
 
@@ -85,7 +86,9 @@ impl Process {
         // Poll at once, so that calls reach the runner in the order of the schedule.
         if poll_once(&mut future).is_pending() {
             let task = self.tasks.spawn_local(future);
-            self.calls.push(PendingCall { call: call.clone(), started_at: Instant::now(), task });
+            let limit = time_limit(call, &self.app.config, self.app.is_joining());
+            let (call, started_at) = (call.clone(), Instant::now());
+            self.calls.push(PendingCall { call, started_at, limit, task });
         }
     }
 
@@ -217,10 +220,9 @@ impl Process {
     fn check_calls(&mut self) {
         while self.tasks.try_join_next().is_some() {}
         self.calls.retain(|pending| !pending.task.is_finished());
-        for PendingCall { call, started_at, .. } in &self.calls {
+        for PendingCall { call, started_at, limit, .. } in &self.calls {
             let elapsed = self.paused_until.get().max(*started_at).elapsed();
-            let limit = time_limit(call, &self.app.config);
-            self.app.require(elapsed <= limit, "a call ends in time", call);
+            self.app.require(elapsed <= *limit, "a call ends in time", call);
         }
         let swim = &self.app.swim;
         let has_result = swim.is_synchronized() || swim.lifecycle() == Lifecycle::Left;

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use swim_tokio::Lifecycle;
 use swim_tokio::error::{Closed, LeaveError, SleepError, StopError, SyncError};
+use swim_tokio::{Event, Events, Lifecycle, Update};
+use tokio::time::timeout;
 
-use super::{Caller, unless_closed};
+use super::{Caller, MARGIN, unless_closed};
 use crate::schedules::settings::SUFFICIENT_LEAVE_TIMEOUT;
 
 impl Caller {
@@ -29,7 +30,8 @@ impl Caller {
         environment.departed.borrow_mut().push(self.swim.id());
         self.requested.borrow_mut().is_leaving = true;
         let rejoins = self.requested.borrow().rejoins_after_leave;
-        let was_synchronized = self.swim.is_synchronized();
+        environment.is_responsive[self.host].set(false);
+        let was_joining = self.is_joining();
         let result = unless_closed(self.swim.leave().await)?;
         let has_rejoined = self.requested.borrow().rejoins_after_leave != rejoins;
         let is_true = match result {
@@ -41,8 +43,7 @@ impl Caller {
         // A member with a full table acks without storing the leave, which does not count.
         let may_fail = environment.has_faults.get()
             || environment.has_small_tables.get()
-            // It may not have found a member to tell.
-            || (!was_synchronized && self.swim.live_count() <= 1)
+            || (was_joining && self.swim.live_count() == 1 && !self.has_responsive_seed())
             || self.config.leave_timeout < SUFFICIENT_LEAVE_TIMEOUT;
         let has_failed = !matches!(result, Ok(_) | Err(LeaveError::Canceled));
         self.require(may_fail || !has_failed, "a leave without faults is acked", &result);
@@ -61,15 +62,37 @@ impl Caller {
     }
 
     pub(super) async fn check_sleep(&self, duration: Duration) -> Result<(), Closed> {
+        let events = self.swim.events();
         let result = unless_closed(self.swim.sleep(duration).await)?;
         let is_true = match result {
-            // A member that is still joining announces the sleep later.
-            Ok(()) => self.local().asleep || !self.swim.is_synchronized(),
+            Ok(()) => self.local().asleep || self.is_joining(),
             Err(SleepError::ZeroDuration) => duration.is_zero(),
             Err(_) => !self.is_alive() || self.requested.borrow().is_leaving,
         };
         self.require_state(is_true, "the result of sleep is true", &result);
+        if result.is_ok() {
+            self.wait_for_sleep(events).await;
+        }
         Ok(())
+    }
+
+    /// Waits until a requested sleep has begun, so that the time limit of the call covers that. A
+    /// later call or the loss of the ID may cancel it.
+    async fn wait_for_sleep(&self, mut events: Events) {
+        while self.is_latest_call() && self.is_alive() && !self.local().asleep {
+            // A short sleep can be over between two checks.
+            if let Ok(None | Some(Update::Event { event: Event::Asleep(_), .. })) =
+                timeout(MARGIN / 2, events.next()).await
+            {
+                return;
+            }
+        }
+    }
+
+    /// Returns whether a seed could have answered ever since this process started.
+    fn has_responsive_seed(&self) -> bool {
+        let seeds = &self.requested.borrow().running_seeds;
+        seeds.iter().any(|&(_, host)| self.environment.is_responsive[host].get())
     }
 
     pub(super) async fn check_stop_for(&self, duration: Duration) -> Result<(), Closed> {

@@ -22,12 +22,14 @@ use super::schedule::Call;
 const MARGIN: Duration = millis(10);
 
 /// Returns how long a call may take while the runner is not paused.
-pub fn time_limit(call: &Call, config: &Config) -> Duration {
+pub fn time_limit(call: &Call, config: &Config, is_joining: bool) -> Duration {
+    let search = if is_joining { config.leave_timeout } else { Duration::ZERO };
     match call {
         // These wait for a condition, and other rules check that they notice it.
         Call::Join(_) | Call::WaitSynchronized | Call::Closed => Duration::MAX,
-        Call::Leave => config.probe_interval + config.leave_timeout + MARGIN,
-        Call::StopFor { .. } => config.leave_timeout + MARGIN,
+        Call::Leave => search + config.probe_interval + config.leave_timeout + MARGIN,
+        Call::StopFor { .. } => search + config.leave_timeout + MARGIN,
+        Call::Sleep { .. } => search + MARGIN,
         _ => MARGIN,
     }
 }
@@ -91,9 +93,13 @@ impl Caller {
     /// Checks a rule about the handle's state, unless a later call or a stop may have changed that
     /// state before this task has resumed.
     fn require_state(&self, holds: bool, rule: &str, observed: &dyn Debug) {
-        if self.requested.borrow().calls == self.call_number && !self.swim.is_closed() {
+        if self.is_latest_call() && !self.swim.is_closed() {
             self.require(holds, rule, observed);
         }
+    }
+
+    fn is_latest_call(&self) -> bool {
+        self.requested.borrow().calls == self.call_number
     }
 }
 

@@ -68,6 +68,7 @@ impl Caller {
         let seed = self.environment.seed(target);
         let was_added = self.requested.borrow().seeds.contains(&seed);
         self.requested.borrow_mut().seeds.retain(|other| *other != seed);
+        self.requested.borrow_mut().running_seeds.retain(|(other, _)| *other != seed);
         let result = unless_closed(self.swim.remove_seed(&seed).await)?;
         self.require(was_added || result.is_err(), "an unknown seed cannot be removed", &seed);
         self.require_state(!self.lists_seed(&seed), "a removed seed is gone", &seed);
