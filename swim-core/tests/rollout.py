@@ -39,8 +39,9 @@ def main(
     upgrade: Callable[[C, Version, Version], None],
     *,
     clusters_at_once: int,
+    supports_keys: bool = True,
 ) -> None:
-    """Upgrades a cluster without a key and one with a key, and exits with the result."""
+    """Upgrades a cluster without a key and, if it can, one with a key. Exits with the result."""
     parser = argparse.ArgumentParser(usage=usage)
     parser.add_argument("--released", required=True, type=Path)
     parser.add_argument("--current", required=True, type=Path)
@@ -65,7 +66,7 @@ def main(
         return True
 
     with ThreadPoolExecutor(clusters_at_once) as pool:
-        results = list(pool.map(passes, (False, True)))
+        results = list(pool.map(passes, (False, True) if supports_keys else (False,)))
     sys.exit(0 if all(results) else 1)
 
 

@@ -2,9 +2,9 @@
 //! its thread, never compacts the log, and survives a crash of the process but not of the host.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Mutex;
 
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,6 @@ pub struct Entry {
 pub struct Disk {
     entries: Mutex<BTreeMap<String, Entry>>,
     log: File,
-    member_count_path: PathBuf,
 }
 
 impl Disk {
@@ -30,21 +29,7 @@ impl Disk {
         // A crash can leave half a line, whose value a repair fetches again.
         let lines = bytes.split(|&byte| byte == b'\n');
         let entries = lines.filter_map(|line| serde_json::from_slice(line).ok()).collect();
-        Ok(Self {
-            entries: Mutex::new(entries),
-            log,
-            member_count_path: path.with_extension("members"),
-        })
-    }
-
-    /// Returns the number of members among which the values were last placed, or 0.
-    pub fn member_count(&self) -> usize {
-        let text = fs::read_to_string(&self.member_count_path);
-        text.ok().and_then(|text| text.parse().ok()).unwrap_or(0)
-    }
-
-    pub fn save_member_count(&self, count: usize) -> io::Result<()> {
-        fs::write(&self.member_count_path, count.to_string())
+        Ok(Self { entries: Mutex::new(entries), log })
     }
 
     pub fn read(&self, key: &str) -> Option<Entry> {

@@ -1,5 +1,5 @@
-//! A replicated key-value store whose data stays in place during a rollout. Each key has three
-//! replicas, in different zones. Start with `store.rs`.
+//! A replicated key-value store whose data stays in place during rollouts and crashes. Each key has
+//! three replicas, in different zones. Start with `store.rs`.
 //!
 //! ```sh
 //! cargo build -p swim-tokio --example store
@@ -11,8 +11,9 @@
 //! echo 'get color' | nc 127.0.0.1 7002 # or 'metrics'
 //! ```
 //!
-//! SIGTERM or Ctrl-C stops a member for five minutes, and its next process needs no seed. If a
-//! member is killed or stays away, the others copy its share.
+//! A member keeps its keys for five minutes after SIGTERM, Ctrl-C or a crash, and its next process
+//! needs no seed. If it stays away, the others copy its share. To scale down without that wait, stop
+//! a member and send `remove NAME` to another one.
 //!
 //! This is not a database: the last write wins by the wall clock, nothing is ever deleted, a repair
 //! lists all keys, and the TCP port has no authentication.
@@ -30,7 +31,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
-use swim_tokio::{Builder, Swim};
+use swim_tokio::{Builder, Config, NodeId, Swim};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinSet, LocalSet};
@@ -86,6 +87,8 @@ async fn start<N: Network>(
     std::fs::create_dir_all(directory)?;
     // Load the data first, because a member gets requests as soon as it has joined.
     let disk = Disk::open(&directory.join("values.log"))?;
+    // A crash gets as much time as a planned restart.
+    let builder = builder.config(Config::lan().with_pause_tolerance(RESTART_TIME));
     let builder = builder.label("store").tag("zone", zone).tag("weight", weight);
     let swim = builder.state_file(directory.join("swim.json")).start().await?;
     Ok(Rc::new(Store::new(swim, disk, network)))
@@ -134,6 +137,10 @@ async fn execute(line: &str, store: &Store<Tcp>) -> Result<String> {
             store.put(key, Entry { version, value: value.to_owned() }).await?;
             Ok("ok".to_owned())
         }
+        ("remove", None) => {
+            store.swim.force_leave(NodeId::from_name(rest)).await?;
+            Ok("ok".to_owned())
+        }
         ("metrics", _) => {
             let gauges = store.swim.gauges().described();
             let text: String =
@@ -141,7 +148,7 @@ async fn execute(line: &str, store: &Store<Tcp>) -> Result<String> {
             Ok(format!("{text}store_copied_total {}", store.copied.load(Ordering::Relaxed)))
         }
         ("peer", _) => Ok(serde_json::to_string(&store.respond(serde_json::from_str(rest)?)?)?),
-        _ => Err("expected 'get KEY', 'put KEY VALUE' or 'metrics'".into()),
+        _ => Err("expected 'get KEY', 'put KEY VALUE', 'remove NAME' or 'metrics'".into()),
     }
 }
 

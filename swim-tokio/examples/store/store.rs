@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swim_tokio::{MemberInfo, MemberWatch, Swim};
 use tokio::time::timeout;
 
-use crate::RESTART_TIME;
 use crate::disk::{Disk, Entry};
 
 const REPLICAS: usize = 3;
@@ -44,8 +43,6 @@ pub struct Store<N> {
     pub disk: Disk,
     /// The number of values that repairs have copied to this member.
     pub copied: AtomicUsize,
-    /// Whether the members from before the last stop have returned, or have had time to.
-    has_whole_list: AtomicBool,
     network: N,
 }
 
@@ -53,13 +50,12 @@ impl<N: Network> Store<N> {
     pub fn new(swim: Swim, disk: Disk, network: N) -> Self {
         // Without `with_suspected`, every restart and every pause would move data.
         let members = swim.watch(|_| true).with_suspected().spread_by("zone").weighted_by("weight");
-        let (copied, has_whole_list) = Default::default();
-        Self { swim, members, disk, copied, has_whole_list, network }
+        Self { swim, members, disk, copied: AtomicUsize::new(0), network }
     }
 
     /// A member with an incomplete list would look for values in the wrong places.
     pub fn is_ready(&self) -> bool {
-        self.has_whole_list.load(Ordering::Relaxed) && self.swim.is_synchronized()
+        self.swim.is_synchronized() && !self.swim.is_isolated()
     }
 
     /// Returns the newest value on the replicas that respond.
@@ -97,18 +93,13 @@ impl<N: Network> Store<N> {
     /// Fetches the values that this member owns but lacks, until the member stops.
     pub async fn keep_repairing(&self) {
         let mut members = self.members.clone();
-        // After a stop of the whole cluster, no member remembers the others that are still away.
-        let expected = self.disk.member_count();
-        let _ = timeout(RESTART_TIME, members.wait_for(|list| list.len() >= expected)).await;
-        self.has_whole_list.store(true, Ordering::Relaxed);
-
         while !matches!(timeout(REPAIR_INTERVAL, members.changed()).await, Ok(Err(_))) {
             // A member with an incomplete list would consider too many keys its own.
             if self.swim.wait_synchronized().await.is_err() {
                 return;
             }
-            if let Err(error) = self.disk.save_member_count(members.len()) {
-                tracing::warn!("cannot save the number of members: {error}");
+            if self.swim.is_isolated() {
+                continue;
             }
             for peer in members.list().iter().filter(|peer| peer.is_available()) {
                 if let Err(error) = self.copy_from(peer).await {

@@ -29,7 +29,7 @@ const HOSTS: [(&str, &str, &str); 6] = [
 const KEYS: usize = 120;
 const READ_INTERVAL: Duration = Duration::from_millis(20);
 const DOWNTIME: Duration = Duration::from_secs(30);
-/// Longer than the detection of a crash and the repair after it.
+/// Longer than it takes to notice a change of the members, and to repair after it.
 const SETTLE_TIME: Duration = Duration::from_secs(30);
 
 #[tokio::test(start_paused = true)]
@@ -64,23 +64,57 @@ async fn a_whole_zone_can_restart_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn after_a_stop_of_all_members_none_reports_a_key_as_missing() {
-    with_cluster(async |cluster| {
-        let stop = async |host| _ = cluster.store(host).swim.stop_for(RESTART_TIME).await;
-        cluster.is_reading.set(false);
-        tokio::join!(stop(0), stop(1), stop(2), stop(3), stop(4), stop(5));
-        sleep(DOWNTIME).await;
-        tokio::join!(cluster.start(0, None), cluster.start(1, None));
-        for host in 2..HOSTS.len() {
-            sleep(DOWNTIME).await;
-            // A read fails while all of its replicas are away.
-            for key in keys() {
-                assert!(!matches!(cluster.store(0).get(&key).await, Ok(None)), "{key}");
+    for gap in [Duration::ZERO, Duration::from_secs(5)] {
+        with_cluster(async |cluster| {
+            cluster.may_reads_fail.set(true);
+            for host in 0..HOSTS.len() {
+                let swim = cluster.store(host).swim.clone();
+                spawn_local(async move { swim.stop_for(RESTART_TIME).await.unwrap() });
+                sleep(gap).await;
             }
-            cluster.start(host, None).await;
-        }
+            for host in 0..HOSTS.len() {
+                sleep(DOWNTIME).await;
+                cluster.spawn(host, None).await;
+            }
+            sleep(SETTLE_TIME).await;
+            assert!((0..HOSTS.len()).all(|host| cluster.store(host).is_ready()));
+            assert_eq!(cluster.copied(), 0);
+        })
+        .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_copies_no_value_if_the_member_returns_in_time() {
+    with_cluster(async |cluster| {
+        cluster.store(1).swim.shutdown().await;
+        sleep(RESTART_TIME / 2).await;
+        // This member learns of the crash only from the others.
+        cluster.store(0).swim.stop_for(RESTART_TIME).await.unwrap();
+        cluster.start(0, None).await;
+        sleep(RESTART_TIME / 3).await;
+        cluster.start(1, None).await;
         sleep(SETTLE_TIME).await;
-        assert!((0..HOSTS.len()).all(|host| cluster.store(host).is_ready()));
         assert_eq!(cluster.copied(), 0);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scale_down_copies_the_share_of_each_member_once_it_is_removed() {
+    with_cluster(async |cluster| {
+        let mut shares = 0;
+        for host in [1, 3, 5] {
+            let store = cluster.store(host);
+            store.swim.stop_for(RESTART_TIME).await.unwrap();
+            sleep(SETTLE_TIME).await;
+            assert_eq!(cluster.copied(), shares);
+            cluster.store(0).swim.force_leave(store.swim.id()).await.unwrap();
+            sleep(SETTLE_TIME).await;
+            shares += store.disk.versions().len();
+            assert_eq!(cluster.copied(), shares);
+        }
+        cluster.assert_one_replica_per_zone();
     })
     .await;
 }
@@ -100,12 +134,12 @@ async fn a_rollout_with_leaves_copies_every_value() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_kill_only_the_share_of_that_member_is_copied() {
+async fn only_the_share_of_a_member_that_stays_away_is_copied() {
     with_cluster(async |cluster| {
         let share = cluster.store(1).disk.versions().len();
         assert!((KEYS / 2..KEYS).contains(&share), "the heavier host of its zone has {share}");
         cluster.store(1).swim.shutdown().await;
-        sleep(SETTLE_TIME).await;
+        sleep(RESTART_TIME + SETTLE_TIME).await;
         assert_eq!(cluster.copied(), share);
         cluster.assert_one_replica_per_zone();
     })
@@ -125,6 +159,22 @@ async fn a_restarted_member_fetches_only_the_writes_that_it_has_missed() {
     .await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_directory_of_commit_48e5ca09_opens() {
+    let directory = TempDir::new();
+    for (name, contents) in [
+        ("values.log", "\n[\"color\",{\"version\":1,\"value\":\"blue\"}]"),
+        ("values.members", "1"),
+        ("swim.json", r#"{"epoch":1800000000,"peers":[],"departed":[]}"#),
+    ] {
+        std::fs::write(directory.path().join(name), contents).unwrap();
+    }
+    let builder = TestNetwork::new(1).builder("a1");
+    let store = start(builder, "a", "1", directory.path(), Stores::default()).await.unwrap();
+    store.swim.wait_synchronized().await.unwrap();
+    assert_eq!(store.get("color").await.unwrap().as_deref(), Some("blue"));
+}
+
 /// Runs `test` on a cluster with data, while a client keeps reading it through all ready members.
 async fn with_cluster(test: impl AsyncFnOnce(&Cluster)) {
     let cluster = Cluster {
@@ -132,7 +182,7 @@ async fn with_cluster(test: impl AsyncFnOnce(&Cluster)) {
         directory: TempDir::new(),
         stores: Stores::default(),
         copied_by_earlier_processes: Cell::new(0),
-        is_reading: Cell::new(true),
+        may_reads_fail: Cell::new(false),
     };
     cluster.network.set_loss(0.01);
     let run = async {
@@ -161,11 +211,17 @@ struct Cluster {
     directory: TempDir,
     stores: Stores,
     copied_by_earlier_processes: Cell<usize>,
-    is_reading: Cell<bool>,
+    /// Whether all replicas of a key may be away.
+    may_reads_fail: Cell<bool>,
 }
 
 impl Cluster {
     async fn start(&self, host: usize, seed: Option<&str>) {
+        self.spawn(host, seed).await;
+        self.store(host).swim.wait_synchronized().await.unwrap();
+    }
+
+    async fn spawn(&self, host: usize, seed: Option<&str>) {
         let (name, zone, weight) = HOSTS[host];
         let builder = self.network.builder(name).seeds(seed);
         let directory = self.directory.path().join(name);
@@ -173,9 +229,7 @@ impl Cluster {
         let earlier = self.stores.0.borrow_mut().insert(store.swim.address(), Rc::clone(&store));
         let copied = earlier.map_or(0, |earlier| earlier.copied.load(Ordering::Relaxed));
         self.copied_by_earlier_processes.update(|sum| sum + copied);
-        let swim = store.swim.clone();
         spawn_local(async move { store.keep_repairing().await });
-        swim.wait_synchronized().await.unwrap();
     }
 
     fn store(&self, host: usize) -> Rc<Store<Stores>> {
@@ -190,8 +244,9 @@ impl Cluster {
     async fn keep_reading(&self) {
         for key in keys().cycle() {
             for store in (0..HOSTS.len()).map(|host| self.store(host)) {
-                if self.is_reading.get() && store.is_ready() {
-                    assert_eq!(store.get(&key).await.unwrap().as_ref(), Some(&key));
+                match store.get(&key).await {
+                    Ok(value) => assert_eq!(value.as_ref(), Some(&key)),
+                    Err(error) => assert!(self.may_reads_fail.get() || !store.is_ready(), "{error}"),
                 }
             }
             sleep(READ_INTERVAL).await;
