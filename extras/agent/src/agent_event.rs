@@ -269,7 +269,8 @@ pub enum AgentEvent {
     TableFull,
     /// The agent is leaving the cluster.
     Leaving,
-    /// No member has acknowledged the leave, so the cluster may report this agent as failed.
+    /// No member has acknowledged the leave, or no seed has responded, so the cluster may report
+    /// this agent as failed.
     LeaveUnacknowledged,
     /// No member has confirmed the agent's last state changes or events, so they may be lost.
     LeaveUnconfirmed,
@@ -301,7 +302,7 @@ pub struct MemberRecord {
     /// The pause tolerance that the member announces, or `null` if it is unknown.
     #[serde(default)]
     pub pause_tolerance_ms: Option<u64>,
-    /// Whether the member has announced that it is sleeping and will not respond for a while.
+    /// Whether the member has announced a sleep or a restart, and has neither returned nor died.
     pub asleep: bool,
     /// Whether the member's process appears to be paused: the member was suspected, but its host
     /// still responded.

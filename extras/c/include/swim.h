@@ -137,7 +137,8 @@ int swim_node_join(swim_node *node, const struct swim_node_address *seed, uint64
  * Canceling them does not make the node synchronized. */
 int swim_node_cancel_join(swim_node *node, const struct swim_node_address *seed);
 /* Starts leaving the cluster gracefully. Keep driving the node until it emits the event
- * SWIM_NODE_LEFT_CLUSTER, whose `cause` says whether a member has acknowledged the leave. */
+ * SWIM_NODE_LEFT_CLUSTER, whose `cause` says whether a member has acknowledged the leave. A node
+ * that has seeds but has not joined yet first keeps trying, until it has searched for 5 s. */
 int swim_node_leave(swim_node *node, uint64_t now);
 /* Sets a tag that all members can see, or removes it if `value` is NULL. The name and all tags
  * share 512 bytes (32 on embedded targets). A single value can have up to 255 bytes. */

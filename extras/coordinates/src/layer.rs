@@ -169,6 +169,11 @@ impl<A: Address, S: Storage> Layer<A, S> for Vivaldi {
         self.start_sample(cx, self.target?, buffer).ok()
     }
 
+    /// Samples are not worth delaying a leave or a sleep.
+    fn flush(&mut self, _: &mut Context<'_, A, S>, _: Instant) -> Option<Instant> {
+        None
+    }
+
     fn handle_packet(&mut self, cx: &mut Context<'_, A, S>, received: &AcceptedPacket<'_>) {
         let frame = received.frames().find(|frame| matches!(frame.kind, REQUEST | RESPONSE));
         let Some(frame) = frame else { return };

@@ -234,7 +234,7 @@ impl State {
         self.messages.handle_event(cx, event);
     }
 
-    /// Publishes the last changes ahead of a leave. See [`Layer::flush`], and
+    /// Publishes the last changes ahead of a leave or a sleep. See [`Layer::flush`], and
     /// [`linger`](crate::ReplicaConfig::linger) for the time limit.
     pub fn flush<A: Address, S: Storage>(
         &mut self,

@@ -23,6 +23,7 @@
 //!   agent's state or its share of the catalog get status 409 before any of their checks runs. A
 //!   successful response lists all of the agent's services, so with hundreds of them, send many
 //!   changes in one request.
+//! - `POST /v1/remove`: a member that is asleep or suspect gets status 409, unless `force` is set.
 //! - `GET /v1/ui`: the URL contains the read-only token if the agent has one.
 //! - `POST /v1/keys`: `install` is a line of a key file, and `use` and `remove` are key IDs.
 //! - `GET /v1/stats` and `GET /metrics/cluster` query all agents.

@@ -13,9 +13,10 @@ use crate::daemon::Agent;
 /// Make the agent leave its cluster gracefully and exit.
 ///
 /// This has the same effect as pressing Ctrl-C in the agent. The command returns once the agent has
-/// left, which can be just before its process exits. It fails if the agent lists live members and
-/// none has acknowledged the leave, or if none has confirmed the last state changes and events. The
-/// agent waits up to 20 s while members are fetching those.
+/// left, which can be just before its process exits. It fails if no member has acknowledged the
+/// leave although the agent expects some, or if none has confirmed the last state changes and
+/// events. The agent waits up to 20 s while members are fetching those. One that has just started
+/// first looks for its cluster, by default for up to 5 s.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:

@@ -6,36 +6,50 @@ use serde::{Deserialize, Serialize};
 use swim_cluster::Cluster;
 use swim_cluster::messages::{Query, SendError};
 use swim_tokio::error::{CallError, ForceLeaveError};
-use swim_tokio::{DisplayName, NodeId};
+use swim_tokio::{DisplayName, MemberInfo, NodeId, Status};
 
 use super::AgentTarget;
 use super::members::find_member;
 use crate::cli_error::CliError;
 use crate::control::extractors::{ApiError, JsonBody};
-use crate::daemon::{Agent, KEYS_QUERY, KeyRequest, KeyResponse};
+use crate::daemon::{Agent, KEYS_QUERY, KeyRequest, KeyResponse, may_be_restarting};
 use crate::print::quote_if_needed;
 
-/// Declare that a member that has died or left will not return.
+/// Declare that a member will not return.
 ///
 /// All members then list it as left and stop trying to reach it, except as a seed, and it no longer
-/// blocks key rotation. A live member cannot be removed; make it leave instead. If the member is in
-/// fact running, it rejoins automatically, unless the keys have been rotated in the meantime.
+/// blocks key rotation. The member must have died or left, unless you pass --force. A member that
+/// responds cannot be removed; make it leave instead. If the member is in fact running, it rejoins
+/// automatically, unless the keys have been rotated in the meantime.
 #[derive(clap::Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[command(after_help = "\
 Examples:
   swim remove db-3
+  swim remove db-4 --force
   swim members --status dead --json | jq -r .name | xargs -n 1 swim remove")]
 pub struct Args {
     /// The name of the member.
+    name: String,
+    /// Also remove a member that may only be restarting: one that is asleep, or has been suspect for
+    /// 30 s of a longer pause tolerance. Programs that place data on it then move that data.
+    #[arg(long)]
+    // Agents of earlier releases reject a field that they do not know.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    force: bool,
+}
+
+/// The response to a removal.
+#[derive(Serialize, Deserialize)]
+pub struct Removed {
     name: String,
 }
 
 /// # Errors
 ///
-/// Returns an error if the member is alive or unknown, or if the agent does not respond.
+/// Returns an error if the member is unknown or cannot be removed, or if the agent does not respond.
 pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
-    let removed: Args = target.client().await?.post("/v1/remove", &args).await?;
+    let removed: Removed = target.client().await?.post("/v1/remove", &args).await?;
     target.print_text_or_json(&removed, |removed| {
         format!("{} is removed", quote_if_needed(&removed.name))
     })
@@ -44,9 +58,12 @@ pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
 /// Handles `POST /v1/remove`, which makes all members list the named member as left.
 pub async fn handle_remove(
     State(Agent { swim, keys, .. }): State<Agent>,
-    JsonBody(Args { name }): JsonBody<Args>,
-) -> Result<Json<Args>, ApiError> {
+    JsonBody(Args { name, force }): JsonBody<Args>,
+) -> Result<Json<Removed>, ApiError> {
     let id = DisplayName::parse_id(&name);
+    if !force && let Some(member) = swim.member(id).filter(may_be_restarting) {
+        return Err(refusal(&name, &member, force));
+    }
     // A member that is no longer listed can still be getting reconnect pings.
     let known = match swim.force_leave(id).await {
         Ok(()) => Ok(()),
@@ -54,9 +71,7 @@ pub async fn handle_remove(
             find_member(&swim, &name).map(drop)
         }
         Err(CallError::Failed(ForceLeaveError::Alive)) => {
-            return Err(ApiError::conflict(format!(
-                "{name:?} is alive; stop it, or run `swim leave` on its machine"
-            )));
+            return Err(refusal(&name, &find_member(&swim, &name)?, force));
         }
         // The agent is shutting down.
         Err(error) => return Err(ApiError::conflict(error)),
@@ -69,10 +84,10 @@ pub async fn handle_remove(
             && known.is_err()
             && is_listed_as_departed_by_peers(others, id).await
         {
-            return Ok(Json(Args { name }));
+            return Ok(Json(Removed { name }));
         }
     }
-    known.map(|()| Json(Args { name }))
+    known.map(|()| Json(Removed { name }))
 }
 
 /// Tells all members that key changes no longer have to wait for the member `id`.
@@ -80,6 +95,21 @@ pub async fn exclude_from_key_changes(swim: &Cluster, id: NodeId) -> Result<Quer
     // Serializing a request to JSON cannot fail.
     let request = serde_json::to_string(&KeyRequest::Removed(id)).unwrap_or_default();
     swim.query("", KEYS_QUERY, request).await
+}
+
+/// Says why a member that is listed as live is not removed.
+fn refusal(name: &str, member: &MemberInfo, is_forced: bool) -> ApiError {
+    let reason = match member.status {
+        _ if member.asleep && !is_forced => {
+            "has announced an absence, and may only be restarting; if it will not return, pass --force"
+        }
+        Status::Suspect if !is_forced => {
+            "is suspect, and may only be restarting; wait until it is dead, or pass --force"
+        }
+        Status::Suspect => "is suspect, but still has time to respond; try again in 30 s",
+        _ => "is alive; stop it, or run `swim leave` on its machine",
+    };
+    ApiError::conflict(format!("{name:?} {reason}"))
 }
 
 /// Returns whether any other member lists the member `id` as dead or left. This agent does not know

@@ -37,6 +37,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use swim_cluster::Cluster;
 use swim_cluster::services::Catalog;
+use swim_tokio::MemberInfo;
 use swim_transports::TcpDiagnostics;
 use tokio::sync::mpsc;
 
@@ -105,6 +106,12 @@ pub struct Agent {
     pub http: Option<SocketAddr>,
     /// The bearer tokens, one of which TCP clients must present.
     pub token: Option<AccessTokens>,
+}
+
+/// Returns whether only an explicit request may remove a member. A withheld suspect is not such a
+/// member, because it is in fact presumed dead.
+pub fn may_be_restarting(member: &MemberInfo) -> bool {
+    member.status.is_live() && (member.asleep || !member.withheld)
 }
 
 /// Locks a mutex and ignores poisoning, because the guarded data is valid after every change.

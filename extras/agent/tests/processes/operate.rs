@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use swim_protocol::wire::{Header, PacketWriter};
-use swim_protocol::{Incarnation, Label, NodeId};
+use swim_protocol::{Config, Incarnation, Label, NodeId};
+use swim_tokio::Swim;
 
-use crate::launch::{TIMEOUT, json_lines, lines_of, wait};
+use crate::launch::{TIMEOUT, json_lines, lines_of, member_address, wait};
 use crate::machine::{Machine, next};
 
 /// The flag of encrypted packets.
@@ -27,6 +28,30 @@ fn a_dead_member_is_removed_and_a_live_one_is_not() {
     machine.wait_until("a", "dead", 1);
     machine.wait_until("a", "failed", 1);
     assert_eq!(machine.output(&["remove", "b", "--agent", "a"]), "b is removed\n");
+    machine.wait_until("a", "left", 1);
+}
+
+#[test]
+fn a_member_that_may_be_restarting_is_removed_only_by_force() {
+    let mut machine = Machine::new("remove-absent");
+    let seed = machine.start("a", &[]);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let config = Config::lan().with_pause_tolerance(Duration::from_secs(300));
+    let [stopped, crashed] = ["stopped", "crashed"].map(|name| {
+        let builder = Swim::builder(name).config(config).bind(member_address()).seed(&*seed);
+        runtime.block_on(builder.start()).unwrap()
+    });
+    machine.wait_for_members("a", 3);
+    assert!(machine.failure(&["remove", "crashed", "--force"], 1).contains("is alive"));
+    runtime.block_on(stopped.stop_for(Duration::from_secs(300))).unwrap();
+    runtime.block_on(crashed.shutdown());
+    machine.wait_until("a", "suspect", 1);
+    for name in ["stopped", "crashed"] {
+        let refused = machine.failure(&["remove", name], 1);
+        assert!(refused.contains("may only be restarting"), "{refused}");
+    }
+    assert!(machine.failure(&["remove", "crashed", "--force"], 1).contains("still has time"));
+    assert_eq!(machine.output(&["remove", "stopped", "--force"]), "stopped is removed\n");
     machine.wait_until("a", "left", 1);
 }
 

@@ -27,6 +27,8 @@ use state_file::{SavedLocalState, SavedState};
 /// The extra delay between writes of the state file for each member in it, so that larger files are
 /// written less often.
 const WRITE_INTERVAL_PER_MEMBER: Duration = Duration::from_micros(50);
+/// The shortest time between two writes for peers that only sleep, wake or restart.
+const SAME_PEERS_INTERVAL: Duration = Duration::from_secs(60);
 /// The initial delay before a failed write is retried. It doubles with each failure.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -113,8 +115,14 @@ pub(crate) struct DataDirWriter {
     local: SavedLocalState,
     /// The Lamport clock as of the last write, without the reserve.
     lamport_clock: u64,
+    /// The snapshot of the last write, and when that write started.
+    written: (Snapshot, Instant),
     /// Whether there are changes that have not been written yet.
     is_dirty: bool,
+    /// Whether a member has changed since the last comparison with `written`.
+    has_member_changed: bool,
+    /// When to write changes that leave the peers the same.
+    deferred_until: Option<Instant>,
     /// The earliest time at which the next regular write may start.
     next_write_at: Instant,
     /// The current retry delay, or `None` if the last write succeeded.
@@ -162,14 +170,17 @@ impl DataDirWriter {
             epoch: member.node().incarnation().epoch(),
             local: state.local,
             lamport_clock: state.lamport_clock,
+            written: (Snapshot::default(), member.now()),
             is_dirty: false,
+            has_member_changed: false,
+            deferred_until: None,
             next_write_at: member.now(),
             retry_delay: None,
             has_written: false,
             running: JoinSet::new(),
             shared: Arc::clone(shared),
         };
-        writer.start_write(member, LAMPORT_RESERVE);
+        writer.start_write(member, writer.snapshot(member), LAMPORT_RESERVE);
         match writer.wait_for_write().await {
             Some(Err(source)) if !has_file && source.kind() == io::ErrorKind::PermissionDenied => {
                 let directory = options.data_dir.clone().unwrap_or_default();
@@ -200,11 +211,20 @@ impl DataDirWriter {
             self.is_dirty = true;
             self.next_write_at = now;
         }
-        if self.is_dirty && self.next_write_at <= now && self.running.is_empty() {
-            let members =
-                u32::try_from(self.start_write(member, LAMPORT_RESERVE)).unwrap_or(u32::MAX);
-            let interval = self.interval + WRITE_INTERVAL_PER_MEMBER.saturating_mul(members);
-            self.next_write_at = now + interval;
+        if self.deadline().is_none_or(|due| now < due) {
+            return;
+        }
+        let snapshot = self.snapshot(member);
+        let members = snapshot.peers().count().saturating_add(snapshot.departed().count());
+        let members = u32::try_from(members).unwrap_or(u32::MAX);
+        self.next_write_at =
+            now + self.interval + WRITE_INTERVAL_PER_MEMBER.saturating_mul(members);
+        let (written, written_at) = &self.written;
+        let refresh_at = *written_at + SAME_PEERS_INTERVAL;
+        if self.is_dirty || now >= refresh_at || !snapshot.has_same_peers(written) {
+            self.start_write(member, snapshot, LAMPORT_RESERVE);
+        } else {
+            (self.has_member_changed, self.deferred_until) = (false, Some(refresh_at));
         }
     }
 
@@ -213,7 +233,7 @@ impl DataDirWriter {
         let write_last = async {
             self.finish_running_write().await;
             // The clock has stopped, so it needs no reserve.
-            self.start_write(member, 0);
+            self.start_write(member, self.snapshot(member), 0);
             self.finish_running_write().await;
         };
         if time::timeout(CLOSE_TIMEOUT, write_last).await.is_err() {
@@ -232,23 +252,30 @@ impl DataDirWriter {
         SavedLocalState { was_synchronized: was_synchronized && self.saves_peers }
     }
 
-    /// Starts writing the member's state in the background. Returns the number of peers saved.
-    fn start_write(&mut self, member: &ExtensionContext<'_>, lamport_reserve: u64) -> usize {
-        let node = member.node();
-        self.epoch = node.incarnation().epoch();
+    fn snapshot(&self, member: &ExtensionContext<'_>) -> Snapshot {
+        match self.saves_peers {
+            true => member.snapshot(),
+            false => member.node().snapshot().filter(is_about_local_node).collect(),
+        }
+    }
+
+    /// Starts writing the member's state in the background.
+    fn start_write(
+        &mut self,
+        member: &ExtensionContext<'_>,
+        snapshot: Snapshot,
+        lamport_reserve: u64,
+    ) {
+        self.epoch = member.node().incarnation().epoch();
         self.local = self.local_state();
         self.lamport_clock = *self.shared.messaging.lamport_clock.lock();
-        self.is_dirty = false;
-        let snapshot = match self.saves_peers {
-            true => member.snapshot(),
-            false => node.snapshot().filter(is_about_local_node).collect(),
-        };
+        self.written = (snapshot.clone(), member.now());
+        (self.is_dirty, self.has_member_changed, self.deferred_until) = (false, false, None);
         let state = SavedState {
             snapshot,
             local: self.local,
             lamport_clock: self.lamport_clock.saturating_add(lamport_reserve),
         };
-        let count = state.members().count();
         let path = self.path.clone();
         let has_written = self.has_written;
         self.running.spawn(run_on_thread(move || {
@@ -257,7 +284,6 @@ impl DataDirWriter {
             }
             state.write(&path)
         }));
-        count
     }
 
     /// Returns `Ready` once the write in progress has finished, and handles its result.
@@ -307,7 +333,7 @@ impl DataDirWriter {
 
     /// Marks the saved state as outdated if the event changed a member or an address.
     pub(crate) fn handle_event(&mut self, event: &Event<SocketAddr>) {
-        self.is_dirty |= self.saves_peers
+        self.has_member_changed |= self.saves_peers
             && matches!(
                 event,
                 Event::MemberJoined(_)
@@ -320,6 +346,10 @@ impl DataDirWriter {
 
     /// Returns when [`write_if_due`](Self::write_if_due) must be called next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        (self.is_dirty && self.running.is_empty()).then_some(self.next_write_at)
+        let due = match self.is_dirty || self.has_member_changed {
+            true => self.next_write_at,
+            false => self.deferred_until?.max(self.next_write_at),
+        };
+        self.running.is_empty().then_some(due)
     }
 }

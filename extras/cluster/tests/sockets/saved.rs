@@ -96,6 +96,26 @@ async fn changes_are_written_and_the_last_ones_at_shutdown() {
 }
 
 #[tokio::test]
+async fn a_peer_that_sleeps_is_saved_at_the_exit_and_not_at_each_sleep() {
+    let directory = directory("gateway");
+    let (gateway, sensor) = (start("gateway", &directory).await, Peer::named("sensor").await);
+    let file = directory.join(format!("{}.state", NodeId::from_name("gateway")));
+    let saved = || fs::read_to_string(&file).unwrap();
+    sensor.join(&gateway).await;
+    completes("the entries", gateway.swim.entries().wait_synchronized()).await.unwrap();
+    let is_current = |text: String| text.contains("generation") && text.contains("true");
+    eventually("a write", || is_current(saved())).await;
+    let before = saved();
+    sensor.swim.sleep(Duration::from_secs(600)).await.unwrap();
+    eventually("asleep", || gateway.swim.member(sensor.swim.id()).unwrap().asleep).await;
+    // Several times the interval of this member's writes.
+    time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(saved(), before);
+    shut_down(gateway).await;
+    assert!(saved().contains("absences"), "{}", saved());
+}
+
+#[tokio::test]
 async fn a_member_of_a_busy_cluster_writes_no_more_often_than_it_may() {
     let directory = directory("busy");
     let started = Instant::now();

@@ -15,7 +15,7 @@ use tokio::sync::{Mutex as AsyncMutex, Notify};
 use super::install_history::KeyInstallHistory;
 use super::key_rotation_lock::KeyReservation;
 use crate::cli_error::format_error_chain;
-use crate::daemon::lock;
+use crate::daemon::{lock, may_be_restarting};
 use crate::key_file_editing::{self, KeyChange, KeyChangeError};
 
 /// The name of the query that carries a [`KeyRequest`]. Its payload can contain a key, so the query
@@ -181,9 +181,12 @@ impl KeyStore {
             KeyRequest::Release => self.0.change.lock().await.release(by, Instant::now())?,
             KeyRequest::Removed(id) => {
                 self.mark_member_removed(id);
-                // The requesting member may never have heard of the removed member. If the removed
-                // member is alive in the local table, the call fails and the error is ignored.
-                let _ = self.0.swim.force_leave(id).await;
+                // The requesting member may never have heard of the removed member, or only of an
+                // earlier process. The removal of one that is restarting arrives as gossip instead.
+                if !self.0.swim.member(id).is_some_and(|member| may_be_restarting(&member)) {
+                    // The call fails for a member that is alive or unknown, which needs no removal.
+                    let _ = self.0.swim.force_leave(id).await;
+                }
             }
             KeyRequest::Change(step) => self.persist_and_activate_step(file, step, by).await?,
         }
@@ -323,6 +326,8 @@ pub fn parse_key_id(text: &str) -> Result<KeyId, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[tokio::test]
@@ -349,5 +354,21 @@ mod tests {
         assert!(refused.contains("has changed"), "{refused}");
         assert_eq!(swim.key_ids().await.unwrap(), store.key_ids());
         std::fs::remove_file(file).unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reported_removal_spares_a_member_that_is_restarting() {
+        let network = swim_tokio::testing::TestNetwork::new(1);
+        let swim = Cluster::builder(network.builder("a")).start().await.unwrap();
+        let stopped = network.builder("b").seed("a").start().await.unwrap();
+        stopped.stop_for(Duration::from_secs(60)).await.unwrap();
+        let path = Some(PathBuf::from("never-read"));
+        let store = KeyStore::new(swim.clone(), path, EncryptionMode::Require, None);
+        for expected in [Status::Alive, Status::Left] {
+            store.handle_request(KeyRequest::Removed(stopped.id()), swim.id()).await.unwrap();
+            assert_eq!(swim.member(stopped.id()).unwrap().status, expected);
+            // By then, the member is dead.
+            tokio::time::sleep(Duration::from_secs(120)).await;
+        }
     }
 }
