@@ -246,7 +246,9 @@ impl Cluster {
             for store in (0..HOSTS.len()).map(|host| self.store(host)) {
                 match store.get(&key).await {
                     Ok(value) => assert_eq!(value.as_ref(), Some(&key)),
-                    Err(error) => assert!(self.may_reads_fail.get() || !store.is_ready(), "{error}"),
+                    Err(error) => {
+                        assert!(self.may_reads_fail.get() || !store.is_ready(), "{error}")
+                    }
                 }
             }
             sleep(READ_INTERVAL).await;

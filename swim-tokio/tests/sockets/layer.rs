@@ -314,10 +314,10 @@ async fn depart_with_queue<T>(queued: usize, depart: impl AsyncFnOnce(&Swim) -> 
     let swim = builder.start().await.unwrap();
     sleep(SETTLE).await;
     unsent.store(queued, Ordering::Relaxed);
-    // The runner sends one batch of 64 packets for each step of the clock.
+    // The runner sends a batch of 64 packets for every other step of the clock.
     let pace = async {
         loop {
-            advance(Duration::from_millis(64)).await;
+            advance(Duration::from_millis(32)).await;
         }
     };
     let result = tokio::select! { biased; result = depart(&swim) => result, never = pace => never };

@@ -208,11 +208,12 @@ async fn a_member_starts_from_a_file_that_it_cannot_replace() {
     let obstacle = directory.path().join("a.json.new");
     fs::create_dir(&obstacle).unwrap();
 
-    let swim = start(&network, &path, None).await;
+    let swim = network.builder("a").state_file(&path).start().await.unwrap();
     let mut events = swim.events();
     let report =
         async { while !matches!(events.next().await.unwrap(), Update::StateNotSaved { .. }) {} };
     timeout(Duration::from_secs(2), report).await.unwrap();
+    completes("the list", swim.wait_synchronized()).await.unwrap();
     assert_eq!((swim.live_count(), read(&path)), (3, saved));
     fs::remove_dir(&obstacle).unwrap();
     eventually("the retry", || read(&path).next_epoch() == epoch(&swim) + 1).await;
