@@ -30,6 +30,10 @@ pub struct Board {
     /// Whether a leave or a sleep has ended with `NoPeers`. Members that were asleep or had left
     /// may then report this board as dead.
     pub has_uninformed_peers: Cell<bool>,
+    /// The members that were asleep at that time. No awake member is left to tell a board that
+    /// rejoins of their sleep.
+    pub unwitnessed_sleepers: RefCell<BTreeSet<NodeId>>,
+    pub has_rejoined: Cell<bool>,
     pub calls: RefCell<Vec<Rc<PendingCall>>>,
     pub model: RefCell<Model>,
 }

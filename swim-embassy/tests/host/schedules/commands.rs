@@ -62,6 +62,7 @@ impl Board {
                 self.require(is_rejected, "an invalid address is rejected");
             }
             Command::Rejoin => {
+                self.has_rejoined.update(|earlier| earlier || !self.is_alive());
                 swim.rejoin();
                 self.require(swim.with_context(|cx| cx.is_active()), "a rejoin ends any leave");
                 model.wants_to_leave = false;

@@ -48,6 +48,8 @@ impl Board {
                 }
                 Event::LeftCluster(NoPeers) | Event::Asleep(NoPeers) => {
                     self.has_uninformed_peers.set(true);
+                    let sleepers = self.swim.members().filter(|it| it.asleep).map(|it| it.id);
+                    self.unwitnessed_sleepers.borrow_mut().extend(sleepers);
                 }
                 Event::Warning(Warning::NotSynchronized(_)) => model.has_warned = true,
                 _ => {}

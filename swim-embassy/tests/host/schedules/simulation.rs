@@ -87,13 +87,17 @@ impl Simulation {
         let end = clock::now() + millis * 1_000;
         while clock::now() < end && !has_failed() {
             self.run_until(end.min(clock::now() + CHECK_INTERVAL_MICROS));
-            self.boards.values().for_each(|board| board.check(&|id| self.may_die(id)));
+            self.boards.values().for_each(|board| board.check(&|id| self.may_die(id, board)));
         }
     }
 
-    fn may_die(&self, id: NodeId) -> bool {
-        self.had_faults
-            || self.boards.values().any(|it| it.swim.id() == id && it.has_uninformed_peers.get())
+    fn may_die(&self, id: NodeId, observer: &Board) -> bool {
+        let explains_death = |board: &Rc<Board>| {
+            (board.swim.id() == id && board.has_uninformed_peers.get())
+                || (observer.has_rejoined.get()
+                    && board.unwitnessed_sleepers.borrow().contains(&id))
+        };
+        self.had_faults || self.boards.values().any(explains_death)
     }
 
     fn boot(&mut self, number: u8, id_of: u8, saves_epoch: bool) {
@@ -123,6 +127,8 @@ impl Simulation {
             halted_until: Cell::new(Instant::MIN),
             sleep_delay,
             has_uninformed_peers: Cell::new(false),
+            unwitnessed_sleepers: RefCell::default(),
+            has_rejoined: Cell::new(false),
             calls: RefCell::default(),
             model: RefCell::new(Model { metadata, epoch, ..Model::default() }),
         };
