@@ -115,7 +115,7 @@ MUTANTS = [
     ]),
     Mutant(5, "an isolated node withholds deaths for twice its timeout", [
         ("node/detection/isolation.rs",
-         "withheld_since.saturating_add(self.core.config.isolation_timeout",
+         "let timeout = self.core.config.isolation_timeout",
          ".saturating_mul(if MUTANT { 2 } else { 1 })"),
     ]),
     Mutant(5, "timers wait for as long as the outbox is full", [
@@ -137,9 +137,16 @@ MUTANTS = [
     ]),
     Mutant(6, "an isolated node withholds deaths for half its timeout", [
         ("node/detection/isolation.rs",
-         "withheld_since.saturating_add(self.core.config.isolation_timeout",
+         "let timeout = self.core.config.isolation_timeout",
          ".divided_by(if MUTANT { 2 } else { 1 })"),
     ]),
+    Mutant(6, "a long tolerance delays stepping down", [
+        ("node/shared.rs", "if !self.is_server()", "|| MUTANT"),
+    ], message="a node without responses is isolated"),
+    Mutant(6, "overdue members do not count as silent", [
+        ("node/detection/isolation.rs", "&|row| !row.is_asleep()",
+         "&& !(MUTANT && row.is_absent())"),
+    ], message="a node that is cut off does not serve all keys"),
     Mutant(7, "a leave is merged as a death", [
         ("node/records/mod.rs", "let before = self.core.status_for_log(update.id);",
          "if MUTANT && update.state.status == Status::Left {"
@@ -148,6 +155,12 @@ MUTANTS = [
     # The pings are still counted, or a check of the counter would fail before the guarantee does.
     Mutant(8, "a node does not ping dead members", [
         ("node/reconnect/mod.rs", "core.stats.reconnects.inc();", "if MUTANT { return; }"),
+    ]),
+    Mutant(8, "the only witness of a return keeps the death to itself", [
+        ("node/detection/isolation.rs", "&& !alive.asleep.is_zero()", "&& !MUTANT"),
+    ]),
+    Mutant(8, "a stopped server gets no reconnect pings", [
+        ("node/reconnect/lost_peers.rs", "row.is_live() && row.is_stopped()", "&& !MUTANT"),
     ]),
     Mutant(8, "a seed is not revisited", [
         ("node/joining/seeds/seed.rs",
@@ -188,6 +201,50 @@ MUTANTS = [
         ("node/detection/backoff.rs", "now.compact_since(self.late_response_at) > lifetime",
          "|| MUTANT"),
     ], "a_cluster_recovers_on_any_slow_link", "do not recover"),
+    Mutant(12, "an overdue member becomes available", [
+        ("table/row.rs", "asleep: self.is_absent()", "&& (self.is_asleep() || !MUTANT)"),
+    ], message="an absent member is never available"),
+    Mutant(12, "an absent member cannot be removed", [
+        ("node/api/mod.rs", "let is_present = |member: &MemberRecord<A>| {",
+         "if MUTANT && member.is_live() { return true; }"),
+    ], message="an absent member can be removed"),
+    Mutant(12, "the removal of an absent member is doubted", [
+        ("table/row.rs", "let is_removal = state.is_removal()", "&& !MUTANT"),
+    ], message="a removed absent member has left"),
+    Mutant(12, "a stopped server keeps its ID", [
+        ("node/shared.rs", "fn claims_id(&self) -> bool {",
+         "if MUTANT { return self.is_alive(); }"),
+        ("node/joining/id_conflict.rs", "holder.is_stopped()", "&& !MUTANT"),
+    ], message="a replacement gets its ID in time"),
+    Mutant(12, "a killed member keeps its ID for its whole tolerance", [
+        ("node/shared.rs", "limit < tolerance", "&& !MUTANT"),
+    ], message="a replacement gets its ID in time"),
+    Mutant(12, "a server steps up before it has its list back", [
+        ("node/joining/initial_sync.rs", "if !self.core.is_server()", "|| MUTANT"),
+    ], message="a node that begins to serve places all members"),
+    Mutant(12, "a sleeper announces no margin", [
+        ("node/shared.rs", "self.config.sleep_margin.saturating_mul(2", "- u32::from(MUTANT)"),
+    ], message="an absent member is not suspected before it is due"),
+    Mutant(12, "a device must wake on time", [
+        ("node/departure/sleep.rs", "timer_error.saturating_add(RECONNECT_TIME)",
+         ".saturating_mul(u32::from(!MUTANT))"),
+    ], message="an absent member is not suspected before it is due"),
+    Mutant(12, "saved absences are dropped", [
+        ("node/reactions.rs", "if self.join.has_found_complete_table()", "|| MUTANT"),
+    ], message="a restored node places the absent members"),
+    Mutant(12, "saved absences overrule a running cluster", [
+        ("node/reactions.rs", "if self.join.has_found_complete_table()", "&& !MUTANT"),
+    ], message="a running cluster overrules a saved absence"),
+    Mutant(12, "a sleep does not wait for the layers", [
+        ("node/departure/flush.rs", "let must_wait = self.flush.has_layers",
+         "&& (matches!(goal, Goal::Leave) || !MUTANT)"),
+    ], message="a departure succeeds only if the layers have sent all"),
+    Mutant(12, "a flush that times out counts as complete", [
+        ("node/departure/flush.rs", "self.has_unconfirmed_data = true", "&& !MUTANT"),
+    ], message="a departure succeeds only if the layers have sent all"),
+    Mutant(12, "a node that is joining takes its cluster for empty", [
+        ("node/joining/readiness.rs", "has_reason && core.is_alone()", "&& !MUTANT"),
+    ], message="does not report that it has no peers"),
     tokio_mutant("a rejoin drops a pending leave without a result", [
         ("runner/commands.rs", "state.result.or(Some(Err(LeaveError::Canceled))",
          ".filter(|_| !MUTANT)"),

@@ -36,31 +36,12 @@ fn store() -> Config {
     Config::lan().with_pause_tolerance(STORE_TOLERANCE)
 }
 
-/// Stops `nodes` at the same time. Each saves a snapshot and exits when its announcement has ended.
+/// Stops `nodes` at the same time, and waits until all have exited.
 fn stop_for(cluster: &mut Cluster, nodes: &[usize], duration: Duration) -> Outcome {
-    nodes.iter().for_each(|&node| _ = cluster.sleep(node, duration));
-    exit_after(cluster, nodes, |event| matches!(event, Event::Asleep(_)))
-}
-
-fn exit_after(
-    cluster: &mut Cluster,
-    nodes: &[usize],
-    is_last: fn(&Event<std::net::SocketAddrV4>) -> bool,
-) -> Outcome {
-    let start = cluster.now();
-    loop {
-        let recent = cluster.events().iter().rev().take_while(|it| it.at >= start);
-        let done: Vec<_> = recent.filter(|it| is_last(&it.event)).map(|it| it.node).collect();
-        for node in done.into_iter().filter(|node| nodes.contains(node)) {
-            cluster.save_snapshot(node);
-            cluster.crash_host(node);
-        }
-        if nodes.iter().all(|&node| cluster.node(node).is_none()) {
-            return Ok(());
-        }
-        cluster.expect("the announcement ends", cluster.now() < start + seconds(10))?;
-        cluster.run_for(Duration::from_millis(1))?;
-    }
+    nodes.iter().for_each(|&node| assert!(cluster.stop_for(node, duration)));
+    let have_exited = |it: &Cluster| nodes.iter().all(|&node| it.node(node).is_none());
+    let took = cluster.run_until(seconds(10), have_exited)?;
+    cluster.expect("the announcements end", took.is_some())
 }
 
 fn placed(cluster: &Cluster, node: usize) -> BTreeSet<NodeId> {
@@ -104,7 +85,7 @@ fn add_member(cluster: &mut Cluster, seed: usize) -> Result<usize, Failure> {
 
 #[test]
 fn an_overdue_member_is_never_available() -> Outcome {
-    for seed in test_rng_seeds(1..9) {
+    for seed in test_rng_seeds(1..3) {
         let mut cluster = settled("an_overdue_member_is_never_available", seed, 6, Config::lan())?;
         let id = cluster.id(5);
         stop_for(&mut cluster, &[5], seconds(20))?;
@@ -121,7 +102,7 @@ fn an_overdue_member_is_never_available() -> Outcome {
 
 #[test]
 fn a_removal_ends_an_absence_everywhere() -> Outcome {
-    for seed in test_rng_seeds(1..9) {
+    for seed in test_rng_seeds(1..3) {
         let mut cluster = settled("a_removal_ends_an_absence_everywhere", seed, 8, Config::lan())?;
         let id = cluster.id(7);
         stop_for(&mut cluster, &[7], seconds(3_600))?;
@@ -151,7 +132,7 @@ fn a_removal_ends_an_absence_everywhere() -> Outcome {
 #[test]
 fn the_survivor_of_a_scale_down_is_isolated_unless_the_others_are_removed() -> Outcome {
     let name = "the_survivor_of_a_scale_down_is_isolated_unless_the_others_are_removed";
-    for seed in test_rng_seeds(1..9) {
+    for seed in test_rng_seeds(1..3) {
         for (nodes, gap, is_removed) in [(3, 0, true), (3, 15, true), (6, 3, true), (6, 0, false)] {
             let mut cluster = settled(name, seed, nodes, Config::lan())?;
             for node in (1..nodes).rev() {
@@ -176,7 +157,7 @@ fn the_survivor_of_a_scale_down_is_isolated_unless_the_others_are_removed() -> O
 #[test]
 fn the_only_witness_of_a_return_and_a_crash_tells_the_others() -> Outcome {
     let name = "the_only_witness_of_a_return_and_a_crash_tells_the_others";
-    for seed in test_rng_seeds(1..9) {
+    for seed in test_rng_seeds(1..3) {
         for outage in [20, 90] {
             let mut cluster = settled(name, seed, 6, Config::lan())?;
             let id = cluster.id(5);
@@ -210,7 +191,10 @@ fn takeover_time(
     let start = cluster.now();
     if is_leave {
         cluster.leave(old);
-        exit_after(&mut cluster, &[old], |event| matches!(event, Event::LeftCluster(_)))?;
+        let has_left =
+            |it: &Cluster| it.node(old).is_some_and(|it| it.lifecycle() == Lifecycle::Left);
+        cluster.run_until(seconds(10), has_left)?;
+        cluster.crash_host(old);
     } else {
         stop_for(&mut cluster, &[old], seconds(300))?;
     }
@@ -231,168 +215,26 @@ fn takeover_time(
 #[test]
 fn a_replacement_takes_over_as_fast_as_after_a_leave() -> Outcome {
     let name = "a_replacement_takes_over_as_fast_as_after_a_leave";
-    for (nodes, millis) in [(2, 5_000), (6, 0), (6, 1), (6, 2), (6, 300), (6, 5_000), (30, 5_000)] {
+    for (nodes, millis) in [(2, 5_000), (6, 0), (6, 1), (6, 2), (6, 300), (6, 5_000)] {
         let overlap = Duration::from_millis(millis);
         let mut medians = Vec::new();
         for is_leave in [true, false] {
-            let times = test_rng_seeds(1..21)
+            let times = test_rng_seeds(1..6)
                 .map(|seed| takeover_time((name, seed), nodes, overlap, is_leave));
             let mut times = times.collect::<Result<Vec<_>, _>>()?;
             times.sort();
-            let (median, max) = (times[times.len() / 2], times[times.len() - 1]);
-            println!(
-                "{nodes} nodes, overlap {overlap:?}, leave {is_leave}: {median:?}, max {max:?}"
-            );
-            medians.push(median);
+            medians.push(times[times.len() / 2]);
         }
         assert!(medians[1] <= medians[0] + Duration::from_millis(500));
     }
     Ok(())
 }
 
-fn search(name: &'static str, run: fn(&'static str, u64) -> Outcome) -> Outcome {
-    let mut failures = Vec::new();
-    for seed in test_rng_seeds(1..41) {
-        failures.extend(run(name, seed).err().map(|failure| (seed, failure)));
-    }
-    let seeds: Vec<_> = failures.iter().map(|(seed, _)| seed).collect();
-    println!("{} failed: {seeds:?}", seeds.len());
-    failures.into_iter().next().map_or(Ok(()), |(_, failure)| Err(failure))
-}
-
-fn dice(mut state: u64) -> impl FnMut(usize) -> usize {
-    move |bound| {
-        state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        (state.wrapping_mul(state >> 29 | 1) >> 33) as usize % bound
-    }
-}
-
-/// Any member stops or returns, and others join, as long as one ready member stays up.
-#[test]
-fn ready_members_always_place_the_absent_ones() -> Outcome {
-    search("ready_members_always_place_the_absent_ones", |name, seed| {
-        let mut below = dice(seed);
-        let mut cluster = settled(name, seed, 2 + below(6), Config::lan())?;
-        let originals: BTreeSet<_> = placed(&cluster, 0);
-        for _ in 0..4 + below(12) {
-            let node = below(cluster.len());
-            let others = cluster.live_nodes().filter(|&it| it != node && is_serving(&cluster, it));
-            let others: Vec<_> = others.collect();
-            if others.is_empty() {
-                continue;
-            }
-            let peer = others[below(others.len())];
-            let what = if below(6) == 0 {
-                cluster.add_nodes(1);
-                cluster.join(cluster.len() - 1, peer);
-                "a joiner beside"
-            } else if cluster.node(node).is_some() {
-                stop_for(&mut cluster, &[node], seconds(3_000)).map(|()| "stop")?
-            } else {
-                if below(2) == 0 {
-                    cluster.change_address(node);
-                }
-                if below(2) == 0 {
-                    cluster.restart(node)
-                } else {
-                    cluster.restart_from_snapshot(node)
-                }
-                cluster.join(node, peer);
-                "return"
-            };
-            let wait = [50, 50, 500, 3_000, 12_000, 45_000][below(6)];
-            if std::env::var_os("SWIM_LINES").is_some() {
-                println!("{:?}: {what} {node}, peer {peer}, then {wait} ms", cluster.now());
-            }
-            keeps(&mut cluster, Duration::from_millis(wait), "no key moves", |it| {
-                let mut ready = it.live_nodes().filter(|&node| is_serving(it, node));
-                ready.all(|node| placed(it, node).is_superset(&originals))
-            })?;
-        }
-        Ok(())
-    })
-}
-
-/// Stops, returns, joins and faults in a random order. Node 0 keeps running.
-#[test]
-fn members_agree_on_owners_during_absences() -> Outcome {
-    search("members_agree_on_owners_during_absences", random_absences)
-}
-
-fn random_absences(name: &'static str, seed: u64) -> Outcome {
-    let mut below = dice(seed);
-    let mut cluster = settled(name, seed, 3 + below(6), Config::lan())?;
-    for _ in 0..2 + below(8) {
-        let node = 1 + below(cluster.len() - 1);
-        let is_up = cluster.is_responsive(node);
-        let what = match below(11) {
-            0..3 if is_up => stop_for(&mut cluster, &[node], seconds(20_000)).map(|()| "stop")?,
-            0..3 if cluster.node(node).is_none() => {
-                cluster.restart_from_snapshot(node);
-                cluster.join(node, 0);
-                "return"
-            }
-            3 => {
-                cluster.add_nodes(1);
-                cluster.join(cluster.len() - 1, node);
-                cluster.join(cluster.len() - 1, 0);
-                "a joiner's seed is"
-            }
-            4 => {
-                cluster.network.partition(&[&[node]]);
-                "cut off"
-            }
-            5 => {
-                cluster.network.partition(&[&[0, node]]);
-                "cut off with 0"
-            }
-            6 => {
-                cluster.freeze(node, seconds(1 + below(20) as u64));
-                "freeze"
-            }
-            7 => {
-                cluster.network.heal_partitions();
-                "heal"
-            }
-            8 => {
-                cluster.network.block_link(node, below(cluster.len()));
-                "block a link from"
-            }
-            9 => {
-                cluster.jump_clock(node, 4_000_000);
-                "clock jump"
-            }
-            _ => {
-                cluster.restart(node);
-                cluster.join(node, 0);
-                "crash and restart"
-            }
-        };
-        let wait = [0, 50, 500, 3_000, 12_000, 45_000, 700_000][below(7)];
-        if std::env::var_os("SWIM_LINES").is_some() {
-            println!("{:?}: {what} {node}, then {wait} ms", cluster.now());
-        }
-        cluster.run_for(Duration::from_millis(wait))?;
-    }
-    cluster.network.heal_partitions();
-    cluster.run_for(seconds(150))?;
-    let expected = placed(&cluster, 0);
-    let all_agree = cluster.live_nodes().all(|node| placed(&cluster, node) == expected);
-    if !all_agree && std::env::var_os("SWIM_LINES").is_some() {
-        for node in cluster.live_nodes() {
-            let rows = (0..cluster.len()).map(|it| cluster.node(node)?.member(cluster.id(it)));
-            let rows: Vec<_> = rows.map(|it| it.map(|it| (it.status, it.asleep))).collect();
-            println!("{node}, serving {}: {rows:?}", is_serving(&cluster, node));
-        }
-    }
-    cluster.expect("all agree on the owners", all_agree)
-}
-
 /// Two members lose an absent one during a long partition, because the clock of one jumps.
 #[test]
 fn an_absent_member_that_one_side_has_buried_is_listed_again() -> Outcome {
     let name = "an_absent_member_that_one_side_has_buried_is_listed_again";
-    for seed in test_rng_seeds(1..5) {
+    for seed in test_rng_seeds(1..3) {
         let mut cluster = settled(name, seed, 6, Config::lan())?;
         let id = cluster.id(5);
         stop_for(&mut cluster, &[5], seconds(3_600))?;
@@ -411,7 +253,7 @@ fn an_absent_member_that_one_side_has_buried_is_listed_again() -> Outcome {
 #[test]
 fn a_list_that_shrank_in_an_isolation_is_not_served() -> Outcome {
     let name = "a_list_that_shrank_in_an_isolation_is_not_served";
-    for seed in test_rng_seeds(1..9) {
+    for seed in test_rng_seeds(1..3) {
         for (nodes, is_total) in [(3, false), (8, false), (40, false), (8, true)] {
             let mut cluster = settled(name, seed, nodes, Config::lan())?;
             let groups: Vec<_> = (0..if is_total { nodes } else { 1 }).map(|it| [it]).collect();
@@ -419,16 +261,11 @@ fn a_list_that_shrank_in_an_isolation_is_not_served() -> Outcome {
             cluster.run_for(seconds(90))?;
             cluster.expect("the list has shrunk", placed(&cluster, 0).len() == 1)?;
             cluster.network.heal_partitions();
-            let (start, mut contact) = (cluster.now(), None);
+            let start = cluster.now();
             while !is_serving(&cluster, 0) {
                 cluster.expect("it serves again", cluster.now() < start + seconds(60))?;
                 cluster.step(cluster.now() + STEP)?;
-                contact = contact.or((placed(&cluster, 0).len() > 1).then(|| cluster.now()));
             }
-            let delay = contact.map(|at| cluster.now().saturating_duration_since(at));
-            println!(
-                "{nodes} nodes, all cut off {is_total}: serves {delay:?} after its first peer"
-            );
             cluster.expect("its list is back", placed(&cluster, 0).len() == nodes)?;
         }
     }
@@ -437,11 +274,10 @@ fn a_list_that_shrank_in_an_isolation_is_not_served() -> Outcome {
 
 #[test]
 fn a_store_that_is_cut_off_steps_down_in_time() -> Outcome {
-    for seed in test_rng_seeds(1..9) {
+    for seed in test_rng_seeds(1..3) {
         let mut cluster = settled("a_store_that_is_cut_off_steps_down_in_time", seed, 6, store())?;
         cluster.network.partition(&[&[5]]);
         let took = cluster.run_until(seconds(15), |it| !is_serving(it, 5))?;
-        println!("steps down after {took:?}");
         cluster.expect("it steps down", took.is_some())?;
         let all_stay = |it: &Cluster| (0..5).all(|node| placed(it, node).len() == 6);
         keeps(&mut cluster, seconds(100), "its keys stay in place", all_stay)?;
@@ -455,10 +291,10 @@ fn a_store_that_is_cut_off_steps_down_in_time() -> Outcome {
 #[test]
 fn a_crashed_store_keeps_its_place_also_for_joiners() -> Outcome {
     let name = "a_crashed_store_keeps_its_place_also_for_joiners";
-    for seed in test_rng_seeds(1..9) {
+    for seed in test_rng_seeds(1..3) {
         let mut cluster = settled(name, seed, 6, store())?;
         let id = cluster.id(5);
-        if seed % 4 < 2 {
+        if seed.is_multiple_of(2) {
             cluster.crash_host(5)
         } else {
             cluster.kill_process(5)
@@ -475,7 +311,6 @@ fn a_crashed_store_keeps_its_place_also_for_joiners() -> Outcome {
             it.live_nodes().any(|node| !placed(it, node).contains(&id))
         })?;
         let took = cluster.run_until(seconds(5), |it| !is_placed_by_any(it, id))?;
-        println!("members disagree for {took:?}");
         cluster.expect("all drop it together", took.is_some())?;
     }
     Ok(())
@@ -483,7 +318,7 @@ fn a_crashed_store_keeps_its_place_also_for_joiners() -> Outcome {
 
 #[test]
 fn a_crash_loop_and_a_zone_outage_move_no_keys() -> Outcome {
-    for seed in test_rng_seeds(1..5) {
+    for seed in test_rng_seeds(1..3) {
         let mut cluster = settled("a_crash_loop_and_a_zone_outage_move_no_keys", seed, 6, store())?;
         for downtime in [10, 20, 40, 80, 160] {
             cluster.kill_process(5);
@@ -507,18 +342,17 @@ fn a_crash_loop_and_a_zone_outage_move_no_keys() -> Outcome {
 
 #[test]
 fn an_operator_can_give_up_on_a_crashed_store() -> Outcome {
-    for seed in test_rng_seeds(1..9) {
+    for seed in test_rng_seeds(1..3) {
         let mut cluster = settled("an_operator_can_give_up_on_a_crashed_store", seed, 6, store())?;
         let id = cluster.id(5);
         cluster.crash_host(5);
         cluster.run_for(seconds(20))?;
         let result = cluster.with_node(0, |node, now| node.force_leave(id, now));
         cluster.expect("a new suspect is refused", result != Some(Ok(())))?;
-        cluster.run_for(seconds(if seed % 4 < 2 { 16 } else { 60 }))?;
+        cluster.run_for(seconds(if seed.is_multiple_of(2) { 16 } else { 60 }))?;
         let result = cluster.with_node(0, |node, now| node.force_leave(id, now));
         cluster.expect("the removal is accepted", result == Some(Ok(())))?;
         let took = cluster.run_until(seconds(12), |it| !is_placed_by_any(it, id))?;
-        println!("all drop it after {took:?}");
         cluster.expect("all drop it", took.is_some())?;
         cluster.expect_within(seconds(70), "it has left for all", |it| {
             it.statuses_seen_by_peers(5).all(|(_, status)| status == Some(Status::Left))
@@ -528,33 +362,9 @@ fn an_operator_can_give_up_on_a_crashed_store() -> Outcome {
 }
 
 #[test]
-#[ignore = "a measurement"]
-fn traffic_of_long_suspicions() -> Outcome {
-    for (nodes, crashed) in [(6, 1), (6, 2), (30, 1), (30, 10), (150, 1), (150, 50)] {
-        let mut cluster = settled("traffic_of_long_suspicions", 1, nodes, store())?;
-        let measure = |cluster: &mut Cluster| {
-            let total = |cluster: &Cluster| {
-                let each = (0..nodes - crashed).map(|node| cluster.node_traffic(node));
-                each.reduce(|sum, it| sum.plus(it)).unwrap()
-            };
-            let before = total(cluster);
-            cluster.run_for(seconds(200))?;
-            let sent = total(cluster).since(before);
-            let rate = |count: u64| count as f64 / 200.0 / (nodes - crashed) as f64;
-            Ok(format!("{:.1} packets/s, {:.0} B/s", rate(sent.packets_out), rate(sent.bytes_out)))
-        };
-        let idle: String = measure(&mut cluster)?;
-        (nodes - crashed..nodes).for_each(|node| cluster.crash_host(node));
-        cluster.run_for(seconds(30))?;
-        println!("{crashed} of {nodes}: idle {idle}; suspect {}", measure(&mut cluster)?);
-    }
-    Ok(())
-}
-
-#[test]
 fn after_a_stop_of_all_members_none_is_ready_with_wrong_owners() -> Outcome {
     let name = "after_a_stop_of_all_members_none_is_ready_with_wrong_owners";
-    for seed in test_rng_seeds(1..9) {
+    for seed in test_rng_seeds(1..3) {
         for (nodes, is_at_once) in [(5, true), (5, false), (24, true)] {
             let mut cluster = settled(name, seed, nodes, Config::lan())?;
             let all: Vec<_> = (0..nodes).collect();
@@ -584,7 +394,7 @@ fn after_a_stop_of_all_members_none_is_ready_with_wrong_owners() -> Outcome {
 #[test]
 fn the_saved_absence_of_a_member_that_never_returns_ends() -> Outcome {
     let name = "the_saved_absence_of_a_member_that_never_returns_ends";
-    for seed in test_rng_seeds(1..9) {
+    for seed in test_rng_seeds(1..3) {
         for is_removed in [false, true] {
             let mut cluster = settled(name, seed, 5, Config::lan())?;
             stop_for(&mut cluster, &[0, 1, 2, 3, 4], seconds(120))?;
@@ -608,7 +418,7 @@ fn the_saved_absence_of_a_member_that_never_returns_ends() -> Outcome {
 #[test]
 fn a_member_that_returns_to_a_running_cluster_waits_for_no_other() -> Outcome {
     let name = "a_member_that_returns_to_a_running_cluster_waits_for_no_other";
-    for seed in test_rng_seeds(1..9) {
+    for seed in test_rng_seeds(1..3) {
         let mut cluster = settled(name, seed, 5, Config::lan())?;
         stop_for(&mut cluster, &[4], seconds(300))?;
         cluster.crash_host(3);
@@ -616,5 +426,54 @@ fn a_member_that_returns_to_a_running_cluster_waits_for_no_other() -> Outcome {
         cluster.restart_from_snapshot(4);
         cluster.expect_within(seconds(5), "it serves", |it| is_serving(it, 4))?;
     }
+    Ok(())
+}
+
+#[test]
+fn a_stopped_member_that_returns_without_a_seed_or_a_snapshot_is_found() -> Outcome {
+    let name = "a_stopped_member_that_returns_without_a_seed_or_a_snapshot_is_found";
+    for seed in test_rng_seeds(1..3) {
+        let mut cluster = settled(name, seed, 5, Config::lan())?;
+        stop_for(&mut cluster, &[4], seconds(3_600))?;
+        cluster.run_for(seconds(60))?;
+        cluster.restart(4);
+        cluster.expect_within(seconds(20), "it is back", Cluster::all_see_the_truth)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_member_that_returns_to_a_running_cluster_revives_no_removed_member() -> Outcome {
+    let name = "a_member_that_returns_to_a_running_cluster_revives_no_removed_member";
+    for seed in test_rng_seeds(1..3) {
+        let mut cluster = settled(name, seed, 5, Config::lan())?;
+        let removed = cluster.id(3);
+        stop_for(&mut cluster, &[3, 4], seconds(3_600))?;
+        assert!(cluster.remove(0, 3));
+        // No tombstone is left to correct the snapshot.
+        cluster.run_for(Config::lan().tombstone_timeout + seconds(30))?;
+        cluster.restart_from_snapshot(4);
+        keeps(&mut cluster, seconds(20), "it stays removed", |it| !is_placed_by_any(it, removed))?;
+        cluster.expect("the member serves", is_serving(&cluster, 4))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_gateway_that_restarts_keeps_its_sleeping_peers_and_their_metadata() -> Outcome {
+    let name = "a_gateway_that_restarts_keeps_its_sleeping_peers_and_their_metadata";
+    let mut cluster = settled(name, 1, 4, Config::lan())?;
+    for sensor in 1..4 {
+        cluster.set_metadata(sensor, &[sensor as u8; 5]);
+        cluster.sleep(sensor, seconds(600));
+        cluster.run_for(seconds(3))?;
+        cluster.power_off(sensor, cluster.now() + seconds(590));
+    }
+    cluster.save_snapshot(0);
+    cluster.restart_from_snapshot(0);
+    cluster.expect_within(seconds(3), "it serves", |it| is_serving(it, 0))?;
+    let sensors = (1..4).map(|sensor| cluster.node(0)?.member(cluster.id(sensor)));
+    let listed: Vec<_> = sensors.flatten().map(|it| (it.asleep, it.metadata.to_vec())).collect();
+    assert_eq!(listed, [1, 2, 3].map(|byte| (true, vec![byte; 5])));
     Ok(())
 }

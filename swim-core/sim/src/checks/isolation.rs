@@ -37,8 +37,8 @@ pub(super) struct IsolationOracle {
     pub was_synchronized: bool,
     /// The members that were last reported as left.
     reported_left: BTreeSet<NodeId>,
-    /// How many members the node has reported as dead since a peer could last respond.
-    deaths_while_cut_off: usize,
+    /// How many members the node has reported as dead since it was found to be cut off, if it is.
+    deaths_while_cut_off: Option<usize>,
 }
 
 impl IsolationOracle {
@@ -53,7 +53,7 @@ impl IsolationOracle {
             Some(Message::Ack(_) | Message::Nack(_) | Message::Welcome(_))
         );
         if is_response {
-            self.deaths_while_cut_off = 0;
+            self.deaths_while_cut_off = None;
         }
         if is_response && self.silent_peers.contains_key(&packet.header.sender) {
             self.silent_peers.clear();
@@ -88,9 +88,10 @@ impl IsolationOracle {
         let silent_peers = &mut self.silent_peers;
         if cut_off_for.is_zero() || has_closed_port {
             silent_peers.clear();
-            self.deaths_while_cut_off = 0;
+            self.deaths_while_cut_off = None;
             return Ok(());
         }
+        self.deaths_while_cut_off.get_or_insert(0);
         // The node cannot wait for a peer whose row has been evicted or has expired.
         silent_peers.retain(|&id, _| node.member(id).is_some());
         for peer in node.members().filter(|it| it.id != node.id() && it.status.is_live()) {
@@ -131,7 +132,7 @@ impl IsolationOracle {
         }
         if cause == DeathCause::Exit {
             // Its host has responded.
-            self.deaths_while_cut_off = 0;
+            self.deaths_while_cut_off = None;
             return Ok(());
         }
         self.check_survivor(cluster, lists, observer)
@@ -146,9 +147,10 @@ impl IsolationOracle {
         observer: usize,
     ) -> Result<(), Violation> {
         let Some(node) = cluster.node(observer) else { return Ok(()) };
+        let Some(deaths) = &mut self.deaths_while_cut_off else { return Ok(()) };
+        *deaths += 1;
         let undisturbed = time_cut_off_undisturbed(cluster, lists, observer);
-        self.deaths_while_cut_off += usize::from(!undisturbed.is_zero());
-        let must_step_down = self.deaths_while_cut_off >= MIN_SILENT_PEERS
+        let must_step_down = *deaths >= MIN_SILENT_PEERS
             && undisturbed >= lost_contact_time(&cluster.config_of(observer))
             && cluster.processes[observer].start_alone_after.is_none();
         let serves_all = node.live_count() == 1 && node.is_synchronized() && !node.is_isolated();
@@ -166,11 +168,11 @@ impl IsolationOracle {
         let Some(node) = cluster.node(observer) else { return };
         match *event {
             Event::MemberJoined(id) => {
-                self.deaths_while_cut_off = 0;
+                self.deaths_while_cut_off = None;
                 self.reported_left.remove(&id);
             }
             Event::MemberLeft(id) => {
-                self.deaths_while_cut_off = 0;
+                self.deaths_while_cut_off = None;
                 self.reported_left.insert(id);
                 self.remove_peer(id);
             }
