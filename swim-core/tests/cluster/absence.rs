@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use swim_protocol::driver::SnapshotRecord;
 use swim_protocol::{Config, Event, Lifecycle, NodeId, Status};
-use swim_sim::{Cluster, Failure, Link, Scenario, storage, test_rng_seeds};
+use swim_sim::{Cluster, Failure, Link, Name, Operation, Scenario, storage, test_rng_seeds};
 
 type Outcome = Result<(), Failure>;
 
@@ -475,5 +475,20 @@ fn a_gateway_that_restarts_keeps_its_sleeping_peers_and_their_metadata() -> Outc
     let sensors = (1..4).map(|sensor| cluster.node(0)?.member(cluster.id(sensor)));
     let listed: Vec<_> = sensors.flatten().map(|it| (it.asleep, it.metadata.to_vec())).collect();
     assert_eq!(listed, [1, 2, 3].map(|byte| (true, vec![byte; 5])));
+    Ok(())
+}
+
+#[test]
+fn a_device_that_is_as_late_as_allowed_causes_no_alarm() -> Outcome {
+    for (nodes, seconds) in [(2, 20), (5, 20), (5, 600)] {
+        let name = "a_device_that_is_as_late_as_allowed_causes_no_alarm";
+        let mut cluster = settled(name, 1, nodes, Config::lan())?;
+        cluster.take_events();
+        cluster.apply(&Operation::PowerDown { member: Name(1), seconds, late_percent: 100 })?;
+        cluster.run_for(Duration::from_secs(u64::from(seconds) * 11 / 10 + 60))?;
+        let mut events = cluster.events().iter().map(|it| it.event);
+        let is_quiet = events.all(|it| matches!(it, Event::Asleep(_) | Event::MemberUpdated(_)));
+        cluster.expect("no alarm", is_quiet && cluster.all_see_the_truth())?;
+    }
     Ok(())
 }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use swim_protocol::AnnouncementOutcome::{Acknowledged, NoPeers};
-use swim_protocol::error::SleepError;
+use swim_protocol::error::{ProbeError, SleepError};
+use swim_protocol::internals::MAX_ANNOUNCED_SLEEP;
 use swim_protocol::limits::MAX_SLEEP;
 use swim_protocol::wire::{KnownTargetState, Message, PingRequest};
 use swim_protocol::{Event, Identity, Instant, Lifecycle, Status};
@@ -120,7 +121,7 @@ fn a_sleep_is_accepted_up_to_the_receivers_maximum() {
     world.gossip(A, &[alive(C, 1).with_remaining_sleep(MAX_SLEEP * 2)]);
     assert_eq!((world.stats(A).sleeps_received, asleep(&world, A, C)), (1, Some(true)));
     let margin_deadline =
-        world.now.saturating_add(MAX_SLEEP).saturating_add(world.config.sleep_margin);
+        world.now.saturating_add(MAX_ANNOUNCED_SLEEP).saturating_add(world.config.sleep_margin);
     world.run_to(margin_deadline.saturating_sub(Duration::from_millis(1)));
     assert!(!may_probe(&mut world, A, C));
     world.run(1_000);
@@ -132,7 +133,7 @@ fn a_sleep_is_accepted_up_to_the_receivers_maximum() {
 /// Returns whether the time that `node` grants the sleeper is up.
 fn may_probe(world: &mut World, node: u16, sleeper: u16) -> bool {
     let result = world.act(node, |twin, now| twin.probe_now(sleeper, now));
-    result != Err(swim_protocol::error::ProbeError::NoSuchMember)
+    result != Err(ProbeError::NoSuchMember)
 }
 
 #[test]

@@ -160,6 +160,7 @@ fn is_disturbed(cluster: &ClusterView<'_>) -> bool {
         || cluster.scenario.mixed_datagrams.is_some_and(|it| it.drops_longer)
         || cluster.processes.iter().any(|process| {
             process.is_frozen()
+                || cluster.now < process.link_up_at
                 || process.is_late()
                 || process.drops_nacks
                 || process.clock.is_catching_up(cluster.now)

@@ -133,6 +133,7 @@ impl<'c> ClusterView<'c> {
         self.network.is_reachable(requester, peer)
             && self.network.is_reachable(peer, requester)
             && self.processes[peer].is_responsive()
+            && self.now >= self.processes[peer].link_up_at
             && (self.is_running_member(peer) || self.has_left_unnoticed(peer, requester))
     }
 

@@ -11,6 +11,9 @@ use crate::process::layer::LayeredNode;
 use crate::process::{AfterDeparture, Departure};
 use crate::violation::Violation;
 
+/// The time that `Node::sleep_until` allows for a link to come up.
+const RECONNECT_TIME: Duration = Duration::from_secs(15);
+
 impl Cluster {
     /// Makes a node send the pending data of its layer, and then leave the cluster. Its process
     /// keeps running until it is crashed.
@@ -41,15 +44,15 @@ impl Cluster {
         self.depart(node, then, Some(time), |node, now| node.sleep(time, now))
     }
 
-    /// Makes a device sleep with its radio off, and return late by `percent` of what
-    /// `Node::sleep_until` allows for.
+    /// Makes a device sleep with its radio off. Its timer and then its link are late by `percent` of
+    /// what `Node::sleep_until` allows for.
     pub(crate) fn power_down(&mut self, node: usize, duration: Duration, percent: u8) {
         // The announcement can start late, and its allowance depends on the time that is left.
         let left = duration.saturating_sub(2 * self.scenario.config.leave_timeout);
-        let allowance = left / 10 + Duration::from_secs(15);
-        let until = self.now + duration + allowance * percent.into() / 100;
-        let then = AfterDeparture::PowerOff { until };
-        let tolerated = Some(duration + allowance);
+        let until = self.now + duration + left / 10 * percent.into() / 100;
+        let link_up_at = until + RECONNECT_TIME * percent.into() / 100;
+        let then = AfterDeparture::PowerOff { until, link_up_at };
+        let tolerated = Some(duration + left / 10 + RECONNECT_TIME);
         self.depart(node, then, tolerated, |node, now| node.sleep_until(now + duration, now));
     }
 
@@ -100,7 +103,10 @@ impl Cluster {
                 cluster.processes[index].absent_until = due.unwrap_or_default();
                 cluster.stop_process(index, is_host_up);
             }),
-            AfterDeparture::PowerOff { until } => {
+            AfterDeparture::PowerOff { until, link_up_at } => {
+                let process = &mut self.processes[index];
+                process.link_up_at = link_up_at;
+                process.reconnected_by = until + RECONNECT_TIME + self.scenario.config.sleep_margin;
                 self.after_input(index, move |it| it.power_off(index, until.max(it.now)));
             }
         }

@@ -69,7 +69,8 @@ impl Cluster {
             return (0, Ok(()));
         }
         let to = self.queue.packet(id).to;
-        let Some(node) = self.hosts.owner(to) else {
+        let has_link = |&node: &usize| self.now >= self.processes[node].link_up_at;
+        let Some(node) = self.hosts.owner(to).filter(has_link) else {
             self.drop_undeliverable(id);
             return (0, Ok(()));
         };
@@ -363,7 +364,8 @@ impl Cluster {
         }
         self.log_packet(index, true, transmit.to, summary);
         outcome?;
-        if self.processes[index].drops_nacks && self.is_nack(transmit.len) {
+        let is_link_down = self.now < self.processes[index].link_up_at;
+        if is_link_down || (self.processes[index].drops_nacks && self.is_nack(transmit.len)) {
             return Ok(true);
         }
         let from = self.processes[index].source_address(transmit.from_new_port);

@@ -96,6 +96,7 @@ impl Cluster {
                 }
             }
             PowerDown { member, seconds, late_percent } => {
+                self.checks.oracle.allow_false_deaths();
                 self.power_down(member.0, Duration::from_secs(seconds.into()), late_percent);
             }
             Remove { member, target } => _ = self.remove(member.0, target.0),

@@ -30,6 +30,7 @@ impl Cluster {
                 let is_asleep = process.node.as_ref().is_some_and(|node| node.local().asleep);
                 let is_departing = process.departure.is_some() && process.is_running_member();
                 !(is_asleep || is_departing || process.is_frozen())
+                    && cluster.now >= process.link_up_at
                     && !process.clock.is_catching_up(cluster.now)
             })
         })

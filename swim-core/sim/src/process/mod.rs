@@ -86,6 +86,10 @@ pub(crate) struct Process {
     pub departure: Option<Departure>,
     /// Until when the latest process is expected back, if it has stopped for a restart.
     pub absent_until: Instant,
+    /// Until when the link of a device that has powered down loses all packets.
+    pub link_up_at: Instant,
+    /// Until when such a device may wait for its link before it detects failures again.
+    pub reconnected_by: Instant,
 }
 
 #[derive(Clone, Copy)]
@@ -99,7 +103,7 @@ pub(crate) struct Departure {
 pub(crate) enum AfterDeparture {
     KeepRunning,
     Exit { is_host_up: bool },
-    PowerOff { until: Instant },
+    PowerOff { until: Instant, link_up_at: Instant },
 }
 
 impl Process {
@@ -114,6 +118,8 @@ impl Process {
             lost_addresses: Vec::new(),
             departure: None,
             absent_until: Instant::ZERO,
+            link_up_at: Instant::ZERO,
+            reconnected_by: Instant::ZERO,
             firewalled_from: Vec::new(),
             node: None,
             monitors: PhiMonitors::default(),
@@ -157,6 +163,7 @@ impl Process {
         (self.next_deadline_check, self.frozen_until, self.is_powered_off) = (None, None, false);
         self.monitors = PhiMonitors::default();
         self.departure = None;
+        (self.link_up_at, self.reconnected_by) = (Instant::ZERO, Instant::ZERO);
         let was_running = self.node.take().is_some();
         self.is_killed_with_host_up = host_is_up && (was_running || self.is_killed_with_host_up);
         was_running

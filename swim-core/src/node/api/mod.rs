@@ -71,10 +71,12 @@ impl<A: Address, S: Storage> Node<A, S> {
         now: Instant,
     ) -> Result<AcceptedPacket<'b>, PacketError> {
         self.advance_clock(now);
-        let result = self.process_datagram(from, datagram);
+        let packet = self
+            .process_datagram(from, datagram)
+            .inspect_err(|&error| self.detect_address_reuse(from, error))?;
         #[cfg(feature = "alloc")]
         self.resume_saved_absences();
-        result.inspect_err(|&error| self.detect_address_reuse(from, error))
+        Ok(packet)
     }
 
     /// Runs all timers that are due at `now`. Calling this early or twice is harmless.

@@ -34,6 +34,8 @@ pub(crate) struct SleepState {
     /// When the sleep ends, or `None` if the node is awake.
     until: Option<Instant>,
     is_announcing: bool,
+    /// Whether the device turns its link off, which then needs time to come up.
+    has_link_off: bool,
     /// The [`Event::Asleep`] that is waiting to be polled.
     event: Option<AnnouncementOutcome>,
 }
@@ -80,6 +82,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Sleep timers are inexact, and a link needs time to come up. The announcement therefore
     /// allows the device to be late by a tenth of its sleep plus 15 s, in addition to its
     /// [`sleep_margin`](crate::Config::sleep_margin). A missed wake-up is noticed that much later.
+    /// If a member has acked, the device in turn suspects no peer after its wake-up until it has had
+    /// a response, or its link has had that time to come up.
     ///
     /// # Errors
     ///
@@ -94,11 +98,16 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Announces the part of a [`sleep_until`](Self::sleep_until) that is left.
     pub(super) fn begin_timed_sleep(&mut self, duration: CompactDuration) {
         if duration.is_zero() {
+            // It still replaces an earlier sleep.
+            if self.sleep.end() {
+                self.announce_awake();
+            }
             self.sleep.event = Some(AnnouncementOutcome::Unacknowledged);
             return;
         }
         let timer_error = duration.divided_by(TIMER_ERROR_DIVISOR);
         self.begin_sleep(duration, timer_error.saturating_add(RECONNECT_TIME));
+        self.sleep.has_link_off = true;
     }
 
     /// Announces a sleep from which this node may return `lateness` later than its margin allows.
@@ -107,7 +116,8 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.resume_after_sleep();
         }
         let until = self.core.after(duration);
-        self.sleep = SleepState { until: Some(until), is_announcing: true, event: None };
+        self.sleep =
+            SleepState { until: Some(until), is_announcing: true, ..SleepState::default() };
         self.stale_time.start_sleep(duration.into(), &self.core.crypto);
         self.sync.cancel_all();
         self.raise_incarnation(self.core.incarnation());
@@ -143,6 +153,8 @@ impl<A: Address, S: Storage> Node<A, S> {
 
     pub(super) fn fall_asleep(&mut self, outcome: AnnouncementOutcome) {
         self.sleep.is_announcing = false;
+        // A device whose peers are gone must notice that, however briefly it wakes.
+        self.sleep.has_link_off &= outcome == AnnouncementOutcome::Acknowledged;
         self.report_sleep(outcome);
         if self.sleep.has_event() {
             self.core.stats.sleeps.inc();
@@ -164,9 +176,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         if self.sleep.is_announcing {
             self.report_sleep(self.announcement_outcome());
         }
+        let has_link_off = self.sleep.is_asleep() && self.sleep.has_link_off;
         self.sleep = SleepState { event: self.sleep.event, ..SleepState::default() };
         self.core.now = self.core.now.max(now);
         self.announce_awake();
+        if has_link_off {
+            let wait = RECONNECT_TIME.saturating_add(self.core.config.sleep_margin);
+            self.detector.last_contact_at = self.core.after(wait);
+        }
     }
 
     /// Cancels any sleep because this node is leaving the cluster.

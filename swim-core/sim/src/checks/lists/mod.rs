@@ -531,6 +531,7 @@ fn has_node_fault(cluster: &ClusterView<'_>, node: usize) -> bool {
     let process = &cluster.processes[node];
     !process.is_running_member()
         || process.departure.is_some()
+        || cluster.now < process.reconnected_by
         || process.is_frozen()
         || process.clock.is_catching_up(cluster.now)
         || cluster.sleeps_until(node).is_some()
