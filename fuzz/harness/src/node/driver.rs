@@ -3,9 +3,9 @@
 use core::fmt;
 use core::time::Duration;
 
-use swim_protocol::driver::{AddressPredicate, Discovery, SnapshotRecord};
+use swim_protocol::driver::{AddressPredicate, DepartureId, Discovery, SnapshotRecord};
 use swim_protocol::encryption::{ENCRYPTION_OVERHEAD, EncryptionMode, MAX_KEYS, NonceParams};
-use swim_protocol::error::PacketError;
+use swim_protocol::error::{PacketError, ProbeError};
 use swim_protocol::internals::PacketCrypto;
 use swim_protocol::layer::Context;
 use swim_protocol::limits::MAX_SEED_NAMES;
@@ -13,16 +13,17 @@ use swim_protocol::storage::Storage;
 use swim_protocol::unstable::{ContextExt, Decision, JoinStatus, NodeExt};
 use swim_protocol::wire::{ENVELOPE_LEN, Message, OuterHeader, Packet};
 use swim_protocol::{
-    Capabilities, Config, Event, Identity, Incarnation, Instant, Lifecycle, MemberState, Node,
-    NodeId, Status, Transmit,
+    Capabilities, Config, Event, Identity, Incarnation, Instant, Layered, Lifecycle, MemberState,
+    Node, NodeId, Status, Transmit,
 };
 
 use super::failure::{Log, Summary};
 use super::honest_peer::{BUFFER_LEN, HonestPeer};
 use super::invariants::InvariantChecker;
-use super::model::{Input, Model, NodeView, Quote, SeedInput, Step};
+use super::layer::SlowLayer;
+use super::model::{AbsentPeer, Input, Model, NodeView, Quote, SeedInput, Step};
 use super::operations::{
-    Command, Cut, Fault, KeyCommand, Members, Misuse, Operation, QuotedPacket, Receiver,
+    Command, Cut, Fault, KeyCommand, Members, Misuse, Operation, QuotedPacket, Receiver, SavedPeer,
     SeedCommand, sleep_duration,
 };
 use super::packets::{Datagram, Encoder, Oddity, many_members};
@@ -33,6 +34,7 @@ use super::replies::{InboundPacket, MAX_AMPLIFICATION, RequestTracker};
 use super::setup::{Addr, FIRST_PEER, LOCAL, Limits, Table, is_address_allowed};
 use super::{Case, Outcome};
 use crate::key_fixtures::{enable_encryption, encrypt_to_vec, insider_crypto, test_key};
+use crate::snapshot::Absence;
 
 /// A run ends after this much work. A packet or a timeout is one unit, and so is each member that
 /// an operation adds in bulk. Each step also costs a unit for every [`ROWS_PER_WORK`] rows.
@@ -48,6 +50,8 @@ const MAX_TIMEOUT_CALLS: usize = 64;
 const FLOOD_LEN: usize = 52;
 /// How often the timers fire while the link is down.
 const LINK_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest pause tolerance of a peer that [`max_time_unplugged`] allows for.
+const MAX_USUAL_TOLERANCE: Duration = Duration::from_secs(25);
 /// An address that appears only as the spoofed source of packets, and never replies.
 const VICTIM: Addr = Addr(1_000);
 /// The bits of an encrypted packet's timestamp that follow its seconds.
@@ -106,6 +110,7 @@ pub(super) fn run<S: Storage>(
 
 struct Driver<'l, S: Storage> {
     node: Node<Addr, S>,
+    layer: Option<SlowLayer>,
     limits: Limits,
     started_at: Instant,
     now: Instant,
@@ -165,6 +170,7 @@ impl<'l, S: Storage> Driver<'l, S> {
         Self {
             deadline: node.poll_timeout(),
             node,
+            layer: None,
             limits,
             started_at: now,
             now,
@@ -310,15 +316,25 @@ impl<'l, S: Storage> Driver<'l, S> {
     }
 
     fn fire_timers(&mut self) {
-        let before = (self.node.lifecycle(), self.node.stats().sleeps.into());
-        self.node.handle_timeout(self.now);
-        let ends_announcement = (self.node.lifecycle(), self.node.stats().sleeps.into()) != before;
-        self.finish_step(Input::Timeout { ends_announcement });
+        match self.layer {
+            Some(layer) => Layered::new(&mut self.node, layer).handle_timeout(self.now),
+            None => self.node.handle_timeout(self.now),
+        }
+        let has_departed = self.has_departed();
+        self.finish_step(Input::Timeout { has_departed });
         let awaited = self.phi.awaited_ack();
         if self.phi.handle_timeout(&mut self.node, self.now) {
             let is_retry = self.phi.awaited_ack() == awaited;
             self.finish_step(if is_retry { Input::MonitorRetry } else { Input::Other });
         }
+    }
+
+    /// Returns whether the announcement of a leave or a sleep is over. No event shows that for a
+    /// sleep while a later departure is pending, but a request that changes nothing does.
+    fn has_departed(&mut self) -> bool {
+        self.node.lifecycle() == Lifecycle::Left
+            || (self.node.local().asleep
+                && self.node.probe_now(LOCAL.id(), self.now) == Err(ProbeError::Inactive))
     }
 
     /// Delivers a packet. With an `age`, it comes from the receiver of a request that it fits.
@@ -492,6 +508,7 @@ impl<'l, S: Storage> Driver<'l, S> {
             return;
         }
         let own = self.node.incarnation();
+        let is_stopped = self.node.local().asleep && self.limits.is_server();
         for update in packet.updates().filter(|update| update.id == self.node.id()) {
             let accused = update.state.incarnation;
             // Records of other processes may have to wait for the check of a rival.
@@ -499,7 +516,9 @@ impl<'l, S: Storage> Driver<'l, S> {
             let is_due = match update.state.status {
                 Status::Alive => false,
                 Status::Suspect => is_own,
-                Status::Dead | Status::Left => is_own || accused >= self.greatest_rival,
+                Status::Dead | Status::Left => {
+                    is_own || (accused >= self.greatest_rival && !is_stopped)
+                }
             };
             if is_due && accused.epoch() < u32::MAX {
                 assert!(own > accused, "Refutation: {update:?} is not refuted by {own}");
@@ -513,7 +532,10 @@ impl<'l, S: Storage> Driver<'l, S> {
         let mut input = Input::Other;
         let is_announced = match command {
             Command::Leave => {
-                node.leave(now);
+                match self.layer {
+                    Some(layer) => Layered::new(node, layer).leave(now),
+                    None => node.leave(now),
+                }
                 return Input::Leave;
             }
             Command::Rejoin => {
@@ -544,11 +566,24 @@ impl<'l, S: Storage> Driver<'l, S> {
                 let previous = node.address();
                 node.set_address(address, now).is_ok() && node.address() != previous
             }
-            Command::Sleep { half_secs } => {
+            Command::Sleep { half_secs } | Command::SleepUntil { half_secs } => {
                 let duration = sleep_duration(half_secs, 500);
-                let is_accepted = node.sleep(duration, now).is_ok();
-                input = Input::Sleep { duration, is_accepted };
-                is_accepted
+                let has_fixed_end = matches!(command, Command::SleepUntil { .. });
+                let was_asleep = node.local().asleep;
+                let result = match (self.layer, has_fixed_end) {
+                    (None, false) => node.sleep(duration, now),
+                    (None, true) => node.sleep_until(now + duration, now),
+                    (Some(layer), false) => Layered::new(&mut *node, layer).sleep(duration, now),
+                    (Some(layer), true) => {
+                        Layered::new(&mut *node, layer).sleep_until(now + duration, now)
+                    }
+                };
+                input = Input::Sleep { duration, has_fixed_end, is_accepted: result.is_ok() };
+                !was_asleep && node.local().asleep
+            }
+            Command::SetLayer { tenth_secs, loses_data } => {
+                let flush_time = Duration::from_millis(100 * u64::from(tenth_secs));
+                return Input::SetLayer(*self.layer.insert(SlowLayer { flush_time, loses_data }));
             }
             Command::Wake => {
                 node.wake(now);
@@ -620,8 +655,21 @@ impl<'l, S: Storage> Driver<'l, S> {
                 node.start_alone_after(Duration::from_secs(seconds.into()));
                 None
             }
+            SeedCommand::RestoreAbsences { ref peers } => return self.restore_absences(peers),
         };
         self.finish_step(input.map_or(Input::Other, Input::Seeds));
+    }
+
+    fn restore_absences(&mut self, peers: &[SavedPeer]) {
+        let mut peers: Vec<_> = peers.iter().map(absent_peer).collect();
+        peers.sort_by_key(|peer| peer.address);
+        peers.dedup_by_key(|peer| peer.address);
+        let members = peers.iter().map(|&AbsentPeer { address, generation, .. }| {
+            SnapshotRecord::Member { id: address.id(), address, generation: Some(generation) }
+        });
+        let absences = peers.iter().flat_map(|peer| peer.absence.records(peer.address.id()));
+        self.node.restore(members.chain(absences).collect::<Vec<_>>(), self.now);
+        self.finish_step(Input::RestoreAbsences(&peers));
     }
 
     fn join_name(&mut self, name: u8) {
@@ -702,9 +750,14 @@ impl<'l, S: Storage> Driver<'l, S> {
     fn unplug(&mut self, duration: Duration) {
         let config = self.node.config();
         let peers = self.node.members().skip(1).filter(|it| it.status.is_live() && !it.asleep);
+        let peers = peers.filter(|it| it.pause_tolerance <= Some(MAX_USUAL_TOLERANCE));
         let peers: Vec<_> = peers.map(|it| it.id).collect();
+        let departure = self.node.latest_departure();
+        let is_departing =
+            departure != DepartureId::default() && self.node.departure_result(departure).is_none();
         let was_probing = self.node.lifecycle() == Lifecycle::Alive
             && !self.node.local().asleep
+            && !is_departing
             && self.deadline.is_some_and(|at| at <= self.now + config.probe_interval);
         let end = self.now + duration;
         while self.now < end {
@@ -734,20 +787,26 @@ impl<'l, S: Storage> Driver<'l, S> {
             self.deadline = self.node.poll_timeout();
             return;
         }
+        let is_synchronized = self.node.is_synchronized();
         let sent = self.poll_packets();
+        let has_departed = self.has_departed();
         let events = self.poll_events();
         self.invariants.check_changes(&mut self.node);
         self.invariants.check_local(&self.node);
-        self.invariants.check_id_events(
-            self.node.lifecycle(),
-            &events,
-            matches!(input, Input::Rejoin),
-        );
+        self.invariants.check_id_events(&self.node, &events, matches!(input, Input::Rejoin));
         let was_due_at = core::mem::replace(&mut self.deadline, self.node.poll_timeout());
         if self.model.stop.is_none() {
-            let row_index = &|id| self.node.row_index(id);
-            let step =
-                Step { now: self.now, was_due_at, input, sent: &sent, events: &events, row_index };
+            let step = Step {
+                now: self.now,
+                was_due_at,
+                input,
+                is_synchronized,
+                has_departed,
+                sent: &sent,
+                events: &events,
+                row_index: &|id| self.node.row_index(id),
+                departure_result: &|id| self.node.departure_result(id),
+            };
             self.model.check(&step, &NodeView::of(&self.node));
             self.compared_steps += usize::from(self.model.stop.is_none());
         }
@@ -852,6 +911,16 @@ fn saved_peer(number: u8, has_departed: bool) -> SnapshotRecord<Addr> {
     } else {
         SnapshotRecord::Member { id: address.id(), address, generation: Some(0) }
     }
+}
+
+fn absent_peer(peer: &SavedPeer) -> AbsentPeer {
+    let absence = Absence {
+        seconds: if peer.seconds == u8::MAX { u32::MAX } else { peer.seconds.into() },
+        is_announced: peer.is_announced,
+        settings: peer.settings,
+        metadata: (0..peer.metadata_len).collect(),
+    };
+    AbsentPeer { address: peer.address, generation: peer.generation.into(), absence }
 }
 
 /// Returns a function that looks up the incarnation that `node` lists for a member.

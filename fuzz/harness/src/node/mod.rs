@@ -15,6 +15,7 @@ mod event_sequence;
 mod failure;
 mod honest_peer;
 mod invariants;
+mod layer;
 mod model;
 mod operations;
 mod packets;

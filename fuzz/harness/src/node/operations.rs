@@ -9,7 +9,7 @@ use swim_protocol::limits::MAX_SLEEP;
 use swim_protocol::{Incarnation, MemberState, Status};
 
 use super::honest_peer::HonestPeer;
-use super::packets::{Body, Datagram, Oddity, Record, many_members, status};
+use super::packets::{Body, Claim, Datagram, Oddity, Record, Version, many_members, status};
 use super::peers::Behavior;
 use super::setup::{Addr, FIRST_PEER, LOCAL, Mode};
 
@@ -53,7 +53,7 @@ pub(super) enum Operation {
         #[arbitrary(with = up_to::<3>)]
         age: u8,
     },
-    /// Similar operations follow each other, enough to exceed one of the node's limits.
+    /// Operations follow each other that exceed one of the node's limits, or reach a rare state.
     Series {
         kind: Series,
         member: Addr,
@@ -115,11 +115,73 @@ pub(super) enum Series {
     /// A process at the node's own address keeps superseding it.
     TwinRounds,
     SyncSteps,
+    /// A member sleeps, may become overdue, and is removed.
+    Absence,
+    /// A member with a long tolerance crashes, and is removed or reported dead.
+    LongSuspicion,
+    /// A replacement asks for the node's ID, before and after the node departs.
+    Handover,
+    /// The node is cut off until it reports its peers as dead, and then one of them responds.
+    Outage,
 }
 
 impl Series {
-    /// Returns `count` repetitions, but only a few more than a server's limit.
+    /// Where nothing is repeated, `count` selects the times and the ending.
     pub fn operations(self, member: Addr, count: u8) -> Vec<Operation> {
+        let sender = HonestPeer::ADDRESS;
+        let gossip = |record| Operation::Gossip { record, sender };
+        let next = |claim| gossip(Record::new(member, Version::Next, claim));
+        let page = |record| Operation::Receive(Datagram::page(sender, record));
+        let query = |holder| Operation::Receive(Datagram::id_query(holder));
+        let removal = Record::new(member, Version::Listed, Claim::Removed { by: sender });
+        let ending = match count % 4 {
+            0 => gossip(removal),
+            1 => page(removal),
+            _ => Operation::Call(Command::Remove { member }),
+        };
+        let behavior = Behavior::HostCrashed;
+        match self {
+            Self::Absence => vec![
+                next(Claim::Asleep { tenth_secs: count }),
+                Operation::Stall { millis: u64::from(count % 3) * 5_000 },
+                query(member),
+                ending,
+            ],
+            Self::LongSuspicion => vec![
+                next(Claim::Tolerant { seconds: count, capabilities: 0, asleep_tenth_secs: None }),
+                Operation::SetPeer { peer: member, behavior },
+                gossip(Record::accusation(member)),
+                Operation::Stall { millis: [10_000, 29_999, 30_000][usize::from(count % 3)] },
+                query(member),
+                ending,
+            ],
+            Self::Handover => vec![
+                query(LOCAL),
+                Operation::Call(match count % 8 {
+                    0 => Command::Leave,
+                    _ => Command::Sleep { half_secs: count },
+                }),
+                query(LOCAL),
+                gossip(Record::new(LOCAL, Version::NextEpoch, Claim::Dead)),
+            ],
+            Self::Outage => vec![
+                next(Claim::ALIVE),
+                Operation::SetAllPeers { behavior },
+                Operation::Wait { millis: 15_000 },
+                Operation::Stall { millis: u64::from(count) * 10_000 },
+                Operation::SetPeer {
+                    peer: Addr(FIRST_PEER + u16::from(count % 2)),
+                    behavior: Behavior::Responsive { rtt_millis: 2 },
+                },
+                Operation::Wait { millis: 15_000 },
+                page(Record::new(member, Version::Previous, Claim::Asleep { tenth_secs: count })),
+            ],
+            _ => self.repetitions(member, count),
+        }
+    }
+
+    /// Returns `count` repetitions, but only a few more than a server's limit.
+    fn repetitions(self, member: Addr, count: u8) -> Vec<Operation> {
         let accusation = Operation::Gossip { record: Record::accusation(LOCAL), sender: member };
         let mut operations = Vec::new();
         for index in 0..count {
@@ -288,6 +350,15 @@ pub(super) enum Command {
         #[arbitrary(with = up_to::<12>)]
         interval_exponent: u8,
     },
+    SleepUntil {
+        half_secs: u8,
+    },
+    /// From now on, a layer takes this long to flush before each departure.
+    SetLayer {
+        #[arbitrary(with = count)]
+        tenth_secs: u8,
+        loses_data: bool,
+    },
 }
 
 /// A call that tells the node where to look for its cluster. Only a series has many names.
@@ -329,6 +400,23 @@ pub(super) enum SeedCommand {
     StartAloneAfter {
         seconds: u8,
     },
+    /// Restores peers from a snapshot that has an absence for each of them.
+    RestoreAbsences {
+        #[arbitrary(with = list::<_, 4>)]
+        peers: Vec<SavedPeer>,
+    },
+}
+
+#[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
+pub(super) struct SavedPeer {
+    pub address: Addr,
+    #[arbitrary(with = up_to::<1>)]
+    pub generation: u8,
+    pub seconds: u8,
+    pub is_announced: bool,
+    pub settings: [u8; 3],
+    #[arbitrary(with = count)]
+    pub metadata_len: u8,
 }
 
 #[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]

@@ -54,6 +54,18 @@ impl Datagram {
         Self { body, sender, version: Version::Listed, period: 0, records: vec![], oddity: None }
     }
 
+    /// Returns the query of a new process that waits for the ID of `holder`.
+    pub fn id_query(holder: Addr) -> Self {
+        let (body, version) = (Body::IdQuery, Version::NextEpoch);
+        Self { body, sender: holder, version, period: 0, records: vec![], oddity: None }
+    }
+
+    /// Returns a page of the sender's table with one record.
+    pub fn page(sender: Addr, record: Record) -> Self {
+        let (body, records) = (Body::Page { next: SortKey::First }, vec![record]);
+        Self { body, sender, version: Version::Listed, period: 0, records, oddity: None }
+    }
+
     /// Returns a packet with its sender's next record.
     pub fn refutation(sender: Addr, body: Body, oddity: Option<Oddity>) -> Self {
         let version = Version::Next;
@@ -178,6 +190,10 @@ pub(super) struct Record {
 }
 
 impl Record {
+    pub fn new(member: Addr, version: Version, claim: Claim) -> Self {
+        Self { member, version, claim }
+    }
+
     /// Returns a suspicion with four accusers.
     pub fn accusation(member: Addr) -> Self {
         let accusers = (FIRST_PEER..FIRST_PEER + 4).map(Addr).collect();
@@ -191,7 +207,7 @@ impl Record {
 }
 
 #[derive(Clone, Debug, Arbitrary, Serialize, Deserialize)]
-enum Claim {
+pub(super) enum Claim {
     Alive {
         moved_to: Option<Addr>,
         /// Also the level, modulo 3, and the pause tolerance.
@@ -219,10 +235,16 @@ enum Claim {
     Removed {
         by: Addr,
     },
+    /// Alive, with a pause tolerance that is usually longer than that of any preset.
+    Tolerant {
+        seconds: u8,
+        capabilities: u8,
+        asleep_tenth_secs: Option<u8>,
+    },
 }
 
 impl Claim {
-    const ALIVE: Self = Self::Alive { moved_to: None, capabilities: None, metadata: None };
+    pub const ALIVE: Self = Self::Alive { moved_to: None, capabilities: None, metadata: None };
 }
 
 /// An incarnation, relative to the one that the node lists.
@@ -465,6 +487,14 @@ impl Encoder<'_> {
             }
             Claim::Asleep { tenth_secs } => {
                 let sleep = sleep_duration(*tenth_secs, 100);
+                writer.write_update(&Update::alive(id, info).with_remaining_sleep(sleep));
+                return;
+            }
+            Claim::Tolerant { seconds, capabilities, asleep_tenth_secs } => {
+                let tolerance = Duration::from_secs((*seconds).into());
+                info.pause_tolerance = PauseTolerance::at_least(tolerance.into());
+                info.capabilities = *capabilities;
+                let sleep = sleep_duration(asleep_tenth_secs.unwrap_or(0), 100);
                 writer.write_update(&Update::alive(id, info).with_remaining_sleep(sleep));
                 return;
             }

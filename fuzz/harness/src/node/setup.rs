@@ -66,6 +66,13 @@ pub(super) struct Limits {
     pub can_reconcile: bool,
 }
 
+impl Limits {
+    /// Returns whether the rules for servers apply, which also takes a large table.
+    pub fn is_server(self) -> bool {
+        self.can_reconcile && self.rows >= 64
+    }
+}
+
 impl Table {
     pub fn is_device(self) -> bool {
         !matches!(self, Self::Server16 | Self::Server200)
@@ -138,6 +145,7 @@ pub(super) enum Setting {
     MostTransmissions,
     ClockStartsAtZero,
     ClockStartsNearItsEnd,
+    PauseTolerance2Mins,
 }
 
 #[derive(Clone, Copy, Debug, Arbitrary, Serialize, Deserialize)]
@@ -178,6 +186,7 @@ impl Setup {
                 Setting::PauseTolerance50Millis => config.pause_tolerance = millis(50),
                 Setting::PauseTolerance1Sec => config.pause_tolerance = millis(1_000),
                 Setting::PauseTolerance30Secs => config.pause_tolerance = millis(30_000),
+                Setting::PauseTolerance2Mins => config.pause_tolerance = millis(120_000),
                 Setting::ProbeInterval100Millis => config = config.with_probe_interval(millis(100)),
                 Setting::Tombstones1Sec => config.tombstone_timeout = millis(1_000),
                 Setting::Tombstones20Secs => config.tombstone_timeout = millis(20_000),

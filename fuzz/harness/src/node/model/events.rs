@@ -82,7 +82,7 @@ impl Model {
     }
 
     pub(super) fn check_events(&mut self, node: &NodeView<'_>) {
-        let is_isolated = self.isolation.is_isolated;
+        let is_isolated = self.appears_isolated();
         if core::mem::replace(&mut self.isolation.is_told, is_isolated) != is_isolated {
             let event = if is_isolated { Event::Isolated } else { Event::IsolationEnded };
             self.expect_event("Isolation", event);

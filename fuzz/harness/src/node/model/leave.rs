@@ -1,13 +1,13 @@
 //! The node's own **Leave** and **Sleep**, and their **Acknowledged announcement**.
 
-use swim_protocol::wire::{Ack, Introduction, Message};
-use swim_protocol::{AnnouncementOutcome, Event, Incarnation, NodeId};
+use swim_protocol::wire::{Ack, Introduction, Message, Packet};
+use swim_protocol::{AnnouncementOutcome, Incarnation, NodeId, Status};
 
 use super::gossip::Spread;
 use super::members::{Member, State};
-use super::timers::DAY;
-use super::{Micros, Model, micros, sort_from};
-use crate::node::setup::LOCAL;
+use super::timers::sleep_on_wire;
+use super::{Micros, Model, NodeView, micros, sort_from};
+use crate::node::setup::{Addr, LOCAL};
 
 const RULE: &str = "Acknowledged announcement";
 
@@ -20,6 +20,8 @@ pub struct Announcement {
     started_at: Micros,
     retry_at: Micros,
     timeout_at: Micros,
+    /// Whether the current step has begun to announce a sleep.
+    is_new_sleep: bool,
 }
 
 /// Until when an announcement waits for other processes (**Lingering** and **Handover**).
@@ -43,6 +45,8 @@ impl Model {
         self.sleep_until = None;
         self.probes.clear();
         self.unwitnessed = None;
+        self.departure.report = None;
+        self.hand_over_id();
         self.start_announcement();
     }
 
@@ -52,6 +56,7 @@ impl Model {
         self.events.first_unreported = incarnation;
         self.relayed.clear();
         self.stop_sweep();
+        self.saved_absences.has_complete_source = false;
         self.restart_seeds(None);
         if !self.has_partial_view() && self.members.values().any(Member::is_awake) {
             self.seeds.expected_sync = Some(false);
@@ -61,17 +66,35 @@ impl Model {
         self.announce_record();
     }
 
-    /// Returns whether the call is valid.
-    pub(super) fn sleep(&mut self, duration: Micros) -> bool {
-        if !self.is_active || !(1..=DAY).contains(&duration) {
-            return false;
-        }
+    pub(super) fn sleep(&mut self, duration: Micros, lateness: Micros) {
         if self.is_asleep() {
             self.resume();
         }
         self.sleep_until = Some(self.now + duration);
+        self.lateness = lateness;
+        self.departure.report = None;
+        self.hand_over_id();
         self.start_announcement();
-        true
+        self.announcement.is_new_sleep = true;
+    }
+
+    /// Returns the end of the node's sleep as its record states it, which includes its margin.
+    pub(super) fn announced_wake_up(&self) -> Option<Micros> {
+        Some(self.sleep_until? + self.lateness + micros(self.config.sleep_margin))
+    }
+
+    pub(super) fn check_own_sleep(&mut self, packets: &[Packet<'_, Addr>], node: &NodeView<'_>) {
+        assert_eq!(node.local.asleep, self.sleep_until.is_some(), "Sleep: has it begun");
+        if core::mem::take(&mut self.announcement.is_new_sleep) {
+            let is_raised = node.local.incarnation > self.incarnation;
+            assert!(is_raised || self.incarnation.epoch() == u32::MAX, "Sleep: a new incarnation");
+        }
+        let left = self.announced_wake_up().map_or(0, |at| sleep_on_wire(at - self.now));
+        for update in packets.iter().flat_map(Packet::updates) {
+            if (update.id, update.state.status) == (LOCAL.id(), Status::Alive) {
+                assert_eq!(micros(update.asleep.into()), left, "Sleep: the time that is announced");
+            }
+        }
     }
 
     pub(super) fn is_asleep(&self) -> bool {
@@ -212,33 +235,36 @@ impl Model {
         if self.now < self.linger.for_sleepers {
             return Some(false);
         }
-        if self.now < self.linger.for_rival {
+        if self.now < self.linger.for_rival && !self.claims_id() {
             return None;
         }
         if self.is_alone() {
             let wait = micros(self.config.tuning_values().min_join_retry);
             return (self.now >= started_at + wait).then_some(true);
         }
-        let margin_end = self.now + micros(self.config.sleep_margin);
+        let margin_end = self.now + 2 * micros(self.config.sleep_margin);
         Some(self.members.values().all(|it| it.timer.is_none_or(|at| at > margin_end)))
     }
 
     fn finish_announcement(&mut self) {
+        self.stop_if_cluster_is_uncertain();
         let outcome = if self.announcement.is_acked {
             AnnouncementOutcome::Acknowledged
         } else if self.members.values().any(Member::is_awake) || self.isolation.is_isolated {
+            AnnouncementOutcome::Unacknowledged
+        } else if self.expects_cluster() {
+            self.note("Departure: the cluster is not found");
             AnnouncementOutcome::Unacknowledged
         } else {
             AnnouncementOutcome::NoPeers
         };
         self.announcement.is_running = false;
+        // A driver must not suspend the node while a later departure is pending.
+        self.departure.report = (!self.departure.is_pending()).then_some(outcome);
         if self.is_active {
-            self.expect_event("Sleep", Event::Asleep(outcome));
             self.probes.clear();
             self.unwitnessed = None;
             self.relayed.clear();
-        } else {
-            self.expect_event("Leave", Event::LeftCluster(outcome));
         }
     }
 }

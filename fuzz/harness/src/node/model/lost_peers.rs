@@ -1,6 +1,7 @@
 //! **Reconnect pings**: which dead members the node remembers, and that it keeps pinging.
 //!
-//! Peers from a previous run are left out, because they give way to any member that dies.
+//! Peers from a previous run and stopped servers are left out, because they give way to any member
+//! that dies.
 
 use swim_protocol::wire::Message;
 use swim_protocol::{Incarnation, NodeId, Status};
@@ -12,6 +13,8 @@ use crate::node::setup::{Addr, LOCAL};
 #[derive(Default)]
 pub struct LostPeers {
     peers: Vec<LostPeer>,
+    /// Whether the node has added a stopped server, and cannot have removed any peer since.
+    has_stopped_server: bool,
     /// The latest time for the next reconnect ping.
     pub ping_by: Option<Micros>,
 }
@@ -26,6 +29,7 @@ struct LostPeer {
 impl LostPeers {
     pub fn remove(&mut self, id: NodeId) {
         self.peers.retain(|peer| peer.id != id);
+        self.has_stopped_server = false;
     }
 }
 
@@ -35,11 +39,22 @@ impl Model {
         self.lost.peers.iter().find(|peer| peer.id == id).map(|peer| peer.incarnation)
     }
 
+    /// Handles a member that has left, or is about to be removed.
+    pub(super) fn forget_lost_peer(&mut self, id: NodeId) {
+        self.lost.remove(id);
+        self.saved_absences.waiting.remove(&id);
+    }
+
     /// Handles a change of a member's record.
     pub(super) fn update_lost_peers(&mut self, id: NodeId) {
         let member = &self.members[&id];
         let peers = &mut self.lost.peers;
+        if member.is_absence_saved() {
+            return;
+        }
         if member.state.status() != Status::Dead {
+            self.lost.has_stopped_server = member.is_live() && member.is_stopped();
+            self.saved_absences.waiting.remove(&id);
             return peers.retain(|peer| peer.id != id && !member.is_at(peer.address));
         }
         let Some(info) = &member.info else { return };
@@ -63,13 +78,20 @@ impl Model {
             is_kept && !(is_expired && has_expired_any)
         });
         let interval = micros(self.config.reconnect_interval);
-        if interval == 0 || self.lost.peers.is_empty() || !self.is_probing() {
+        self.lost.has_stopped_server &= !has_expired_any;
+        let has_target = !self.lost.peers.is_empty() || self.lost.has_stopped_server;
+        if interval == 0 || !has_target || !self.is_probing() {
             self.lost.ping_by = None;
             return;
         }
         let mut unclaimed = self.sent.iter().filter(|sent| !sent.is_expected);
         if is_timeout && unclaimed.any(|sent| matches!(sent.message, Some(Message::Ping(_)))) {
-            self.note("Reconnect pings");
+            let has_dead = !self.lost.peers.is_empty();
+            self.note(if has_dead {
+                "Reconnect pings"
+            } else {
+                "Reconnect pings: a stopped server"
+            });
             self.lost.ping_by = None;
         }
         let longest = interval

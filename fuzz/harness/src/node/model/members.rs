@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use swim_protocol::wire::{Header, KnownTargetState, Message, Packet, Update};
 use swim_protocol::{Accuser, Address, DeathCause, Event, Incarnation, NodeId, Status};
 
-use super::gossip::Spread;
-use super::timers::{DAY, SECOND};
+use super::gossip::{DEVICE, Spread};
+use super::timers::{MAX_ANNOUNCED_SLEEP, MAX_TIME_TO_RESPOND, SECOND, tolerated_time};
 use super::{Micros, Model, Sent, micros, rank};
 use crate::node::packets::closed_port_mark;
 use crate::node::setup::{Addr, LOCAL, is_address_allowed};
@@ -66,6 +66,8 @@ pub struct Member {
     pub evidence: Evidence,
     pub rtt: Option<Micros>,
     pub is_stale: bool,
+    /// Whether the node info came with a sleep. That outlasts the state `Asleep`.
+    pub is_absent: bool,
     pub is_metadata_dropped: bool,
     /// The index of the member's row in the node, unless the same step has removed it again.
     pub row: Option<u32>,
@@ -153,6 +155,28 @@ impl Member {
         self.is_live() && self.state != Asleep
     }
 
+    /// Returns whether the absence may come from a snapshot, as its incarnation shows.
+    pub fn is_absence_saved(&self) -> bool {
+        self.is_absent && self.is_live() && rank(self.incarnation) == (0, self.generation(), 0)
+    }
+
+    /// Returns whether the member is an absent server, whose process has probably exited.
+    pub fn is_stopped(&self) -> bool {
+        self.is_absent && !self.has_capability(DEVICE)
+    }
+
+    pub fn is_tolerant_suspect(&self) -> bool {
+        self.state.status() == Status::Suspect
+            && tolerated_time(self.tolerance()) > MAX_TIME_TO_RESPOND
+    }
+
+    fn is_absence_ended_by(&self, record: &Record) -> bool {
+        let is_removal = record.status == Status::Left && record.is_death_report();
+        let is_current = Some(rank(record.incarnation)) == self.info_incarnation();
+        (self.is_absent && is_removal && is_current)
+            || (self.is_absence_saved() && record.is_death_report())
+    }
+
     pub fn appears_alive(&self) -> bool {
         self.is_awake() && self.state.visible() == Status::Alive
     }
@@ -201,7 +225,6 @@ impl Member {
     }
 
     pub fn enter(&mut self, state: State) {
-        self.is_updated |= (self.state == Asleep) != (state == Asleep);
         self.is_updated |= (self.state, state) == (Withheld, Suspect);
         self.state = state;
     }
@@ -380,10 +403,13 @@ impl Model {
         match record.status {
             _ if !is_table_copy => {}
             Status::Alive => {
-                self.handle_listed_by_peer(id, record.incarnation, sender);
+                self.handle_listed_by_peer(id, &record, sender);
                 spread = Spread::Optional;
             }
             Status::Dead | Status::Left if seen_as.is_none() => return,
+            _ if is_seen_live && self.members[&id].is_absence_ended_by(&record) => {
+                self.note("Table copies: a tombstone ends an absence");
+            }
             _ if record.is_death_report() && is_seen_live => {
                 self.note("Table copies: a death is a suspicion");
                 record.status = Status::Suspect;
@@ -490,6 +516,10 @@ impl Model {
         if is_exit && member.state == Withheld {
             return true;
         }
+        if member.is_absence_ended_by(report) {
+            self.note("Death reports: a tombstone ends an absence");
+            return true;
+        }
         let is_old_enough = member.state.visible() == Status::Suspect
             && member.incarnation == report.incarnation
             && self.now - member.since >= self.timers.minimum_age(member);
@@ -528,6 +558,8 @@ impl Model {
         if has_new_info {
             let info = record.info.take().expect("a greater info");
             member.replace_info(info, self.limits.metadata_len, now);
+            member.is_updated |= member.is_absent != (record.sleep > 0);
+            member.is_absent = record.sleep > 0;
         }
         if !is_replaced && !is_united && !has_new_info {
             return;
@@ -543,7 +575,7 @@ impl Model {
             Alive | Swept | Asleep if record.sleep > 0 => {
                 member.enter(Asleep);
                 let margin = micros(self.config.sleep_margin);
-                member.timer = Some(now + record.sleep.min(DAY) + margin);
+                member.timer = Some(now + record.sleep.min(MAX_ANNOUNCED_SLEEP) + margin);
                 self.cancel_probes(id);
             }
             Alive | Swept | Asleep => member.timer = None,
@@ -569,9 +601,15 @@ impl Model {
 
     /// **Tombstones**
     fn bury(&mut self, id: NodeId, before: Option<Status>) {
-        let is_removal = before == Some(Status::Dead) && self.members[&id].state == Left;
-        let wait =
-            if is_removal { 2 * self.timers.pause_tolerance } else { self.tombstone_timeout() };
+        let member = &self.members[&id];
+        let is_removal = member.state == Left
+            && match before {
+                Some(Status::Dead) => true,
+                Some(Status::Alive | Status::Suspect) => !member.accusers.is_empty(),
+                Some(Status::Left) | None => false,
+            };
+        let until_second_gossip = 2 * self.timers.pause_tolerance.min(MAX_TIME_TO_RESPOND);
+        let wait = if is_removal { until_second_gossip } else { self.tombstone_timeout() };
         self.set_timer(id, wait);
         self.cancel_probes(id);
         self.restart_seeds(Some(id));
@@ -591,18 +629,34 @@ impl Model {
     pub(super) fn remove(&mut self, id: NodeId, is_accepted: bool, own: Incarnation) {
         let incarnation = match self.members.get(&id) {
             Some(member) if member.state == Left => {
-                self.lost.remove(id);
+                self.forget_lost_peer(id);
                 return assert!(is_accepted, "Tombstones: a member that has left can be removed");
             }
-            Some(member) => (!member.is_live()).then_some(member.incarnation),
+            Some(member) if !member.is_live() => Some(member.incarnation),
+            Some(member) if member.is_absent => {
+                self.rules.insert("Tombstones: an absent member is removed");
+                Some(member.incarnation)
+            }
+            Some(member) if self.is_down(member) => {
+                self.rules.insert("Tombstones: a long-time suspect is removed");
+                Some(member.incarnation)
+            }
+            Some(_) => None,
             None => self.lost_at(id).or(is_accepted.then_some(own)),
         };
         assert_eq!(is_accepted, incarnation.is_some(), "Tombstones: is the removal accepted");
         let Some(incarnation) = incarnation else { return };
-        self.lost.remove(id);
+        self.forget_lost_peer(id);
         let accusers = [LOCAL.id().into()].into();
         let record = Record { incarnation, status: Status::Left, accusers, ..Record::default() };
         self.merge(id, record, Spread::Gossiped);
+    }
+
+    /// Returns whether only a long tolerance keeps the place of a suspect.
+    pub(super) fn is_down(&self, member: &Member) -> bool {
+        member.state.status() == Status::Suspect
+            && self.timers.greater_tolerance(member) > MAX_TIME_TO_RESPOND
+            && self.now - member.since >= MAX_TIME_TO_RESPOND
     }
 
     pub(super) fn tombstone_timeout(&self) -> Micros {
@@ -803,7 +857,7 @@ impl Model {
         }
     }
 
-    fn set_timer(&mut self, id: NodeId, wait: Micros) {
+    pub(super) fn set_timer(&mut self, id: NodeId, wait: Micros) {
         self.member_mut(id).timer = Some(self.now + wait);
     }
 

@@ -8,9 +8,9 @@
 //! The model takes from the node what the protocol leaves open (sequence numbers, relays, the
 //! other targets of gossip, random delays, the order of timers that expire together), and what it
 //! does not cover: admission, the node's own record and address, flap damping, ID checks,
-//! discovery, key warnings, and when and what the node syncs. ID checks have an exhaustive search
-//! instead, in `node/joining/id_claim/tests.rs`. The model follows the core's structure, so it
-//! detects changes better than gaps in the specification.
+//! discovery, key warnings, the packets of layers, and when and what the node syncs. ID checks have
+//! an exhaustive search instead, in `node/joining/id_claim/tests.rs`. The model follows the core's
+//! structure, so it detects changes better than gaps in the specification.
 //!
 //! Hostile packets are predicted like any other. But the model *stops* for the rest of a case at
 //! each call of [`Model::stop`]: after a lost ID, misuse or a few rare ambiguities. Only the
@@ -18,8 +18,10 @@
 
 mod congestion;
 mod deferred_metadata;
+mod departure;
 mod events;
 mod gossip;
+mod handover;
 mod isolation;
 mod leave;
 mod lost_peers;
@@ -28,6 +30,7 @@ mod probes;
 mod rates;
 mod relaying;
 mod requested_pings;
+mod saved_absences;
 mod seeds;
 mod table;
 mod timers;
@@ -35,23 +38,29 @@ mod timers;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use swim_protocol::driver::SnapshotRecord;
+use swim_protocol::driver::{DepartureId, SnapshotRecord};
 use swim_protocol::encryption::EncryptionMode;
-use swim_protocol::error::PacketError;
+use swim_protocol::error::{LeaveError, PacketError};
 use swim_protocol::storage::Storage;
+use swim_protocol::unstable::NodeExt;
 use swim_protocol::wire::{
     Ack, DigestComparison, Header, KnownTargetState, Message, NackReason, Packet, Ping,
     PingRequest, ReceiverBinding,
 };
 use swim_protocol::{
-    Config, Event, Incarnation, Instant, Label, Lifecycle, Node, NodeId, Stats, Status, Transmit,
+    AnnouncementOutcome, Config, Event, Incarnation, Instant, Label, Lifecycle, Node, NodeId,
+    Stats, Status, Transmit,
 };
 
+use super::layer::SlowLayer;
 use super::setup::{Addr, LOCAL, Limits};
+use crate::snapshot::{Absence, absences_in};
 use congestion::Congestion;
 use deferred_metadata::DeferredMetadata;
+use departure::{Departure, Goal};
 use events::Events;
 use gossip::Gossip;
+use handover::Handover;
 use isolation::{Isolation, Sweep};
 use leave::{Announcement, Linger};
 use lost_peers::LostPeers;
@@ -61,6 +70,8 @@ pub(super) use probes::Quote;
 use rates::Rates;
 use relaying::RelayedPing;
 use requested_pings::TimedPing;
+pub(super) use saved_absences::AbsentPeer;
+use saved_absences::SavedAbsences;
 pub(super) use seeds::SeedInput;
 use seeds::{JoinResponse, Seeds};
 use table::PartialView;
@@ -78,17 +89,24 @@ pub(super) struct Step<'a> {
     /// The node's deadline before the input.
     pub was_due_at: Option<Instant>,
     pub input: Input<'a>,
+    /// Whether the node was synchronized after the input, but before it was polled.
+    pub is_synchronized: bool,
+    /// Whether it has left or is asleep, after it was polled.
+    pub has_departed: bool,
     pub sent: &'a [(Transmit<Addr>, Vec<u8>)],
     pub events: &'a [Event<Addr>],
     /// Returns the index of a member's row after the input.
     pub row_index: &'a dyn Fn(NodeId) -> Option<u32>,
+    pub departure_result: &'a dyn Fn(DepartureId) -> Option<DepartureResult>,
 }
+
+type DepartureResult = Result<AnnouncementOutcome, LeaveError>;
 
 #[derive(Clone, Copy)]
 pub(super) enum Input<'a> {
     Timeout {
-        /// Whether the call itself has ended a leave or begun a sleep, before the node was polled.
-        ends_announcement: bool,
+        /// Whether the node had left or was asleep after the call, but before it was polled.
+        has_departed: bool,
     },
     Packet {
         from: Addr,
@@ -119,9 +137,13 @@ pub(super) enum Input<'a> {
     },
     Sleep {
         duration: Duration,
+        /// Whether the call is `sleep_until`.
+        has_fixed_end: bool,
         is_accepted: bool,
     },
     Wake,
+    SetLayer(SlowLayer),
+    RestoreAbsences(&'a [AbsentPeer]),
     /// A layer requests a ping.
     Ping {
         target: NodeId,
@@ -141,12 +163,15 @@ pub(super) struct NodeView<'a> {
     members: Vec<RowView<'a>>,
     /// The live and dead members, and the lost peers.
     saved: Vec<NodeId>,
+    absences: BTreeMap<NodeId, Absence>,
     lifecycle: Lifecycle,
+    departure: DepartureId,
     encryption: Option<EncryptionMode>,
     health: u8,
     backoff: Duration,
     is_isolated: bool,
     is_synchronized: bool,
+    is_syncing: bool,
     has_partial_view: bool,
     deadline: Option<Instant>,
     stats: Stats,
@@ -173,21 +198,24 @@ impl<'a> NodeView<'a> {
             });
         }
         let mut saved = Vec::with_capacity(members.len());
-        for record in node.snapshot() {
+        let absences = absences_in(node.snapshot().inspect(|record| {
             if let SnapshotRecord::Member { id, .. } = record {
-                saved.push(id);
+                saved.push(*id);
             }
-        }
+        }));
         Self {
             local: node.local(),
             members,
             saved,
+            absences,
             lifecycle: node.lifecycle(),
+            departure: node.latest_departure(),
             encryption: node.keys().map(|(_, mode)| mode),
             health: node.health_score(),
             backoff: node.congestion_backoff(),
             is_isolated: node.is_isolated(),
             is_synchronized: node.is_synchronized(),
+            is_syncing: node.is_syncing(),
             has_partial_view: node.has_partial_view(),
             deadline: node.poll_timeout(),
             stats: node.stats().widened(),
@@ -214,6 +242,12 @@ impl Sent {
             if (self.to, ping.target, ping.known_state) == (to, target, known))
     }
 
+    /// Unlike a probe, such a ping never states that its target is live.
+    fn is_reconnect_ping(&self) -> bool {
+        matches!(self.message, Some(Message::Ping(ping))
+            if ping.known_state.is_none_or(|known| known.status == Status::Dead))
+    }
+
     fn is_addressed_to(&self, id: NodeId) -> bool {
         self.label == ReceiverBinding::for_any_generation(id).xor_into_label(Label::default())
     }
@@ -232,7 +266,7 @@ pub(super) struct Model {
     events: Events,
     /// The node's counters before the current step.
     stats: Stats,
-    /// The rows that the node has for the members in the current packet.
+    /// The rows that the node has for the members that the current step may add.
     rows: Vec<(NodeId, Option<u32>)>,
     /// The node's timers for its suspects after the current step, which show its random delays.
     suspect_deadlines: Vec<(NodeId, Micros)>,
@@ -246,6 +280,8 @@ pub(super) struct Model {
     /// Whether the node is a member, rather than leaving or gone.
     is_active: bool,
     sleep_until: Option<Micros>,
+    /// How late the node may return from that sleep, apart from its margin.
+    lateness: Micros,
     /// The sum of the node's sleeps since its rows last became stale.
     slept: Micros,
     /// The relayed ping of the latest ID check.
@@ -256,6 +292,7 @@ pub(super) struct Model {
     members: BTreeMap<NodeId, Member>,
     partial_view: PartialView,
     lost: LostPeers,
+    saved_absences: SavedAbsences,
     seeds: Seeds,
     timers: Timers,
     next_probe_at: Micros,
@@ -275,6 +312,8 @@ pub(super) struct Model {
     sweep: Option<Sweep>,
     isolation: Isolation,
     gossip: Gossip,
+    departure: Departure,
+    handover: Handover,
     announcement: Announcement,
     linger: Linger,
     rates: Rates,
@@ -301,6 +340,7 @@ impl Model {
             encryption: node.encryption,
             is_active: true,
             sleep_until: None,
+            lateness: 0,
             slept: 0,
             id_check: None,
             last_input_at: 0,
@@ -308,8 +348,9 @@ impl Model {
             members: BTreeMap::new(),
             partial_view: PartialView::default(),
             lost: LostPeers::default(),
-            seeds: Seeds::default(),
-            timers: Timers::new(&config, limits.subnets),
+            saved_absences: SavedAbsences::default(),
+            seeds: Seeds::new(),
+            timers: Timers::new(&config, limits),
             next_probe_at: micros(first_probe_at - now),
             unwitnessed: None,
             period: 0,
@@ -324,6 +365,8 @@ impl Model {
             sweep: None,
             isolation: Isolation::default(),
             gossip: Gossip::default(),
+            departure: Departure::default(),
+            handover: Handover::default(),
             announcement: Announcement::default(),
             linger: Linger::default(),
             rates: Rates::new(&config),
@@ -345,22 +388,33 @@ impl Model {
         self.observe(step, &packets, node);
         let covered_before = self.ids(Member::is_covered);
 
-        let has_woken = self.advance_clock(step);
-        self.handle(step.input, has_woken, node);
+        let has_woken = self.advance_clock(step, &node.stats);
+        if self.stop.is_none() {
+            self.handle(step.input, has_woken, node);
+        }
+        self.seeds.is_synchronized = step.is_synchronized;
+        if self.stop.is_none() {
+            self.list_saved_absences(step.input, node);
+        }
         if self.stop.is_some() {
             return;
         }
         self.detect_absence();
 
-        self.check_unexpected_packets(&covered_before);
+        self.check_unexpected_packets(&covered_before, &node.stats);
+        self.check_refetch(step.input, node);
         self.check_table(node);
+        self.check_saved_absences(node);
+        self.check_own_sleep(&packets, node);
         self.check_deferred_metadata(step.input, node);
         self.check_gossip(step, &packets, node);
         self.check_lost_peers(node, matches!(step.input, Input::Timeout { .. }));
         self.check_seeds(step.input, node);
-        self.check_announcement(
-            self.events.is_emitted(|it| matches!(it, Event::LeftCluster(_) | Event::Asleep(_))),
-        );
+        self.check_announcement(step.has_departed);
+        if self.stop.is_some() {
+            return;
+        }
+        self.check_departure(step, node);
         self.check_events(node);
         self.check_rates(step.input, node);
         if self.stop.is_none() {
@@ -368,11 +422,12 @@ impl Model {
         }
         self.incarnation = node.local.incarnation;
         self.stats = node.stats;
+        self.seeds.is_synchronized = node.is_synchronized;
     }
 
     /// Returns why the outcome of a step does not follow from the rules that the model covers.
     fn find_limit(&self, step: &Step<'_>, node: &NodeView<'_>) -> Option<&'static str> {
-        if node.lifecycle == Lifecycle::IdLost {
+        if step.events.iter().any(|event| matches!(event, Event::IdLost { .. })) {
             return Some("the node has lost its ID");
         }
         let Input::Packet { packet, .. } = step.input else { return None };
@@ -416,8 +471,13 @@ impl Model {
                 has_gossip: false,
             });
         }
-        if let Input::Packet { packet, .. } = step.input {
-            self.rows = packet.updates().map(|it| (it.id, (step.row_index)(it.id))).collect();
+        let row = |id| (id, (step.row_index)(id));
+        self.rows = self.saved_absences.waiting.keys().copied().map(row).collect();
+        if let Input::Packet { packet, .. } | Input::Rejected { packet: Some(packet), .. } =
+            step.input
+        {
+            self.rows.extend(packet.updates().map(|update| row(update.id)));
+            self.watch_for_rivals(packet);
         }
         self.suspect_deadlines.clear();
         for member in &node.members {
@@ -438,14 +498,21 @@ impl Model {
     }
 
     /// Returns whether a sleep has ended.
-    fn advance_clock(&mut self, step: &Step<'_>) -> bool {
+    fn advance_clock(&mut self, step: &Step<'_>, after: &Stats) -> bool {
         let now = micros(step.now - self.started_at);
+        // To be late for a departure is no stall, but its deadline hides the node's next one.
+        let is_hidden = self.departure_deadline().is_some_and(|at| {
+            step.was_due_at.is_some_and(|due| micros(due - self.started_at) == at.max(self.now))
+        });
+        if is_hidden && after.stalls > self.stats.stalls {
+            self.stop("the node stalls while a departure is due");
+        }
         if self.is_asleep() {
             self.isolation.last_contact_at += now - self.now;
         }
         self.now = now;
         let has_woken = self.wake_if_due();
-        if !has_woken {
+        if !has_woken && !is_hidden {
             self.detect_stall(step.was_due_at);
         }
         self.detect_absence();
@@ -454,7 +521,7 @@ impl Model {
 
     fn handle(&mut self, input: Input<'_>, has_woken: bool, node: &NodeView<'_>) {
         match input {
-            Input::Timeout { ends_announcement } => self.run_timers(ends_announcement),
+            Input::Timeout { has_departed } => self.run_timers(has_departed),
             Input::Packet { from, packet, sent_at } => {
                 self.receive(from, packet, sent_at, &node.stats)
             }
@@ -475,27 +542,39 @@ impl Model {
             Input::Remove { id, is_accepted } => {
                 self.remove(id, is_accepted, node.local.incarnation)
             }
-            Input::Leave if self.is_active => self.leave(),
-            Input::Rejoin if !self.is_active => self.rejoin(node.local.incarnation),
-            Input::Sleep { duration, is_accepted } => {
-                assert_eq!(is_accepted, self.sleep(micros(duration)), "Sleep: is it accepted");
+            Input::Leave if self.is_active => self.request(Goal::Leave),
+            Input::Rejoin => {
+                self.departure.cancel_leave();
+                if !self.is_active {
+                    self.rejoin(node.local.incarnation);
+                }
             }
-            Input::Wake => self.wake(),
+            Input::Sleep { duration, has_fixed_end, is_accepted } => {
+                let is_valid = self.request_sleep(micros(duration), has_fixed_end);
+                assert_eq!(is_accepted, is_valid, "Sleep: is it accepted");
+            }
+            Input::Wake => {
+                self.departure.cancel_sleep();
+                self.wake();
+            }
+            Input::SetLayer(layer) => self.departure.layer = Some(layer),
+            Input::SetMetadata { .. } => self.departure.metadata_changed_at = Some(self.now),
+            Input::RestoreAbsences(peers) => self.restore_absences(peers),
             Input::Ping { target, is_timed, is_accepted } => {
                 self.handle_requested_ping(target, is_timed, is_accepted);
             }
             Input::MonitorRetry => self.discard_repeated_pings(),
             Input::Seeds(input) => self.handle_seed_input(input),
-            Input::ProbeNow(_)
-            | Input::Leave
-            | Input::Rejoin
-            | Input::SetMetadata { .. }
-            | Input::Other => {}
+            Input::ProbeNow(_) | Input::Leave | Input::Other => {}
         }
     }
 
-    fn run_timers(&mut self, ends_announcement: bool) {
-        self.run_announcement_timer(ends_announcement);
+    fn run_timers(&mut self, has_departed: bool) {
+        self.run_departure_timer();
+        if self.stop.is_some() {
+            return;
+        }
+        self.run_announcement_timer(has_departed);
         if self.is_asleep() {
             return;
         }
@@ -530,11 +609,16 @@ impl Model {
         // Nothing in these packets is merged, because one side may not be a member.
         match packet.message {
             Some(Challenge(_) | ObservedAddress(_)) => return self.seeds.end_silence(),
-            Some(IdQuery(_)) if sender == LOCAL.id() => return self.linger_for_rival(),
-            Some(JoinRequired(_) | IdQuery(_) | IdStatus(_)) => return,
+            Some(IdQuery(query)) => return self.handle_id_query(query.seq, &packet.header, from),
+            Some(JoinRequired(_) | IdStatus(_)) => return,
             Some(message) if message.as_ping().is_some_and(|it| it.target != LOCAL.id()) => return,
             _ => {}
         }
+        if self.is_from_stopping_process(packet) {
+            self.note("Admission: a process that stops is heard");
+            assert!(is_admitted, "Admission: a process that stops needs its ack");
+        }
+        self.check_successor_is_spared(packet, after);
         if let Some(Ping(ping)) = packet.message
             && !is_admitted
             && self.is_active
@@ -803,7 +887,8 @@ impl Model {
         is_deferred
     }
 
-    fn check_unexpected_packets(&self, covered_before: &[NodeId]) {
+    fn check_unexpected_packets(&self, covered_before: &[NodeId], after: &Stats) {
+        let mut reconnects = after.reconnects - self.stats.reconnects;
         for sent in self.sent.iter().filter(|sent| !sent.is_expected) {
             let target = match sent.message {
                 Some(Message::Ping(ping)) => ping.target,
@@ -814,6 +899,12 @@ impl Model {
                 _ => continue,
             };
             let Some(member) = self.members.get(&target) else { continue };
+            // These members may be running without knowing of this node, which does not probe them.
+            let is_sought = member.is_absence_saved() || (member.is_live() && member.is_stopped());
+            if is_sought && sent.is_reconnect_ping() && reconnects > 0 {
+                reconnects -= 1;
+                continue;
+            }
             assert!(
                 !covered_before.contains(&target) || !member.is_covered(),
                 "Probes: no rule calls for the packet to {:?} for {}, which is {:?} with a timer \
@@ -838,7 +929,7 @@ impl Model {
                 (
                     state.visible(),
                     state.gossiped(),
-                    state == State::Asleep,
+                    member.is_absent && state.visible().is_live(),
                     state == State::Withheld
                 ),
                 "States: {id} must be {state:?}. Compared: seen as, gossiped as, asleep, withheld"
@@ -882,14 +973,15 @@ impl Model {
         }
         assert_eq!(Micros::from(node.health), self.timers.health, "Local health: the score");
         assert_eq!(micros(node.backoff), self.timers.backoff, "Congestion backoff: B");
-        assert_eq!(node.is_isolated, self.isolation.is_isolated, "Isolation: is the node isolated");
+        assert_eq!(node.is_isolated, self.appears_isolated(), "Isolation: is the node isolated");
         assert_eq!(node.has_partial_view, self.has_partial_view(), "Partial views: is it partial");
         assert_eq!(node.lifecycle == Lifecycle::Alive, self.is_active, "Leave: is it a member");
     }
 
     /// Checks that the node asks to be woken for the model's next timer.
     fn check_deadline(&self, node: &NodeView<'_>) {
-        let Some(next) = self.next_timer() else { return };
+        let timers = [self.next_timer(), self.departure_deadline()];
+        let Some(next) = timers.into_iter().flatten().min() else { return };
         let deadline = node.deadline.map(|at| micros(at - self.started_at));
         let is_in_time = deadline.is_some_and(|at| at <= next.max(self.now));
         assert!(is_in_time, "Timers: one expires at {next} µs, but the deadline is {deadline:?}");
@@ -962,6 +1054,10 @@ impl Model {
 
     fn is_alone(&self) -> bool {
         !self.members.values().any(Member::is_live)
+    }
+
+    fn lacks_peer(&self) -> bool {
+        self.is_alone() || self.isolation.is_isolated
     }
 
     fn note(&mut self, rule: &'static str) {

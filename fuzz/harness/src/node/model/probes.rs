@@ -7,7 +7,7 @@ use swim_protocol::wire::{Header, Message, Nack, NackReason, Ping, PingRequest};
 use swim_protocol::{Address, NodeId, Status};
 
 use super::members::{Member, Record, State};
-use super::timers::{MILLISECOND, SECOND};
+use super::timers::{MAX_TIME_TO_RESPOND, MILLISECOND, SECOND};
 use super::{Micros, Model, sort_from};
 use crate::node::packets::closed_port_mark;
 use crate::node::replies::PING_BITS;
@@ -183,7 +183,9 @@ impl Model {
         {
             return self.start_probe("Probe rotation", ring[offset], false);
         }
-        let pinged = self.sent.iter().filter(|sent| !sent.is_expected).find_map(|sent| {
+        let mut unclaimed =
+            self.sent.iter().filter(|it| !it.is_expected && !it.is_reconnect_ping());
+        let pinged = unclaimed.find_map(|sent| {
             let Some(Message::Ping(ping)) = sent.message else { return None };
             self.members.get(&ping.target)?.is_awake().then_some(ping.target)
         });
@@ -285,7 +287,8 @@ impl Model {
     fn postpone(&mut self, index: usize) -> bool {
         let probe = &mut self.probes[index];
         let target = probe.target;
-        let end = probe.pinged_at[0] + self.timers.greater_tolerance(&self.members[&target]);
+        let tolerance = self.timers.greater_tolerance(&self.members[&target]);
+        let end = probe.pinged_at[0] + tolerance.min(MAX_TIME_TO_RESPOND);
         let is_flapping = self.members[&target].has_capability(FLAPPING_FLAG);
         if !is_flapping || !probe.is_target_paused() || self.now >= end {
             return false;
@@ -512,7 +515,8 @@ impl Model {
         if self.record_host_response(address, quote) {
             return true;
         }
-        if self.is_active && self.config.host_pings && self.is_seed_address(address) {
+        let is_staying = self.is_active && !self.departure.is_leave_pending();
+        if is_staying && self.config.host_pings && self.is_seed_address(address) {
             self.record_response_of_seed_host(address);
         }
         let is_for_probe = match quote {

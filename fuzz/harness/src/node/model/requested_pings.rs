@@ -16,7 +16,8 @@ pub struct TimedPing {
 
 impl Model {
     pub(super) fn handle_requested_ping(&mut self, id: NodeId, is_timed: bool, is_accepted: bool) {
-        let is_possible = self.is_probing() && self.members.get(&id).is_some_and(Member::is_awake);
+        let is_present = |member: &Member| member.is_live() && !member.is_absent;
+        let is_possible = self.is_probing() && self.members.get(&id).is_some_and(is_present);
         assert_eq!(is_accepted, is_possible, "Requested pings: is the request accepted");
         if !is_possible {
             return;

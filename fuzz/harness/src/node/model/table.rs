@@ -7,6 +7,7 @@ use swim_protocol::{Event, Incarnation, NodeId, Status, Warning};
 
 use super::Model;
 use super::members::{Member, Record, State};
+use super::timers::SLEEP_UNIT;
 use crate::node::setup::{Addr, LOCAL};
 
 /// A full table compares up to this many tombstones, and up to this many live members.
@@ -74,7 +75,7 @@ impl Model {
             if record.accusers.is_empty() {
                 self.remember_leave(id, record.incarnation);
             }
-            self.lost.remove(id);
+            self.forget_lost_peer(id);
         }
         let Some(info) = &record.info else { return !self.has_partial_view() };
         if self.is_table_full() && self.find_replaceable(id, info.address).is_none() {
@@ -87,11 +88,15 @@ impl Model {
         let died_at = self.lost_at(id).filter(|died_at| record.incarnation <= *died_at);
         let rule = if died_at.is_some() {
             "Second-hand records"
-        } else if self.has_partial_view() && record.sleep == 0 {
+        } else if self.has_partial_view() {
             "Exchanges: a member is pinged first"
         } else {
             return true;
         };
+        if record.sleep > SLEEP_UNIT {
+            self.note("Second-hand records: a sleeper is not asked");
+            return true;
+        }
         self.expect_spare_ping(rule, id, info.address, died_at);
         false
     }

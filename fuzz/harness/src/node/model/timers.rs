@@ -4,10 +4,16 @@ use swim_protocol::{Address, Config};
 
 use super::members::Member;
 use super::{Micros, micros};
+use crate::node::setup::Limits;
 
 pub const MILLISECOND: Micros = 1_000;
 pub const SECOND: Micros = 1_000_000;
 pub const DAY: Micros = 86_400 * SECOND;
+pub const MAX_ANNOUNCED_SLEEP: Micros = 28 * 3_600 * SECOND;
+/// The unit of a sleep on the wire. One unit is what remains for a member that is overdue.
+pub const SLEEP_UNIT: Micros = 100 * MILLISECOND;
+/// The part of a pause tolerance beyond this time delays only the death.
+pub const MAX_TIME_TO_RESPOND: Micros = 30 * SECOND;
 
 /// The configured times, and the measurements that the timeouts depend on.
 pub struct Timers {
@@ -17,6 +23,8 @@ pub struct Timers {
     pub least_ack_timeout: Micros,
     pub stall: Micros,
     pub lost_contact: Micros,
+    /// The same, as far as it times an isolation. A server counts at most its preset's tolerance.
+    pub isolating_silence: Micros,
     pub health: Micros,
     /// B, the congestion backoff, for the members that it applies to.
     pub backoff: Micros,
@@ -35,20 +43,24 @@ pub struct Timers {
 }
 
 impl Timers {
-    pub fn new(config: &Config, max_subnets: usize) -> Self {
+    pub fn new(config: &Config, limits: Limits) -> Self {
         let probe_interval = micros(config.probe_interval);
         let probe_timeout = micros(config.probe_timeout);
         let pause_tolerance = micros(config.pause_tolerance);
         let least_ack_timeout = micros(config.tuning_values().min_probe_timeout);
         let least_ack_timeout = shrink(least_ack_timeout, config).min(probe_timeout);
         let gossip_interval = micros(config.gossip_interval);
+        let silence = |tolerance: Micros| (2 * tolerance).max(10 * probe_interval);
+        let preset_tolerance = micros(config.tuning_values().preset_pause_tolerance);
+        let max_tolerance = if limits.is_server() { preset_tolerance } else { pause_tolerance };
         Self {
             probe_interval,
             probe_timeout,
             pause_tolerance,
             least_ack_timeout,
             stall: shrink(250 * MILLISECOND, config).max(least_ack_timeout),
-            lost_contact: (2 * pause_tolerance).max(10 * probe_interval),
+            lost_contact: silence(pause_tolerance),
+            isolating_silence: silence(pause_tolerance.min(max_tolerance)),
             health: 0,
             backoff: 0,
             least_late_tolerance: 0,
@@ -57,7 +69,7 @@ impl Timers {
             least_jitter: shrink(100 * MILLISECOND, config),
             least_gap: shrink(20 * MILLISECOND, config),
             subnet_rtts: Vec::new(),
-            max_subnets,
+            max_subnets: limits.subnets,
             delays: [0; 16],
             local_delay: 0,
         }
@@ -215,7 +227,8 @@ impl Timers {
     }
 
     pub fn minimum_age(&self, member: &Member) -> Micros {
-        let minimum = tolerated_time(member.tolerance()) + self.suspicion_margin(member);
+        let tolerance = tolerated_time(member.tolerance()).min(MAX_TIME_TO_RESPOND);
+        let minimum = tolerance + self.suspicion_margin(member);
         if member.has_host_response {
             minimum.max(self.paused_process_timeout) / 3 * 2
         } else {
@@ -233,6 +246,11 @@ impl Timers {
 pub fn tolerated_time(code: u8) -> Micros {
     let quarters = 4 + Micros::from(code % 36);
     (quarters * MILLISECOND / 4 * Micros::pow(10, (code / 36).into())).min(3_600 * SECOND)
+}
+
+/// Returns the time that a record announces for a sleep with this much `left`.
+pub fn sleep_on_wire(left: Micros) -> Micros {
+    (left.max(1) + SLEEP_UNIT - 1) / SLEEP_UNIT * SLEEP_UNIT
 }
 
 /// Shrinks a constant if both `probe_interval` and `pause_tolerance` are below their preset.
