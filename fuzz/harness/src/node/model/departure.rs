@@ -4,7 +4,7 @@ use swim_protocol::driver::DepartureId;
 use swim_protocol::error::LeaveError;
 use swim_protocol::{AnnouncementOutcome, Event};
 
-use super::timers::{DAY, SECOND};
+use super::timers::{DAY, RECONNECT_TIME};
 use super::{Micros, Model, NodeView, Step, micros};
 use crate::node::layer::SlowLayer;
 
@@ -122,12 +122,14 @@ impl Model {
             Goal::SleepFor(duration) => self.sleep(duration, 0),
             Goal::SleepUntil(until) if until <= self.now => {
                 self.note("Departure: a sleep is over before it begins");
+                self.wake();
                 self.departure.report = Some(AnnouncementOutcome::Unacknowledged);
             }
             Goal::SleepUntil(until) => {
                 self.note("Sleep: a device may be late");
                 let duration = until - self.now;
-                self.sleep(duration, duration / 10 + 15 * SECOND);
+                self.sleep(duration, duration / 10 + RECONNECT_TIME);
+                self.has_link_off = true;
             }
         }
     }

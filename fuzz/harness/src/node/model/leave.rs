@@ -5,7 +5,7 @@ use swim_protocol::{AnnouncementOutcome, Incarnation, NodeId, Status};
 
 use super::gossip::Spread;
 use super::members::{Member, State};
-use super::timers::sleep_on_wire;
+use super::timers::{RECONNECT_TIME, sleep_on_wire};
 use super::{Micros, Model, NodeView, micros, sort_from};
 use crate::node::setup::{Addr, LOCAL};
 
@@ -72,6 +72,7 @@ impl Model {
         }
         self.sleep_until = Some(self.now + duration);
         self.lateness = lateness;
+        self.has_link_off = false;
         self.departure.report = None;
         self.hand_over_id();
         self.start_announcement();
@@ -108,6 +109,9 @@ impl Model {
         }
         if self.announcement.is_running {
             self.finish_announcement();
+        } else if self.has_link_off {
+            let wait = RECONNECT_TIME + micros(self.config.sleep_margin);
+            self.isolation.last_contact_at = self.now + wait;
         }
         self.wake();
         true
@@ -259,6 +263,7 @@ impl Model {
             AnnouncementOutcome::NoPeers
         };
         self.announcement.is_running = false;
+        self.has_link_off &= outcome == AnnouncementOutcome::Acknowledged;
         // A driver must not suspend the node while a later departure is pending.
         self.departure.report = (!self.departure.is_pending()).then_some(outcome);
         if self.is_active {

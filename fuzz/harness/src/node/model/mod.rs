@@ -282,6 +282,8 @@ pub(super) struct Model {
     sleep_until: Option<Micros>,
     /// How late the node may return from that sleep, apart from its margin.
     lateness: Micros,
+    /// Whether its link gets time to come up if that sleep ends by itself.
+    has_link_off: bool,
     /// The sum of the node's sleeps since its rows last became stale.
     slept: Micros,
     /// The relayed ping of the latest ID check.
@@ -341,6 +343,7 @@ impl Model {
             is_active: true,
             sleep_until: None,
             lateness: 0,
+            has_link_off: false,
             slept: 0,
             id_check: None,
             last_input_at: 0,

@@ -388,7 +388,8 @@ impl Model {
         if is_silent {
             self.timers.worsen_health();
         }
-        if lacks_witness || self.isolation.is_isolated {
+        let is_reconnecting = self.now < self.isolation.last_contact_at;
+        if lacks_witness || self.isolation.is_isolated || is_reconnecting {
             self.events.silent_probes += 1;
             if self.events.silent_probes >= 4 {
                 self.warn_of_failing_probes();
@@ -403,6 +404,9 @@ impl Model {
         }
         if self.isolation.is_isolated {
             return;
+        }
+        if is_reconnecting {
+            return self.note("Sleep: the link gets time to come up");
         }
         if witnesses == 0 && self.is_holding_down(&self.members[&target]) {
             return self.note("Hold-down");

@@ -10,6 +10,8 @@ pub const MILLISECOND: Micros = 1_000;
 pub const SECOND: Micros = 1_000_000;
 pub const DAY: Micros = 86_400 * SECOND;
 pub const MAX_ANNOUNCED_SLEEP: Micros = 28 * 3_600 * SECOND;
+/// How long the link of a device may take to come up after a sleep.
+pub const RECONNECT_TIME: Micros = 15 * SECOND;
 /// The unit of a sleep on the wire. One unit is what remains for a member that is overdue.
 pub const SLEEP_UNIT: Micros = 100 * MILLISECOND;
 /// The part of a pause tolerance beyond this time delays only the death.
