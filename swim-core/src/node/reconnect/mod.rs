@@ -126,7 +126,11 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
         let is_acked = self.schedule.take_outstanding_seq(seq);
         if is_acked {
             core.stats.reconnects_acked.inc();
-            self.lost_peers.remove(sender, None);
+            // A server that has announced a sleep may be about to exit.
+            if !core.table.find_record(sender).is_some_and(|row| row.is_live() && row.is_stopped())
+            {
+                self.lost_peers.remove(sender, None);
+            }
         }
         is_acked && matches!(core.lifecycle, Lifecycle::Alive | Lifecycle::Leaving)
     }

@@ -29,7 +29,7 @@ proptest! {
         let admission = Event::JoinAccepted { seed: cluster.address(0), by: cluster.id(0) };
         expect_once(&cluster, 1, admission)?;
         let time = 30 * scenario.config.probe_interval;
-        sleep(&mut cluster, time)?;
+        sleep(&mut cluster, time, setup.machines)?;
         pause_until_dead(&mut cluster, time)?;
         start_duplicate_and_leave(&mut cluster, time)?;
         join_dead_seed(&mut cluster, time)?;
@@ -108,15 +108,18 @@ fn setups() -> impl Strategy<Value = Setup> {
     )
 }
 
-fn sleep(cluster: &mut Cluster, time: Duration) -> Outcome {
+fn sleep(cluster: &mut Cluster, time: Duration, machines: Machines) -> Outcome {
     cluster.sleep(1, time);
     cluster.run_for(time / 2)?;
     expect_once(cluster, 1, Event::Asleep(AnnouncementOutcome::Acknowledged))?;
     let before = cluster.node_traffic(1);
     cluster.run_for(time / 3)?;
-    let after = cluster.node_traffic(1);
-    let is_quiet = after.packets_in == before.packets_in && after.packets_out == before.packets_out;
-    cluster.expect("a sleeper neither sends nor gets packets", is_quiet)?;
+    let traffic = cluster.node_traffic(1).since(before);
+    // A server may have restarted, so it gets reconnect pings.
+    let pings =
+        if machines == Machines::Servers { cluster.sum_stat(|it| it.reconnects) } else { 0 };
+    let is_quiet = traffic.packets_in <= pings && traffic.packets_out == traffic.packets_in;
+    cluster.expect("a sleeper neither sends nor gets other packets", is_quiet)?;
     cluster.run_for(time / 2)
 }
 
