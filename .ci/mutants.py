@@ -160,7 +160,7 @@ MUTANTS = [
         ("node/detection/isolation.rs", "&& !alive.asleep.is_zero()", "&& !MUTANT"),
     ]),
     Mutant(8, "a stopped server gets no reconnect pings", [
-        ("node/reconnect/lost_peers.rs", "row.is_live() && row.is_stopped()", "&& !MUTANT"),
+        ("table/row.rs", "self.is_live() && self.is_stopped()", "&& !MUTANT"),
     ]),
     Mutant(8, "a seed is not revisited", [
         ("node/joining/seeds/seed.rs",
@@ -220,7 +220,7 @@ MUTANTS = [
         ("node/shared.rs", "limit < tolerance", "&& !MUTANT"),
     ], message="a replacement gets its ID in time"),
     Mutant(12, "a server steps up before it has its list back", [
-        ("node/joining/initial_sync.rs", "if !self.core.is_server()", "|| MUTANT"),
+        ("node/reactions.rs", "self.has_lost_members_in_isolation()", "&& !MUTANT"),
     ], message="a node that begins to serve places all members"),
     Mutant(12, "a sleeper announces no margin", [
         ("node/shared.rs", "self.config.sleep_margin.saturating_mul(2", "- u32::from(MUTANT)"),

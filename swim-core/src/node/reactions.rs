@@ -66,7 +66,7 @@ impl<A: Address, S: Storage> Node<A, S> {
             self.confirm_row(sender.id);
         }
         self.joiner().step_initial_sync(SyncInput::Response);
-        if self.has_lost_members_in_isolation() {
+        if self.core.is_server() && self.has_lost_members_in_isolation() {
             self.joiner().regain_list();
         }
         let was_out_of_contact = self.end_silence();
@@ -223,7 +223,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if findings.may_list_departed {
             self.start_sweep();
         }
-        if let Some(peer) = findings.synced_with {
+        if let Some(peer) = findings.synced_with.filter(|_| !self.is_sweeping_for_list()) {
             let is_converged = self.sync.sessions().is_converged();
             self.joiner().record_table_synced(peer, is_converged);
         }

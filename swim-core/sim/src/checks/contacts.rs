@@ -120,8 +120,11 @@ impl Contacts {
 
     /// Returns whether `other` is a seed or a live member of `node`, which takes no search.
     fn is_in_touch(&self, cluster: &ClusterView<'_>, node: usize, other: usize) -> bool {
-        cluster.has_seed(node, other)
-            || self.contact_state(cluster, node, other) == Some(ContactState::Live)
+        match self.contact_state(cluster, node, other) {
+            Some(ContactState::Live) => true,
+            Some(ContactState::Absent) if !cluster.is_server(other) => false,
+            _ => cluster.has_seed(node, other),
+        }
     }
 
     fn must_search_for(&self, cluster: &ClusterView<'_>, node: usize, other: usize) -> bool {

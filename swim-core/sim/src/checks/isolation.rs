@@ -7,6 +7,7 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use swim_protocol::unstable::NodeExt;
 use swim_protocol::wire::{Message, Packet};
 use swim_protocol::{DeathCause, Event, Instant, NodeId};
 
@@ -29,6 +30,8 @@ pub(super) struct IsolationOracle {
     silent_peers: BTreeMap<NodeId, Instant>,
     /// When the node last became isolated, by its own clock.
     isolated_at: Instant,
+    /// Whether it has had a response since then.
+    has_response: bool,
     /// When the isolation began whose timeout is running, by the same clock.
     withheld_since: Instant,
     /// Whether deaths were still withheld at the last event outside an isolation.
@@ -54,6 +57,7 @@ impl IsolationOracle {
         );
         if is_response {
             self.deaths_while_cut_off = None;
+            self.has_response = true;
         }
         if is_response && self.silent_peers.contains_key(&packet.header.sender) {
             self.silent_peers.clear();
@@ -179,6 +183,7 @@ impl IsolationOracle {
             Event::MemberForgotten(id) => self.remove_peer(id),
             Event::Isolated => {
                 self.isolated_at = now;
+                self.has_response = false;
                 if !self.has_withheld_deaths {
                     self.withheld_since = now;
                 }
@@ -228,7 +233,10 @@ impl IsolationOracle {
             && !self.was_synchronized
             && node.is_synchronized();
         let is_simultaneous = cause != DeathCause::Isolation && now == self.isolated_at;
+        let is_fetching_list =
+            self.has_response && node.is_syncing() && cluster.is_server(observer);
         !node.is_isolated()
+            || is_fetching_list
             || is_starting_alone
             || now >= self.withheld_since.saturating_add(timeout)
             || self.reported_left.contains(&id)

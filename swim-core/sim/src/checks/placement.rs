@@ -18,14 +18,13 @@ use crate::violation::{Violation, require};
 #[derive(Debug, Default)]
 pub(crate) struct PlacementOracle {
     nodes: Vec<NodeWaits>,
-    is_disturbed: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 struct NodeWaits {
     is_serving: bool,
-    /// Whether no peer could respond at the last check during a fault.
-    was_cut_off: bool,
+    /// What the node placed when it was cut off, if no peer has been able to respond since.
+    placed_before_outage: Option<BTreeSet<NodeId>>,
     /// The members that all serving nodes have placed since this one began to wait.
     placed: Option<BTreeSet<NodeId>>,
     /// The members that the last snapshot must keep as absent, and those of the restored one.
@@ -66,20 +65,13 @@ impl PlacementOracle {
 
     /// Records the faults that are in effect now, and checks the waits for an ID.
     pub fn check_waits(&mut self, cluster: &ClusterView<'_>) -> Result<(), (usize, Violation)> {
-        let was_disturbed = core::mem::replace(&mut self.is_disturbed, is_disturbed(cluster));
-        if self.is_disturbed {
+        let is_disturbed = is_disturbed(cluster);
+        if is_disturbed {
             self.record_disturbance();
         }
         for (index, waits) in self.nodes.iter_mut().enumerate() {
-            if !waits.is_serving && self.is_disturbed {
-                let mut peers = (0..cluster.len()).filter(|&peer| peer != index);
-                // A device resumes at its first contact.
-                waits.was_cut_off =
-                    cluster.is_server(index) && !peers.any(|peer| cluster.can_respond(peer, index));
-            } else if was_disturbed && core::mem::take(&mut waits.was_cut_off) {
-                waits.placed = Some(placed_by_others(cluster, index));
-            }
-            if self.is_disturbed || !is_id_free(cluster, index) {
+            waits.follow_outage(cluster, index, is_disturbed);
+            if is_disturbed || !is_id_free(cluster, index) {
                 waits.id_free_since = None;
                 continue;
             }
@@ -112,7 +104,6 @@ impl PlacementOracle {
             return Ok(());
         }
         if !waits.is_serving {
-            waits.was_cut_off = false;
             waits.placed = (!is_disturbed(cluster) && !node.is_isolated())
                 .then(|| placed_by_others(cluster, index));
             return Ok(());
@@ -128,7 +119,11 @@ impl PlacementOracle {
         placed.retain(|id| still_placed.contains(id));
         let mut others = serving_others(cluster, index);
         // Otherwise the node has not joined a running cluster.
-        if others.any(|other| placed.contains(&other.id()) && places(node, other.id())) {
+        if others.any(|other| {
+            let listed = node.member(other.id()).filter(|it| it.status.is_live());
+            placed.contains(&other.id())
+                && listed.is_some_and(|it| it.generation == other.local().generation)
+        }) {
             let is_complete = placed.iter().all(|&id| places(node, id));
             require(READINESS, "a node that begins to serve places all members", is_complete)?;
             let is_outdated = |id| {
@@ -152,6 +147,27 @@ impl PlacementOracle {
             }
         }
         Ok(())
+    }
+}
+
+impl NodeWaits {
+    /// Starts the wait of a server when its outage ends together with all other faults. A device
+    /// resumes at its first contact.
+    fn follow_outage(&mut self, cluster: &ClusterView<'_>, index: usize, is_disturbed: bool) {
+        let Some(node) = cluster.node(index).filter(|_| cluster.is_server(index)) else { return };
+        let mut peers = (0..cluster.len()).filter(|&peer| peer != index);
+        if is_disturbed && !peers.any(|peer| cluster.can_respond(peer, index)) {
+            let live = node.members().filter(|it| it.status.is_live()).map(|it| it.id);
+            self.placed_before_outage.get_or_insert_with(|| live.collect());
+        } else if let Some(before) = self.placed_before_outage.take()
+            && !is_disturbed
+            && !self.is_serving
+        {
+            // A member that has joined meanwhile is missed like any other gossip.
+            let mut placed = placed_by_others(cluster, index);
+            placed.retain(|id| before.contains(id) || !node.is_synchronized());
+            self.placed = Some(placed);
+        }
     }
 }
 

@@ -47,14 +47,16 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
     /// that is alive again or has left.
     pub(crate) fn update_lost_peers(&mut self, core: &mut Core<A, S>, change: &RowChange) {
         let Some(row) = core.table.record(change.row) else { return };
-        // It is still one of the saved peers, and may have been running all along.
-        if row.is_absence_saved() {
-            return;
-        }
         if change.after != Status::Dead {
-            self.forget_lost_peer(row.id, row.address(), row.is_live().then(|| row.generation()));
-            // It is not probed, and may restart without a seed or saved peers, as after a crash.
-            if let Some(address) = row.address().filter(|_| row.is_live() && row.is_stopped()) {
+            // A member with a saved absence may have been running all along.
+            if !row.is_absence_saved() {
+                self.forget_lost_peer(
+                    row.id,
+                    row.address(),
+                    row.is_live().then(|| row.generation()),
+                );
+            }
+            if let Some(address) = row.address().filter(|_| row.may_return_unnoticed()) {
                 self.lost_peers.add_saved_peer(LostPeer::new(row.id, address, core.now));
             }
             return;

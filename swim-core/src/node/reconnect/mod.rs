@@ -127,8 +127,7 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
         if is_acked {
             core.stats.reconnects_acked.inc();
             // A server that has announced a sleep may be about to exit.
-            if !core.table.find_record(sender).is_some_and(|row| row.is_live() && row.is_stopped())
-            {
+            if !core.table.find_record(sender).is_some_and(|row| row.may_return_unnoticed()) {
                 self.lost_peers.remove(sender, None);
             }
         }
