@@ -55,8 +55,8 @@
 //!
 //! After a broadcast, [`Swim::leave`](swim_embassy::Swim::leave) and
 //! [`Swim::sleep_until`](swim_embassy::Swim::sleep_until) wait for other members to fetch it, which
-//! usually takes one [`linger`](MessagesConfig::linger) of a second. If no member confirms it within
-//! ten seconds, they fail with `Unconfirmed`. Without a recent message, they do not wait.
+//! usually takes one [`linger`](MessagesConfig::linger) of a second. If no member confirms it
+//! within ten seconds, they fail with `Unconfirmed`. Without a recent message, they do not wait.
 //!
 //! # Features
 //!

@@ -12,8 +12,8 @@
 //! ```
 //!
 //! A member keeps its keys for five minutes after SIGTERM, Ctrl-C or a crash, and its next process
-//! needs no seed. If it stays away, the others copy its share. To scale down without that wait, stop
-//! a member and send `remove NAME` to another one.
+//! needs no seed. If it stays away, the others copy its share. To scale down without that wait,
+//! stop a member and send `remove NAME` to another one.
 //!
 //! This is not a database: the last write wins by the wall clock, nothing is ever deleted, a repair
 //! lists all keys, and the TCP port has no authentication.

@@ -177,8 +177,8 @@ impl MemberWatch {
     /// [`owners`](Self::owners).
     ///
     /// A member that has crashed keeps its keys for its
-    /// [`pause_tolerance`](crate::Config::pause_tolerance), so raise that to the time that a restart
-    /// may take.
+    /// [`pause_tolerance`](crate::Config::pause_tolerance), so raise that to the time that a
+    /// restart may take.
     #[doc(alias = "stateful")]
     #[must_use]
     pub fn with_suspected(self) -> Self {

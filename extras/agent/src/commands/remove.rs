@@ -31,8 +31,8 @@ Examples:
 pub struct Args {
     /// The name of the member.
     name: String,
-    /// Also remove a member that may only be restarting: one that is asleep, or has been suspect for
-    /// 30 s of a longer pause tolerance. Programs that place data on it then move that data.
+    /// Also remove a member that may only be restarting: one that is asleep, or has been suspect
+    /// for 30 s of a longer pause tolerance. Programs that place data on it then move that data.
     #[arg(long)]
     // Agents of earlier releases reject a field that they do not know.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -47,7 +47,8 @@ pub struct Removed {
 
 /// # Errors
 ///
-/// Returns an error if the member is unknown or cannot be removed, or if the agent does not respond.
+/// Returns an error if the member is unknown or cannot be removed, or if the agent does not
+/// respond.
 pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
     let removed: Removed = target.client().await?.post("/v1/remove", &args).await?;
     target.print_text_or_json(&removed, |removed| {
@@ -101,7 +102,7 @@ pub async fn exclude_from_key_changes(swim: &Cluster, id: NodeId) -> Result<Quer
 fn refusal(name: &str, member: &MemberInfo, is_forced: bool) -> ApiError {
     let reason = match member.status {
         _ if member.asleep && !is_forced => {
-            "has announced an absence, and may only be restarting; if it will not return, pass --force"
+            "is asleep, and may only be restarting; if it will not return, pass --force"
         }
         Status::Suspect if !is_forced => {
             "is suspect, and may only be restarting; wait until it is dead, or pass --force"

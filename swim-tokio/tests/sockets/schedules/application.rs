@@ -116,7 +116,8 @@ impl Application {
         self.swim.lifecycle() == Lifecycle::Alive
     }
 
-    /// Returns whether the member has yet to find its cluster, which a departure first searches for.
+    /// Returns whether the member has yet to find its cluster, which a departure first searches
+    /// for.
     pub fn is_joining(&self) -> bool {
         !self.swim.is_synchronized() && self.swim.live_count() == 1
     }
