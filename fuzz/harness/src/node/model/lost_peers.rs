@@ -1,6 +1,6 @@
 //! **Reconnect pings**: which dead members the node remembers, and that it keeps pinging.
 //!
-//! Peers from a previous run and stopped servers are left out, because they give way to any member
+//! Peers from a previous run and absent members are left out, because they give way to any member
 //! that dies.
 
 use swim_protocol::wire::Message;
@@ -13,8 +13,8 @@ use crate::node::setup::{Addr, LOCAL};
 #[derive(Default)]
 pub struct LostPeers {
     peers: Vec<LostPeer>,
-    /// Whether the node has added a stopped server, and cannot have removed any peer since.
-    has_stopped_server: bool,
+    /// Whether the node has added an absent member, and cannot have removed any peer since.
+    has_absent_member: bool,
     /// The latest time for the next reconnect ping.
     pub ping_by: Option<Micros>,
 }
@@ -29,7 +29,7 @@ struct LostPeer {
 impl LostPeers {
     pub fn remove(&mut self, id: NodeId) {
         self.peers.retain(|peer| peer.id != id);
-        self.has_stopped_server = false;
+        self.has_absent_member = false;
     }
 }
 
@@ -49,11 +49,11 @@ impl Model {
     pub(super) fn update_lost_peers(&mut self, id: NodeId) {
         let member = &self.members[&id];
         let peers = &mut self.lost.peers;
-        if member.is_absence_saved() {
-            return;
-        }
         if member.state.status() != Status::Dead {
-            self.lost.has_stopped_server = member.is_live() && member.is_stopped();
+            self.lost.has_absent_member = member.may_return_unnoticed();
+            if member.is_absence_saved() {
+                return;
+            }
             self.saved_absences.waiting.remove(&id);
             return peers.retain(|peer| peer.id != id && !member.is_at(peer.address));
         }
@@ -78,8 +78,8 @@ impl Model {
             is_kept && !(is_expired && has_expired_any)
         });
         let interval = micros(self.config.reconnect_interval);
-        self.lost.has_stopped_server &= !has_expired_any;
-        let has_target = !self.lost.peers.is_empty() || self.lost.has_stopped_server;
+        self.lost.has_absent_member &= !has_expired_any;
+        let has_target = !self.lost.peers.is_empty() || self.lost.has_absent_member;
         if interval == 0 || !has_target || !self.is_probing() {
             self.lost.ping_by = None;
             return;
@@ -90,7 +90,7 @@ impl Model {
             self.note(if has_dead {
                 "Reconnect pings"
             } else {
-                "Reconnect pings: a stopped server"
+                "Reconnect pings: an absent member"
             });
             self.lost.ping_by = None;
         }

@@ -165,6 +165,12 @@ impl Member {
         self.is_absent && !self.has_capability(DEVICE)
     }
 
+    /// Returns whether the member gets reconnect pings although it is live, because it may be
+    /// running without knowing of this node.
+    pub fn may_return_unnoticed(&self) -> bool {
+        (self.is_live() && self.is_stopped()) || self.is_absence_saved()
+    }
+
     pub fn is_tolerant_suspect(&self) -> bool {
         self.state.status() == Status::Suspect
             && tolerated_time(self.tolerance()) > MAX_TIME_TO_RESPOND

@@ -736,10 +736,15 @@ impl Model {
         {
             self.record_contact(&packet.header);
         } else if after.reconnects_acked > self.stats.reconnects_acked {
-            self.lost.remove(sender);
+            // A server that has announced a sleep may be about to exit.
+            if !self.members.get(&sender).is_some_and(Member::may_return_unnoticed) {
+                self.lost.remove(sender);
+            }
             if self.is_active {
                 self.record_contact(&packet.header);
-                self.handle_digest(ack.digest_result, after);
+                if self.members.get(&sender).is_none_or(|it| it.state != State::Asleep) {
+                    self.handle_digest(ack.digest_result, after);
+                }
             }
         } else {
             if after.acks_unexpected > self.stats.acks_unexpected {
@@ -902,9 +907,7 @@ impl Model {
                 _ => continue,
             };
             let Some(member) = self.members.get(&target) else { continue };
-            // These members may be running without knowing of this node, which does not probe them.
-            let is_sought = member.is_absence_saved() || (member.is_live() && member.is_stopped());
-            if is_sought && sent.is_reconnect_ping() && reconnects > 0 {
+            if member.may_return_unnoticed() && sent.is_reconnect_ping() && reconnects > 0 {
                 reconnects -= 1;
                 continue;
             }

@@ -130,12 +130,17 @@ impl Probe {
 
 impl Model {
     pub(super) fn run_probe_timers(&mut self) {
+        let is_reconnecting = self.now < self.isolation.last_contact_at;
         // Like the node, leave any further steps to the next call.
         for _ in 0..=self.limits.probes {
             if self.is_deferred(usize::from(self.config.indirect_probes) + 2) {
                 return;
             }
             match self.probes.iter().position(|it| it.step_at.is_some_and(|at| at <= self.now)) {
+                Some(index) if is_reconnecting && self.probes[index].is_last_stage() => {
+                    self.note("Sleep: the link gets time to come up");
+                    self.probes[index].step_at = None;
+                }
                 Some(index) if self.is_outdated(&self.probes[index]) => {
                     let target = self.probes[index].target;
                     self.cancel_probes(target);
@@ -388,8 +393,7 @@ impl Model {
         if is_silent {
             self.timers.worsen_health();
         }
-        let is_reconnecting = self.now < self.isolation.last_contact_at;
-        if lacks_witness || self.isolation.is_isolated || is_reconnecting {
+        if lacks_witness || self.isolation.is_isolated {
             self.events.silent_probes += 1;
             if self.events.silent_probes >= 4 {
                 self.warn_of_failing_probes();
@@ -404,9 +408,6 @@ impl Model {
         }
         if self.isolation.is_isolated {
             return;
-        }
-        if is_reconnecting {
-            return self.note("Sleep: the link gets time to come up");
         }
         if witnesses == 0 && self.is_holding_down(&self.members[&target]) {
             return self.note("Hold-down");
