@@ -209,6 +209,10 @@ impl<A: Address, S: Storage> Node<A, S> {
             return;
         }
         for (peer, absence) in absences {
+            // A guess is not worth the row of a member.
+            if self.core.is_table_full() {
+                break;
+            }
             self.merge_update(&absence.to_update(peer.address, peer.generation), Spread::Gossip);
         }
         // Those that have returned may list this node as absent too, and so not probe it.

@@ -12,8 +12,11 @@ pub(crate) const FLEET_ROWS: u8 = 32;
 
 /// Returns whether every live row is the current record of a running member, or an absence.
 pub(crate) fn are_views_current(cluster: &ClusterView<'_>) -> bool {
-    let mut rows = cluster.live_nodes().flat_map(|node| live_rows(cluster, node));
-    rows.all(|listed| process_with_record(cluster, &listed).is_some() || cluster.is_absent(&listed))
+    cluster.live_nodes().all(|node| {
+        live_rows(cluster, node).all(|listed| {
+            process_with_record(cluster, &listed).is_some() || cluster.is_absent(node, &listed)
+        })
+    })
 }
 
 /// Returns whether every table with a free row lists what its peers list.
@@ -35,7 +38,7 @@ fn is_filled(cluster: &ClusterView<'_>, node: usize) -> bool {
     }
     let peers = live_rows(cluster, node).filter_map(|listed| process_with_record(cluster, &listed));
     let theirs = peers.flat_map(|peer| live_rows(cluster, peer));
-    let mut theirs = theirs.filter(|member| !cluster.is_absent(member));
+    let mut theirs = theirs.filter(|member| !member.asleep);
     theirs.all(|member| live_rows(cluster, node).any(|listed| listed.id == member.id))
 }
 

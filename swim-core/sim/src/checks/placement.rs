@@ -127,8 +127,8 @@ impl PlacementOracle {
             let is_complete = placed.iter().all(|&id| places(node, id));
             require(READINESS, "a node that begins to serve places all members", is_complete)?;
             let is_outdated = |id| {
-                !cluster.processes.iter().any(|it| it.id == id && it.node.is_some())
-                    && serving_others(cluster, index).all(|other| !places(other, id))
+                serving_others(cluster, index).all(|other| !places(other, id))
+                    && serving_others(cluster, index).any(|other| other.member(id).is_some())
             };
             // Only a saved absence has such a low incarnation.
             let is_revived = node.members().any(|it| {

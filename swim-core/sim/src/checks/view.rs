@@ -81,17 +81,11 @@ impl<'c> ClusterView<'c> {
         process.storage.limits() == SimLimits::Server && process.max_rows >= 64
     }
 
-    /// Returns whether a row keeps the place of a member that is not running, or is a stranger to
-    /// all others.
-    pub fn is_absent(&self, listed: &Member<'_, SimAddress>) -> bool {
-        let is_known = |returned: usize| {
-            let process = self.node(returned).map(|node| node.local().generation);
-            self.live_nodes().filter(|&other| other != returned).any(|other| {
-                let row = self.node(other).and_then(|other| other.member(listed.id));
-                row.is_some_and(|row| Some(row.generation) == process)
-            })
-        };
-        listed.asleep && !self.live_nodes().any(|node| self.id(node) == listed.id && is_known(node))
+    /// Returns whether a row of `viewer` keeps the place of a member that is not running, or has
+    /// returned without knowing the viewer.
+    pub fn is_absent(&self, viewer: usize, listed: &Member<'_, SimAddress>) -> bool {
+        let knows_viewer = |node| self.status_seen_by(node, viewer).is_some_and(Status::is_live);
+        listed.asleep && !self.live_nodes().any(|it| self.id(it) == listed.id && knows_viewer(it))
     }
 
     pub fn reads_icmp(&self, node: usize) -> bool {

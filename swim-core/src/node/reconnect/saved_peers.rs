@@ -10,6 +10,7 @@
 //! Rules in `PROTOCOL.md`: **Saved peers**, **Saved absences**.
 
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 
 use crate::address::Address;
 use crate::config::LOST_PEER_TIMEOUT;
@@ -38,6 +39,8 @@ pub(crate) struct SavedPeers<A> {
     pub(super) departed_tried_at: Instant,
     /// The peers to list as absent if no running member remembers them.
     pub(super) absences: BTreeMap<NodeId, (SavedPeer<A>, SavedAbsence)>,
+    /// The saved peers that have turned out to be the same process, while there are `absences`.
+    kept_running: Vec<NodeId>,
 }
 
 impl<A: Address, S: Storage> Reconnect<A, S> {
@@ -91,13 +94,21 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
         self.saved.absences.contains_key(&id)
     }
 
-    /// Removes the restored absences, and returns those of peers that this node may list.
+    /// Removes the restored absences, and returns those of peers that the table lacks. A server that
+    /// has kept running knows better.
     pub(crate) fn take_saved_absences(
         &mut self,
         core: &mut Core<A, S>,
     ) -> impl Iterator<Item = (SavedPeer<A>, SavedAbsence)> + use<A, S> {
         let mut absences = core::mem::take(&mut self.saved.absences);
-        absences.retain(|_, (peer, _)| core.check_saved_peer(peer.id, peer.address).is_ok());
+        let kept_running = core::mem::take(&mut self.saved.kept_running);
+        let mut rows = kept_running.iter().filter_map(|&id| core.table.find_record(id));
+        if rows.any(|row| row.is_live_server() && !row.is_absent()) {
+            absences.clear();
+        }
+        absences.retain(|&id, (peer, _)| {
+            core.table.find_record(id).is_none() && core.check_saved_peer(id, peer.address).is_ok()
+        });
         absences.into_values()
     }
 
@@ -146,6 +157,7 @@ impl<A: Copy> SavedPeers<A> {
             departed_pings_left: 0,
             departed_tried_at: Instant::ZERO,
             absences: BTreeMap::new(),
+            kept_running: Vec::new(),
         }
     }
 
@@ -158,6 +170,9 @@ impl<A: Copy> SavedPeers<A> {
         self.absences.remove(&id);
         let Some((_, saved_generation)) = self.peers.remove(&id.sort_key()) else { return };
         let has_kept_running = saved_generation.is_some() && saved_generation == live_generation;
+        if has_kept_running && !self.absences.is_empty() {
+            self.kept_running.push(id);
+        }
         if has_kept_running && self.contact_departed_at.take().is_some() {
             self.peers.retain(|_, (peer, _)| !peer.has_departed);
         }

@@ -23,6 +23,8 @@ pub struct AbsentPeer {
 pub struct SavedAbsences {
     /// The restored absences that are not listed yet.
     pub waiting: BTreeMap<NodeId, AbsentPeer>,
+    /// The peers that were restored with them.
+    restored: Vec<NodeId>,
     /// Whether the current step has listed any.
     pub are_just_listed: bool,
     /// Whether the initial sync waits for a seed that has claimed a complete table.
@@ -63,6 +65,7 @@ impl Model {
         for peer in peers {
             if self.is_missing(peer.address.id()) {
                 self.saved_absences.waiting.insert(peer.address.id(), peer.clone());
+                self.saved_absences.restored.push(peer.address.id());
             }
         }
     }
@@ -94,39 +97,34 @@ impl Model {
         }
         let mut peers = core::mem::take(&mut self.saved_absences.waiting);
         peers.retain(|id, peer| {
-            self.is_missing(*id)
+            !self.members.contains_key(id)
                 && peer.address != self.address
                 && is_address_allowed(&peer.address)
         });
         if self.saved_absences.has_found_cluster {
             return self.note("Saved absences: a running cluster knows better");
         }
-        if self.saved_absences.may_have_found_cluster && !self.has_node_listed(&peers, node) {
+        // The node decides whether a server that is back was the same process when they first met.
+        let restored = core::mem::take(&mut self.saved_absences.restored);
+        let may_have_kept_running = restored
+            .iter()
+            .filter_map(|id| self.members.get(id))
+            .any(|it| it.state.status().is_live() && !it.is_absence_saved());
+        let is_listed = node.members.iter().any(|it| peers.contains_key(&it.row.id));
+        if (self.saved_absences.may_have_found_cluster || may_have_kept_running) && !is_listed {
             return;
         }
-        if matches!(input, Input::Timeout { .. }) && !peers.is_empty() {
+        if matches!(input, Input::Timeout { .. }) && !peers.is_empty() && !self.is_table_full() {
             self.claim_timed_round();
         }
         for (id, peer) in peers {
+            if self.is_table_full() {
+                break;
+            }
             self.note("Saved absences");
             self.saved_absences.are_just_listed = true;
             self.merge(id, peer.record(), Spread::Gossiped);
         }
-    }
-
-    fn has_node_listed(
-        &mut self,
-        peers: &BTreeMap<NodeId, AbsentPeer>,
-        node: &NodeView<'_>,
-    ) -> bool {
-        let is_new = |id: &NodeId| !self.members.contains_key(id);
-        let is_listed =
-            node.members.iter().any(|it| peers.contains_key(&it.row.id) && is_new(&it.row.id));
-        let is_visible = peers.keys().any(is_new) && 1 + self.members.len() < self.limits.rows;
-        if !is_listed && !is_visible && !peers.is_empty() {
-            self.stop("a saved absence may have been merged without a new row");
-        }
-        is_listed
     }
 
     pub(super) fn check_saved_absences(&mut self, node: &NodeView<'_>) {

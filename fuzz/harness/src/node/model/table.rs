@@ -188,7 +188,7 @@ impl Model {
         Rank::Distance(by_host.unsigned_abs().min(by_id.unsigned_abs()))
     }
 
-    fn is_table_full(&self) -> bool {
+    pub(super) fn is_table_full(&self) -> bool {
         1 + self.count(|member| member.state.visible().is_live()) >= self.limits.rows
     }
 }
