@@ -31,7 +31,7 @@ impl Caller {
         self.requested.borrow_mut().is_leaving = true;
         let rejoins = self.requested.borrow().rejoins_after_leave;
         environment.is_responsive[self.host].set(false);
-        let was_joining = self.is_joining();
+        let was_synchronized = self.swim.is_synchronized();
         let result = unless_closed(self.swim.leave().await)?;
         let has_rejoined = self.requested.borrow().rejoins_after_leave != rejoins;
         let is_true = match result {
@@ -43,7 +43,7 @@ impl Caller {
         // A member with a full table acks without storing the leave, which does not count.
         let may_fail = environment.has_faults.get()
             || environment.has_small_tables.get()
-            || (was_joining && self.swim.live_count() == 1 && !self.has_responsive_seed())
+            || (!was_synchronized && self.swim.live_count() == 1 && !self.has_responsive_seed())
             || self.config.leave_timeout < SUFFICIENT_LEAVE_TIMEOUT;
         let has_failed = !matches!(result, Ok(_) | Err(LeaveError::Canceled));
         self.require(may_fail || !has_failed, "a leave without faults is acked", &result);
