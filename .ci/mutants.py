@@ -141,12 +141,15 @@ MUTANTS = [
          ".divided_by(if MUTANT { 2 } else { 1 })"),
     ]),
     Mutant(6, "a long tolerance delays stepping down", [
-        ("node/shared.rs", "if !self.is_server()", "|| MUTANT"),
+        ("node/shared.rs", "if self.is_server()", "&& !MUTANT"),
     ], message="a node without responses is isolated"),
     Mutant(6, "overdue members do not count as silent", [
         ("node/detection/isolation.rs", "&|row| !row.is_asleep()",
          "&& !(MUTANT && row.is_absent())"),
     ], message="a node that is cut off does not serve all keys"),
+    Mutant(6, "a server whose link flaps steps up alone", [
+        ("node/detection/isolation.rs", "self.join.is_regaining_list(&self.core)", "&& !MUTANT"),
+    ], message="a node that has lost its peers stays isolated"),
     Mutant(7, "a leave is merged as a death", [
         ("node/records/mod.rs", "let before = self.core.status_for_log(update.id);",
          "if MUTANT && update.state.status == Status::Left {"
@@ -217,7 +220,7 @@ MUTANTS = [
         ("node/joining/id_conflict.rs", "holder.is_stopped()", "&& !MUTANT"),
     ], message="a replacement gets its ID in time"),
     Mutant(12, "a killed member keeps its ID for its whole tolerance", [
-        ("node/shared.rs", "limit < tolerance", "&& !MUTANT"),
+        ("node/shared.rs", "self.long_tolerance(member).is_some()", "&& !MUTANT"),
     ], message="a replacement gets its ID in time"),
     Mutant(12, "a server steps up before it has its list back", [
         ("node/reactions.rs", "self.has_lost_members_in_isolation()", "&& !MUTANT"),
@@ -231,6 +234,9 @@ MUTANTS = [
     ], message="an absent member is not suspected before it is due"),
     Mutant(12, "saved absences are dropped", [
         ("node/reactions.rs", "if self.join.has_found_complete_table()", "|| MUTANT"),
+    ], message="a restored node places the absent members"),
+    Mutant(12, "a crash of all members loses their places", [
+        ("node/snapshot/absence.rs", "core.long_tolerance(&row)", ".filter(|_| !MUTANT)"),
     ], message="a restored node places the absent members"),
     Mutant(12, "saved absences overrule a running cluster", [
         ("node/reactions.rs", "if self.join.has_found_complete_table()", "&& !MUTANT"),
@@ -247,7 +253,7 @@ MUTANTS = [
         ("node/joining/readiness.rs", "has_reason && core.is_alone()", "&& !MUTANT"),
     ], message="does not report that it has no peers"),
     tokio_mutant("a rejoin drops a pending leave without a result", [
-        ("runner/commands.rs", "state.result.or(Some(Err(LeaveError::Canceled))",
+        ("runner/commands.rs", "result.or(Some(Err(LeaveError::Canceled))",
          ".filter(|_| !MUTANT)"),
     ], "Closed means stopped"),
     tokio_mutant("a first seed ends readiness without an event", [
@@ -257,9 +263,10 @@ MUTANTS = [
         ("handle.rs", "if matches!(self.lifecycle(), Lifecycle::Leaving | Lifecycle::Left)",
          "&& !MUTANT"),
     ], "a join waits only for a failing seed"),
-    embassy_mutant("a replaced sleep is acknowledged", [
-        ("handle.rs", "sleep_count.get() != number", "&& !MUTANT"),
-    ], "no member dies without a fault"),
+    embassy_mutant("a canceled sleep is acknowledged", [
+        ("handle.rs", "match self.shared.with_node(|node| node.departure_result(sleep)) {",
+         "Some(Err(LeaveError::Canceled)) if MUTANT => Ok(AnnouncementOutcome::Acknowledged),"),
+    ], "the result of a sleep is true"),
     embassy_mutant("a new address of the link is not advertised", [
         ("runner.rs", "if address == self.link_address", "|| MUTANT"),
     ], "every listed member runs as listed"),

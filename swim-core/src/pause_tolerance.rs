@@ -10,7 +10,7 @@ use crate::time::CompactDuration;
 pub(crate) const MAX_PAUSE_TOLERANCE: Duration = Duration::from_secs(3_600);
 
 /// The tolerance of the slowest preset.
-const MAX_TIME_TO_RESPOND: CompactDuration = CompactDuration::from_secs(30);
+pub(crate) const MAX_TIME_TO_RESPOND: CompactDuration = CompactDuration::from_secs(30);
 
 /// Returns the part of `tolerance` that times anything but a death. The rest only keeps the place
 /// of a member that is down.

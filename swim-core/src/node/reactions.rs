@@ -203,7 +203,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if !self.reconnect.has_saved_absences() || !self.is_synchronized() {
             return;
         }
-        let absences = self.reconnect.take_saved_absences(&mut self.core);
+        let absences = self.reconnect.take_saved_absences(&self.core);
         // A peer with a complete table knows who is absent now.
         if self.join.has_found_complete_table() {
             return;

@@ -9,7 +9,7 @@ use crate::crypto::CryptoState;
 use crate::crypto::secret::HashDomain;
 use crate::member::{Incarnation, NodeId, RecordVersion, Status};
 use crate::node::{Lifecycle, OutgoingPacket};
-use crate::pause_tolerance::time_to_respond;
+use crate::pause_tolerance::MAX_TIME_TO_RESPOND;
 use crate::rng::Rng;
 use crate::stats::Stats;
 use crate::storage::{EmbeddedLimits, Limits, List, MAX_OUTBOX_LEN, Storage};
@@ -116,14 +116,18 @@ impl<A: Address, S: Storage> Core<A, S> {
         cfg!(feature = "alloc") && !self.table.local_record().is_device()
     }
 
+    /// Returns the tolerance toward a member if it is so long that it keeps the member's place.
+    pub(super) fn long_tolerance(&self, member: &MemberRecord<A>) -> Option<CompactDuration> {
+        let tolerance = self.config.tolerance_toward(member.pause_tolerance);
+        (tolerance > MAX_TIME_TO_RESPOND).then_some(tolerance)
+    }
+
     /// Returns whether a member has had its time to respond to a suspicion, so that only a long
     /// tolerance keeps its place.
     pub(super) fn is_down(&self, member: &MemberRecord<A>) -> bool {
-        let tolerance = self.config.tolerance_toward(member.pause_tolerance);
-        let limit = time_to_respond(tolerance);
-        limit < tolerance
+        self.long_tolerance(member).is_some()
             && member.status() == Status::Suspect
-            && self.now.compact_since(member.since) >= limit
+            && self.now.compact_since(member.since) >= MAX_TIME_TO_RESPOND
     }
 
     pub(super) fn is_alone(&self) -> bool {
@@ -196,20 +200,25 @@ impl<A: Address, S: Storage> Core<A, S> {
 
     /// Returns how long this node can be out of contact before its table is in doubt.
     pub(super) fn silence_timeout(&self) -> CompactDuration {
-        let by_tolerance = self.config.pause_tolerance.saturating_mul(LOST_CONTACT_TOLERANCES);
-        by_tolerance.max(self.config.probe_interval.saturating_mul(LOST_CONTACT_PROBE_INTERVALS))
+        self.silence_timeout_for(self.config.pause_tolerance)
     }
 
     /// Returns after how long without a response this node looks for an isolation. A server does
     /// not wait longer than its preset would, so that it steps down before its keys move.
     pub(super) fn contact_timeout(&self) -> CompactDuration {
-        let timeout = self.silence_timeout();
-        if !self.is_server() {
-            return timeout;
-        }
-        let by_preset = self.config.preset_pause_tolerance.saturating_mul(LOST_CONTACT_TOLERANCES);
-        let by_probes = self.config.probe_interval.saturating_mul(LOST_CONTACT_PROBE_INTERVALS);
-        timeout.min(by_preset.max(by_probes))
+        if self.is_server() { self.short_silence_timeout() } else { self.silence_timeout() }
+    }
+
+    /// Like [`silence_timeout`](Self::silence_timeout), but a long tolerance does not extend it.
+    pub(super) fn short_silence_timeout(&self) -> CompactDuration {
+        self.silence_timeout_for(
+            self.config.pause_tolerance.min(self.config.preset_pause_tolerance),
+        )
+    }
+
+    fn silence_timeout_for(&self, tolerance: CompactDuration) -> CompactDuration {
+        let by_tolerance = tolerance.saturating_mul(LOST_CONTACT_TOLERANCES);
+        by_tolerance.max(self.config.probe_interval.saturating_mul(LOST_CONTACT_PROBE_INTERVALS))
     }
 
     /// Returns how long after its sleep a member with this node's settings is probed again. The

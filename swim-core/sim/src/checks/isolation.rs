@@ -127,6 +127,9 @@ impl IsolationOracle {
         event: &Event<SimAddress>,
     ) -> Result<(), Violation> {
         self.record_event(cluster, observer, event);
+        if *event == Event::IsolationEnded {
+            return check_end_of_isolation(cluster, observer);
+        }
         let Event::MemberDead { id, cause } = *event else { return Ok(()) };
         if !self.has_lost_contact_with(cluster, lists, observer, id) {
             self.remove_peer(id);
@@ -154,8 +157,11 @@ impl IsolationOracle {
         let Some(deaths) = &mut self.deaths_while_cut_off else { return Ok(()) };
         *deaths += 1;
         let undisturbed = time_cut_off_undisturbed(cluster, lists, observer);
+        // A response can be in flight when the outage begins.
+        let lost_contact =
+            lost_contact_time(&cluster.config_of(observer)) + cluster.limits.interval;
         let must_step_down = *deaths >= MIN_SILENT_PEERS
-            && undisturbed >= lost_contact_time(&cluster.config_of(observer))
+            && undisturbed >= lost_contact
             && cluster.processes[observer].start_alone_after.is_none();
         let serves_all = node.live_count() == 1 && node.is_synchronized() && !node.is_isolated();
         let expected = "a node that is cut off does not serve all keys";
@@ -242,6 +248,22 @@ impl IsolationOracle {
             || self.reported_left.contains(&id)
             || (is_simultaneous && cluster.grants(Exemption::SimultaneousDeath))
     }
+}
+
+/// Checks that a server does not resume with all keys while it only presumes that others are dead.
+fn check_end_of_isolation(cluster: &ClusterView<'_>, index: usize) -> Result<(), Violation> {
+    let Some(node) = cluster.node(index).filter(|_| cluster.is_server(index)) else {
+        return Ok(());
+    };
+    let is_presumed = |id| node.gossiped_status(id).is_none();
+    let serves_all = cluster.is_running_member(index)
+        && node.live_count() == 1
+        && node.members().any(|member| is_presumed(member.id));
+    require(
+        rule::ISOLATION_IS_NOTICED,
+        "a node that has lost its peers stays isolated",
+        !serves_all,
+    )
 }
 
 /// Stalls delay the loss of contact, so the time during which the node was degraded does not count.

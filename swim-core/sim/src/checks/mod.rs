@@ -87,11 +87,11 @@ impl Checks {
     }
 
     /// Records that a new process of a node has started.
-    pub fn record_start(&mut self, index: usize) {
+    pub fn record_start(&mut self, index: usize, now: Instant) {
         self.inputs[index].record_start();
         self.isolation[index] = IsolationOracle::default();
         self.contacts.record_start(index);
-        self.placement.record_start(index);
+        self.placement.record_start(index, now);
         if let Some(observers) = &mut self.observers {
             observers.record_start(index);
         }

@@ -4,6 +4,7 @@
 //! Faults can make any list short, and any wait long. So both checks apply only to waits during
 //! which links and processes have worked, whatever has happened before.
 
+use core::time::Duration;
 use std::collections::BTreeSet;
 
 use swim_protocol::{Incarnation, Instant, Lifecycle, Member, NodeId, Status};
@@ -30,15 +31,19 @@ struct NodeWaits {
     /// The members that the last snapshot must keep as absent, and those of the restored one.
     saved: Vec<NodeId>,
     restored: Vec<NodeId>,
+    started_at: Instant,
+    saved_at: Instant,
     /// Since when nothing has kept the node from regaining its ID.
     id_free_since: Option<Instant>,
 }
 
 impl PlacementOracle {
-    pub fn record_start(&mut self, index: usize) {
+    pub fn record_start(&mut self, index: usize, now: Instant) {
         let waits = entry_or_default(&mut self.nodes, index);
         let saved = core::mem::take(&mut waits.saved);
-        *waits = NodeWaits { saved, is_serving: true, ..NodeWaits::default() };
+        let (started_at, saved_at) = (now, waits.saved_at);
+        *waits =
+            NodeWaits { saved, saved_at, started_at, is_serving: true, ..NodeWaits::default() };
     }
 
     /// Records which members a snapshot must keep as absent.
@@ -47,8 +52,10 @@ impl PlacementOracle {
         let has_stopped = node.local().asleep && cluster.is_server(index);
         let is_saved = |it: &Member<'_, _>| {
             let is_away = it.asleep && is_stopped(cluster, it.id);
-            it.status == Status::Alive && (is_away || (has_stopped && !it.asleep))
+            let is_store = it.pause_tolerance > Some(Duration::from_secs(30));
+            it.status == Status::Alive && (is_away || ((has_stopped || is_store) && !it.asleep))
         };
+        self.nodes[index].saved_at = cluster.now;
         self.nodes[index].saved = node.members().filter(is_saved).map(|it| it.id).collect();
     }
 
@@ -139,11 +146,19 @@ impl PlacementOracle {
             let expected = "a running cluster overrules a saved absence";
             require(ABSENCE_KEEPS_ITS_PLACE, expected, !is_revived)?;
         }
+        let saved_at = self.nodes[index].saved_at;
+        let has_kept_running = |it: &usize| *it != index && self.nodes[*it].started_at <= saved_at;
+        let earlier = (0..cluster.len()).filter(has_kept_running).filter_map(|it| cluster.node(it));
+        let trusted: Vec<_> = serving_others(cluster, index).chain(earlier).collect();
         for id in restored {
-            if is_stopped(cluster, id) && serving_others(cluster, index).all(|it| places(it, id)) {
+            let mut processes = cluster.processes.iter().filter(|process| process.id == id);
+            let is_down =
+                processes.all(|it| it.node.is_none() && it.removed_at.or(it.left_at).is_none());
+            if is_down && trusted.iter().all(|other| places(other, id)) {
                 covered_rules.insert(ABSENCE_KEEPS_ITS_PLACE);
+                // A tombstone is newer than the snapshot.
                 let expected = "a restored node places the absent members";
-                require(ABSENCE_KEEPS_ITS_PLACE, expected, places(node, id))?;
+                require(ABSENCE_KEEPS_ITS_PLACE, expected, node.member(id).is_some())?;
             }
         }
         Ok(())

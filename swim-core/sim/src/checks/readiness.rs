@@ -94,6 +94,7 @@ impl Waits {
         };
         require(READINESS, "the reason for a wait is true", is_reason_true)?;
         let may_wait = has_peer
+            || !node.is_alone()
             || !process.seeds.is_empty()
             || self.waited <= INTERVALS_BEFORE_START * interval;
         require(READINESS, "a node whose peers have all left starts alone", may_wait)?;

@@ -55,7 +55,7 @@ impl TimeLimits {
             recovery: 8 * interval,
             detection,
             step_down,
-            takeover: step_down + Duration::from_secs(120),
+            takeover: step_down + (6 * by_preset).max(Duration::from_secs(120)),
             report: detection.saturating_add(config.isolation_timeout.max(4 * tolerance)),
             unwitnessed_report: 3_600 * interval,
             convergence: 12 * lost_contact.max(config.reconnect_interval),

@@ -137,7 +137,7 @@ impl Cluster {
         let layer = application.start(&mut host, &node);
         self.processes[index].start(Layered::new(node, (layer, None)));
         self.recorder.log_process(self.now, index, "starts");
-        self.checks.record_start(index);
+        self.checks.record_start(index, self.now);
         self.drain_output(index)?;
         self.check_and_schedule_deadline(index)
     }

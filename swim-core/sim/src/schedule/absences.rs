@@ -99,7 +99,11 @@ impl Generator {
             let member = members[0];
             operations.extend([SaveSnapshot { member }, self.wait(), Crash { member }]);
         }
-        if self.one_in(2) {
+        if self.one_in(4) {
+            // A power cut.
+            operations.extend(members.iter().map(|&member| SaveSnapshot { member }));
+            operations.extend(members.iter().map(|&member| Crash { member }));
+        } else if self.one_in(2) {
             operations.push(StopAll { seconds: self.pick(&[60, LONG_STOP_SECONDS]) });
         } else {
             for &member in members {
@@ -111,6 +115,12 @@ impl Generator {
         self.shuffle(&mut members);
         let seed = self.one_in(2).then_some(members[0]);
         let returning = members.len() - usize::from(self.one_in(4));
+        if self.one_in(4) {
+            // The first to return has the address of the last.
+            let (member, former) = (members[0], members[members.len() - 1]);
+            operations
+                .extend([RestartAtAddressOf { member, former, seed: member }, Crash { member }]);
+        }
         for &member in &members[..returning] {
             operations.push(RestartFromSnapshot { member });
             operations.extend(seed.map(|seed| Join { member, seed }));
@@ -179,9 +189,17 @@ impl Generator {
     }
 
     /// Cuts a member off until it has given up on its peers, and waits until it has them back.
+    /// It may reach one of them briefly in between.
     fn long_outage(&mut self, members: &[Name]) -> Vec<Operation> {
-        let side = vec![members[0]];
-        vec![Partition { side }, Wait { millis: 65_000 }, Heal, Wait { millis: 20_000 }]
+        let cut_off = [Partition { side: members[..1].into() }, Wait { millis: 65_000 }];
+        let mut operations = Vec::from(cut_off.clone());
+        if self.one_in(3) {
+            let millis = self.pick(&[1_000, 3_000]);
+            operations.extend([Partition { side: members[..2].into() }, Wait { millis }]);
+            operations.extend(cut_off);
+        }
+        operations.extend([Heal, Wait { millis: 20_000 }]);
+        operations
     }
 
     fn departure(&mut self, member: Name) -> Operation {

@@ -183,6 +183,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         if has_link_off {
             let wait = RECONNECT_TIME.saturating_add(self.core.config.sleep_margin);
             self.detector.last_contact_at = self.core.after(wait);
+            self.detector.awaits_link = true;
         }
     }
 

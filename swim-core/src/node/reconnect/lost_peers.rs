@@ -56,7 +56,9 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
                     row.is_live().then(|| row.generation()),
                 );
             }
-            if let Some(address) = row.address().filter(|_| row.may_return_unnoticed()) {
+            if let Some(address) = row.address().filter(|&address| address != core.address())
+                && row.may_return_unnoticed()
+            {
                 self.lost_peers.add_saved_peer(LostPeer::new(row.id, address, core.now));
             }
             return;

@@ -98,7 +98,7 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
     /// has kept running knows better.
     pub(crate) fn take_saved_absences(
         &mut self,
-        core: &mut Core<A, S>,
+        core: &Core<A, S>,
     ) -> impl Iterator<Item = (SavedPeer<A>, SavedAbsence)> + use<A, S> {
         let mut absences = core::mem::take(&mut self.saved.absences);
         let kept_running = core::mem::take(&mut self.saved.kept_running);
@@ -107,7 +107,8 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
             absences.clear();
         }
         absences.retain(|&id, (peer, _)| {
-            core.table.find_record(id).is_none() && core.check_saved_peer(id, peer.address).is_ok()
+            // This node may have the peer's address now, which does not change who owns its keys.
+            core.table.find_record(id).is_none() && core.is_address_allowed(&peer.address)
         });
         absences.into_values()
     }

@@ -1,6 +1,7 @@
 //! The absence of a peer, as a snapshot keeps it.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -28,21 +29,24 @@ pub(crate) struct SavedAbsence {
 
 impl SavedAbsence {
     /// Returns the absence to save for a member. A server that stops cannot know which of its peers
-    /// will stop after it, so it saves its own absence for each of them.
+    /// will stop after it, so it saves its own absence for each of them. A long tolerance keeps a
+    /// member's place even if the whole cluster crashes.
     pub(super) fn of<A: Address, S: Storage>(row: Row<'_, A>, core: &Core<A, S>) -> Option<Self> {
         let is_announced = row.is_asleep();
-        let absent = if is_announced {
-            core.table.find_row_index(row.id)?
-        } else if core.table.local_record().is_stopped() && row.visible_status().is_live() {
-            LOCAL
-        } else {
+        let time_left = |row| Some(core.table.deadline(row)?.compact_since(core.now));
+        let remaining = if is_announced {
+            time_left(core.table.find_row_index(row.id)?)?
+        } else if !row.visible_status().is_live() {
             return None;
+        } else if core.table.local_record().is_stopped() {
+            time_left(LOCAL)?
+        } else {
+            core.long_tolerance(&row)?
         };
-        let remaining = core.table.deadline(absent)?.saturating_duration_since(core.now);
         let info = row.as_alive_update()?.info?;
         Some(Self {
             id: row.id,
-            seconds: remaining.as_secs() as u32,
+            seconds: Duration::from(remaining).as_secs() as u32,
             is_announced,
             settings: [info.capabilities, info.pause_tolerance.0, info.level],
             metadata: info.metadata.into(),

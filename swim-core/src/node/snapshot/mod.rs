@@ -59,9 +59,10 @@ pub enum SnapshotRecord<A> {
         /// The member's address.
         address: A,
     },
-    /// An earlier `Member` keeps its place for a while, because it was asleep, or because the local
-    /// node had stopped for a restart. Only a node with the feature `alloc` writes this record and
-    /// the next, after all others, and only `Node::restore` uses them.
+    /// An earlier `Member` keeps its place for a while, because it was asleep or has a long pause
+    /// tolerance, or because the local node had stopped for a restart. Only a node with the feature
+    /// `alloc` writes this record and the next, after all others, and only `Node::restore` uses
+    /// them.
     #[non_exhaustive]
     Absent {
         /// The member's ID.

@@ -112,6 +112,7 @@ impl Model {
         } else if self.has_link_off {
             let wait = RECONNECT_TIME + micros(self.config.sleep_margin);
             self.isolation.last_contact_at = self.now + wait;
+            self.isolation.awaits_link = true;
         }
         self.wake();
         true

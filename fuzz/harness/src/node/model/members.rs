@@ -661,8 +661,12 @@ impl Model {
     /// Returns whether only a long tolerance keeps the place of a suspect.
     pub(super) fn is_down(&self, member: &Member) -> bool {
         member.state.status() == Status::Suspect
-            && self.timers.greater_tolerance(member) > MAX_TIME_TO_RESPOND
+            && self.has_long_tolerance(member)
             && self.now - member.since >= MAX_TIME_TO_RESPOND
+    }
+
+    pub(super) fn has_long_tolerance(&self, member: &Member) -> bool {
+        self.timers.greater_tolerance(member) > MAX_TIME_TO_RESPOND
     }
 
     pub(super) fn tombstone_timeout(&self) -> Micros {

@@ -130,7 +130,8 @@ impl Probe {
 
 impl Model {
     pub(super) fn run_probe_timers(&mut self) {
-        let is_reconnecting = self.now < self.isolation.last_contact_at;
+        let is_reconnecting =
+            self.isolation.awaits_link && self.now < self.isolation.last_contact_at;
         // Like the node, leave any further steps to the next call.
         for _ in 0..=self.limits.probes {
             if self.is_deferred(usize::from(self.config.indirect_probes) + 2) {

@@ -96,11 +96,8 @@ impl Model {
             return;
         }
         let mut peers = core::mem::take(&mut self.saved_absences.waiting);
-        peers.retain(|id, peer| {
-            !self.members.contains_key(id)
-                && peer.address != self.address
-                && is_address_allowed(&peer.address)
-        });
+        peers
+            .retain(|id, peer| !self.members.contains_key(id) && is_address_allowed(&peer.address));
         if self.saved_absences.has_found_cluster {
             return self.note("Saved absences: a running cluster knows better");
         }
@@ -139,7 +136,7 @@ impl Model {
             self.rules.insert(if absence.is_announced {
                 "Saved absences: a sleeper is saved"
             } else {
-                "Saved absences: a stopped server saves all peers"
+                "Saved absences: a peer that is awake is saved"
             });
             expected.insert(*id, absence);
         }
@@ -152,6 +149,8 @@ impl Model {
             member.timer?
         } else if self.is_stopped() && member.state.visible().is_live() {
             self.announced_wake_up()? + super::micros(self.config.sleep_margin)
+        } else if member.state.visible().is_live() && self.has_long_tolerance(member) {
+            self.now + self.timers.greater_tolerance(member)
         } else {
             return None;
         };
