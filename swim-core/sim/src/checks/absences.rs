@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use swim_protocol::error::LeaveError;
 use swim_protocol::unstable::NodeExt;
-use swim_protocol::wire::{Header, Packet};
+use swim_protocol::wire::{Header, Message, Packet};
 use swim_protocol::{AnnouncementOutcome, Incarnation, Instant, Member, NodeId, Status};
 
 use super::view::ClusterView;
@@ -102,8 +102,13 @@ impl AbsenceOracle {
         packet: &Packet<'_, SimAddress>,
     ) -> Result<(), Violation> {
         let Header { sender, incarnation, .. } = packet.header;
-        // The updates of a sender that must be admitted first are dropped.
-        if !node.member(sender).is_some_and(|it| it.is_available() && it.incarnation == incarnation)
+        // The updates are dropped if the packet is for another node, or its sender must be admitted.
+        let is_misdirected =
+            matches!(packet.message, Some(Message::Ping(it)) if it.target != node.id());
+        if is_misdirected
+            || !node
+                .member(sender)
+                .is_some_and(|it| it.is_available() && it.incarnation == incarnation)
         {
             return Ok(());
         }

@@ -154,7 +154,9 @@ impl PlacementOracle {
             let mut processes = cluster.processes.iter().filter(|process| process.id == id);
             let is_down =
                 processes.all(|it| it.node.is_none() && it.removed_at.or(it.left_at).is_none());
-            if is_down && trusted.iter().all(|other| places(other, id)) {
+            let is_alive =
+                |it: &&SimNode| it.member(id).is_some_and(|it| it.status == Status::Alive);
+            if is_down && trusted.iter().all(is_alive) {
                 covered_rules.insert(ABSENCE_KEEPS_ITS_PLACE);
                 // A tombstone is newer than the snapshot.
                 let expected = "a restored node places the absent members";

@@ -39,8 +39,9 @@ pub(crate) struct SavedPeers<A> {
     pub(super) departed_tried_at: Instant,
     /// The peers to list as absent if no running member remembers them.
     pub(super) absences: BTreeMap<NodeId, (SavedPeer<A>, SavedAbsence)>,
-    /// The saved peers that have turned out to be the same process, while there are `absences`.
-    kept_running: Vec<NodeId>,
+    /// The saved peers that have turned out to be the same process, each with its generation. Only
+    /// kept while there are `absences`.
+    kept_running: Vec<(NodeId, Option<u16>)>,
 }
 
 impl<A: Address, S: Storage> Reconnect<A, S> {
@@ -102,7 +103,9 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
     ) -> impl Iterator<Item = (SavedPeer<A>, SavedAbsence)> + use<A, S> {
         let mut absences = core::mem::take(&mut self.saved.absences);
         let kept_running = core::mem::take(&mut self.saved.kept_running);
-        let mut rows = kept_running.iter().filter_map(|&id| core.table.find_record(id));
+        let mut rows = kept_running.iter().filter_map(|&(id, generation)| {
+            core.table.find_record(id).filter(|row| Some(row.generation()) == generation)
+        });
         if rows.any(|row| row.is_live_server() && !row.is_absent()) {
             absences.clear();
         }
@@ -172,7 +175,7 @@ impl<A: Copy> SavedPeers<A> {
         let Some((_, saved_generation)) = self.peers.remove(&id.sort_key()) else { return };
         let has_kept_running = saved_generation.is_some() && saved_generation == live_generation;
         if has_kept_running && !self.absences.is_empty() {
-            self.kept_running.push(id);
+            self.kept_running.push((id, saved_generation));
         }
         if has_kept_running && self.contact_departed_at.take().is_some() {
             self.peers.retain(|_, (peer, _)| !peer.has_departed);

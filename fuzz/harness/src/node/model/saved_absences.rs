@@ -154,8 +154,7 @@ impl Model {
         } else {
             return None;
         };
-        let info =
-            member.info.as_ref().filter(|_| !member.is_stale && !member.is_metadata_dropped)?;
+        let info = member.info.as_ref().filter(|_| !member.is_metadata_dropped)?;
         Some(Absence {
             seconds: ((end - self.now).max(0) / SECOND) as u32,
             is_announced,
