@@ -120,11 +120,16 @@ impl Contacts {
 
     /// Returns whether `other` is a seed or a live member of `node`, which takes no search.
     fn is_in_touch(&self, cluster: &ClusterView<'_>, node: usize, other: usize) -> bool {
-        match self.contact_state(cluster, node, other) {
-            Some(ContactState::Live) => true,
-            Some(ContactState::Absent) if !cluster.is_server(other) => false,
-            _ => cluster.has_seed(node, other),
-        }
+        // A node leaves the address of a sleeping device alone, even if it is a seed.
+        let is_left_alone = || {
+            self.current[node].iter().any(|(&id, contact)| {
+                let is_device = |it| cluster.id(it) == id && !cluster.is_server(it);
+                (contact.state, contact.address) == (ContactState::Absent, cluster.address(other))
+                    && (0..cluster.len()).any(is_device)
+            })
+        };
+        (cluster.has_seed(node, other) && !is_left_alone())
+            || self.contact_state(cluster, node, other) == Some(ContactState::Live)
     }
 
     fn must_search_for(&self, cluster: &ClusterView<'_>, node: usize, other: usize) -> bool {

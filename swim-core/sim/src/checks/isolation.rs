@@ -40,8 +40,8 @@ pub(super) struct IsolationOracle {
     pub was_synchronized: bool,
     /// The members that were last reported as left.
     reported_left: BTreeSet<NodeId>,
-    /// How many members the node has reported as dead since it was found to be cut off, if it is.
-    deaths_while_cut_off: Option<usize>,
+    /// Since when the node has been cut off from the same members, and how many of them have died.
+    deaths_while_cut_off: Option<(Instant, usize)>,
 }
 
 impl IsolationOracle {
@@ -95,7 +95,7 @@ impl IsolationOracle {
             self.deaths_while_cut_off = None;
             return Ok(());
         }
-        self.deaths_while_cut_off.get_or_insert(0);
+        self.deaths_while_cut_off.get_or_insert((cluster.now, 0));
         // The node cannot wait for a peer whose row has been evicted or has expired.
         silent_peers.retain(|&id, _| node.member(id).is_some());
         for peer in node.members().filter(|it| it.id != node.id() && it.status.is_live()) {
@@ -154,9 +154,10 @@ impl IsolationOracle {
         observer: usize,
     ) -> Result<(), Violation> {
         let Some(node) = cluster.node(observer) else { return Ok(()) };
-        let Some(deaths) = &mut self.deaths_while_cut_off else { return Ok(()) };
+        let Some((since, deaths)) = &mut self.deaths_while_cut_off else { return Ok(()) };
         *deaths += 1;
-        let undisturbed = time_cut_off_undisturbed(cluster, lists, observer);
+        let undisturbed =
+            time_cut_off_undisturbed(cluster, lists, observer).min(cluster.time_since(*since));
         // A response can be in flight when the outage begins.
         let lost_contact =
             lost_contact_time(&cluster.config_of(observer)) + cluster.limits.interval;

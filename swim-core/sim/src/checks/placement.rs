@@ -131,10 +131,17 @@ impl PlacementOracle {
             placed.contains(&other.id())
                 && listed.is_some_and(|it| it.generation == other.local().generation)
         }) {
-            let is_complete = placed.iter().all(|&id| places(node, id));
+            // Restored nodes that meet each other first may found a cluster, and merge later.
+            let may_have_founded = !cluster.processes[index].restored.is_empty()
+                && cluster
+                    .live_nodes()
+                    .filter(|&it| it != index)
+                    .any(|it| !placed.contains(&cluster.id(it)) && places(node, cluster.id(it)));
+            let is_complete = may_have_founded || placed.iter().all(|&id| places(node, id));
             require(READINESS, "a node that begins to serve places all members", is_complete)?;
             let is_outdated = |id| {
-                serving_others(cluster, index).all(|other| !places(other, id))
+                restored.contains(&id)
+                    && serving_others(cluster, index).all(|other| !places(other, id))
                     && serving_others(cluster, index).any(|other| other.member(id).is_some())
             };
             // Only a saved absence has such a low incarnation.

@@ -57,7 +57,7 @@ impl Cluster {
         self.checks.placement.record_disturbance();
         self.checks.oracle.allow_false_deaths();
         self.checks.lists.record_node_fault(node, self.now);
-        self.with_node(node, |node, now| node.handle_timeout(now));
+        self.with_layered_node(node, |node, now| node.handle_timeout(now));
     }
 
     /// Delays each packet that a node reads by a random time in `read_delay`, which reorders
