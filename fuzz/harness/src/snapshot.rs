@@ -80,7 +80,7 @@ fn check_absences_are_listed<A: Address>(
     assert_eq!(node.live_count(), 1, "an absence is listed before the node is ready");
     for record in node.snapshot() {
         if let SnapshotRecord::Member { id, address, .. } = record
-            && (address == node.address() || address.is_public())
+            && address.is_public()
         {
             absences.remove(&id);
         }

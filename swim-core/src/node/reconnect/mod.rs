@@ -182,8 +182,10 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
         let new_seq = core.random_seq();
         let seq = self.schedule.record_ping(new_seq);
         let ping = Ping { seq, target, known_state, digest: core.digest(seq) };
-        let outgoing = OutgoingPacket::new(address, Message::Ping(ping));
-        core.enqueue(outgoing.with_record(core.id()));
+        let outgoing = OutgoingPacket::new(address, Message::Ping(ping)).with_record(core.id());
+        // A sleeper would pass gossip on only when it wakes, which can be long after it is outdated.
+        let is_asleep = core.table.find_record(target).is_some_and(|row| row.is_asleep());
+        core.enqueue(if is_asleep { outgoing.without_gossip() } else { outgoing });
     }
 }
 

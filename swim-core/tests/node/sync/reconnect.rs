@@ -97,7 +97,7 @@ fn members_that_left_or_returned_are_not_contacted_as_lost_peers() {
     world.report_dead(A, &[B, C]);
     world.gossip(A, &[alive(C, 1), left(B, 0), left(D, 0)]);
     let has_departed = |record: &_| matches!(record, SnapshotRecord::Departed { .. });
-    let running = world.node(A).snapshot().into_iter().filter(|record| !has_departed(record));
+    let running = saved_peers(&world).into_iter().filter(|record| !has_departed(record));
     assert_eq!(running.count(), 2, "itself and C");
     world.add_stub(C);
     world.run(61_000);
@@ -115,10 +115,10 @@ fn lost_peers_are_limited_and_the_rest_is_counted() {
     world.introduce(A, &members);
     world.report_dead(A, &members[..40]);
     assert_eq!(world.stats(A).lost_peers_full, 40 - MAX_LOST_PEERS as u64);
-    assert_eq!(world.node(A).snapshot().len(), 1 + 50, "all have a row");
+    assert_eq!(saved_peers(&world).len(), 1 + 50, "all have a row");
     world.run(70_000);
     assert_eq!(world.stats(A).reaped, 40);
-    assert_eq!(world.node(A).snapshot().len(), 1 + 10 + MAX_LOST_PEERS);
+    assert_eq!(saved_peers(&world).len(), 1 + 10 + MAX_LOST_PEERS);
     // With eleven live members, the node makes one attempt every ten seconds on average.
     let reconnect_attempts = world.stats(A).reconnects;
     world.run(1_600_000);
@@ -251,7 +251,7 @@ fn a_snapshot_has_the_node_its_members_and_its_lost_peers() {
     world.report_dead(A, &[C]);
     world.gossip(A, &[left(D, 0)]);
     assert!(world.act(A, |twin, now| twin.add_saved_peer(E, now)));
-    let mut records = world.node(A).snapshot();
+    let mut records = saved_peers(&world);
     let local = SnapshotRecord::Local { id: id(A), incarnation: at(5 << 16) };
     assert_eq!(records.remove(0), local);
     records.sort_by_key(|record| match record {
@@ -386,4 +386,13 @@ fn a_ping_for_another_id_merges_nothing_and_is_nacked_only_if_its_target_is_live
         assert_eq!(replies, vec![Some(Nack { seq: 7, reason: NackReason::WrongTarget }); nacks]);
         assert!(world.node(A).is_alone());
     }
+}
+
+/// Returns the snapshot of `A` without the absences that a long tolerance adds.
+fn saved_peers<const MEMBERS: usize, const METADATA: usize>(
+    world: &World<MEMBERS, METADATA>,
+) -> Vec<SnapshotRecord<u16>> {
+    let mut records = world.node(A).snapshot();
+    records.retain(|record| !matches!(record, SnapshotRecord::Absent { .. }));
+    records
 }
