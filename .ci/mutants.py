@@ -160,7 +160,7 @@ MUTANTS = [
         ("node/reconnect/mod.rs", "core.stats.reconnects.inc();", "if MUTANT { return; }"),
     ]),
     Mutant(8, "the only witness of a return keeps the death to itself", [
-        ("node/detection/isolation.rs", "&& !alive.asleep.is_zero()", "&& !MUTANT"),
+        ("node/records/second_hand.rs", "row.incarnation > listed_at", "&& !MUTANT"),
     ]),
     Mutant(8, "a stopped server gets no reconnect pings", [
         ("table/row.rs", "self.is_live() && self.is_stopped()", "&& !MUTANT"),

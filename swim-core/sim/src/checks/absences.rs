@@ -117,6 +117,8 @@ impl AbsenceOracle {
         let is_ignored = ended.any(|(id, incarnation)| {
             let listed = node.member(id).filter(|it| it.id != node.id());
             listed.is_some_and(|it| it.asleep && it.incarnation == incarnation)
+                // A suspect's row can lack the record of its latest incarnation.
+                && node.gossiped_status(id) == Some(Status::Alive)
                 && self.announced.contains_key(&(id, incarnation))
         });
         require(ABSENCE_KEEPS_ITS_PLACE, "a removed absent member has left", !is_ignored)

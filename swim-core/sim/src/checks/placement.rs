@@ -232,7 +232,10 @@ fn placed_by_others(cluster: &ClusterView<'_>, index: usize) -> BTreeSet<NodeId>
             .live_nodes()
             .filter_map(|it| cluster.node(it))
             .any(|it| (it.id(), it.incarnation()) == (listed.id, listed.incarnation));
+        let was_removed =
+            cluster.processes.iter().any(|it| it.id == listed.id && it.removed_at.is_some());
         (is_running || (listed.asleep && is_stopped(cluster, listed.id)))
+            && !was_removed
             && serving_others(cluster, index).all(|other| {
                 other.member(listed.id).is_some_and(|it| {
                     (it.status, it.incarnation) == (Status::Alive, listed.incarnation)

@@ -181,10 +181,11 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
         core.stats.reconnects.inc();
         let new_seq = core.random_seq();
         let seq = self.schedule.record_ping(new_seq);
-        let ping = Ping { seq, target, known_state, digest: core.digest(seq) };
-        let outgoing = OutgoingPacket::new(address, Message::Ping(ping)).with_record(core.id());
-        // A sleeper would pass gossip on only when it wakes, which can be long after it is outdated.
+        // A sleeper would pass news on only when it wakes, which can be long after it is outdated.
         let is_asleep = core.table.find_record(target).is_some_and(|row| row.is_asleep());
+        let ping =
+            Ping { seq, target, known_state, digest: core.digest(seq).filter(|_| !is_asleep) };
+        let outgoing = OutgoingPacket::new(address, Message::Ping(ping)).with_record(core.id());
         core.enqueue(if is_asleep { outgoing.without_gossip() } else { outgoing });
     }
 }
