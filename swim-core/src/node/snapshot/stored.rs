@@ -39,7 +39,8 @@ use crate::node::snapshot::{SavedAbsence, SnapshotRecord, id_text};
 /// A process that stops for a restart takes its last snapshot after
 /// [`Event::Asleep`](crate::Event::Asleep). If it then finds no running cluster, it lists its saved
 /// peers as asleep for the time that was left, so that they keep their keys. That can include a
-/// member that has gone since, if the cluster runs where this node cannot reach it.
+/// member that has gone since. The time that is left changes without an event, so also take a
+/// snapshot about once a minute while peers sleep.
 ///
 /// Later releases read the snapshots of earlier ones if the format is self-describing, such as JSON
 /// or TOML, but not postcard or bincode. An outdated snapshot is safe, provided that the cluster
