@@ -135,7 +135,8 @@ pub trait Layer<A: Address, S: Storage> {
     }
 
     /// Flushes pending data ahead of a departure that the application requested at `requested_at`.
-    /// That is a sleep or a stop if the node [is still active](Context::is_active), or else a leave.
+    /// That is a sleep or a stop if the node [is still active](Context::is_active), or else a
+    /// leave.
     ///
     /// By default, the departure waits until [`poll_transmit`](Self::poll_transmit) has returned
     /// `None`. After [`leave_timeout`](crate::Config::leave_timeout), it goes ahead and reports the

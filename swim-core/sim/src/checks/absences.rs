@@ -102,7 +102,7 @@ impl AbsenceOracle {
         packet: &Packet<'_, SimAddress>,
     ) -> Result<(), Violation> {
         let Header { sender, incarnation, .. } = packet.header;
-        // The updates are dropped if the packet is for another node, or its sender must be admitted.
+        // The updates are dropped if the packet is misdirected, or its sender must be admitted.
         let is_misdirected =
             matches!(packet.message, Some(Message::Ping(it)) if it.target != node.id());
         if is_misdirected

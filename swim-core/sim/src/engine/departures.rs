@@ -44,8 +44,8 @@ impl Cluster {
         self.depart(node, then, Some(time), |node, now| node.sleep(time, now))
     }
 
-    /// Makes a device sleep with its radio off. Its timer and then its link are late by `percent` of
-    /// what `Node::sleep_until` allows for.
+    /// Makes a device sleep with its radio off. Its timer and then its link are late by `percent`
+    /// of what `Node::sleep_until` allows for.
     pub(crate) fn power_down(&mut self, node: usize, duration: Duration, percent: u8) {
         // The announcement can start late, and its allowance depends on the time that is left.
         let left = duration.saturating_sub(2 * self.scenario.config.leave_timeout);

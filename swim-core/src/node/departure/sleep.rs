@@ -82,8 +82,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Sleep timers are inexact, and a link needs time to come up. The announcement therefore
     /// allows the device to be late by a tenth of its sleep plus 15 s, in addition to its
     /// [`sleep_margin`](crate::Config::sleep_margin). A missed wake-up is noticed that much later.
-    /// If a member has acked, the device in turn suspects no peer after its wake-up until it has had
-    /// a response, or its link has had that time to come up.
+    /// If a member has acked, the device in turn suspects no peer after its wake-up until it has
+    /// had a response, or its link has had that time to come up.
     ///
     /// # Errors
     ///

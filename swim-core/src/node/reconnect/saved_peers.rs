@@ -95,8 +95,8 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
         self.saved.absences.contains_key(&id)
     }
 
-    /// Removes the restored absences, and returns those of peers that the table lacks. A server that
-    /// has kept running knows better.
+    /// Removes the restored absences, and returns those of peers that the table lacks. A server
+    /// that has kept running knows better.
     pub(crate) fn take_saved_absences(
         &mut self,
         core: &Core<A, S>,
