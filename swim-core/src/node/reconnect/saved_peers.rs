@@ -95,6 +95,10 @@ impl<A: Address, S: Storage> Reconnect<A, S> {
         self.saved.absences.contains_key(&id)
     }
 
+    pub(crate) fn drop_saved_absence(&mut self, id: NodeId) {
+        self.saved.absences.remove(&id);
+    }
+
     /// Removes the restored absences, and returns those of peers that the table lacks. A server
     /// that has kept running knows better.
     pub(crate) fn take_saved_absences(

@@ -412,7 +412,10 @@ impl Model {
                 self.handle_listed_by_peer(id, &record, sender);
                 spread = Spread::Optional;
             }
-            Status::Dead | Status::Left if seen_as.is_none() => return,
+            Status::Dead | Status::Left if seen_as.is_none() => {
+                self.saved_absences.waiting.remove(&id);
+                return;
+            }
             _ if is_seen_live && self.members[&id].is_absence_ended_by(&record) => {
                 self.note("Table copies: a tombstone ends an absence");
             }
