@@ -28,7 +28,7 @@ LARGE_SCHEDULES = "the_guarantees_hold_in_any_large_cluster"
 TOKIO_SCHEDULES = "the_documented_behavior_holds_for_any_schedule"
 EMBASSY_SCHEDULES = "boards_behave_as_documented_for_any_schedule"
 # How many schedules a mutant may survive.
-SEEDS = 3000
+SEEDS = 6000
 LARGE_SEEDS = 100
 # The same for the other tests.
 OTHER_SEEDS = 100
@@ -124,7 +124,7 @@ MUTANTS = [
     Mutant(5, "a probe always needs a witness", [
         ("node/detection/probe.rs", "relays_silent && failure.repeats < MAX_REPEATS",
          "|| (MUTANT && relays_silent)"),
-    ]),
+    ], "the_crash_of_a_whole_segment_needs_no_witness", "the only device of a segment"),
     Mutant(5, "a hold-down lasts for as long as members refute", [
         ("node/detection/backoff.rs", "% HOLD_DOWN_CYCLE < HOLD_DOWN_WINDOW", "|| MUTANT"),
     ], "members_that_keep_refuting_do_not_hide_a_crash", "every healthy member reports the crash"),

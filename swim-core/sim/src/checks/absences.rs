@@ -2,7 +2,7 @@
 //! announced a sleep, and what the result of a departure claims.
 
 use core::time::Duration;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use swim_protocol::error::LeaveError;
 use swim_protocol::unstable::NodeExt;
@@ -20,7 +20,9 @@ use crate::violation::{Violation, require};
 pub(crate) struct AbsenceOracle {
     /// For each incarnation that announces a sleep, until when no member may suspect it.
     announced: HashMap<(NodeId, Incarnation), Instant>,
-    /// That time for the latest sleep that each node was asked for.
+    /// The announcements that each process, by ID and generation, has had in its table.
+    heard: HashSet<((NodeId, u16), NodeId, Incarnation)>,
+    /// The due time of the latest sleep that each node was asked for.
     requested: Vec<Instant>,
     /// A node whose clock jumps forward ends absences early, and tells the others.
     has_clock_jumped: bool,
@@ -73,7 +75,7 @@ impl AbsenceOracle {
 
     /// Checks a row of `node`, and returns whether it is that of a running absence.
     pub fn check_row(
-        &self,
+        &mut self,
         cluster: &ClusterView<'_>,
         node: &SimNode,
         listed: &Member<'_, SimAddress>,
@@ -83,6 +85,9 @@ impl AbsenceOracle {
         }
         // A node can hear of a suspicion without the record that it is about.
         let is_alive = node.gossiped_status(listed.id) == Some(Status::Alive);
+        if is_alive {
+            self.heard.insert((process_of(node), listed.id, listed.incarnation));
+        }
         let knows = is_alive || listed.asleep;
         let rule = ABSENCE_KEEPS_ITS_PLACE;
         require(rule, "an absent member is never available", !(knows && listed.is_available()))?;
@@ -118,11 +123,14 @@ impl AbsenceOracle {
             let listed = node.member(id).filter(|it| it.id != node.id());
             listed.is_some_and(|it| it.asleep && it.incarnation == incarnation)
                 // A suspect's row can lack the record of its latest incarnation.
-                && node.gossiped_status(id) == Some(Status::Alive)
-                && self.announced.contains_key(&(id, incarnation))
+                && self.heard.contains(&(process_of(node), id, incarnation))
         });
         require(ABSENCE_KEEPS_ITS_PLACE, "a removed absent member has left", !is_ignored)
     }
+}
+
+fn process_of(node: &SimNode) -> (NodeId, u16) {
+    (node.id(), node.incarnation().generation())
 }
 
 /// Checks that the result of a node's departure claims only what is so.

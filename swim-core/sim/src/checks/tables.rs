@@ -95,6 +95,22 @@ impl ClusterView<'_> {
             .collect()
     }
 
+    /// Returns the tombstones of running members that have most of their time left to spread.
+    pub fn recent_tombstones(&self) -> Vec<(NodeId, Incarnation)> {
+        let max_age = self.scenario.config.tombstone_timeout / 4;
+        let mut tombstones = Vec::new();
+        for index in self.live_nodes() {
+            let now = self.processes[index].clock.to_local_time(self.now);
+            let rows = self.node(index).into_iter().flat_map(Node::members);
+            tombstones.extend(
+                rows.filter(|it| !it.status.is_live() || it.withheld)
+                    .filter(|it| now.saturating_duration_since(it.since) < max_age)
+                    .map(|it| (it.id, it.incarnation)),
+            );
+        }
+        tombstones
+    }
+
     pub fn all_see_the_truth(&self) -> bool {
         let nodes = || self.live_nodes().filter_map(|node| self.node(node));
         nodes().all(|viewer| {

@@ -20,16 +20,11 @@ impl Generator {
         if !self.one_in(4) {
             (setup.machines, setup.rows) = (Machines::Servers, setup.rows.max(64));
         }
-        if self.one_in(5) {
-            setup.tolerance_percents = [STORE_TOLERANCE_PERCENT; 3];
-            // A trial would last for hours.
-            schedule.final_checks.retain(|it| !matches!(it, FinalCheck::Liveness(_)));
-        }
         let mut members: Vec<_> = (0..setup.members.into()).map(Name).collect();
         self.shuffle(&mut members);
-        let mut operations = match self.rng.below(9) {
-            0 => self.replacement(&members),
-            1 => self.scale_down(&members),
+        let mut operations = match self.rng.below(11) {
+            0 | 8 => self.replacement(&members),
+            1 | 9 => self.scale_down(&members),
             2 | 3 => self.stop_and_ordered_start(&members),
             4 => self.return_behind_partition(&members),
             5 => self.departure_after_start(&members),
@@ -37,11 +32,21 @@ impl Generator {
             7 => self.gateway_of_sleepers(&members),
             _ => self.long_outage(&members),
         };
+        let has_crash = operations.iter().any(|it| matches!(it, Crash { .. } | Kill { .. }));
+        if self.one_in(if has_crash { 2 } else { 8 }) {
+            setup.tolerance_percents = [STORE_TOLERANCE_PERCENT; 3];
+            // A trial would last for hours.
+            schedule.final_checks.retain(|it| !matches!(it, FinalCheck::Liveness(_)));
+        }
         for _ in 0..self.pick(&[0, 0, 1, 3]) {
             operations.insert(self.rng.below(operations.len() + 1), self.any());
         }
         operations.retain(|it| *it != OutlastTombstones);
         let template = Schedule { setup: *setup, operations, ..Schedule::default() }.stretched();
+        if self.one_in(4) {
+            // Later operations often repair what the template has provoked.
+            schedule.operations.clear();
+        }
         let len = schedule.operations.len();
         let anywhere = self.rng.below(len + 1);
         // Few members still run after most schedules.
@@ -80,13 +85,17 @@ impl Generator {
         if self.one_in(3) {
             operations.extend([Partition { side: vec![member] }, Wait { millis: 90_000 }, Heal]);
         }
-        if !self.one_in(3) {
+        if self.one_in(2) {
             operations.extend(stopped.iter().map(|&target| Remove { member, target }));
         }
         operations.push(self.wait());
-        if self.one_in(3) {
+        let member = stopped[0];
+        match self.rng.below(3) {
             // Its snapshot still has the others.
-            operations.extend([RestartFromSnapshot { member: stopped[0] }, self.wait()]);
+            0 => operations.extend([RestartFromSnapshot { member }, self.wait()]),
+            // It knows of no member.
+            1 => operations.push(Restart { member, seed: member }),
+            _ => {}
         }
         operations
     }
@@ -143,7 +152,7 @@ impl Generator {
         if !self.one_in(3) {
             operations.push(Crash { member });
         }
-        operations.extend([Wait { millis: self.pick(&[20_000, 90_000]) }, Heal, self.wait()]);
+        operations.extend([Wait { millis: self.pick(&[20_000, 90_000]) }, Heal]);
         operations
     }
 

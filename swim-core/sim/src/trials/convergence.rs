@@ -1,5 +1,7 @@
 //! Ends all faults, and runs a cluster until its member tables have converged.
 
+use swim_protocol::{Incarnation, NodeId};
+
 use crate::checks::convergence::{
     ConvergenceWait, agree_but_for_absences, is_connected, lists_exactly_itself,
 };
@@ -46,8 +48,11 @@ impl Cluster {
             self.checks.oracle.forbid_new_false_deaths();
         }
         let mut wait = ConvergenceWait::new(self.now);
+        let tombstones = self.spreading_tombstones();
         while !self.all_tables_agree() || !is_connected(&self.view()) {
-            if self.remove_absent_members() {
+            if self.are_absences_agreed() {
+                self.check_absences_are_current(&tombstones)?;
+                self.remove_absent_members();
                 wait = ConvergenceWait::new(self.now);
             }
             let groups = self.checks.contacts.groups(&self.view());
@@ -72,6 +77,7 @@ impl Cluster {
         self.network.link.loss_permille = loss_permille;
         let mut wait = ConvergenceWait::new(self.now);
         let mut differed_at = self.now;
+        let tombstones = self.spreading_tombstones();
         while self.view().time_since(differed_at) < MIN_STABLE_INTERVALS * self.limits.interval {
             let groups = self.checks.contacts.groups(&self.view());
             if !groups.iter().all(|group| lists_exactly_itself(&self.view(), group)) {
@@ -81,7 +87,7 @@ impl Cluster {
             self.run_for(self.limits.interval / POLLS_PER_INTERVAL)?;
         }
         self.settling_time = Some(differed_at.saturating_duration_since(wait.started_at));
-        Ok(())
+        self.check_absences_are_current(&tombstones)
     }
 
     /// Runs until no node that lists a live peer is waiting. All faults must have ended.
@@ -94,22 +100,46 @@ impl Cluster {
         Ok(())
     }
 
-    /// Removes the absent members if the tables agree on all else, and returns whether it did.
-    fn remove_absent_members(&mut self) -> bool {
-        let mut absences = self.view().listed_absences();
-        if absences.is_empty()
-            || !agree_but_for_absences(&self.view())
-            || self.checks.placement.is_id_owed()
-        {
-            return false;
-        }
+    /// Returns the tombstones that must reach every member.
+    fn spreading_tombstones(&self) -> Vec<(NodeId, Incarnation)> {
+        let is_one_group = self.checks.contacts.groups(&self.view()).len() == 1;
+        let must_spread = is_one_group && !self.may_have_partial_views();
+        if must_spread { self.view().recent_tombstones() } else { Vec::new() }
+    }
+
+    /// Checks that none of the `tombstones` is newer than a listed absence. Tables also come to
+    /// agree if the witness of a death forgets it, and copies the old absence again.
+    fn check_absences_are_current(
+        &self,
+        tombstones: &[(NodeId, Incarnation)],
+    ) -> Result<(), Failure> {
+        let absences = self.view().listed_absences().into_iter();
+        let mut rows = absences.filter_map(|(node, it)| self.node(node)?.member(self.id(it)));
+        let is_outdated = rows.any(|row| {
+            tombstones.iter().any(|&(id, ended)| id == row.id && ended > row.incarnation)
+        });
+        self.expect("no member lists an absence that another knows to be over", !is_outdated)
+    }
+
+    /// Returns whether the tables list absent members, and agree on all else.
+    fn are_absences_agreed(&self) -> bool {
+        !self.view().listed_absences().is_empty()
+            && agree_but_for_absences(&self.view())
+            && !self.checks.placement.is_id_owed()
+    }
+
+    fn remove_absent_members(&mut self) {
         self.narrate("an operator removes the absent members".to_owned());
-        // A partial view that misses the gossip would list a member until it is due.
+        let mut absences = self.view().listed_absences();
         let first = absences[0].0;
-        let has_partial_views = self.live_nodes().any(|it| self.view().may_have_partial_view(it));
+        // A partial view that misses the gossip would list a member until it is due.
+        let has_partial_views = self.may_have_partial_views();
         absences.retain(|&(node, _)| node == first || has_partial_views);
         absences.into_iter().for_each(|(node, absent)| _ = self.remove(node, absent));
-        true
+    }
+
+    fn may_have_partial_views(&self) -> bool {
+        self.live_nodes().any(|it| self.view().may_have_partial_view(it))
     }
 
     /// Checks that tables may still differ.
