@@ -84,7 +84,11 @@ impl<'c> ClusterView<'c> {
     /// Returns whether a row of `viewer` keeps the place of a member that is not running, or has
     /// returned without knowing the viewer.
     pub fn is_absent(&self, viewer: usize, listed: &Member<'_, SimAddress>) -> bool {
-        let knows_viewer = |node| self.status_seen_by(node, viewer).is_some_and(Status::is_live);
+        let knows_viewer = |node| {
+            // A node does not look for a device that it lists as asleep.
+            let row = self.node(node).and_then(|it| it.member(self.id(viewer)));
+            row.is_some_and(|it| it.status.is_live() && (!it.asleep || self.is_server(viewer)))
+        };
         listed.asleep && !self.live_nodes().any(|it| self.id(it) == listed.id && knows_viewer(it))
     }
 

@@ -382,6 +382,21 @@ impl ListOracle {
         Err(Violation::WrongList { subject, rule: rule::SHORT_FAULTS_KILL_NO_MEMBER, expected })
     }
 
+    /// Returns whether the observer is a server that has only just regained its peer, and must
+    /// first find out whether the members that it lists as dead are gone.
+    fn may_be_fetching_list(
+        &self,
+        cluster: &ClusterView<'_>,
+        observer: usize,
+        subject: usize,
+    ) -> bool {
+        let mut rows = cluster.node(observer).into_iter().flat_map(|node| node.members());
+        let since_fault = cluster.time_since(self.pairs[observer][subject].faulty_until);
+        cluster.is_server(observer)
+            && since_fault <= cluster.limits.detection
+            && rows.any(|row| row.status == Status::Dead)
+    }
+
     fn check_bystander(
         &self,
         cluster: &ClusterView<'_>,
@@ -404,7 +419,10 @@ impl ListOracle {
             && !is_flapping(cluster, subject)
         {
             "a bystander stays in the healthy list"
-        } else if node.is_isolated() && !is_new_peer(cluster, observer, subject) {
+        } else if node.is_isolated()
+            && !is_new_peer(cluster, observer, subject)
+            && !self.may_be_fetching_list(cluster, observer, subject)
+        {
             "a node with a peer is not isolated"
         } else {
             return Ok(());
