@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swim_protocol::unstable::NodeExt;
 use swim_protocol::wire::{Message, Packet};
-use swim_protocol::{DeathCause, Event, Instant, NodeId};
+use swim_protocol::{DeathCause, Event, Instant, NodeId, Status};
 
 use super::CoveredRules;
 use super::exemption::Exemption;
@@ -28,6 +28,8 @@ const MIN_SILENT_PEERS: usize = 2;
 pub(super) struct IsolationOracle {
     /// The awake peers of a node that is cut off, and since when each has been one.
     silent_peers: BTreeMap<NodeId, Instant>,
+    /// The suspects whose hosts have reported a closed port, which is not silence.
+    closed_peers: BTreeSet<NodeId>,
     /// When the node last became isolated, by its own clock.
     isolated_at: Instant,
     /// Whether it has had a response since then.
@@ -80,15 +82,20 @@ impl IsolationOracle {
             (false, false) => cluster.limits.detection,
         };
         // A host that reports a closed port has responded, which shows that the network works.
-        let has_closed_port = cluster.reads_icmp(observer)
-            && (0..cluster.len()).any(|peer| {
-                (cluster.processes[peer].is_killed_with_host_up()
+        let is_closed = |&peer: &usize| {
+            cluster.reads_icmp(observer)
+                && (cluster.processes[peer].is_killed_with_host_up()
                     || cluster.network.rejects_inbound(peer))
-                    && cluster.network.reaches_host(observer, peer)
-                    && cluster.network.is_reachable(peer, observer)
-                    && cluster.status_seen_by(observer, peer).is_some_and(|it| it.is_live())
-            });
+                && cluster.network.reaches_host(observer, peer)
+                && cluster.network.is_reachable(peer, observer)
+                && cluster.status_seen_by(observer, peer).is_some_and(|it| it.is_live())
+        };
+        let closed: Vec<_> =
+            (0..cluster.len()).filter(is_closed).map(|it| cluster.id(it)).collect();
+        let has_closed_port = !closed.is_empty();
         let Some(node) = cluster.node(observer) else { return Ok(()) };
+        self.closed_peers.extend(closed);
+        self.closed_peers.retain(|&id| node.gossiped_status(id) == Some(Status::Suspect));
         let silent_peers = &mut self.silent_peers;
         if cut_off_for.is_zero() || has_closed_port {
             silent_peers.clear();
@@ -99,7 +106,7 @@ impl IsolationOracle {
         // The node cannot wait for a peer whose row has been evicted or has expired.
         silent_peers.retain(|&id, _| node.member(id).is_some());
         for peer in node.members().filter(|it| it.id != node.id() && it.status.is_live()) {
-            if peer.asleep {
+            if peer.asleep || self.closed_peers.contains(&peer.id) {
                 silent_peers.remove(&peer.id);
             } else {
                 silent_peers.entry(peer.id).or_insert(cluster.now);

@@ -50,7 +50,8 @@ impl Model {
         let member = &self.members[&id];
         let peers = &mut self.lost.peers;
         if member.state.status() != Status::Dead {
-            self.lost.has_absent_member = member.may_return_unnoticed();
+            self.lost.has_absent_member =
+                member.may_return_unnoticed() && !member.is_at(self.address);
             if member.is_absence_saved() {
                 return;
             }
