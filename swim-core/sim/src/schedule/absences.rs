@@ -43,7 +43,7 @@ impl Generator {
         }
         operations.retain(|it| *it != OutlastTombstones);
         let template = Schedule { setup: *setup, operations, ..Schedule::default() }.stretched();
-        if self.one_in(4) {
+        if self.one_in(2) {
             // Later operations often repair what the template has provoked.
             schedule.operations.clear();
         }

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use swim_tokio::error::{SeedErrorKind, StartError};
+use swim_tokio::error::{CallError, LeaveError, SeedErrorKind, StartError};
 use swim_tokio::net::{Resolver, Seed};
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Builder, NodeId, Status};
@@ -308,7 +308,8 @@ async fn a_member_that_left_joins_again_when_it_is_back() {
     let zone = Zone::default();
     let joiner = Peer::start(using(&zone, "joiner")).await;
     assert_eq!(joiner.swim.add_seeds(["db:7946"]).await.unwrap(), []);
-    completes("leave", joiner.swim.leave()).await.expect("it runs");
+    let left = completes("leave", joiner.swim.leave()).await;
+    assert_eq!(left, Err(CallError::Failed(LeaveError::Unacknowledged)));
     let refused = add_seeds(&joiner.swim, ["10.0.0.1:1"]).await;
     assert_eq!(refused, [("10.0.0.1:1".into(), Failure::has_left())]);
     let lookups = joiner.swim.socket_stats().lookups;
