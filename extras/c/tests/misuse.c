@@ -138,8 +138,8 @@ static void started(swim_node *node) {
     EXPECT(swim_node_udp_read_keys(node, "/dev/null"), SWIM_NODE_INVALID_KEYS);
     EXPECT(swim_node_udp_read_keys(node, "/dev/urandom"), SWIM_NODE_INVALID_KEYS);
     EXPECT(swim_node_leave(node, 3), 0);
-    EXPECT(swim_node_handle_timeout(node, 6000), 0); /* it gives up on its seeds, and leaves */
-    EXPECT(swim_node_join(node, &b, 6000), SWIM_NODE_NOT_ALIVE);
+    EXPECT(swim_node_handle_timeout(node, 6000000), 0); /* it gives up on its seeds */
+    EXPECT(swim_node_join(node, &b, 6000000), SWIM_NODE_NOT_ALIVE);
 }
 
 static int read_keys(swim_node *node, const char *content, size_t size, mode_t mode) {
