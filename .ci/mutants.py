@@ -223,7 +223,7 @@ MUTANTS = [
         ("node/shared.rs", "self.long_tolerance(member).is_some()", "&& !MUTANT"),
     ], message="a replacement gets its ID in time"),
     Mutant(12, "a server steps up before it has its list back", [
-        ("node/reactions.rs", "self.has_lost_members_in_isolation()", "&& !MUTANT"),
+        ("node/reactions.rs", "self.core.is_server() && self.core.is_isolated", "&& !MUTANT"),
     ], message="a node that begins to serve places all members"),
     Mutant(12, "a sleeper announces no margin", [
         ("node/shared.rs", "self.config.sleep_margin.saturating_mul(2", "- u32::from(MUTANT)"),

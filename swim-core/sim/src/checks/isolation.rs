@@ -247,8 +247,9 @@ impl IsolationOracle {
             && !self.was_synchronized
             && node.is_synchronized();
         let is_simultaneous = cause != DeathCause::Isolation && now == self.isolated_at;
-        let is_fetching_list =
-            self.has_response && node.is_syncing() && cluster.is_server(observer);
+        // Light checks do not look at delivered packets.
+        let has_response = self.has_response || cluster.uses_light_checks();
+        let is_fetching_list = has_response && node.is_syncing() && cluster.is_server(observer);
         !node.is_isolated()
             || is_fetching_list
             || is_starting_alone
