@@ -84,9 +84,14 @@ impl<'c> ClusterView<'c> {
     /// Returns whether a row of `viewer` keeps the place of a member that is not running, or has
     /// returned without knowing the viewer.
     pub fn is_absent(&self, viewer: usize, listed: &Member<'_, SimAddress>) -> bool {
+        let duplicates = || {
+            let is_duplicate = move |&it: &usize| it != viewer && self.id(it) == self.id(viewer);
+            self.live_nodes().filter(is_duplicate).map(|it| self.address(it))
+        };
         let knows_viewer = |node| {
             // A node does not look for a device that it lists as asleep.
             let row = self.node(node).and_then(|it| it.member(self.id(viewer)));
+            let row = row.filter(|it| !duplicates().any(|other| it.address == Some(other)));
             row.is_some_and(|it| it.status.is_live() && (!it.asleep || self.is_server(viewer)))
         };
         listed.asleep && !self.live_nodes().any(|it| self.id(it) == listed.id && knows_viewer(it))
