@@ -86,6 +86,22 @@ MUTANTS = [
     Mutant(3, "a partial view passes a removal on as a leave", [
         ("node/records/recent_leaves.rs", "if left.is_removal()", "&& !MUTANT"),
     ]),
+    Mutant(3, "requests to a silent member take the fallback less and less often", [
+        ("node/fallback/paths.rs", "path.unanswered = path.unanswered.saturating_add(1);",
+         "if MUTANT && is_repeat && !path.unanswered.is_power_of_two()"
+         " { return Channels::Primary; }"),
+    ]),
+    Mutant(3, "a closed port counts before the fallback has been tried", [
+        ("node/detection/icmp.rs", "|| !self.may_be_firewalled(address)", "|| MUTANT"),
+    ]),
+    Mutant(3, "nothing waits for the handshake of the fallback", [
+        ("node/fallback/mod.rs", "let time = self.detector.ack_timeout(target, config);",
+         "if MUTANT { return CompactDuration::ZERO; }"),
+    ]),
+    Mutant(3, "short responses vouch for a layer's long packets", [
+        ("node/fallback/paths.rs", "} else if path.len > 0", "&& !MUTANT"),
+        ("node/fallback/paths.rs", "let ping = TestPing { len: path.len", "* u16::from(!MUTANT)"),
+    ], message="the long packets of a layer arrive"),
     Mutant(4, "a suspect has no time to refute", [
         ("node/detection/suspicion.rs", "tolerance.saturating_add(ack.path_rtt)",
          ".divided_by(if MUTANT { 8 } else { 1 })"),

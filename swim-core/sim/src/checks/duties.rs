@@ -79,6 +79,8 @@ pub(super) struct Duties {
     direct_acks_at_last_join: u64,
     /// When the node last sent a ping, or dropped a packet whose sender must be admitted first.
     reacted_at: Option<Instant>,
+    /// Whether the view was partial at the last check. A complete one takes members unasked.
+    was_partial: bool,
 }
 
 impl Duties {
@@ -91,6 +93,7 @@ impl Duties {
     ) -> Result<(), Violation> {
         let Some(node) = cluster.node(index) else { return Ok(()) };
         let process = &cluster.processes[index];
+        self.was_partial = node.has_partial_view();
         let is_excused = !cluster.are_timers_running(index);
         let mut margin = cluster.limits.interval;
         if process.has_stopped_polling {
@@ -132,6 +135,7 @@ impl Duties {
                 && node.member(update.id).is_none()
         });
         let must_ping = names_new_member
+            && self.was_partial
             && is_partial_with_free_row(node, process)
             && !process.has_stopped_polling;
         let expected = "a partial view pings the members that it is told of";

@@ -16,6 +16,7 @@ use super::exemption::Exemption;
 use super::lists::ListOracle;
 use super::time_limits::{lost_contact_time, server_lost_contact_time};
 use super::view::ClusterView;
+use crate::network::second_channel::Filter;
 use crate::rule;
 use crate::scenario::SimAddress;
 use crate::violation::{Violation, require};
@@ -85,9 +86,12 @@ impl IsolationOracle {
         let is_closed = |&peer: &usize| {
             cluster.reads_icmp(observer)
                 && (cluster.processes[peer].is_killed_with_host_up()
-                    || cluster.network.rejects_inbound(peer))
+                    || cluster.network.rejects_inbound(peer)
+                    || cluster.rejects_primary(observer, peer))
                 && cluster.network.reaches_host(observer, peer)
-                && cluster.network.is_reachable(peer, observer)
+                && cluster.network.second_channel.filter(observer, peer) != Some(Filter::Drop)
+                && cluster.network.reaches_host(peer, observer)
+                && !cluster.network.rejects_inbound(observer)
                 && cluster.status_seen_by(observer, peer).is_some_and(|it| it.is_live())
         };
         let closed: Vec<_> =

@@ -8,6 +8,7 @@ use swim_protocol::{Config, Instant, Member, NodeId, Status};
 use super::exemption::Exemption;
 use super::time_limits::TimeLimits;
 use crate::network::Network;
+use crate::network::second_channel::Filter;
 use crate::process::Process;
 use crate::scenario::{CheckLevel, IcmpReaders, Scenario, SimAddress, SimNode};
 use crate::storage::SimLimits;
@@ -95,6 +96,13 @@ impl<'c> ClusterView<'c> {
             row.is_some_and(|it| it.status.is_live() && (!it.asleep || self.is_server(viewer)))
         };
         listed.asleep && !self.live_nodes().any(|it| self.id(it) == listed.id && knows_viewer(it))
+    }
+
+    /// Returns whether the firewall on the host of `to` rejects UDP from `from`.
+    pub fn rejects_primary(&self, from: usize, to: usize) -> bool {
+        self.network.second_channel.filter(from, to) == Some(Filter::Reject)
+            && self.processes[to].node.is_some()
+            && !self.processes[to].is_powered_off
     }
 
     pub fn reads_icmp(&self, node: usize) -> bool {

@@ -138,8 +138,7 @@ impl Cluster {
 
     fn send_from_backlog(&mut self, node: usize) {
         let is_member = self.is_running_member(node);
-        let layered = self.processes[node].node.as_mut();
-        let Some(backlog) = layered.and_then(|it| it.layers.1.as_mut()) else { return };
+        let Some(backlog) = self.processes[node].backlog_mut() else { return };
         backlog.is_link_busy = false;
         if backlog.len > 0 && is_member {
             let next = Box::new(move |cluster: &mut Self| cluster.send_from_backlog(node));

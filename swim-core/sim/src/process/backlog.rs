@@ -2,11 +2,12 @@
 
 use core::time::Duration;
 
-use swim_protocol::layer::{APPLICATION_FRAME_KINDS, Layer};
+use swim_protocol::layer::{APPLICATION_FRAME_KINDS, Frame, Layer};
 use swim_protocol::unstable::NodeExt;
-use swim_protocol::{Instant, Lifecycle, Transmit};
+use swim_protocol::{Instant, Lifecycle, NodeId, Transmit};
 
 use super::layer::SimContext;
+use crate::network::second_channel::MAX_SHORT_LEN;
 use crate::scenario::SimAddress;
 use crate::storage::SimStorage;
 
@@ -19,6 +20,15 @@ pub(crate) struct Backlog {
     pub len: u16,
     /// Whether the link is busy, so that the driver polls only the node.
     pub is_link_busy: bool,
+    /// The receiver, if the packets are long ones.
+    pub long_packets_to: Option<NodeId>,
+}
+
+const FRAME_KIND: u8 = *APPLICATION_FRAME_KINDS.end();
+
+/// Returns whether a frame is that of a long packet of a [`Backlog`].
+pub(crate) fn is_long_frame(frame: &Frame<'_>) -> bool {
+    frame.kind == FRAME_KIND && frame.body.len() > MAX_SHORT_LEN
 }
 
 struct DefaultFlush;
@@ -36,9 +46,10 @@ impl Layer<SimAddress, SimStorage> for Backlog {
             return None;
         }
         let peer = cx.members().find(|it| it.id != cx.id() && it.is_available()).map(|it| it.id);
-        let kind = *APPLICATION_FRAME_KINDS.end();
-        let sent =
-            peer.and_then(|to| cx.write_packet(to, buffer, |it| it.write_frame(kind, &0u8)).ok());
+        let body = &[0u8; MAX_SHORT_LEN][..self.long_packets_to.map_or(0, |_| MAX_SHORT_LEN)];
+        let sent = self.long_packets_to.or(peer).and_then(|to| {
+            cx.write_packet(to, buffer, |it| it.write_frame(FRAME_KIND, &body)).ok()
+        });
         self.len = if sent.is_some() { self.len - 1 } else { 0 };
         self.is_link_busy = sent.is_some();
         sent

@@ -15,6 +15,7 @@ use swim_protocol::internals::Rng;
 use swim_protocol::storage::Storage;
 use swim_protocol::{Incarnation, Instant, Lifecycle, NodeId};
 
+use self::backlog::Backlog;
 use self::drifting_clock::DriftingClock;
 use self::late_loop::LateLoop;
 use self::layer::LayeredNode;
@@ -58,6 +59,8 @@ pub(crate) struct Process {
     /// Whether the driver has ever left packets in the node, which delays timers and drops packets.
     pub has_stopped_polling: bool,
     pub load: NodeTraffic,
+    /// How many long packets of a [`Backlog`] have arrived.
+    pub long_packets_in: usize,
     /// The simulation time at which the next deadline check is scheduled.
     pub next_deadline_check: Option<Instant>,
     /// Whether the host reports "port unreachable" while the process is not running.
@@ -113,6 +116,7 @@ impl Process {
             id_index,
             address,
             is_multi_homed: false,
+            long_packets_in: 0,
             left_at: None,
             removed_at: None,
             lost_addresses: Vec::new(),
@@ -146,6 +150,10 @@ impl Process {
             drops_nacks: false,
             inbox: VecDeque::new(),
         }
+    }
+
+    pub fn backlog_mut(&mut self) -> Option<&mut Backlog> {
+        self.node.as_mut()?.layers.1.as_mut()
     }
 
     /// Starts running `node`. The process must currently be stopped.

@@ -9,6 +9,7 @@ use proptest::test_runner::TestRunner;
 use super::{Schedule, Setup};
 use crate::faults::operation::Operation::{self, *};
 use crate::name::Name;
+use crate::network::second_channel::Fallback;
 
 /// Returns a proptest strategy for schedules that begin with a number of members in `members`.
 ///
@@ -176,7 +177,7 @@ fn remove_member(schedule: &mut Schedule, member: Name) {
     }
 }
 
-fn simpler_setups(setup: Setup) -> [Setup; 13] {
+fn simpler_setups(setup: Setup) -> [Setup; 15] {
     let plain = Setup::default();
     [
         Setup { is_encrypted: plain.is_encrypted, ..setup },
@@ -192,6 +193,8 @@ fn simpler_setups(setup: Setup) -> [Setup; 13] {
         Setup { rows: plain.rows.max(setup.rows), ..setup },
         Setup { preset: plain.preset, ..setup },
         Setup { start: plain.start, ..setup },
+        Setup { fallback: setup.fallback.map(|it| Fallback { without: 0, ..it }), ..setup },
+        Setup { fallback: setup.fallback.map(|it| Fallback { handshake_rtts: 0, ..it }), ..setup },
     ]
 }
 

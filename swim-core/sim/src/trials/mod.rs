@@ -4,4 +4,5 @@
 mod convergence;
 pub(crate) mod final_checks;
 pub(crate) mod liveness;
+mod long_packets;
 mod partial_views;
