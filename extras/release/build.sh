@@ -89,7 +89,7 @@ make_c() {
 # Runs first, so that a missing tool is noticed before the build, which takes minutes.
 install_tools() {
     command -v readelf >/dev/null || fail "readelf is missing: apt-get install binutils"
-    # They compile the C code of ring, for TLS.
+    # They compile the C code of aws-lc, for TLS.
     command -v musl-gcc >/dev/null || fail "musl-gcc is missing: apt-get install musl-tools"
     command -v clang >/dev/null || fail "clang is missing: apt-get install clang"
     add_target "$TARGET"

@@ -3,6 +3,8 @@
 
     extras/agent/tests/transports.py target/debug/swim [SCENARIO...]
 
+The scenario `upgrade` runs only if it is named, with the agent that the variable RELEASED names.
+
 Requires root, iproute2, nftables, openssl and tcpdump. The script runs in namespaces of its own, so
 it leaves no process or interface behind, however it ends.
 """
@@ -42,7 +44,7 @@ class Host:
         self.name, self.ip, self.ipv6 = f'host-{number}', f'10.0.0.{number}', f'fd00::{number}'
         self.enter = ['ip', 'netns', 'exec', self.name]
         self.output, self.log = Path(f'{self.name}.json'), Path(f'{self.name}.log')
-        self.process = None
+        self.process, self.program = None, SWIM
         shell(f"""
             ip netns add {self.name}
             ip link add {self.name} type veth peer name eth0 netns {self.name}
@@ -59,7 +61,7 @@ class Host:
         shell(f'ip netns exec {self.name} nft -f -', input=rules)
 
     def start(self, *options, seed='10.0.0.1', **variables):
-        command = [SWIM, 'agent', '--json', '--name', self.name, '--join', seed, *options]
+        command = [self.program, 'agent', '--json', '--name', self.name, '--join', seed, *options]
         with self.output.open('w') as output, self.log.open('w') as log:
             self.process = subprocess.Popen([*self.enter, *command], stdout=output, stderr=log,
                                             env=os.environ | variables)
@@ -132,9 +134,9 @@ def start_all(hosts, *options, **variables):
     expect_complete_lists(hosts)
 
 
-def issue(name, ca, directory=None):
+def issue(name, ca, directory=None, kind='ec -pkeyopt ec_paramgen_curve:P-256'):
     """Uses the commands in docs/transports.md."""
-    new_key = '-newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc'
+    new_key = f'-newkey {kind} -noenc'
     if not Path(f'{ca}.crt').exists():
         shell(f'openssl req -x509 {new_key} -days 3650 -subj /CN={ca} '
               f'-keyout {ca}.key -out {ca}.crt')
@@ -160,12 +162,10 @@ def survive_blocked_udp(hosts, blocked, chains, options):
         host.firewall(chains)
     time.sleep(10)
     expect_complete_lists(hosts, seconds=0)
-    suspicions = [it.events('member_suspected') for it in hosts]
-    print(f'         {sum(map(len, suspicions))} suspicions in the first 10 s')
     expect_tag_and_broadcast(hosts, victim, 'from-the-victim')
     expect_tag_and_broadcast(hosts, hosts[0], 'to-the-victim')
     time.sleep(15)
-    assert [it.events('member_suspected') for it in hosts] == suspicions
+    expect_no('member_suspected', hosts)
     assert [it.tcp_segments_sent() for it in hosts] != before
     expect('all name a peer without UDP', hosts, lambda it: it.events(
         'notice', 'host-' if it in blocked else victim.name))
@@ -184,6 +184,11 @@ def inbound(hosts):
 
 def outbound(hosts):
     survive_blocked_udp(hosts, hosts[-1:], DROP_OUTBOUND, ['--transport=fallback'])
+
+
+def rejected(hosts):
+    reject = DROP_INBOUND.replace('drop', 'reject')
+    survive_blocked_udp(hosts, hosts[-1:], reject, ['--transport=fallback'])
 
 
 def both(hosts):
@@ -293,6 +298,12 @@ def tls(hosts):
     expect_tag_and_broadcast(members, members[2], 'after-the-renewal')
     expect_no('member_suspected', members)
 
+    for host in members:
+        issue('moved', 'new-ca', directory=host.name)
+        time.sleep(4)
+    expect_tag_and_broadcast(members, members[2], 'with-a-new-ca')
+    expect_no('member_suspected', members)
+
 
 def mesh(hosts):
     hosts = hosts[:3]
@@ -322,21 +333,90 @@ def mesh(hosts):
             proxy.wait()
 
 
-def port_mapping(hosts):
-    *others, mapped = hosts[:3]
-    mapped.firewall(DROP_INBOUND + f"""
-        chain m {{ type nat hook prerouting priority -100; tcp dport 17946 redirect to {PORT}; }};
-        chain c {{ type filter hook prerouting priority -300; tcp dport {PORT} drop; }};
-    """)
-    for transport in 'fallback', 'tcp':
-        start_all(others, f'--transport={transport}')
-        mapped.start(f'--transport={transport}', f'--advertise={mapped.ip}:17946')
-        expect_complete_lists(hosts[:3])
-        expect_tag_and_broadcast(hosts[:3], mapped, 'through-the-mapping')
+def on_each_transport(hosts, last, chains, *options):
+    """Starts `last` with these options among the other hosts. A fallback gets no UDP."""
+    for transport in 'udp', 'fallback', 'tcp':
+        print(f'         on {transport}')
+        last.firewall(chains + ('' if transport == 'udp' else DROP_INBOUND + DROP_OUTBOUND))
+        start_all(hosts, f'--transport={transport}')
+        last.start(f'--transport={transport}', *options)
+        everyone = [*hosts, last]
+        expect('the last agent is ready', [last], lambda it: it.events('ready'))
+        expect_complete_lists(everyone)
+        expect_tag_and_broadcast(everyone, last, 'from-the-last')
+        expect_tag_and_broadcast(everyone, hosts[0], 'to-the-last')
         time.sleep(8)
-        expect_no('member_dead', hosts[:3])
-        for host in hosts:
+        expect_no('member_suspected', everyone)
+        for host in everyone:
             host.kill()
+
+
+def translate(hook, rule):
+    priority = -100 if hook == 'prerouting' else 100
+    return (f'chain {hook} {{ type nat hook {hook} priority {priority}; '
+            f'meta l4proto {{ tcp, udp }} {rule}; }};')
+
+
+def port_mapping(hosts):
+    closed = (f'chain c {{ type filter hook prerouting priority -150; '
+              f'th dport {PORT} ct direction original drop; }};')
+    mapping = translate('prerouting', f'th dport 17946 redirect to {PORT}')
+    on_each_transport(hosts[:2], hosts[2], mapping + closed, f'--advertise={hosts[2].ip}:17946')
+
+
+def source_nat(hosts):
+    """The last agent is reached at its own address, but its packets come from another one."""
+    last, router = hosts[2], '10.0.0.103'
+    shell(f'ip -n {last.name} address add {router}/24 dev eth0')
+    rule = translate('postrouting', f'oif eth0 snat ip to {router}:40000-50000')
+    on_each_transport(hosts[:2], last, rule, f'--bind={last.ip}')
+
+
+def one_to_one_nat(hosts):
+    """The peers cannot reach the address that the last agent binds."""
+    last, private, public = hosts[3], '10.9.0.4', '10.0.0.104'
+    for address in private, public:
+        shell(f'ip -n {last.name} address add {address}/32 dev eth0')
+    rules = (translate('postrouting', f'ip saddr {private} snat ip to {public}')
+             + translate('prerouting', f'ip daddr {public} dnat ip to {private}'))
+    on_each_transport(hosts[:2], last, rules, f'--bind={private}', f'--advertise={public}')
+
+
+def tunnel(hosts):
+    hosts, options = hosts[:3], issue('rsa', 'rsa-ca', kind='rsa:2048')
+    for host in hosts:
+        # Otherwise the rule would see several segments as one packet.
+        shell(f'ip -n {host.name} link set eth0 gso_max_segs 1')
+    hosts[2].firewall('chain i { type filter hook input priority 0; meta length > 1280 drop; };')
+    start_all(hosts, '--transport=tcp', *options)
+    expect_tag_and_broadcast(hosts, hosts[0], 'through-the-tunnel')
+    expect_no('member_suspected', hosts)
+
+
+def upgrade(hosts):
+    """Upgrades one agent at a time without any UDP, and rolls them back."""
+    hosts, released = hosts[:4], os.environ['RELEASED']
+    for tls_options in [], issue('shared', 'ca'):
+        options = ['--transport=fallback', '--join=10.0.0.2', *tls_options]
+        for host in hosts:
+            host.firewall(DROP_INBOUND + DROP_OUTBOUND)
+            host.program = released
+        start_all(hosts, *options)
+        for program in SWIM, released:
+            for host in hosts:
+                time.sleep(4)
+                expect_no('member_suspected', hosts)
+                host.process.terminate()
+                host.process.wait()
+                host.program = program
+                host.start(*options)
+                expect(f'{host.name} is ready', [host], lambda it: it.events('ready'))
+                expect_complete_lists(hosts)
+                expect_tag_and_broadcast(hosts, host, f'from-{host.process.pid}')
+        for host in hosts:
+            assert host.counter('tcp_protocol_errors') == host.counter('tls_errors') == 0
+            host.kill()
+            host.program = SWIM
 
 
 def migration(hosts):
@@ -359,7 +439,8 @@ def main():
     if os.getpid() != 1:
         namespaces = ['--net', '--mount-proc', '--pid', '--kill-child']
         os.execvp('unshare', ['unshare', *namespaces, sys.executable, *sys.argv])
-    functions = (inbound, outbound, both, everywhere, detection, tls, mesh, port_mapping, migration)
+    functions = (inbound, outbound, rejected, both, everywhere, detection, tls, mesh, port_mapping,
+                 source_nat, one_to_one_nat, tunnel, migration)
     scenarios = {function.__name__: function for function in functions}
     shell("""
         mount -t tmpfs tmpfs /run
@@ -374,7 +455,7 @@ def main():
         hosts = [Host(number) for number in range(1, SIZE + 1)]
         for name in sys.argv[2:] or scenarios:
             print(name, flush=True)
-            scenarios[name](hosts)
+            (scenarios | {'upgrade': upgrade})[name](hosts)
             for host in hosts:
                 host.kill()
                 host.firewall()

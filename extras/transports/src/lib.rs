@@ -20,13 +20,16 @@
 //!
 //! # Addresses and proxies
 //!
-//! A packet's source is the IP address of its connection, with the port on which its sender
-//! listens. Replies go to a connection to that address, so NAT must be one-to-one, a port mapping
-//! needs [`Tcp::advertised_port`], and a proxy on another host must preserve the source.
+//! As on UDP, every member must be reachable at the address that it advertises. A packet's source is
+//! the IP address of its connection, with the port on which its sender listens, so a port mapping
+//! needs [`Tcp::advertised_port`].
 //!
-//! The sidecar of a service mesh needs no setting. If a connection comes from this host (from
-//! loopback, from the address to which it goes, or from Istio's `::6`), the member asks the client
-//! for its address, which takes one more round trip.
+//! NAT and the sidecar of a service mesh need no setting. A member asks each new client for its
+//! address, which takes one more round trip. It believes the response if the connection comes from
+//! this host: from loopback, from the address to which it goes, or from Istio's `::6`. A client
+//! whose address NAT has changed gets its replies on its own connection.
+//!
+//! On Unix, segments have at most 1,160 bytes, so that they pass tunnels that drop longer packets.
 //!
 //! # What is lost without UDP
 //!
@@ -73,7 +76,7 @@
 //! | handshake frame | 18 bytes | the connection is reset | `protocol_errors` |
 //! | other frame | 65,507 bytes | the connection is reset | `protocol_errors` |
 //! | idle time | 2 minutes | the connection is closed | |
-//! | age with TLS | 5 minutes | the sender reconnects; after 10, the receiver closes | |
+//! | age with TLS | 5 minutes | a new connection takes over; after 10, both sides close | |
 //!
 //! A connection is pending until the peer's handshake has arrived. Further attempts wait, replies
 //! first and then the latest. The first in line replaces an attempt that has been pending for an

@@ -10,11 +10,17 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use tokio::sync::mpsc;
 use tokio::task;
 use tokio::time::Instant;
+use tokio_util::bytes::Bytes;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::outgoing::MAX_QUEUED;
 use super::wire::Hello;
+
+/// How many clients are remembered to connect directly. At this limit, all are asked again.
+const MAX_DIRECT_CLIENTS: usize = 16_384;
 
 /// Returns the instance number of the process that this member is connected to at an address.
 type InstanceAt<'a> = &'a dyn Fn(SocketAddr) -> Option<u64>;
@@ -22,6 +28,10 @@ type InstanceAt<'a> = &'a dyn Fn(SocketAddr) -> Option<u64>;
 #[derive(Debug, Default)]
 pub(super) struct Clients {
     clients: HashMap<task::Id, Client>,
+    /// The instance number of each client whose address NAT does not change.
+    direct: HashMap<SocketAddr, u64>,
+    /// The queues of the connections from behind NAT, by their source.
+    replies: HashMap<SocketAddr, mpsc::Sender<Bytes>>,
 }
 
 #[derive(Debug)]
@@ -45,6 +55,29 @@ impl Clients {
 
     pub(super) fn remove(&mut self, id: task::Id) -> Option<AbortOnDropHandle<()>> {
         self.clients.remove(&id).map(|client| client.task)
+    }
+
+    pub(super) fn is_direct(&self, listener: SocketAddr, instance: u64) -> bool {
+        self.direct.get(&listener) == Some(&instance)
+    }
+
+    pub(super) fn record_direct(&mut self, listener: SocketAddr, instance: u64) {
+        if self.direct.len() >= MAX_DIRECT_CLIENTS {
+            self.direct.clear();
+        }
+        self.direct.insert(listener, instance);
+    }
+
+    /// Returns the packets for `source`, until the receiver is dropped.
+    pub(super) fn open_reply_queue(&mut self, source: SocketAddr) -> mpsc::Receiver<Bytes> {
+        let (queue, replies) = mpsc::channel(MAX_QUEUED);
+        self.replies.retain(|_, queue| !queue.is_closed());
+        self.replies.insert(source, queue);
+        replies
+    }
+
+    pub(super) fn reply_queue(&self, to: SocketAddr) -> Option<&mpsc::Sender<Bytes>> {
+        self.replies.get(&to).filter(|queue| !queue.is_closed())
     }
 
     /// Closes the connections that claim `address`, except those of the process that listens there.
@@ -90,10 +123,10 @@ impl Clients {
         self.clients.remove(&id)
     }
 
-    pub(super) fn record_use(&mut self, id: task::Id, ip: IpAddr, hello: Hello) {
+    pub(super) fn record_use(&mut self, id: task::Id, from: SocketAddr, instance: u64) {
         if let Some(client) = self.clients.get_mut(&id) {
-            client.ip = ip;
-            client.hello = Some(hello);
+            client.ip = from.ip();
+            client.hello = Some(Hello { port: from.port(), instance });
             client.used_at = Instant::now();
         }
     }

@@ -3,16 +3,20 @@
 //! During a partition, TCP backs off for up to minutes while writes still succeed. So the peer
 //! acknowledges each frame, and a connection without progress is reset with all of its packets.
 //! Nothing is retried here: the protocol's next packet opens a new connection.
+//!
+//! An old TLS connection keeps carrying the packets until its *successor* has been accepted.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use swim_tokio::swim_protocol::limits::MAX_DATAGRAM_LEN;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{self, Instant};
-use tokio_util::bytes::Bytes;
+use tokio_util::bytes::{Bytes, BytesMut};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::attempts::{Attempt, Attempts};
@@ -22,14 +26,18 @@ use super::{IDLE_TIMEOUT, Shared, new_socket, set_options};
 
 /// The number of packets that can wait for one peer. Further packets are dropped.
 pub(super) const MAX_QUEUED: usize = 256;
-/// The number of retired connections that may finish sending. Beyond that, the oldest is reset.
+/// The number of successors, and of retired connections that may finish sending. Beyond that, a
+/// successor waits, and the oldest retired connection is reset.
 pub(super) const MAX_CLOSING: usize = 32;
 /// An attempt keeps its slot for at least the timeout divided by this number, for each round trip.
 pub(super) const PATIENCE_DIVISOR: u32 = 8;
+/// The time between two attempts to replace a connection.
+const SUCCESSOR_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     peers: HashMap<SocketAddr, Peer>,
+    successors: HashMap<SocketAddr, Peer>,
     closing: VecDeque<AbortOnDropHandle<()>>,
     attempts: Attempts,
 }
@@ -43,8 +51,8 @@ struct Peer {
     /// Whether the peer has sent a packet while the connection was pending.
     is_heard: bool,
     opened_at: Instant,
-    /// How often this member's certificates had changed by then.
-    renewals: u64,
+    /// When a successor may be opened, if the connection is old enough.
+    successor_at: Instant,
     used_at: Instant,
     task: AbortOnDropHandle<()>,
 }
@@ -59,6 +67,7 @@ enum Response {
     AddressRequest,
     Hello { instance: u64 },
     Ack,
+    Packet(BytesMut),
 }
 
 /// The task of a [`Peer`].
@@ -78,9 +87,7 @@ impl Outgoing {
         packet: &[u8],
         to: SocketAddr,
     ) -> io::Result<()> {
-        if self.peers.get(&to).is_some_and(|peer| peer.is_outdated(shared)) {
-            self.retire(to);
-        }
+        self.replace_if_old(shared, to);
         if self.peers.get(&to).is_none_or(|peer| peer.queue.is_closed()) {
             self.evict_if_full(shared);
         }
@@ -108,10 +115,38 @@ impl Outgoing {
     pub(super) fn retire(&mut self, address: SocketAddr) {
         let Some(peer) = self.peers.remove(&address) else { return };
         self.closing.retain(|task| !task.is_finished());
-        if self.closing.len() == MAX_CLOSING {
+        self.successors.remove(&address);
+        if self.closing.len() + self.successors.len() >= MAX_CLOSING {
             self.closing.pop_front();
         }
         self.closing.push_back(peer.task);
+    }
+
+    fn replace_if_old(&mut self, shared: &Arc<Shared>, to: SocketAddr) {
+        let Some(peer) = self.peers.get_mut(&to) else { return };
+        if shared.security.is_overdue(peer.opened_at) {
+            return self.retire(to);
+        }
+        if !shared.security.is_due(peer.opened_at) || Instant::now() < peer.successor_at {
+            return;
+        }
+        self.closing.retain(|task| !task.is_finished());
+        self.successors.retain(|_, successor| !successor.queue.is_closed());
+        if self.closing.len() + self.successors.len() < MAX_CLOSING {
+            peer.successor_at = Instant::now() + SUCCESSOR_INTERVAL;
+            self.successors.entry(to).or_insert_with(|| Peer::spawn(shared, to, &self.attempts));
+        }
+    }
+
+    /// Lets the successor to `address` take over if it has been accepted.
+    fn promote_successor(&mut self, address: SocketAddr) {
+        if self.successors.get(&address).is_some_and(|successor| !successor.is_pending())
+            && let Some(successor) = self.successors.remove(&address)
+            && self.peers.contains_key(&address)
+        {
+            self.retire(address);
+            self.peers.insert(address, successor);
+        }
     }
 
     fn evict_if_full(&mut self, shared: &Shared) {
@@ -151,7 +186,7 @@ impl Peer {
             attempt_id,
             is_heard: false,
             opened_at: now,
-            renewals: shared.security.renewals(),
+            successor_at: now,
             used_at: now,
             task: AbortOnDropHandle::new(task),
         }
@@ -159,10 +194,6 @@ impl Peer {
 
     fn is_pending(&self) -> bool {
         self.instance.get().is_none()
-    }
-
-    fn is_outdated(&self, shared: &Shared) -> bool {
-        shared.security.is_due(self.opened_at) || shared.security.renewals() != self.renewals
     }
 }
 
@@ -190,10 +221,14 @@ impl Sender {
         let timeout = self.shared.settings.timeout;
         // The handshake is the first frame, and the peer's handshake acknowledges it.
         let mut in_flight = 1;
-        let mut progress_at = Instant::now();
+        let opened_at = Instant::now();
+        let mut progress_at = opened_at;
         let mut is_drained = false;
-        while !is_drained || in_flight > 0 {
-            let deadline = progress_at + if in_flight > 0 { timeout } else { IDLE_TIMEOUT };
+        // Behind NAT, the replies to the last packets have no other way.
+        let mut gets_replies = false;
+        while !is_drained || in_flight > 0 || gets_replies {
+            let is_idle = in_flight == 0 && !is_drained;
+            let deadline = progress_at + if is_idle { IDLE_TIMEOUT } else { timeout };
             tokio::select! {
                 // If this process was stalled, the acknowledgment may have arrived in time.
                 biased;
@@ -210,6 +245,15 @@ impl Sender {
                             self.confirm(instance)?;
                         }
                         Response::Ack => {}
+                        Response::Packet(_) if self.shared.security.is_overdue(opened_at) => break,
+                        Response::Packet(packet) => {
+                            gets_replies = true;
+                            self.shared.inbox.deliver(self.to, &packet);
+                            self.shared.stats.lock().packets_received += 1;
+                            // One fast server must not fill the inbox before the member can run.
+                            tokio::task::yield_now().await;
+                            continue;
+                        }
                     }
                     in_flight = usize::checked_sub(in_flight, 1).ok_or(io::ErrorKind::InvalidData)?;
                     progress_at = Instant::now();
@@ -242,7 +286,8 @@ impl Sender {
         attempt.record_progress();
         set_options(&stream)?;
         let source = stream.local_addr()?.ip();
-        let mut frames = shared.with_timeout(shared.security.connect(stream, self.to.ip())).await?;
+        let handshake = shared.security.connect(stream, self.to.ip(), &shared.inbox);
+        let mut frames = shared.with_timeout(handshake).await?;
         attempt.record_progress();
         shared.with_timeout(frames.write(shared.hello.encode())).await?;
         Ok((frames, source))
@@ -274,7 +319,10 @@ impl Sender {
     /// Records which process listens at the peer's address.
     fn confirm(&self, instance: u64) -> io::Result<()> {
         self.instance.get_or_init(|| instance);
-        self.shared.with_sockets(|sockets| sockets.incoming.close_replaced(self.to, instance))
+        self.shared.with_sockets(|sockets| {
+            sockets.incoming.close_replaced(self.to, instance);
+            sockets.outgoing.promote_successor(self.to);
+        })
     }
 }
 
@@ -288,7 +336,8 @@ impl Drop for Sender {
 /// Cancel safe.
 async fn read_response(frames: &mut Frames, is_pending: bool) -> io::Result<Response> {
     if !is_pending {
-        return frames.read(0).await.map(|_| Response::Ack);
+        let frame = frames.read(MAX_DATAGRAM_LEN).await?;
+        return Ok(if frame.is_empty() { Response::Ack } else { Response::Packet(frame) });
     }
     Ok(match frames.read_hello_or_request().await? {
         Some(hello) => Response::Hello { instance: hello.instance },

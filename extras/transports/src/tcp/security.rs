@@ -2,8 +2,9 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use swim_tokio::net::Inbox;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -12,8 +13,8 @@ use crate::mismatch::Mismatch;
 #[cfg(feature = "tls")]
 use crate::tls::Tls;
 
-/// When a sender replaces a TLS connection, because only a handshake checks the certificates. A
-/// receiver closes it after twice that time.
+/// When a sender replaces a TLS connection, because only a handshake checks the certificates. Both
+/// sides close it after twice that time.
 pub(super) const MAX_TLS_AGE: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Debug)]
@@ -25,11 +26,18 @@ pub(super) enum Security {
 
 impl Security {
     #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
-    pub(super) async fn connect(&self, stream: TcpStream, peer: IpAddr) -> io::Result<Frames> {
+    pub(super) async fn connect(
+        &self,
+        stream: TcpStream,
+        peer: IpAddr,
+        inbox: &Inbox,
+    ) -> io::Result<Frames> {
         match self {
             Self::Cleartext => Ok(Frames::new(stream)),
             #[cfg(feature = "tls")]
-            Self::Tls(tls) => tls.connect(stream, peer).await.map(Frames::new),
+            Self::Tls(tls) => {
+                tls.connect(stream, peer, inbox.requires_encryption()).await.map(Frames::new)
+            }
         }
     }
 
@@ -38,13 +46,15 @@ impl Security {
     pub(super) async fn accept(
         &self,
         stream: TcpStream,
+        inbox: &Inbox,
         refused: &mut Option<Frames>,
     ) -> io::Result<Frames> {
         match self {
             Self::Cleartext => Ok(Frames::new(stream)),
             #[cfg(feature = "tls")]
             Self::Tls(tls) => {
-                tls.accept(stream).await.map(Frames::new).map_err(|(error, stream)| {
+                let accepted = tls.accept(stream, inbox.requires_encryption()).await;
+                accepted.map(Frames::new).map_err(|(error, stream)| {
                     *refused = Some(Frames::new(stream));
                     error
                 })
@@ -52,12 +62,11 @@ impl Security {
         }
     }
 
-    /// Returns how often this member's certificates have changed.
-    pub(super) fn renewals(&self) -> u64 {
+    pub(super) fn expires_at(&self) -> Option<SystemTime> {
         match self {
-            Self::Cleartext => 0,
+            Self::Cleartext => None,
             #[cfg(feature = "tls")]
-            Self::Tls(tls) => tls.renewals(),
+            Self::Tls(tls) => tls.expires_at(),
         }
     }
 
@@ -66,7 +75,7 @@ impl Security {
         !matches!(self, Self::Cleartext) && opened_at.elapsed() > MAX_TLS_AGE
     }
 
-    /// Returns `true` if the sender should have replaced this connection long ago.
+    /// Returns `true` if this connection should have been replaced long ago.
     pub(super) fn is_overdue(&self, opened_at: Instant) -> bool {
         !matches!(self, Self::Cleartext) && opened_at.elapsed() > 2 * MAX_TLS_AGE
     }

@@ -2,6 +2,7 @@
 
 use swim_tokio::Builder;
 use swim_tokio::error::StartError;
+use swim_tokio::net::Transport;
 
 use super::security::Security;
 use super::{Tcp, TcpDiagnostics};
@@ -13,16 +14,24 @@ use crate::tls::Tls;
 pub struct TcpWithTls {
     tcp: Tcp,
     tls: Tls,
+    allows_cleartext_udp: bool,
 }
 
 impl Tcp {
     /// Requires mutual TLS on all connections. Call it after the other settings.
     pub fn tls(self, tls: Tls) -> TcpWithTls {
-        TcpWithTls { tcp: self, tls }
+        TcpWithTls { tcp: self, tls, allows_cleartext_udp: false }
     }
 }
 
 impl TcpWithTls {
+    /// Lets a member with [this fallback](Self::listen_as_fallback) start although it accepts UDP
+    /// packets in cleartext, as while a cluster moves to TLS or gets its first key. Any host that
+    /// reaches the UDP port can then join without a certificate.
+    pub fn allow_cleartext_udp(self) -> Self {
+        Self { allows_cleartext_udp: true, ..self }
+    }
+
     /// Like [`Tcp::listen`]: all packets use TLS, and the member has no UDP socket.
     ///
     /// # Errors
@@ -36,8 +45,9 @@ impl TcpWithTls {
         self.tcp.replace_udp(member, Security::Tls(self.tls))
     }
 
-    /// Like [`Tcp::listen_as_fallback`]. **TLS does not protect the UDP packets**, so also give the
-    /// member an encryption key.
+    /// Like [`Tcp::listen_as_fallback`]. TLS does not protect the UDP packets, so the member fails
+    /// to start with [`StartError::CleartextBesideFallback`] unless it requires encryption with a
+    /// key, or you call [`allow_cleartext_udp`](Self::allow_cleartext_udp).
     ///
     /// # Errors
     ///
@@ -50,6 +60,10 @@ impl TcpWithTls {
         self,
         member: Builder,
     ) -> Result<(Builder, TcpDiagnostics), StartError> {
-        self.tcp.back_up_udp(member, Security::Tls(self.tls))
+        let set = match self.allows_cleartext_udp {
+            true => Builder::fallback,
+            false => |member: Builder, tls: Transport| member.fallback(tls.authenticated()),
+        };
+        self.tcp.back_up_udp(member, Security::Tls(self.tls), set)
     }
 }

@@ -1,6 +1,10 @@
-//! Says what the errors of rustls mean for an operator.
+//! Says what the errors of rustls and webpki mean for an operator.
 
-use rustls::{AlertDescription as Alert, CertificateError, Error, InvalidMessage};
+use std::sync::Arc;
+use std::{error, fmt};
+
+use rustls::{AlertDescription as Alert, CertificateError, Error, InvalidMessage, OtherError};
+use x509_cert::der;
 
 use crate::mismatch::Mismatch;
 
@@ -13,66 +17,166 @@ pub(super) const NO_CLIENT_CERTIFICATE: Mismatch = Mismatch::new(
 );
 
 /// Builds the two texts for a fault of a certificate.
-macro_rules! texts {
-    ($fault:literal) => {
-        Fault { in_file: $fault, of_peer: concat!("the peer's certificate ", $fault) }
+macro_rules! fault {
+    ($text:literal) => {
+        Fault { in_file: $text, of_peer: concat!("the peer's certificate ", $text) }
     };
 }
 
 /// What is wrong with a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
     /// Continues a sentence whose subject is the certificate.
-    pub in_file: &'static str,
+    in_file: &'static str,
     of_peer: &'static str,
 }
 
-/// Explains why a connection has failed.
-pub(crate) fn explain(error: &Error) -> Mismatch {
-    let cause = match error {
-        Error::InvalidCertificate(error) => fault(error).of_peer,
-        Error::AlertReceived(alert) => rejection(*alert),
-        Error::NoCertificatesPresented => return NO_CLIENT_CERTIFICATE,
-        Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            return Mismatch::new("the peer does not use TLS; use TLS on all members or none");
+impl Fault {
+    pub(super) const DAMAGED: Self = fault!("is damaged, or not encoded as X.509 requires");
+    pub(super) const EXPIRED_CA: Self =
+        fault!("is from a CA that has expired; renew the CA, or correct the clock");
+    pub(super) const LACKS_PEER_NAME: Self = fault!(
+        "lacks the required name; it must be among the subject alternative names, where a \
+         wildcard does not count"
+    );
+    pub(super) const SHARES_NO_NAME: Self = fault!(
+        "has no name in common with this member's; list the members' names with --tls-peer-name \
+         or `TlsFiles::peer_name`, or accept every certificate from the CA with --tls-any-peer or \
+         `TlsFiles::any_peer`"
+    );
+    pub(super) const UNKNOWN_CA: Self = fault!(
+        "is from an unknown CA; check the CA file, and that intermediate certificates follow the \
+         member's own"
+    );
+    /// webpki says the same about a signature from a key that is too short.
+    const BAD_SIGNATURE: Self = fault!(
+        "is from an unknown CA with the name of a trusted one, or from a CA whose RSA key has \
+         fewer than 2048 bits; check the CA file"
+    );
+    const EXPIRED: Self = fault!("has expired; renew it, or correct the clock");
+    const NOT_VALID_YET: Self = fault!("is not valid yet; check the clocks");
+    const PURPOSE: Self =
+        fault!("must allow both serverAuth and clientAuth as its extended key usage");
+    const ALGORITHM: Self = fault!(
+        "has an unsupported signature in its chain; CAs need ECDSA with P-256, P-384 or P-521, \
+         Ed25519, or RSA with at least 2048 bits, and a hash of the SHA-2 family"
+    );
+    const INVALID: Self = fault!("is invalid");
+
+    fn of_rustls(error: &CertificateError) -> Self {
+        use CertificateError::*;
+        match error {
+            Expired | ExpiredContext { .. } => Self::EXPIRED,
+            NotValidYet | NotValidYetContext { .. } => Self::NOT_VALID_YET,
+            UnknownIssuer => Self::UNKNOWN_CA,
+            BadSignature => Self::BAD_SIGNATURE,
+            NotValidForName | NotValidForNameContext { .. } => Self::LACKS_PEER_NAME,
+            InvalidPurpose | InvalidPurposeContext { .. } => Self::PURPOSE,
+            ApplicationVerificationFailure => Self::SHARES_NO_NAME,
+            UnsupportedSignatureAlgorithmContext { .. }
+            | UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => Self::ALGORITHM,
+            Revoked => fault!("has been revoked"),
+            BadEncoding => Self::DAMAGED,
+            Other(OtherError(other)) => match (other.downcast_ref(), other.downcast_ref()) {
+                (Some(&fault), _) => fault,
+                (_, Some(error)) => webpki::Error::clone(error).into(),
+                _ => Self::INVALID,
+            },
+            _ => Self::INVALID,
         }
-        _ => "TLS failed",
-    };
-    Mismatch { cause, detail: Some(error.to_string()) }
+    }
 }
 
-pub(super) fn fault(error: &CertificateError) -> Fault {
-    use CertificateError::*;
+impl From<webpki::Error> for Fault {
+    fn from(error: webpki::Error) -> Self {
+        use webpki::Error::*;
+        match error {
+            CertExpired { .. } | InvalidCertValidity => Self::EXPIRED,
+            CertNotValidYet { .. } => Self::NOT_VALID_YET,
+            UnknownIssuer => Self::UNKNOWN_CA,
+            InvalidSignatureForPublicKey => Self::BAD_SIGNATURE,
+            RequiredEkuNotFoundContext(_) | EmptyEkuExtension => Self::PURPOSE,
+            UnsupportedSignatureAlgorithmContext(_)
+            | UnsupportedSignatureAlgorithmForPublicKeyContext(_) => Self::ALGORITHM,
+            UnsupportedCertVersion => {
+                fault!("is not X.509 version 3; issue it with an extension such as subjectAltName")
+            }
+            CaUsedAsEndEntity => {
+                fault!("belongs to a CA; issue one with basicConstraints=CA:FALSE")
+            }
+            EndEntityUsedAsCa => fault!("has an issuer that lacks basicConstraints=CA:TRUE"),
+            PathLenConstraintViolated | MaximumPathDepthExceeded => {
+                fault!("has more intermediate certificates than its CA allows, or more than six")
+            }
+            NameConstraintViolation | MalformedNameConstraint | InvalidNetworkMaskConstraint => {
+                fault!(
+                    "breaks a name constraint of its CA; only constraints on DNS names and IP \
+                     addresses are supported, so one on URIs or subjects refuses all such names"
+                )
+            }
+            UnsupportedCriticalExtension => fault!(
+                "has an unsupported critical extension in its chain, such as certificatePolicies; \
+                 issue it without the flag `critical`"
+            ),
+            BadDer
+            | BadDerTime
+            | TrailingData(_)
+            | MalformedExtensions
+            | ExtensionValueInvalid
+            | MalformedDnsIdentifier
+            | InvalidSerialNumber
+            | SignatureAlgorithmMismatch => Self::DAMAGED,
+            _ => Self::INVALID,
+        }
+    }
+}
+
+impl From<der::Error> for Fault {
+    fn from(_: der::Error) -> Self {
+        Self::DAMAGED
+    }
+}
+
+/// The variant decides which alert tells the peer about the fault.
+impl From<Fault> for Error {
+    fn from(fault: Fault) -> Self {
+        Self::InvalidCertificate(match fault {
+            Fault::EXPIRED => CertificateError::Expired,
+            Fault::NOT_VALID_YET => CertificateError::NotValidYet,
+            Fault::UNKNOWN_CA => CertificateError::UnknownIssuer,
+            Fault::BAD_SIGNATURE => CertificateError::BadSignature,
+            Fault::SHARES_NO_NAME => CertificateError::ApplicationVerificationFailure,
+            _ => CertificateError::Other(OtherError(Arc::new(fault))),
+        })
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.in_file)
+    }
+}
+
+impl error::Error for Fault {}
+
+/// Explains why a connection has failed.
+pub(crate) fn explain(error: &Error) -> Mismatch {
     match error {
-        Expired | ExpiredContext { .. } => texts!("has expired; renew it, or correct the clock"),
-        NotValidYet | NotValidYetContext { .. } => texts!("is not valid yet; check the clocks"),
-        // The signature is bad if another CA has the same name as a trusted one.
-        UnknownIssuer | BadSignature => texts!(
-            "is from an unknown CA; check the CA file, and that intermediate certificates follow \
-             the member's own"
-        ),
-        NotValidForName | NotValidForNameContext { .. } => {
-            texts!("lacks the required name; it must be among the subject alternative names")
+        Error::InvalidCertificate(error) if Fault::of_rustls(error) != Fault::INVALID => {
+            Mismatch::new(Fault::of_rustls(error).of_peer)
         }
-        InvalidPurpose | InvalidPurposeContext { .. } => {
-            texts!("must allow both serverAuth and clientAuth as its extended key usage")
+        Error::AlertReceived(alert) if let Some(cause) = rejection(*alert) => Mismatch::new(cause),
+        Error::NoCertificatesPresented => NO_CLIENT_CERTIFICATE,
+        Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
+            Mismatch::new("the peer does not use TLS; use TLS on all members or none")
         }
-        Revoked => texts!("has been revoked"),
-        Other(other) => match other.0.downcast_ref() {
-            Some(webpki::Error::UnsupportedCertVersion) => {
-                texts!("is not X.509 version 3; issue it with an extension such as subjectAltName")
-            }
-            Some(webpki::Error::CaUsedAsEndEntity) => {
-                texts!("belongs to a CA; issue one with basicConstraints=CA:FALSE")
-            }
-            _ => texts!("is invalid"),
-        },
-        _ => texts!("is invalid"),
+        _ => Mismatch { cause: "TLS failed", detail: Some(error.to_string()) },
     }
 }
 
 /// Reverses the mapping from `CertificateError` to `AlertDescription` in rustls.
-fn rejection(alert: Alert) -> &'static str {
-    match alert {
+fn rejection(alert: Alert) -> Option<&'static str> {
+    Some(match alert {
         Alert::CertificateExpired => {
             "the peer rejects this member's certificate as expired or not valid yet; renew it, or \
              check the clocks"
@@ -80,12 +184,17 @@ fn rejection(alert: Alert) -> &'static str {
         Alert::UnknownCA | Alert::DecryptError => {
             "the peer rejects this member's certificate as from an unknown CA; check its CA file"
         }
+        Alert::AccessDenied => {
+            "the peer rejects this member's certificate, which has no name in common with its \
+             own; give it --tls-peer-name or --tls-any-peer, or their methods in `TlsFiles`"
+        }
         Alert::BadCertificate
         | Alert::CertificateRequired
         | Alert::CertificateRevoked
         | Alert::CertificateUnknown
-        | Alert::UnsupportedCertificate
-        | Alert::AccessDenied => "the peer rejects this member's certificate; its log says why",
-        _ => "the peer has ended TLS with an alert",
-    }
+        | Alert::UnsupportedCertificate => {
+            "the peer rejects this member's certificate; its log says why"
+        }
+        _ => return None,
+    })
 }

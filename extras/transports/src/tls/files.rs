@@ -1,22 +1,22 @@
-//! Reads PEM files, checks them, and builds the rustls configuration from them.
+//! Reads PEM files, and checks them.
 
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 use std::{error, fmt};
 
-use rustls::client::Resumption;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::Error;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::NoServerSessionStorage;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::version::TLS13;
-use rustls::{ClientConfig, Error, RootCertStore, ServerConfig};
+use rustls::sign::CertifiedKey;
 
-use super::verifier::{PeerName, PeerVerifier};
-use super::{Configs, causes};
+use super::causes::Fault;
+use super::certificate::{Certificate, PeerName};
+use super::renewal::Credentials;
+use super::trust::{Authority, Names, Trust};
 
 const MAX_FILE_LEN: u64 = 1 << 20;
 
@@ -39,19 +39,33 @@ const MAX_FILE_LEN: u64 = 1 << 20;
 /// # What a certificate needs
 ///
 /// - It is an X.509 version 3 certificate from one of the CAs, and not a CA itself.
+/// - Neither it nor a CA in its chain has expired. It may start up to ten minutes from now, because
+///   clocks differ.
 /// - If it has an extended key usage, that includes both `serverAuth` and `clientAuth`.
-/// - It has a [`peer_name`](Self::peer_name), if you set one. **Otherwise every certificate from
-///   the CAs is accepted**, so they must issue certificates only to members of this cluster.
+/// - It has a [`peer_name`](Self::peer_name), if you set one. Otherwise it has a subject
+///   alternative name in common with this member's certificate, other than `localhost`, or the same
+///   subject if neither has such names. A member that requires encryption with a key, or has
+///   [`any_peer`](Self::any_peer), does not check that.
+/// - Its CAs have no name constraints on URIs or subjects, and sign with a hash of the SHA-2 family
+///   and one of the [kinds of keys](Self::new) that members can have.
 ///
 /// It does not need the member's address or name, and members may share one certificate. Only
 /// TLS 1.3 is used, and revocation is not checked.
 ///
 /// # Renewal
 ///
-/// A thread reads the files once per second, following symbolic links. It uses new contents once
+/// A thread reads the files once per second, following symbolic links. It takes new contents once
 /// they have stayed the same for a second, and only if [`load`](Self::load) would accept them.
-/// Otherwise the member keeps its certificates, and logs a warning once per minute. It also warns
-/// once its own certificate has expired.
+/// Otherwise the member keeps its certificates, and logs a warning once per minute.
+///
+/// The member trusts the new files at once, and the previous ones for six more minutes. If the
+/// previous files would refuse the new certificate, as after a change of the CA, it presents the
+/// previous one for three more minutes. The files may therefore reach the members up to three
+/// minutes apart, and only a process that starts meanwhile may have to wait. No connection lasts
+/// longer than ten minutes, so a CA that you remove is shut out within 16 minutes, or by a restart.
+///
+/// The member warns in the last fifth of the lifetime of its certificate or a CA, but at most 90
+/// days ahead. [`Tls::expires_at`](super::Tls::expires_at) has the date.
 #[derive(Clone, Debug)]
 #[must_use = "the files are not read until `load` is called"]
 pub struct TlsFiles {
@@ -59,6 +73,7 @@ pub struct TlsFiles {
     key: PathBuf,
     ca: PathBuf,
     peer_names: Vec<String>,
+    accepts_any_peer: bool,
 }
 
 /// The reason why [`TlsFiles`] cannot be used. The message names the file and the cause.
@@ -78,7 +93,7 @@ impl TlsFiles {
     ///
     /// - `certificate` has the member's certificate, followed by any intermediate ones.
     /// - `key` has its private key without a passphrase, as PKCS #8, PKCS #1 or SEC 1. The key is
-    ///   ECDSA with P-256 or P-384, Ed25519, or RSA with 2,048 to 4,096 bits.
+    ///   ECDSA with P-256, P-384 or P-521, Ed25519, or RSA with 2,048 to 8,192 bits.
     /// - `ca` has the certificates of all trusted CAs. The system's CAs are not trusted.
     pub fn new(
         certificate: impl Into<PathBuf>,
@@ -90,13 +105,22 @@ impl TlsFiles {
             key: key.into(),
             ca: ca.into(),
             peer_names: Vec::new(),
+            accepts_any_peer: false,
         }
     }
 
     /// Accepts only certificates with this subject alternative name: a DNS name, an IP address, or
     /// a URI such as `spiffe://example.org/swim`. After several calls, any of the names will do.
+    /// A wildcard in a certificate matches none of them.
     pub fn peer_name(mut self, name: impl Into<String>) -> Self {
         self.peer_names.push(name.into());
+        self
+    }
+
+    /// Accepts every certificate from the CAs, which must therefore issue them only to members of
+    /// this cluster. It cannot be combined with [`peer_name`](Self::peer_name).
+    pub fn any_peer(mut self) -> Self {
+        self.accepts_any_peer = true;
         self
     }
 
@@ -112,79 +136,65 @@ impl TlsFiles {
         })
     }
 
-    pub(super) fn configs(&self, contents: &Contents) -> Result<Configs, TlsFilesError> {
-        #[allow(deprecated, reason = "the alternative, aws-lc, takes much longer to build")]
-        let provider = Arc::new(ring::default_provider());
-        let verifier = self.verifier(&contents.ca, &provider)?;
+    pub(super) fn credentials(
+        &self,
+        contents: &Contents,
+        provider: &CryptoProvider,
+        now: SystemTime,
+    ) -> Result<Credentials, TlsFilesError> {
+        let authorities = parse_certificates(&self.ca, &contents.ca)?;
+        let authorities = authorities.iter().map(Authority::parse).collect::<Result<_, _>>();
+        let authorities = authorities
+            .map_err(|fault| invalid(&self.ca, format_args!("has a certificate that {fault}")))?;
         let chain = parse_certificates(&self.certificate, &contents.certificate)?;
         let key = parse_key(&self.key, &contents.key)?;
         let key = provider.key_provider.load_private_key(key).map_err(|_| {
-            let supported = "ECDSA with P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits";
+            let supported =
+                "ECDSA with P-256, P-384 or P-521, Ed25519, or RSA with 2048 to 8192 bits";
             invalid(&self.key, format_args!("has an unsupported or damaged key; use {supported}"))
         })?;
-        let own = CertifiedKey::new(chain, key);
-        let checked = own.keys_match().and_then(|()| verifier.verify_own(&own.cert));
-        checked.map_err(|error| self.explain(&error))?;
-        build_configs(provider, verifier, own).map_err(|error| self.explain(&error))
+        let own = Arc::new(CertifiedKey::new(chain, key));
+        if let Err(error @ Error::InconsistentKeys(_)) = own.keys_match() {
+            return Err(self.explain(&error));
+        }
+        let algorithms = provider.signature_verification_algorithms;
+        let trust = Trust::new(authorities, self.names(&own)?, algorithms);
+        let path = trust.verify_own(&own.cert, now).map_err(|fault| self.refuse(fault))?;
+        Ok(Credentials { own, path, trust })
     }
 
-    fn verifier(
-        &self,
-        ca: &str,
-        provider: &Arc<CryptoProvider>,
-    ) -> Result<PeerVerifier, TlsFilesError> {
-        let unusable = |error: &dyn fmt::Display| {
-            invalid(&self.ca, format_args!("has an unusable certificate: {error}"))
-        };
-        let mut roots = RootCertStore::empty();
-        for certificate in parse_certificates(&self.ca, ca)? {
-            roots.add(certificate).map_err(|error| unusable(&error))?;
-        }
-        let names = self.peer_names.iter().map(|name| {
+    fn names(&self, own: &CertifiedKey) -> Result<Names, TlsFilesError> {
+        let listed = self.peer_names.iter().map(|name| {
             PeerName::parse(name).ok_or_else(|| {
                 TlsFilesError(format!("the peer name {name:?} is no DNS name, IP address or URI"))
             })
         });
-        PeerVerifier::new(roots, names.collect::<Result<_, _>>()?, provider)
-            .map_err(|error| unusable(&error))
+        match (self.peer_names.is_empty(), self.accepts_any_peer) {
+            (true, true) => Ok(Names::Any),
+            (false, true) => Err(TlsFilesError("set either peer names or `any_peer`".into())),
+            (false, false) => Ok(Names::Listed(listed.collect::<Result<_, _>>()?)),
+            (true, false) => {
+                let own = own.end_entity_cert().map_err(|error| self.explain(&error))?;
+                let own = Certificate::parse(own).map_err(|error| self.refuse(error.into()))?;
+                Ok(Names::Own(own.distinctive_names()))
+            }
+        }
     }
 
-    fn explain(&self, error: &Error) -> TlsFilesError {
+    fn refuse(&self, fault: Fault) -> TlsFilesError {
+        TlsFilesError(format!("the certificate in {} {fault}", self.certificate.display()))
+    }
+
+    pub(super) fn explain(&self, error: &Error) -> TlsFilesError {
         let path = self.certificate.display();
         TlsFilesError(match error {
             Error::InconsistentKeys(_) => format!(
                 "the key in {} does not match the first certificate in {path}",
                 self.key.display()
             ),
-            Error::InvalidCertificate(error) => {
-                format!("the certificate in {path} {} ({error})", causes::fault(error).in_file)
-            }
             error => format!("cannot use the certificate in {path}: {error}"),
         })
     }
-}
-
-fn build_configs(
-    provider: Arc<CryptoProvider>,
-    verifier: PeerVerifier,
-    own: CertifiedKey,
-) -> Result<Configs, Error> {
-    let (verifier, own) = (Arc::new(verifier), Arc::new(SingleCertAndKey::from(own)));
-    // Earlier versions of TLS send certificates, and thus names, in cleartext.
-    let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_protocol_versions(&[&TLS13])?
-        .dangerous()
-        .with_custom_certificate_verifier(verifier.clone())
-        .with_client_cert_resolver(own.clone());
-    let mut server = ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(verifier)
-        .with_cert_resolver(own);
-    // A resumed session would outlive the certificate with which it began.
-    client.resumption = Resumption::disabled();
-    server.session_storage = Arc::new(NoServerSessionStorage {});
-    server.send_tls13_tickets = 0;
-    Ok(Configs { client: Arc::new(client), server: Arc::new(server) })
 }
 
 fn read_text(path: &Path) -> Result<String, TlsFilesError> {

@@ -1,12 +1,16 @@
 //! Mutual TLS on the connections of the TCP transport.
 
 mod causes;
+mod certificate;
 mod files;
 mod renewal;
+mod trust;
 mod verifier;
+mod watcher;
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::SystemTime;
 use std::{fmt, io};
 
 use parking_lot::Mutex;
@@ -17,6 +21,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 pub(crate) use self::causes::explain;
 pub use self::files::{TlsFiles, TlsFilesError};
+#[cfg(test)]
+pub(crate) use self::{renewal::HANDOVER, watcher::Watcher};
 
 /// A member's certificate, and the rules for those of its peers. Pass it to
 /// [`Tcp::tls`](crate::Tcp::tls).
@@ -30,10 +36,13 @@ pub struct Tls {
 }
 
 struct Current {
-    configs: Configs,
-    renewals: u64,
+    without_key: Configs,
+    /// For a member that accepts only packets that are encrypted with its key.
+    with_key: Configs,
+    expires_at: Option<SystemTime>,
 }
 
+#[derive(Clone)]
 struct Configs {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
@@ -55,20 +64,34 @@ impl Tls {
         server: Arc<ServerConfig>,
         server_name: Option<ServerName<'static>>,
     ) -> Self {
-        let current = Current { configs: Configs { client, server }, renewals: 0 };
+        let configs = Configs { client, server };
+        let current = Current { without_key: configs.clone(), with_key: configs, expires_at: None };
+        Self::new(current, server_name)
+    }
+
+    /// Returns when the certificate in use expires, or its CA or an intermediate certificate if
+    /// that is sooner. Peers then refuse new connections, and a restart fails. Returns `None` after
+    /// [`from_rustls`](Self::from_rustls).
+    pub fn expires_at(&self) -> Option<SystemTime> {
+        self.current.lock().expires_at
+    }
+
+    fn new(current: Current, server_name: Option<ServerName<'static>>) -> Self {
         Self { current: Arc::new(Mutex::new(current)), server_name }
     }
 
-    pub(crate) fn renewals(&self) -> u64 {
-        self.current.lock().renewals
+    fn configs(&self, has_key: bool) -> Configs {
+        let current = self.current.lock();
+        if has_key { current.with_key.clone() } else { current.without_key.clone() }
     }
 
     pub(crate) async fn connect(
         &self,
         stream: TcpStream,
         peer: IpAddr,
+        has_key: bool,
     ) -> io::Result<client::TlsStream<TcpStream>> {
-        let connector = TlsConnector::from(Arc::clone(&self.current.lock().configs.client));
+        let connector = TlsConnector::from(self.configs(has_key).client);
         let name = self.server_name.clone().unwrap_or_else(|| peer.into());
         connector.connect(name, stream).await.map_err(|error| match error.kind() {
             io::ErrorKind::ConnectionReset | io::ErrorKind::UnexpectedEof => {
@@ -82,8 +105,9 @@ impl Tls {
     pub(crate) async fn accept(
         &self,
         stream: TcpStream,
+        has_key: bool,
     ) -> Result<server::TlsStream<TcpStream>, (io::Error, TcpStream)> {
-        let acceptor = TlsAcceptor::from(Arc::clone(&self.current.lock().configs.server));
+        let acceptor = TlsAcceptor::from(self.configs(has_key).server);
         let stream = acceptor.accept(stream).into_fallible().await?;
         if stream.get_ref().1.peer_certificates().is_none() {
             return Err((causes::NO_CLIENT_CERTIFICATE.into(), stream.into_inner().0));

@@ -1,104 +1,105 @@
-//! Loads the PEM files, and follows their changes on a thread of its own because a disk can stall.
+//! Decides which certificate a member presents and whom it trusts, while new files reach the
+//! members one by one.
 //!
-//! The thread compares contents. File times and notifications miss some ways of replacing a file,
-//! such as the swap of a directory link with which Kubernetes updates a secret.
+//! ```text
+//!            new files          + HANDOVER             + 2 HANDOVER
+//! presents   old ---------------| new -------------------------------->
+//! trusts     old and new ------------------------------| new --------->
+//! ```
+//!
+//! A peer that gets its files less than [`HANDOVER`] earlier or later thus always trusts what this
+//! member presents. A certificate that the old files accept too needs no such wait.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
-use std::{io, thread};
+use std::time::{Duration, Instant, SystemTime};
 
-use super::files::{Contents, TlsFiles, TlsFilesError};
-use super::{Configs, Current, Tls};
+use rustls::sign::CertifiedKey;
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const POLLS_PER_WARNING: u32 = 60;
-const POLLS_PER_EXPIRY_CHECK: u32 = 4;
+use super::certificate::Certificate;
+use super::trust::{Path, Trust};
 
-struct Watcher {
-    files: TlsFiles,
-    in_use: Contents,
-    last_read: Result<Contents, TlsFilesError>,
-    polls_until_warning: u32,
-    polls_since_check: u32,
+/// Kubernetes takes up to two minutes to update a mounted secret.
+pub(crate) const HANDOVER: Duration = Duration::from_mins(3);
+/// How many replaced versions of the files stay trusted. Beyond that, the second oldest is dropped.
+const MAX_FORMER_TRUSTS: usize = 8;
+
+/// One valid version of the files.
+#[derive(Clone)]
+pub(super) struct Credentials {
+    pub own: Arc<CertifiedKey>,
+    pub path: Path,
+    pub trust: Arc<Trust>,
 }
 
-impl TlsFiles {
-    /// Reads the files, which blocks briefly, and starts the thread that
-    /// [watches them](Self#renewal). The thread ends after the last clone of the result is dropped.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if a file is unreadable, damaged or larger than 1 MiB, if the key does not
-    /// match, or if a peer with the same settings would reject the certificate.
-    pub fn load(self) -> Result<Tls, TlsFilesError> {
-        let contents = self.read()?;
-        let Configs { client, server } = self.configs(&contents)?;
-        let tls = Tls::from_rustls(client, server, None);
-        watch(self, contents, &tls).map_err(|error| {
-            TlsFilesError(format!("cannot start the thread that watches the TLS files: {error}"))
-        })?;
-        Ok(tls)
+pub(super) struct Renewal {
+    presented: Credentials,
+    /// Newer files whose certificate is not presented yet, and when they were first read.
+    waiting: Option<(Credentials, Instant)>,
+    /// Each replaced trust, with its end. The newest comes first.
+    former: VecDeque<(Arc<Trust>, Instant)>,
+}
+
+impl Credentials {
+    /// Returns the certificate in the path that expires first.
+    pub(super) fn first_to_expire(&self) -> Option<&Certificate> {
+        self.path.iter().min_by_key(|it| it.validity.not_after)
     }
 }
 
-fn watch(files: TlsFiles, in_use: Contents, tls: &Tls) -> io::Result<()> {
-    let current = Arc::downgrade(&tls.current);
-    let last_read = Ok(in_use.clone());
-    let mut watcher =
-        Watcher { files, in_use, last_read, polls_until_warning: 0, polls_since_check: 0 };
-    let run = move || {
-        loop {
-            thread::sleep(POLL_INTERVAL);
-            let Some(current) = current.upgrade() else { return };
-            if let Some(configs) = watcher.poll() {
-                let mut current = current.lock();
-                *current = Current { configs, renewals: current.renewals + 1 };
-            }
-        }
-    };
-    thread::Builder::new().name("swim-tls".into()).spawn(run).map(drop)
-}
-
-impl Watcher {
-    /// Returns the new configuration if the files have been renewed.
-    fn poll(&mut self) -> Option<Configs> {
-        self.polls_until_warning = self.polls_until_warning.saturating_sub(1);
-        let read = self.files.read();
-        // A writer may be halfway through a file, or between two files.
-        if read != self.last_read {
-            self.last_read = read;
-            return None;
-        }
-        if read.as_ref() == Ok(&self.in_use) {
-            self.check_expiry();
-            return None;
-        }
-        // Rejected files are checked again and again, because a certificate can become valid.
-        match read.and_then(|contents| Ok((self.files.configs(&contents)?, contents))) {
-            Ok((configs, contents)) => {
-                (self.in_use, self.polls_until_warning) = (contents, 0);
-                let path = self.files.certificate().display();
-                tracing::info!("using the renewed TLS files of {path}");
-                return Some(configs);
-            }
-            Err(error) if self.polls_until_warning == 0 => {
-                self.polls_until_warning = POLLS_PER_WARNING;
-                tracing::warn!("keeping the previous TLS certificates: {error}");
-            }
-            Err(_) => {}
-        }
-        None
+impl Renewal {
+    pub(super) const fn new(credentials: Credentials) -> Self {
+        Self { presented: credentials, waiting: None, former: VecDeque::new() }
     }
 
-    /// As a fallback, the transport makes no connection that would reveal an expiry in time.
-    fn check_expiry(&mut self) {
-        self.polls_since_check = (self.polls_since_check + 1) % POLLS_PER_EXPIRY_CHECK;
-        if self.polls_since_check == 0
-            && self.polls_until_warning == 0
-            && let Err(error) = self.files.configs(&self.in_use)
-        {
-            self.polls_until_warning = POLLS_PER_WARNING;
-            tracing::warn!("peers refuse new connections with this member: {error}");
+    pub(super) const fn presented(&self) -> &Credentials {
+        &self.presented
+    }
+
+    pub(super) const fn is_waiting(&self) -> bool {
+        self.waiting.is_some()
+    }
+
+    /// Returns whom the member trusts. The newest files come first.
+    pub(super) fn trusts(&self) -> Vec<Arc<Trust>> {
+        let former = self.former.iter().map(|(trust, _)| trust);
+        [&self.newest().trust].into_iter().chain(former).cloned().collect()
+    }
+
+    /// Starts to trust new files. Call [`advance`](Self::advance) next.
+    pub(super) fn add(&mut self, credentials: Credentials, now: Instant) {
+        if self.former.len() == MAX_FORMER_TRUSTS {
+            // The oldest is the one that peers are most likely to still present.
+            self.former.remove(MAX_FORMER_TRUSTS - 2);
         }
+        self.former.push_front((Arc::clone(&self.newest().trust), now + 2 * HANDOVER));
+        self.waiting = Some((credentials, now));
+    }
+
+    /// Returns whether the presented certificate or the trust has changed.
+    pub(super) fn advance(&mut self, now: Instant, clock: SystemTime) -> bool {
+        let count = self.former.len();
+        self.former.retain(|&(_, ends_at)| now < ends_at);
+        let old = &self.presented;
+        let due = self.waiting.take_if(|(new, read_at)| {
+            let is_expiring =
+                old.first_to_expire().is_some_and(|it| it.validity.not_after < clock + HANDOVER);
+            let is_ready = if old.trust.verify_own(&new.own.cert, clock).is_ok() {
+                // The allowance for slow clocks is for the peers.
+                new.path.iter().all(|it| it.validity.not_before <= clock)
+            } else {
+                now >= *read_at + HANDOVER
+            };
+            is_ready || is_expiring
+        });
+        let has_changed = due.is_some() || self.former.len() != count;
+        if let Some((new, _)) = due {
+            self.presented = new;
+        }
+        has_changed
+    }
+
+    fn newest(&self) -> &Credentials {
+        self.waiting.as_ref().map_or(&self.presented, |(credentials, _)| credentials)
     }
 }

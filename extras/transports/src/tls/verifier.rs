@@ -1,96 +1,79 @@
-//! Checks a peer's certificate in the same way, whichever side has opened the connection.
-//!
-//! The usual check of a server's name does not fit. Members are addressed by IP address, which few
-//! certificates contain, and a member can move without getting a new certificate.
+//! Builds the rustls configurations, which accept a peer that any version of the files trusts.
 
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
+use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::TLS13;
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    ClientConfig, DigitallySignedStruct, DistinguishedName, Error, PeerIncompatible, ServerConfig,
     SignatureScheme,
 };
-use webpki::EndEntityCert;
+use webpki::KeyUsage;
 
-/// A subject alternative name.
-#[derive(Clone, Debug)]
-pub(super) enum PeerName {
-    DnsOrIp(ServerName<'static>),
-    Uri(String),
-}
+use super::Configs;
+use super::causes::Fault;
+use super::trust::Trust;
 
 #[derive(Debug)]
-pub(super) struct PeerVerifier {
-    roots: Arc<RootCertStore>,
+struct PeerVerifier {
+    /// The newest comes first.
+    trusts: Vec<Arc<Trust>>,
+    /// Whether the member accepts only packets that are encrypted with its key.
+    has_key: bool,
     algorithms: WebPkiSupportedAlgorithms,
-    /// Verifies the chains of clients, and the handshake signatures of both sides.
-    standard: Arc<dyn ClientCertVerifier>,
-    /// A certificate needs one of these, unless there are none.
-    names: Vec<PeerName>,
 }
 
-impl PeerName {
-    pub(super) fn parse(text: &str) -> Option<Self> {
-        if text.contains("://") {
-            return Some(Self::Uri(text.to_owned()));
-        }
-        ServerName::try_from(text.to_owned()).ok().map(Self::DnsOrIp)
-    }
+pub(super) fn build_configs(
+    provider: &Arc<CryptoProvider>,
+    own: &Arc<CertifiedKey>,
+    trusts: Vec<Arc<Trust>>,
+    has_key: bool,
+) -> Result<Configs, Error> {
+    let algorithms = provider.signature_verification_algorithms;
+    let verifier = Arc::new(PeerVerifier { trusts, has_key, algorithms });
+    let own = Arc::new(SingleCertAndKey::from(Arc::clone(own)));
+    // Earlier versions of TLS send certificates, and thus names, in cleartext.
+    let mut client = ClientConfig::builder_with_provider(Arc::clone(provider))
+        .with_protocol_versions(&[&TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier.clone())
+        .with_client_cert_resolver(own.clone());
+    let mut server = ServerConfig::builder_with_provider(Arc::clone(provider))
+        .with_protocol_versions(&[&TLS13])?
+        .with_client_cert_verifier(verifier)
+        .with_cert_resolver(own);
+    // A resumed session would outlive the certificate with which it began.
+    client.resumption = Resumption::disabled();
+    server.session_storage = Arc::new(NoServerSessionStorage {});
+    server.send_tls13_tickets = 0;
+    Ok(Configs { client: Arc::new(client), server: Arc::new(server) })
 }
 
 impl PeerVerifier {
-    pub(super) fn new(
-        roots: RootCertStore,
-        names: Vec<PeerName>,
-        provider: &Arc<CryptoProvider>,
-    ) -> Result<Self, VerifierBuilderError> {
-        let roots = Arc::new(roots);
-        let standard =
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider))
-                .build()?;
-        Ok(Self { roots, algorithms: provider.signature_verification_algorithms, standard, names })
-    }
-
-    /// Checks this member's own chain as its peers will, in both roles.
-    pub(super) fn verify_own(&self, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
-        let (own, intermediates) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
-        let now = UnixTime::now();
-        self.verify_client_cert(own, intermediates, now)?;
-        self.verify_server(own, intermediates, now)
-    }
-
-    fn verify_server(
+    /// Returns the fault that the newest files find, unless any version accepts the chain.
+    fn verify(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
+        usage: KeyUsage,
         now: UnixTime,
     ) -> Result<(), Error> {
-        verify_server_cert_signed_by_trust_anchor(
-            &ParsedCertificate::try_from(certificate)?,
-            &self.roots,
-            intermediates,
-            now,
-            self.algorithms.all,
-        )?;
-        self.verify_name(certificate)
-    }
-
-    fn verify_name(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
-        let parsed = ParsedCertificate::try_from(certificate)?;
-        let has = |name: &PeerName| match name {
-            PeerName::DnsOrIp(name) => verify_server_name(&parsed, name).is_ok(),
-            PeerName::Uri(uri) => EndEntityCert::try_from(certificate)
-                .is_ok_and(|certificate| certificate.valid_uri_names().any(|it| it == uri)),
-        };
-        if self.names.is_empty() || self.names.iter().any(has) {
-            return Ok(());
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(now.as_secs());
+        let mut first = None;
+        for trust in &self.trusts {
+            match trust.verify(certificate, intermediates, usage, self.has_key, now) {
+                Ok(_) => return Ok(()),
+                Err(fault) => _ = first.get_or_insert(fault),
+            }
         }
-        Err(CertificateError::NotValidForName.into())
+        Err(first.unwrap_or(Fault::UNKNOWN_CA).into())
     }
 }
 
@@ -103,17 +86,17 @@ impl ServerCertVerifier for PeerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.verify_server(certificate, intermediates, now)?;
+        self.verify(certificate, intermediates, KeyUsage::server_auth(), now)?;
         Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
+        _message: &[u8],
+        _certificate: &CertificateDer<'_>,
+        _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.standard.verify_tls12_signature(message, certificate, signature)
+        Err(PeerIncompatible::Tls12NotOffered.into())
     }
 
     fn verify_tls13_signature(
@@ -122,11 +105,11 @@ impl ServerCertVerifier for PeerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.standard.verify_tls13_signature(message, certificate, signature)
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.standard.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 
@@ -142,18 +125,17 @@ impl ClientCertVerifier for PeerVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.standard.verify_client_cert(certificate, intermediates, now)?;
-        self.verify_name(certificate)?;
-        Ok(verified)
+        self.verify(certificate, intermediates, KeyUsage::client_auth(), now)?;
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
+        _message: &[u8],
+        _certificate: &CertificateDer<'_>,
+        _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.standard.verify_tls12_signature(message, certificate, signature)
+        Err(PeerIncompatible::Tls12NotOffered.into())
     }
 
     fn verify_tls13_signature(
@@ -162,10 +144,10 @@ impl ClientCertVerifier for PeerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.standard.verify_tls13_signature(message, certificate, signature)
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.standard.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }

@@ -24,10 +24,14 @@ pub struct TlsArgs {
     tls_ca: Option<PathBuf>,
 
     /// Accept only certificates with this subject alternative name: a DNS name, an IP address, or a
-    /// URI such as a SPIFFE ID. Repeatable; one of the names is enough. [default: accept every
-    /// certificate from --tls-ca]
+    /// URI such as a SPIFFE ID. Repeatable; one of the names is enough, and a wildcard in a
+    /// certificate matches none. [default: the names in --tls-cert, or any with --key-file]
     #[arg(long, value_name = "NAME", requires = "tls_cert")]
     tls_peer_name: Vec<String>,
+
+    /// Accept every certificate from --tls-ca, whose CAs must then issue them only to members.
+    #[arg(long, requires = "tls_cert", conflicts_with = "tls_peer_name")]
+    tls_any_peer: bool,
 }
 
 impl TlsArgs {
@@ -48,6 +52,7 @@ impl TlsArgs {
         };
         let files = TlsFiles::new(certificate, key, ca);
         let files = self.tls_peer_name.iter().fold(files, TlsFiles::peer_name);
+        let files = if self.tls_any_peer { files.any_peer() } else { files };
         files.load().map(Some).map_err(|error| CliError::Runtime(format!("TLS: {error}")))
     }
 }

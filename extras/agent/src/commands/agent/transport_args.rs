@@ -126,7 +126,8 @@ impl TcpPlan {
         let opened = match self {
             #[cfg(feature = "tls")]
             Self { tcp, tls: Some(tls), role: Role::Fallback } => {
-                tcp.tls(tls).listen_as_fallback(member)
+                // The agent has its own check, in `exposure.rs`.
+                tcp.tls(tls).allow_cleartext_udp().listen_as_fallback(member)
             }
             #[cfg(feature = "tls")]
             Self { tcp, tls: Some(tls), .. } => tcp.tls(tls).listen(member),

@@ -55,9 +55,13 @@ impl Pki {
 
     pub(super) fn add_ca(&self, name: &str, subject: &str) {
         self.add_key(name);
+        self.certify_ca(name, subject, "");
+    }
+
+    pub(super) fn certify_ca(&self, name: &str, subject: &str, options: &str) {
         self.openssl(&format!(
             "req -config openssl.cnf -x509 -extensions root -key {name}.key -subj /CN={subject} \
-             -out {name}.crt"
+             -out {name}.crt {options}"
         ));
     }
 

@@ -1,6 +1,6 @@
-//! Clients behind a local proxy, and members that know nothing of address frames.
+//! Clients behind a local proxy or NAT, and members that know nothing of address frames.
 
-use super::super::proxy::{MAX_EARLY_LEN, is_local};
+use super::super::source::{MAX_EARLY_LEN, is_local};
 use super::super::wire::encode_address;
 use super::*;
 
@@ -114,4 +114,47 @@ fn only_a_connection_from_this_host_may_claim_an_address() {
     assert!(is_local("127.0.0.6", "10.0.0.1") && is_local("10.0.0.1", "10.0.0.1"));
     assert!(is_local("::6", "fd00::1") && is_local("::1", "fd00::1"));
     assert!(!is_local("10.0.0.2", "10.0.0.1") && !is_local("fd00::6", "fd00::1"));
+}
+
+/// Has `server` accept a connection as if it came from `source` on another host.
+async fn connect_from(server: &Endpoint, source: SocketAddr, hello: Hello) -> Frames {
+    let (listener, address) = bind(settings().address).unwrap();
+    let mut client = frames(TcpStream::connect(address).await.unwrap());
+    let (stream, _) = listener.accept().await.unwrap();
+    tokio::spawn(incoming::serve(Arc::clone(&server.shared), stream, source, false));
+    client.write(hello.encode()).await.unwrap();
+    client
+}
+
+#[tokio::test]
+async fn each_client_behind_a_masquerading_router_gets_its_replies_on_its_connection() {
+    let a = open();
+    let mut pods = Vec::new();
+    for pod in 1..=2 {
+        let source = SocketAddr::from(([10, 0, 0, 9], 40_000 + u16::from(pod)));
+        let mut client = connect_from(&a, source, Hello::new(7946, u32::from(pod) << 24)).await;
+        assert_eq!(soon(client.read_hello_or_request()).await.unwrap(), None);
+        client.write(encode_address([10, 1, 0, pod].into())).await.unwrap();
+        soon(client.read_hello()).await.unwrap();
+        pods.push((pod, source, client));
+    }
+    for (pod, source, client) in &mut pods {
+        a.send(&[*pod], *source).unwrap();
+        assert_eq!(next(client).await.unwrap(), [*pod]);
+    }
+    assert_eq!(a.stats(), TcpStats::default());
+}
+
+#[tokio::test]
+async fn a_client_without_nat_is_asked_for_its_address_only_once() {
+    let (a, source) = (open(), SocketAddr::from(([10, 0, 0, 9], 40_000)));
+    let mut first = connect_from(&a, source, Hello::new(7946, 1)).await;
+    assert_eq!(soon(first.read_hello_or_request()).await.unwrap(), None);
+    first.write(encode_address(source.ip())).await.unwrap();
+    soon(first.read_hello()).await.unwrap();
+    assert!(a.shared.with_sockets(|it| it.incoming.reply_queue(source).is_none()).unwrap());
+    // The second client cannot take replies.
+    for hello in [Hello::new(7946, 1), Hello { port: 7946, instance: 0x6164_6472_0000_0001 }] {
+        soon(connect_from(&a, source, hello).await.read_hello()).await.unwrap();
+    }
 }

@@ -1,9 +1,11 @@
 //! Connections with TLS: who is refused, and what each side says about it.
 
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use swim_tokio::encryption::{Key, KeyRing};
 
 use super::super::security::MAX_TLS_AGE;
 use super::certificates::{EXPIRED, LEAF, Pki, warnings};
@@ -19,21 +21,26 @@ pub(super) fn load(files: TlsFiles) -> Endpoint {
 }
 
 /// Unlike [`TlsFiles`], this does not check the member's own certificate.
-#[allow(deprecated, reason = "ring is the only crypto provider in this workspace")]
 fn own_configs(pki: &Pki, name: &str, is_mutual: bool) -> (Arc<ClientConfig>, Arc<ServerConfig>) {
     let certificate = |name| CertificateDer::from_pem_file(pki.path(&format!("{name}.crt")));
     let chain = vec![certificate(name).unwrap()];
     let key = PrivateKeyDer::from_pem_file(pki.path(&format!("{name}.key"))).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(certificate("ca").unwrap()).unwrap();
-    let client = ClientConfig::builder().with_root_certificates(roots.clone());
+    let provider = Arc::new(aws_lc_rs::default_provider());
+    let client = ClientConfig::builder_with_provider(Arc::clone(&provider));
+    let client = client.with_safe_default_protocol_versions().unwrap();
+    let client = client.with_root_certificates(roots.clone());
     let (client, verifier) = if is_mutual {
         let client = client.with_client_auth_cert(chain.clone(), key.clone_key()).unwrap();
-        (client, WebPkiClientVerifier::builder(roots.into()).build().unwrap())
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
+        (client, verifier.build().unwrap())
     } else {
         (client.with_no_client_auth(), WebPkiClientVerifier::no_client_auth())
     };
-    let server = ServerConfig::builder().with_client_cert_verifier(verifier);
+    let server =
+        ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let server = server.unwrap().with_client_cert_verifier(verifier);
     (Arc::new(client), Arc::new(server.with_single_cert(chain, key).unwrap()))
 }
 
@@ -50,7 +57,7 @@ impl Endpoint {
     }
 
     /// Sends a packet that must not arrive, and waits for the warning of each side.
-    async fn is_refused_by(&self, peer: &Self, [own, peers]: [&str; 2]) {
+    pub(super) async fn is_refused_by(&self, peer: &Self, [own, peers]: [&str; 2]) {
         let before = (self.stats().tls_errors, peer.stats().tls_errors);
         self.send(b"packet", peer.address()).unwrap();
         until(|| self.stats().tls_errors > before.0 && peer.stats().tls_errors > before.1).await;
@@ -128,12 +135,68 @@ async fn a_peer_name_excludes_other_certificates_of_the_ca() {
     for (kind, name) in [("DNS", "swim.test"), ("URI", "spiffe://test/swim"), ("IP", "10.0.0.1")] {
         pki.issue("a", "ca", &format!("subjectAltName={kind}:{name}"));
         let strict = || load(pki.files("a", "ca").peer_name("former.test").peer_name(name));
-        let other = || load(pki.files("other", "ca"));
+        let other = || load(pki.files("other", "ca").any_peer());
         strict().deliver_to(&strict()).await;
         let (found, told) = ("lacks the required name", "rejects this member's certificate");
         strict().is_refused_by(&other(), [found, told]).await;
         other().is_refused_by(&strict(), [told, found]).await;
     }
+}
+
+/// Attack: connecting or listening without an accepted certificate.
+#[tokio::test]
+async fn a_peer_needs_a_name_of_the_own_certificate_unless_any_is_chosen() {
+    let pki = Pki::new();
+    let common = "DNS:localhost,IP:127.0.0.1";
+    pki.issue("a", "ca", &format!("subjectAltName=DNS:a.test,DNS:swim.test,{common}"));
+    pki.issue("b", "ca", "subjectAltName=DNS:b.test,DNS:SWIM.test");
+    load(pki.files("a", "ca")).deliver_to(&load(pki.files("b", "ca"))).await;
+    for names in [&format!("subjectAltName=DNS:shop.test,{common}"), "subjectAltName=DNS:*.test"] {
+        pki.issue("other", "ca", names);
+        let (own, other) = (|| pki.files("a", "ca"), || load(pki.files("other", "ca").any_peer()));
+        let (found, told) = ("has no name in common with this member's", "--tls-any-peer");
+        load(own()).is_refused_by(&other(), [found, told]).await;
+        other().is_refused_by(&load(own()), [told, found]).await;
+        other().deliver_to(&load(own().any_peer())).await;
+    }
+}
+
+#[tokio::test]
+async fn a_wildcard_does_not_match_a_peer_name() {
+    let pki = Pki::new();
+    pki.issue("a", "ca", "subjectAltName=DNS:swim.example.test");
+    pki.issue("other", "ca", "subjectAltName=DNS:*.example.test");
+    let a = load(pki.files("a", "ca").peer_name("swim.example.test"));
+    let causes = ["rejects this member's certificate", "a wildcard does not count"];
+    load(pki.files("other", "ca").any_peer()).is_refused_by(&a, causes).await;
+}
+
+#[tokio::test]
+async fn members_with_a_key_need_no_common_name() {
+    let pki = Pki::new();
+    let mut members: Vec<Swim> = Vec::new();
+    for name in ["a", "b"] {
+        pki.issue(name, "ca", &format!("subjectAltName=DNS:{name}.test"));
+        let member = Swim::builder(name).keys(KeyRing::new(Key::new([7; 32])));
+        let member = members.iter().fold(member, |member, seed| member.seed(seed.local_addr()));
+        let (member, _) =
+            settings().tls(pki.files(name, "ca").load().unwrap()).listen(member).unwrap();
+        members.push(member.start().await.unwrap());
+    }
+    until(|| members.iter().all(|it| it.live_count() == 2)).await;
+}
+
+/// Attack: connecting or listening without an accepted certificate.
+#[tokio::test]
+async fn a_tls_fallback_starts_beside_cleartext_only_on_request() {
+    let pki = Pki::new();
+    pki.issue("a", "ca", LEAF);
+    let tcp = settings().tls(pki.files("a", "ca").load().unwrap());
+    let start = async |tcp: TcpWithTls, member| tcp.listen_as_fallback(member)?.0.start().await;
+    let refused = start(tcp.clone(), Swim::builder("a")).await;
+    assert!(matches!(refused, Err(StartError::CleartextBesideFallback)));
+    start(tcp.clone(), Swim::builder("a").keys(KeyRing::new(Key::new([7; 32])))).await.unwrap();
+    start(tcp.allow_cleartext_udp(), Swim::builder("a")).await.unwrap();
 }
 
 #[tokio::test]
@@ -169,7 +232,7 @@ async fn no_connection_outlives_its_handshake_by_more_than_ten_minutes() {
     let tls = pki.files("a", "ca").load().unwrap();
     let [a, b] = [(); 2].map(|()| open_with(tls.clone()));
     let stream = TcpStream::connect(b.address()).await.unwrap();
-    let mut stubborn = Frames::new(tls.connect(stream, b.address().ip()).await.unwrap());
+    let mut stubborn = Frames::new(tls.connect(stream, b.address().ip(), false).await.unwrap());
     stubborn.write(Hello { port: 1, instance: 1 }.encode()).await.unwrap();
     soon(stubborn.read_hello()).await.unwrap();
 

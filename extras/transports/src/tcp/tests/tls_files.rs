@@ -1,8 +1,7 @@
-//! PEM files as users save and renew them.
+//! PEM files as users save them.
 
-use super::certificates::{EXPIRED, LEAF, Pki, warnings};
+use super::certificates::{EXPIRED, LEAF, Pki};
 use super::tls::load;
-use super::*;
 
 #[tokio::test]
 async fn all_common_keys_work() {
@@ -11,6 +10,7 @@ async fn all_common_keys_work() {
     let peer = load(pki.files("peer", "ca"));
     for (command, label) in [
         ("ecparam -genkey -name secp384r1", "BEGIN EC PRIVATE KEY"),
+        ("ecparam -genkey -name secp521r1", "BEGIN EC PRIVATE KEY"),
         ("genpkey -algorithm ed25519", "BEGIN PRIVATE KEY"),
         ("genpkey -algorithm rsa", "BEGIN PRIVATE KEY"),
         ("rsa -traditional -in a.key", "BEGIN RSA PRIVATE KEY"),
@@ -18,7 +18,7 @@ async fn all_common_keys_work() {
         pki.openssl(&format!("{command} -out new.key"));
         pki.write("a.key", pki.read("new.key"));
         assert!(pki.read("a.key").contains(label), "{command}");
-        pki.sign("a", "ca", "extendedKeyUsage=serverAuth,clientAuth", "");
+        pki.sign("a", "ca", &format!("{LEAF}\nextendedKeyUsage=serverAuth,clientAuth"), "");
         let a = load(pki.files("a", "ca"));
         a.deliver_to(&peer).await;
         peer.deliver_to(&a).await;
@@ -83,7 +83,7 @@ fn an_unusable_file_is_named_with_its_fault() {
         ("x509 -in a.crt -outform der", "der.crt", "no certificate in PEM format"),
         ("pkey -in a.key -aes128 -passout pass:test", "pkcs8.key", "passphrase"),
         ("ec -in a.key -aes128 -passout pass:test", "sec1.key", "passphrase"),
-        ("ecparam -genkey -name secp521r1", "p521.key", "unsupported"),
+        ("genpkey -algorithm ed448", "ed448.key", "unsupported"),
     ] {
         pki.openssl(&format!("{command} -out {file}"));
         expect(file, cause);
@@ -107,74 +107,51 @@ fn an_unusable_file_is_named_with_its_fault() {
     }
 }
 
-/// Kubernetes links each file through the link `..data`, and replaces only that link.
-#[cfg(unix)]
 #[tokio::test]
-async fn a_swapped_directory_link_renews_the_certificate_and_the_ca_without_a_loss() {
-    use std::fs;
-    use std::os::unix::fs::symlink;
-
-    let (old, new, mount) = (Pki::new(), Pki::new(), Pki::new());
-    old.issue("a", "ca", LEAF);
-    new.issue("a", "ca", LEAF);
-    let both = old.read("ca.crt") + &new.read("ca.crt");
-    old.write("trusted.crt", old.read("ca.crt"));
-    new.write("trusted.crt", &both);
-    old.write("both.crt", &both);
-    symlink(old.path(""), mount.path("..data")).unwrap();
-    for file in ["a.crt", "a.key", "trusted.crt"] {
-        symlink(format!("..data/{file}"), mount.path(file)).unwrap();
-    }
-    let (a, b) = (load(mount.files("a", "trusted")), load(old.files("a", "both")));
-    let [old_only, new_only] = [&old, &new].map(|pki| load(pki.files("a", "ca")));
-    a.deliver_to(&old_only).await;
-
-    symlink(new.path(""), mount.path("..next")).unwrap();
-    fs::rename(mount.path("..next"), mount.path("..data")).unwrap();
-    soon(async {
-        while a.shared.security.renewals() == 0 {
-            a.deliver_to(&b).await;
-        }
-    })
-    .await;
-    a.deliver_to(&b).await;
-    a.deliver_to(&new_only).await;
-    new_only.deliver_to(&a).await;
-    assert_eq!((a.stats().packets_dropped, a.stats().tls_errors), (0, 0));
-    // The connection with the old certificate is no longer used.
-    a.send(b"packet", old_only.address()).unwrap();
-    until(|| old_only.stats().tls_errors == 1).await;
-}
-
-#[tokio::test]
-async fn a_bad_renewal_keeps_the_certificate_until_a_good_one_follows() {
+async fn a_ca_may_use_p_521_and_sha_512() {
     let pki = Pki::new();
-    for name in ["a", "new", "peer"] {
-        pki.issue(name, "ca", LEAF);
-    }
-    let (a, peer) = (load(pki.files("a", "ca")), load(pki.files("peer", "ca")));
-    let warnings = || warnings(&[pki.path("a.key").to_str().unwrap(), "does not match"]);
-    pki.write("a.crt", pki.read("new.crt"));
-    until(|| warnings() > 0).await;
-    a.deliver_to(&peer).await;
-    peer.deliver_to(&a).await;
-    time::sleep(Duration::from_millis(1_500)).await;
-    assert_eq!((warnings(), a.shared.security.renewals()), (1, 0));
-
-    pki.write("a.key", pki.read("new.key"));
-    until(|| a.shared.security.renewals() == 1).await;
-    a.deliver_to(&peer).await;
-}
-
-/// A fallback makes no connection that would reveal this, until UDP fails.
-#[tokio::test]
-async fn the_expiry_of_the_own_certificate_is_logged_without_a_connection() {
-    let pki = Pki::new();
+    pki.openssl("ecparam -genkey -name secp521r1 -out big.key");
+    pki.certify_ca("big", "big", "");
     pki.add_key("a");
-    let end = std::time::SystemTime::now() + Duration::from_secs(5);
-    let end = humantime::format_rfc3339_seconds(end).to_string().replace(['-', 'T', ':'], "");
-    pki.sign("a", "ca", LEAF, &format!("-enddate {end}"));
-    let _a = load(pki.files("a", "ca"));
-    time::sleep(Duration::from_secs(4)).await;
-    until(|| warnings(&[pki.path("a.crt").to_str().unwrap(), "expired"]) == 1).await;
+    for ca in ["big", "ca"] {
+        pki.sign("a", ca, LEAF, "-md sha512");
+        load(pki.files("a", ca)).deliver_to(&load(pki.files("a", ca))).await;
+    }
+}
+
+#[test]
+fn what_openssl_accepts_but_rustls_does_not_is_named_in_words() {
+    let pki = Pki::new();
+    let expect = |ca: &str, extensions: &str, options: &str, cause: &str| {
+        pki.add_key("a");
+        pki.sign("a", ca, extensions, options);
+        let error = pki.files("a", ca).load().unwrap_err().to_string();
+        assert!(error.contains(cause) && !error.contains(['[', '{']), "{error}");
+    };
+    for (key, cause) in [
+        ("ecparam -genkey -name secp256k1", "unsupported signature"),
+        ("genpkey -algorithm ed448", "unsupported signature"),
+        ("genpkey -algorithm rsa -pkeyopt rsa_keygen_bits:1024", "fewer than 2048 bits"),
+    ] {
+        pki.openssl(&format!("{key} -out odd.key"));
+        pki.certify_ca("odd", "odd", "");
+        expect("odd", LEAF, "", cause);
+    }
+    expect("ca", LEAF, "-md sha1", "unsupported signature");
+    expect("ca", "certificatePolicies=critical,1.2.3.4", "", "critical extension");
+    pki.add_key("spiffe");
+    pki.certify_ca("spiffe", "spiffe", "-addext nameConstraints=critical,permitted;URI:test");
+    expect("spiffe", "subjectAltName=URI:spiffe://test/swim", "", "name constraint");
+}
+
+#[test]
+fn an_expired_ca_is_refused_unless_it_has_been_issued_again() {
+    let pki = Pki::new();
+    pki.issue("a", "ca", LEAF);
+    let valid = pki.read("ca.crt");
+    pki.sign("ca", "ca", "basicConstraints=critical,CA:TRUE", &format!("-selfsign {EXPIRED}"));
+    let error = pki.files("a", "ca").load().unwrap_err().to_string();
+    assert!(error.contains("from a CA that has expired"), "{error}");
+    pki.write("ca.crt", pki.read("ca.crt") + &valid);
+    pki.files("a", "ca").load().unwrap();
 }
