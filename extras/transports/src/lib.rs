@@ -20,9 +20,9 @@
 //!
 //! # Addresses and proxies
 //!
-//! As on UDP, every member must be reachable at the address that it advertises. A packet's source is
-//! the IP address of its connection, with the port on which its sender listens, so a port mapping
-//! needs [`Tcp::advertised_port`].
+//! As on UDP, every member must be reachable at the address that it advertises. A packet's source
+//! is the IP address of its connection, with the port on which its sender listens, so a port
+//! mapping needs [`Tcp::advertised_port`].
 //!
 //! NAT and the sidecar of a service mesh need no setting. A member asks each new client for its
 //! address, which takes one more round trip. It believes the response if the connection comes from

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tokio_util::bytes::Bytes;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::outgoing::MAX_QUEUED;
+use super::MAX_QUEUED;
 use super::wire::Hello;
 
 /// How many clients are remembered to connect directly. At this limit, all are asked again.

@@ -22,10 +22,8 @@ use tokio_util::task::AbortOnDropHandle;
 use super::attempts::{Attempt, Attempts};
 use super::clients::Clients;
 use super::wire::{Frames, MAX_IN_FLIGHT, encode_address};
-use super::{IDLE_TIMEOUT, Shared, new_socket, set_options};
+use super::{IDLE_TIMEOUT, MAX_QUEUED, Shared, new_socket, set_options};
 
-/// The number of packets that can wait for one peer. Further packets are dropped.
-pub(super) const MAX_QUEUED: usize = 256;
 /// The number of successors, and of retired connections that may finish sending. Beyond that, a
 /// successor waits, and the oldest retired connection is reset.
 pub(super) const MAX_CLOSING: usize = 32;

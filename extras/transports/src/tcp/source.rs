@@ -54,9 +54,11 @@ pub(super) async fn find_source(
     let source = if is_local {
         Source { listener: SocketAddr::new(ip, hello.port), translated: None }
     } else {
-        Source { listener, translated: (ip != remote.ip()).then_some(remote) }
+        // A client that chooses its source port must not get the packets for the router itself.
+        let may_be_member = [hello.port, shared.hello.port].contains(&remote.port());
+        Source { listener, translated: (ip != remote.ip() && !may_be_member).then_some(remote) }
     };
-    if !is_local && source.translated.is_none() {
+    if !is_local && ip == remote.ip() {
         shared.with_sockets(|sockets| sockets.incoming.record_direct(listener, hello.instance))?;
     }
     Ok((source, early))

@@ -47,7 +47,8 @@ impl TcpWithTls {
 
     /// Like [`Tcp::listen_as_fallback`]. TLS does not protect the UDP packets, so the member fails
     /// to start with [`StartError::CleartextBesideFallback`] unless it requires encryption with a
-    /// key, or you call [`allow_cleartext_udp`](Self::allow_cleartext_udp).
+    /// key, or you call [`allow_cleartext_udp`](Self::allow_cleartext_udp). A later
+    /// `Swim::set_keys` with a mode that accepts cleartext counts as the same request.
     ///
     /// # Errors
     ///

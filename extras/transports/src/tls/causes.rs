@@ -33,16 +33,18 @@ pub(super) struct Fault {
 
 impl Fault {
     pub(super) const DAMAGED: Self = fault!("is damaged, or not encoded as X.509 requires");
-    pub(super) const EXPIRED_CA: Self =
-        fault!("is from a CA that has expired; renew the CA, or correct the clock");
+    pub(super) const EXPIRED_CA: Self = fault!(
+        "is from a CA that has expired, which can be an intermediate one; renew that CA, or \
+         correct the clock"
+    );
     pub(super) const LACKS_PEER_NAME: Self = fault!(
-        "lacks the required name; it must be among the subject alternative names, where a \
-         wildcard does not count"
+        "lacks the required name; every member needs one of the peer names (--tls-peer-name) as \
+         a subject alternative name, where a wildcard does not count"
     );
     pub(super) const SHARES_NO_NAME: Self = fault!(
-        "has no name in common with this member's; list the members' names with --tls-peer-name \
-         or `TlsFiles::peer_name`, or accept every certificate from the CA with --tls-any-peer or \
-         `TlsFiles::any_peer`"
+        "shares no subject alternative name with this member's, other than localhost; on all \
+         members, list their names with --tls-peer-name, or accept every certificate from the CA \
+         with --tls-any-peer (`peer_name` and `any_peer` in Rust)"
     );
     pub(super) const UNKNOWN_CA: Self = fault!(
         "is from an unknown CA; check the CA file, and that intermediate certificates follow the \
@@ -50,8 +52,9 @@ impl Fault {
     );
     /// webpki says the same about a signature from a key that is too short.
     const BAD_SIGNATURE: Self = fault!(
-        "is from an unknown CA with the name of a trusted one, or from a CA whose RSA key has \
-         fewer than 2048 bits; check the CA file"
+        "is from an unknown CA with the name of a trusted one, as for a few minutes after a \
+         change of the CA; otherwise check the CA file, and that no RSA key has fewer than 2048 \
+         bits"
     );
     const EXPIRED: Self = fault!("has expired; renew it, or correct the clock");
     const NOT_VALID_YET: Self = fault!("is not valid yet; check the clocks");
@@ -59,7 +62,8 @@ impl Fault {
         fault!("must allow both serverAuth and clientAuth as its extended key usage");
     const ALGORITHM: Self = fault!(
         "has an unsupported signature in its chain; CAs need ECDSA with P-256, P-384 or P-521, \
-         Ed25519, or RSA with at least 2048 bits, and a hash of the SHA-2 family"
+         Ed25519, or RSA with at least 2048 bits, a hash of the SHA-2 family, and with \
+         RSA-PSS a salt as long as the hash"
     );
     const INVALID: Self = fault!("is invalid");
 
@@ -185,8 +189,9 @@ fn rejection(alert: Alert) -> Option<&'static str> {
             "the peer rejects this member's certificate as from an unknown CA; check its CA file"
         }
         Alert::AccessDenied => {
-            "the peer rejects this member's certificate, which has no name in common with its \
-             own; give it --tls-peer-name or --tls-any-peer, or their methods in `TlsFiles`"
+            "the peer rejects this member's certificate, because the two share no subject \
+             alternative name; the peer needs --tls-peer-name or --tls-any-peer (`peer_name` or \
+             `any_peer` in Rust)"
         }
         Alert::BadCertificate
         | Alert::CertificateRequired

@@ -18,7 +18,7 @@ const MAX_NOTICE: Duration = Duration::from_hours(90 * 24);
 pub(super) struct Certificate {
     pub validity: Validity,
     pub subject: String,
-    /// The subject alternative names, or the subject if there are none.
+    /// The subject alternative names, and the subject if none of them is distinctive.
     pub names: Vec<PeerName>,
 }
 
@@ -44,7 +44,7 @@ impl Certificate {
         let subject = fields.subject().to_string();
         let alternatives = fields.get_extension::<SubjectAltName>()?.map(|(_, names)| names.0);
         let mut names: Vec<_> = alternatives.iter().flatten().filter_map(PeerName::new).collect();
-        if names.is_empty() && !subject.is_empty() {
+        if names.iter().all(PeerName::is_loopback) && !subject.is_empty() {
             names.push(PeerName::Subject(subject.clone()));
         }
         let validity = Validity {
@@ -55,10 +55,9 @@ impl Certificate {
     }
 
     /// Returns the names by which a peer can belong to the same cluster. Unrelated servers have
-    /// `localhost` too, so it counts only if there is no other name.
+    /// `localhost` too.
     pub(super) fn distinctive_names(&self) -> Vec<PeerName> {
-        let names: Vec<_> = self.names.iter().filter(|it| !it.is_loopback()).cloned().collect();
-        if names.is_empty() { self.names.clone() } else { names }
+        self.names.iter().filter(|it| !it.is_loopback()).cloned().collect()
     }
 }
 

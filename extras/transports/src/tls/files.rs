@@ -166,7 +166,10 @@ impl TlsFiles {
     fn names(&self, own: &CertifiedKey) -> Result<Names, TlsFilesError> {
         let listed = self.peer_names.iter().map(|name| {
             PeerName::parse(name).ok_or_else(|| {
-                TlsFilesError(format!("the peer name {name:?} is no DNS name, IP address or URI"))
+                let hint = if name.contains('*') { "; a shared wildcard needs none" } else { "" };
+                TlsFilesError(format!(
+                    "the peer name {name:?} is no DNS name, IP address or URI{hint}"
+                ))
             })
         });
         match (self.peer_names.is_empty(), self.accepts_any_peer) {

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A peer that gets its files less than [`HANDOVER`] earlier or later thus always trusts what this
-//! member presents. A certificate that the old files accept too needs no such wait.
+//! member presents. A certificate that all recent files accept too needs no such wait.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,9 +34,9 @@ pub(super) struct Credentials {
 
 pub(super) struct Renewal {
     presented: Credentials,
-    /// Newer files whose certificate is not presented yet, and when they were first read.
-    waiting: Option<(Credentials, Instant)>,
-    /// Each replaced trust, with its end. The newest comes first.
+    /// Newer files whose certificate is not presented yet.
+    waiting: Option<Credentials>,
+    /// Each former trust, and when it was replaced. The newest comes first.
     former: VecDeque<(Arc<Trust>, Instant)>,
 }
 
@@ -72,34 +72,32 @@ impl Renewal {
             // The oldest is the one that peers are most likely to still present.
             self.former.remove(MAX_FORMER_TRUSTS - 2);
         }
-        self.former.push_front((Arc::clone(&self.newest().trust), now + 2 * HANDOVER));
-        self.waiting = Some((credentials, now));
+        self.former.push_front((Arc::clone(&self.newest().trust), now));
+        self.waiting = Some(credentials);
     }
 
     /// Returns whether the presented certificate or the trust has changed.
     pub(super) fn advance(&mut self, now: Instant, clock: SystemTime) -> bool {
         let count = self.former.len();
-        self.former.retain(|&(_, ends_at)| now < ends_at);
-        let old = &self.presented;
-        let due = self.waiting.take_if(|(new, read_at)| {
-            let is_expiring =
-                old.first_to_expire().is_some_and(|it| it.validity.not_after < clock + HANDOVER);
-            let is_ready = if old.trust.verify_own(&new.own.cert, clock).is_ok() {
-                // The allowance for slow clocks is for the peers.
-                new.path.iter().all(|it| it.validity.not_before <= clock)
-            } else {
-                now >= *read_at + HANDOVER
-            };
-            is_ready || is_expiring
+        self.former.retain(|&(_, replaced_at)| now < replaced_at + 2 * HANDOVER);
+        let old = self.presented.first_to_expire();
+        let is_expiring = old.is_some_and(|it| it.validity.not_after < clock + HANDOVER);
+        let due = self.waiting.take_if(|new| {
+            // The allowance for slow clocks is for the peers.
+            let has_started = new.path.iter().all(|it| it.validity.not_before <= clock);
+            let mut at_peers = self.former.iter().filter(|&&(_, at)| now < at + HANDOVER);
+            is_expiring
+                || at_peers
+                    .all(|(it, _)| has_started && it.verify_own(&new.own.cert, clock).is_ok())
         });
         let has_changed = due.is_some() || self.former.len() != count;
-        if let Some((new, _)) = due {
+        if let Some(new) = due {
             self.presented = new;
         }
         has_changed
     }
 
     fn newest(&self) -> &Credentials {
-        self.waiting.as_ref().map_or(&self.presented, |(credentials, _)| credentials)
+        self.waiting.as_ref().unwrap_or(&self.presented)
     }
 }

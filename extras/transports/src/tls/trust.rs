@@ -105,6 +105,7 @@ impl Trust {
         now: SystemTime,
     ) -> Result<Path, Fault> {
         let leaf = EndEntityCert::try_from(certificate)?;
+        let own = Certificate::parse(certificate)?;
         let anchors: Vec<_> = self.authorities.iter().map(|it| it.anchor.clone()).collect();
         let verify_at = |time| {
             let algorithms = self.algorithms.all;
@@ -118,10 +119,13 @@ impl Trust {
                 {
                     time = not_before;
                 }
+                Err(webpki::Error::CertExpired { .. }) if now <= own.validity.not_after => {
+                    return Err(Fault::EXPIRED_CA);
+                }
                 result => break result?,
             }
         };
-        let mut path = vec![Certificate::parse(certificate)?];
+        let mut path = vec![own];
         for intermediate in verified.intermediate_certificates() {
             path.push(Certificate::parse(&intermediate.der())?);
         }

@@ -166,6 +166,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         if channel != Channels::Fallback {
             return;
         }
+        if let Some(address) = listed {
+            paths.record_sign_of_life(address);
+        }
         // The sender doubts the primary channel. Following it blindly would keep both sides on the
         // fallback. A response that nothing waits for is the copy of one that has already arrived.
         let is_news = |&address: &A| !packet.is_response || paths.is_waiting_for(address);
@@ -272,8 +275,9 @@ impl<A: Address, S: Storage> Node<A, S> {
         if let Some(shape) = paths.step_test(address, next)
             && let Some((ping, _)) = ping
         {
-            let (padded_len, channels) = (shape.len, shape.channels);
-            self.core.enqueue(OutgoingPacket { padded_len, channels, ..ping });
+            let overhead = self.core.crypto.packets.overhead_len() as u16;
+            let padded_len = shape.len.saturating_sub(overhead);
+            self.core.enqueue(OutgoingPacket { padded_len, channels: shape.channels, ..ping });
         }
     }
 

@@ -21,7 +21,7 @@ pub(super) const ATTEMPT_TIME: CompactDuration = CompactDuration::from_secs(3);
 /// The members on the fallback are tested in turn, all within a round if the intervals allow that.
 const RETEST_ROUND: CompactDuration = CompactDuration::from_secs(30);
 const MIN_RETEST_INTERVAL: CompactDuration = CompactDuration::from_millis(20);
-/// How many receivers of the layers' packets are tested in a probe interval, however many there are.
+/// How many receivers of the layers' packets are tested in a probe interval, at most.
 pub(super) const LAYER_TESTS_PER_INTERVAL: u32 = 2;
 /// Every IPv4 path carries a payload of this length.
 const SAFE_LEN: u16 = 548;
@@ -29,7 +29,8 @@ const SAFE_LEN: u16 = 548;
 /// At this limit, all of them are forgotten.
 pub(super) const MAX_SILENT_PATHS: usize = 4_096;
 
-/// The channels on which to send a packet. See [`Node::enable_fallback`](crate::Node::enable_fallback).
+/// The channels on which to send a packet. See
+/// [`Node::enable_fallback`](crate::Node::enable_fallback).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 pub enum Channels {
@@ -243,7 +244,15 @@ impl<A: Copy + Ord> Paths<A> {
             return self.remove_path(address);
         }
         if let Some(test) = &mut path.test {
-            test.has_response |= has_moved == is_primary;
+            // A replayed response must not move a member back to a channel that is blocked.
+            test.has_response |= if has_moved { is_primary && is_test_ack } else { !is_primary };
+        }
+    }
+
+    /// Records any packet from the fallback, after which earlier attempts prove nothing.
+    pub(super) fn record_sign_of_life(&mut self, address: A) {
+        if let Some(path) = self.paths.get_mut(&address) {
+            path.tried_at = None;
         }
     }
 
@@ -251,7 +260,7 @@ impl<A: Copy + Ord> Paths<A> {
         self.moved.members.contains_key(&address)
     }
 
-    /// Returns whether `address` has responded on the fallback, and not on the primary channel since.
+    /// Returns whether `address` has responded on the fallback since its last primary response.
     pub(super) fn has_fallback(&self, address: A) -> bool {
         self.paths.get(&address).is_some_and(|path| path.has_fallback)
     }

@@ -25,7 +25,8 @@ pub struct TlsArgs {
 
     /// Accept only certificates with this subject alternative name: a DNS name, an IP address, or a
     /// URI such as a SPIFFE ID. Repeatable; one of the names is enough, and a wildcard in a
-    /// certificate matches none. [default: the names in --tls-cert, or any with --key-file]
+    /// certificate matches none. The agent's own certificate needs one too. [default: the names in
+    /// --tls-cert, or any if the agent requires encryption with a key]
     #[arg(long, value_name = "NAME", requires = "tls_cert")]
     tls_peer_name: Vec<String>,
 

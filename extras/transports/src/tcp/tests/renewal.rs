@@ -87,7 +87,7 @@ async fn a_new_ca_or_name_may_reach_the_members_two_minutes_apart() {
     }
 }
 
-/// Attack: keeping a connection after its certificate has expired, or its CA was removed.
+/// Attack: connecting or listening without an accepted certificate.
 #[tokio::test]
 async fn a_removed_ca_is_refused_after_six_minutes() {
     let (kept, removed) = (secret(LEAF), secret(LEAF));
@@ -103,6 +103,24 @@ async fn a_removed_ca_is_refused_after_six_minutes() {
 }
 
 #[tokio::test]
+async fn files_that_change_in_several_steps_neither_skip_nor_prolong_the_handover() {
+    let (old, new) = (secret(LEAF), secret(LEAF));
+    let (mut member, stale, renewed) = (Mount::new(&old), Mount::new(&old), Mount::new(&new));
+    let both = old.read("ca.crt") + &new.read("ca.crt");
+    member.files.write("trusted.crt", &both);
+    member.poll(Duration::ZERO, SystemTime::now());
+    for minute in 1..=2 {
+        new.issue("a", "ca", LEAF);
+        copy_secret(&new, &member.files);
+        member.files.write("trusted.crt", &both);
+        member.poll(minute * MINUTE, SystemTime::now());
+        assert!(connects(&member.tls, &stale.tls).await, "minute {minute}");
+    }
+    member.poll(HANDOVER, SystemTime::now());
+    assert!(connects(&member.tls, &renewed.tls).await);
+}
+
+#[tokio::test]
 async fn a_member_accepts_a_certificate_from_a_faster_clock_but_waits_with_its_own() {
     let pki = secret(LEAF);
     let mut slow = Mount::new(&pki);
@@ -115,7 +133,7 @@ async fn a_member_accepts_a_certificate_from_a_faster_clock_but_waits_with_its_o
     copy_secret(&pki, &slow.files);
     slow.poll(Duration::ZERO, SystemTime::now());
     assert_eq!(slow.tls.expires_at(), old_end);
-    slow.poll(9 * MINUTE, start);
+    slow.poll(MINUTE, start);
     assert!(slow.tls.expires_at() > old_end);
 }
 
@@ -144,7 +162,13 @@ async fn an_old_connection_is_used_until_a_new_one_is_accepted() {
     for elapsed in [2 * HANDOVER, 3 * HANDOVER] {
         server.poll(elapsed, SystemTime::now());
     }
-    keep_sending(MAX_TLS_AGE.as_secs() / 60).await;
+    keep_sending(2).await;
+    // Only the connection that has taken over meanwhile can carry these packets.
+    copy_secret(&secret(LEAF), &server.files);
+    for elapsed in [3 * HANDOVER, 5 * HANDOVER] {
+        server.poll(elapsed, SystemTime::now());
+    }
+    keep_sending(3).await;
     assert_eq!(a.stats().packets_dropped, 0);
 }
 

@@ -154,11 +154,23 @@ async fn a_peer_needs_a_name_of_the_own_certificate_unless_any_is_chosen() {
     for names in [&format!("subjectAltName=DNS:shop.test,{common}"), "subjectAltName=DNS:*.test"] {
         pki.issue("other", "ca", names);
         let (own, other) = (|| pki.files("a", "ca"), || load(pki.files("other", "ca").any_peer()));
-        let (found, told) = ("has no name in common with this member's", "--tls-any-peer");
+        let (found, told) = ("shares no subject alternative name", "--tls-any-peer");
         load(own()).is_refused_by(&other(), [found, told]).await;
         other().is_refused_by(&load(own()), [told, found]).await;
         other().deliver_to(&load(own().any_peer())).await;
     }
+}
+
+#[tokio::test]
+async fn localhost_is_no_name_of_a_cluster() {
+    let pki = Pki::new();
+    ["a", "other"]
+        .into_iter()
+        .for_each(|name| pki.issue(name, "ca", "subjectAltName=DNS:localhost"));
+    let own = || load(pki.files("a", "ca"));
+    own().deliver_to(&own()).await;
+    let causes = ["shares no subject alternative name", "--tls-any-peer"];
+    own().is_refused_by(&load(pki.files("other", "ca")), causes).await;
 }
 
 #[tokio::test]

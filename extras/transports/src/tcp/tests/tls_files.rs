@@ -154,4 +154,12 @@ fn an_expired_ca_is_refused_unless_it_has_been_issued_again() {
     assert!(error.contains("from a CA that has expired"), "{error}");
     pki.write("ca.crt", pki.read("ca.crt") + &valid);
     pki.files("a", "ca").load().unwrap();
+
+    pki.write("ca.crt", valid);
+    pki.add_key("middle");
+    pki.sign("middle", "ca", "basicConstraints=critical,CA:TRUE", EXPIRED);
+    pki.issue("a", "middle", LEAF);
+    pki.write("a.crt", pki.read("a.crt") + &pki.read("middle.crt"));
+    let error = pki.files("a", "ca").load().unwrap_err().to_string();
+    assert!(error.contains("from a CA that has expired"), "{error}");
 }
