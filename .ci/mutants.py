@@ -95,7 +95,7 @@ MUTANTS = [
         ("node/detection/icmp.rs", "|| !self.may_be_firewalled(address)", "|| MUTANT"),
     ]),
     Mutant(3, "nothing waits for the handshake of the fallback", [
-        ("node/fallback/mod.rs", "let time = self.detector.ack_timeout(target, config);",
+        ("node/fallback/mod.rs", "let longest_rtt = self.core.config.probe_timeout;",
          "if MUTANT { return CompactDuration::ZERO; }"),
     ]),
     Mutant(3, "short responses vouch for a layer's long packets", [

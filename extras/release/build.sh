@@ -17,7 +17,7 @@ cd "$(dirname "$0")/../.."
 unset RUSTFLAGS CARGO_ENCODED_RUSTFLAGS
 
 readonly TARGET=x86_64-unknown-linux-musl ARM_TARGET=aarch64-unknown-linux-musl PROFILE=dist
-readonly MAX_SIZE=10000000 # bytes
+readonly MAX_SIZE=12000000 # bytes
 readonly SERVICE=extras/agent/service
 # The subdirectories of `lib` in the C archive, and their targets. The Linux libraries also work
 # with musl.

@@ -46,6 +46,9 @@ impl Cluster {
                 // Packets in the socket of a blocked loop are still in flight.
                 let blocked = self.processes.iter().map(|it| it.blocked_time()).max();
                 let drain_time = DRAIN_INTERVALS * self.scenario.config.probe_interval;
+                // So are those that wait for a connection.
+                let rtts = 2 * self.network.second_channel.handshake_rtts();
+                let drain_time = drain_time + rtts * self.limits.max_rtt;
                 self.run_for(drain_time + blocked.unwrap_or_default())?;
             }
         }

@@ -73,6 +73,10 @@ impl SecondChannel {
         self.fallback.is_some_and(|it| it.without >> (node % 8) & 1 == 0)
     }
 
+    pub fn handshake_rtts(&self) -> u32 {
+        self.fallback.unwrap_or_default().handshake_rtts.into()
+    }
+
     pub fn add_rule(&mut self, from: Option<usize>, to: Option<usize>, filter: Filter) {
         self.rules.push((from, to, filter));
         self.is_healed = false;
@@ -99,10 +103,17 @@ impl SecondChannel {
     /// Returns what happens to the packets of the primary channel.
     pub fn filter(&self, from: usize, to: usize) -> Option<Filter> {
         let covers = |end: Option<usize>, node| end.is_none_or(|it| it == node);
-        let &(.., filter) = self.rules.iter().find(|it| covers(it.0, from) && covers(it.1, to))?;
-        let is_outage = !self.can_fall_back(from, to);
-        // Without a fallback, the loss of long packets is the subject of other tests.
-        (!is_outage || (!self.is_healed && filter != Filter::DropLong)).then_some(filter)
+        let mut rules = self.rules.iter().filter(|it| covers(it.0, from) && covers(it.1, to));
+        if self.can_fall_back(from, to) {
+            return rules.next().map(|it| it.2);
+        }
+        // Without a fallback, the guarantees assume that long packets pass, and that a firewall
+        // rejects the packets of all senders or none.
+        rules.filter(|_| !self.is_healed).find_map(|&(sender, _, filter)| match filter {
+            Filter::DropLong => None,
+            Filter::Reject if sender.is_none() => Some(Filter::Reject),
+            Filter::Reject | Filter::Drop => Some(Filter::Drop),
+        })
     }
 
     /// Returns whether neither channel carries packets from `from` to `to`.
@@ -121,7 +132,7 @@ impl SecondChannel {
         rtt: Duration,
         now: Instant,
     ) -> Duration {
-        let handshake = rtt * self.fallback.unwrap_or_default().handshake_rtts.into();
+        let handshake = rtt * self.handshake_rtts();
         let new = Connection { ready_at: now.saturating_add(handshake), used_at: now };
         let connection = self.connections.entry(route).or_insert(new);
         if now.saturating_duration_since(connection.used_at) > IDLE_TIMEOUT {

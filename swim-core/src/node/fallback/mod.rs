@@ -203,24 +203,15 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns how long to wait for the ack to a first ping on the fallback, which has to connect.
     /// That is zero without a fallback.
     pub(crate) fn fallback_timeout(&self, target: &Row<'_, A>) -> CompactDuration {
-        let Some(paths) = &self.fallback else { return CompactDuration::ZERO };
-        let config = &self.core.config;
-        let time = self.detector.ack_timeout(target, config);
-        let rtt = if target.rtt.is_some() {
-            time.path_rtt
-        } else if time.path_rtt.is_zero() && paths.is_primary_failing() {
-            // No relay is likely to make up for a wrong guess.
-            config.probe_timeout
-        } else {
-            time.path_rtt.max(self.detector.rtt_estimator.far_rtt())
-        };
+        if self.fallback.is_none() {
+            return CompactDuration::ZERO;
+        }
+        let longest_rtt = self.core.config.probe_timeout;
+        let time = self.detector.ack_timeout(target, &self.core.config);
+        // A subnet can span locations, and a longer estimate comes from a slow process.
+        let rtt = target.rtt.map_or(longest_rtt, |_| time.path_rtt.min(longest_rtt));
         // A relay pings again after half of its ack timeout, and a closed port should count then.
-        let margin = match target.rtt {
-            Some(_) => time.timeout.divided_by(4),
-            None => self.detector.cautious_ack_timeout(target, config),
-        };
-        // A longer estimate comes from a slow process rather than from the path.
-        rtt.min(config.probe_timeout).saturating_mul(SETUP_RTTS).saturating_add(margin)
+        rtt.saturating_mul(SETUP_RTTS).saturating_add(time.timeout.divided_by(4))
     }
 
     /// Returns until when an ack may arrive on the fallback, for the pings since `since`.
@@ -238,10 +229,14 @@ impl<A: Address, S: Storage> Node<A, S> {
         let is_there = |row: &Row<'_, A>| row.is_live() && row.address() == Some(address);
         if self.fallback.is_some()
             && let Some((row, id)) = self.core.table.next_matching_peer(0, &is_there)
-            && let Some(wait) = self.core.table.row(row).map(|row| self.fallback_timeout(&row))
+            && let Some(row) = self.core.table.row(row)
+            && let wait = self.fallback_timeout(&row)
             && let Some(paths) = &mut self.fallback
         {
-            return !paths.confirm_closed_port(address, id, wait, self.core.now);
+            // The pings from before a member's return do not count.
+            let is_new =
+                row.status() == Status::Alive && self.core.now.compact_since(row.since) < wait;
+            return !paths.confirm_closed_port(address, id, wait, self.core.now) || is_new;
         }
         false
     }

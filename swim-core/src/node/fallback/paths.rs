@@ -178,7 +178,7 @@ impl<A: Copy + Ord> Paths<A> {
 
     /// Returns whether an address that has not responded on the fallback may be tried now.
     fn try_attempt(&mut self, address: A, now: Instant) -> bool {
-        if self.is_primary_failing() || !self.moved.members.is_empty() {
+        if self.failures > 0 || !self.moved.members.is_empty() {
             return true;
         }
         self.attempts.retain(|_, ends_at| now < *ends_at);
@@ -263,11 +263,6 @@ impl<A: Copy + Ord> Paths<A> {
     /// Returns whether `address` has responded on the fallback since its last primary response.
     pub(super) fn has_fallback(&self, address: A) -> bool {
         self.paths.get(&address).is_some_and(|path| path.has_fallback)
-    }
-
-    /// Returns whether an address has needed the fallback since the last primary response.
-    pub(super) const fn is_primary_failing(&self) -> bool {
-        self.failures > 0
     }
 
     /// Returns since when requests on the fallback have had no response.
