@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use swim_protocol::driver::{SnapshotRecord, WaitingFor};
 use swim_protocol::unstable::NodeExt;
-use swim_protocol::{Event, Lifecycle, NodeId, Warning};
+use swim_protocol::{Event, Lifecycle, Member, NodeId, Warning};
 
 use super::view::ClusterView;
 use crate::rule::READINESS;
@@ -160,5 +160,8 @@ pub(crate) fn are_all_with_peers_ready(cluster: &ClusterView<'_>) -> bool {
 }
 
 fn waits_with_peer(node: &SimNode) -> bool {
-    node.lifecycle() == Lifecycle::Alive && !node.is_synchronized() && !node.is_alone()
+    // An absent member cannot tell an isolated node whom it has missed.
+    let is_absent = |it: Member<'_, _>| it.id == node.id() || it.asleep || !it.status.is_live();
+    let lacks_peer = node.is_alone() || (node.is_isolated() && node.members().all(is_absent));
+    node.lifecycle() == Lifecycle::Alive && !node.is_synchronized() && !lacks_peer
 }

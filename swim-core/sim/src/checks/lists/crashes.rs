@@ -71,7 +71,11 @@ impl ListOracle {
                     stale_since.max(pair.unwitnessed_at),
                     limit,
                 );
-            if is_late && !self.may_return_after_isolation(cluster, observer, subject) {
+            if is_late
+                && !self.may_return_after_isolation(cluster, observer, subject)
+                && !(waited <= 2 * limit
+                    && Self::is_withheld_with_overdue_member(cluster, observer, subject))
+            {
                 return Err(Violation::WrongList {
                     subject,
                     rule: rule::CRASHES_ARE_REPORTED,
@@ -144,6 +148,19 @@ impl ListOracle {
         listed.is_some_and(|it| it.withheld)
             && cluster.time_since(ended_at) <= cluster.limits.detection
             && cluster.grants(Exemption::ReturnTime)
+    }
+
+    /// Returns whether the observer withholds the death together with that of an overdue member.
+    /// It could not know of its isolation before that absence had ended.
+    fn is_withheld_with_overdue_member(
+        cluster: &ClusterView<'_>,
+        observer: usize,
+        subject: usize,
+    ) -> bool {
+        cluster.node(observer).is_some_and(|node| {
+            node.member(cluster.id(subject)).is_some_and(|it| it.withheld)
+                && node.members().any(|it| it.withheld && it.asleep)
+        })
     }
 
     /// While a fleet is forming, the devices that list a crashed member can all evict it before
