@@ -1,5 +1,5 @@
-//! Decides which certificate a member presents and whom it trusts, while new files reach the
-//! members one by one.
+//! Decides which certificate a member presents and which CAs it trusts, while new files reach
+//! the members one by one.
 //!
 //! ```text
 //!            new files          + HANDOVER             + 2 HANDOVER
@@ -60,7 +60,7 @@ impl Renewal {
         self.waiting.is_some()
     }
 
-    /// Returns whom the member trusts. The newest files come first.
+    /// Returns the trusted CAs and names of each version of the files, the newest first.
     pub(super) fn trusts(&self) -> Vec<Arc<Trust>> {
         let former = self.former.iter().map(|(trust, _)| trust);
         [&self.newest().trust].into_iter().chain(former).cloned().collect()

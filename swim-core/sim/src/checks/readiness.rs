@@ -160,7 +160,7 @@ pub(crate) fn are_all_with_peers_ready(cluster: &ClusterView<'_>) -> bool {
 }
 
 fn waits_with_peer(node: &SimNode) -> bool {
-    // An absent member cannot tell an isolated node whom it has missed.
+    // An absent member cannot tell an isolated node which members it has missed.
     let is_absent = |it: Member<'_, _>| it.id == node.id() || it.asleep || !it.status.is_live();
     let lacks_peer = node.is_alone() || (node.is_isolated() && node.members().all(is_absent));
     node.lifecycle() == Lifecycle::Alive && !node.is_synchronized() && !lacks_peer
