@@ -19,6 +19,7 @@ impl PacketSummary {
     /// An attacker's packet, or one that the oracle has not sampled.
     pub const UNKNOWN: Self = Self::of_kind("packet");
     pub const PORT_UNREACHABLE: Self = Self::of_kind("port unreachable");
+    pub const HANDSHAKE: Self = Self::of_kind("handshake");
 
     const fn of_kind(kind: &'static str) -> Self {
         Self { kind, target: None, updates: [None; 3], has_more_updates: false }

@@ -311,7 +311,10 @@ impl Sender {
             from.set_port(0);
             socket.bind(from)?;
         }
-        socket.connect(to).await
+        let started_at = Instant::now();
+        let stream = socket.connect(to).await?;
+        self.shared.inbox.report_handshake(self.to, started_at.elapsed());
+        Ok(stream)
     }
 
     /// Records which process listens at the peer's address.

@@ -132,14 +132,19 @@ impl SecondChannel {
         rtt: Duration,
         now: Instant,
     ) -> Duration {
-        let handshake = rtt * self.handshake_rtts();
-        let new = Connection { ready_at: now.saturating_add(handshake), used_at: now };
-        let connection = self.connections.entry(route).or_insert(new);
-        if now.saturating_duration_since(connection.used_at) > IDLE_TIMEOUT {
-            *connection = new;
+        if self.needs_handshake(route, now) {
+            let ready_at = now.saturating_add(rtt * self.handshake_rtts());
+            self.connections.insert(route, Connection { ready_at, used_at: now });
         }
+        let Some(connection) = self.connections.get_mut(&route) else { return Duration::ZERO };
         connection.used_at = now;
         connection.ready_at.saturating_duration_since(now)
+    }
+
+    /// Returns whether the next packet on `route` starts a handshake.
+    pub fn needs_handshake(&self, route: (usize, usize), now: Instant) -> bool {
+        let is_open = |it: &Connection| now.saturating_duration_since(it.used_at) <= IDLE_TIMEOUT;
+        self.handshake_rtts() > 0 && !self.connections.get(&route).is_some_and(is_open)
     }
 
     pub fn close_connection(&mut self, route: (usize, usize)) {

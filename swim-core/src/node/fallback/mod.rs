@@ -16,17 +16,18 @@ mod rotation;
 mod tests;
 
 use alloc::boxed::Box;
+use core::time::Duration;
 
 pub(crate) use self::paths::Paths;
 pub use self::paths::{Channels, FallbackChange};
-use crate::address::Address;
+use crate::address::{Address, as_listed};
 use crate::error::PacketError;
 use crate::member::{NodeId, Status};
 use crate::node::packets::outbox::Body;
 use crate::node::packets::role::PacketRole;
 use crate::node::{AcceptedPacket, Node, OutgoingPacket};
 use crate::storage::{List, Storage};
-use crate::table::Row;
+use crate::table::{Row, RowId};
 use crate::time::{CompactDuration, Instant};
 use crate::wire::Message;
 
@@ -42,8 +43,9 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// The driver must then send each packet on its [`channels`](crate::Transmit::channels), and
     /// pass the packets from the second channel to
-    /// [`handle_fallback_datagram`](Self::handle_fallback_datagram). A dead host looks like one
-    /// without UDP, so the driver should limit its pending connections.
+    /// [`handle_fallback_datagram`](Self::handle_fallback_datagram). If that channel has
+    /// connections, the driver must [report each handshake](Self::handle_fallback_handshake). A
+    /// dead host looks like one without UDP, so it should also limit its pending connections.
     ///
     /// ```
     /// use swim_protocol::driver::Channels;
@@ -87,6 +89,26 @@ impl<A: Address, S: Storage> Node<A, S> {
         now: Instant,
     ) -> Result<AcceptedPacket<'b>, PacketError> {
         self.receive_on(Channels::Fallback, from, datagram, now)
+    }
+
+    /// Reports that the host at `to` has responded to the first packet of a connection on the
+    /// [fallback](Self::enable_fallback) after `rtt`. For TCP, that is when `connect` completes.
+    ///
+    /// The node then gives the connection time to deliver an ack. Without this report, it suspects
+    /// a member whose RTT it has not measured after little more than a `probe_timeout`.
+    pub fn handle_fallback_handshake(&mut self, to: A, rtt: Duration, now: Instant) {
+        self.advance_clock(now);
+        let to = as_listed(to);
+        let rtt = CompactDuration::from_std(rtt).min(self.core.config.probe_timeout);
+        if self.fallback.as_mut().is_some_and(|paths| paths.record_handshake(to, rtt))
+            && let Some(index) = self.live_row_at(to)
+            && let Some(row) = self.core.table.row(index).filter(|row| row.rtt.is_none())
+        {
+            let (id, end) = (row.id, self.core.after(self.fallback_timeout(&row)));
+            self.detector.prober.extend_probes(id, end);
+            self.extend_cross_check(index);
+            self.extend_sweep(index, end);
+        }
     }
 
     /// Returns the oldest change of a member's channel that has not been reported. Two changes
@@ -177,6 +199,16 @@ impl<A: Address, S: Storage> Node<A, S> {
         }
     }
 
+    /// Forgets that the fallback has been silent, if a member has just returned.
+    pub(super) fn record_return(&mut self, row: RowId) {
+        if let Some(paths) = &mut self.fallback
+            && let Some(row) = self.core.table.record(row).filter(|row| row.since == self.core.now)
+            && let Some(address) = row.address()
+        {
+            paths.record_sign_of_life(address);
+        }
+    }
+
     /// Returns whether the packet that is being handled has arrived on the fallback.
     pub(crate) fn is_receiving_on_fallback(&self) -> bool {
         self.fallback.as_ref().is_some_and(|paths| paths.arrival == Channels::Fallback)
@@ -203,15 +235,19 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns how long to wait for the ack to a first ping on the fallback, which has to connect.
     /// That is zero without a fallback.
     pub(crate) fn fallback_timeout(&self, target: &Row<'_, A>) -> CompactDuration {
-        if self.fallback.is_none() {
-            return CompactDuration::ZERO;
-        }
+        let Some(paths) = &self.fallback else { return CompactDuration::ZERO };
         let longest_rtt = self.core.config.probe_timeout;
         let time = self.detector.ack_timeout(target, &self.core.config);
-        // A subnet can span locations, and a longer estimate comes from a slow process.
-        let rtt = target.rtt.map_or(longest_rtt, |_| time.path_rtt.min(longest_rtt));
+        let setup = if target.rtt.is_some() {
+            // A longer estimate comes from a slow process.
+            time.path_rtt.min(longest_rtt).saturating_mul(SETUP_RTTS)
+        } else {
+            // A subnet can span locations, so wait until a handshake could have measured the path.
+            let rtt = target.address().and_then(|address| paths.handshake_rtt(address));
+            rtt.unwrap_or_default().saturating_mul(SETUP_RTTS).max(longest_rtt)
+        };
         // A relay pings again after half of its ack timeout, and a closed port should count then.
-        rtt.saturating_mul(SETUP_RTTS).saturating_add(time.timeout.divided_by(4))
+        setup.saturating_add(time.timeout.divided_by(4))
     }
 
     /// Returns until when an ack may arrive on the fallback, for the pings since `since`.
@@ -226,19 +262,19 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// Returns whether a closed port at `address` may only be a firewall for the primary channel.
     /// If the fallback has yet to be tried, this tries it.
     pub(crate) fn may_be_firewalled(&mut self, address: A) -> bool {
-        let is_there = |row: &Row<'_, A>| row.is_live() && row.address() == Some(address);
         if self.fallback.is_some()
-            && let Some((row, id)) = self.core.table.next_matching_peer(0, &is_there)
-            && let Some(row) = self.core.table.row(row)
-            && let wait = self.fallback_timeout(&row)
+            && let Some(row) = self.live_row_at(address).and_then(|row| self.core.table.row(row))
+            && let (id, wait) = (row.id, self.fallback_timeout(&row))
             && let Some(paths) = &mut self.fallback
         {
-            // The pings from before a member's return do not count.
-            let is_new =
-                row.status() == Status::Alive && self.core.now.compact_since(row.since) < wait;
-            return !paths.confirm_closed_port(address, id, wait, self.core.now) || is_new;
+            return !paths.confirm_closed_port(address, id, wait, self.core.now);
         }
         false
+    }
+
+    fn live_row_at(&self, address: A) -> Option<RowId> {
+        let is_there = |row: &Row<'_, A>| row.is_live() && row.address() == Some(address);
+        self.core.table.next_matching_peer(0, &is_there).map(|(row, _)| row)
     }
 
     pub(crate) fn has_responded_on_fallback(&self, address: A) -> bool {

@@ -66,6 +66,9 @@ pub(crate) struct Paths<A> {
     layer_peers: Rotation<A>,
     /// When each attempt ends. See [`MAX_ATTEMPTS`].
     attempts: BTreeMap<A, Instant>,
+    /// The longest RTT of a handshake with each address. A connection outlives the doubt that has
+    /// opened it, so this is not a part of the path.
+    handshake_rtts: BTreeMap<A, CompactDuration>,
     /// How many addresses have needed the fallback since the last primary response.
     failures: u8,
     changes: VecDeque<FallbackChange>,
@@ -118,6 +121,7 @@ impl<A: Copy + Ord> Paths<A> {
             moved: Rotation::new(),
             layer_peers: Rotation::new(),
             attempts: BTreeMap::new(),
+            handshake_rtts: BTreeMap::new(),
             failures: 0,
             changes: VecDeque::new(),
             arrival: Channels::Primary,
@@ -249,7 +253,24 @@ impl<A: Copy + Ord> Paths<A> {
         }
     }
 
-    /// Records any packet from the fallback, after which earlier attempts prove nothing.
+    /// Returns whether `rtt` is the longest so far.
+    pub(super) fn record_handshake(&mut self, address: A, rtt: CompactDuration) -> bool {
+        let is_longest = self.handshake_rtt(address) < Some(rtt);
+        if is_longest {
+            if self.handshake_rtts.len() >= self.max_paths {
+                self.handshake_rtts.clear();
+            }
+            self.handshake_rtts.insert(address, rtt);
+        }
+        is_longest
+    }
+
+    pub(super) fn handshake_rtt(&self, address: A) -> Option<CompactDuration> {
+        self.handshake_rtts.get(&address).copied()
+    }
+
+    /// Records a packet from the fallback or the return of a member, after which earlier attempts
+    /// prove nothing.
     pub(super) fn record_sign_of_life(&mut self, address: A) {
         if let Some(path) = self.paths.get_mut(&address) {
             path.tried_at = None;
@@ -403,6 +424,7 @@ impl<A: Copy + Ord> Paths<A> {
 
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
-        self.paths.len().max(self.steps.len()).max(self.changes.len())
+        let lens = [self.steps.len(), self.changes.len(), self.handshake_rtts.len()];
+        lens.into_iter().fold(self.paths.len(), usize::max)
     }
 }
