@@ -98,6 +98,9 @@ MUTANTS = [
         ("node/fallback/mod.rs", "let longest_rtt = self.core.config.probe_timeout;",
          "if MUTANT { return CompactDuration::ZERO; }"),
     ]),
+    Mutant(3, "a handshake extends no wait", [
+        ("node/fallback/mod.rs", "self.advance_clock(now);", "if MUTANT { return; }"),
+    ]),
     Mutant(3, "short responses vouch for a layer's long packets", [
         ("node/fallback/paths.rs", "} else if path.len > 0", "&& !MUTANT"),
         ("node/fallback/paths.rs", "let ping = TestPing { len: path.len", "* u16::from(!MUTANT)"),

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use swim_protocol::Stats;
-use swim_sim::{CheckLevel, Cluster, Failure, OverlayGraph, Scenario, storage, test_rng_seeds};
+use swim_sim::{
+    CheckLevel, Cluster, Failure, Machines, OverlayGraph, Preset, Scenario, Setup, storage,
+    test_rng_seeds,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -59,6 +62,30 @@ fn servers_gossip_to_each_other_among_devices_of_either_kind() -> Result<(), Fai
                 let is_known = rows.all(|row| row.is_some_and(|row| row.metadata == b"new"));
                 cluster.expect("all servers have the new metadata", is_known)?;
             }
+        }
+    }
+    Ok(())
+}
+
+/// On a radio, a round has one random target, and these targets alone miss a server now and then.
+#[test]
+#[ignore = "slow"]
+fn gossip_reaches_every_server_although_devices_break_the_ring() -> Result<(), Failure> {
+    let name = "gossip_reaches_every_server_although_devices_break_the_ring";
+    let (preset, machines, servers) = (Preset::Radio, Machines::TenServersAndDevices, 10);
+    for seed in test_rng_seeds(0..4) {
+        let setup = Setup { seed, members: 100, rows: 16, preset, machines, ..Setup::default() };
+        let mut cluster =
+            Cluster::new(Scenario { checks: CheckLevel::Light, ..setup.scenario(name) });
+        setup.add_members(&mut cluster)?;
+        cluster.run_for(300 * SECOND)?;
+        for round in 0..200 {
+            let (owner, metadata) = (usize::from(round) % servers, [round]);
+            cluster.set_metadata(owner, &metadata);
+            cluster.run_for(20 * SECOND)?;
+            let mut rows = (0..servers).map(|it| cluster.node(it)?.member(cluster.id(owner)));
+            let is_known = rows.all(|row| row.is_some_and(|row| row.metadata == metadata));
+            cluster.expect("all servers have the new metadata", is_known)?;
         }
     }
     Ok(())

@@ -136,6 +136,9 @@ impl<A: Address, S: Storage> Node<A, S> {
             | (_, Body::Message(Message::IdQuery(_))) => {
                 paths.route_request(to, is_to_suspect(outgoing), now)
             }
+            (_, Body::Message(Message::PingRequest(request))) if request.nack_after_ms > 0 => {
+                paths.route_request(to, false, now)
+            }
             (PacketRole::Layer(id), _) => paths.route_layer_packet(to, id, len, now),
             (PacketRole::Response | PacketRole::Other, _) => paths.route(to, now),
         }

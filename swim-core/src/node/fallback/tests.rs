@@ -146,6 +146,17 @@ fn a_closed_port_counts_only_if_the_fallback_is_silent_too() {
 }
 
 #[test]
+fn only_a_longer_handshake_extends_a_wait() {
+    let mut paths = Lab::new(None).paths;
+    let is_longest =
+        [TIMEOUT, TIMEOUT, INTERVAL, TIMEOUT].map(|it| paths.record_handshake(PEER, it));
+    assert_eq!(is_longest, [true, false, true, false]);
+    assert_eq!(paths.handshake_rtt(PEER), Some(INTERVAL));
+    (0..100_000).for_each(|address| _ = paths.record_handshake(address, TIMEOUT));
+    assert!(paths.len() <= MAX_SILENT_PATHS + 16);
+}
+
+#[test]
 fn a_member_that_is_gone_is_no_longer_tested() {
     let mut lab = Lab::new(None);
     lab.test(PEER);
