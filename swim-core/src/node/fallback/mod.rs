@@ -136,9 +136,6 @@ impl<A: Address, S: Storage> Node<A, S> {
             | (_, Body::Message(Message::IdQuery(_))) => {
                 paths.route_request(to, is_to_suspect(outgoing), now)
             }
-            (_, Body::Message(Message::PingRequest(request))) if request.nack_after_ms > 0 => {
-                paths.route_request(to, false, now)
-            }
             (PacketRole::Layer(id), _) => paths.route_layer_packet(to, id, len, now),
             (PacketRole::Response | PacketRole::Other, _) => paths.route(to, now),
         }
@@ -232,6 +229,14 @@ impl<A: Address, S: Storage> Node<A, S> {
     pub(crate) fn doubt_primary_channel(&mut self, address: A) {
         if let Some(paths) = &mut self.fallback {
             paths.doubt(address);
+        }
+    }
+
+    /// Sends all packets on both channels until the primary one responds. A new address may be
+    /// behind another firewall, and no member can find a node whose gossip about it is lost.
+    pub(super) fn doubt_new_address(&mut self) {
+        if let Some(paths) = self.fallback.as_mut().filter(|_| !self.core.is_alone()) {
+            paths.assume_local_fault();
         }
     }
 

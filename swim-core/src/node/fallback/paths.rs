@@ -199,6 +199,10 @@ impl<A: Copy + Ord> Paths<A> {
         path.unanswered = path.unanswered.max(REQUESTS_BEFORE_BOTH);
     }
 
+    pub(super) const fn assume_local_fault(&mut self) {
+        self.failures = FAILURES_OF_LOCAL_FAULT;
+    }
+
     /// Returns whether the fallback has been silent for `wait`, so that a closed port on the
     /// primary channel says something about the process. Tries the fallback if nothing has.
     pub(super) fn confirm_closed_port(
