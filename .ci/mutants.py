@@ -150,6 +150,9 @@ MUTANTS = [
     Mutant(5, "servers gossip to random devices", [
         ("node/gossip.rs", "if !core.table.local_record().is_device()", "&& !MUTANT"),
     ], LARGE_SCHEDULES, "a server's update reaches all servers"),
+    Mutant(8, "devices break the ring of servers", [
+        ("node/gossip.rs", "if progress.is_second_round(fanout)", "&& !MUTANT"),
+    ], "gossip_reaches_every_server_although_devices_break_the_ring", "all servers have"),
     Mutant(6, "a node never isolates", [
         ("node/detection/isolation.rs", "fn are_enough_members_silent(&self) -> bool {",
          "if MUTANT { return false; }"),

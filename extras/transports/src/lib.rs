@@ -29,7 +29,8 @@
 //! this host: from loopback, from the address to which it goes, or from Istio's `::6`. A client
 //! whose address NAT has changed gets its replies on its own connection.
 //!
-//! On Unix, segments have at most 1,160 bytes, so that they pass tunnels that drop longer packets.
+//! If one end runs Linux, segments have at most 1,160 bytes, so that they pass tunnels that drop
+//! longer packets.
 //!
 //! # What is lost without UDP
 //!

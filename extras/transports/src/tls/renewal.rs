@@ -81,6 +81,7 @@ impl Renewal {
         let count = self.former.len();
         self.former.retain(|&(_, replaced_at)| now < replaced_at + 2 * HANDOVER);
         let old = self.presented.first_to_expire();
+        // To a peer whose clock is ahead, it may have expired already.
         let is_expiring = old.is_some_and(|it| it.validity.not_after < clock + HANDOVER);
         let due = self.waiting.take_if(|new| {
             // The allowance for slow clocks is for the peers.
@@ -88,7 +89,7 @@ impl Renewal {
             let mut at_peers = self.former.iter().filter(|&&(_, at)| now < at + HANDOVER);
             is_expiring
                 || at_peers
-                    .all(|(it, _)| has_started && it.verify_own(&new.own.cert, clock).is_ok())
+                    .all(|(it, _)| has_started && it.accepts_renewal(&new.own.cert, clock))
         });
         let has_changed = due.is_some() || self.former.len() != count;
         if let Some(new) = due {

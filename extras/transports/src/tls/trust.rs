@@ -62,15 +62,25 @@ impl Trust {
         Arc::new(Self { authorities, names, algorithms })
     }
 
-    /// Checks this member's own chain as its peers will, in both roles.
+    /// Checks this member's own chain as its peers will, in both roles. Their own names are not
+    /// known here.
     pub(super) fn verify_own(
         &self,
         chain: &[CertificateDer<'_>],
         now: SystemTime,
     ) -> Result<Path, Fault> {
         let (own, intermediates) = chain.split_first().ok_or(Fault::DAMAGED)?;
-        self.verify(own, intermediates, KeyUsage::client_auth(), false, now)?;
-        self.verify(own, intermediates, KeyUsage::server_auth(), false, now)
+        self.verify(own, intermediates, KeyUsage::client_auth(), true, now)?;
+        self.verify(own, intermediates, KeyUsage::server_auth(), true, now)
+    }
+
+    /// Returns whether the peers that still have these files accept this member's next chain.
+    pub(super) fn accepts_renewal(&self, chain: &[CertificateDer<'_>], now: SystemTime) -> bool {
+        self.verify_own(chain, now).is_ok_and(|path| match (&self.names, path.first()) {
+            // Any of them may be the one that a peer shares.
+            (Names::Own(names), Some(new)) => names.iter().all(|name| new.names.contains(name)),
+            _ => true,
+        })
     }
 
     pub(super) fn verify(

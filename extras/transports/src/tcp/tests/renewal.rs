@@ -87,6 +87,24 @@ async fn a_new_ca_or_name_may_reach_the_members_two_minutes_apart() {
     }
 }
 
+#[tokio::test]
+async fn the_shared_name_may_change_while_each_member_keeps_its_own() {
+    let ca = Pki::new();
+    let secret = |own: &str, shared: &str| {
+        let pki = Pki::new();
+        ["ca.crt", "ca.key"].into_iter().for_each(|file| pki.write(file, ca.read(file)));
+        pki.issue("a", "ca", &format!("subjectAltName=DNS:{own}.test,DNS:{shared}.test"));
+        pki
+    };
+    let [mut first, last] = ["db-1", "db-2"].map(|own| Mount::new(&secret(own, "old")));
+    copy_secret(&secret("db-1", "new"), &first.files);
+    for minute in 0..=2 {
+        first.poll(minute * MINUTE, SystemTime::now());
+        assert!(connects(&first.tls, &last.tls).await, "minute {minute}");
+        assert!(connects(&last.tls, &first.tls).await, "minute {minute}");
+    }
+}
+
 /// Attack: connecting or listening without an accepted certificate.
 #[tokio::test]
 async fn a_removed_ca_is_refused_after_six_minutes() {
