@@ -15,8 +15,9 @@ const RESPONSES_TO_MOVE: u8 = 3;
 /// channel, the fault is probably this host's. All packets then take both channels.
 const FAILURES_OF_LOCAL_FAULT: u8 = 3;
 /// While no member needs the fallback, silent hosts are probably dead. Only this many are tried in
-/// [`ATTEMPT_TIME`].
-pub(super) const MAX_ATTEMPTS: usize = 32;
+/// [`ATTEMPT_TIME`]. One that is left out can be suspected, so this covers the largest cluster of
+/// the guarantees.
+pub(super) const MAX_ATTEMPTS: usize = 256;
 pub(super) const ATTEMPT_TIME: CompactDuration = CompactDuration::from_secs(3);
 /// The members on the fallback are tested in turn, all within a round if the intervals allow that.
 const RETEST_ROUND: CompactDuration = CompactDuration::from_secs(30);

@@ -125,11 +125,11 @@ fn few_silent_hosts_are_tried_until_one_responds_on_the_fallback() {
         let channels: Vec<_> = hosts.map(|to| lab.paths.route_request(to, true, lab.now)).collect();
         channels.iter().filter(|&&it| it == Both).count()
     };
-    assert_eq!(tried(&mut lab, 0..100), MAX_ATTEMPTS);
+    assert_eq!(tried(&mut lab, 0..1_000), MAX_ATTEMPTS);
     lab.now = lab.now.saturating_add(ATTEMPT_TIME);
-    assert_eq!(tried(&mut lab, 50..150), MAX_ATTEMPTS);
-    lab.paths.record_response(50, None, Fallback, lab.now);
-    assert_eq!(tried(&mut lab, 0..150), 150);
+    assert_eq!(tried(&mut lab, 500..1_500), MAX_ATTEMPTS);
+    lab.paths.record_response(500, None, Fallback, lab.now);
+    assert_eq!(tried(&mut lab, 0..1_500), 1_500);
 }
 
 #[test]
