@@ -104,9 +104,11 @@ impl Cluster {
                 cluster.stop_process(index, is_host_up);
             }),
             AfterDeparture::PowerOff { until, link_up_at } => {
+                // A clock that has jumped backward ends the sleep later.
+                let end = self.view().sleeps_until(index).map_or(until, |end| end.max(until));
                 let process = &mut self.processes[index];
                 process.link_up_at = link_up_at;
-                process.reconnected_by = until + RECONNECT_TIME + self.scenario.config.sleep_margin;
+                process.reconnected_by = end + RECONNECT_TIME + self.scenario.config.sleep_margin;
                 self.after_input(index, move |it| it.power_off(index, until.max(it.now)));
             }
         }

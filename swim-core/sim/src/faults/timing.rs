@@ -47,11 +47,15 @@ impl Cluster {
     #[doc(hidden)]
     pub fn jump_clock(&mut self, node: usize, millis: i32) {
         let by = Duration::from_millis(millis.unsigned_abs().into());
-        let clock = &mut self.processes[node].clock;
+        let process = &mut self.processes[node];
         if millis < 0 {
-            clock.jump_backward(by.min(MAX_BACKWARD_CLOCK_JUMP), self.now);
+            let by = by.min(MAX_BACKWARD_CLOCK_JUMP);
+            process.clock.jump_backward(by, self.now);
+            if self.now < process.reconnected_by {
+                process.reconnected_by = process.reconnected_by + by;
+            }
         } else {
-            clock.jump_forward(by);
+            process.clock.jump_forward(by);
             self.checks.absences.record_clock_jump();
         }
         self.checks.placement.record_disturbance();

@@ -85,8 +85,10 @@ impl Model {
         if !self.seeds.is_synchronized {
             return;
         }
+        // A timer also ends a sync whose source has never sent its table.
+        let may_have_given_up = is_starting_alone || matches!(input, Input::Timeout { .. });
         saved.has_found_cluster |=
-            core::mem::take(&mut saved.has_complete_source) && !is_starting_alone;
+            core::mem::take(&mut saved.has_complete_source) && !may_have_given_up;
         let is_due = match input {
             Input::Timeout { .. } => !self.is_asleep(),
             Input::Packet { .. } => true,
