@@ -88,8 +88,7 @@ impl Renewal {
             let has_started = new.path.iter().all(|it| it.validity.not_before <= clock);
             let mut at_peers = self.former.iter().filter(|&&(_, at)| now < at + HANDOVER);
             is_expiring
-                || at_peers
-                    .all(|(it, _)| has_started && it.accepts_renewal(&new.own.cert, clock))
+                || at_peers.all(|(it, _)| has_started && it.accepts_renewal(&new.own.cert, clock))
         });
         let has_changed = due.is_some() || self.former.len() != count;
         if let Some(new) = due {

@@ -37,10 +37,15 @@ impl Cluster {
     fn filtered_pair(&self) -> Option<(usize, usize)> {
         let sends_long =
             |&node: &usize| usize::from(self.scenario.max_datagram_len(node)) > 2 * MAX_SHORT_LEN;
-        let members = || self.live_nodes().filter(sends_long);
+        // A process that shares its ID can lose it at any time, and then sends nothing.
+        let owns_id = |&node: &usize| {
+            (0..self.len())
+                .all(|it| it == node || self.id(it) != self.id(node) || self.node(it).is_none())
+        };
+        let members = || self.live_nodes().filter(sends_long).filter(owns_id);
         let mut pairs = members().flat_map(|from| members().map(move |to| (from, to)));
         pairs.find(|&(from, to)| {
-            self.id(from) != self.id(to) && self.network.second_channel.filter(from, to).is_some()
+            from != to && self.network.second_channel.filter(from, to).is_some()
         })
     }
 }
