@@ -52,7 +52,7 @@ impl Cluster {
             let by = by.min(MAX_BACKWARD_CLOCK_JUMP);
             process.clock.jump_backward(by, self.now);
             if self.now < process.reconnected_by {
-                process.reconnected_by = process.reconnected_by + by;
+                process.reconnected_by += by;
             }
         } else {
             process.clock.jump_forward(by);
