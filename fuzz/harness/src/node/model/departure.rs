@@ -138,7 +138,7 @@ impl Model {
     fn flush(&mut self, requested_at: Micros) -> Option<Micros> {
         let layer = self.departure.layer?;
         let flushed_at = Some(requested_at + micros(layer.flush_time)).filter(|at| self.now < *at);
-        self.departure.has_unconfirmed_data = layer.loses_data && flushed_at.is_none();
+        self.departure.has_unconfirmed_data = layer.loses_data || flushed_at.is_some();
         let spread_at = (self.departure.metadata_changed_at)
             .map(|at| at.min(requested_at) + self.timers.probe_interval)
             .filter(|at| self.now < *at && self.departure.goal == Goal::Leave && !self.is_alone());
