@@ -137,7 +137,7 @@ impl<A: Address, S: Storage> Node<A, S> {
                 paths.route_request(to, is_to_suspect(outgoing), now)
             }
             (PacketRole::Layer(id), _) => paths.route_layer_packet(to, id, len, now),
-            (PacketRole::Response | PacketRole::Other, _) => paths.route(to, now),
+            (PacketRole::Response | PacketRole::Other, _) => paths.route(to),
         }
     }
 

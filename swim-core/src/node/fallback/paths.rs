@@ -14,11 +14,6 @@ const RESPONSES_TO_MOVE: u8 = 3;
 /// After this many addresses have needed the fallback, and none has responded on the primary
 /// channel, the fault is probably this host's. All packets then take both channels.
 const FAILURES_OF_LOCAL_FAULT: u8 = 3;
-/// While no member needs the fallback, silent hosts are probably dead. Only this many are tried in
-/// [`ATTEMPT_TIME`]. One that is left out can be suspected, so this covers the largest cluster of
-/// the guarantees.
-pub(super) const MAX_ATTEMPTS: usize = 256;
-pub(super) const ATTEMPT_TIME: CompactDuration = CompactDuration::from_secs(3);
 /// The members on the fallback are tested in turn, all within a round if the intervals allow that.
 const RETEST_ROUND: CompactDuration = CompactDuration::from_secs(30);
 const MIN_RETEST_INTERVAL: CompactDuration = CompactDuration::from_millis(20);
@@ -65,8 +60,6 @@ pub(crate) struct Paths<A> {
     moved: Rotation<A>,
     /// The members that wait for a test because a layer sends to them.
     layer_peers: Rotation<A>,
-    /// When each attempt ends. See [`MAX_ATTEMPTS`].
-    attempts: BTreeMap<A, Instant>,
     /// The longest RTT of a handshake with each address. A connection outlives the doubt that has
     /// opened it, so this is not a part of the path.
     handshake_rtts: BTreeMap<A, CompactDuration>,
@@ -121,7 +114,6 @@ impl<A: Copy + Ord> Paths<A> {
             steps: BTreeSet::new(),
             moved: Rotation::new(),
             layer_peers: Rotation::new(),
-            attempts: BTreeMap::new(),
             handshake_rtts: BTreeMap::new(),
             failures: 0,
             changes: VecDeque::new(),
@@ -132,11 +124,13 @@ impl<A: Copy + Ord> Paths<A> {
     }
 
     /// Routes a packet that expects no prompt response.
-    pub(super) fn route(&mut self, to: A, now: Instant) -> Channels {
+    pub(super) fn route(&self, to: A) -> Channels {
         if self.has_moved(to) {
             Channels::Fallback
+        } else if self.has_fallback(to) || self.failures >= FAILURES_OF_LOCAL_FAULT {
+            Channels::Both
         } else {
-            self.route_in_doubt(to, self.failures >= FAILURES_OF_LOCAL_FAULT, now)
+            Channels::Primary
         }
     }
 
@@ -144,8 +138,7 @@ impl<A: Copy + Ord> Paths<A> {
         let path = self.path(to);
         let is_repeat = is_urgent || path.unanswered >= REQUESTS_BEFORE_BOTH;
         path.unanswered = path.unanswered.saturating_add(1);
-        let channels =
-            if is_repeat { self.route_in_doubt(to, true, now) } else { self.route(to, now) };
+        let channels = if is_repeat { Channels::Both } else { self.route(to) };
         if channels != Channels::Primary {
             self.path(to).tried_at.get_or_insert(now);
         }
@@ -170,28 +163,7 @@ impl<A: Copy + Ord> Paths<A> {
                 self.layer_peers.members.insert(to, id);
             }
         }
-        self.route(to, now)
-    }
-
-    fn route_in_doubt(&mut self, to: A, is_in_doubt: bool, now: Instant) -> Channels {
-        if self.has_fallback(to) || (is_in_doubt && self.try_attempt(to, now)) {
-            Channels::Both
-        } else {
-            Channels::Primary
-        }
-    }
-
-    /// Returns whether an address that has not responded on the fallback may be tried now.
-    fn try_attempt(&mut self, address: A, now: Instant) -> bool {
-        if self.failures > 0 || !self.moved.members.is_empty() {
-            return true;
-        }
-        self.attempts.retain(|_, ends_at| now < *ends_at);
-        let is_allowed = self.attempts.len() < MAX_ATTEMPTS || self.attempts.contains_key(&address);
-        if is_allowed {
-            self.attempts.insert(address, now.saturating_add(ATTEMPT_TIME));
-        }
-        is_allowed
+        self.route(to)
     }
 
     /// Sends the next request to `address` on both channels.

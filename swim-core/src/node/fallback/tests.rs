@@ -2,7 +2,7 @@ use alloc::vec::Vec;
 
 use super::paths::Channels::{self, Both, Fallback, Primary};
 use super::paths::FallbackChange::{Ended, Gone, Started};
-use super::paths::{ATTEMPT_TIME, LAYER_TESTS_PER_INTERVAL, MAX_ATTEMPTS, MAX_SILENT_PATHS, Paths};
+use super::paths::{LAYER_TESTS_PER_INTERVAL, MAX_SILENT_PATHS, Paths};
 use crate::member::NodeId;
 use crate::time::{CompactDuration, Instant};
 
@@ -61,9 +61,9 @@ impl Lab {
 fn the_third_request_takes_both_channels_until_the_primary_one_responds() {
     let mut lab = Lab::new(None);
     assert_eq!([(); 4].map(|()| lab.request(PEER)), [Primary, Primary, Both, Both]);
-    assert_eq!(lab.paths.route(PEER, lab.now), Primary);
+    assert_eq!(lab.paths.route(PEER), Primary);
     lab.paths.record_response(PEER, None, Fallback, lab.now);
-    assert_eq!(lab.paths.route(PEER, lab.now), Both);
+    assert_eq!(lab.paths.route(PEER), Both);
     lab.paths.record_response(PEER, None, Primary, lab.now);
     assert_eq!((lab.request(PEER), lab.paths.pop_change()), (Primary, None));
 }
@@ -73,7 +73,7 @@ fn a_test_moves_a_member_to_the_fallback_and_back() {
     let mut lab = Lab::new(None);
     lab.test(PEER);
     assert_eq!(lab.paths.pop_change(), Some(Started(id(PEER))));
-    assert_eq!(lab.paths.route(PEER, lab.now), Fallback);
+    assert_eq!(lab.paths.route(PEER), Fallback);
     lab.max_len = Some(u16::MAX);
     lab.run(2_000);
     assert_eq!(lab.paths.pop_change(), Some(Ended(id(PEER))));
@@ -116,20 +116,6 @@ fn the_tests_for_a_layer_have_one_rate_and_reach_every_receiver() {
     lab.max_len = None;
     send_for(&mut lab, 55);
     assert!((0..100).all(|address| lab.paths.has_moved(address)));
-}
-
-#[test]
-fn few_silent_hosts_are_tried_until_one_responds_on_the_fallback() {
-    let mut lab = Lab::new(None);
-    let tried = |lab: &mut Lab, hosts: core::ops::Range<u32>| {
-        let channels: Vec<_> = hosts.map(|to| lab.paths.route_request(to, true, lab.now)).collect();
-        channels.iter().filter(|&&it| it == Both).count()
-    };
-    assert_eq!(tried(&mut lab, 0..1_000), MAX_ATTEMPTS);
-    lab.now = lab.now.saturating_add(ATTEMPT_TIME);
-    assert_eq!(tried(&mut lab, 500..1_500), MAX_ATTEMPTS);
-    lab.paths.record_response(500, None, Fallback, lab.now);
-    assert_eq!(tried(&mut lab, 0..1_500), 1_500);
 }
 
 #[test]
@@ -179,5 +165,5 @@ fn silent_addresses_and_unpolled_changes_take_bounded_space() {
     }
     (100..100_000).for_each(|to| _ = lab.request(to));
     assert!(lab.paths.len() <= MAX_SILENT_PATHS + 16);
-    assert_eq!(lab.paths.route(PEER, lab.now), Fallback);
+    assert_eq!(lab.paths.route(PEER), Fallback);
 }
