@@ -1,5 +1,3 @@
-use alloc::vec::Vec;
-
 use super::paths::Channels::{self, Both, Fallback, Primary};
 use super::paths::FallbackChange::{Ended, Gone, Started};
 use super::paths::{LAYER_TESTS_PER_INTERVAL, MAX_SILENT_PATHS, Paths};
