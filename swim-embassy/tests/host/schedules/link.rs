@@ -60,8 +60,6 @@ pub struct Port {
     /// The board that the filter has rejected since before the first input.
     pub never_allowed: Cell<Option<u8>>,
     pub is_down: Cell<bool>,
-    /// Whether the link was down when the runner last looked.
-    pub was_seen_down: Cell<bool>,
     pub send_millis: Cell<u64>,
     pub fails_sends: Cell<bool>,
     pub failed_sends: Cell<u32>,
@@ -78,7 +76,6 @@ impl Port {
             nat_address: Cell::default(),
             never_allowed: Cell::default(),
             is_down: Cell::default(),
-            was_seen_down: Cell::default(),
             send_millis: Cell::default(),
             fails_sends: Cell::default(),
             failed_sends: Cell::default(),
@@ -112,7 +109,6 @@ impl Transport for Link {
     type Address = u16;
 
     fn local_address(&self) -> Option<u16> {
-        self.0.was_seen_down.set(self.0.is_down.get());
         (!self.0.is_down.get()).then(|| self.0.network.address(self.0.board))
     }
 
