@@ -158,9 +158,11 @@ impl PlacementOracle {
         let earlier = (0..cluster.len()).filter(has_kept_running).filter_map(|it| cluster.node(it));
         let trusted: Vec<_> = serving_others(cluster, index).chain(earlier).collect();
         for id in restored {
-            let mut processes = cluster.processes.iter().filter(|process| process.id == id);
-            let is_down =
-                processes.all(|it| it.node.is_none() && it.removed_at.or(it.left_at).is_none());
+            // A member that has run again has ended the absence that the snapshot keeps.
+            let is_down = cluster.processes.iter().zip(&self.nodes).all(|(it, waits)| {
+                let is_gone = it.removed_at.or(it.left_at).is_some();
+                it.id != id || (it.node.is_none() && !is_gone && waits.started_at <= saved_at)
+            });
             let is_alive =
                 |it: &&SimNode| it.member(id).is_some_and(|it| it.status == Status::Alive);
             if is_down && trusted.iter().all(is_alive) {
