@@ -100,7 +100,7 @@ MUTANTS = [
     ]),
     Mutant(3, "a handshake extends no wait", [
         ("node/fallback/mod.rs", "self.advance_clock(now);", "if MUTANT { return; }"),
-    ]),
+    ], "the_schedules_that_once_failed_pass"),
     Mutant(3, "short responses vouch for a layer's long packets", [
         ("node/fallback/paths.rs", "} else if path.len > 0", "&& !MUTANT"),
         ("node/fallback/paths.rs", "let ping = TestPing { len: path.len", "* u16::from(!MUTANT)"),
@@ -152,7 +152,7 @@ MUTANTS = [
     ], LARGE_SCHEDULES, "a server's update reaches all servers"),
     Mutant(8, "devices break the ring of servers", [
         ("node/gossip.rs", "if progress.is_second_round(fanout)", "&& !MUTANT"),
-    ], "gossip_reaches_every_server_although_devices_break_the_ring", "all servers have"),
+    ], "gossip_reaches_the_next_server_although_devices_break_the_ring", "the next server has"),
     Mutant(6, "a node never isolates", [
         ("node/detection/isolation.rs", "fn are_enough_members_silent(&self) -> bool {",
          "if MUTANT { return false; }"),

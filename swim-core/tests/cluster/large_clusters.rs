@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swim_protocol::Stats;
+use swim_protocol::{Config, Stats};
 use swim_sim::{
     CheckLevel, Cluster, Failure, Machines, OverlayGraph, Preset, Scenario, Setup, storage,
     test_rng_seeds,
@@ -67,25 +67,28 @@ fn servers_gossip_to_each_other_among_devices_of_either_kind() -> Result<(), Fai
     Ok(())
 }
 
-/// On a radio, a round has one random target, and these targets alone miss a server now and then.
+/// Random targets alone rarely miss a server, so this checks the step that rules it out.
 #[test]
-#[ignore = "slow"]
-fn gossip_reaches_every_server_although_devices_break_the_ring() -> Result<(), Failure> {
-    let name = "gossip_reaches_every_server_although_devices_break_the_ring";
+fn gossip_reaches_the_next_server_although_devices_break_the_ring() -> Result<(), Failure> {
+    let name = "gossip_reaches_the_next_server_although_devices_break_the_ring";
     let (preset, machines, servers) = (Preset::Radio, Machines::TenServersAndDevices, 10);
-    for seed in test_rng_seeds(0..4) {
+    for seed in test_rng_seeds(0..1) {
         let setup = Setup { seed, members: 100, rows: 16, preset, machines, ..Setup::default() };
         let mut cluster =
             Cluster::new(Scenario { checks: CheckLevel::Light, ..setup.scenario(name) });
         setup.add_members(&mut cluster)?;
         cluster.run_for(300 * SECOND)?;
-        for round in 0..200 {
-            let (owner, metadata) = (usize::from(round) % servers, [round]);
-            cluster.set_metadata(owner, &metadata);
-            cluster.run_for(20 * SECOND)?;
-            let mut rows = (0..servers).map(|it| cluster.node(it)?.member(cluster.id(owner)));
-            let is_known = rows.all(|row| row.is_some_and(|row| row.metadata == metadata));
-            cluster.expect("all servers have the new metadata", is_known)?;
+        let mut ring: Vec<_> = (0..servers).collect();
+        ring.sort_by_key(|&server| cluster.id(server).sort_key());
+        for (&owner, &next) in ring.iter().zip(ring.iter().cycle().skip(1)) {
+            cluster.network.partition(&[&[owner, next]]);
+            cluster.set_metadata(owner, b"new");
+            cluster.run_for(Config::radio().gossip_interval + SECOND)?;
+            let row = cluster.node(next).and_then(|node| node.member(cluster.id(owner)));
+            let is_known = row.is_some_and(|row| row.metadata == b"new");
+            cluster.expect("the next server has the update after two rounds", is_known)?;
+            cluster.network.heal_partitions();
+            cluster.run_for(120 * SECOND)?;
         }
     }
     Ok(())
