@@ -32,7 +32,7 @@ fn the_documented_behavior_holds_for_any_schedule() {
 }
 
 #[test]
-fn the_schedules_that_once_failed_pass() {
+fn the_documented_behavior_holds_in_saved_schedules() {
     replay_saved::<Schedule>();
 }
 
