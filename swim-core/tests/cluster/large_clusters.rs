@@ -67,7 +67,7 @@ fn servers_gossip_to_each_other_among_devices_of_either_kind() -> Result<(), Fai
     Ok(())
 }
 
-/// Random targets alone rarely miss a server, so this checks the step that rules it out.
+/// Random targets miss a server too rarely for a test, so this checks the second round directly.
 #[test]
 fn gossip_reaches_the_next_server_although_devices_break_the_ring() -> Result<(), Failure> {
     let name = "gossip_reaches_the_next_server_although_devices_break_the_ring";
