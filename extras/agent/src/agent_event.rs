@@ -158,6 +158,8 @@ pub enum AgentEvent {
     NameRegained { other_address: SocketAddr },
     /// Other members cannot reach this agent at its advertised address.
     AddressUnreachable { advertised: SocketAddr, observed: SocketAddr },
+    /// A member is reachable only through relays, and sends from another address than it advertises.
+    WrongAddress { name: String, advertised: SocketAddr, observed: SocketAddr },
     /// The agent's advertised address changed.
     AddressChanged { address: SocketAddr, previous: SocketAddr },
     /// The state file in the data directory was ignored at startup, or cannot be written.
@@ -215,10 +217,10 @@ pub enum AgentEvent {
     KeyAccepted,
     /// Another node sent cleartext, but this agent only accepts encrypted packets.
     CleartextRejected { from: SocketAddr, name: Option<String> },
-    /// This machine's clock is behind the cluster time that is used for encryption.
+    /// This machine's clock is behind the time in an encrypted packet.
     ClockBehind {
         seconds: u32,
-        /// The name of the member that passed on the cluster time. Its own clock may be correct.
+        /// The name of the packet's sender. Its own clock may be correct.
         by: String,
     },
     /// Another member broadcast a user event.

@@ -276,7 +276,8 @@ enum swim_node_warning {
     SWIM_NODE_CAUSE_UNKNOWN_VERSION,       /* a peer uses another version of the wire format */
     SWIM_NODE_CAUSE_CONGESTION,            /* a link seems full, so detection slows down */
     SWIM_NODE_CAUSE_NOT_SYNCHRONIZED,      /* this node is still waiting for the member list */
-    SWIM_NODE_CAUSE_STARTED_ALONE          /* this node has stopped waiting, and has no peer */
+    SWIM_NODE_CAUSE_STARTED_ALONE,         /* this node has stopped waiting, and has no peer */
+    SWIM_NODE_CAUSE_METADATA_TRUNCATED     /* the node keeps only the name and the tags that fit */
 };
 
 struct swim_node_event {

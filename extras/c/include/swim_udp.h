@@ -189,12 +189,13 @@ static inline int swim_node_udp_read_error(int udp, struct swim_node_udp_error *
         struct swim_node_udp_icmp icmp;
         memcpy(&icmp, CMSG_DATA(it), sizeof icmp);
         /* Match type "destination unreachable" and code "port unreachable" (RFC 792, RFC 4443). */
-        if (icmp.origin != (is_v4 ? SWIM_NODE_UDP_ORIGIN_ICMP : SWIM_NODE_UDP_ORIGIN_ICMP6)) {
+        bool is_icmp4 = icmp.origin == SWIM_NODE_UDP_ORIGIN_ICMP;
+        if (!is_icmp4 && icmp.origin != SWIM_NODE_UDP_ORIGIN_ICMP6) return 0;
+        if (icmp.type != (is_icmp4 ? 3 : 1)) return 0;
+        /* For the closed port, any rejection shows that the host runs. */
+        if (error->to.port != SWIM_NODE_UDP_CLOSED_PORT && icmp.code != (is_icmp4 ? 3 : 4)) {
             return 0;
         }
-        if (icmp.type != (is_v4 ? 3 : 1)) return 0;
-        /* For the closed port, any rejection shows that the host runs. */
-        if (error->to.port != SWIM_NODE_UDP_CLOSED_PORT && icmp.code != (is_v4 ? 3 : 4)) return 0;
         /* A router, or the firewall of this host, knows nothing about the target. */
         memcpy(&address, CMSG_DATA(it) + sizeof icmp,
                is_v4 ? sizeof address.v4 : sizeof address.v6);
@@ -207,8 +208,9 @@ static inline int swim_node_udp_read_error(int udp, struct swim_node_udp_error *
 /* Enables ICMP error reporting on the socket. Returns true on success. */
 static inline bool swim_node_udp_enable_errors(int udp, int family) {
     int yes = 1;
-    if (family == AF_INET) return setsockopt(udp, IPPROTO_IP, IP_RECVERR, &yes, sizeof yes) == 0;
-    return setsockopt(udp, IPPROTO_IPV6, IPV6_RECVERR, &yes, sizeof yes) == 0;
+    /* An IPv6 socket also carries IPv4, whose errors need their own option. */
+    if (setsockopt(udp, IPPROTO_IP, IP_RECVERR, &yes, sizeof yes) != 0) return false;
+    return family == AF_INET || setsockopt(udp, IPPROTO_IPV6, IPV6_RECVERR, &yes, sizeof yes) == 0;
 }
 #else
 /* Other systems do not report the destination address of an ICMP error. */

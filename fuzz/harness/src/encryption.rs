@@ -92,7 +92,7 @@ impl EncryptedChannel {
             EncryptionMode::Require,
             self.now,
         );
-        let _ = receiver.packet_crypto.decrypt(&mut garbage, self.now);
+        let _ = receiver.packet_crypto.decrypt(&mut garbage, |_| true, self.now);
     }
 
     /// Sends a packet, and checks that it decrypts to the original while a tampered copy is
@@ -166,7 +166,7 @@ impl EncryptedChannel {
 
     fn decrypt(&mut self, bytes: &[u8]) -> Result<Vec<u8>, DecryptionError> {
         let mut buffer = bytes.to_vec();
-        match self.receiver.packet_crypto.decrypt(&mut buffer, self.now) {
+        match self.receiver.packet_crypto.decrypt(&mut buffer, |_| true, self.now) {
             Ok(DecryptedPacket { packet, number, .. }) => {
                 assert!(number.is_some());
                 Ok(packet.to_vec())

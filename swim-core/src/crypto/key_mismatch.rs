@@ -48,9 +48,8 @@ pub(crate) struct KeyMismatchTracker<A> {
     pub packets_rejected: ThrottledEvent<(KeyId, A)>,
     /// The address of a peer whose unencrypted packets the local node rejects.
     pub cleartext_rejected: ThrottledEvent<A>,
-    /// How many seconds a packet's timestamp pushed the cluster's replay protection clock ahead of
-    /// the local clock, and the sender of that packet.
-    pub pending_clock_behind: Option<(u32, NodeId)>,
+    /// How many seconds a packet's timestamp is ahead of the local clock, and the packet's sender.
+    pub clock_behind: ThrottledEvent<(u32, NodeId)>,
 }
 
 impl<A: Copy> KeyMismatchTracker<A> {
@@ -63,7 +62,7 @@ impl<A: Copy> KeyMismatchTracker<A> {
             unknown: KeyMismatchRateLimits::new(),
             packets_rejected: ThrottledEvent::new(),
             cleartext_rejected: ThrottledEvent::new(),
-            pending_clock_behind: None,
+            clock_behind: ThrottledEvent::new(),
         }
     }
 
@@ -108,7 +107,7 @@ impl<A: Copy> KeyMismatchTracker<A> {
         if !cfg!(feature = "crypto") {
             return None;
         }
-        if let Some((seconds, id)) = self.pending_clock_behind.take() {
+        if let Some((seconds, id)) = self.clock_behind.take() {
             return Some(Event::Warning(Warning::ClockBehind { seconds, id }));
         }
         if let Some((key_id, from)) = self.packets_rejected.take() {
@@ -125,7 +124,7 @@ impl<A: Copy> KeyMismatchTracker<A> {
             || cfg!(feature = "crypto")
                 && (self.packets_rejected.is_pending()
                     || self.cleartext_rejected.is_pending()
-                    || self.pending_clock_behind.is_some())
+                    || self.clock_behind.is_pending())
     }
 }
 

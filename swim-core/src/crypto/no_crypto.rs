@@ -3,7 +3,7 @@
 
 use crate::crypto::{DecryptedPacket, DecryptionError};
 use crate::time::{CompactDuration, Instant};
-use crate::wire::{KeyId, OuterHeader};
+use crate::wire::{Header, KeyId, OuterHeader};
 
 /// A no-op implementation that passes packets through unchanged.
 #[derive(Default)]
@@ -31,6 +31,7 @@ impl PacketCrypto {
     pub fn decrypt<'b>(
         &mut self,
         bytes: &'b mut [u8],
+        _: impl Fn(&Header) -> bool,
         _: Instant,
     ) -> Result<DecryptedPacket<'b>, DecryptionError> {
         Err(match OuterHeader::read(bytes)? {
@@ -60,6 +61,11 @@ impl PacketCrypto {
     /// Returns the packet prefix unchanged if it is unencrypted, or `None` otherwise.
     pub fn decrypt_truncated_packet<'b>(&self, prefix: &'b mut [u8]) -> Option<&'b [u8]> {
         matches!(OuterHeader::read(prefix), Ok(OuterHeader::Cleartext(_))).then_some(prefix)
+    }
+
+    /// Always returns `false`, because packets have no timestamps.
+    pub(crate) const fn has_untested_clock(&self) -> bool {
+        false
     }
 
     /// Always returns `false`, because packets have no timestamps.

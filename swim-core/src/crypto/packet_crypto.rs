@@ -8,7 +8,8 @@ use crate::crypto::{DecryptedPacket, DecryptionError, KeyRing, NonceParams, REPL
 use crate::member::NodeId;
 use crate::time::{CompactDuration, Instant};
 use crate::wire::{
-    ENCRYPTION_OVERHEAD, ENVELOPE_LEN, EncryptionHeader, Header, KeyId, OuterHeader, TAG_LEN,
+    ENCRYPTION_OVERHEAD, ENVELOPE_LEN, EncryptionHeader, Header, KeyId, OuterHeader, Preamble,
+    ReceiverBindingScope, TAG_LEN, starts_with_key_hint,
 };
 
 /// How much longer than the replay window tombstones are kept.
@@ -97,16 +98,29 @@ impl PacketCrypto {
         self.keys.as_ref().is_some_and(|keys| keys.encryption_mode == EncryptionMode::Require)
     }
 
-    /// Decrypts a packet in place, and checks its age.
+    /// Decrypts a packet in place, and checks its time. `is_listed` returns whether the member table
+    /// has the process that has sent it.
     pub fn decrypt<'b>(
         &mut self,
         bytes: &'b mut [u8],
+        is_listed: impl Fn(&Header) -> bool,
         now: Instant,
     ) -> Result<DecryptedPacket<'b>, DecryptionError> {
         let (envelope, header) = decrypt_in_place(self.key_ring(), bytes)?;
         let keys = self.keys.as_mut().ok_or(DecryptionError::UnknownKey(envelope.key, header))?;
-        let age =
-            keys.timestamps.check_and_advance(envelope.timestamp, envelope.key, &keys.ring, now);
+        let EncryptionHeader { key, timestamp, .. } = envelope;
+        let hint = KeyHint::find(bytes);
+        if hint == Some(KeyHint::Bound) {
+            keys.timestamps.drop_clock_if_ahead(timestamp, now);
+        }
+        if keys.encryption_mode == EncryptionMode::Require
+            && hint != Some(KeyHint::Unbound)
+            && let Some(lead) = keys.timestamps.doubtful_lead(timestamp, key, &keys.ring, now)
+            && !is_listed(&header)
+        {
+            return Err(DecryptionError::Ahead(key, header, lead));
+        }
+        let age = keys.timestamps.check_and_advance(timestamp, key, &keys.ring, now);
         // Only `Require` rejects stale packets. The other modes accept unencrypted packets, so they
         // have no replay protection anyway. In addition, members that do not encrypt yet have not
         // synchronized their timestamps.
@@ -115,9 +129,8 @@ impl PacketCrypto {
         }
         let number = Some(envelope.packet_number());
         let clock_jump = age.clock_jump.map(|seconds| (seconds, header.sender));
-        remove_envelope(bytes)
-            .map(|packet| DecryptedPacket { packet, number, clock_jump })
-            .ok_or(DecryptionError::Forged)
+        let packet = remove_envelope(bytes).ok_or(DecryptionError::Forged)?;
+        Ok(DecryptedPacket { packet, number, clock_jump, has_corrected_time: age.was_behind })
     }
 
     /// Returns the part of `buffer` that holds the plaintext, leaving space for the encryption
@@ -172,6 +185,11 @@ impl PacketCrypto {
         EncryptionHeader::remove_from(prefix).map(|packet| &*packet)
     }
 
+    /// Returns whether this node has a wall clock that it has yet to compare with any peer's time.
+    pub(crate) fn has_untested_clock(&self) -> bool {
+        self.keys.as_ref().is_some_and(|keys| keys.timestamps.has_untested_clock())
+    }
+
     /// Returns whether the timestamps of outgoing packets fall behind while no packet arrives.
     pub(crate) fn sends_without_wall_clock(&self) -> bool {
         self.overhead_len() > 0
@@ -185,6 +203,31 @@ impl PacketCrypto {
             Some(keys) if keys.encryption_mode >= EncryptionMode::Send => ENCRYPTION_OVERHEAD,
             _ => 0,
         }
+    }
+}
+
+/// What a key hint says about the time in it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyHint {
+    /// The hint was made for this process, so it is no replay from before its start. If its time is
+    /// ahead, the sender would give that up.
+    Bound,
+    /// The sender keeps its time.
+    Unbound,
+}
+
+impl KeyHint {
+    /// Classifies the result of [`decrypt_in_place`].
+    fn find(bytes: &[u8]) -> Option<Self> {
+        let Ok(OuterHeader::Encrypted { encrypted: frames, .. }) = OuterHeader::read(bytes) else {
+            return None;
+        };
+        if !starts_with_key_hint(frames) {
+            return None;
+        }
+        let (preamble, _) = Preamble::split_first(bytes).ok()?;
+        let is_bound = preamble.bound_to == Some(ReceiverBindingScope::Generation);
+        Some(if is_bound { Self::Bound } else { Self::Unbound })
     }
 }
 

@@ -234,3 +234,31 @@ fn a_cancelled_seed_causes_no_merge() -> Outcome {
     assert!((0..4).all(|node| cluster.member_table(node).len() == 2));
     Ok(())
 }
+
+/// glibc reports an outage as "no such name" if another source follows DNS in `nsswitch.conf`.
+#[test]
+fn a_missing_name_costs_no_traffic_but_still_serves_a_member_that_is_alone() -> Outcome {
+    let name = "a_missing_name_costs_no_traffic_but_still_serves_a_member_that_is_alone";
+    let scenario = Scenario::new(name, 0, storage::server(64, 0));
+    let config = scenario.config.with_label(swim_protocol::Label::new("db"));
+    let mut cluster = Cluster::new(Scenario { config, ..scenario });
+    cluster.add_nodes(3);
+    publish(&mut cluster, Service::AllRecords, &[0]);
+    assert!((1..3).all(|node| cluster.join_name(node, NAME)));
+    cluster.run_until_formed()?;
+
+    cluster.dns.denies_names = true;
+    publish(&mut cluster, Service::AllRecords, &[]);
+    cluster.leave(0);
+    cluster.run_for(2 * SECOND)?;
+    cluster.crash_host(0);
+    cluster.run_for(180 * SECOND)?;
+    let joins = cluster.sum_stat(|stats| stats.joins_sent);
+    cluster.run_for(600 * SECOND)?;
+    assert_eq!(cluster.sum_stat(|stats| stats.joins_sent), joins);
+
+    cluster.leave(2);
+    cluster.restart(0);
+    cluster
+        .expect_within(20 * SECOND, "it finds its seed", |it| it.node(0).unwrap().live_count() == 2)
+}

@@ -245,3 +245,17 @@ fn a_restart_cancels_a_sleep() -> Outcome {
     }
     Ok(())
 }
+
+#[test]
+fn a_sensor_leaves_the_gossip_to_a_server_and_needs_no_timer_to_learn_the_time() {
+    for column in
+        swim_experiments::SWIM_SIM.run_command_line("sensor --key false,true --seeds 4").unwrap()
+    {
+        for (metric, limit) in
+            [("announcement_p50_s", 0.05), ("radio_on_max_s", 0.1), ("suspicions", 0.0)]
+        {
+            let value = column.metric_value(metric).unwrap();
+            assert!(value <= limit, "{metric} is {value}");
+        }
+    }
+}

@@ -30,16 +30,16 @@ fn size<A: Address, const MEMBERS: usize, const METADATA: usize>() -> usize {
 #[test]
 fn nodes_without_a_heap_have_a_maximum_size() {
     let sizes = [
-        ("radio, 8 rows", size::<u16, 8, 0>(), 6_400),
+        ("radio, 8 rows", size::<u16, 8, 0>(), 6_500),
         ("radio, 32 rows", size::<u16, 32, 0>(), 9_100),
         ("radio, 128 rows", size::<u16, 128, 0>(), 21_200),
-        ("radio, 8 rows, metadata", size::<u16, 8, 16>(), 6_500),
+        ("radio, 8 rows, metadata", size::<u16, 8, 16>(), 6_600),
         ("radio, 32 rows, metadata", size::<u16, 32, 16>(), 9_700),
         ("radio, 128 rows, metadata", size::<u16, 128, 16>(), 23_800),
-        ("IPv4, 8 rows", size::<Ipv4Endpoint, 8, 0>(), 6_700),
+        ("IPv4, 8 rows", size::<Ipv4Endpoint, 8, 0>(), 6_800),
         ("IPv4, 32 rows", size::<Ipv4Endpoint, 32, 0>(), 9_500),
         ("IPv4, 128 rows", size::<Ipv4Endpoint, 128, 0>(), 22_100),
-        ("IPv4, 8 rows, metadata", size::<Ipv4Endpoint, 8, 16>(), 6_900),
+        ("IPv4, 8 rows, metadata", size::<Ipv4Endpoint, 8, 16>(), 7_000),
         ("IPv4, 32 rows, metadata", size::<Ipv4Endpoint, 32, 16>(), 10_200),
         ("IPv4, 128 rows, metadata", size::<Ipv4Endpoint, 128, 16>(), 24_700),
     ];

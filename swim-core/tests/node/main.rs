@@ -10,6 +10,7 @@ mod api;
 mod builder;
 mod conflict;
 mod congestion;
+mod dual_stack;
 mod gossip;
 mod hostile;
 mod isolation;

@@ -231,13 +231,14 @@ fn left_outranks_dead_and_nothing_outranks_left() {
 }
 
 #[test]
-fn metadata_too_long_for_the_table_is_dropped_and_not_forwarded() {
+fn metadata_too_long_for_the_table_is_reported_and_forwarded_as_a_referral() {
     let mut world: World<16, 4> = World::empty(passive());
     world.start(A);
     world.gossip(A, &[alive_with(B, 1, b"too long")]);
-    assert_eq!(world.events(A), [Event::MemberJoined(id(B))]);
+    let warning = Event::Warning(swim_protocol::Warning::MetadataTruncated(id(B)));
+    assert_eq!(world.events(A), [Event::MemberJoined(id(B)), warning]);
     assert_eq!(world.node(A).member(B).unwrap().metadata, b"");
-    assert_eq!((world.stats(A).metadata_too_long, world.poll_gossip(A).updates()), (1, vec![]));
+    assert_eq!(world.poll_gossip(A).updates(), [alive(B, 1).into_referral()]);
     world.gossip(A, &[alive_with(B, 1, b"too long")]);
     assert_eq!(world.stats(A).metadata_too_long, 1, "not compared");
     world.gossip(A, &[alive_with(B, 2, b"fits")]);
@@ -246,13 +247,14 @@ fn metadata_too_long_for_the_table_is_dropped_and_not_forwarded() {
 }
 
 #[test]
-fn dropped_metadata_is_an_update_only_if_it_replaces_stored_metadata() {
+fn truncated_metadata_is_an_update_only_if_it_changes_the_row() {
     let mut world: World<16, 4> = World::empty(passive());
     world.start(A);
     world.gossip(A, &[alive_with(B, 1, b"fits")]);
     world.events(A);
     world.gossip(A, &[alive_with(B, 2, b"too long")]);
-    assert_eq!(world.events(A), [Event::MemberUpdated(id(B))]);
+    let warning = Event::Warning(swim_protocol::Warning::MetadataTruncated(id(B)));
+    assert_eq!(world.events(A), [Event::MemberUpdated(id(B)), warning]);
     world.gossip(A, &[alive_with(B, 3, b"too long")]);
     assert_eq!(world.events(A), []);
 }

@@ -63,6 +63,7 @@ pub struct OwnedInfo<A> {
     pub address: A,
     pub metadata: Vec<u8>,
     pub asleep: Duration,
+    pub is_referral: bool,
 }
 
 impl<A> PacketBuilder<A> {
@@ -202,6 +203,7 @@ impl<A: Address> OwnedUpdate<A> {
                     address,
                     ref metadata,
                     asleep,
+                    is_referral,
                 } = *owned;
                 let incarnation = self.state.incarnation;
                 let info = NodeInfo {
@@ -212,7 +214,7 @@ impl<A: Address> OwnedUpdate<A> {
                     metadata,
                     level,
                 };
-                Update::alive(self.id, info).with_remaining_sleep(asleep)
+                Update { is_referral, ..Update::alive(self.id, info).with_remaining_sleep(asleep) }
             }
         }
     }
@@ -244,6 +246,11 @@ impl<A> OwnedUpdate<A> {
         self
     }
 
+    pub fn referral(mut self) -> Self {
+        self.info.as_mut().expect("an Alive").is_referral = true;
+        self
+    }
+
     /// The same member, asleep for this many tenths of a second.
     pub fn asleep(mut self, tenths: u32) -> Self {
         let info = self.info.as_mut().expect("an Alive");
@@ -268,6 +275,7 @@ pub fn alive<A>(
         address,
         metadata,
         asleep,
+        is_referral: false,
     };
     OwnedUpdate { id, state, info: Some(info) }
 }

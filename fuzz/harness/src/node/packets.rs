@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use arbitrary::{Arbitrary, Result, Unstructured};
 use serde::{Deserialize, Serialize};
+use swim_protocol::TagsBuf;
 use swim_protocol::internals::mix;
 use swim_protocol::wire::{
     Ack, Busy, Challenge, Cookie, Digest, DigestComparison, HashList, Header, Holder, IdQuery,
@@ -477,17 +478,21 @@ impl Encoder<'_> {
         let mut info = NodeInfo::new(incarnation, record.member);
         let (status, names) = match &record.claim {
             Claim::Alive { moved_to, capabilities, metadata } => {
-                let metadata = metadata.map_or(vec![], |it| vec![it; metadata_len(it)]);
+                let is_referral = matches!(metadata, Some(232..240));
+                let metadata = metadata.map_or(vec![], draw_metadata);
                 info.address = moved_to.unwrap_or(record.member);
                 info.capabilities = capabilities.unwrap_or(0);
                 info.level = capabilities.map_or(info.level, |bits| bits % 3);
                 info.pause_tolerance = capabilities.map_or(info.pause_tolerance, pause_tolerance);
-                writer.write_update(&Update::alive(id, NodeInfo { metadata: &metadata, ..info }));
+                let update = Update::alive(id, NodeInfo { metadata: &metadata, ..info });
+                writer.write_update(&if is_referral { update.into_referral() } else { update });
                 return;
             }
             Claim::Asleep { tenth_secs } => {
                 let sleep = sleep_duration(*tenth_secs, 100);
-                writer.write_update(&Update::alive(id, info).with_remaining_sleep(sleep));
+                let update = Update::alive(id, info).with_remaining_sleep(sleep);
+                let is_referral = tenth_secs % 8 == 7;
+                writer.write_update(&if is_referral { update.into_referral() } else { update });
                 return;
             }
             Claim::Tolerant { seconds, capabilities, asleep_tenth_secs } => {
@@ -643,12 +648,25 @@ fn pause_tolerance(choice: u8) -> PauseTolerance {
     PauseTolerance::at_least(Duration::from_millis(millis).into())
 }
 
-fn metadata_len(value: u8) -> usize {
-    match value {
+fn draw_metadata(value: u8) -> Vec<u8> {
+    let len = match value {
         248.. => 110,
         240.. => 129,
-        _ => usize::from(value % 21),
+        200..232 => return tags(value),
+        _ => value % 21,
+    };
+    vec![value; len.into()]
+}
+
+/// Returns a name, and a tag for each of the lower five bits.
+fn tags(bits: u8) -> Vec<u8> {
+    let mut tags = TagsBuf::<64>::new("db").expect("a valid name");
+    for (bit, key) in ["a", "b", "ccc", "d", "eeeeeeeee"].into_iter().enumerate() {
+        if bits >> bit & 1 == 1 {
+            tags.set(key, "1").expect("a valid tag");
+        }
     }
+    tags.as_bytes().to_vec()
 }
 
 fn of_other_process(incarnation: Incarnation) -> Incarnation {

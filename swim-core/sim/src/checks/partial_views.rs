@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use swim_protocol::{Member, Status};
 
+use super::tables::is_truncation_of;
 use super::view::ClusterView;
 use crate::scenario::{SimAddress, SimNode};
 
@@ -59,6 +60,7 @@ fn process_with_record(
             && node.incarnation() == listed.incarnation
             && listed.status == Status::Alive
             && listed.address == Some(node.address())
-            && listed.metadata == node.local().metadata
+            && (listed.metadata == node.local().metadata
+                || is_truncation_of(listed, node.local().metadata))
     })
 }

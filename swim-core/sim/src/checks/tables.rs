@@ -1,6 +1,6 @@
 //! Compares the member tables with each other, and with the processes that are running.
 
-use swim_protocol::{Incarnation, Member, Node, NodeId, Status};
+use swim_protocol::{Incarnation, Member, Node, NodeId, Status, Tags};
 
 use super::view::ClusterView;
 use crate::scenario::SimAddress;
@@ -22,6 +22,19 @@ pub struct MemberTableRow {
     pub metadata: Vec<u8>,
     /// Whether the member has announced a sleep, and has not returned.
     pub asleep: bool,
+}
+
+/// Returns whether a row is marked as truncated, and has the name and some whole tags of `metadata`.
+pub(super) fn is_truncation_of(row: &Member<'_, SimAddress>, metadata: &[u8]) -> bool {
+    let is_part = match (row.tags(), Tags::decode(metadata)) {
+        (Some(kept), Some(all)) => {
+            [all.name(), "_"].contains(&kept.name())
+                && kept.iter().all(|(key, value)| all.get(key) == Some(value))
+        }
+        (_, None) => row.metadata.is_empty(),
+        (None, Some(_)) => false,
+    };
+    row.truncated && row.metadata.len() < metadata.len() && is_part
 }
 
 impl ClusterView<'_> {
@@ -119,16 +132,37 @@ impl ClusterView<'_> {
                     // Each node has its own clock and its own measurements.
                     seen.since = subject.local().since;
                     seen.rtt = None;
+                    if is_truncation_of(&seen, subject.local().metadata) {
+                        (seen.metadata, seen.truncated) = (subject.local().metadata, false);
+                    }
                     seen == subject.local()
                 })
             })
         })
     }
 
-    /// Returns the rows of the live members in a node's table.
+    /// Returns the rows of the live members in a node's table, such that tables with different room
+    /// for metadata can be compared.
     pub fn live_members_seen_by(&self, node: usize) -> Vec<MemberTableRow> {
         let mut view = self.member_table(node);
         view.retain(|seen| seen.status.is_live());
+        let nodes = || self.live_nodes().filter_map(|node| self.node(node));
+        for row in &mut view {
+            let id = row.id;
+            if row.asleep {
+                // A sleeper cannot be asked for what a referral has left out.
+                if nodes().filter_map(|node| node.member(id)).any(|it| it.truncated) {
+                    row.metadata.clear();
+                }
+            } else if let Some(seen) =
+                self.node(node).and_then(|node| node.member(id)).filter(|it| it.truncated)
+                && let Some(subject) =
+                    nodes().find(|it| it.id() == id && it.incarnation() == row.incarnation)
+                && is_truncation_of(&seen, subject.local().metadata)
+            {
+                row.metadata = subject.local().metadata.to_vec();
+            }
+        }
         view
     }
 

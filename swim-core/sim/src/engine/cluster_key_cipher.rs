@@ -49,7 +49,7 @@ impl ClusterKeyCipher {
         self.decrypt_or_pass_through.clear();
         self.decrypt_or_pass_through.extend_from_slice(bytes);
         self.packet_crypto
-            .decrypt(&mut self.decrypt_or_pass_through, now)
+            .decrypt(&mut self.decrypt_or_pass_through, |_| true, now)
             .map_or(bytes, |decrypted| decrypted.packet)
     }
 }

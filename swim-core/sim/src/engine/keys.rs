@@ -23,7 +23,9 @@ impl Cluster {
         for step in 0..self.processes[index].key_steps {
             take_key_step(&mut ring, step).ok()?;
         }
-        let nonces = nonce_params(self.rng.next_u64(), self.now);
+        let mut nonces = nonce_params(self.rng.next_u64(), self.now);
+        let lead = self.processes[index].wall_clock_lead;
+        nonces.seconds = lead.map_or(0, |lead| nonces.seconds.saturating_add(lead));
         node.set_keys(ring, encryption_mode, nonces, now).ok()?;
         Some(node)
     }

@@ -23,6 +23,8 @@ pub struct NameServer {
     overrides: BTreeMap<String, BTreeMap<usize, Vec<SimAddress>>>,
     /// If set, each response has a random sample of at most this many records.
     pub max_records: Option<usize>,
+    /// Whether a name without records does not exist. By default, its lookups fail.
+    pub denies_names: bool,
     lookups: u64,
 }
 
@@ -76,7 +78,8 @@ impl Cluster {
             while self.dns.max_records.is_some_and(|max| records.len() > max) {
                 records.swap_remove(self.rng.below(records.len()));
             }
-            node.handle_lookup(&name, (!records.is_empty()).then_some(&records), now);
+            let has_response = !records.is_empty() || self.dns.denies_names;
+            node.handle_lookup(&name, has_response.then_some(&records), now);
         }
     }
 

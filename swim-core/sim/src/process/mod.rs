@@ -75,6 +75,8 @@ pub(crate) struct Process {
     pub late_loop: Option<LateLoop>,
     /// How often the application changes its metadata.
     pub metadata_interval: Option<Duration>,
+    /// By how many seconds the wall clock is ahead, or `None` if there is none.
+    pub wall_clock_lead: Option<u32>,
     pub start_alone_after: Option<Duration>,
     /// Whether every nack that the node sends is lost.
     pub drops_nacks: bool,
@@ -146,6 +148,7 @@ impl Process {
             read_delay_range: None,
             late_loop: None,
             metadata_interval: None,
+            wall_clock_lead: Some(0),
             start_alone_after: None,
             drops_nacks: false,
             inbox: VecDeque::new(),

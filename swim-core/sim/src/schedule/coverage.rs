@@ -26,9 +26,10 @@ const GUARANTEES: [(u8, &str); 10] = [
 ];
 
 /// The capacities that schedules must exceed, and how a finished run shows that it has.
-const CAPACITIES: [(&str, IsExceeded); 8] = [
+const CAPACITIES: [(&str, IsExceeded); 9] = [
     ("rows for members", |it| it.sum_stat(|stats| stats.members_replaced) > 0),
     ("rows for tombstones", |it| it.sum_stat(|stats| stats.evicted) > 0),
+    ("metadata", |it| it.sum_stat(|stats| stats.metadata_too_long) > 0),
     ("lost peers", |it| it.sum_stat(|stats| stats.lost_peers_full) > 0),
     ("probes", |it| it.sum_stat(|stats| stats.probes_skipped) > 0),
     ("relayed probes", |it| it.sum_stat(|stats| stats.relays_rejected) > 0),

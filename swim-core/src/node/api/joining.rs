@@ -37,7 +37,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     #[doc(alias = "join")]
     pub fn add_seed(&mut self, seed: A, now: Instant) -> Result<(), AddSeedError> {
         self.advance_clock(now);
-        self.joiner().add_seed(seed)
+        self.joiner().add_seed(seed.canonical())
     }
 
     /// Removes a seed that was passed to [`add_seed`](Self::add_seed), and stops sending join
@@ -50,7 +50,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// Returns [`UnknownSeed`] if the address is not a seed.
     pub fn remove_seed(&mut self, seed: A) -> Result<(), UnknownSeed> {
-        self.joiner().remove_seed(seed)
+        self.joiner().remove_seed(seed.canonical())
     }
 
     /// Like [`add_seed`](crate::Node::add_seed), but for a name whose addresses may change, such as
@@ -116,9 +116,12 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Handles the result of a lookup: all addresses of `name`, including this node's own, in any
-    /// order. Pass an empty list if there is no such name: the node drops the previous addresses
-    /// once that has lasted for two minutes. Pass `None` if the lookup failed, as after a timeout,
-    /// to keep them.
+    /// order. Pass an empty list if there is no such name, and `None` if the lookup failed, as after
+    /// a timeout.
+    ///
+    /// The name keeps its previous addresses in both cases, because many resolvers report an outage
+    /// as a missing name. Once it has been missing for two minutes, the node contacts them only
+    /// while it has no peer, or has lost one.
     ///
     /// The node ignores addresses that are not [allowed](crate::Node::set_address_filter), and
     /// keeps a random sample of 256 if there are more. Poll for packets afterward.
@@ -219,7 +222,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         now: Instant,
     ) -> Result<(), InvalidAddress> {
         self.advance_clock(now);
-        let finding = self.joiner().offer_address(address, source)?;
+        let finding = self.joiner().offer_address(address.canonical(), source)?;
         self.react_to_join(finding);
         Ok(())
     }

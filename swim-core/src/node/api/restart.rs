@@ -110,7 +110,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         now: Instant,
     ) -> Result<(), AddSavedPeerError> {
         self.advance_clock(now);
-        let is_first = self.reconnect.add_saved_peer(&mut self.core, id, address)?;
+        let is_first = self.reconnect.add_saved_peer(&mut self.core, id, address.canonical())?;
         if is_first {
             self.joiner().expect_former_peers();
         }

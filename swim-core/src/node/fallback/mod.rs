@@ -88,7 +88,7 @@ impl<A: Address, S: Storage> Node<A, S> {
         datagram: &'b mut [u8],
         now: Instant,
     ) -> Result<AcceptedPacket<'b>, PacketError> {
-        self.receive_on(Channels::Fallback, from, datagram, now)
+        self.receive_on(Channels::Fallback, from.canonical(), datagram, now)
     }
 
     /// Reports that the host at `to` has responded to the first packet of a connection on the

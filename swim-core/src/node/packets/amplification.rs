@@ -48,9 +48,9 @@ impl<A: Address, S: Storage> Core<A, S> {
 }
 
 /// Returns the length to which a ping is padded, so that its ack can carry a record with this
-/// address and metadata even if the target does not list the ping's source.
-pub(crate) fn padded_ping_len<A: Address>(address: &A, metadata: &[u8]) -> u16 {
-    let record_len = encoded_address_len(address).saturating_add(metadata.len());
+/// address and this much metadata even if the target does not list the ping's source.
+pub(crate) fn padded_ping_len<A: Address>(address: &A, metadata_len: usize) -> u16 {
+    let record_len = encoded_address_len(address).saturating_add(metadata_len);
     let ack_len = record_len.saturating_add(MAX_OVERHEAD_LEN);
     u16::try_from(ack_len).unwrap_or(u16::MAX).div_ceil(MAX_AMPLIFICATION)
 }

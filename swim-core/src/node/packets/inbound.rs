@@ -90,7 +90,7 @@ impl<'p, A: Address> Inbound<'p, A> {
     /// Returns whether the packet comes from an advertised address. The source may have a further,
     /// local part, such as the scope ID of an IPv6 address.
     pub(crate) fn is_from(&self, advertised: A) -> bool {
-        self.from == advertised || as_listed(self.from) == advertised
+        self.from == advertised || as_listed(self.from) == advertised.canonical()
     }
 
     /// Returns whether the packet's updates are rows copied from the sender's table, rather than
@@ -103,9 +103,19 @@ impl<'p, A: Address> Inbound<'p, A> {
         )
     }
 
-    /// Returns the packet's first update about the member `id`.
+    /// Returns the packet's updates, with their addresses in the form that this node compares.
+    pub(crate) fn updates(&self) -> impl Iterator<Item = Update<'p, A>> + use<'p, A> {
+        self.packet.updates().map(|mut update| {
+            if let Some(info) = &mut update.info {
+                info.address = info.address.canonical();
+            }
+            update
+        })
+    }
+
+    /// Returns the packet's first update about the member `id`, unless that is a referral.
     pub(crate) fn find_update(&self, id: NodeId) -> Option<Update<'p, A>> {
-        self.packet.updates().find(|update| update.id == id)
+        self.updates().find(|update| update.id == id).filter(|update| !update.is_referral)
     }
 
     /// Creates a packet to the source address.

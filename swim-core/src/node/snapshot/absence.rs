@@ -43,7 +43,7 @@ impl SavedAbsence {
         } else {
             core.long_tolerance(&row)?
         };
-        let info = row.node_info().filter(|_| !row.is_metadata_dropped())?;
+        let info = row.node_info().filter(|_| !row.lacks_metadata())?;
         Some(Self {
             id: row.id,
             seconds: Duration::from(remaining).as_secs() as u32,

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::Rc;
 
+use embassy_sync::blocking_mutex::raw::NoopRawMutex;
+use embassy_sync::signal::Signal;
 use embassy_time::{Duration, Instant};
 use swim_embassy::swim_protocol::encryption::KeyId;
 use swim_embassy::swim_protocol::layer::{Context, Layer};
@@ -26,6 +28,8 @@ pub struct Board {
     pub is_encrypted: bool,
     pub salt: u64,
     pub halted_until: Cell<Instant>,
+    pub drop_runner: Rc<Signal<NoopRawMutex, ()>>,
+    pub is_runner_dropped: Cell<bool>,
     pub sleep_delay: SleepDelay,
     /// Whether a leave or a sleep has ended with `NoPeers`. Members that were asleep or had left
     /// may then report this board as dead.

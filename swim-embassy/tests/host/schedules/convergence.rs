@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use embassy_time::Instant;
 use swim_embassy::swim_protocol::{Lifecycle, Status};
 use swim_test_support::schedules::has_failed;
 
@@ -21,8 +22,16 @@ impl Simulation {
     pub fn check_convergence(&mut self) {
         // 1. End all faults and sleeps.
         self.loss_percent = 0;
-        while self.boards.values().any(|board| board.is_halted()) && !has_failed() {
+        let is_stuck = |board: &Board| {
+            board.is_halted() || board.port.hangs_until.get() >= Some(Instant::now())
+        };
+        while self.boards.values().any(|board| is_stuck(board)) && !has_failed() {
             self.run_for(1_000);
+        }
+        for (number, board) in self.boards.clone() {
+            if board.is_runner_dropped.get() {
+                self.apply(number, Inject(Fault::PowerOff));
+            }
         }
         for board in self.boards.values() {
             board.port.is_down.set(false);

@@ -61,6 +61,9 @@ pub struct Port {
     pub never_allowed: Cell<Option<u8>>,
     pub is_down: Cell<bool>,
     pub send_millis: Cell<u64>,
+    pub hangs_until: Cell<Option<Instant>>,
+    /// When the `send` began that has yet to complete.
+    pub sending_since: Cell<Option<Instant>>,
     pub fails_sends: Cell<bool>,
     pub failed_sends: Cell<u32>,
     pub unicasts: Cell<u32>,
@@ -77,12 +80,19 @@ impl Port {
             never_allowed: Cell::default(),
             is_down: Cell::default(),
             send_millis: Cell::default(),
+            hangs_until: Cell::default(),
+            sending_since: Cell::default(),
             fails_sends: Cell::default(),
             failed_sends: Cell::default(),
             unicasts: Cell::default(),
             broadcasts: Cell::default(),
             inbox: Channel::new(),
         }
+    }
+
+    /// Returns whether the runner may be in the middle of a turn.
+    pub fn may_block(&self) -> bool {
+        self.send_millis.get() > 0 || self.hangs_until.get() >= Some(Instant::now())
     }
 
     pub fn external_address(&self) -> u16 {
@@ -133,9 +143,14 @@ impl Transport for Link {
             port.failed_sends.update(|count| count + 1);
             return Err(TransportError::Link);
         }
+        port.sending_since.set(Some(Instant::now()));
+        if let Some(until) = port.hangs_until.get().filter(|&until| Instant::now() < until) {
+            Timer::at(until).await;
+        }
         if port.send_millis.get() > 0 {
             Timer::after_millis(port.send_millis.get()).await;
         }
+        port.sending_since.set(None);
         port.network.in_flight.borrow_mut().push_back(Datagram {
             arrives_at: Instant::now() + LATENCY,
             from: port.external_address(),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use embassy_time::{Duration, Instant};
 use swim_embassy::swim_protocol::AnnouncementOutcome::NoPeers;
+use swim_embassy::swim_protocol::driver::WaitingFor;
 use swim_embassy::swim_protocol::{Event, Lifecycle, NodeId, Status, Warning};
 
 use super::board::{Board, Model, log};
@@ -19,8 +20,9 @@ impl Board {
         self.read_events(model, may_die);
         self.check_members();
         self.check_local_node(model);
+        self.check_runner();
         // A runner that is halted or waits for its link neither fires timers nor publishes events.
-        if self.is_halted() || self.port.send_millis.get() > 0 {
+        if self.is_halted() || self.port.may_block() || self.is_runner_dropped.get() {
             model.unplugged_since = None;
             model.waiting_alone_since = None;
             return;
@@ -28,6 +30,29 @@ impl Board {
         self.require(model.peers == self.live_peers(), "events add up to the member list");
         self.check_deadlines();
         self.check_timeouts(model);
+    }
+
+    fn check_runner(&self) {
+        let swim = self.swim;
+        let is_dropped = self.is_runner_dropped.get();
+        self.require(swim.is_closed() == is_dropped, "a handle notices that its runner is gone");
+        let is_overdue = swim.waiting_for() == Some(WaitingFor::Runner);
+        let tolerance = swim.with_node(|node| node.config().pause_tolerance);
+        let send_time = self.port.sending_since.get().map(|since| since.elapsed().into());
+        if is_dropped {
+            let calls = self.calls.borrow();
+            let have_ended = self.is_halted() || calls.iter().all(|call| call.cannot_fail());
+            self.require(have_ended, "waits fail without a runner");
+        } else if send_time > Some(tolerance) && !swim.local().asleep {
+            let is_out = swim.waiting_for() == Some(WaitingFor::Rejoin);
+            self.require(is_overdue || is_out, "a send that hangs makes the runner overdue");
+        } else if !self.is_halted() && !self.port.may_block() {
+            self.require(!is_overdue, "a runner that waits for input is not overdue");
+        }
+        if is_dropped || is_overdue {
+            let is_listed = swim.healthy_members(|_| true).any(|it| it.id == swim.id());
+            self.require(!swim.is_synchronized() && !is_listed, "it steps down without a runner");
+        }
     }
 
     fn read_events(&self, model: &mut Model, may_die: &dyn Fn(NodeId) -> bool) {

@@ -103,6 +103,10 @@ pub enum Fault {
     SendErrors,
     /// The percentage of datagrams that the whole network loses.
     Loss(u8),
+    /// The runner's future is dropped, as by a `select`. The board's other tasks go on.
+    DropRunner,
+    /// Each `send` hangs until this time has passed.
+    HangSends(u64),
 }
 
 impl Case for Schedule {
@@ -169,7 +173,7 @@ impl Case for Schedule {
 
 /// The ranges of `kind` in [`Generator::draw`].
 const KINDS_WITHOUT_FAULTS: u8 = 29;
-const KINDS: u8 = 44;
+const KINDS: u8 = 46;
 
 struct Generator {
     rng: Rng,
@@ -235,6 +239,8 @@ impl Generator {
             41 => Inject(Fault::SendTime(self.rng.choice([2, 30, 300]).unwrap())),
             42 => Inject(Fault::SendErrors),
             43 => Inject(Fault::Loss(self.rng.choice([5, 30, 100]).unwrap())),
+            44 => Inject(Fault::DropRunner),
+            45 => Inject(Fault::HangSends(self.rng.choice([1_000, 8_000, 30_000]).unwrap())),
             KINDS.. => unreachable!(),
         };
         self.push(board, operation);

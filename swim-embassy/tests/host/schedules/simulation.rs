@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::task::{Context, Waker};
 
+use embassy_futures::select::select;
+use embassy_sync::signal::Signal;
 use embassy_time::{Duration, Instant};
 use fastrand::Rng;
 use swim_embassy::swim_protocol::{Config, Identity, NodeId, TagsBuf};
@@ -117,7 +119,11 @@ impl Simulation {
             swim_embassy::new(resources, link, identity, self.config, self.rng.u128(..)).unwrap();
         let sleep_delay = SleepDelay(Rc::new(Cell::new(Instant::MIN)));
         let layer = sleep_delay.clone();
-        self.executor.spawn(number, async move { runner.run_with(layer).await });
+        let drop_runner = Rc::new(Signal::new());
+        let signal = Rc::clone(&drop_runner);
+        self.executor.spawn(number, async move {
+            select(signal.wait(), runner.run_with(layer)).await;
+        });
         let board = Board {
             swim,
             port,
@@ -125,6 +131,8 @@ impl Simulation {
             is_encrypted: self.is_encrypted,
             salt: self.rng.u64(..),
             halted_until: Cell::new(Instant::MIN),
+            drop_runner,
+            is_runner_dropped: Cell::new(false),
             sleep_delay,
             has_uninformed_peers: Cell::new(false),
             unwitnessed_sleepers: RefCell::default(),
@@ -156,6 +164,15 @@ impl Simulation {
             Fault::SendTime(millis) => port.send_millis.set(millis),
             Fault::SendErrors => port.fails_sends.set(true),
             Fault::Loss(percent) => self.loss_percent = percent,
+            Fault::DropRunner => {
+                board.drop_runner.signal(());
+                board.is_runner_dropped.set(true);
+                self.run_until(clock::now());
+            }
+            Fault::HangSends(millis) => {
+                let until = Some(Instant::now() + Duration::from_millis(millis));
+                port.hangs_until.update(|earlier| earlier.max(until));
+            }
         }
     }
 

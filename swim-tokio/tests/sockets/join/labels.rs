@@ -67,9 +67,9 @@ async fn a_loopback_name_of_the_member_itself_needs_no_label() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deleted_name_loses_its_addresses_but_a_failing_lookup_does_not() {
+async fn a_name_keeps_its_addresses_whatever_the_error() {
     let address: SocketAddr = "10.0.0.2:7".parse().unwrap();
-    for (error, kept) in [(ErrorKind::NotFound, &[][..]), (ErrorKind::TimedOut, &[address])] {
+    for error in [ErrorKind::NotFound, ErrorKind::TimedOut] {
         let deleted_at = tokio::time::Instant::now() + SECOND;
         let resolver = Resolver::new(move |_, _| async move {
             if tokio::time::Instant::now() < deleted_at {
@@ -80,10 +80,8 @@ async fn a_deleted_name_loses_its_addresses_but_a_failing_lookup_does_not() {
         });
         let builder = resolving_to(Err(error)).resolver(resolver);
         let swim = builder.label("db").seed("db").start().await.unwrap();
-        sleep(100 * SECOND).await;
+        sleep(200 * SECOND).await;
         assert_eq!(swim.seeds()[0].addresses, [address]);
-        sleep(100 * SECOND).await;
-        assert_eq!(swim.seeds()[0].addresses, kept);
     }
 }
 

@@ -153,8 +153,18 @@ fn a_key_mismatch_is_reported_with_both_keys() {
         ),
         (
             AgentEvent::ClockBehind { seconds: 3_600, by: "db 2".to_owned() },
-            "! clock skew: the cluster time, received from \"db 2\", is 3600 s ahead of this \
-             machine. Check the clocks of all members, then rotate the key",
+            "! clock skew: the time of \"db 2\" is 3600 s ahead of this machine. Check the \
+             clocks of all members, and rotate the key if this warning persists",
+        ),
+        (
+            AgentEvent::WrongAddress {
+                name: "db".to_owned(),
+                advertised: "172.17.0.2:7946".parse().unwrap(),
+                observed: from,
+            },
+            "! db is reachable only through other members: it advertises 172.17.0.2:7946, but its \
+             packets come from 10.0.0.2:7946. Restart it with --advertise and an address that all \
+             members reach, such as its host's",
         ),
     ] {
         assert_eq!(format_event(&event), expected);

@@ -100,6 +100,8 @@ impl Model {
             let about = about.filter(|it| !is_predicted(it) && !matches!(it, Event::Warning(_)));
             let about: Vec<_> = about.copied().collect();
             assert_eq!(about, member.take_events(*id), "Events: about {}", id.number());
+            let is_warned = emitted.contains(&Event::Warning(Warning::MetadataTruncated(*id)));
+            assert_eq!(is_warned, member.take_truncation_warning(), "Truncation: is it reported");
         }
     }
 

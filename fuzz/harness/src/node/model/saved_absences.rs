@@ -156,7 +156,7 @@ impl Model {
         } else {
             return None;
         };
-        let info = member.info.as_ref().filter(|_| !member.is_metadata_dropped)?;
+        let info = member.info.as_ref().filter(|_| !member.lacks_metadata())?;
         Some(Absence {
             seconds: ((end - self.now).max(0) / SECOND) as u32,
             is_announced,

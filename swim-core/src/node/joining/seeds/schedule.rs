@@ -9,7 +9,7 @@
 use crate::address::Address;
 use crate::config::{RECONNECT_INTERVAL_PER_MEMBER, ValidatedConfig};
 use crate::member::NodeId;
-use crate::node::Core;
+use crate::node::{Core, Reconnect};
 use crate::storage::Storage;
 use crate::time::{CompactDuration, Instant};
 
@@ -32,6 +32,26 @@ pub(crate) struct SeedContext<'n, A: Address, S: Storage> {
     pub core: &'n mut Core<A, S>,
     /// By how much a congestion backoff divides the rate of retries in the cluster.
     pub congestion_multiplier: u32,
+    /// Whether the node has no peer, or has lost one that did not leave.
+    #[cfg(feature = "alloc")]
+    pub misses_members: bool,
+}
+
+impl<'n, A: Address, S: Storage> SeedContext<'n, A, S> {
+    #[cfg_attr(not(feature = "alloc"), expect(unused_variables, reason = "only names need it"))]
+    pub(crate) fn new(
+        core: &'n mut Core<A, S>,
+        lost: &Reconnect<A, S>,
+        congestion_multiplier: u32,
+    ) -> Self {
+        Self {
+            #[cfg(feature = "alloc")]
+            misses_members: core.lacks_peer()
+                || lost.lost_and_saved_peers().any(|it| !it.has_departed),
+            core,
+            congestion_multiplier,
+        }
+    }
 }
 
 /// Decides when a seed is contacted.
