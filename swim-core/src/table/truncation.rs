@@ -1,12 +1,15 @@
 //! Chooses what a row keeps of metadata that is too long for it.
 //!
+//! This works on the encoded strings, because validating their text would cost 700 bytes of flash.
+//! [`Tags::decode`](crate::Tags::decode) does that when the application reads the result.
+//!
 //! Rule in `PROTOCOL.md`: **Truncation**.
 
 use crate::storage::Metadata;
-use crate::tags::{FORMAT_MARKER, Tags};
+use crate::tags::FORMAT_MARKER;
 
 /// Stands in for a name that does not fit, because the format needs one in front of the tags.
-const PLACEHOLDER_NAME: &str = "_";
+const PLACEHOLDER_NAME: &[u8] = &[FORMAT_MARKER, 1, b'_'];
 
 /// Returns the name and the whole tags of `metadata` that fit into `max_len` bytes. The tags with
 /// one of the `needed` keys get their space first, and then those whose keys `held` has. Metadata
@@ -16,52 +19,63 @@ pub(super) fn truncate<M: Metadata>(
     held: &[u8],
     needed: &[&str],
     max_len: usize,
-) -> M {
+) -> Option<M> {
+    let (name, tags) = split_name(metadata)?;
+    let name = if name.len() <= max_len { name } else { PLACEHOLDER_NAME };
+    let space = max_len.checked_sub(name.len())?;
     let mut kept = M::default();
-    let Some(tags) = Tags::decode(metadata) else { return kept };
-    let name = Some(tags.name()).filter(|name| encoded_len(name) < max_len);
-    let name = name.unwrap_or(PLACEHOLDER_NAME);
-    let Some(space) = max_len.checked_sub(encoded_len(name).saturating_add(1)) else { return kept };
-    kept.append(&[FORMAT_MARKER]);
-    append_string(&mut kept, name);
+    kept.append(name);
 
     // The tags must stay sorted, so the first two passes only find the space for the next rank.
     let mut budgets = [space, 0, 0];
-    for is_last_pass in [false, false, true] {
+    for pass in 1..=budgets.len() {
         let [mut for_needed, mut for_held, mut for_new] = budgets;
-        let mut held_tags = Tags::decode(held).unwrap_or(Tags::EMPTY).iter();
-        let mut held_tag = held_tags.next();
-        for (key, value) in tags.iter() {
-            while held_tag.is_some_and(|(held_key, _)| held_key < key) {
-                held_tag = held_tags.next();
-            }
-            let budget = if needed.iter().any(|&needed_key| needed_key == key) {
+        let (mut tags, mut held) = (tags, split_name(held).unwrap_or_default().1);
+        while !tags.is_empty() {
+            let (key, tag) = take_tag(&mut tags)?;
+            let is_held = skip_to_key(&mut held, key);
+            let budget = if needed.iter().any(|needed| needed.as_bytes() == key) {
                 &mut for_needed
-            } else if held_tag.is_some_and(|(held_key, _)| held_key == key) {
+            } else if is_held {
                 &mut for_held
             } else {
                 &mut for_new
             };
-            let len = encoded_len(key).saturating_add(encoded_len(value));
-            let Some(rest) = budget.checked_sub(len) else { continue };
+            let Some(rest) = budget.checked_sub(tag.len()) else { continue };
             *budget = rest;
-            if is_last_pass {
-                append_string(&mut kept, key);
-                append_string(&mut kept, value);
+            if pass == budgets.len() {
+                kept.append(tag);
             }
         }
         budgets = [space, for_needed, for_held];
     }
-    kept
+    Some(kept)
 }
 
-const fn encoded_len(string: &str) -> usize {
-    string.len().saturating_add(1)
+/// Splits metadata into the marker with the name, and the tags.
+fn split_name(metadata: &[u8]) -> Option<(&[u8], &[u8])> {
+    let &[FORMAT_MARKER, len, ..] = metadata else { return None };
+    metadata.split_at_checked(usize::from(len).saturating_add(2))
 }
 
-fn append_string(metadata: &mut impl Metadata, string: &str) {
-    metadata.append(&[string.len() as u8]);
-    metadata.append(string.as_bytes());
+/// Removes the first tag, and returns its key and its encoding.
+fn take_tag<'a>(tags: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let (&key_len, rest) = tags.split_first()?;
+    let (key, rest) = rest.split_at_checked(key_len.into())?;
+    let len = key.len().saturating_add((*rest.first()?).into()).saturating_add(2);
+    Some((key, tags.split_off(..len)?))
+}
+
+/// Removes the tags that sort before `key`, and returns whether the next one has that key.
+fn skip_to_key(tags: &mut &[u8], key: &[u8]) -> bool {
+    let mut rest = *tags;
+    while let Some((next, _)) = take_tag(&mut rest) {
+        if next >= key {
+            return next == key;
+        }
+        *tags = rest;
+    }
+    false
 }
 
 #[cfg(test)]
@@ -92,22 +106,23 @@ mod tests {
             ("db app=web role=db", &["zone"], 20, "db app=web zone=eu"),
             ("db role=db", &["role"], 11, "db"),
         ] {
-            let kept: heapless::Vec<u8, 128> = truncate(&metadata, &encode(held), needed, max_len);
-            assert_eq!(kept, encode(expected), "{held}, {needed:?}, {max_len}");
+            let kept = truncate(&metadata, &encode(held), needed, max_len);
+            assert_eq!(kept, Some(encode(expected)), "{held}, {needed:?}, {max_len}");
         }
     }
 
     #[test]
     fn a_long_name_or_tag_does_not_cost_the_tags_that_fit() {
-        let kept =
-            |text, max_len| truncate::<heapless::Vec<_, 128>>(&encode(text), b"", &[], max_len);
-        assert_eq!(kept("db a=0123456789 role=db", 12), encode("db role=db"));
-        assert_eq!(kept("ip-10-0-0-1.internal role=db", 12), encode("_ role=db"));
-        assert_eq!(kept("db role=db", 2), b"");
+        let kept = |text, max_len| truncate(&encode(text), b"", &[], max_len);
+        assert_eq!(kept("db a=0123456789 role=db", 12), Some(encode("db role=db")));
+        assert_eq!(kept("ip-10-0-0-1.internal role=db", 12), Some(encode("_ role=db")));
+        assert_eq!(kept("db role=db", 2), None);
     }
 
     #[test]
     fn nothing_is_kept_of_another_format() {
-        assert_eq!(truncate::<heapless::Vec<u8, 8>>(b"0123456789", b"", &[], 8), b"");
+        for metadata in [b"0123456789", b"\xa1\x01a\x01k\x01v\x09k\x00"] {
+            assert_eq!(truncate::<heapless::Vec<u8, 8>>(metadata, b"", &[], 8), None);
+        }
     }
 }
