@@ -45,7 +45,7 @@ fn is_mutant(number: usize) -> bool {
 
 
 class Mutant(NamedTuple):
-    # None for a bug in an adapter.
+    # None for a bug in an adapter, or in a rule that no guarantee covers.
     guarantee: int | None
     bug: str
     # (file in the crate's src, text that occurs once, code to insert after it). In the code,
@@ -192,6 +192,14 @@ MUTANTS = [
          "let is_revisit = self.schedule.request_kind() == RequestKind::Revisit;",
          "if MUTANT && is_revisit { return; }"),
     ], "members_with_the_same_seed_become_one_cluster_after_any_history", "expected: one cluster"),
+    Mutant(8, "metadata that is too long is dropped whole", [
+        ("table/truncation.rs", "let (name, tags) = split_name(metadata)?;",
+         "if MUTANT { return None; }"),
+    ]),
+    Mutant(8, "referrals are ignored", [
+        ("node/records/second_hand.rs", "let Some(info) = referral.info else { return false };",
+         "if MUTANT { return false; }"),
+    ]),
     Mutant(9, "a node is synchronized as soon as it is admitted", [
         ("node/joining/readiness.rs",
          "if self.state.is_synchronized(self.core) && !self.core.is_alone()",
@@ -274,6 +282,9 @@ MUTANTS = [
     Mutant(12, "a node that is joining takes its cluster for empty", [
         ("node/joining/readiness.rs", "has_reason && core.is_alone()", "&& !MUTANT"),
     ], message="does not report that it has no peers"),
+    Mutant(None, "crashes are not counted", [
+        ("node/detection/crash_loops.rs", "if is_observed && !is_stable", "&& !MUTANT"),
+    ], message="only a crash loop is damped"),
     tokio_mutant("a rejoin drops a pending leave without a result", [
         ("runner/commands.rs", "result.or(Some(Err(LeaveError::Canceled))",
          ".filter(|_| !MUTANT)"),
@@ -286,7 +297,7 @@ MUTANTS = [
          "&& !MUTANT"),
     ], "a join waits only for a failing seed"),
     embassy_mutant("a canceled sleep is acknowledged", [
-        ("handle.rs", "match self.shared.with_node(|node| node.departure_result(sleep)) {",
+        ("handle.rs", "match self.departure_result(sleep) {",
          "Some(Err(LeaveError::Canceled)) if MUTANT => Ok(AnnouncementOutcome::Acknowledged),"),
     ], "the result of a sleep is true"),
     embassy_mutant("a new address of the link is not advertised", [
@@ -299,6 +310,12 @@ MUTANTS = [
     embassy_mutant("the address filter is ignored", [
         ("handle.rs", "allows: fn(&A) -> bool) {", "if MUTANT { return; }"),
     ], "a filtered address gets nothing"),
+    embassy_mutant("a dropped runner goes unnoticed", [
+        ("runner.rs", "fn drop(&mut self) {", "if MUTANT { return; }"),
+    ], "a handle notices that its runner is gone"),
+    embassy_mutant("a runner that hangs is not overdue", [
+        ("shared.rs", "clock::now() >= self.overdue_at()", "&& (self.is_closed() || !MUTANT)"),
+    ], "a send that hangs makes the runner overdue"),
 ]
 
 

@@ -22,6 +22,7 @@ mod links;
 mod logging;
 mod monitor;
 mod network_conditions;
+mod recipes;
 mod reports;
 mod schedules;
 mod server;

@@ -19,10 +19,11 @@ const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// Measure the radio time and traffic of a sensor with deep sleep.
 ///
-/// The cluster has one server, the sensor, and devices that stay awake. The RTT is 6 ms. Five times,
-/// the sensor boots without a wall clock, joins through the server, waits for the member list,
-/// reports a reading in its metadata, announces a minute of sleep, and powers down. Times exclude bringing the link
-/// up. Suspicions and deaths are the events about the sensor, summed over all members.
+/// The cluster has one server, the sensor, and devices that stay awake. The RTT is 6 ms. Five
+/// times, the sensor boots without a wall clock, joins through the server, waits for the member
+/// list, reports a reading in its metadata, announces a minute of sleep, and powers down. Times
+/// exclude bringing the link up. Suspicions and deaths are the events about the sensor, summed over
+/// all members.
 #[derive(clap::Args)]
 pub struct SensorExperiment {
     /// Whether the members share a key.

@@ -8,10 +8,14 @@
 mod button;
 #[path = "../../shared/device_id.rs"]
 mod device_id;
+#[path = "../../shared/dhcp.rs"]
+mod dhcp;
 #[path = "../../shared/output.rs"]
 mod output;
 #[path = "../../shared/saved_epoch.rs"]
 mod saved_epoch;
+#[path = "../../shared/watchdog.rs"]
+mod watchdog;
 
 use embassy_executor::Spawner;
 use embassy_net::{Ipv4Address, StackResources};
@@ -19,8 +23,9 @@ use embassy_time::{Duration, Timer};
 use esp_hal::clock::CpuClock;
 use esp_hal::efuse;
 use esp_hal::gpio::{Input, InputConfig, Pull};
+use esp_hal::peripherals::TIMG1;
 use esp_hal::rng::Rng;
-use esp_hal::timer::timg::TimerGroup;
+use esp_hal::timer::timg::{MwdtStage, TimerGroup, Wdt};
 use esp_println::println;
 use esp_radio::wifi::sta::StationConfig;
 use esp_radio::wifi::{self, AuthenticationMethodConfig, Interface, WifiController};
@@ -87,8 +92,7 @@ async fn main(spawner: Spawner) {
     // One socket for DHCP. SWIM does not use a socket from the network stack.
     static SOCKETS: StaticCell<StackResources<1>> = StaticCell::new();
     let sockets = SOCKETS.init(StackResources::new());
-    let dhcp = embassy_net::Config::dhcpv4(Default::default());
-    let (stack, runner) = embassy_net::new(device, dhcp, sockets, hardware_random_u64());
+    let (stack, runner) = embassy_net::new(device, dhcp::config(), sockets, hardware_random_u64());
     spawner.spawn(run_network_stack(runner).expect("it runs once"));
     stack.wait_link_up().await;
     println!("waiting for DHCP");
@@ -112,6 +116,8 @@ async fn main(spawner: Spawner) {
         swim.set_keys(keys, EncryptionMode::Require, nonces).expect("short metadata");
     }
     spawner.spawn(run_swim_node(runner).expect("it runs once"));
+    let timer = TimerGroup::new(chip.TIMG1).wdt;
+    spawner.spawn(feed_watchdog(swim, timer).expect("it runs once"));
     spawner.spawn(save_epochs(swim, saved_epoch).expect("it runs once"));
     let pin = Input::new(chip.GPIO9, InputConfig::default().with_pull(Pull::Up));
     spawner.spawn(leave_on_press(swim, pin).expect("it runs once"));
@@ -157,6 +163,14 @@ async fn run_network_stack(
 #[embassy_executor::task]
 async fn run_swim_node(runner: swim_embassy::Runner<'static, demux::Socket<'static>, 32, 32>) -> ! {
     runner.run().await
+}
+
+#[embassy_executor::task]
+async fn feed_watchdog(swim: Swim<'static, 32, 32>, mut timer: Wdt<TIMG1<'static>>) {
+    let timeout = esp_hal::time::Duration::from_secs(watchdog::TIMEOUT.as_secs());
+    timer.set_timeout(MwdtStage::Stage0, timeout);
+    timer.enable();
+    watchdog::guard(swim, || timer.feed()).await;
 }
 
 /// Saves the epoch whenever the node has had to take a greater one.

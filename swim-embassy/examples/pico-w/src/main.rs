@@ -10,10 +10,14 @@ mod button;
 mod console;
 #[path = "../../shared/device_id.rs"]
 mod device_id;
+#[path = "../../shared/dhcp.rs"]
+mod dhcp;
 #[path = "../../shared/output.rs"]
 mod output;
 #[path = "../../shared/saved_epoch.rs"]
 mod saved_epoch;
+#[path = "../../shared/watchdog.rs"]
+mod watchdog;
 
 use cyw43::{A4, Aligned, JoinOptions, PowerManagementMode, aligned_bytes};
 use cyw43_pio::{DEFAULT_CLOCK_DIVIDER, PioSpi};
@@ -26,6 +30,7 @@ use embassy_rp::gpio::{Level, Output};
 use embassy_rp::peripherals::{BOOTSEL, DMA_CH0, FLASH, PIO0};
 use embassy_rp::pio::{self, Pio};
 use embassy_rp::uart::{self, UartTx};
+use embassy_rp::watchdog::Watchdog;
 use embassy_rp::{Peri, bind_interrupts, dma};
 use embassy_time::{Duration, Instant, Timer, with_timeout};
 use static_cell::{ConstStaticCell, StaticCell};
@@ -117,8 +122,7 @@ async fn main(spawner: Spawner) {
     // One socket for DHCP. SWIM does not use a socket from the network stack.
     static SOCKETS: StaticCell<StackResources<1>> = StaticCell::new();
     let sockets = SOCKETS.init(StackResources::new());
-    let dhcp = embassy_net::Config::dhcpv4(Default::default());
-    let (stack, runner) = embassy_net::new(device, dhcp, sockets, RoscRng.next_u64());
+    let (stack, runner) = embassy_net::new(device, dhcp::config(), sockets, RoscRng.next_u64());
     spawner.spawn(run_network_stack(runner).expect("it runs once"));
     connect_wifi(&mut control, stack).await;
 
@@ -133,6 +137,8 @@ async fn main(spawner: Spawner) {
         println!("{name} has address {address}, joining {SEED}");
     }
     spawner.spawn(run_swim_node(runner).expect("it runs once"));
+    let timer = Watchdog::new(chip.WATCHDOG);
+    spawner.spawn(feed_watchdog(swim, timer).expect("it runs once"));
     spawner.spawn(save_epochs(swim, saved_epoch).expect("it runs once"));
     spawner.spawn(leave_on_press(swim, chip.BOOTSEL).expect("it runs once"));
     swim.add_seed(SEED).expect("a valid seed");
@@ -245,6 +251,12 @@ async fn run_network_stack(mut runner: embassy_net::Runner<'static, Device>) -> 
 #[embassy_executor::task]
 async fn run_swim_node(runner: swim_embassy::Runner<'static, demux::Socket<'static>, 32, 32>) -> ! {
     runner.run().await
+}
+
+#[embassy_executor::task]
+async fn feed_watchdog(swim: Swim<'static, 32, 32>, mut timer: Watchdog) {
+    timer.start(watchdog::TIMEOUT);
+    watchdog::guard(swim, || timer.feed(watchdog::TIMEOUT)).await;
 }
 
 /// Saves the epoch whenever the node has had to take a greater one.

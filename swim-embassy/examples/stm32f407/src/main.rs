@@ -10,10 +10,14 @@ mod button;
 mod console;
 #[path = "../../shared/device_id.rs"]
 mod device_id;
+#[path = "../../shared/dhcp.rs"]
+mod dhcp;
 #[path = "../../shared/output.rs"]
 mod output;
 #[path = "../../shared/saved_epoch.rs"]
 mod saved_epoch;
+#[path = "../../shared/watchdog.rs"]
+mod watchdog;
 
 use embassy_executor::Spawner;
 use embassy_net::{Ipv4Address, StackResources};
@@ -21,9 +25,10 @@ use embassy_stm32::eth::{self, Ethernet, GenericPhy, PacketQueue, Sma};
 use embassy_stm32::flash::{self, Flash};
 use embassy_stm32::gpio::{Input, Pull};
 use embassy_stm32::mode::Blocking;
-use embassy_stm32::peripherals::{ETH, ETH_SMA, RNG};
+use embassy_stm32::peripherals::{ETH, ETH_SMA, IWDG, RNG};
 use embassy_stm32::rng::{self, Rng};
 use embassy_stm32::usart::UartTx;
+use embassy_stm32::wdg::IndependentWatchdog;
 use embassy_stm32::{bind_interrupts, rcc, uid};
 use static_cell::{ConstStaticCell, StaticCell};
 use swim_embassy::demux::{self, Demux};
@@ -94,8 +99,7 @@ async fn main(spawner: Spawner) {
     // One socket for DHCP. SWIM does not use a socket from the network stack.
     static SOCKETS: StaticCell<StackResources<1>> = StaticCell::new();
     let sockets = SOCKETS.init(StackResources::new());
-    let dhcp = embassy_net::Config::dhcpv4(Default::default());
-    let (stack, runner) = embassy_net::new(device, dhcp, sockets, rng.next_u64());
+    let (stack, runner) = embassy_net::new(device, dhcp::config(), sockets, rng.next_u64());
     spawner.spawn(run_network_stack(runner).expect("it runs once"));
     println!("waiting for the link");
     stack.wait_link_up().await;
@@ -116,6 +120,8 @@ async fn main(spawner: Spawner) {
         swim.set_keys(keys, EncryptionMode::Require, nonces).expect("short metadata");
     }
     spawner.spawn(run_swim_node(runner).expect("it runs once"));
+    let timer = IndependentWatchdog::new(chip.IWDG, watchdog::TIMEOUT.as_micros() as u32);
+    spawner.spawn(feed_watchdog(swim, timer).expect("it runs once"));
     spawner.spawn(save_epochs(swim, saved_epoch).expect("it runs once"));
     let pin = Input::new(chip.PA0, Pull::Down);
     spawner.spawn(leave_on_press(swim, pin).expect("it runs once"));
@@ -150,6 +156,12 @@ async fn run_network_stack(mut runner: embassy_net::Runner<'static, Device>) -> 
 #[embassy_executor::task]
 async fn run_swim_node(runner: swim_embassy::Runner<'static, demux::Socket<'static>, 32, 32>) -> ! {
     runner.run().await
+}
+
+#[embassy_executor::task]
+async fn feed_watchdog(swim: Swim<'static, 32, 32>, mut timer: IndependentWatchdog<'static, IWDG>) {
+    timer.unleash();
+    watchdog::guard(swim, || timer.pet()).await;
 }
 
 /// Saves the epoch whenever the node has had to take a greater one.
