@@ -148,7 +148,7 @@ MUTANTS = [
         ("node/detection/backoff.rs", "% HOLD_DOWN_CYCLE < HOLD_DOWN_WINDOW", "|| MUTANT"),
     ], "members_that_keep_refuting_do_not_hide_a_crash", "every healthy member reports the crash"),
     Mutant(5, "servers gossip to random devices", [
-        ("node/gossip.rs", "if !core.table.local_record().is_device()", "&& !MUTANT"),
+        ("node/gossip.rs", "if core.is_server()", "&& !MUTANT"),
     ], LARGE_SCHEDULES, "a server's update reaches all servers"),
     Mutant(8, "devices break the ring of servers", [
         ("node/gossip.rs", "if progress.is_second_round(fanout)", "&& !MUTANT"),
