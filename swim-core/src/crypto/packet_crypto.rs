@@ -113,8 +113,11 @@ impl PacketCrypto {
         if hint == Some(KeyHint::Bound) {
             keys.timestamps.drop_clock_if_ahead(timestamp, now);
         }
+        // A node that is joining takes its seed's time from any hint.
+        let is_trusted =
+            hint.is_some_and(|it| it == KeyHint::Unbound || keys.timestamps.has_untested_clock());
         if keys.encryption_mode == EncryptionMode::Require
-            && hint != Some(KeyHint::Unbound)
+            && !is_trusted
             && let Some(lead) = keys.timestamps.doubtful_lead(timestamp, key, &keys.ring, now)
             && !is_listed(&header)
         {

@@ -12,8 +12,8 @@ use crate::tags::FORMAT_MARKER;
 const PLACEHOLDER_NAME: &[u8] = &[FORMAT_MARKER, 1, b'_'];
 
 /// Returns the name and the whole tags of `metadata` that fit into `max_len` bytes. The tags with
-/// one of the `needed` keys get their space first, and then those whose keys `held` has. Metadata
-/// in another format has no parts, so nothing of it is kept.
+/// one of the `needed` keys get their space first, and then those whose keys `held` has, of which
+/// those that have grown come last. Metadata in another format has no parts, so nothing is kept.
 pub(super) fn truncate<M: Metadata>(
     metadata: &[u8],
     held: &[u8],
@@ -26,20 +26,18 @@ pub(super) fn truncate<M: Metadata>(
     let mut kept = M::default();
     kept.append(name);
 
-    // The tags must stay sorted, so the first two passes only find the space for the next rank.
-    let mut budgets = [space, 0, 0];
+    // The tags must stay sorted, so all passes but the last only find the space for the next rank.
+    let mut budgets = [space, 0, 0, 0];
     for pass in 1..=budgets.len() {
-        let [mut for_needed, mut for_held, mut for_new] = budgets;
         let (mut tags, mut held) = (tags, split_name(held).unwrap_or_default().1);
         while !tags.is_empty() {
             let (key, tag) = take_tag(&mut tags)?;
-            let is_held = skip_to_key(&mut held, key);
-            let budget = if needed.iter().any(|needed| needed.as_bytes() == key) {
-                &mut for_needed
-            } else if is_held {
-                &mut for_held
-            } else {
-                &mut for_new
+            let [for_needed, for_held, for_grown, for_new] = &mut budgets;
+            let budget = match skip_to_key(&mut held, key) {
+                _ if needed.iter().any(|needed| needed.as_bytes() == key) => for_needed,
+                Some(held_len) if tag.len() <= held_len => for_held,
+                Some(_) => for_grown,
+                None => for_new,
             };
             let Some(rest) = budget.checked_sub(tag.len()) else { continue };
             *budget = rest;
@@ -47,7 +45,8 @@ pub(super) fn truncate<M: Metadata>(
                 kept.append(tag);
             }
         }
-        budgets = [space, for_needed, for_held];
+        let [for_needed, for_held, for_grown, _] = budgets;
+        budgets = [space, for_needed, for_held, for_grown];
     }
     Some(kept)
 }
@@ -66,16 +65,16 @@ fn take_tag<'a>(tags: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     Some((key, tags.split_off(..len)?))
 }
 
-/// Removes the tags that sort before `key`, and returns whether the next one has that key.
-fn skip_to_key(tags: &mut &[u8], key: &[u8]) -> bool {
+/// Removes the tags that sort before `key`, and returns the length of the tag with that key.
+fn skip_to_key(tags: &mut &[u8], key: &[u8]) -> Option<usize> {
     let mut rest = *tags;
-    while let Some((next, _)) = take_tag(&mut rest) {
+    loop {
+        let (next, tag) = take_tag(&mut rest)?;
         if next >= key {
-            return next == key;
+            return (next == key).then_some(tag.len());
         }
         *tags = rest;
     }
-    false
 }
 
 #[cfg(test)]
@@ -101,6 +100,8 @@ mod tests {
             ("db", &[][..], 27, "db app=web role=db"),
             ("db role=db zone=us", &[], 27, "db role=db zone=eu"),
             ("db role=db", &[], 20, "db app=web role=db"),
+            ("db app=w role=db", &[], 19, "db role=db"),
+            ("db role=d", &[], 19, "db role=db"),
             ("db role=db", &[], 19, "db role=db"),
             ("db", &["zone", "role"], 20, "db role=db zone=eu"),
             ("db app=web role=db", &["zone"], 20, "db app=web zone=eu"),
