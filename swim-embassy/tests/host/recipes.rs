@@ -1,15 +1,15 @@
 //! Runs the recipes of the guide: a sensor with deep sleep, and a firmware update.
 
 use embassy_time::{Duration, Instant};
+use swim_embassy::Ipv4Endpoint;
 use swim_embassy::swim_protocol::{Config, Event, TagsBuf};
-use swim_embassy::{Ipv4Endpoint, Swim};
 
-use crate::world::{Board, METADATA, World, endpoint, id, secs};
+use crate::world::{Board, Handle, METADATA, World, endpoint, id, secs};
 
 const DEVICE: u8 = 7;
 
 /// Returns the time at which to boot again. The runner must run meanwhile.
-async fn report(swim: Swim<'_, 32, 16>, gateway: Ipv4Endpoint, reading: &str) -> Instant {
+async fn report(swim: Handle, gateway: Ipv4Endpoint, reading: &str) -> Instant {
     swim.set_tag("t", reading).expect("a short reading");
     swim.add_seed(gateway).expect("a valid seed");
     let wake_at = Instant::now() + Duration::from_secs(600);
@@ -19,7 +19,7 @@ async fn report(swim: Swim<'_, 32, 16>, gateway: Ipv4Endpoint, reading: &str) ->
 }
 
 /// `install` writes the new image and resets the chip, so it returns only if it has failed.
-async fn update(swim: Swim<'_, 32, 16>, install: impl AsyncFnOnce()) {
+async fn update(swim: Handle, install: impl AsyncFnOnce()) {
     // Allow for the erase, the write, the bootloader's swap, and a rollback.
     let _ = swim.sleep_until(Instant::now() + Duration::from_secs(120)).await;
     install().await;

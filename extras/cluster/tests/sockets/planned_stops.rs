@@ -89,7 +89,7 @@ async fn an_exit_fails_if_the_last_data_takes_too_long() {
             let _observer = start(&network, "a", &[]).await;
             let leaver = start(&network, "b", &["a"]).await;
             sleep(5 * SECOND).await;
-            network.set_delay(SECOND * 2 / 5..=SECOND * 2 / 5);
+            network.set_delay(SECOND * 3 / 5..=SECOND * 3 / 5);
             network.set_loss(0.1);
             let value = vec![7; 1_000_000];
             if is_entry {

@@ -39,11 +39,13 @@ impl Board {
         let is_overdue = swim.waiting_for() == Some(WaitingFor::Runner);
         let tolerance = swim.with_node(|node| node.config().pause_tolerance);
         let send_time = self.port.sending_since.get().map(|since| since.elapsed().into());
+        let is_asleep = swim.local().asleep
+            && swim.with_node(|node| node.departure_result(node.latest_departure()).is_some());
         if is_dropped {
             let calls = self.calls.borrow();
             let have_ended = self.is_halted() || calls.iter().all(|call| call.cannot_fail());
             self.require(have_ended, "waits fail without a runner");
-        } else if send_time > Some(tolerance) && !swim.local().asleep {
+        } else if send_time > Some(tolerance) && !is_asleep {
             let is_out = swim.waiting_for() == Some(WaitingFor::Rejoin);
             self.require(is_overdue || is_out, "a send that hangs makes the runner overdue");
         } else if !self.is_halted() && !self.port.may_block() {
