@@ -25,6 +25,8 @@ pub(crate) struct SavedAbsence {
     pub is_announced: bool,
     pub(super) settings: [u8; 3],
     pub(super) metadata: Vec<u8>,
+    #[serde(default)]
+    pub(super) is_truncated: bool,
 }
 
 impl SavedAbsence {
@@ -43,18 +45,19 @@ impl SavedAbsence {
         } else {
             core.long_tolerance(&row)?
         };
-        let info = row.node_info().filter(|_| !row.lacks_metadata())?;
+        let info = row.node_info()?;
         Some(Self {
             id: row.id,
             seconds: Duration::from(remaining).as_secs() as u32,
             is_announced,
             settings: [info.capabilities, info.pause_tolerance.0, info.level],
             metadata: info.metadata.into(),
+            is_truncated: row.lacks_metadata(),
         })
     }
 
     pub(super) fn into_records<A>(self) -> impl Iterator<Item = SnapshotRecord<A>> {
-        let Self { id, seconds, is_announced, settings, metadata } = self;
+        let Self { id, seconds, is_announced, settings, metadata, is_truncated } = self;
         let mut rest = metadata.into_iter();
         let parts = core::iter::from_fn(move || {
             let mut bytes = [0; _];
@@ -63,6 +66,7 @@ impl SavedAbsence {
         });
         core::iter::once(SnapshotRecord::Absent { id, seconds, is_announced, settings })
             .chain(parts)
+            .chain(is_truncated.then_some(SnapshotRecord::Truncated))
     }
 
     /// Returns a record that lists the peer as absent. Its incarnation is so low that anything that
@@ -80,6 +84,7 @@ impl SavedAbsence {
             level,
         };
         let remaining = CompactDuration::from_secs(self.seconds.max(1).into());
-        Update::alive(self.id, info).with_remaining_sleep(remaining)
+        let update = Update::alive(self.id, info).with_remaining_sleep(remaining);
+        Update { is_referral: self.is_truncated, ..update }
     }
 }

@@ -55,6 +55,7 @@ impl AbsentPeer {
             incarnation: self.incarnation(),
             info: Some(info),
             sleep: Micros::from(self.absence.seconds.max(1)) * SECOND,
+            is_referral: self.absence.is_truncated,
             ..Record::default()
         }
     }
@@ -156,12 +157,13 @@ impl Model {
         } else {
             return None;
         };
-        let info = member.info.as_ref().filter(|_| !member.lacks_metadata())?;
+        let info = member.info.as_ref()?;
         Some(Absence {
             seconds: ((end - self.now).max(0) / SECOND) as u32,
             is_announced,
             settings: [info.capabilities, info.pause_tolerance, info.level],
             metadata: info.metadata.clone(),
+            is_truncated: member.lacks_metadata(),
         })
     }
 }
