@@ -158,7 +158,8 @@ pub enum AgentEvent {
     NameRegained { other_address: SocketAddr },
     /// Other members cannot reach this agent at its advertised address.
     AddressUnreachable { advertised: SocketAddr, observed: SocketAddr },
-    /// A member is reachable only through relays, and sends from another address than it advertises.
+    /// A member is reachable only through relays, and sends from another address than it
+    /// advertises.
     WrongAddress { name: String, advertised: SocketAddr, observed: SocketAddr },
     /// The agent's advertised address changed.
     AddressChanged { address: SocketAddr, previous: SocketAddr },

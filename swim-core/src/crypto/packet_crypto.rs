@@ -98,8 +98,8 @@ impl PacketCrypto {
         self.keys.as_ref().is_some_and(|keys| keys.encryption_mode == EncryptionMode::Require)
     }
 
-    /// Decrypts a packet in place, and checks its time. `is_listed` returns whether the member table
-    /// has the process that has sent it.
+    /// Decrypts a packet in place, and checks its time. `is_listed` returns whether the member
+    /// table has the process that has sent it.
     pub fn decrypt<'b>(
         &mut self,
         bytes: &'b mut [u8],

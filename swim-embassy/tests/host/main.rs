@@ -28,6 +28,7 @@ mod schedules;
 mod server;
 mod sleep;
 mod transports;
+mod truncation;
 mod world;
 
 /// The documented number of tasks that are woken without polling.

@@ -24,7 +24,8 @@ pub struct MemberTableRow {
     pub asleep: bool,
 }
 
-/// Returns whether a row is marked as truncated, and has the name and some whole tags of `metadata`.
+/// Returns whether a row is marked as truncated, and has the name and some whole tags of
+/// `metadata`.
 pub(super) fn is_truncation_of(row: &Member<'_, SimAddress>, metadata: &[u8]) -> bool {
     let is_part = match (row.tags(), Tags::decode(metadata)) {
         (Some(kept), Some(all)) => {

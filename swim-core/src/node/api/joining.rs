@@ -116,8 +116,8 @@ impl<A: Address, S: Storage> Node<A, S> {
     }
 
     /// Handles the result of a lookup: all addresses of `name`, including this node's own, in any
-    /// order. Pass an empty list if there is no such name, and `None` if the lookup failed, as after
-    /// a timeout.
+    /// order. Pass an empty list if there is no such name, and `None` if the lookup failed, as
+    /// after a timeout.
     ///
     /// The name keeps its previous addresses in both cases, because many resolvers report an outage
     /// as a missing name. Once it has been missing for two minutes, the node contacts them only

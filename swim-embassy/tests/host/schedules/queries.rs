@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use embassy_futures::poll_once;
 use embassy_time::{Duration, Instant};
 use swim_embassy::swim_protocol::AnnouncementOutcome::NoPeers;
 use swim_embassy::swim_protocol::driver::WaitingFor;
@@ -42,6 +43,7 @@ impl Board {
         let is_asleep = swim.local().asleep
             && swim.with_node(|node| node.departure_result(node.latest_departure()).is_some());
         if is_dropped {
+            self.require(poll_once(swim.closed()).is_ready(), "the wait for the stop ends");
             let calls = self.calls.borrow();
             let have_ended = self.is_halted() || calls.iter().all(|call| call.cannot_fail());
             self.require(have_ended, "waits fail without a runner");
@@ -101,6 +103,7 @@ impl Board {
         for member in swim.members() {
             live_count += usize::from(member.status.is_live() || member.id == swim.id());
             self.require(member.rtt.is_none() || member.rtt == swim.rtt(member.id), "RTTs agree");
+            self.require(!member.truncated, "metadata that fits is whole, whatever is needed");
             self.require(swim.member(member.id) == Some(member), "a listed member is found");
         }
         self.require(swim.live_count() == live_count, "live_count matches the list");

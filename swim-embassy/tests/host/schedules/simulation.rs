@@ -117,6 +117,7 @@ impl Simulation {
         let link = Link(Rc::clone(&port));
         let (swim, runner) =
             swim_embassy::new(resources, link, identity, self.config, self.rng.u128(..)).unwrap();
+        swim.keep_tags(if number.is_multiple_of(2) { &["role"] } else { &[] });
         let sleep_delay = SleepDelay(Rc::new(Cell::new(Instant::MIN)));
         let layer = sleep_delay.clone();
         let drop_runner = Rc::new(Signal::new());
