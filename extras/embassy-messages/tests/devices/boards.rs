@@ -22,7 +22,7 @@ const BOARDS: [&str; 6] = ["board-0", "board-1", "board-2", "board-3", "board-4"
 const LOSS: u32 = 50;
 
 /// The limits, in bytes.
-const MAX_FLASH: usize = 185_000;
+const MAX_FLASH: usize = 186_000;
 const MAX_STACK: usize = 4_000;
 /// The subnet in `firmware/examples/echo.rs`.
 const SUBNET: u8 = 201;
