@@ -142,8 +142,8 @@ impl ClusterView<'_> {
         })
     }
 
-    /// Returns the rows of the live members in a node's table, such that tables with different room
-    /// for metadata can be compared.
+    /// Returns the rows of the live members in a node's table, such that tables with different
+    /// metadata limits can be compared.
     pub fn live_members_seen_by(&self, node: usize) -> Vec<MemberTableRow> {
         let mut view = self.member_table(node);
         view.retain(|seen| seen.status.is_live());

@@ -12,7 +12,7 @@ impl Generator {
     /// Lets members set tags at the start and at random times.
     pub(super) fn add_long_tags(&mut self, schedule: &mut Schedule) {
         let members = usize::from(schedule.setup.members);
-        // A server among devices has more room than they do in any case.
+        // A server among devices has a higher metadata limit in any case.
         schedule.setup.has_mixed_metadata =
             schedule.setup.machines.servers_among_devices() == 0 || self.one_in(2);
         for _ in 0..=self.rng.below(6) {
