@@ -3,8 +3,10 @@
 #   swim keygen --out swim.keys
 #   openssl rand -hex 32 > swim.token
 #   kubectl create secret generic swim --from-file=swim.keys --from-file=swim.token
-#   kubectl apply --filename kubernetes.yaml
+#   kubectl apply --server-side --force-conflicts --filename kubernetes.yaml
 #   kubectl exec swim-0 -- swim members
+# Upgrade with the same command. A client-side apply merges ports by their number, and so omits a
+# TCP port that has the number of an existing UDP port.
 apiVersion: v1
 kind: Service
 metadata:

@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{FairMutex, FairMutexGuard};
 
 /// The maximum number of bytes queued in one mailbox.
 pub const MAX_BYTES: usize = 16 << 20;
@@ -19,13 +19,13 @@ pub fn mailbox<T>(max_items: usize) -> (Sender<T>, Receiver<T>) {
         is_closed: false,
         receiver: None,
     };
-    let mailbox = Arc::new(Mailbox { state: Mutex::new(state), max_items });
+    let mailbox = Arc::new(Mailbox { state: FairMutex::new(state), max_items });
     (Sender(Arc::clone(&mailbox)), Receiver(mailbox))
 }
 
 #[derive(Debug)]
 struct Mailbox<T> {
-    state: Mutex<MailboxState<T>>,
+    state: FairMutex<MailboxState<T>>,
     max_items: usize,
 }
 
@@ -80,7 +80,7 @@ impl<T> Drop for Sender<T> {
 }
 
 /// Releases the lock first, because a waker may poll the receiver.
-fn wake_receiver<T>(mut state: MutexGuard<'_, MailboxState<T>>) {
+fn wake_receiver<T>(mut state: FairMutexGuard<'_, MailboxState<T>>) {
     let receiver = state.receiver.take();
     drop(state);
     if let Some(receiver) = receiver {

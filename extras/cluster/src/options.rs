@@ -220,8 +220,8 @@ pub enum StartError {
         /// The data directory.
         directory: PathBuf,
     },
-    /// A file in the data directory belongs to another user or to a later release, or cannot be
-    /// read. The file is unchanged.
+    /// A file in the data directory belongs to another user or to a later release, is damaged,
+    /// or cannot be read. The file is unchanged.
     #[error("cannot use {path}")]
     SavedFile {
         /// The path of the file.

@@ -4,11 +4,12 @@
 //! status 422. These endpoints need more explanation than the guide's table has:
 //!
 //! - `GET /v1/members`: the first entry is the agent, with its `health_score` unless that is 0, and
-//!   the reason for its `isolation` if it is isolated.
+//!   the reason for its `isolation` if it is isolated, and why the list is `partial` if it may be.
 //! - `GET /v1/phi/{name}`: status 429 if the agent already runs 32 monitors.
 //! - `GET /v1/events/{level}`: the level is `warn`, `info` or `debug`.
 //! - `GET /v1/recent-events`: each event has a `sequence` number, no tags, and texts cut to 400
-//!   characters. It needs `--http` and a token file.
+//!   characters. Only this list has `instance_failing` and `instance_recovered`. It needs `--http`
+//!   and a token file.
 //! - `POST /v1/query`: `tags` is a filter such as `role=db,zone=eu`.
 //! - `POST /v1/tags` and `POST /v1/state`: `delete` lists keys, and `set` is an object.
 //! - `GET /v1/state-changes`: the entries of all members, `{"complete":true}`, then every change.
@@ -17,7 +18,9 @@
 //! - `GET /v1/views`: `responding` and `holds_lease` are `null`, and so is the response without
 //!   `--views`. `POST /v1/views/probe` first probes all voters and leaders, and `POST
 //!   /v1/views/bootstrap` responds once the view is saved.
-//! - `GET /v1/services`: status 503 until the agent is synchronized.
+//! - `GET /v1/services`, and reads of other members' entries: status 503 until the agent is
+//!   synchronized. The instances of a service that is down have `"lost":"dead"`. `all_lost=true`
+//!   adds the other instances of dead members, and the last ones of a service that have `"left"`.
 //! - `POST /v1/services`: `add` has definitions as for `--service`, `remove` has names, IDs or
 //!   `NAME:PORT`, and `maintenance` and `resume` have names. Services that do not fit in the
 //!   agent's state or its share of the catalog get status 409 before any of their checks runs. A
@@ -94,7 +97,10 @@ const ROUTES: &[Route] = &[
     Route { request: "POST /v1/lead", handler: || post(lead::handle_start_campaign) },
     Route { request: "POST /v1/lead/poll", handler: || post(lead::handle_poll_campaign) },
     Route { request: "POST /v1/lead/resign", handler: || post(lead::handle_resign) },
-    Route { request: "GET /v1/services?name=", handler: || get(services::handle_list_services) },
+    Route {
+        request: "GET /v1/services?name=&all_lost=",
+        handler: || get(services::handle_list_services),
+    },
     Route { request: "POST /v1/services", handler: || post(services::handle_change_services) },
     Route { request: "GET /v1/ui", handler: || get(ui::handle_get_ui_url) },
     Route { request: "GET /v1/keys", handler: || get(keys::handle_list_keys) },

@@ -18,9 +18,9 @@ use crate::print::quote_if_needed;
 /// Declare that a member will not return.
 ///
 /// All members then list it as left and stop trying to reach it, except as a seed, and it no longer
-/// blocks key rotation. The member must have died or left, unless you pass --force. A member that
-/// responds cannot be removed; make it leave instead. If the member is in fact running, it rejoins
-/// automatically, unless the keys have been rotated in the meantime.
+/// blocks key rotation or keeps a service down. The member must have died or left, unless you pass
+/// --force. A member that responds cannot be removed; make it leave instead. If the member is in
+/// fact running, it rejoins automatically, unless the keys have been rotated in the meantime.
 #[derive(clap::Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[command(after_help = "\
@@ -58,7 +58,7 @@ pub async fn run(args: Args, target: &AgentTarget) -> Result<(), CliError> {
 
 /// Handles `POST /v1/remove`, which makes all members list the named member as left.
 pub async fn handle_remove(
-    State(Agent { swim, keys, .. }): State<Agent>,
+    State(Agent { swim, keys, outages, .. }): State<Agent>,
     JsonBody(Args { name, force }): JsonBody<Args>,
 ) -> Result<Json<Removed>, ApiError> {
     let id = DisplayName::parse_id(&name);
@@ -77,21 +77,21 @@ pub async fn handle_remove(
         // The agent is shutting down.
         Err(error) => return Err(ApiError::conflict(error)),
     };
-    if keys.has_file() {
-        keys.mark_member_removed(id);
-        // The announcement fails if the agent is shutting down or has too much to send. In that
-        // case, the other members still expect the removed member to return.
-        if let Ok(others) = exclude_from_key_changes(&swim, id).await
-            && known.is_err()
-            && is_listed_as_departed_by_peers(others, id).await
-        {
-            return Ok(Json(Removed { name }));
-        }
+    let known = if outages.forget(id) { Ok(()) } else { known };
+    keys.mark_member_removed(id);
+    // The announcement fails if the agent is shutting down or has too much to send. In that case,
+    // the other members still expect the removed member to return.
+    if let Ok(others) = exclude_from_key_changes(&swim, id).await
+        && known.is_err()
+        && is_listed_as_departed_by_peers(others, id).await
+    {
+        return Ok(Json(Removed { name }));
     }
     known.map(|()| Json(Removed { name }))
 }
 
-/// Tells all members that key changes no longer have to wait for the member `id`.
+/// Tells all members that the member `id` will not return, so that key changes no longer wait for
+/// it, and its services are no longer down.
 pub async fn exclude_from_key_changes(swim: &Cluster, id: NodeId) -> Result<Query, SendError> {
     // Serializing a request to JSON cannot fail.
     let request = serde_json::to_string(&KeyRequest::Removed(id)).unwrap_or_default();

@@ -18,11 +18,10 @@ use super::member_diagnosis::{Diagnosis, DiagnosisReport};
 use super::members::format_table;
 use super::{AgentTarget, percent_encode, print};
 use crate::cli_error::CliError;
-use crate::consul::CONSUL_SERVICE_NAME;
 use crate::control::extractors::{ApiError, JsonBody};
 use crate::daemon::{
-    Access, Agent, HealthTransitionTimes, INITIAL_SYNC_TIMEOUT, ServiceDefinition, ServiceFilter,
-    ServiceSelector,
+    Access, Agent, HealthTransitionTimes, INITIAL_SYNC_TIMEOUT, LossCause, LostInstance,
+    LostMember, ServiceDefinition, ServiceFilter, ServiceSelector,
 };
 use crate::print::{escape_unprintable, member_name};
 
@@ -30,6 +29,9 @@ use crate::print::{escape_unprintable, member_name};
 const COLUMNS: [&str; 5] = ["service", "address", "member", "tags", "state"];
 
 /// List the services of all live members, with the reason for any that are unhealthy.
+///
+/// A service whose members have all died stays in the list until one returns or all are removed,
+/// for up to a day. The command fails until the agent is synchronized.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -103,19 +105,12 @@ enum ServiceSubcommand {
 
 /// # Errors
 ///
-/// Returns an error if the agent does not respond, or if it finds no instance but is not ready.
+/// Returns an error if the agent does not respond, or is not synchronized.
 pub async fn run(Args { name }: Args, target: &AgentTarget) -> Result<(), CliError> {
     let client = target.client().await?;
     let query = name.as_ref().map(|name| format!("?name={}", percent_encode(name)));
     let path = format!("/v1/services{}", query.unwrap_or_default());
-    let list = async || client.get::<Vec<ServiceInstanceStatus>>(&path).await;
-    let mut services = list().await?;
-    if services.is_empty() && name.is_some() {
-        // Only a list from a ready agent proves that the service does not exist.
-        client.get_bytes("/readyz").await?;
-        services = list().await?;
-    }
-    print_services(target, &services)
+    print_services(target, &client.get::<Vec<ServiceInstanceStatus>>(&path).await?)
 }
 
 /// # Errors
@@ -191,6 +186,9 @@ pub struct ServiceInstanceStatus {
     /// When the instance last became healthy or unhealthy, in Unix milliseconds, or `null` if the
     /// agent did not observe the change.
     since_unix_ms: Option<u64>,
+    /// Set if the instance was lost with its member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lost: Option<LossCause>,
 }
 
 /// The result of a health check.
@@ -218,6 +216,27 @@ impl ServiceInstanceStatus {
             since_unix_ms: times
                 .last_transition_unix_ms(instance.member.id, &instance.key)
                 .filter(|_| failing == instance.failing.as_deref()),
+            lost: None,
+        }
+    }
+
+    fn lost_with(member: &LostMember, instance: &LostInstance) -> Self {
+        let LostInstance { service, id, address, tags, meta } = instance.clone();
+        let reason = match member.cause {
+            LossCause::Dead => "its member is dead",
+            LossCause::Left => "its member has left",
+        };
+        Self {
+            service,
+            member: member.name.clone(),
+            address: address.to_string(),
+            tags,
+            id,
+            meta,
+            checks: Vec::new(),
+            failing: Some(reason.to_owned()),
+            since_unix_ms: Some(member.since_unix_ms),
+            lost: Some(member.cause),
         }
     }
 }
@@ -245,43 +264,50 @@ pub struct ServiceChangeRequest {
 #[derive(Deserialize)]
 pub struct ServiceQueryParams {
     name: Option<String>,
+    /// Whether to list all lost instances, and not only those of a service that is down.
+    #[serde(default)]
+    all_lost: bool,
 }
 
 /// Handles `GET /v1/services`, which lists one service or all of them, sorted by name.
 pub async fn handle_list_services(
     State(agent): State<Agent>,
     Extension(access): Extension<Access>,
-    Query(ServiceQueryParams { name }): Query<ServiceQueryParams>,
+    Query(ServiceQueryParams { name, all_lost }): Query<ServiceQueryParams>,
 ) -> Result<Json<Vec<ServiceInstanceStatus>>, ApiError> {
-    wait_for_catalog_ready(&agent, "services").await?;
-    // Ask before the list is read, because the sync may finish between the two.
-    let is_synchronized = agent.feed.knows_cluster();
+    require_whole_lists(&agent, "services").await?;
     let watch =
         name.as_ref().map_or_else(|| agent.catalog.services(), |it| agent.catalog.service(it));
     let instances = watch.with_failing().list().to_vec();
-    let instances = list_instance_statuses(&agent, access, instances, |_| true).await;
-    // The agent registers its own Consul API, which does not make the list any less empty.
-    let is_ignored =
-        |it: &ServiceInstanceStatus| name.is_none() && it.service == CONSUL_SERVICE_NAME;
-    if !is_synchronized && instances.iter().all(is_ignored) {
-        let reason = agent.feed.not_ready_message(&agent.swim, "services");
-        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason));
+    // In this order, a member that dies meanwhile is in both lists, and not in neither.
+    let lost = agent.outages.lost_instances(name.as_deref());
+    let lost_ids = BTreeSet::from_iter(lost.iter().map(|(id, _)| *id));
+    let is_live = |it: &Instance| !lost_ids.contains(&it.member.id);
+    let mut listed = list_instance_statuses(&agent, access, instances, is_live).await;
+    let running = BTreeSet::from_iter(listed.iter().map(|it| it.service.to_ascii_lowercase()));
+    for (_, member) in &lost {
+        let is_down =
+            |it: &LostInstance| member.cause == LossCause::Dead && !running.contains(&it.service);
+        let instances = member.instances.iter().filter(|it| all_lost || is_down(it));
+        listed.extend(instances.map(|it| ServiceInstanceStatus::lost_with(member, it)));
     }
-    Ok(Json(instances))
+    sort_by_name(&mut listed);
+    Ok(Json(listed))
 }
 
-/// Waits until the agent has synced with the other members, or fails with status 503. Before the
-/// sync, the service list may be partial or left over from the previous run, and a client would
-/// take it as complete. `missing` names the requested data in the error message.
-pub async fn wait_for_catalog_ready(
+/// Waits briefly for the sync with the other members. `missing` names the requested data.
+///
+/// # Errors
+///
+/// Returns status 503 if a list may be partial, because a client would take it as whole.
+pub async fn require_whole_lists(
     Agent { swim, feed, .. }: &Agent,
     missing: &str,
 ) -> Result<(), ApiError> {
-    if timeout(INITIAL_SYNC_TIMEOUT, feed.wait_catalog_ready()).await.is_err() {
-        return Err(ApiError::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            feed.not_ready_message(swim, missing),
-        ));
+    let _ = timeout(INITIAL_SYNC_TIMEOUT, feed.wait_catalog_ready()).await;
+    if !feed.knows_cluster() {
+        let reason = feed.not_ready_message(swim, missing);
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason));
     }
     Ok(())
 }
@@ -343,8 +369,12 @@ async fn list_instance_statuses(
     let listed = with_failure_reasons(&instances).filter(|(instance, _)| is_listed(instance));
     let mut states: Vec<_> =
         listed.map(|(it, failing)| ServiceInstanceStatus::new(it, failing, times)).collect();
-    states.sort_by(|one, other| (&one.service, &one.member).cmp(&(&other.service, &other.member)));
+    sort_by_name(&mut states);
     states
+}
+
+fn sort_by_name(states: &mut [ServiceInstanceStatus]) {
+    states.sort_by(|one, other| (&one.service, &one.member).cmp(&(&other.service, &other.member)));
 }
 
 /// Replaces the published failure reasons of the agent's own instances with the output of their

@@ -9,9 +9,11 @@ use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
+use swim_tokio::{DisplayName, MemberInfo};
 
 use super::info::warn_if_isolated;
 use super::members::find_member;
+use super::services::require_whole_lists;
 use super::{AgentTarget, ArgsWithAgentTarget, percent_encode, print, run_until_stdout_closed};
 use crate::cli_error::CliError;
 use crate::control::extractors::ApiError;
@@ -24,7 +26,8 @@ use set::{DeleteArgs, SetArgs, delete, set};
 ///
 /// Without a subcommand, lists all entries of one member. Every agent has a copy of all entries, so
 /// reading sends nothing to other members. Entries set by this command survive a restart of the
-/// agent. A dead member's entries remain readable until the member is forgotten.
+/// agent. A dead member's entries remain readable until the member is forgotten. Until the agent is
+/// synchronized, it refuses to read the entries of other members.
 #[derive(clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "\
@@ -220,12 +223,13 @@ pub struct StateQueryParams {
 
 /// Handles `GET /v1/state`, which lists the entries of the named member or of this agent.
 pub async fn handle_list(
-    State(Agent { swim, .. }): State<Agent>,
+    State(agent): State<Agent>,
     name: Option<Path<String>>,
     Query(StateQueryParams { prefix, .. }): Query<StateQueryParams>,
 ) -> Result<Json<Vec<StateEntryRecord>>, ApiError> {
+    let swim = &agent.swim;
     let member = match name {
-        Some(Path(name)) => find_member(&swim, &name)?,
+        Some(Path(name)) => find_owner(&agent, &name).await?,
         None => swim.member(swim.id()).ok_or_else(ApiError::shutting_down)?,
     };
     let (name, entries) = (member_name(&member), swim.entries().list(member.id, &prefix));
@@ -234,14 +238,23 @@ pub async fn handle_list(
     Ok(Json(entries.collect()))
 }
 
+/// Looks up a member whose entries this agent has in full.
+async fn find_owner(agent: &Agent, name: &str) -> Result<MemberInfo, ApiError> {
+    if DisplayName::parse_id(name) != agent.swim.id() {
+        require_whole_lists(agent, "entries").await?;
+    }
+    find_member(&agent.swim, name)
+}
+
 /// Handles `GET /v1/state-value/KEY`, which returns the raw bytes of an entry's value.
 pub async fn handle_get(
-    State(Agent { swim, .. }): State<Agent>,
+    State(agent): State<Agent>,
     Path(key): Path<String>,
     Query(StateQueryParams { member, .. }): Query<StateQueryParams>,
 ) -> Result<Vec<u8>, ApiError> {
+    let swim = &agent.swim;
     let owner = match &member {
-        Some(name) => find_member(&swim, name)?.id,
+        Some(name) => find_owner(&agent, name).await?.id,
         None => swim.id(),
     };
     let value = swim.entries().get(owner, &key).map(|value| value.to_vec());
@@ -254,9 +267,11 @@ pub async fn handle_get(
 /// Handles `GET /v1/state-find/KEY`, which returns each live member's entry for the key, sorted by
 /// member name.
 pub async fn handle_find_by_key(
-    State(Agent { swim, .. }): State<Agent>,
+    State(agent): State<Agent>,
     Path(key): Path<String>,
-) -> Json<Vec<StateEntryRecord>> {
+) -> Result<Json<Vec<StateEntryRecord>>, ApiError> {
+    require_whole_lists(&agent, "entries").await?;
+    let swim = &agent.swim;
     let mut entries = Vec::new();
     // Include suspected members, as `swim state watch` and event handlers do.
     for entry in &swim.entries().watch(&key).with_suspected() {
@@ -267,7 +282,7 @@ pub async fn handle_find_by_key(
         }
     }
     entries.sort_by(|one, other| one.name.cmp(&other.name));
-    Json(entries)
+    Ok(Json(entries))
 }
 
 /// Handles `GET /v1/state-changes`, which streams the current entries of all members, then
@@ -286,7 +301,7 @@ pub async fn handle_watch(
                     let Ok(changes) = changes else { return };
                     (changes, false)
                 }
-                () = feed.wait_synchronized(), if !is_complete => {
+                () = feed.wait_for_cluster(), if !is_complete => {
                     (Ok(entries.take_changes()), true)
                 }
                 () = lines.closed() => return,

@@ -4,18 +4,17 @@ use std::collections::BTreeSet;
 use std::io;
 
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
 use axum::{Extension, Json};
 use humantime::{format_rfc3339_millis, format_rfc3339_seconds};
 use swim_tokio::{DisplayName, MemberInfo, NodeId, Status};
 
 use super::member_diagnosis::{Diagnosis, DiagnosisReport, HistoryLine};
-use super::members::{lost_services, unknown_member_error};
+use super::members::unknown_member_error;
 use super::services;
 use super::{AgentTarget, percent_encode};
 use crate::cli_error::CliError;
 use crate::control::extractors::ApiError;
-use crate::daemon::{Access, Agent, HistoryEvent, SERVICE_KEY_PREFIX};
+use crate::daemon::{Access, Agent, HistoryEvent, LossCause, SERVICE_KEY_PREFIX};
 use crate::print::{NameResolver, escape_unprintable, member_name, quote_if_needed};
 use crate::terminal::{Color, EscapedText, should_use_color};
 use crate::unix_time::{from_unix_ms, to_unix_ms};
@@ -82,39 +81,43 @@ async fn explain_service(
     access: Access,
     name: &str,
 ) -> Result<DiagnosisReport, ApiError> {
-    let Agent { swim, feed, .. } = agent;
-    // After a timeout, the agent still explains the instances that it knows.
-    let _ = services::wait_for_catalog_ready(agent, "services").await;
-    // Ask before the lookup, because the sync may finish between the two.
-    let not_ready = (!feed.knows_cluster()).then(|| feed.not_ready_message(swim, "services"));
-    match (services::explain_service_health(agent, access, name).await, not_ready) {
+    let not_ready = services::require_whole_lists(agent, "services").await.err();
+    let report = services::explain_service_health(agent, access, name).await;
+    match (report.or_else(|| explain_lost_service(agent, name)), not_ready) {
         (Some(report), None) => Ok(report),
-        (Some(mut report), Some(reason)) => {
+        (Some(mut report), Some(_)) => {
+            let reason = agent.feed.not_ready_message(&agent.swim, "services");
             report.advice = format!("There may be more instances, because {reason}.");
             Ok(report)
         }
-        (None, Some(reason)) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason)),
-        (None, None) => explain_lost_service(agent, name).ok_or_else(|| unknown_member_error(name)),
+        (None, not_ready) => Err(not_ready.unwrap_or_else(|| unknown_member_error(name))),
     }
 }
 
-/// Explains a service that only dead members have registered.
+/// Explains a service that has no instance on a live member.
 fn explain_lost_service(agent: &Agent, name: &str) -> Option<DiagnosisReport> {
-    let members = agent.swim.members();
-    let has_lost = |member: &&MemberInfo| {
-        lost_services(agent, member).iter().any(|service| service.eq_ignore_ascii_case(name))
+    let lost = agent.outages.lost_instances(Some(name));
+    let since_unix_ms = lost.iter().map(|(_, it)| it.since_unix_ms).max()?;
+    let [dead, left] = [LossCause::Dead, LossCause::Left].map(|cause| {
+        let members = lost.iter().filter(|(_, it)| it.cause == cause);
+        let names = BTreeSet::from_iter(members.map(|(_, it)| escape_unprintable(&it.name)));
+        Vec::from_iter(names).join(", ")
+    });
+    let (status, explanation) = match (dead.is_empty(), left.is_empty()) {
+        (true, _) => ("without instances", format!("Its last members have left: {left}.")),
+        (_, true) => ("down", format!("All of its members are dead: {dead}.")),
+        _ => ("down", format!("These of its members are dead: {dead}. These have left: {left}.")),
     };
-    let describe = |member| escape_unprintable(&member_name(member));
-    let hosts: Vec<_> = members.iter().filter(has_lost).map(describe).collect();
-    (!hosts.is_empty()).then(|| DiagnosisReport {
+    Some(DiagnosisReport {
         name: name.to_owned(),
         address: None,
-        status: Some("a service, down".to_owned()),
-        since_unix_ms: 0,
+        status: Some(format!("a service, {status}")),
+        since_unix_ms,
         history: Vec::new(),
         diagnosis: Diagnosis::ServiceUnhealthy,
-        explanation: format!("All of its members are dead: {}.", hosts.join(", ")),
-        advice: "Run `swim why MEMBER` for each of them.".to_owned(),
+        explanation,
+        advice: "Start one of them, or run `swim remove MEMBER` for each that will not return."
+            .to_owned(),
     })
 }
 

@@ -53,14 +53,6 @@ pub fn read(arg: &Arg) -> Option<Result<Setting, CliError>> {
     })
 }
 
-/// Returns the empty value for an option if its variable is set, but empty.
-pub fn read_empty(option: &str) -> Option<Setting> {
-    let name = variable_name(option);
-    std::env::var_os(&name).filter(|_| non_empty_env_var(&name).is_none())?;
-    let (option, source) = (option.to_owned(), SettingSource::EnvVar(name));
-    Some(Setting { option, values: vec![OsString::new()], is_given: true, source })
-}
-
 fn parse_flag(text: &str) -> Result<bool, &'static str> {
     match &*unquote(text).to_ascii_lowercase() {
         "true" | "yes" | "on" | "1" => Ok(true),

@@ -30,10 +30,6 @@ const AGENT_SUBCOMMAND: &str = "agent";
 /// settings.
 const META_OPTIONS: [&str; 2] = ["config", "print-config"];
 
-/// An empty variable counts as unset, but for these options the empty value has a meaning. It does
-/// not override the config file, because a template may have left the variable empty.
-const LABEL_OPTIONS: [&str; 2] = ["label", "also-accept-label"];
-
 /// The options that select and print the agent's configuration.
 #[derive(clap::Args)]
 pub struct ConfigurationArgs {
@@ -49,8 +45,7 @@ pub struct ConfigurationArgs {
     /// In a variable, commas separate list items, and `\,` is a literal comma. Spaces and one pair
     /// of quotes around a value or an item are removed. Quote a value that contains ` # `, which
     /// would look like a comment. A flag is true, yes, on or 1, or false, no, off or 0, in either
-    /// case. An empty variable counts as unset, except that SWIM_LABEL= and SWIM_ALSO_ACCEPT_LABEL=
-    /// choose the empty label if the file sets none.
+    /// case. An empty variable counts as unset, because a template may have left it empty.
     ///
     /// In a path, ~/ is the home directory, but variables such as $HOME are not expanded. A
     /// duration is written as 250ms, 1.5s, 2m, 1h or 7d. The tag `role = "db"` is `role=db`; to
@@ -198,11 +193,6 @@ fn load_settings(lenient: &Command, given: &ArgMatches) -> Result<Vec<Setting>, 
         let mut in_file = toml_file::read(&path, lenient)?;
         in_file.retain(|setting| settings.iter().all(|other| other.option != setting.option));
         settings.extend(in_file);
-    }
-    for setting in LABEL_OPTIONS.into_iter().filter_map(environment::read_empty) {
-        if settings.iter().all(|other| other.option != setting.option) {
-            settings.push(setting);
-        }
     }
     let is_given =
         |arg: &&Arg| given.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine);

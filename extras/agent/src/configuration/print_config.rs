@@ -7,6 +7,7 @@ use clap::{Arg, ArgMatches};
 use toml_writer::{ToTomlValue, TomlStringBuilder};
 
 use super::{MergedCommandLine, configurable_options, is_flag, is_repeatable, option_to_cli_arg};
+use crate::daemon::definition::hide_header_values;
 
 /// An option's default value and where it came from, for defaults that depend on the profile or the
 /// host name.
@@ -78,7 +79,11 @@ fn toml_value(arg: &Arg, given: &ArgMatches) -> Option<String> {
     if is_flag(arg) {
         return Some(given.get_flag(id).to_string());
     }
-    let mut values = given.get_raw(id)?.map(|value| toml_string(&value.to_string_lossy()));
+    let values = given.get_raw(id)?.map(|value| value.to_string_lossy());
+    let mut values = values.map(|value| match id {
+        "service" => toml_string(&hide_header_values(&value)),
+        _ => toml_string(&value),
+    });
     match is_repeatable(arg) {
         true => Some(format!("[{}]", values.collect::<Vec<_>>().join(", "))),
         false => values.next(),

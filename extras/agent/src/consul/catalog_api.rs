@@ -99,12 +99,12 @@ pub async fn handle_request(
     // distance.
     let unsorted = CatalogQuery { near: None, ..query.clone() };
     let respond = |catalog: &Catalog, topic_index, is_synchronized: bool| {
+        if !is_synchronized && !query.is_about_this_agent(catalog, api) {
+            return Err(api.not_synchronized_error());
+        }
         let render = || unsorted.render_json(catalog, api);
         let mut response =
             lock(&api.cache).get_or_render(format!("{unsorted:?}"), topic_index, render)?;
-        if !is_synchronized && query.finds_nothing(catalog, api, &response.body) {
-            return Err(api.not_synchronized_error());
-        }
         if query.near.is_some() {
             response.body = query.render_json(catalog, api)?;
         }
@@ -241,24 +241,10 @@ impl CatalogQuery {
         }
     }
 
-    /// Returns `true` if `json`, the response to this query, says that the cluster has nothing that
-    /// matches. Only a synchronized agent can know that.
-    fn finds_nothing(&self, catalog: &Catalog, api: &ApiState, json: &[u8]) -> bool {
-        match self.endpoint {
-            CatalogEndpoint::Node | CatalogEndpoint::NodeServices | CatalogEndpoint::NodeChecks => {
-                self.find_node_with_services(catalog).is_none_or(|(node, services)| {
-                    services.is_empty() && node.member != api.agent.swim.id()
-                })
-            }
-            // Clients conclude from these lists that every other service is gone.
-            CatalogEndpoint::Services | CatalogEndpoint::ChecksWithStatus => true,
-            // Clients that ask for failing instances too are left with nothing to use.
-            CatalogEndpoint::Health if api.agent.catalog.service(&self.name).is_empty() => true,
-            CatalogEndpoint::Nodes
-            | CatalogEndpoint::Instances
-            | CatalogEndpoint::Health
-            | CatalogEndpoint::ServiceChecks => json == b"[]",
-        }
+    /// Returns whether the response is whole without the other members.
+    fn is_about_this_agent(&self, catalog: &Catalog, api: &ApiState) -> bool {
+        matches!(self.watch_topic(), WatchTopic::Node(name)
+            if catalog.find_node(name).is_some_and(|node| node.member == api.agent.swim.id()))
     }
 
     /// Returns the matching nodes, sorted by name, or by distance if the query has `near`.

@@ -43,7 +43,7 @@ pub async fn handle_request(
     nodes.sort_by_key(|node| &node.name);
     let entries: Vec<_> =
         nodes.iter().filter_map(|it| Some(entry(&it.name, coordinates.get(it.member)?))).collect();
-    if entries.is_empty() && !is_synchronized {
+    if (entries.is_empty() || name.is_empty()) && !is_synchronized {
         return Err(api.not_synchronized_error());
     }
     if entries.is_empty() && !name.is_empty() {

@@ -6,6 +6,7 @@ use humantime::format_duration;
 use swim_cluster::Cluster;
 use swim_tokio::{DisplayName, NodeId};
 
+use super::Outages;
 use super::keys::{KEYS_QUERY, KeyRequest, KeyResponse, KeyStore};
 
 /// The name of the query that tests whether members are reachable. Its response is empty.
@@ -23,12 +24,13 @@ pub struct Responder {
     swim: Cluster,
     started: Instant,
     keys: KeyStore,
+    outages: Outages,
 }
 
 impl Responder {
     /// Creates a responder. The reported uptime is measured from this call.
-    pub fn new(swim: Cluster, keys: KeyStore) -> Self {
-        Self { swim, started: Instant::now(), keys }
+    pub fn new(swim: Cluster, keys: KeyStore, outages: Outages) -> Self {
+        Self { swim, started: Instant::now(), keys, outages }
     }
 
     /// Returns `true` if `name` is a built-in query.
@@ -69,6 +71,9 @@ impl Responder {
     async fn handle_key_request(&self, payload: &[u8], from: NodeId) -> KeyResponse {
         let request = serde_json::from_slice(payload);
         let wants_new = matches!(request, Ok(KeyRequest::ListNew));
+        if let Ok(KeyRequest::Removed(id)) = request {
+            self.outages.forget(id);
+        }
         let applied = match request {
             Ok(request) => self.keys.handle_request(request, from).await,
             Err(_) => Err("unknown key request; the agent runs a different version".to_owned()),

@@ -16,11 +16,13 @@ mod handlers;
 mod health_transition_times;
 mod keys;
 mod leader_campaigns;
+mod outages;
 mod persistent_map;
 mod phi_monitors;
 pub mod poll_interval;
 mod query_reply;
 mod saved_data;
+mod saved_seeds;
 mod saved_state_entries;
 mod saved_tags;
 mod services;
@@ -28,6 +30,7 @@ pub mod shutdown;
 mod snapshot_map;
 pub mod sockets;
 pub mod sources;
+mod state_space;
 pub mod stats;
 mod suspend_detector;
 mod views_args;
@@ -45,7 +48,7 @@ pub use access_tokens::{Access, AccessTokens};
 pub use advertise_address::{AdvertiseAddress, refresh_advertised_address};
 pub use builtin_queries::{PING_QUERY, RTT_QUERY, Responder, UNKNOWN_QUERY_RESPONSE};
 pub use coordinate_cache::{CoordinateCache, Coordinates};
-pub use data_dir::{DataDir, DataDirArgs, Owner};
+pub use data_dir::{AcceptedKeys, ClusterIdentity, DataDir, DataDirArgs, Owner};
 pub use dns::DnsArgs;
 pub use encryption_args::EncryptionArgs;
 pub use event_printer::EventPrinter;
@@ -61,10 +64,12 @@ pub use keys::{
     KeyStore, fetch_missed_keys_on_rejoin, parse_key_id,
 };
 pub use leader_campaigns::{CampaignState, Campaigns};
+pub use outages::{LossCause, LostInstance, LostMember, Outages};
 pub use persistent_map::{ChangeError, ChangeSet};
 pub use phi_monitors::{MonitorArgs, PhiMonitors};
 pub use query_reply::Requester;
-pub use saved_data::SavedData;
+pub use saved_data::{Configured, SavedData, plain_entries};
+pub use saved_seeds::SavedSeeds;
 pub use saved_state_entries::{SavedEntry, SavedStateEntries};
 pub use saved_tags::{SavedTags, TagChange, Tags};
 pub use services::definition::{self, ServiceDefinition};
@@ -73,6 +78,7 @@ pub use services::{
     ServiceFilter, ServiceSelector, ServiceWithInitialChecks,
 };
 pub use sources::EventSources;
+pub use state_space::{StateEntry, StateSpace};
 pub use suspend_detector::SuspendDetector;
 pub use views_args::{ViewsArgs, disk_error, log_view_status};
 
@@ -86,6 +92,9 @@ pub struct Agent {
     pub tags: SavedTags,
     pub state: SavedStateEntries,
     pub services: LocalServices,
+    pub space: StateSpace,
+    pub seeds: SavedSeeds,
+    pub outages: Outages,
     pub health_transitions: HealthTransitionTimes,
     pub stats: stats::StatsRecorder,
     pub handlers: Handlers,

@@ -7,12 +7,11 @@ use std::sync::Arc;
 use base64ct::{Base64, Encoding};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use swim_cluster::Cluster;
-use swim_cluster::state::EntryError;
 use tokio::sync::Mutex;
 
-use super::data_dir::FileKind;
+use super::data_dir::{DataDir, FileKind};
 use super::persistent_map::{ChangeError, ChangeSet, PersistentMap};
+use super::state_space::{EntryChanges, StateEntry, StateSpace};
 use crate::cli_error::CliError;
 
 /// The file with the boot ID, which Linux regenerates on every boot.
@@ -61,7 +60,7 @@ impl SavedEntry {
         }
     }
 
-    fn value(&self) -> &[u8] {
+    pub fn value(&self) -> &[u8] {
         match &self.value {
             SavedValue::Text(text) => text.as_bytes(),
             SavedValue::Bytes(bytes) => bytes,
@@ -81,42 +80,47 @@ fn boot_id() -> Option<String> {
 pub struct SavedStateEntries(Arc<SavedStateEntriesInner>);
 
 struct SavedStateEntriesInner {
-    swim: Cluster,
+    space: StateSpace,
     entries: Mutex<PersistentMap<SavedEntry>>,
 }
 
 impl SavedStateEntries {
-    /// Publishes the configured entries and the saved ones in one update, so that they replace the
+    /// Reads the entries, without those of an earlier boot and those that `configured` overrides.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the file exists but cannot be used.
+    pub async fn load(
+        data_dir: &DataDir,
+        configured: &[(String, String)],
+    ) -> Result<PersistentMap<SavedEntry>, CliError> {
+        let mut saved = PersistentMap::<SavedEntry>::load(data_dir, FileKind::Entries)?;
+        let boot_id = boot_id();
+        saved.retain(|entry| entry.boot_id.is_none() || entry.boot_id == boot_id);
+        let configured = BTreeMap::from_iter(configured.iter().map(|(key, it)| (&**key, it)));
+        let is_overridden = |key: &str, entry: &SavedEntry| {
+            configured.get(key).is_some_and(|value| value.as_bytes() != entry.value())
+        };
+        saved.remove_overridden("--state", is_overridden).await;
+        Ok(saved)
+    }
+
+    /// Publishes the saved entries and all `others` in one update, so that they replace the
     /// previous run's entries without a gap.
     ///
     /// # Errors
     ///
-    /// Returns an error if an entry is invalid, or if the entries are too large together.
+    /// Returns an error if the entries have not passed
+    /// [`validate_size`](super::SavedData::validate_size), or if the member has stopped.
     pub async fn start(
-        swim: &Cluster,
-        mut saved: PersistentMap<SavedEntry>,
-        configured: &[(String, String)],
+        space: StateSpace,
+        saved: PersistentMap<SavedEntry>,
+        mut others: EntryChanges,
     ) -> Result<Self, CliError> {
-        let boot_id = boot_id();
-        saved.retain(|entry| entry.boot_id.is_none() || entry.boot_id == boot_id);
-        let configured = configured.iter().map(|(key, value)| (&**key, Some(value.as_bytes())));
-        let configured: BTreeMap<_, _> = configured.collect();
-        let is_overridden = |key: &str, entry: &SavedEntry| {
-            configured.get(key).is_some_and(|value| *value != Some(entry.value()))
-        };
-        saved.remove_overridden("--state", is_overridden).await;
-        let previous = saved.values().iter().map(|(key, entry)| (&**key, Some(entry.value())));
-        if let Err(error) = swim.entries().update(configured.into_iter().chain(previous)).await {
-            return Err(match saved.values().is_empty() {
-                true => CliError::Usage(format!("--state: {error}")),
-                false => {
-                    let reason = format!("together with --state and the services, {error}");
-                    saved.data_dir().unusable_value(FileKind::Entries, &reason)
-                }
-            });
-        }
-        let entries = Mutex::new(saved);
-        Ok(Self(Arc::new(SavedStateEntriesInner { swim: swim.clone(), entries })))
+        let entries = saved.values().iter();
+        others.extend(entries.map(|(key, it)| (key.clone(), Some(StateEntry::plain(it.value())))));
+        space.start(others).await.map_err(CliError::Runtime)?;
+        Ok(Self(Arc::new(SavedStateEntriesInner { space, entries: Mutex::new(saved) })))
     }
 
     /// Atomically applies a change to the agent's state entries, and saves it.
@@ -128,9 +132,7 @@ impl SavedStateEntries {
     pub async fn apply_change(&self, change: ChangeSet<SavedEntry>) -> Result<(), ChangeError> {
         let mut entries = self.0.entries.lock().await;
         entries.data_dir().claim().await.map_err(ChangeError::NotSaved)?;
-        let deleted = change.delete.iter().map(|key| (key, None));
-        let set = change.set.iter().map(|(key, entry)| (key, Some(entry.value())));
-        self.0.swim.entries().update(deleted.chain(set)).await?;
+        self.publish(&change, SavedEntry::value).await.map_err(ChangeError::Rejected)?;
         entries.apply_in_memory(change);
         let saving = entries.save();
         drop(entries);
@@ -142,19 +144,29 @@ impl SavedStateEntries {
     ///
     /// # Errors
     ///
-    /// Returns [`EntryError`] if the state is too large, or if the agent has stopped.
+    /// Returns the reason if the state is too large, or if the agent has stopped.
     pub async fn apply_config_change(
         &self,
         before: &[(String, String)],
         now: &[(String, String)],
-    ) -> Result<(), EntryError> {
+    ) -> Result<(), String> {
         let entries = self.0.entries.lock().await;
         let [before, now] =
             [before, now].map(|pairs| pairs.iter().map(|(key, it)| (&**key, &**it)));
-        let ChangeSet { delete, set } = entries.changes_from_config_reload(before, now);
-        let deleted = delete.iter().map(|key| (key, None));
-        let set = set.iter().map(|(key, value)| (key, Some(value)));
-        self.0.swim.entries().update(deleted.chain(set)).await
+        self.publish(&entries.changes_from_config_reload(before, now), String::as_bytes).await
+    }
+
+    async fn publish<V>(
+        &self,
+        change: &ChangeSet<V>,
+        bytes: fn(&V) -> &[u8],
+    ) -> Result<(), String> {
+        let mut entries =
+            EntryChanges::from_iter(change.delete.iter().map(|it| (it.clone(), None)));
+        for (key, value) in &change.set {
+            entries.insert(key.clone(), Some(StateEntry::plain(bytes(value))));
+        }
+        self.0.space.update(entries).await
     }
 
     /// Saves the entries, unless the file has them.

@@ -3,10 +3,9 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, UdpSocket};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, ChildStderr, ChildStdout, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc::Receiver;
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -207,14 +206,6 @@ fn an_agent_with_a_data_directory_restarts_with_a_later_epoch() {
     assert!(epoch_of(&second) > before);
     second.close_stdin();
     assert_eq!(second.wait_for_exit().code(), Some(0));
-
-    let file = state_file(&directory);
-    fs::write(&file, "torn").unwrap();
-    let mut third = Agent::start("a", &keeping);
-    let reason = third.wait_for("data_error")["reason"].as_str().unwrap().to_owned();
-    assert!(reason.contains(file.to_str().unwrap()) && reason.contains("ignored"), "{reason}");
-    third.close_stdin();
-    assert_eq!(third.wait_for_exit().code(), Some(0));
 }
 
 #[cfg(unix)]
@@ -240,20 +231,6 @@ fn a_paused_agent_suspects_no_member_and_learns_that_it_was_declared_dead() {
     assert_eq!(paused.wait_for_exit().code(), Some(0));
     other.close_stdin();
     assert_eq!(other.wait_for_exit().code(), Some(0));
-}
-
-/// Returns the path of the state file, ignoring the temporary file.
-fn state_file(directory: &Path) -> PathBuf {
-    let paths = || fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let is_state = |path: &PathBuf| path.extension().is_some_and(|end| end == "state");
-        if let Some(file) = paths().find(is_state) {
-            return file;
-        }
-        assert!(Instant::now() < deadline, "{:?}", paths().collect::<Vec<_>>());
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod availability;
 mod conformance;
+mod outages;
 mod unsynchronized;
 
 use std::fs;

@@ -237,16 +237,12 @@ fn an_agent_on_loopback_says_why_it_does_not_reach_another_machine() {
         event["reason"].as_str().unwrap().contains("bound to the loopback address 127.0.0.1:"),
         "{event}"
     );
-    machine.output(&["state", "set", "grpc=1"]);
-    for command in [&["members"][..], &["state", "find", "grpc"]] {
-        let output = machine.swim(command);
-        assert_eq!(output.status.code(), Some(0), "{command:?}");
-        let warning = text(&output.stderr);
-        assert!(
-            warning.contains("the agent is isolated") && warning.contains("192.0.2.1"),
-            "{warning}"
-        );
-    }
+    let warning = text(&machine.swim(&["members"]).stderr);
+    assert!(
+        warning.contains("the agent is isolated") && warning.contains("192.0.2.1"),
+        "{warning}"
+    );
+    assert!(machine.failure(&["state", "find", "grpc"], 1).contains("192.0.2.1"));
 }
 
 #[test]

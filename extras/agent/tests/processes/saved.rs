@@ -163,6 +163,11 @@ fn entries_that_no_longer_fit_prevent_the_start_and_are_kept() {
     fs::write(&settings, format!("state = ['other={}']", "y".repeat(700 << 10))).unwrap();
     let error = refusal(&machine, &directory, &["--config", &settings]);
     assert!(error.contains(".entries") && error.contains("--state"), "{error}");
+    assert!(error.ends_with(&refusal(
+        &machine,
+        &directory,
+        &["--config", &settings, "--print-config"]
+    )));
     machine.start("a", &options);
     assert_eq!(machine.output(&["state", "get", "plan"]).len(), 700 << 10);
 }
@@ -289,6 +294,40 @@ fn the_default_directory_keeps_changes_and_the_lamport_time_but_no_peers() {
     stop(&mut machine);
     start_with_default(&mut machine, &home, &["--name", "a", "--no-data-dir"]);
     assert!(!machine.output(&["services", "--agent", "a"]).contains("web"));
+}
+
+#[test]
+fn a_join_survives_a_restart_in_its_own_cluster_only() {
+    let mut machine = Machine::new("saved-join");
+    let home = machine.runtime.join("state");
+    let seed = machine.start("seed", &["--service", "web no-check"]);
+    start_with_default(&mut machine, &home, &["--name", "a"]);
+    machine.output(&["join", &seed, "--agent", "a"]);
+    machine.output(&["tags", "--set", "role=db", "--agent", "a"]);
+    let too_many = [&["join", "--agent", "a"][..], &[&*seed; 65]].concat();
+    assert!(machine.failure(&too_many, 1).contains("at most 64"));
+    stop(&mut machine);
+    let before = contents(&home.join("swim"));
+
+    start_with_default(&mut machine, &home, &["--name", "a", "--label", "other"]);
+    assert_eq!(machine.output(&["tags", "--agent", "a"]).trim(), "");
+    wait_until(|| machine.swim(&["services", "--agent", "a"]).status.success());
+    stop(&mut machine);
+    let errors = std::io::read_to_string(machine.agents[2].stderr.take().unwrap()).unwrap();
+    assert!(errors.contains("another label or key"), "{errors}");
+    assert!(contents(&home.join("swim")) == before);
+
+    start_with_default(&mut machine, &home, &["--name", "a"]);
+    assert!(machine.output(&["services", "--agent", "a"]).contains("web"));
+}
+
+#[test]
+fn a_damaged_state_file_prevents_the_start() {
+    let machine = Machine::new("saved-damaged-state");
+    let directory = stored_directory(&machine);
+    fs::write(directory.join(format!("{}.state", id())), "torn").unwrap();
+    let error = refusal(&machine, &directory, &[]);
+    assert!(error.contains(".state") && error.contains("move it away"), "{error}");
 }
 
 #[test]

@@ -179,14 +179,20 @@ fn options_override_variables_and_variables_override_the_file() {
 }
 
 #[test]
-fn an_empty_variable_sets_the_empty_label_unless_the_file_has_one() {
-    let variables = [("SWIM_LABEL", ""), ("SWIM_ALSO_ACCEPT_LABEL", "")];
-    let file = Settings::new("labels", "label = 'prod'");
-    let printed = print_config(&["--config", file.path()], &variables);
-    assert!(printed.contains("\nlabel = \"prod\""), "{printed}");
-    assert_lines(&printed, &["also-accept-label = \"\"  # SWIM_ALSO_ACCEPT_LABEL"]);
-    assert_lines(&print_config(&[], &variables), &["label = \"\"  # SWIM_LABEL"]);
-    assert!(!print_config(&[], &[]).contains("label = "));
+fn an_empty_variable_sets_no_label_but_an_empty_option_does() {
+    let variables = [("SWIM_LABEL", ""), ("SWIM_ALSO_ACCEPT_LABEL", "\"\"")];
+    assert!(!print_config(&[], &variables).contains("label = "));
+    assert_lines(&print_config(&["--label", ""], &variables), &["label = \"\"  # --label"]);
+}
+
+#[test]
+fn the_printed_configuration_has_no_value_of_a_header() {
+    let service = "web:80 http=/ header=Authorization='Bearer secret' 'header=X-Key=secret' \
+                   notes='a  b' check=c script=echo header.txt";
+    let printed = print_config(&[], &[("SWIM_SERVICE", service)]);
+    let expected = "web:80 http=/ header=Authorization=(hidden) header=X-Key=(hidden) notes='a  b' \
+                    check=c script=echo header.txt";
+    assert!(printed.contains(expected) && !printed.contains("secret"), "{printed}");
 }
 
 #[cfg(unix)]

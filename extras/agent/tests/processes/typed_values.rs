@@ -52,7 +52,6 @@ fn a_value_with_one_meaning_has_that_meaning() {
         (Variable("SWIM_TAG", "a='b c=d', e = f"), r#"tag = ["a='b c=d'", "e = f"]"#),
         (Variable("SWIM_LABEL", "“prod”\r"), r#"label = "prod""#),
         (Variable("SWIM_LABEL", "\"a # b\""), r#"label = "a # b""#),
-        (Variable("SWIM_LABEL", "\"\""), r#"label = """#),
         (Variable("SWIM_PROBE_INTERVAL", "\r"), r#"probe-interval = "1s""#),
         (Variable("SWIM_COORDINATES", "True"), "coordinates = true"),
         (Variable("SWIM_COORDINATES", "'YES'\r"), "coordinates = true"),

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::FairMutex;
 use swim_messages::Queries;
 use swim_protocol::NodeId;
 use swim_tokio::MemberInfo;
@@ -24,11 +24,11 @@ pub(crate) struct SharedMessaging {
     pub subscribers: MessageSubscribers,
     /// How long to wait for message acknowledgments and query responses.
     pub timeout: Duration,
-    pub queries: Mutex<Queries<Sender<Response>>>,
+    pub queries: FairMutex<Queries<Sender<Response>>>,
     /// Generates the sequence numbers of queries.
-    pub rng: Mutex<fastrand::Rng>,
+    pub rng: FairMutex<fastrand::Rng>,
     /// The Lamport clock, on its way from and to the data directory.
-    pub lamport_clock: Mutex<u64>,
+    pub lamport_clock: FairMutex<u64>,
 }
 
 impl SharedMessaging {
@@ -39,9 +39,9 @@ impl SharedMessaging {
             endpoint: OnceLock::new(),
             subscribers: MessageSubscribers::new(capacity, options.messages.is_some()),
             timeout: settings.timeout,
-            queries: Mutex::default(),
-            rng: Mutex::new(fastrand::Rng::with_seed(seed)),
-            lamport_clock: Mutex::default(),
+            queries: FairMutex::default(),
+            rng: FairMutex::new(fastrand::Rng::with_seed(seed)),
+            lamport_clock: FairMutex::default(),
         }
     }
 
@@ -61,13 +61,13 @@ impl SharedMessaging {
 #[derive(Debug)]
 pub(crate) struct MessageSubscribers {
     /// One mailbox per subscriber, or `None` if messaging is disabled or the member has stopped.
-    inboxes: Mutex<Option<Vec<Sender<Message>>>>,
+    inboxes: FairMutex<Option<Vec<Sender<Message>>>>,
     max_items: usize,
 }
 
 impl MessageSubscribers {
     fn new(max_items: usize, is_open: bool) -> Self {
-        let inboxes = Mutex::new(is_open.then(Vec::new));
+        let inboxes = FairMutex::new(is_open.then(Vec::new));
         Self { inboxes, max_items }
     }
 

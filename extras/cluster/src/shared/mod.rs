@@ -1,4 +1,7 @@
 //! State that the layers share with the handles.
+//!
+//! Each lock that the member's task takes is a `FairMutex`. A thread that reads in a loop would
+//! otherwise take it again before the task wakes, until the member is declared dead.
 
 pub(crate) mod message;
 pub(crate) mod messaging;
@@ -7,7 +10,7 @@ pub(crate) mod views;
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::FairMutex;
 use swim_tokio::unstable::Clock;
 
 use self::messaging::SharedMessaging;
@@ -28,6 +31,6 @@ pub(crate) struct Shared {
     /// Held from the check of a catalog's update until it is published, so that two updates cannot
     /// both take the last free space.
     pub catalog_updates: Arc<tokio::sync::Mutex<()>>,
-    pub counters: Arc<Mutex<LayerStats>>,
-    pub data_error: Mutex<Option<DataError>>,
+    pub counters: Arc<FairMutex<LayerStats>>,
+    pub data_error: FairMutex<Option<DataError>>,
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{FairMutex, FairMutexGuard};
 use swim_protocol::Instant;
 use swim_tokio::error::Closed;
 use swim_tokio::unstable::Clock;
@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 /// held.
 #[derive(Debug)]
 pub(crate) struct SharedViews {
-    state: Mutex<ViewsState>,
+    state: FairMutex<ViewsState>,
     pub clock: Clock,
     /// Wakes the runner after a handle has modified the state, or a save to disk has finished.
     wakeups: mpsc::Sender<()>,
@@ -69,7 +69,7 @@ impl SharedViews {
             retiring: BTreeSet::new(),
         };
         let changed = watch::Sender::new(());
-        Self { state: Mutex::new(state), clock, wakeups, changed }
+        Self { state: FairMutex::new(state), clock, wakeups, changed }
     }
 
     pub(crate) fn wake_runner(&self) {
@@ -77,7 +77,7 @@ impl SharedViews {
         let _ = self.wakeups.try_send(());
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, ViewsState> {
+    pub(crate) fn lock(&self) -> FairMutexGuard<'_, ViewsState> {
         self.state.lock()
     }
 

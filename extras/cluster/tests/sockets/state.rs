@@ -6,6 +6,7 @@ mod services;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use swim_cluster::Cluster;
@@ -415,4 +416,28 @@ async fn members_that_miss_a_seed_do_not_make_each_other_synchronized() {
     assert!(a.sees(b.id(), Status::Alive) && !b.swim.entries().is_synchronized());
     a.swim.bootstrap().await.unwrap();
     completes("the other one", b.swim.entries().wait_synchronized()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_thread_that_reads_in_a_loop_does_not_starve_the_member() {
+    // The member's task takes the lock a few dozen times for a change.
+    const MAX_READS: usize = 1_000;
+    let peer = Peer::start(builder("busy").entry("key", "1")).await;
+    let (entries, id) = (peer.swim.entries(), peer.id());
+    let flags = std::sync::Arc::new((AtomicBool::new(false), AtomicBool::new(false)));
+    let (reader_entries, reader_flags) = (entries.clone(), std::sync::Arc::clone(&flags));
+    let reader = std::thread::spawn(move || {
+        let (is_done, is_reading) = &*reader_flags;
+        (0..MAX_READS).any(|_| {
+            reader_entries.for_each(id, "", |_, _| {
+                is_reading.store(true, SeqCst);
+                std::thread::sleep(Duration::from_millis(5));
+            });
+            is_done.load(SeqCst)
+        })
+    });
+    eventually("the reader runs", || flags.1.load(SeqCst)).await;
+    entries.set("key", "2").await.unwrap();
+    flags.0.store(true, SeqCst);
+    assert!(reader.join().unwrap(), "the change has waited for all reads");
 }

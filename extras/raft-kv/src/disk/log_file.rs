@@ -87,12 +87,13 @@ impl SavedLog {
                 )),
             }
         }
-        if self.has_lost_records() {
-            self.warnings.push(format!(
-                "{log} has lost its last {} bytes, which had been synced; writes that no other \
-                 node has are lost",
+        // The node may have promised votes and entries that it no longer knows of.
+        if self.len < self.synced_len {
+            let reason = format!(
+                "it is missing its last {} bytes, which had been synced; {RESTORE}",
                 self.synced_len - self.len
-            ));
+            );
+            return Err(file_error(&self.path, reason));
         }
         if !self.torn.is_empty() {
             self.warnings.push(format!(
@@ -109,10 +110,6 @@ impl SavedLog {
 
     pub fn is_empty(&self) -> bool {
         self.len == 0
-    }
-
-    pub fn has_lost_records(&self) -> bool {
-        self.len < self.synced_len
     }
 
     pub fn warnings(&self) -> &[String] {

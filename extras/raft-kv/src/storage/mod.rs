@@ -8,11 +8,11 @@
 //! | `snapshot` | all values, as JSON | 4 GiB |
 //!
 //! A node refuses to start if another node uses the directory, if the log or snapshot is damaged or
-//! lost, or if a file is too large, belongs to another user or has a later format version.
+//! lost, if the log lacks records that had been synced, or if a file is too large, belongs to
+//! another user or has a later format version.
 //!
-//! If only the end of the log is missing, the node prints a warning on standard output, starts, and
-//! gets the entries from the leader. It moves a partial last record, as a crash can leave it, to
-//! `log.torn.N`.
+//! A crash can leave a partial last record, which was never synced. The node prints a warning on
+//! standard output, moves the record to `log.torn.N`, and starts.
 
 #[cfg(test)]
 mod tests;
@@ -44,7 +44,7 @@ impl SavedData {
             return Err(file_error(snapshot.path(), reason));
         }
         // Without its log, this node could vote twice in one term.
-        if log.is_empty() && (applied.is_some() || log.has_lost_records()) {
+        if log.is_empty() && applied.is_some() {
             let reason = format!("it is missing, or has lost all of its records; {RESTORE}");
             return Err(file_error(log.path(), reason));
         }

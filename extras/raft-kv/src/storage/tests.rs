@@ -85,7 +85,8 @@ fn a_released_length_file_reveals_a_log_that_has_lost_synced_lines() {
     for (lost_lines, is_whole) in [(0, true), (1, true), (2, false)] {
         let kept = log.split_inclusive('\n').take(log.lines().count() - lost_lines);
         directory.write("log", String::from_iter(kept).as_bytes());
-        assert_eq!(directory.complaints().is_empty(), is_whole, "{lost_lines}");
+        assert_eq!(SavedData::read(&directory.0).is_ok(), is_whole, "{lost_lines}");
+        assert_eq!(directory.complaints().contains(RESTORE), !is_whole, "{lost_lines}");
     }
 }
 

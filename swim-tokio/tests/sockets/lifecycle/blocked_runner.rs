@@ -307,3 +307,24 @@ fn an_idle_runner_that_blocks_in_a_call_is_overdue() {
         completes("the return", swim.wait_synchronized()).await.unwrap();
     });
 }
+
+#[test]
+fn a_blocked_layer_does_not_block_the_thread_that_waits_for_its_output() {
+    let runtime = runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    runtime.unwrap().block_on(async {
+        let (builder, layer) = builder("a").add_layer(());
+        let _swim = builder.start().await.unwrap();
+        let ((unblock, release), (blocks, is_blocked)) = (mpsc::channel::<()>(), mpsc::channel());
+        let caller = layer.clone();
+        let block = move |(): &mut (), _: &mut LayerContext<'_, _, _>| {
+            blocks.send(()).unwrap();
+            _ = release.recv_timeout(DEADLINE);
+        };
+        tokio::spawn(async move { caller.call(block).await });
+        is_blocked.recv_timeout(DEADLINE).unwrap();
+        let mut output = Box::pin(layer.wait_for(|()| Some(())));
+        assert!(output.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        drop(unblock);
+        completes("the output", output).await.unwrap();
+    });
+}

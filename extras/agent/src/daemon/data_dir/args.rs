@@ -8,22 +8,24 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::files::{FileKind, LockState, MemberFiles};
+use super::files::{FileKind, LockState};
 use super::owner::{Owner, SavedRun};
-use super::{DataDir, OpenDataDir, PendingClaim, default_location};
+use super::{DataDir, OpenDataDir, PendingClaim, cluster, default_location};
 use crate::cli_error::CliError;
 use crate::stderr;
 
 /// How long a start waits for the previous process, which saves its last changes after it has left.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(20);
+/// A directory that many hosts share has the runs of all of them.
+const MAX_REPORTED_RUNS: usize = 5;
 
 /// Options for saving data across restarts.
 #[derive(clap::Args)]
 pub struct DataDirArgs {
-    /// Save the changes made with `swim tags`, `swim state` and `swim service` in this directory.
-    /// Unlike the default directory, it also keeps the known members, so that a restarted agent
-    /// rejoins its cluster without --join. [default: ~/.local/state/swim on Linux]
+    /// Save the changes made with `swim tags`, `swim state`, `swim service` and `swim join` in this
+    /// directory. Unlike the default directory, it also keeps the known members, so that a
+    /// restarted agent rejoins its cluster without a seed. [default: ~/.local/state/swim on Linux]
     ///
     /// The default is `swim` in $XDG_STATE_HOME or ~/.local/state on Linux, in
     /// ~/Library/Application Support on macOS, and in %LOCALAPPDATA% on Windows. If the agent
@@ -39,16 +41,24 @@ pub struct DataDirArgs {
     ///
     /// Each name has its own files, ID.KIND, so agents with --name can share a directory. Agents
     /// with the same name get separate subdirectories of the default one if they run at the same
-    /// time, or have different labels and addresses. Without --name, different ports are enough,
-    /// and the files follow the host when its name changes, as in a new container. A voter then
-    /// becomes a new voter, so give it a fixed --name. Under a new --name or --data-dir, the agent
-    /// starts afresh, and says which files it has left behind.
+    /// time. Without --name, different ports are enough. Under a new --name or --data-dir, the
+    /// agent starts afresh, and says which files it has left behind.
+    ///
+    /// Files belong to one cluster. The agent continues from them if it shares a label with the
+    /// run that saved them, and also a key, unless both accept cleartext. That holds for each step
+    /// of a rotation. Otherwise it leaves them as they are, and starts afresh in a subdirectory
+    /// such as `cluster-2`.
+    ///
+    /// Without --name, the files follow the host when its name changes, as in a new container, but
+    /// not if an IP address in --bind or --advertise changes too. They are moved if such an address
+    /// stays the same, and otherwise copied, because they may be those of a second host. A voter
+    /// becomes a new voter, so give it a fixed --name.
     ///
     /// If --tag, --state or --service overrides a saved value, the agent reports that, and keeps
     /// the former file as `*.overridden`. The agent refuses to start, and names the remedy, if a
     /// file belongs to another user except root, comes from a later release or is damaged, or if it
-    /// cannot tell whose changes a file has. Damaged files of members and votes do not stop it: it
-    /// keeps them as `*.damaged`, joins through its seeds, and becomes a new voter.
+    /// cannot tell whose changes a file has. Damaged votes do not stop it: it keeps them as
+    /// `*.damaged`, and becomes a new voter.
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 
@@ -74,19 +84,9 @@ impl DataDirArgs {
     pub async fn open(&self, agent: &Owner) -> Result<DataDir, CliError> {
         let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {
-            let directory = match &self.data_dir {
-                Some(directory) => directory.clone(),
-                None if self.no_data_dir => return Ok(DataDir::Disabled),
-                None => match default_location::base_directory() {
-                    Ok(base) => match default_location::choose(&base, agent)? {
-                        Some(directory) => directory,
-                        None => {
-                            let reason = "other agents with this name use the default directory";
-                            return Ok(DataDir::Unavailable(reason.into()));
-                        }
-                    },
-                    Err(reason) => return Ok(DataDir::Unavailable(reason.into())),
-                },
+            let directory = match self.choose_directory(agent)? {
+                Ok(directory) => directory,
+                Err(without_directory) => return Ok(without_directory),
             };
             let previous = agent.find_previous_run(&directory)?;
             let is_default = self.data_dir.is_none();
@@ -94,9 +94,11 @@ impl DataDirArgs {
                 agent.check_first_start(&directory, is_default)?;
             }
             if let Some(open) = try_lock(&directory, agent, previous.as_ref(), is_default) {
-                match previous {
-                    Some(previous) => report_move(agent, &previous),
-                    None => report_changes_left_behind(agent, &directory),
+                previous.iter().for_each(|previous| report_move(agent, previous));
+                // Another host name may have made changes to a copy of this agent's files.
+                let was_copied = |it: Owner| agent.follows_host && !it.follows_host;
+                if previous.is_none_or(|run| run.owner.is_some_and(was_copied)) {
+                    report_data_left_behind(agent, &directory, self.data_dir.as_deref());
                 }
                 return Ok(DataDir::Open(Arc::new(open)));
             }
@@ -109,6 +111,34 @@ impl DataDirArgs {
             sleep(LOCK_RETRY_DELAY).await;
         }
     }
+
+    /// Returns the files that `agent` would start from, for reading only. Another process may be
+    /// using them.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if it is unclear which files belong to this agent.
+    pub fn peek(&self, agent: &Owner) -> Result<DataDir, CliError> {
+        let Ok(directory) = self.choose_directory(agent)? else { return Ok(DataDir::Disabled) };
+        let mut open = OpenDataDir::new(&directory, agent, agent.find_previous_run(&directory)?);
+        open.claim = Arc::new(Mutex::new(PendingClaim { is_released: true, ..Default::default() }));
+        Ok(DataDir::Open(Arc::new(open)))
+    }
+
+    /// Returns the directory of `agent`, or why it has none.
+    fn choose_directory(&self, agent: &Owner) -> Result<Result<PathBuf, DataDir>, CliError> {
+        let unavailable = |reason: &str| DataDir::Unavailable(reason.into());
+        Ok(match &self.data_dir {
+            Some(directory) => Ok(cluster::choose(directory, agent)?.0),
+            None if self.no_data_dir => Err(DataDir::Disabled),
+            None => match default_location::base_directory() {
+                Ok(base) => default_location::choose(&base, agent)?.ok_or_else(|| {
+                    unavailable("other agents with this name use the default directory")
+                }),
+                Err(reason) => Err(unavailable(&reason)),
+            },
+        })
+    }
 }
 
 /// Returns `None` while another agent uses the files.
@@ -118,20 +148,11 @@ fn try_lock(
     previous: Option<&SavedRun>,
     is_default: bool,
 ) -> Option<OpenDataDir> {
-    let files = agent.files_in(directory);
-    let former = previous.map(|run| run.files.clone()).filter(|former| former.id != files.id);
-    let LockState::Free(lock) = files.try_lock() else { return None };
-    let former_state = former.as_ref().map_or(LockState::Free(None), MemberFiles::try_lock);
+    let mut open =
+        OpenDataDir { is_default, ..OpenDataDir::new(directory, agent, previous.cloned()) };
+    let LockState::Free(lock) = open.files.try_lock() else { return None };
+    let former_state = open.former.as_ref().map_or(LockState::Free(None), |it| it.files.try_lock());
     let LockState::Free(former_lock) = former_state else { return None };
-    let mut open = OpenDataDir {
-        owner: Owner { location: files.location(), ..agent.clone() },
-        files,
-        former,
-        is_default,
-        was_writable: false,
-        is_claimed: false.into(),
-        claim: Arc::default(),
-    };
     let mut pending = PendingClaim { lock, former_lock, ..PendingClaim::default() };
     if is_default {
         // The lock cannot wait for the start, because other agents must choose another directory.
@@ -149,32 +170,53 @@ fn report_move(agent: &Owner, previous: &SavedRun) {
     let is_renamed = previous.files.id != agent.files_in(&previous.files.directory).id;
     let has_new_address = previous.owner.as_ref().is_some_and(|it| it.bind != agent.bind);
     if is_renamed || (has_new_address && previous.files.has_changes()) {
-        let votes = match is_renamed && previous.files.has(FileKind::Votes) {
-            true => ", but not from its votes; give a voter a fixed --name",
-            false => "",
-        };
-        stderr::print_message(&format!("this agent continues from the data of {previous}{votes}"));
+        let mut message = format!("this agent continues from the data of {previous}");
+        if is_renamed && previous.files.has(FileKind::Votes) {
+            message += ", but not from its votes; give a voter a fixed --name";
+        }
+        if is_renamed && !previous.is_movable_to(agent) {
+            let own = agent.files_in(&previous.files.directory);
+            message += &format!(
+                ". It copies the files, because they may be those of a second host. If they are, \
+                 stop this agent and delete {own}; if not, you can delete the originals"
+            );
+        }
+        stderr::print_message(&message);
     }
 }
 
-/// At a first start, names the changes of agents with the same name or address. It may be the same
-/// agent, with a new `--name`, `--data-dir`, port or label.
-fn report_changes_left_behind(agent: &Owner, directory: &Path) {
-    let mut directories = BTreeSet::from([directory.to_owned()]);
-    if let Ok(base) = default_location::base_directory() {
-        directories.extend(default_location::candidates(&base, agent));
-    }
-    let is_similar = |it: &Owner| {
+/// Names the files of runs that may have been this agent, with another cluster, `--name`,
+/// `--data-dir`, host name or address.
+fn report_data_left_behind(agent: &Owner, directory: &Path, given: Option<&Path>) {
+    let own = agent.files_in(directory);
+    let default = default_location::base_directory().ok();
+    let defaults = default.iter().flat_map(|base| default_location::candidates(base, agent));
+    let bases = defaults.chain(given.map(Path::to_owned));
+    let directories = BTreeSet::from_iter(bases.flat_map(|base| cluster::directories(&base)));
+    let is_similar = |run: &SavedRun| {
+        let Some(it) = &run.owner else { return false };
         let has_same_address = it.bind == agent.bind && it.bind.port() != 0;
-        it.name == agent.name || has_same_address
+        let may_be_renamed =
+            it.follows_host && agent.follows_host && run.files.directory == directory;
+        it.name == agent.name || has_same_address || may_be_renamed
     };
-    for run in directories.iter().flat_map(|directory| SavedRun::list(directory)) {
-        if run.files.has_changes() && run.owner.as_ref().is_some_and(is_similar) {
-            stderr::print_message(&format!(
-                "this agent starts without the changes of {run}; if they are its own, stop it and \
-                 rename those files to {}",
-                agent.files_in(directory)
+    let runs = directories.iter().flat_map(|directory| SavedRun::list(directory));
+    let runs = runs.filter(|run| (run.files.id, &*run.files.directory) != (own.id, directory));
+    let messages = runs.filter(is_similar).filter_map(|run| {
+        if run.files.id == own.id && run.is_of_other_cluster(agent) && run.has_data() {
+            return Some(format!(
+                "this agent starts without the data of {run}, which belongs to a cluster with \
+                 another label or key. Its own files are {own}. If it is the same cluster, stop \
+                 the agent and delete {}",
+                run.files.path(FileKind::Owner).display()
             ));
         }
-    }
+        (run.files.has_changes() && !run.is_of_other_cluster(agent)).then(|| {
+            format!(
+                "this agent starts without the changes of {run}; if they are its own, stop it and \
+                 rename those files to {own}"
+            )
+        })
+    });
+    messages.take(MAX_REPORTED_RUNS).for_each(|message| stderr::print_message(&message));
 }

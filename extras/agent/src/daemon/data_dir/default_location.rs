@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use etcetera::BaseStrategy;
 
+use super::cluster;
 use super::owner::{Owner, SavedRun};
 use crate::cli_error::CliError;
 
@@ -39,21 +40,21 @@ pub fn candidates(base: &Path, agent: &Owner) -> [PathBuf; 3] {
 
 /// Returns the directory of `agent`, or `None` if other agents occupy all that it could use.
 ///
-/// An agent keeps its directory when its label or its IP address changes. With `--name`, it also
-/// keeps it when its port changes.
+/// An agent keeps its directory when its IP address changes. With `--name`, it also keeps it when
+/// its port changes.
 ///
 /// # Errors
 ///
 /// Returns an error if the agent has a new address, and could be any of several stopped agents.
 pub fn choose(base: &Path, agent: &Owner) -> Result<Option<PathBuf>, CliError> {
     let (mut runs, mut unused) = (Vec::new(), Vec::new());
-    for directory in candidates(base, agent) {
-        match agent.find_previous_run(&directory)? {
-            Some(mut run) => {
+    for candidate in candidates(base, agent) {
+        match cluster::choose(&candidate, agent)? {
+            (_, Some(mut run)) => {
                 run.owner.take_if(|owner| owner.location != run.files.location());
                 runs.push(run);
             }
-            None => unused.push(directory),
+            (directory, None) => unused.push(directory),
         }
     }
     // If such an agent is still running, it is the previous process, and it is about to exit.
@@ -64,10 +65,8 @@ pub fn choose(base: &Path, agent: &Owner) -> Result<Option<PathBuf>, CliError> {
     if let Some(run) = runs.iter().find(has_same_address) {
         return Ok(Some(run.files.directory.clone()));
     }
-    let is_other_agent = |it: &Owner| {
-        let is_known_by_port = it.is_host_name && agent.is_host_name;
-        it.label != agent.label || (is_known_by_port && it.bind.port() != agent.bind.port())
-    };
+    let is_other_agent =
+        |it: &Owner| it.follows_host && agent.follows_host && it.bind.port() != agent.bind.port();
     runs.retain(|run| !run.owner.as_ref().is_some_and(is_other_agent) && !run.files.is_in_use());
     if runs.len() > 1 && runs.iter().any(|run| run.files.has_changes()) {
         let runs: Vec<_> = runs.iter().map(SavedRun::to_string).collect();

@@ -1,6 +1,7 @@
 //! The files that one member has in a data directory, which are named `ID.KIND`.
 
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
@@ -21,6 +22,10 @@ pub enum FileKind {
     Services,
     Maintenance,
     Reports,
+    /// The seeds of `swim join`.
+    Seeds,
+    /// The services of dead members.
+    Outages,
     /// The [`Owner`](super::owner::Owner).
     Owner,
     /// An empty file that the running agent locks.
@@ -33,8 +38,8 @@ pub enum FileKind {
 
 impl FileKind {
     /// The files with changes that the agent has confirmed to a client.
-    pub const CHANGES: [Self; 5] =
-        [Self::Tags, Self::Entries, Self::Services, Self::Maintenance, Self::Reports];
+    pub const CHANGES: [Self; 6] =
+        [Self::Tags, Self::Entries, Self::Services, Self::Maintenance, Self::Reports, Self::Seeds];
 }
 
 /// Prints the file's extension.
@@ -46,6 +51,8 @@ impl fmt::Display for FileKind {
             Self::Services => "services",
             Self::Maintenance => "pauses",
             Self::Reports => "reports",
+            Self::Seeds => "seeds",
+            Self::Outages => "outages",
             Self::Owner => "owner",
             Self::Lock => "lock",
             Self::State => "state",
@@ -147,6 +154,13 @@ pub fn write(path: &Path, value: &impl Serialize) -> io::Result<()> {
         return Err(io::Error::other(format!("the file would exceed {MAX_JSON_LEN} bytes")));
     }
     private_file::replace(path, text)
+}
+
+/// Copies a file atomically and durably.
+pub fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    let mut contents = Vec::new();
+    private_file::open(from)?.read_to_end(&mut contents)?;
+    private_file::replace(to, contents)
 }
 
 /// Creates a data directory. The default one is never put into the home of another user, as with

@@ -1,12 +1,12 @@
 //! The agent's data directory. [`DataDirArgs::open`] finds the agent's files, and none of them is
 //! written until the agent has started and [claims](DataDir::claim) the directory.
 //!
-//! Tags, state entries, services, maintenance and TTL statuses have one file each, and a change
-//! replaces its file as a whole, so that a crash cannot damage it. Changes that arrive during a
-//! write share the next one, and TTL updates that keep their status are saved together. The help
-//! for `--data-dir` gives the cost.
+//! Each [kind of change](FileKind) has one file, and a change replaces its file as a whole, so that
+//! a crash cannot damage it. Changes that arrive during a write share the next one, and TTL updates
+//! that keep their status are saved together. The help for `--data-dir` gives the cost.
 
 mod args;
+mod cluster;
 mod default_location;
 mod files;
 mod owner;
@@ -29,11 +29,14 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::cli_error::CliError;
+use crate::daemon::lock;
 use crate::stderr;
 pub use args::DataDirArgs;
+pub use cluster::{AcceptedKeys, ClusterIdentity};
 pub use files::FileKind;
 use files::MemberFiles;
 pub use owner::Owner;
+use owner::SavedRun;
 
 /// How long a request, or the agent's startup or shutdown, waits for a write to reach the disk.
 pub const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,9 +53,10 @@ pub enum DataDir {
 
 pub struct OpenDataDir {
     files: MemberFiles,
-    /// The files from before the host was renamed. Claiming the directory moves them.
-    former: Option<MemberFiles>,
-    owner: Owner,
+    /// The files from before the host was renamed. Claiming the directory takes them over.
+    former: Option<SavedRun>,
+    /// Locked during a write of its file, so that an older record never replaces a newer one.
+    owner: std::sync::Mutex<Owner>,
     is_default: bool,
     /// Whether the default directory was writable before the start.
     was_writable: bool,
@@ -118,7 +122,7 @@ impl DataDir {
             }
             let builder = builder.data_dir(&open.files.directory).save_peers(!open.is_default);
             match &open.former {
-                Some(former) => builder.former_id(former.id),
+                Some(former) => builder.former_id(former.files.id),
                 None => builder,
             }
         }
@@ -155,6 +159,21 @@ impl DataDir {
         run_on_thread(move || write(&open)).await
     }
 
+    /// Records the keys of a rotation, so that the next start still recognizes its cluster.
+    pub async fn record_key_ids(&self, ids: Vec<String>) -> io::Result<()> {
+        let written = self.clone().write(move |open| {
+            let mut owner = lock(&open.owner);
+            let mut changed = owner.clone();
+            changed.cluster.keys.iter_mut().for_each(|keys| keys.ids.clone_from(&ids));
+            if changed.cluster != owner.cluster {
+                open.replace(FileKind::Owner, &changed)?;
+                *owner = changed;
+            }
+            Ok(())
+        });
+        timeout(SAVE_TIMEOUT, written).await?
+    }
+
     /// Lets the next agent have the directory, while this one still waits for its handlers.
     pub async fn release(&self) {
         let Self::Open(open) = self else { return };
@@ -166,6 +185,19 @@ impl DataDir {
 }
 
 impl OpenDataDir {
+    fn new(directory: &Path, agent: &Owner, previous: Option<SavedRun>) -> Self {
+        let files = agent.files_in(directory);
+        Self {
+            owner: Owner { location: files.location(), ..agent.clone() }.into(),
+            former: previous.filter(|run| run.files.id != files.id),
+            files,
+            is_default: false,
+            was_writable: false,
+            is_claimed: false.into(),
+            claim: Arc::default(),
+        }
+    }
+
     /// Atomically and durably replaces one of the agent's files, blocking the thread.
     pub fn replace(&self, kind: FileKind, values: &impl Serialize) -> io::Result<()> {
         files::write(&self.files.path(kind), values)
@@ -175,7 +207,7 @@ impl OpenDataDir {
     fn source(&self, kind: FileKind) -> PathBuf {
         let own = self.files.path(kind);
         match &self.former {
-            Some(former) if !self.files.has(kind) => former.path(kind),
+            Some(former) if !self.files.has(kind) => former.files.path(kind),
             _ => own,
         }
     }
@@ -197,14 +229,15 @@ impl OpenDataDir {
             return Ok(());
         }
         self.lock(pending)?;
+        let owner = lock(&self.owner);
         if let Some(former) = &self.former {
             // After a crash, the next start finds the rest of the files through this record.
-            let former_id = Some(former.id.to_string());
-            self.replace(FileKind::Owner, &Owner { former_id, ..self.owner.clone() })?;
-            self.take_over(former)?;
+            let former_id = Some(former.files.id.to_string());
+            self.replace(FileKind::Owner, &Owner { former_id, ..owner.clone() })?;
+            self.take_over(former, former.is_movable_to(&owner))?;
             pending.former_lock = None;
         }
-        self.replace(FileKind::Owner, &self.owner)?;
+        self.replace(FileKind::Owner, &*owner)?;
         while let Some(&kind) = pending.overridden.last() {
             let copy = saved_file::keep_copy(&self.files.path(kind), "overridden")?;
             stderr::print_message(&format!("the former {kind} are kept in {}", copy.display()));
@@ -223,16 +256,21 @@ impl OpenDataDir {
         Ok(())
     }
 
-    /// Moves the files of the former name. Writing the owner afterwards syncs the directory.
-    fn take_over(&self, former: &MemberFiles) -> io::Result<()> {
-        for kind in FileKind::CHANGES {
+    /// Moves or copies the files of the former name. Writing the owner afterwards syncs the
+    /// directory.
+    fn take_over(&self, run: &SavedRun, is_move: bool) -> io::Result<()> {
+        let former = &run.files;
+        // The member has written a state file of its own, unless the disk is full.
+        for kind in FileKind::CHANGES.into_iter().chain([FileKind::Outages, FileKind::State]) {
             if former.has(kind) && !self.files.has(kind) {
-                fs::rename(former.path(kind), self.files.path(kind))?;
+                let (from, to) = (former.path(kind), self.files.path(kind));
+                if is_move { fs::rename(from, to)? } else { files::copy(&from, &to)? }
             }
         }
-        // The member has written a state file of its own, unless the disk is full.
-        if former.has(FileKind::State) && !self.files.has(FileKind::State) {
-            fs::rename(former.path(FileKind::State), self.files.path(FileKind::State))?;
+        if let Some(owner) = run.owner.clone().filter(|_| !is_move) {
+            // The next host name must find only the copy, which has the later changes.
+            let owner = Owner { follows_host: false, ..owner };
+            return files::write(&former.path(FileKind::Owner), &owner);
         }
         for kind in [FileKind::State, FileKind::Owner] {
             remove_if_present(&former.path(kind))?;

@@ -1,15 +1,21 @@
+mod sequences;
+
 use clap::Parser;
 use swim_tokio::{NodeId, TagsBuf};
 
 use super::*;
-use crate::daemon::SavedData;
 use crate::daemon::services::SavedServices;
+use crate::daemon::{Configured, SavedData};
 
 const BIND: &str = "0.0.0.0:7946";
 /// The files of the agent `a`, as commit 9fcb9391 wrote them.
 const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/9fcb9391");
 /// The files of an agent that is named after its host `lab`, as commit 48e5ca09 wrote them.
 const STORED_WITH_OWNER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/48e5ca09");
+const STORED_KINDS: [FileKind; 5] = {
+    use FileKind::*;
+    [Tags, Entries, Services, Maintenance, Reports]
+};
 
 #[derive(Parser)]
 struct Cli {
@@ -64,7 +70,7 @@ impl Drop for Directory {
 }
 
 fn agent(name: &str, is_host_name: bool, bind: &str) -> Owner {
-    Owner::new(name, is_host_name, bind.parse().unwrap(), "")
+    Owner::new(name, is_host_name, bind.parse().unwrap(), ClusterIdentity::default())
 }
 
 async fn open(directory: &Path, agent: &Owner) -> Result<DataDir, CliError> {
@@ -81,7 +87,8 @@ async fn add_tag(data_dir: &DataDir, tag: &str) -> Vec<String> {
 }
 
 async fn load(data_dir: &DataDir) -> Result<SavedData, CliError> {
-    SavedData::load(data_dir, &TagsBuf::new("a").unwrap(), &[]).await
+    let tags = &TagsBuf::new("a").unwrap();
+    SavedData::load(data_dir, Configured { tags, state: &[], services: &[] }).await
 }
 
 #[tokio::test]
@@ -89,7 +96,7 @@ async fn a_file_that_is_cut_or_garbled_anywhere_is_refused_and_stays_as_it_is() 
     let directory = Directory::stored("cut");
     let data_dir = directory.open("a", false).await.unwrap();
     let mut rng = fastrand::Rng::with_seed(1);
-    for kind in FileKind::CHANGES {
+    for kind in STORED_KINDS {
         let path = directory.file("a", kind);
         let whole = fs::read(&path).unwrap();
         let len = whole.trim_ascii_end().len();
@@ -116,7 +123,7 @@ async fn a_file_that_is_cut_or_garbled_anywhere_is_refused_and_stays_as_it_is() 
 async fn a_file_of_a_later_version_or_past_the_size_limit_is_refused_for_that_reason() {
     let directory = Directory::stored("later");
     let data_dir = directory.open("a", false).await.unwrap();
-    for kind in FileKind::CHANGES {
+    for kind in STORED_KINDS {
         let path = directory.file("a", kind);
         fs::write(&path, format!("swim-{kind} 2\n{{}}")).unwrap();
         let error = load(&data_dir).await.err().unwrap().to_string();
@@ -144,7 +151,7 @@ async fn a_rollback_finds_the_bytes_that_it_wrote() {
         directory.replace(FileKind::Reports, &reports)
     });
     written.await.unwrap();
-    for kind in FileKind::CHANGES {
+    for kind in STORED_KINDS {
         let path = directory.file("a", kind);
         let stored = fs::read_to_string(Path::new(STORED).join(path.file_name().unwrap()));
         assert_eq!(fs::read_to_string(path).unwrap(), stored.unwrap());
@@ -175,15 +182,14 @@ async fn a_service_stays_in_maintenance_if_its_renaming_is_interrupted() {
 }
 
 #[tokio::test]
-async fn the_changes_follow_a_host_through_its_names() {
+async fn the_changes_follow_a_host_with_a_fixed_address_through_its_names() {
     let directory = Directory::new("renamed");
-    for (count, host) in ["one", "two", "one", "one", "three"].into_iter().enumerate() {
-        assert_eq!(directory.run_on_host(host, &count.to_string()).await.len(), count);
+    let open = async |host| open(&directory.0, &agent(host, true, "10.0.0.1:1")).await.unwrap();
+    for (count, host) in ["one", "two", "one", "one", "three", "four", "two"].iter().enumerate() {
+        assert_eq!(add_tag(&open(host).await, &count.to_string()).await.len(), count);
         // A start that fails has opened the directory, but has not claimed it.
-        drop(directory.open("two", true).await.unwrap());
+        drop(open("two").await);
     }
-    assert_eq!(directory.run_on_host("four", "5").await.len(), 5);
-    assert_eq!(directory.run_on_host("two", "6").await.len(), 6);
 }
 
 #[tokio::test]
@@ -195,7 +201,7 @@ async fn a_released_owner_file_is_written_back_unchanged_and_leads_a_renamed_hos
     files::write(&path, &owner).unwrap();
     assert_eq!(fs::read(&path).unwrap(), stored);
 
-    let renamed = Owner { machine_id: owner.machine_id, ..agent("renamed", true, BIND) };
+    let renamed = Owner { name: "renamed".into(), ..owner };
     assert_eq!(add_tag(&open(&directory.0, &renamed).await.unwrap(), "new").await, ["n"]);
 }
 
@@ -211,7 +217,7 @@ async fn a_move_that_a_crash_has_interrupted_is_completed() {
     assert_eq!(saved.all_tags.as_tags().get("role"), Some("db"));
     assert_eq!(saved.services.changes.maintenance.keys().count(), 2);
     data_dir.claim().await.unwrap();
-    assert!(FileKind::CHANGES.iter().all(|&kind| directory.file("new", kind).exists()));
+    assert!(STORED_KINDS.iter().all(|&kind| directory.file("new", kind).exists()));
 }
 
 #[tokio::test]
@@ -276,6 +282,7 @@ async fn agents_that_are_named_after_their_host_keep_their_own_default_directori
 
     let error = open("host", "0.0.0.0:1").await.err().unwrap().to_string();
     assert!(error.contains("10.0.0.1:1") && error.contains("10.0.0.2:1"), "{error}");
+    assert_eq!(run("host", "10.9.9.9:2", "second").await, ["second"]);
     for (bind, tag) in [("10.0.0.2:1", "third"), ("10.9.9.9:2", "second"), ("10.0.0.1:1", "first")]
     {
         assert_eq!(run("renamed", bind, tag).await, [tag]);
@@ -283,16 +290,59 @@ async fn agents_that_are_named_after_their_host_keep_their_own_default_directori
 }
 
 #[tokio::test]
-async fn a_named_agent_keeps_its_default_directory_unless_both_label_and_address_differ() {
+async fn a_named_agent_keeps_its_default_directory_as_long_as_its_label() {
     let base = Directory::new("named");
     let run = async |bind, label: &str| {
-        let agent = Owner { label: label.into(), ..agent("a", false, bind) };
+        let agent = Owner { cluster: cluster(label, &[]), ..agent("a", false, bind) };
         add_tag(&base.open_default(agent).await.unwrap(), label).await
     };
     assert!(run("0.0.0.0:1", "prod").await.is_empty());
     assert!(run("0.0.0.0:2", "staging").await.is_empty());
     assert_eq!(run("0.0.0.0:3", "prod").await, ["prod"]);
-    assert_eq!(run("0.0.0.0:2", "test").await, ["staging"]);
+    assert!(run("0.0.0.0:2", "test").await.is_empty());
+    assert_eq!(run("0.0.0.0:2", "staging").await, ["staging"]);
+}
+
+fn cluster(label: &str, key_ids: &[&str]) -> ClusterIdentity {
+    let ids = key_ids.iter().map(|&id| id.to_owned()).collect();
+    let keys = Some(AcceptedKeys { ids, accepts_cleartext: key_ids.is_empty() });
+    ClusterIdentity { label: label.into(), also_accept_label: None, keys }
+}
+
+#[tokio::test]
+async fn the_files_follow_a_rotation_of_keys_in_a_running_agent_and_no_other_key() {
+    let directory = Directory::new("rotation");
+    let open = async |key| {
+        let agent = Owner { cluster: cluster("", &[key]), ..agent("a", false, BIND) };
+        open(&directory.0, &agent).await.unwrap()
+    };
+    let running = open("old").await;
+    running.record_key_ids(vec!["new".into()]).await.unwrap();
+    add_tag(&running, "first").await;
+    assert!(add_tag(&open("old").await, "other").await.is_empty());
+    assert_eq!(add_tag(&open("new").await, "first").await, ["first"]);
+}
+
+#[tokio::test]
+async fn files_without_their_owner_file_belong_to_the_next_cluster() {
+    let directory = Directory::new("adopted");
+    let open = async |key| {
+        let agent = Owner { cluster: cluster("", &[key]), ..agent("a", false, BIND) };
+        open(&directory.0, &agent).await.unwrap()
+    };
+    add_tag(&open("old").await, "first").await;
+    open("new").await.claim().await.unwrap();
+    fs::remove_file(directory.file("a", FileKind::Owner)).unwrap();
+    assert_eq!(add_tag(&open("new").await, "second").await, ["first"]);
+}
+
+#[tokio::test]
+async fn a_host_that_may_be_a_second_one_gets_a_copy() {
+    let directory = Directory::new("copied");
+    directory.run_on_host("db", "db").await;
+    assert_eq!(directory.run_on_host("web", "web").await, ["db"]);
+    assert_eq!(directory.run_on_host("container", "container").await, ["db", "web"]);
+    assert_eq!(directory.run_on_host("db", "db").await, ["db"]);
 }
 
 #[tokio::test]

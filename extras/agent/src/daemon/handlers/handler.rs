@@ -13,6 +13,7 @@ use tokio::sync::{self, mpsc};
 use tokio::time::{Instant, sleep_until};
 
 use super::command_runner::run_handler_command;
+use super::deferred_events::DeferredEvents;
 use super::event_encoding::{HandlerEvent, UserEventOrQuery};
 use super::event_filter::{EventType, HandlerSpec};
 use super::member_barrier::MemberBarrier;
@@ -41,11 +42,18 @@ pub struct Handler {
     pub spec: HandlerSpec,
     /// The name of the handler in logs and events.
     pub name: String,
-    /// Held while the command runs for a change to members or state entries, because a script may
-    /// record both in one file. User events and queries do not take it, so they delay no change.
-    pub change_lock: Arc<sync::Mutex<()>>,
+    pub turns: Arc<CommandTurns>,
     pub members: MemberBarrier,
     pub context: Arc<HandlerContext>,
+}
+
+/// Keeps a command from running twice at once, because a script may record all events in one file.
+#[derive(Default)]
+pub struct CommandTurns {
+    running: sync::Mutex<()>,
+    /// `Some` while a user event or query has the next turn. It can take any length of time, and
+    /// the member events of the other handlers must not wait for it.
+    deferred: Mutex<Option<DeferredEvents>>,
 }
 
 impl Handler {
@@ -55,18 +63,40 @@ impl Handler {
             match message {
                 Ok(message) => {
                     self.wait_for_member_events().await;
-                    let response = message.response.clone();
-                    let output = self.run(&HandlerEvent::Message(message)).await;
-                    if let Some(response) = response {
-                        response.handle_handler_exit(output);
-                    }
+                    self.handle_message(message).await;
                 }
-                Err(events) => {
-                    let handler = self.name.clone();
-                    self.report(AgentEvent::HandlerEventsDropped { handler, events });
-                }
+                Err(events) => self.report_dropped(events),
             }
         }
+    }
+
+    /// Runs the command for a message, and then for the member events that have waited for it.
+    async fn handle_message(&self, message: UserEventOrQuery) {
+        lock(&self.turns.deferred).get_or_insert_default();
+        let _turn = self.turns.running.lock().await;
+        let response = message.response.clone();
+        let output = self.run(&HandlerEvent::Message(message)).await;
+        if let Some(response) = response {
+            response.handle_handler_exit(output);
+        }
+        while let Some(next) = self.next_deferred() {
+            match next {
+                Ok(event) => _ = self.run(&event).await,
+                Err(events) => self.report_dropped(events),
+            }
+        }
+    }
+
+    /// Stops deferring events once none is left.
+    fn next_deferred(&self) -> Option<Result<HandlerEvent, u64>> {
+        let mut deferred = lock(&self.turns.deferred);
+        let next = deferred.as_mut()?.pop();
+        deferred.take_if(|_| next.is_none());
+        next
+    }
+
+    fn report_dropped(&self, events: u64) {
+        self.report(AgentEvent::HandlerEventsDropped { handler: self.name.clone(), events });
     }
 
     /// Waits until the handler knows the current members, if it subscribes to them. A script may
@@ -78,9 +108,18 @@ impl Handler {
     }
 
     /// Runs the command for a change to members or state entries, if the handler subscribes to it.
+    /// A member event is deferred if it would have to wait for a message.
     pub async fn handle_change(&self, event: &HandlerEvent) {
-        if self.spec.matches(event.event_type(), event.name()) {
-            let _guard = self.change_lock.lock().await;
+        let is_wanted = self.spec.matches(event.event_type(), event.name());
+        if let HandlerEvent::Members { change, lines } = event
+            && let Some(deferred) = &mut *lock(&self.turns.deferred)
+        {
+            match is_wanted {
+                true => deferred.push(*change, lines),
+                false => deferred.cancel(*change, lines),
+            }
+        } else if is_wanted {
+            let _turn = self.turns.running.lock().await;
             self.run(event).await;
         }
     }

@@ -177,7 +177,7 @@ fn to_events(lines: BTreeMap<EventType, String>) -> Vec<HandlerEvent> {
     lines.into_iter().map(|(change, lines)| HandlerEvent::Members { change, lines }).collect()
 }
 
-fn name_and_address(line: &str) -> impl Iterator<Item = &str> {
+pub fn name_and_address(line: &str) -> impl Iterator<Item = &str> {
     line.split('\t').take(2)
 }
 

@@ -4,11 +4,14 @@
 //!
 //! - Member events are computed once, and one `member_sequence` runs all handlers for them.
 //! - Each handler has a `state_worker` for state entries, whose changes are coalesced.
-//! - Each handler has a queue of user events and queries. A user event's command can run for any
-//!   length of time, so the other paths do not wait for this one.
+//! - Each handler has a queue of user events and queries.
+//!
+//! The paths take turns for each command. A user event can take any length of time, so the sequence
+//! does not wait for it: it leaves that handler its `deferred_events`.
 
 mod change_backlog;
 pub mod command_runner;
+mod deferred_events;
 mod event_encoding;
 mod event_filter;
 mod handler;
@@ -49,7 +52,7 @@ use query_response::PendingQueryResponse;
 use state_events::StateEventSource;
 use state_worker::StateWorker;
 
-/// The maximum number of handlers. Each can run two commands at a time.
+/// The maximum number of handlers.
 const MAX_HANDLERS: usize = 64;
 /// The maximum number of user events and queries queued for one handler. When the queue is full, a
 /// new event evicts the oldest.
@@ -91,13 +94,13 @@ pub struct HandlerArgs {
     /// can remove them. Members with the same change are batched. Among entry changes, removals and
     /// newly unhealthy instances come first, and members are served round-robin. A handler gets its
     /// earlier member events before any other event, and its slow work for state entries delays all
-    /// member events, unless that work has its own --on. Member events and state entries do not
-    /// wait for user events or queries, so a command that subscribes to both kinds can run twice at
-    /// the same time. A query waits for the user events of its handler, even past its own timeout,
-    /// so give it its own --on if it must be answered during a deployment. Up to 16,384 user events
-    /// and queries, or 16 MiB, can be queued for a handler; beyond that, the agent drops the oldest
-    /// and reports the loss. Names from applications are cut to 1,024 bytes with a warning, but
-    /// payloads never are.
+    /// member events, unless that work has its own --on. A handler never runs twice at once, so its
+    /// other events wait while it runs for a user event or a query, but those of other handlers do
+    /// not. To have both at once, give the command a second --on. A query can wait past its own
+    /// timeout, so it needs its own --on if it must be answered during a deployment. Up to 16,384
+    /// user events and queries, or 16 MiB, can be queued for a handler, and as many batches of
+    /// member events; beyond that, the agent drops the oldest and reports the loss. Names from
+    /// applications are cut to 1,024 bytes with a warning, but payloads never are.
     ///
     /// The agent refuses to start if it cannot run a command. Logs and events name its program, but
     /// not its arguments; if several handlers run the same program, their event types follow, as in
@@ -256,12 +259,12 @@ impl Handlers {
         removed: &[HandlerProgress],
         members: &MemberSequence,
     ) -> (RunningHandler, impl Future<Output = ()> + use<>) {
-        let mut change_lock = Arc::default();
+        let mut turns = Arc::default();
         let (mut earlier_messages, mut earlier_entries) = (Vec::new(), Vec::new());
         for earlier in removed {
             let handler = earlier.handler.upgrade();
             if let Some(handler) = handler.filter(|it| it.spec.command == spec.command) {
-                change_lock = Arc::clone(&handler.change_lock);
+                turns = Arc::clone(&handler.turns);
                 earlier_messages.push(earlier.messages.clone());
                 earlier_entries.push(earlier.entries.clone());
             }
@@ -270,7 +273,7 @@ impl Handlers {
         let handler = Arc::new(Handler {
             spec: spec.clone(),
             name,
-            change_lock,
+            turns,
             members: members.barrier(),
             context,
         });

@@ -41,7 +41,7 @@ impl StateWorker {
                 // every entry as removed, and a script would empty its load balancer.
                 Err(_) = feed.until_name_lost(pending::<()>()) => {}
                 _ = &mut stop => break,
-                () = feed.wait_synchronized(), if !is_complete => {
+                () = feed.wait_for_cluster(), if !is_complete => {
                     is_complete = true;
                     self.queue_pending_changes();
                     before_complete = Some(self.backlog().map_or(0, ChangeBacklog::current_mark));

@@ -17,6 +17,7 @@ use swim_cluster::services::{CheckResult, CheckStatus, ServiceEntry, ServiceEntr
 
 use crate::configuration::typed::parse_path;
 use crate::duration::{parse_up_to_day, parse_up_to_hour, parse_up_to_month};
+pub use words::hide_header_values;
 use words::{split_at_next_check, split_first_word};
 
 /// Maximum length of a failure reason, in characters. Reasons are sent to all members, so longer

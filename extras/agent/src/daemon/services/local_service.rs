@@ -31,9 +31,6 @@ pub struct LocalService {
     pub check_states: Vec<CheckState>,
     /// The task that resolves the service's host name periodically, if the service has one.
     pub resolver: Option<AbortOnDrop>,
-    /// Whether the service is no longer published, because its updated entry exceeded the size
-    /// limit of the per-node state.
-    pub is_withdrawn: bool,
 }
 
 /// The current state of one health check.
@@ -65,7 +62,7 @@ impl LocalService {
         check_states: Vec<CheckState>,
         now: Instant,
     ) -> Self {
-        Self { definition, added_at: now, check_states, resolver: None, is_withdrawn: false }
+        Self { definition, added_at: now, check_states, resolver: None }
     }
 
     pub fn set_check_state(&mut self, check_id: &str, check_state: CheckState) {

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use swim_cluster::services::{Catalog, RegisterError, ServiceEntry};
+use swim_cluster::services::{RegisterError, ServiceEntry};
 use tokio::sync::MutexGuard;
 use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
@@ -28,6 +28,7 @@ use super::periodic_checker::ServiceWithInitialChecks;
 use super::port_watcher::PortWatcher;
 use super::registry::{Additions, Registry, ServiceSelector, additions, log_health};
 use crate::daemon::persistent_map::ChangeError;
+use crate::daemon::state_space::{EntryChanges, StateEntry};
 use crate::print::escape_unprintable;
 
 /// How many times an edit is attempted when concurrent edits keep changing the same service. At
@@ -51,7 +52,7 @@ impl LocalServices {
         add: Vec<ServiceDefinition>,
     ) -> Result<(), ChangeError> {
         if !add.is_empty() {
-            self.validate_before_checks(remove, &add, &*self.lock_for_change().await?)?;
+            self.validate_before_checks(remove, &add, &*self.lock_for_change().await?).await?;
         }
         let checked = ServiceWithInitialChecks::run_initial_checks(&self.0.swim, add).await;
         self.apply_changes_and_save(remove, checked, self.lock_for_change().await?).await
@@ -69,7 +70,7 @@ impl LocalServices {
             let registry = self.lock_for_change().await?;
             let previous = registry.definition(id);
             let edited = [edit.apply(id, previous.as_deref()).map_err(ChangeError::Rejected)?];
-            self.validate_before_checks(NO_SERVICES, &edited, &registry)?;
+            self.validate_before_checks(NO_SERVICES, &edited, &registry).await?;
             drop(registry);
             let checked = ServiceWithInitialChecks::run_initial_checks(&self.0.swim, edited).await;
             let registry = self.lock_for_change().await?;
@@ -101,9 +102,7 @@ impl LocalServices {
         let added = additions(checked.iter().map(|it| &*it.definition));
         removed.extend(registry.keys_replaced_by(&added));
         registry.validate_change(&removed, &added)?;
-        self.apply_changes(&removed, checked, &mut registry)
-            .await
-            .map_err(|error| error.to_string())?;
+        self.apply_changes(&removed, checked, &mut registry).await?;
         configured.iter().for_each(|key| registry.saved.changes.registered.remove(key));
         registry.configured_keys = configured;
         registry.saved.queue_write();
@@ -111,7 +110,7 @@ impl LocalServices {
     }
 
     /// Refuses a change that would fail whatever the results of its checks, so that none is run.
-    fn validate_before_checks(
+    async fn validate_before_checks(
         &self,
         remove: ServiceSelector<'_>,
         add: &[ServiceDefinition],
@@ -119,7 +118,26 @@ impl LocalServices {
     ) -> Result<(), ChangeError> {
         let added = additions(add);
         let removed = validate_request(remove, &added, registry)?;
-        Ok(validate_size(&self.0.catalog, &removed, &added)?)
+        self.validate_catalog_share(&removed, &added).map_err(ChangeError::Rejected)?;
+        let mut entries = EntryChanges::from_iter(removed.into_iter().map(|key| (key, None)));
+        let healthy = |it: &ServiceDefinition| Some(StateEntry::instance(it.healthy_entry()));
+        entries.extend(added.into_iter().map(|(key, definition)| (key, healthy(definition))));
+        self.0.space.validate(&entries).await.map_err(ChangeError::Rejected)
+    }
+
+    /// Checks that the catalog has room for a change. It keeps a reserve for failures.
+    fn validate_catalog_share(
+        &self,
+        removed: &BTreeSet<String>,
+        added: &Additions<'_>,
+    ) -> Result<(), String> {
+        let removed = removed.iter().map(|key| (key, None));
+        let added = added.iter().map(|(key, it)| (key, Some(it.healthy_entry().to_string())));
+        match self.0.catalog.validate_update(&Vec::from_iter(removed.chain(added))) {
+            Err(error @ RegisterError::OverBudget) => Err(error.to_string()),
+            // A state that is full of texts has room all the same.
+            _ => Ok(()),
+        }
     }
 
     async fn apply_changes_and_save(
@@ -131,7 +149,9 @@ impl LocalServices {
         let added = additions(checked.iter().map(|it| &*it.definition));
         let removed = validate_request(remove, &added, &registry)?;
         let registered: Vec<_> = added.into_iter().map(|(key, it)| (key, it.clone())).collect();
-        self.apply_changes(&removed, checked, &mut registry).await?;
+        self.apply_changes(&removed, checked, &mut registry)
+            .await
+            .map_err(ChangeError::Rejected)?;
         registry.saved.changes.registered.extend(registered);
         let saving = registry.saved.save();
         drop(registry);
@@ -145,7 +165,8 @@ impl LocalServices {
         removed: &BTreeSet<String>,
         added: Vec<ServiceWithInitialChecks>,
         registry: &mut Registry,
-    ) -> Result<(), RegisterError> {
+    ) -> Result<(), String> {
+        self.validate_catalog_share(removed, &additions(added.iter().map(|it| &*it.definition)))?;
         let mut maintenance = registry.maintenance_after_renaming(&added);
         removed.iter().for_each(|key| maintenance.remove(key));
         let mut entries: BTreeMap<_, _> = removed.iter().map(|key| (key.clone(), None)).collect();
@@ -156,10 +177,10 @@ impl LocalServices {
             let key = service.definition.entry_key();
             let service = registry.build_service(service, Instant::now());
             let entry = service.published_entry(maintenance.get(&key));
-            entries.insert(key, Some(entry.to_string()));
+            entries.insert(key, Some(StateEntry::instance(entry)));
             built.push(service);
         }
-        self.0.catalog.update(entries).await?;
+        self.0.space.update(entries).await?;
         removed.iter().for_each(|key| registry.remove(key));
         for service in &added {
             self.warn_if_port_is_reused(&service.definition, registry);
@@ -218,18 +239,6 @@ impl LocalServices {
              pass against the wrong process; remove {old} if its process has exited"
         );
     }
-}
-
-/// Checks that the entries and the catalog have room for a change, if all checks pass.
-pub(super) fn validate_size(
-    catalog: &Catalog,
-    removed: &BTreeSet<String>,
-    added: &Additions<'_>,
-) -> Result<(), RegisterError> {
-    let removed = removed.iter().map(|key| (key, None));
-    // An entry is shortest while all of its checks pass.
-    let added = added.iter().map(|(key, it)| (key, Some(it.healthy_entry().to_string())));
-    catalog.validate_update(&Vec::from_iter(removed.chain(added)))
 }
 
 /// Validates a client's change, and returns the keys that it removes.

@@ -32,7 +32,7 @@ impl ServiceTable {
         self.services.get(key)
     }
 
-    /// Returns a service in order to change its tasks and flags. The index would miss a change of
+    /// Returns a service in order to change its tasks. The index would miss a change of
     /// its definition or its health: use [`insert`](Self::insert) and
     /// [`set_check_state`](Self::set_check_state).
     pub fn get_mut(&mut self, key: &str) -> Option<&mut LocalService> {

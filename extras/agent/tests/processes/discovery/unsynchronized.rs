@@ -1,4 +1,4 @@
-//! An agent that has not synchronized serves what it knows, but denies nothing.
+//! An agent that has not synchronized passes no list as whole. Only DNS serves what it knows.
 
 use std::net::UdpSocket;
 use std::time::{Duration, Instant};
@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use simple_dns::{RCODE, TYPE};
 
 use super::query_dns;
-use crate::consul::{Api, HttpResponse};
-use crate::launch::{free_address, member_address, text, wait, wait_for_value, wait_until};
+use crate::consul::Api;
+use crate::launch::{free_address, member_address, text, wait, wait_until};
 use crate::machine::Machine;
 
 #[test]
@@ -38,6 +38,9 @@ fn an_agent_that_cannot_reach_its_cluster_returns_errors_instead_of_empty_answer
     ];
     let paths = [
         "health/service/web",
+        "health/service/own",
+        "catalog/service/own",
+        "catalog/nodes",
         "health/service/own?tag=blue",
         "health/checks/web",
         "health/node/web-1",
@@ -56,24 +59,23 @@ fn an_agent_that_cannot_reach_its_cluster_returns_errors_instead_of_empty_answer
     for path in paths {
         assert_eq!(get(path).status, 500, "{path}");
     }
-    assert!(machine.failure(&["services", "web"], 1).contains(&seed));
-    assert!(machine.output(&["services", "own"]).contains("healthy"));
+    machine.output(&["state", "set", "key=1"]);
+    for list in
+        [&["services"][..], &["services", "own"], &["state", "find", "key"], &["state", "b"]]
+    {
+        assert!(machine.failure(list, 1).contains(&seed), "{list:?}");
+    }
+    assert_eq!(machine.output(&["state", "lb"]), "lb  key = 1\n");
+    for path in ["agent/services", "catalog/node/lb", "agent/members"] {
+        assert_eq!(get(path).status, 200, "{path}");
+    }
+    assert!(text(&machine.swim(&["members"]).stderr).contains("may be partial"));
     assert!(machine.failure(&["why", "web"], 1).contains(&seed));
     assert!(machine.output(&["why", "own"]).contains("There may be more instances"));
     // An error for the other address family would make nginx discard the IPv4 address too.
     assert_eq!(dns("own.service", TYPE::AAAA), (RCODE::NoError, Vec::new()));
 
-    // A list that becomes empty ends a blocking query with an error.
-    let own = get("health/service/own?passing");
-    assert_eq!(own.status, 200);
-    let blocked = api.send(&format!("GET health/service/own?passing&index={}", own.index), "", "");
-    machine.output(&["service", "maintenance", "own"]);
-    assert_eq!(HttpResponse::read_from(blocked).status, 500);
-    assert_eq!(dns("own.service", TYPE::A).0, RCODE::ServerFailure);
-    assert_eq!(get("health/service/own").status, 500);
     machine.output(&["service", "remove", "own"]);
-    machine.failure(&["services"], 1);
-
     machine.output(&["bootstrap"]);
     for (name, kind) in names {
         assert_eq!(dns(name, kind).0, RCODE::NameError, "{name}");
@@ -122,16 +124,4 @@ fn an_agent_without_seeds_denies_nothing_while_its_saved_members_do_not_respond(
     assert!(machine.failure(&["why", "web", "--agent", "lb"], 1).contains("data directory"));
     machine.output(&["bootstrap", "--agent", "lb"]);
     assert_eq!(web(), RCODE::NameError);
-}
-
-#[test]
-fn why_names_the_dead_members_of_a_service() {
-    let mut machine = Machine::new("why-lost");
-    let seed = machine.start("lb", &[]);
-    machine.start("web-1", &["--join", &seed, "--service", "web:1 no-check"]);
-    wait_until(|| machine.swim(&["why", "web", "--agent", "lb"]).status.success());
-    machine.kill(1);
-    machine.wait_until("lb", "dead", 1);
-    let why = || text(&machine.swim(&["why", "web", "--agent", "lb"]).stdout);
-    wait_for_value(why, |why| why.contains("All of its members are dead: web-1."));
 }

@@ -16,17 +16,27 @@ fn deploy_or_log() -> String {
 }
 
 #[test]
-fn members_and_entries_do_not_wait_for_a_user_event_of_the_same_handler() {
+fn a_handler_waits_for_its_own_user_event_and_the_others_do_not() {
     let mut machine = Machine::new("behind-deploy");
-    let handler = [("member-join,state:k,user", &*deploy_or_log())];
-    let seed = machine.start_with("a", &["--handler-timeout", "1h"], &handler);
+    let other = r#"cut -f1 | sed "s/^/$SERF_EVENT /" >>other"#;
+    let handlers = [("member-join,user", &*deploy_or_log()), ("member-join,member-leave", other)];
+    let seed = machine.start_with("a", &["--handler-timeout", "1h"], &handlers);
     machine.wait_for_file("log", "member-join a\n");
     machine.output(&["event", "deploy"]);
     machine.wait_for_file("log", "member-join a\nstart\n");
-    machine.output(&["state", "set", "k=1"]);
-    machine.wait_for_file("log", "member-join a\nstart\nk\n");
-    machine.start("b", &["--join", &seed]);
-    machine.wait_for_file("log", "member-join a\nstart\nk\nmember-join b\n");
+    let mut expected = "member-join a\n".to_owned();
+    for name in ["b", "gone"] {
+        machine.start(name, &["--join", &seed]);
+        expected += &format!("member-join {name}\n");
+        machine.wait_for_file("other", &expected);
+    }
+    // The late handler must not add a member that the other one has removed.
+    machine.output(&["leave", "--agent", "gone"]);
+    machine.wait_for_file("other", &(expected + "member-leave gone\n"));
+    machine.wait_for_file("log", "member-join a\nstart\n");
+    fs::write(machine.runtime.join("go"), "").unwrap();
+    machine.output(&["event", "deploy", "--agent", "a"]);
+    machine.wait_for_file("log", "member-join a\nstart\nend\nmember-join b\nstart\nend\n");
 }
 
 #[test]
@@ -69,17 +79,18 @@ fn a_reload_neither_kills_a_deployment_nor_starts_the_next_one_early() {
     machine.reload(&events);
     machine.write_settings("user,state:k", &command, "1h");
     machine.reload(&events);
-    machine.output(&["event", "deploy"]);
     machine.output(&["state", "set", "k=1"]);
-    machine.wait_for_file("log", "start\nk\n");
+    // This gives a command that does not wait the time to run.
+    std::thread::sleep(std::time::Duration::from_millis(500));
+    machine.output(&["event", "deploy"]);
     fs::write(machine.runtime.join("go"), "").unwrap();
-    machine.wait_for_file("log", "start\nk\nend\nstart\nend\n");
+    machine.wait_for_file("log", "start\nend\nk\nstart\nend\n");
 }
 
 #[test]
 fn an_exiting_agent_handles_its_leave_and_names_the_deployment_that_it_kills() {
     let mut machine = Machine::new("exit-deploy");
-    machine.start_with("a", &[], &[("member-leave,user", &deploy_or_log())]);
+    machine.start_with("a", &[], &[("member-leave", LOG), ("user", &deploy_or_log())]);
     machine.output(&["event", "deploy"]);
     machine.wait_for_file("log", "start\n");
     machine.output(&["leave"]);
@@ -87,7 +98,10 @@ fn an_exiting_agent_handles_its_leave_and_names_the_deployment_that_it_kills() {
     machine.wait_for_file("log", "start\nmember-leave a\n");
     let mut errors = String::new();
     machine.agents[0].stderr.take().unwrap().read_to_string(&mut errors).unwrap();
-    assert!(errors.contains("handler cd: killed because the agent is exiting"), "{errors}");
+    assert!(
+        errors.contains("handler \"cd (user)\": killed because the agent is exiting"),
+        "{errors}"
+    );
 }
 
 #[test]

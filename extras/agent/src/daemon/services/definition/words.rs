@@ -74,6 +74,24 @@ pub fn split_at_next_check(text: &str) -> Result<(&str, &str), String> {
     }
 }
 
+/// Returns a valid definition without the values of its headers, which are often credentials.
+pub fn hide_header_values(definition: &str) -> String {
+    let (mut shown, mut rest) = (Vec::new(), definition.trim());
+    while !rest.is_empty() {
+        let (word, after) = match rest.starts_with("script=") {
+            true => split_at_next_check(rest).map(|(command, after)| (command.into(), after)),
+            false => split_first_word(rest),
+        }
+        .unwrap_or_default();
+        shown.push(match word.strip_prefix("header=").and_then(|it| it.split_once('=')) {
+            Some((name, _)) => format!("header={name}=(hidden)"),
+            None => rest[..rest.len() - after.len()].trim_end().to_owned(),
+        });
+        rest = after;
+    }
+    shown.join(" ")
+}
+
 /// Returns the one of `options` that is the first word of `text`, or the name in that word.
 fn leading_option<'o>(text: &str, options: &[&'o str]) -> Option<&'o str> {
     options.iter().copied().find(|option| {

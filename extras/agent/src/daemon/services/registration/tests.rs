@@ -6,10 +6,13 @@ use std::time::Duration;
 use fastrand::Rng;
 use swim_cluster::services::CheckStatus;
 
+use super::super::DataDir;
 use super::super::definition::{Check, CheckKind};
 use super::super::tests::load;
-use super::super::{DataDir, SavedServices, ServiceArgs};
+use swim_tokio::TagsBuf;
+
 use super::*;
+use crate::daemon::{Configured, SavedData};
 
 fn parse_all(texts: impl Iterator<Item = String>) -> Vec<ServiceDefinition> {
     texts.map(|text| text.parse().unwrap()).collect()
@@ -24,7 +27,8 @@ async fn a_request_that_is_too_large_runs_no_check_unless_its_removals_make_room
         parse_all((1..=10).map(|port| format!("{name}:{port} no-check tag={padding}")))
     };
     assert!(services.remove_and_add(NO_SERVICES, large("old")).await.is_ok());
-    swim.entries().set("filler", vec![0; (1 << 20) - 4_000]).await.unwrap();
+    let filler = StateEntry::plain(vec![0; (1 << 20) - 4_000]);
+    services.0.space.update([("filler".to_owned(), Some(filler))].into()).await.unwrap();
 
     let program = TcpListener::bind("127.0.0.1:0").unwrap();
     program.set_nonblocking(true).unwrap();
@@ -77,11 +81,13 @@ async fn services_that_the_catalog_would_ignore_are_refused() {
 #[tokio::test]
 async fn a_start_is_refused_if_the_configured_services_do_not_fit_beside_the_saved_ones() {
     let services = nearly_full().await;
-    let mut saved = SavedServices::load(&DataDir::Disabled, &[]).await.unwrap();
-    let args = ServiceArgs { service: numbered(0..400), service_allow: Vec::new() };
-    assert!(args.validate_size(&services.0.catalog, &saved).is_ok());
-    saved.changes.registered.extend(numbered(400..800).into_iter().map(|it| (it.entry_key(), it)));
-    assert!(args.validate_size(&services.0.catalog, &saved).is_err());
+    let (tags, configured) = (&TagsBuf::new("a").unwrap(), numbered(0..400));
+    let configured = Configured { tags, state: &[], services: &configured };
+    let mut saved = SavedData::load(&DataDir::Disabled, configured).await.unwrap();
+    assert!(saved.validate_size(&services.0.catalog, configured).await.is_ok());
+    let registered = numbered(400..800).into_iter().map(|it| (it.entry_key(), it));
+    saved.services.changes.registered.extend(registered);
+    assert!(saved.validate_size(&services.0.catalog, configured).await.is_err());
 }
 
 #[tokio::test]
@@ -173,10 +179,12 @@ async fn random_requests_have_the_outcomes_entries_and_saved_reports_of_a_plain_
         assert_eq!(paused.is_ok(), model.values().any(|it| it.id() == id));
 
         let published = swim.entries().list(swim.id(), ServiceEntry::PREFIX);
-        let published = published.iter().map(|(key, value)| (&**key, &**value));
-        let entries = services.state_entries().await;
-        assert!(published.eq(entries.iter().map(|(key, value)| (&**key, value.as_bytes()))));
         let registry = services.0.registry.lock().await;
+        let entries = registry.services.iter().map(|(key, service)| {
+            let entry = service.published_entry(registry.maintenance().get(key));
+            (key.into(), entry.to_string().into_bytes().into())
+        });
+        assert_eq!(published, Vec::from_iter(entries));
         assert!(registry.saved.changes.registered.iter().eq(&model));
         assert!(registry.maintenance().keys().all(|key| model.contains_key(key)));
         let mut statuses = BTreeMap::new();
