@@ -163,6 +163,12 @@ class Cluster:
         agent.process.terminate()
         if agent.process.wait(TIMEOUT_SECONDS) != 0:
             raise Failure(f"{agent} exited with status {agent.process.returncode}")
+        # The other version reads these fields at the next start, and would miss them in silence.
+        [state] = [json.loads(it.read_text()) for it in agent.directory.glob("data/*.state")]
+        if agent.user_events() and not state["lamport_clock"]:
+            raise Failure(f"{agent} has not saved its Lamport clock: {state}")
+        if not state["local"]["was_synchronized"]:
+            raise Failure(f"{agent} has not saved that it was synchronized: {state}")
         self.wait_for_all(f"see {agent} leave", lambda it: agent.name in it.members("left"))
 
     def kill(self, agent: Agent) -> None:
