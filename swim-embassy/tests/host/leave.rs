@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use swim_embassy::swim_protocol::AnnouncementOutcome::{Acknowledged, Unacknowledged};
 use swim_embassy::swim_protocol::{Config, Identity, Status};
+use swim_embassy::unstable::SwimExt;
 use swim_embassy::{LeaveError, Resources, SyncError};
 
 use crate::world::{Board, Handle, World, endpoint, id, now, secs};

@@ -10,6 +10,7 @@ use axum::{Extension, Json};
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
 use swim_cluster::services::{CheckResult, CheckStatus, Instance, ServiceEntry};
+use swim_protocol::unstable::MemberExt;
 use swim_tokio::swim_protocol::unstable::MemberHealth;
 use tokio::task::coop::consume_budget;
 use tokio::time::timeout;

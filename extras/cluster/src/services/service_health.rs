@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use swim_protocol::unstable::MemberExt;
 use swim_tokio::swim_protocol::unstable::{HealthFilter, MemberHealth};
 use swim_tokio::{MemberInfo, NodeId};
 

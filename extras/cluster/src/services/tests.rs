@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
+use swim_protocol::unstable::MemberExt;
 use swim_tokio::testing::TestNetwork;
 use tokio::time::sleep;
 

@@ -102,7 +102,7 @@ impl MessageSubscribers {
 /// Returns `found`, or a dead placeholder if the member has been removed from the table.
 pub(crate) fn or_placeholder(found: Option<MemberInfo>, id: NodeId, clock: Clock) -> MemberInfo {
     found.unwrap_or_else(|| {
-        let mut unknown = MemberInfo::placeholder(id);
+        let mut unknown = swim_protocol::unstable::placeholder(id);
         unknown.since = clock.system_time();
         unknown
     })

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use fastrand::Rng;
-use swim_protocol::unstable::HealthFilter;
+use swim_protocol::unstable::{HealthFilter, MemberExt};
 use swim_tokio::testing::TestNetwork;
 use tokio::time::{sleep, timeout};
 

@@ -11,6 +11,7 @@ use swim_cluster::{Builder, Cluster};
 use swim_tokio::NodeId;
 use swim_tokio::encryption::{Key, KeyRing};
 use swim_tokio::testing::TestNetwork;
+use swim_tokio::unstable::SwimExt;
 use tokio::time::{sleep, timeout};
 
 use crate::common::eventually;

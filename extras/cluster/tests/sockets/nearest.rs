@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use swim_cluster::Cluster;
+use swim_protocol::unstable::MemberExt;
 use swim_tokio::Config;
 use swim_tokio::testing::TestNetwork;
 use tokio::time::{Instant, sleep, timeout};

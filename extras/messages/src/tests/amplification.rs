@@ -5,7 +5,7 @@ use crate::frame::{
     self, BucketSummary, Cookie, Digest, DigestBucket, DigestScope, Pull, PullRequestId,
     WantedBytes,
 };
-use swim_protocol::unstable::ContextExt;
+use swim_protocol::unstable::{ContextExt, PacketWriterExt};
 
 /// The address of a third machine that is not a member.
 const VICTIM: u16 = 600;

@@ -1,5 +1,6 @@
 //! Preloads the member tables, so that a simulated cluster starts out converged.
 
+use swim_protocol::unstable::PacketWriterExt;
 use swim_protocol::wire::{Header, PacketWriter, Update};
 use swim_protocol::{Layered, Member, Node, NodeInfo, PauseTolerance};
 

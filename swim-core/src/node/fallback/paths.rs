@@ -359,6 +359,10 @@ impl<A: Copy + Ord> Paths<A> {
         }
     }
 
+    pub(crate) fn moved_count(&self) -> usize {
+        self.moved.members.len()
+    }
+
     pub(super) fn pop_change(&mut self) -> Option<FallbackChange> {
         self.changes.pop_front()
     }

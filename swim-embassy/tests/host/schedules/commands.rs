@@ -4,6 +4,7 @@ use embassy_time::{Duration, Instant};
 use swim_embassy::swim_protocol::encryption::{EncryptionMode, Key, KeyRing, NonceParams};
 use swim_embassy::swim_protocol::error::AddSeedError;
 use swim_embassy::swim_protocol::{Stats, TagsBuf};
+use swim_embassy::unstable::SwimExt;
 use swim_embassy::{MAX_SUBSCRIBERS, SeedError};
 
 use super::board::{Board, METADATA, Model};

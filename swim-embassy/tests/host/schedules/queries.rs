@@ -7,6 +7,7 @@ use embassy_time::{Duration, Instant};
 use swim_embassy::swim_protocol::AnnouncementOutcome::NoPeers;
 use swim_embassy::swim_protocol::driver::WaitingFor;
 use swim_embassy::swim_protocol::{Event, Lifecycle, NodeId, Status, Warning};
+use swim_embassy::unstable::SwimExt;
 
 use super::board::{Board, Model, log};
 use super::futures::POLLING_DELAY;

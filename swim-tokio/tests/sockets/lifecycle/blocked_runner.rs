@@ -8,6 +8,7 @@ use std::time::Duration;
 use swim_tokio::swim_protocol::layer::{Context as LayerContext, Layer};
 use swim_tokio::swim_protocol::{Address, storage::Storage};
 use swim_tokio::testing::TestNetwork;
+use swim_tokio::unstable::SwimExt;
 use swim_tokio::{Builder, Config, Event, Status, Swim, Update, WaitingFor, Warning};
 use tokio::runtime::{self, Runtime};
 use tokio::sync::watch;

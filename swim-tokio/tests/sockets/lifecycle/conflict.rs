@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use swim_tokio::AnnouncementOutcome::NoPeers;
 use swim_tokio::error::{CallError, LeaveError};
+use swim_tokio::unstable::SwimExt;
 use swim_tokio::{Event, Events, Status, Update};
 
 use crate::common::{Peer, completes, event, eventually};

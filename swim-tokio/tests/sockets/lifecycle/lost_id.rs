@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swim_tokio::error::{CallError, SeedErrorKind, SyncError};
 use swim_tokio::testing::TestNetwork;
-use swim_tokio::unstable::IdHolder;
+use swim_tokio::unstable::{IdHolder, SwimExt};
 use swim_tokio::{Builder, Event, Lifecycle, Swim};
 use tokio::time::{Instant, sleep, timeout};
 

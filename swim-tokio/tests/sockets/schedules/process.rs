@@ -8,7 +8,9 @@ use std::rc::Rc;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
+use swim_protocol::unstable::MemberExt;
 use swim_tokio::swim_protocol::unstable::HealthFilter;
+use swim_tokio::unstable::SwimExt;
 use swim_tokio::{
     Event, Events, Incarnation, Lifecycle, MemberInfo, MemberWatch, NodeId, Runner, Update,
     WaitingFor,

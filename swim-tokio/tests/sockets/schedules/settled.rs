@@ -6,6 +6,7 @@ use std::time::Duration;
 use swim_test_support::schedules::Violation;
 use swim_tokio::Lifecycle;
 use swim_tokio::error::{SeedError, SeedErrorKind};
+use swim_tokio::unstable::SwimExt;
 
 use super::application::Application;
 use super::event_log::{Row, Rows, live_rows};

@@ -4,6 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use swim_protocol::unstable::MemberExt;
 use swim_tokio::testing::TestNetwork;
 use swim_tokio::{Config, MemberInfo, MemberWatch, Swim};
 use tokio::task::JoinSet;

@@ -1,4 +1,5 @@
 use fastrand::Rng;
+use swim_protocol::unstable::MemberExt;
 use swim_tokio::Status::{self, Alive, Suspect};
 
 use super::*;

@@ -2,6 +2,7 @@
 
 use swim_tokio::error::{Closed, JoinError, SeedError};
 use swim_tokio::net::Seed;
+use swim_tokio::unstable::SwimExt;
 use swim_tokio::{Lifecycle, Status};
 
 use super::{Caller, unless_closed};

@@ -1,7 +1,5 @@
-//! Safe wrappers for the Winsock calls that `swim-tokio` needs and `socket2` lacks. They are in a
-//! crate of their own so that `swim-tokio` can forbid unsafe code. Any release may change them.
+//! Safe wrappers for the Winsock calls that `socket2` lacks.
 
-#![cfg(windows)]
 #![deny(clippy::undocumented_unsafe_blocks)]
 
 use std::net::{IpAddr, SocketAddr};
@@ -31,7 +29,7 @@ pub fn set_exclusive_address_use(socket: &impl AsSocket) -> io::Result<()> {
 }
 
 /// Makes [`recv_with_destination`] report the destination, for each IP version of the socket.
-pub fn enable_pktinfo(socket: &impl AsSocket) {
+pub(crate) fn enable_pktinfo(socket: &impl AsSocket) {
     // A dual-stack socket needs both options. Any other rejects one of them.
     let _ = enable(socket, IPPROTO_IP, IP_PKTINFO);
     let _ = enable(socket, IPPROTO_IPV6, IPV6_PKTINFO);
@@ -42,7 +40,7 @@ pub fn enable_pktinfo(socket: &impl AsSocket) {
 /// # Errors
 ///
 /// Returns the errors of `WSARecvMsg`, which are those of `UdpSocket::recv_from`.
-pub fn recv_with_destination(
+pub(crate) fn recv_with_destination(
     socket: &impl AsSocket,
     buffer: &mut [u8],
 ) -> io::Result<(usize, SocketAddr, Option<IpAddr>)> {

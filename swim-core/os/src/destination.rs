@@ -4,7 +4,7 @@
 //! could make a whole subnet send responses to a victim. Linux, macOS and Windows report the
 //! destination of each datagram. On other systems, every datagram is treated as unicast.
 
-pub(super) use system::{enable_pktinfo, recv_with_pktinfo};
+pub(crate) use system::{enable_pktinfo, recv_with_pktinfo};
 
 #[cfg(any(target_os = "linux", target_vendor = "apple"))]
 mod system {
@@ -18,8 +18,8 @@ mod system {
     };
     use socket2::Socket;
 
-    use crate::network::DatagramInfo;
-    use crate::network::recvmsg::{CmsgBuffer, to_socket_addr};
+    use crate::DatagramInfo;
+    use crate::recvmsg::{CmsgBuffer, to_socket_addr};
 
     /// Makes the kernel report the destination address of each datagram. Call this before binding
     /// the socket, so that no datagram is missed.
@@ -29,6 +29,7 @@ mod system {
         let _ = setsockopt(socket, sockopt::Ipv6RecvPacketInfo, &true);
     }
 
+    /// Receives one datagram.
     pub(crate) fn recv_with_pktinfo(
         socket: &UdpSocket,
         buffer: &mut [u8],
@@ -92,15 +93,16 @@ mod system {
     use std::io;
     use std::net::UdpSocket;
 
-    pub(crate) use swim_winsock::enable_pktinfo;
+    pub(crate) use crate::winsock::enable_pktinfo;
 
-    use crate::network::DatagramInfo;
+    use crate::DatagramInfo;
 
+    /// Receives one datagram.
     pub(crate) fn recv_with_pktinfo(
         socket: &UdpSocket,
         buffer: &mut [u8],
     ) -> io::Result<DatagramInfo> {
-        let (len, from, to) = swim_winsock::recv_with_destination(socket, buffer)?;
+        let (len, from, to) = crate::winsock::recv_with_destination(socket, buffer)?;
         let is_broadcast = to.is_some_and(super::subnets::is_broadcast);
         Ok(DatagramInfo { len, from, to: to.map(|to| to.to_canonical()), is_broadcast })
     }
@@ -113,10 +115,11 @@ mod system {
 
     use socket2::Socket;
 
-    use crate::network::DatagramInfo;
+    use crate::DatagramInfo;
 
     pub(crate) fn enable_pktinfo(_socket: &Socket) {}
 
+    /// Receives one datagram.
     pub(crate) fn recv_with_pktinfo(
         socket: &UdpSocket,
         buffer: &mut [u8],
@@ -130,14 +133,13 @@ mod system {
 mod subnets {
     use std::collections::BTreeMap;
     use std::net::{IpAddr, Ipv4Addr};
-    use std::sync::LazyLock;
+    use std::sync::{LazyLock, Mutex, PoisonError};
     use std::time::Instant;
 
     use if_addrs::IfAddr;
     use ipnet::Ipv4Net;
 
-    use crate::network::routes::LISTING_MAX_AGE;
-    use crate::sync::NonPoisoningMutex;
+    use crate::host::LISTING_MAX_AGE;
 
     pub(super) fn is_broadcast(to: IpAddr) -> bool {
         match to.to_canonical() {
@@ -149,9 +151,9 @@ mod subnets {
     fn is_subnet_broadcast(to: Ipv4Addr) -> bool {
         // The system delivers only datagrams for this host's own networks, so peers cannot fill the
         // map. A new subnet has a new broadcast address, which is looked up at once.
-        static RESULTS: LazyLock<NonPoisoningMutex<BTreeMap<Ipv4Addr, (bool, Instant)>>> =
+        static RESULTS: LazyLock<Mutex<BTreeMap<Ipv4Addr, (bool, Instant)>>> =
             LazyLock::new(Default::default);
-        let mut results = RESULTS.lock();
+        let mut results = RESULTS.lock().unwrap_or_else(PoisonError::into_inner);
         results.retain(|_, (_, listed_at)| listed_at.elapsed() < LISTING_MAX_AGE);
         results.entry(to).or_insert_with(|| (is_listed_broadcast(to), Instant::now())).0
     }

@@ -4,10 +4,7 @@
 //! original datagram. Other systems either do not report them on an unconnected socket, or omit the
 //! destination.
 
-pub(super) use system::{INTEREST, enable_error_queue, is_send_buffer_half_full, recv_icmp_error};
-
-/// Whether this system reports ICMP errors, and supports discovery by broadcast.
-pub(crate) const IS_SUPPORTED: bool = cfg!(target_os = "linux");
+pub(crate) use system::{enable_error_queue, is_send_buffer_half_full, recv_icmp_error};
 
 /// The error for a datagram that the interface's queue has dropped, which has no `ErrorKind`. Linux
 /// reports it only on a socket with an error queue.
@@ -30,14 +27,9 @@ mod system {
     use socket2::Socket;
     use swim_protocol::Address;
     use swim_protocol::driver::MAX_QUOTE_LEN;
-    use tokio::io::Interest;
 
-    use crate::network::PortUnreachable;
-    use crate::network::recvmsg::{CmsgBuffer, to_socket_addr};
-
-    /// The readiness events to wait for. The reactor reports a non-empty error queue as error
-    /// readiness.
-    pub(crate) const INTEREST: Interest = Interest::READABLE.add(Interest::ERROR);
+    use crate::PortUnreachable;
+    use crate::recvmsg::{CmsgBuffer, to_socket_addr};
 
     /// ICMP types and codes from RFC 792 and RFC 4443, section 3.1.
     const DESTINATION_UNREACHABLE_V4: u8 = 3;
@@ -119,11 +111,8 @@ mod system {
     use std::net::UdpSocket;
 
     use socket2::Socket;
-    use tokio::io::Interest;
 
-    use crate::network::PortUnreachable;
-
-    pub(crate) const INTEREST: Interest = Interest::READABLE;
+    use crate::PortUnreachable;
 
     pub(crate) fn enable_error_queue(_socket: &Socket) {}
 

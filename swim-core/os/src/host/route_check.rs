@@ -14,9 +14,10 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// change too if the new source address gets no responses.
 const MAX_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The time of the next check, which arriving packets move between two bounds.
+/// The time at which to call [`common_source_ip`](super::common_source_ip) again. Arriving packets
+/// move it between 1 and 15 s after the last check.
 #[derive(Debug)]
-pub(super) struct RouteCheckTimer {
+pub struct RouteCheckTimer {
     due: Instant,
     earliest: Instant,
     latest: Instant,
@@ -24,22 +25,24 @@ pub(super) struct RouteCheckTimer {
 
 impl RouteCheckTimer {
     /// Creates a timer that no packet postpones.
-    pub(super) const fn due_at(due: Instant) -> Self {
+    pub const fn due_at(due: Instant) -> Self {
         Self { due, earliest: due, latest: due }
     }
 
-    pub(super) fn after_check(now: Instant) -> Self {
+    /// Creates the timer for the check that follows one at `now`.
+    pub fn after_check(now: Instant) -> Self {
         let earliest = now.saturating_add(MIN_INTERVAL);
         Self { due: earliest, earliest, latest: now.saturating_add(MAX_INTERVAL) }
     }
 
-    pub(super) const fn due(&self) -> Instant {
+    /// Returns the time of the next check.
+    pub const fn due(&self) -> Instant {
         self.due
     }
 
     /// Records that the node has accepted a packet for `to`, while `routed` is the source address
     /// of the last known route.
-    pub(super) fn record_arrival(
+    pub fn record_arrival(
         &mut self,
         to: IpAddr,
         routed: IpAddr,

@@ -1,0 +1,125 @@
+//! The unstable methods of stable types. They are in traits because the adapters enable the feature
+//! for all their users, who could otherwise call them by accident.
+
+use super::{AckId, CompactDuration, MemberHealth, PacketNumber};
+use crate::error::FrameError;
+use crate::wire::PacketWriter;
+use crate::{AcceptedPacket, Address, Gauges, Instant, MemberInfo};
+
+/// The unstable methods of a [`MemberInfo`].
+pub trait MemberExt {
+    /// Classifies the member's health for use with a [`HealthFilter`](super::HealthFilter).
+    fn health(&self) -> MemberHealth;
+
+    /// Returns the one of the gauges by state that counts this member.
+    fn gauge<'g>(&self, gauges: &'g mut Gauges) -> &'g mut usize;
+}
+
+impl<A, M, T> MemberExt for MemberInfo<A, M, T> {
+    fn health(&self) -> MemberHealth {
+        Self::health(self)
+    }
+
+    fn gauge<'g>(&self, gauges: &'g mut Gauges) -> &'g mut usize {
+        gauges.count_of(self)
+    }
+}
+
+/// Creates a dead member without an address or metadata, to stand for one that is no longer in the
+/// member table.
+#[cfg(feature = "std")]
+pub fn placeholder<A>(
+    id: crate::NodeId,
+) -> MemberInfo<A, alloc::sync::Arc<[u8]>, std::time::SystemTime> {
+    MemberInfo::placeholder(id)
+}
+
+/// The unstable methods of an [`Instant`].
+pub trait InstantExt {
+    /// Like [`Instant::saturating_duration_since`], but returns a [`CompactDuration`].
+    #[must_use]
+    fn compact_since(self, earlier: Self) -> CompactDuration;
+}
+
+impl InstantExt for Instant {
+    #[inline]
+    fn compact_since(self, earlier: Self) -> CompactDuration {
+        Self::compact_since(self, earlier)
+    }
+}
+
+/// The unstable methods of an [`AcceptedPacket`].
+pub trait AcceptedPacketExt {
+    /// Returns the packet number, if the packet was encrypted. A layer that needs replay protection
+    /// should remember each sender's most recent numbers. It then also drops some packets of a
+    /// sender that has just restarted, and must recover from that as from any other loss.
+    fn packet_number(&self) -> Option<PacketNumber>;
+
+    /// Returns the address that the sender advertises, if the packet contains the sender's own
+    /// record. `A` must be the node's address type. The node may not have admitted the sender yet,
+    /// and then sends a challenge to that address.
+    fn advertised_address<A: Address>(&self) -> Option<A>;
+
+    /// Returns the ack in the packet, if any. Compare it with the result of
+    /// [`ContextExt::ping`](super::ContextExt::ping).
+    fn ack_id(&self) -> Option<AckId>;
+}
+
+impl AcceptedPacketExt for AcceptedPacket<'_> {
+    fn packet_number(&self) -> Option<PacketNumber> {
+        self.packet_number
+    }
+
+    fn advertised_address<A: Address>(&self) -> Option<A> {
+        Self::advertised_address(self)
+    }
+
+    fn ack_id(&self) -> Option<AckId> {
+        Self::ack_id(self)
+    }
+}
+
+/// The unstable methods of a [`PacketWriter`].
+pub trait PacketWriterExt {
+    /// Returns the address verification cookie for the packet's destination, which is never 0. The
+    /// receiver echoes the cookie to prove that it receives packets at that address; see
+    /// [`ContextExt::check_cookie`](super::ContextExt::check_cookie).
+    fn cookie(&self) -> u32;
+
+    /// Returns the encoded frames written so far.
+    fn frames(&self) -> &[u8];
+
+    /// Returns the maximum length of the packet, in bytes.
+    fn capacity(&self) -> usize;
+
+    /// Reserves `len` bytes for frames that must come last.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FrameError::TooLong`] if fewer than `len` bytes are free.
+    fn reserve(&mut self, len: usize) -> Result<(), FrameError>;
+}
+
+impl PacketWriterExt for PacketWriter<'_> {
+    fn cookie(&self) -> u32 {
+        Self::cookie(self)
+    }
+
+    fn frames(&self) -> &[u8] {
+        Self::frames(self)
+    }
+
+    fn capacity(&self) -> usize {
+        Self::capacity(self)
+    }
+
+    fn reserve(&mut self, len: usize) -> Result<(), FrameError> {
+        Self::reserve(self, len)
+    }
+}
+
+/// Returns the purpose of a packet, for a driver that chooses between sockets.
+#[cfg(feature = "alloc")]
+pub const fn packet_role<A>(transmit: &crate::Transmit<A>) -> super::PacketRole {
+    transmit.role
+}
