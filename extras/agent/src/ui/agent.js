@@ -11,6 +11,7 @@ const MAX_FRESH_MS = 4000
 const TIMEOUT_MS = 8000
 /** An agent that is not ready holds back its services for seconds. */
 const NOT_READY_TIMEOUT_MS = 1000
+const SERVICES_PATH = 'v1/services?all_lost=true'
 
 export const NOT_RESPONDING = 'The agent is not responding.'
 export const TOKEN_ADVICE =
@@ -101,7 +102,7 @@ async function getServices(notReady) {
   }
   try {
     const timeoutMs = notReady ? NOT_READY_TIMEOUT_MS : TIMEOUT_MS
-    return { services: (await get('v1/services', { timeoutMs })).body, noServices: '' }
+    return { services: (await get(SERVICES_PATH, { timeoutMs })).body, noServices: '' }
   } catch (error) {
     if (notReady) {
       return unknown

@@ -49,10 +49,10 @@ function drawMaps() {
 }
 
 function drawServices() {
-  const items = groupByService(cluster.instances).map(({ name, all, healthy, share }) => {
+  const items = groupByService(cluster.instances).map(({ name, all, healthy, share, isGone }) => {
     let state = createElement('span', { class: 'good' }, `${all.length}`)
     if (healthy.length < all.length) {
-      const text = `${healthy.length} of ${all.length} healthy`
+      const text = isGone ? 'no instances' : `${healthy.length} of ${all.length} healthy`
       state = createElement('span', { class: share > 0 ? 'bad' : 'warning' }, text)
     }
     return createElement('li', {}, link('service', name), state)
@@ -63,7 +63,7 @@ function drawServices() {
     return
   }
   if (items.length === 0) {
-    const hint = 'No services yet. Register one with: swim service add web:8080'
+    const hint = 'No known services. Register one with: swim service add web:8080'
     items.push(createElement('li', { class: 'muted' }, hint))
   }
   updateChildren('services', ...items)

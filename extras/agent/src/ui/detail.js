@@ -22,7 +22,7 @@ export function drawDetail({ kind, name }) {
     ? searchInstances(cluster, name)
     : cluster.instances.filter(it => isSameName(it[kind], name))
   const states = splitByState(instances)
-  const facts = kind === 'member' ? factsOf(member) : []
+  const facts = kind === 'member' ? factsOf(member, instances) : []
   if (instances.length > 0) {
     facts.push(countInstances(instances.length, states))
   } else if (kind === 'service' && !cluster.noServices) {
@@ -32,13 +32,17 @@ export function drawDetail({ kind, name }) {
   setText('detail-title', title)
   setText('facts', facts.join(', '))
   byId('facts').className = instances.some(isUnhealthy) ? 'bad' : 'muted'
+  byId('removal').hidden = states.lost.length + states.left.length === 0
   drawInstances(kind, Object.values(states).flat())
   const text = kind === 'member' && why.name === name ? why.text : ''
   const lines = text ? text.split('\n') : []
   updateChildren('why', ...lines.map(it => document.createTextNode(`${escapeInvisible(it)}\n`)))
 }
 
-function factsOf(member) {
+function factsOf(member, instances) {
+  if (!member && instances.length > 0) {
+    return ['no longer in the member list']
+  }
   if (!member) {
     return ['This agent knows no member with this name.']
   }
@@ -46,10 +50,11 @@ function factsOf(member) {
   return [since, member.address, tagsOf(member).join(' ')].filter(Boolean)
 }
 
-function countInstances(total, { lost, failing, suspected }) {
+function countInstances(total, { lost, failing, left, suspected }) {
   const problems = [
     failing.length > 0 && `${failing.length} failing`,
     lost.length > 0 && `${lost.length} lost with a dead member`,
+    left.length > 0 && `${left.length} on a member that has left`,
     suspected.length > 0 && `${suspected.length} on a suspected member`,
   ].filter(Boolean)
   const noun = total === 1 ? 'instance' : 'instances'
@@ -68,7 +73,7 @@ function drawInstances(kind, instances) {
   if (kind !== 'service') {
     columns.unshift(['service', it => link('service', it.service)])
   }
-  const emptyText = cluster.noServices ? `Unknown: ${cluster.noServices}` : 'No services'
+  const emptyText = cluster.noServices ? `Unknown: ${cluster.noServices}` : 'No known services'
   drawTable('instances', columns, instances, emptyText)
 }
 

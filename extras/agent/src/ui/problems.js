@@ -38,7 +38,7 @@ export function drawHeader(viewName) {
   const down = problems.splice(0, services.filter(it => it.isDown).length)
   const lines = [...staleWarning(), ...down, ...doubts, ...problems]
   if (lines.length === 0 && local) {
-    lines.push(['good', 'All members and services are healthy.'])
+    lines.push(['good', 'No known problems.'])
   }
   const items = lines.map(([color, ...content]) => createElement('li', { class: color }, content))
   updateChildren('problems', ...items)
@@ -107,13 +107,14 @@ function missesAcks() {
   return cluster.members[0]?.health_score >= MIN_DOUBTFUL_SCORE
 }
 
-function serviceProblems({ name, all, lost, failing, isDown }) {
+function serviceProblems({ name, all, lost, failing, isDown, isGone }) {
+  if (isGone) {
+    const left = describeMembers(all, 'has left', 'have left')
+    return [['warning', link('service', name), ' has no instances: ', ...left]]
+  }
   const line = (...content) => ['bad', link('service', name), ...content]
   const lines = []
-  const hosts = membersOf(lost)
-  const dead = hosts.length === 1
-    ? [link('member', hosts[0]), ' is dead']
-    : [`${hosts.length} of its members are dead`]
+  const dead = describeMembers(lost, 'is dead', 'are dead')
   if (isDown) {
     const rest = failing.length > 0 ? `, and the rest is failing: ${reasonsOf(failing)}` : ''
     return [line(` is down, with 0 of ${all.length} healthy: `, ...dead, rest)]
@@ -125,6 +126,13 @@ function serviceProblems({ name, all, lost, failing, isDown }) {
     lines.push(line(` has lost ${lost.length} of ${all.length} instances: `, ...dead))
   }
   return lines
+}
+
+function describeMembers(instances, singular, plural) {
+  const names = membersOf(instances)
+  return names.length === 1
+    ? [link('member', names[0]), ` ${singular}`]
+    : [`${names.length} of its members ${plural}`]
 }
 
 function describeFailing(all, failing) {

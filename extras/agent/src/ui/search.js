@@ -13,7 +13,7 @@ const STATE_WORDS = new Map([
 export function searchInstances({ members, instances }, query) {
   const memberTags = new Map(members.map(it => [it.name, tagsOf(it)]))
   return instances.filter(it => wordsOf(query).every(word => {
-    const tags = [...labelsOf(it), ...memberTags.get(it.member)]
+    const tags = [...labelsOf(it), ...memberTags.get(it.member) ?? []]
     const texts = [it.service, it.id, it.address, it.member, it.state, it.reason]
     return STATE_WORDS.get(word)?.(it) ?? matches(word, texts, tags)
   }))

@@ -4,30 +4,33 @@
 const MAX_REASONS = 3
 
 /** The states of an instance, worst first, and their colors. */
-export const STATE_COLORS = { lost: 'bad', failing: 'bad', suspected: 'warning', healthy: 'good' }
+export const STATE_COLORS = {
+  lost: 'bad', failing: 'bad', left: 'warning', suspected: 'warning', healthy: 'good',
+}
 
 /**
- * Returns the instances of live members and those that dead members have lost. Each has a `state`
- * from STATE_COLORS, and a `reason` unless it is healthy.
+ * Returns the live and the lost instances. Each has a `state` from STATE_COLORS, and a `reason`
+ * unless it is healthy. The agent remembers a lost instance for longer than it lists its member.
  */
 export function listInstances(members, services) {
   const statuses = new Map(members.map(it => [it.name, it.status]))
-  const isLive = it => ['alive', 'suspect'].includes(statuses.get(it.member))
-  const live = services.filter(isLive).map(it => {
+  return services.map(it => {
+    // Either list can be the newer one, so a loss counts as soon as one of them has it.
+    const status = it.lost ?? statuses.get(it.member)
+    if (status === 'dead') {
+      return { ...it, state: 'lost', reason: 'its member is dead' }
+    }
+    if (status === 'left') {
+      return { ...it, state: 'left', reason: 'its member has left' }
+    }
     if (it.failing !== null) {
       return { ...it, state: 'failing', reason: it.failing }
     }
-    if (statuses.get(it.member) === 'suspect') {
+    if (status === 'suspect') {
       return { ...it, state: 'suspected', reason: 'its member is suspected' }
     }
     return { ...it, state: 'healthy' }
   })
-  const lost = members.flatMap(({ name, since_unix_ms, lost_services = [] }) => {
-    const common = { member: name, since_unix_ms, address: '', tags: [] }
-    const reason = 'its member is dead'
-    return lost_services.map(service => ({ ...common, service, state: 'lost', reason }))
-  })
-  return [...live, ...lost]
 }
 
 export function isUnhealthy(instance) {
@@ -58,14 +61,16 @@ export function reasonsOf(instances) {
 
 /**
  * Groups instances by service. A service `isDown` if it has lost members and has no instance left
- * that might work. Those come first, and then the ones with the largest unhealthy share.
+ * that might work, and `isGone` if all of its members have left. Those come first, and then the
+ * ones with the largest unhealthy share.
  */
 export function groupByService(instances) {
   const groups = [...Map.groupBy(instances, it => it.service.toLowerCase()).values()].map(all => {
     const states = splitByState(all)
     const share = all.filter(isUnhealthy).length / all.length
-    const isDown = share === 1 && states.lost.length > 0
-    return { name: all[0].service, all, ...states, share, isDown }
+    const isDown = states.lost.length > 0 && states.healthy.length + states.suspected.length === 0
+    const isGone = states.left.length === all.length
+    return { name: all[0].service, all, ...states, share, isDown, isGone }
   })
-  return groups.sort((a, b) => b.isDown - a.isDown || b.share - a.share)
+  return groups.sort((a, b) => b.isDown - a.isDown || b.isGone - a.isGone || b.share - a.share)
 }
