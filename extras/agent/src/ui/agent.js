@@ -11,7 +11,6 @@ const MAX_FRESH_MS = 4000
 const TIMEOUT_MS = 8000
 /** An agent that is not ready holds back its services for seconds. */
 const NOT_READY_TIMEOUT_MS = 1000
-const SERVICES_PATH = 'v1/services?all_lost=true'
 
 export const NOT_RESPONDING = 'The agent is not responding.'
 export const TOKEN_ADVICE =
@@ -58,11 +57,11 @@ export async function reload() {
   const startedAt = readClocks()
   try {
     await checkOfferedToken(token => get('v1/members', { token }).catch(ignoreUnavailable))
-    const [views, notReady] = await Promise.all([get('v1/views'), getNotReadyReason()])
-    const { services, noServices } = await getServices(notReady)
-    // The members come last. Otherwise one that died in between would seem alive and without
-    // services, and the cluster healthy.
-    const { body: members, unixMs } = await get('v1/members')
+    // On a slow link, one request after another would take longer than the data stays fresh.
+    const memberList = get('v1/members')
+    const readiness = getNotReadyReason(memberList)
+    const [{ body: members, unixMs }, notReady, { services, noServices }, views] =
+      await Promise.all([memberList, readiness, getServices(readiness), get('v1/views')])
     const instances = listInstances(members, services)
     cluster = { members, instances, consistentView: views.body, notReady, noServices, unixMs }
     loadedAt = startedAt
@@ -83,10 +82,11 @@ function ignoreUnavailable(error) {
   }
 }
 
-async function getNotReadyReason() {
+async function getNotReadyReason(memberList) {
   try {
     await request('readyz', {})
-    return ''
+    const [local] = (await memberList).body
+    return local.partial ?? ''
   } catch (error) {
     ignoreUnavailable(error)
     return error.message
@@ -94,17 +94,20 @@ async function getNotReadyReason() {
 }
 
 /** A starting agent lists members before it knows their services. */
-async function getServices(notReady) {
+async function getServices(readiness) {
   const unknown = { services: [], noServices: 'the agent is not ready' }
   // Waiting in every tab would use up the connections.
-  if (notReady && document.hidden) {
+  if (cluster.notReady && document.hidden) {
     return unknown
   }
+  const waiting = new AbortController()
+  const giveUp = () => waiting.abort()
+  readiness.then(notReady => notReady && setTimeout(giveUp, NOT_READY_TIMEOUT_MS), giveUp)
   try {
-    const timeoutMs = notReady ? NOT_READY_TIMEOUT_MS : TIMEOUT_MS
-    return { services: (await get(SERVICES_PATH, { timeoutMs })).body, noServices: '' }
+    const { body } = await get('v1/services?all_lost=true', { signals: [waiting.signal] })
+    return { services: body, noServices: '' }
   } catch (error) {
-    if (notReady) {
+    if (await readiness) {
       return unknown
     }
     ignoreUnavailable(error)
@@ -144,9 +147,9 @@ export async function get(path, options = {}) {
   return { body, unixMs: Date.parse(headers.get('Date')) }
 }
 
-async function request(path, { token = currentToken(), timeoutMs = TIMEOUT_MS }) {
+async function request(path, { token = currentToken(), signals = [] }) {
   const headers = token ? { Authorization: `Bearer ${token}` } : {}
-  const signal = AbortSignal.timeout(timeoutMs)
+  const signal = AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), ...signals])
   let response, text
   try {
     response = await fetch(path, { headers, signal, cache: 'no-store' })
