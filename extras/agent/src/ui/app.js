@@ -162,10 +162,10 @@ function readFragment() {
     pollCluster({ now: true })
   }
   view = found ? { kind: found[1], name: decoded(found[2]) } : { kind: 'all', name: '' }
-  if (view.kind !== 'search') {
-    byId('search').value = ''
-  } else if (document.activeElement !== byId('search')) {
-    byId('search').value = view.name
+  const query = view.kind === 'search' ? view.name : ''
+  // An assignment can interrupt an input method.
+  if (byId('search').value !== query) {
+    byId('search').value = query
   }
   draw()
   if (cluster.members.length > 0) {
