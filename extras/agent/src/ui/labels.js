@@ -1,4 +1,4 @@
-// The names on a map, which never overlap. All lengths are CSS pixels.
+// The names on a map, which cover neither each other nor a dot. All lengths are CSS pixels.
 
 import { createElement, createSvg, escapeInvisible, link, updateChildren } from './elements.js'
 
@@ -28,21 +28,15 @@ ruler.font = FONT
 export function labelDots(id, dots, extent, reserved) {
   const important = dots.filter(it => it.isImportant)
   const ordinary = dots.filter(it => !it.isImportant)
-  const taken = [...reserved, ...important.map(boxOfDot)]
-  const ordinaryBoxes = ordinary.map(boxOfDot)
+  const taken = [...reserved, ...dots.map(boxOfDot)]
   const fits = box => isInside(box, extent) && !taken.some(it => overlap(it, box))
-  const isClear = box => fits(box) && !ordinaryBoxes.some(it => overlap(it, box))
   const [lines, texts, unlabeled] = [[], [], []]
   // Once a label has not fit anywhere, searching the map for one as wide would be in vain.
   let hopelessWidth = Infinity
   for (const dot of dots.length > MAX_FULLY_NAMED ? important : [...important, ...ordinary]) {
     const name = shorten(dot.member.name)
     const width = widthOf(name)
-    const adjacent = placesNextTo(dot, width)
-    let box = adjacent.find(isClear)
-    if (!box && dot.isImportant) {
-      box = adjacent.find(fits)
-    }
+    let box = placesNextTo(dot, width).find(fits)
     if (!box && dot.isImportant && width < hopelessWidth) {
       box = placesByDistance(dot, width, extent).find(fits)
       hopelessWidth = box ? hopelessWidth : width

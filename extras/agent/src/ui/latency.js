@@ -1,5 +1,5 @@
 // The latency map, which projects network coordinates onto the plane in which they differ most
-// (principal component analysis). Members that would overlap move to the nearest free spot.
+// (principal component analysis). Members that would overlap move to a free spot, if one is near.
 
 import { byId, createSvg, milliseconds, setText, updateChildren } from './elements.js'
 import { labelDots } from './labels.js'
@@ -7,14 +7,14 @@ import { createDots, limitDots, setExtent, symbol } from './map.js'
 
 /** The list of the members without coordinates names at most this many. */
 const MAX_LISTED = 16
-/** With more members than this, their dots are small and close together. */
-const MAX_SPACIOUS = 40
 const HEIGHT = 440
 /** The room around the area for members, horizontally and vertically, in pixels. */
 const MARGINS = [20, 50]
 const MAX_HALF_WIDTH = 400
 /** The distance between the spots at which a member can be drawn. */
 const GRID = 10
+/** How far a member can move, as a share of the map's width. More would make zones merge. */
+const MAX_SHIFT = .05
 const POWER_ITERATIONS = 30
 
 /** Draws the map, or hides it if `entries`, the response of `v1/coordinates`, is `null`. */
@@ -35,16 +35,17 @@ export function drawLatencyMap(cluster, entries, current) {
   const points = project(dots.map(it => coordinates.get(it.member.name).position))
   const reach = points.flatMap(point => point.map((it, axis) => Math.abs(it) / area[axis]))
   const secondsPerUnit = Math.max(1e-7, ...reach) * 1.2
-  const isSpacious = dots.length <= MAX_SPACIOUS
   dots.forEach((dot, index) => {
     [dot.x, dot.y] = times(points[index], 1 / secondsPerUnit)
-    dot.size = isSpacious ? 7 : dot.isImportant ? 6 : 4
+    dot.size = dot.isImportant ? 6 : 5
   })
-  spread(dots, area, isSpacious ? 3 * GRID : GRID)
+  // Important members get the first choice of spots, and are drawn on top.
+  dots.sort((a, b) => b.isImportant - a.isImportant)
+  spread(dots, area)
   const bar = { x: 0, y: extent[1] - 18, width: area[0] + GRID, height: 36 }
   const { lines, texts } = labelDots('latency', dots, extent, [bar])
   const scale = scaleBar(secondsPerUnit, area[0], bar.y - 6)
-  updateChildren('latency', lines, ...dots.map(symbol), ...scale, texts)
+  updateChildren('latency', lines, ...dots.toReversed().map(symbol), ...scale, texts)
 }
 
 function describeMissing(dots) {
@@ -81,20 +82,22 @@ function principalAxis(vectors) {
   return axis
 }
 
-/** Moves each dot to the nearest spot within `area` that is `gap` away from all earlier dots. */
-function spread(dots, area, gap) {
+/** Moves each dot to the nearest free spot within `area`, unless that is too far away. */
+function spread(dots, area) {
   const [columns, rows] = area.map(half => {
     const steps = Math.floor(half / GRID)
     return Array.from({ length: 2 * steps + 1 }, (_, index) => (index - steps) * GRID)
   })
-  let free = columns.flatMap(x => rows.map(y => [x, y]))
+  const free = new Set(columns.flatMap(x => rows.map(y => [x, y])))
+  const maxShift = MAX_SHIFT * 2 * area[0]
   for (const dot of dots) {
-    const distance = ([x, y]) => (x - dot.x) ** 2 + (y - dot.y) ** 2
-    // On a full map, the remaining dots stay where they are.
-    const first = free[0] ?? [dot.x, dot.y]
-    const [x, y] = free.reduce((best, it) => distance(it) < distance(best) ? it : best, first)
-    free = free.filter(it => Math.abs(it[0] - x) >= gap || Math.abs(it[1] - y) >= gap)
-    Object.assign(dot, { x, y })
+    const distance = ([x, y]) => Math.hypot(x - dot.x, y - dot.y)
+    const near = [...free].filter(it => distance(it) <= maxShift)
+    const [spot] = near.sort((a, b) => distance(a) - distance(b))
+    if (spot) {
+      free.delete(spot)
+      Object.assign(dot, { x: spot[0], y: spot[1] })
+    }
   }
 }
 

@@ -13,6 +13,8 @@ const MAX_SHOWN = 500
 const HEIGHT = 440
 /** The room for labels outside the outermost members. */
 const MARGIN = 30
+/** Half the width of the strip above the center that dots leave free for the rings' texts. */
+const SCALE_HALF_WIDTH = 28
 
 /**
  * Draws the map. This agent is in the center. The others are sorted by name around it, at a
@@ -33,12 +35,13 @@ export function drawMap(cluster, current) {
   Object.assign(local, { x: 0, y: 0, size: 14 })
   const size = Math.max(2.5, Math.min(11, 240 / others.length))
   others.forEach((dot, index) => {
-    const angle = 2 * Math.PI * (index + .5) / others.length
-    const distance = radius(dot.member.rtt_us)
-    dot.x = distance * Math.sin(angle)
-    dot.y = -distance * Math.cos(angle)
     // A member in trouble must stand out among hundreds.
     dot.size = dot.isImportant ? Math.max(7, size) : size
+    const distance = radius(dot.member.rtt_us)
+    const start = Math.asin(Math.min(1, (SCALE_HALF_WIDTH + dot.size) / distance))
+    const angle = start + 2 * (Math.PI - start) * (index + .5) / others.length
+    dot.x = distance * Math.sin(angle)
+    dot.y = -distance * Math.cos(angle)
   })
   const dots = [local, ...others]
   const [rings, scale, reserved] = [[], [], []]
@@ -47,7 +50,7 @@ export function drawMap(cluster, current) {
     const text = `${10 ** (power - 3)} ms`
     const box = boxOfText(text, 0, -ring - 3)
     rings.push(createSvg('circle', { class: 'ring', r: ring }))
-    const obstacles = [...reserved, ...dots.filter(it => it.isImportant).map(boxOfDot)]
+    const obstacles = [...reserved, ...dots.map(boxOfDot)]
     if (!obstacles.some(it => overlap(it, box))) {
       scale.push(createSvg('text', { class: 'scale', y: -ring - 3 }, text))
       reserved.push(box)
