@@ -6,8 +6,8 @@
 import { cluster, get, isStale, reload } from './agent.js'
 import { drawDetail, reloadWhy } from './detail.js'
 import {
-  age, byId, colorOf, createElement, drawTable, fragmentFor, link, milliseconds, setText, statusOf,
-  tagsOf, updateChildren,
+  age, byId, colorOf, createElement, drawTable, fragmentFor, link, rttOf, setText, statusOf, tagsOf,
+  updateChildren,
 } from './elements.js'
 import { reloadEvents } from './events.js'
 import { drawLatencyMap } from './latency.js'
@@ -76,7 +76,7 @@ function drawMembers() {
     ['name', it => link('member', it.name)],
     ['status', statusOf, it => `nowrap ${colorOf(it)}`],
     ['since', it => age(it.since_unix_ms, cluster.unixMs), () => 'nowrap'],
-    ['RTT', it => milliseconds(it.rtt_us), () => 'wide nowrap'],
+    ['RTT', rttOf, () => 'wide nowrap'],
     ['address', it => it.address ?? '?', () => 'wide nowrap'],
     ['tags', it => tagsOf(it).join(' '), () => 'tags wide muted'],
   ], members.sort((a, b) => rank(a) - rank(b)))

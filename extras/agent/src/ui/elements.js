@@ -167,6 +167,11 @@ export function timeOf(unixMs) {
   return new Date(unixMs).toLocaleTimeString()
 }
 
+/** As in `swim members`, a tilde marks the estimate for a member that has not been measured. */
+export function rttOf(member) {
+  return (member.rtt_is_estimate ? '~' : '') + milliseconds(member.rtt_us)
+}
+
 export function milliseconds(us) {
   if (!us) {
     return ''

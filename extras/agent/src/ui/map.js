@@ -1,7 +1,7 @@
 // The cluster map, which arranges members around this agent by round-trip time (RTT).
 
 import {
-  byId, colorOf, createSvg, fragmentFor, isSameName, statusOf, updateChildren,
+  byId, colorOf, createSvg, fragmentFor, isSameName, rttOf, statusOf, updateChildren,
 } from './elements.js'
 import { boxOfDot, boxOfText, labelDots, overlap } from './labels.js'
 import { isUnhealthy } from './services.js'
@@ -102,7 +102,8 @@ export function limitDots(dots) {
 export function symbol({ member, instances, isLocal, isFailing, isCurrent, x, y, size }) {
   const states = instances.map(it => `, ${it.service} ${it.state}`)
   const label = `${member.name}${isLocal ? ' (this agent)' : ''}: ${statusOf(member)}`
-  const description = label + states.join('')
+  const estimate = member.rtt_is_estimate ? `, estimated RTT ${rttOf(member)}` : ''
+  const description = label + estimate + states.join('')
   const group = createSvg('a', {
     href: fragmentFor('member', member.name),
     class: colorOf(member),
@@ -111,6 +112,9 @@ export function symbol({ member, instances, isLocal, isFailing, isCurrent, x, y,
     ...isCurrent && { 'aria-current': 'true' },
   }, createSvg('title', {}, description))
   group.append(createSvg('circle', { class: isLocal ? 'member local' : 'member', r: size }))
+  if (member.rtt_is_estimate) {
+    group.append(createSvg('circle', { class: 'estimate', r: size * .65 }))
+  }
   if (member.status === 'dead') {
     const arm = size * .45
     const cross = `M${-arm} ${-arm}L${arm} ${arm}M${arm} ${-arm}L${-arm} ${arm}`
