@@ -84,8 +84,11 @@ function warningOf(instance) {
 
 /** Loads the agent's diagnosis and history of a member, for the next `drawDetail`. */
 export async function reloadWhy(name) {
+  // In a path, a name such as `..` or `service/web` means something else.
+  const member = cluster.members.find(it => isSameName(it.name, name))
+  const selector = member ? `@${member.id}` : encodeURIComponent(name)
   try {
-    const { body } = await getRestricted(`v1/why/${encodeURIComponent(name)}`)
+    const { body } = await getRestricted(`v1/why/${selector}`)
     const history = body.history.map(it => `${timeOf(it.unix_ms)}  ${it.text}`)
     // If no member has the name, the agent explains the service that has it.
     const isService = body.diagnosis.startsWith('service_')

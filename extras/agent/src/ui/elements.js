@@ -163,8 +163,11 @@ export function duration(ms) {
   return `${Math.floor(seconds / length)} ${unit}`
 }
 
+/** Formats a time of day, with the date unless it is today. */
 export function timeOf(unixMs) {
-  return new Date(unixMs).toLocaleTimeString()
+  const date = new Date(unixMs)
+  const isToday = date.toDateString() === new Date().toDateString()
+  return isToday ? date.toLocaleTimeString() : date.toLocaleString()
 }
 
 /** As in `swim members`, a tilde marks the estimate for a member that has not been measured. */

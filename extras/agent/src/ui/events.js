@@ -14,9 +14,12 @@ const OMITTED_FIELDS = [
 
 /** The keys of the events in the last response. */
 let known = new Set()
+/** The day on which the times were last formatted. */
+let formattedOn = ''
 
 /** Adds the new events. Those that are shown stay, even if the agent fails or restarts. */
 export async function reloadEvents() {
+  addDatesAfterMidnight()
   let events
   try {
     events = (await getRestricted('v1/recent-events')).body
@@ -33,6 +36,16 @@ export async function reloadEvents() {
   showNote('')
   while (list.childElementCount > MAX_EVENTS) {
     list.lastChild.remove()
+  }
+}
+
+function addDatesAfterMidnight() {
+  const today = new Date().toDateString()
+  if (formattedOn !== today) {
+    formattedOn = today
+    for (const time of byId('events').querySelectorAll('time')) {
+      time.textContent = timeOf(Date.parse(time.dateTime))
+    }
   }
 }
 
@@ -59,7 +72,9 @@ function createItem(event) {
   if (others.length > 0) {
     words.push(`(${others.join(', ')})`)
   }
-  return createElement('li', {}, createElement('time', {}, timeOf(event.unix_ms)), words.join(' '))
+  const datetime = new Date(event.unix_ms).toISOString()
+  const time = createElement('time', { datetime }, timeOf(event.unix_ms))
+  return createElement('li', {}, time, words.join(' '))
 }
 
 function describeField([key, value]) {
