@@ -3,7 +3,7 @@
 // No request stays open, because all tabs share the browser's six connections to the agent.
 
 import { listInstances } from './services.js'
-import { checkOfferedToken, currentToken, setAccepted } from './token.js'
+import { askOtherTabs, checkOfferedToken, currentToken, markAccepted } from './token.js'
 
 /** Older data is marked as stale, even if its reload is still pending. */
 const MAX_FRESH_MS = 4000
@@ -54,25 +54,25 @@ function readClocks() {
 
 /** Updates `cluster` and `failure`. */
 export async function reload() {
-  const startedAt = readClocks()
-  try {
-    await checkOfferedToken(token => get('v1/members', { token }).catch(ignoreUnavailable))
-    // On a slow link, one request after another would take longer than the data stays fresh.
-    const memberList = get('v1/members')
-    const readiness = getNotReadyReason(memberList)
-    const [{ body: members, unixMs }, notReady, { services, noServices }, views] =
-      await Promise.all([memberList, readiness, getServices(readiness), get('v1/views')])
-    const instances = listInstances(members, services)
-    cluster = { members, instances, consistentView: views.body, notReady, noServices, unixMs }
-    loadedAt = startedAt
-    failure = null
-    setAccepted(true)
-  } catch (error) {
-    failure = error
-    if (error.cause === 401) {
-      setAccepted(false)
-    }
+  let error = await loadCluster().then(() => null, it => it)
+  if (error?.cause === 401 && await askOtherTabs()) {
+    error = await loadCluster().then(() => null, it => it)
   }
+  failure = error
+}
+
+async function loadCluster() {
+  const startedAt = readClocks()
+  await checkOfferedToken(token => get('v1/members', { token }).catch(ignoreUnavailable))
+  // On a slow link, one request after another would take longer than the data stays fresh.
+  const memberList = get('v1/members')
+  const readiness = getNotReadyReason(memberList)
+  const [{ body: members, unixMs }, notReady, { services, noServices }, views] =
+    await Promise.all([memberList, readiness, getServices(readiness), get('v1/views')])
+  const instances = listInstances(members, services)
+  cluster = { members, instances, consistentView: views.body, notReady, noServices, unixMs }
+  loadedAt = startedAt
+  markAccepted()
 }
 
 /** The agent checks the token before it answers that it is unavailable. */

@@ -62,12 +62,13 @@ function countInstances(total, { lost, failing, left, suspected }) {
 }
 
 function drawInstances(kind, instances) {
-  const memberCell = it => [link('member', it.member), ' ', createElement('small', {}, it.address)]
+  const addressCell = it => createElement('small', { class: 'address' }, it.address)
+  const memberCell = it => [link('member', it.member), ' ', addressCell(it)]
   const stateColor = it => it && STATE_COLORS[it.state]
   const columns = [
     ['state', it => it.reason ?? warningOf(it) ?? 'healthy', stateColor],
     ['since', it => age(it.since_unix_ms, cluster.unixMs), () => 'nowrap'],
-    kind === 'member' ? ['address', it => it.address] : ['member', memberCell],
+    kind === 'member' ? ['address', addressCell] : ['member', memberCell],
     ['tags', it => labelsOf(it).join(' '), () => 'tags wide muted'],
   ]
   if (kind !== 'service') {

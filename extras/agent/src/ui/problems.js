@@ -22,6 +22,7 @@ export function drawHeader(viewName) {
   document.title = [viewName, summary, local?.name ?? 'swim'].filter(Boolean).join(' - ')
   setText('title', local?.name ?? 'swim')
   setText('count', summary)
+  byId('page').classList.toggle('empty', !local)
   byId('page').classList.toggle('stale', isStale())
   const isUnsure = isStale() || cluster.notReady || local?.isolation || missesAcks()
   byId('page').classList.toggle('unsure', Boolean(isUnsure))

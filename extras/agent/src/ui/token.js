@@ -4,6 +4,8 @@
 const TOKEN = /^[!-~]+$/
 /** The spaces and typographic quotes that chats and documents put around a token. */
 const PADDING = /^[\s\p{Cf}\p{Pi}\p{Pf}„‚]+|[\s\p{Cf}\p{Pi}\p{Pf}„‚]+$/gu
+/** How long to wait for a token from another tab before asking the user. */
+const OFFER_TIMEOUT_MS = 500
 
 const otherTabs = new BroadcastChannel('token')
 
@@ -11,6 +13,8 @@ const otherTabs = new BroadcastChannel('token')
 let candidate = null
 /** Whether the agent has accepted the last request. */
 let isAccepted = false
+/** Ends the wait in `askOtherTabs`. */
+let onOffer = null
 /** Why the user's last token was refused, or an empty string. */
 export let refusal = ''
 
@@ -47,14 +51,20 @@ export async function checkOfferedToken(request) {
   }
 }
 
-/** Records whether the agent accepts this tab's requests. If not, asks the other tabs. */
-export function setAccepted(value) {
-  isAccepted = value
-  if (isAccepted) {
-    refusal = ''
-  } else {
-    otherTabs.postMessage({ needsToken: true })
-  }
+/** Records that the agent accepts this tab's requests, so that other tabs can have its token. */
+export function markAccepted() {
+  isAccepted = true
+  refusal = ''
+}
+
+/** Asks for a token after the agent has refused a request. Resolves to whether a tab offers one. */
+export function askOtherTabs() {
+  isAccepted = false
+  otherTabs.postMessage({ needsToken: true })
+  return new Promise(resolve => {
+    onOffer = () => resolve(true)
+    setTimeout(resolve, OFFER_TIMEOUT_MS, false)
+  })
 }
 
 otherTabs.addEventListener('message', ({ data }) => {
@@ -62,5 +72,6 @@ otherTabs.addEventListener('message', ({ data }) => {
     otherTabs.postMessage({ token: currentToken() })
   } else if (data.token && !isAccepted) {
     candidate ??= { token: data.token, isFromUser: false }
+    onOffer?.()
   }
 })
