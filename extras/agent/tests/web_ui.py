@@ -19,6 +19,7 @@ import json
 import math
 import os
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -165,7 +166,7 @@ def check_problems(browser, url, agents, replica):
     browser.open(url)
     wait_for('five members', lambda: '5 of 5' in browser.text('h1'))
     assert TOKEN not in browser.run('location.href'), 'the token was left in the URL'
-    wait_for('a healthy cluster', lambda: 'and services are healthy' in browser.text('#problems'))
+    wait_for('a healthy cluster', lambda: 'No known problems' in browser.text('#problems'))
     replica.close()
     agents[-1].kill()
     problems = lambda: browser.text('#problems')
@@ -223,6 +224,7 @@ def large_cluster():
             'name': name, 'address': f'10.0.0.{number}:7946', 'since_unix_ms': since,
             'tags': {'zone': 'abc'[number % 3], 'note': HOSTILE[number % len(HOSTILE)]},
             'status': 'dead' if number == 190 else 'alive', 'rtt_us': 200 + 10 * number,
+            'id': f'{number:x}',
         }
         members.append(member)
         for service in [number % 60, (number * 7 + 1) % 60]:
@@ -258,8 +260,8 @@ class Proxy(http.server.BaseHTTPRequestHandler):
         body = response.read()
         if response.status == 403:
             self.forbidden.append(self.path)
-        if self.path in self.lists:
-            body = json.dumps(self.lists[self.path]).encode()
+        if (path := self.path.partition('?')[0]) in self.lists:
+            body = json.dumps(self.lists[path]).encode()
         self.send_response(response.status)
         for name in ['Content-Type', 'Content-Security-Policy', 'Referrer-Policy']:
             if name in response.headers:
@@ -297,8 +299,10 @@ def check_large_cluster(browser, swim, pictures):
     wait_for('how to get the history', lambda: '--http-read-token-file' in browser.text('#why'))
     time.sleep(5)  # two refreshes
     assert Proxy.forbidden == ['/v1/recent-events'], Proxy.forbidden
-    wait_for('200 distinct spots', lambda: len(set(latency_spots(browser))) == 200)
-    a, b, c = latency_spots(browser)[:3]
+    wait_for('200 spots', lambda: len(latency_spots(browser)) == 200)
+    spots = latency_spots(browser)
+    zones = [[spots[it['name']] for it in Proxy.lists['/v1/members'][n::3]] for n in range(3)]
+    a, b, c = [[statistics.mean(axis) for axis in zip(*zone)] for zone in zones]
     bar = browser.run('document.querySelector("#latency .bar").getBBox().width')
     ms_per_unit = float(browser.text('#latency > text').split()[0]) / bar
     for side, ms in [((a, b), 60), ((a, c), 80), ((b, c), 100)]:
@@ -334,10 +338,11 @@ def encoded(name):
 
 
 def latency_spots(browser):
-    """Returns the position of each member on the latency map."""
-    spots = browser.run('[...document.querySelectorAll("#latency a")]'
-                        '.map(it => it.transform.baseVal[0].matrix).map(it => [it.e, it.f])')
-    return [tuple(spot) for spot in spots]
+    """Returns the position of each member on the latency map, by name."""
+    spots = browser.run("""[...document.querySelectorAll('#latency a')].map(it => {
+        const { e, f } = it.transform.baseVal[0].matrix
+        return [decodeURIComponent(it.getAttribute('href').split('/')[2]), [e, f]] })""")
+    return dict(spots)
 
 
 def check_sizes(browser, name, pictures):

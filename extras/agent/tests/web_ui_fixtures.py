@@ -20,7 +20,7 @@ import web_ui
 TOKEN = "full-0123456789abcdef"
 READ_TOKEN = "read-0123456789abcdef"
 WAIT_SECONDS = 30
-HEALTHY = "All members and services are healthy"
+HEALTHY = "No known problems"
 DESKTOP, PHONE = (1280, 1300), (390, 1900)
 
 
@@ -38,9 +38,10 @@ class Proxy(http.server.ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), ProxyHandler)
         self.target = target
         self.url = f"http://127.0.0.1:{self.server_port}"
-        # The JSON value for a path, or an HTML page as a string.
+        # The JSON value for a path with any query, or an HTML page as a string.
         self.replaced: dict[str, Any] = {}
         self.is_dropping = False
+        self.delay_seconds = 0.0
         self.closed = threading.Event()
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
@@ -58,6 +59,7 @@ class ProxyHandler(http.server.BaseHTTPRequestHandler):
             self.server.closed.wait()
             return
         status, media_type, body = self.fetch()
+        time.sleep(self.server.delay_seconds)
         try:
             self.send_response(status)
             self.send_header("Content-Type", media_type)
@@ -67,8 +69,9 @@ class ProxyHandler(http.server.BaseHTTPRequestHandler):
             pass  # The browser has left the page.
 
     def fetch(self) -> tuple[int, str, bytes]:
-        if self.path in self.server.replaced:
-            value = self.server.replaced[self.path]
+        path = self.path.partition("?")[0]
+        if path in self.server.replaced:
+            value = self.server.replaced[path]
             if isinstance(value, str):
                 return 200, "text/html", value.encode()
             return 200, "application/json", json.dumps(value).encode()
@@ -136,6 +139,11 @@ class Scenario(unittest.TestCase):
         self.wait_until(lambda: self.command("members", "--agent", "b").count("alive") > 1)
         self.command("event", *words, "--agent", "b")
 
+    def get(self, path: str) -> Any:
+        headers = {"Authorization": f"Bearer {READ_TOKEN}"}
+        with urllib.request.urlopen(urllib.request.Request(self.url + path, None, headers)) as body:
+            return json.load(body)
+
     def proxy(self) -> Proxy:
         proxy = Proxy(self.url)
         self.addCleanup(proxy.close)
@@ -173,6 +181,16 @@ class Scenario(unittest.TestCase):
         script = """addEventListener('hashchange', () => arguments[1](), { once: true })
                     location.hash = arguments[0]"""
         self.browser.request("/execute/async", {"script": script, "args": [fragment]})
+
+    def record_problems(self) -> None:
+        """Makes the next page keep in `shown` whatever its header says, however briefly."""
+        source = """window.shown = []
+            new MutationObserver(() => shown.push(document.querySelector('#problems')?.textContent))
+                .observe(document, { subtree: true, childList: true, characterData: true })"""
+        self.devtools("Page.addScriptToEvaluateOnNewDocument", source=source)
+
+    def assert_never_shown(self, text: str) -> None:
+        self.assertNotIn(text, self.browser.run("[...new Set(shown)].join('|')"))
 
     def text(self, selector: str) -> str:
         element = f"document.querySelector({json.dumps(selector)})"

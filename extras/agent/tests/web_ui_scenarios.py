@@ -7,19 +7,20 @@ Requires chromedriver and chromium. --pictures saves screenshots of the maps.
 """
 
 import argparse
-import itertools
-import random
 import signal
+import socket
 import subprocess
 import sys
 import time
 import unittest
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import NoReturn
 
 import web_ui
 from web_ui import ENTER
-from web_ui_fixtures import DESKTOP, HEALTHY, PHONE, READ_TOKEN, TOKEN, Proxy, Scenario, free_port
+from web_ui_fixtures import HEALTHY, READ_TOKEN, TOKEN, Scenario, free_port
+from web_ui_layout import Layout
+from web_ui_outages import Outages
 
 STALE_SECONDS = 5
 DB = ("--service", "db:5432 no-check")
@@ -53,6 +54,17 @@ class Freshness(Scenario):
         self.expect_stale()
         proxy.is_dropping = False
         self.expect("#problems", HEALTHY)
+
+    def test_a_slow_link_is_not_called_a_failure(self) -> None:
+        self.start("a")
+        proxy = self.proxy()
+        self.record_problems()
+        self.sign_in(proxy.url)
+        proxy.delay_seconds = 0.7
+        refreshes = "performance.getEntriesByName(new URL('v1/members', location)).length"
+        before = self.browser.run(refreshes)
+        self.wait_until(lambda: self.browser.run(refreshes) >= before + 5)
+        self.assert_never_shown("not responding")
 
     def test_a_stopped_agent_is_stale_and_its_events_stay(self) -> None:
         self.start("a")
@@ -133,6 +145,7 @@ class Access(Scenario):
         self.start("a")
         self.browser.open(self.url)
         self.expect("#problems", "requires a token")
+        self.assertNotIn("Members", self.browser.run("document.body.innerText"))
         for token, reason in [("wrong", "the token is wrong"), ("w\u0159ong", "only ASCII")]:
             self.browser.press("#token", token + ENTER)
             self.expect("#login", reason)
@@ -152,8 +165,10 @@ class Access(Scenario):
         self.start("a")
         self.sign_in()
         self.new_tab()
+        self.record_problems()
         self.browser.open(f"{self.url}/#/member/a")
         self.expect("#why", "The member is alive")
+        self.assert_never_shown("requires a token")
 
     def test_a_link_from_another_site_works_without_a_token(self) -> None:
         self.start("a", *WEB, has_token=False)
@@ -212,6 +227,60 @@ class Statements(Scenario):
             self.go_to(f"/search/{query}")
             self.assertEqual(self.texts("#members a"), members, query)
             self.assertEqual(self.texts("#instances td:first-child a"), services, query)
+
+    def test_a_search_finds_a_value_with_spaces(self) -> None:
+        self.start("a", "--tag", "desc=two words", "--tag", "zone=a", *WEB)
+        self.start("b", "--tag", "desc=two", "--tag", 'note=say "hi"')
+        self.sign_in()
+        self.expect("#members", "note=")
+        for query, members in [
+            ("desc=two words", ["a"]),
+            ('desc="two words"', ["a"]),
+            ("zone=a DESC=Two words alive", ["a"]),
+            ("desc=two", ["b"]),
+            ('note=say "hi"', ["b"]),
+            (r'note="say \"hi\""', ["b"]),
+            ('desc="two other"', []),
+        ]:
+            self.go_to(f"/search/{query}")
+            self.assertEqual(self.texts("#members a"), members, query)
+        self.go_to("/search/web desc=two words")
+        self.assertEqual(self.texts("#instances td:first-child a"), ["web"])
+
+    def test_the_search_box_follows_the_back_button(self) -> None:
+        self.start("a")
+        self.sign_in()
+        self.browser.press("#search", "zone")
+        self.go_to("/")
+        self.browser.request("/back", {})
+        self.expect("#members", "none")
+        self.assertEqual(self.browser.run("document.activeElement.value"), "zone")
+
+    def test_a_member_with_a_name_like_a_path_has_a_history(self) -> None:
+        self.start("a", *WEB)
+        names = ["..", "service/web"]
+        for name in names:
+            self.start(name)
+        self.sign_in()
+        self.expect("#count", "3 of 3")
+        for name in names:
+            self.go_to(f"/member/{name}")
+            self.expect("#why", "joined")
+
+    def test_a_recovery_leaves_events_that_get_a_date_after_midnight(self) -> None:
+        port = free_port()
+        self.start("a")
+        self.sign_in()
+        with socket.create_server(("127.0.0.1", port)):
+            self.start("b", "--service", f"api:{port}")
+            self.wait_until(lambda: self.text("#services .good") == "1")
+        self.expect("#events", f"instance failing api:{port} connection refused")
+        with socket.create_server(("127.0.0.1", port)):
+            self.expect("#events", f"instance recovered api:{port} (member b, service api)")
+        today = self.browser.run("new Date().toLocaleDateString()")
+        self.browser.run("""Date = class extends Date {
+            constructor(ms = Date.now() + 24 * 3600e3) { super(ms) } }, null""")
+        self.expect("#events time", today)
 
     def test_instances_are_not_counted_as_members(self) -> None:
         self.start_with_failing_api()
@@ -274,113 +343,11 @@ class Statements(Scenario):
             self.expect("#events", details)
 
 
-class Layout(Scenario):
-    pictures: Path | None = None
-
-    def mock_cluster(self, count: int, dead: int) -> tuple[Proxy, list[str]]:
-        """Also returns the names of this agent and of the members in trouble."""
-        self.start("a")
-        proxy, rng = self.proxy(), random.Random(count)
-        names = [f"ip-10-120-{n // 200}-{n % 200}.eu-central-1" for n in range(count)]
-        suspect, failing, *deceased = rng.sample(names[1:], dead + 2)
-        statuses = {suspect: "suspect", **dict.fromkeys(deceased, "dead")}
-        since = int(time.time() * 1000) - 60_000
-        members: list[dict[str, Any]] = []
-        services, coordinates = [], []
-        for number, name in enumerate(names):
-            status = statuses.get(name, "alive")
-            address = f"10.120.{number // 200}.{number % 200}"
-            members.append({
-                "name": name, "address": f"{address}:7946", "status": status,
-                "since_unix_ms": since, "tags": {"image": "sha256:" + "0123abcd" * 8},
-                "rtt_us": None if status == "dead" else rng.randrange(300, 30_000),
-                "lost_services": ["web"] if status == "dead" else [],
-            })  # fmt: skip
-            if status == "dead":
-                continue
-            services.append({
-                "service": "web", "member": name, "address": f"{address}:80",
-                "since_unix_ms": since,
-                "tags": [f"traefik.http.routers.web-{n}.entrypoints=websecure" for n in range(6)],
-                "failing": "connection refused" if name == failing else None,
-            })  # fmt: skip
-            position = [rng.gauss(0.02 * (number % 3 == axis), 0.002) for axis in range(8)]
-            coordinates.append({"name": name, "coordinate": {"position": position}})
-        proxy.replaced = {
-            "/v1/members": members,
-            "/v1/services": services,
-            "/v1/coordinates": coordinates,
-        }
-        return proxy, [names[0], suspect, failing, *deceased]
-
-    def check_labels(self, svg: str) -> set[str]:
-        """Checks that a map's texts are legible, and returns them."""
-        script = f"""[...document.querySelectorAll('{svg}, {svg} text')]
-            .map(it => it.getBoundingClientRect().toJSON())"""
-        frame, *boxes = self.browser.run(script)
-        for box in boxes:
-            self.assertGreaterEqual(box["height"], 12)
-            self.assertTrue(frame["left"] <= box["left"] and box["right"] <= frame["right"], box)
-        for a, b in itertools.combinations(boxes, 2):
-            is_beside = a["right"] <= b["left"] or b["right"] <= a["left"]
-            self.assertTrue(is_beside or a["bottom"] <= b["top"] or b["bottom"] <= a["top"], svg)
-        return set(self.texts(f"{svg} text"))
-
-    def save_picture(self, name: str, size: tuple[int, int]) -> None:
-        if not self.pictures:
-            return
-        for scheme in ["light", "dark"]:
-            self.set_screen(size, scheme)
-            self.browser.picture(self.pictures / f"{name}-{size[0]}-{scheme}.png")
-
-    def check_maps(self, count: int, dead: int, must_fit: bool = True) -> None:
-        proxy, important = self.mock_cluster(count, dead)
-        for size in [DESKTOP, PHONE]:
-            self.set_screen(size)
-            self.sign_in(proxy.url)
-            self.wait_until(lambda: len(self.texts("#latency a")) > 0)
-            self.browser.run("document.querySelector('#map').parentNode.scrollIntoView()")
-            self.save_picture(f"maps-{count}-{dead}", size)
-            named = self.check_labels("#map")
-            if not must_fit:
-                named |= set(self.texts("#map-unlabeled a"))
-            self.assertLessEqual(set(important), named)
-            self.assertLessEqual(set(important[:3]), self.check_labels("#latency"))
-
-    def test_the_maps_of_5_members(self) -> None:
-        self.check_maps(5, dead=1)
-
-    def test_the_maps_of_40_members(self) -> None:
-        self.check_maps(40, dead=4)
-
-    def test_the_maps_of_500_members(self) -> None:
-        self.check_maps(500, dead=8)
-
-    def test_the_maps_name_more_members_in_trouble_than_fit(self) -> None:
-        self.check_maps(500, dead=200, must_fit=False)
-
-    def test_long_tags_neither_widen_the_page_nor_split_words(self) -> None:
-        proxy, (_, _, failing, *_) = self.mock_cluster(5, dead=1)
-        self.sign_in(proxy.url)
-        self.assertEqual(self.texts("#problems li > a[href$='/web']"), ["web", "web"])
-        lines_of_first_word = """{
-            const range = new Range()
-            range.setStart(document.querySelector('#instances td.bad').firstChild, 0)
-            range.setEnd(range.startContainer, 'connection'.length)
-            return range.getClientRects().length }"""
-        for size in [DESKTOP, (700, 900), PHONE]:
-            self.set_screen(size)
-            for view in [f"/member/{failing}", "/search/refused"]:
-                self.go_to(view)
-                self.save_picture(view.split("/")[1], size)
-                self.assertLessEqual(self.browser.run("document.body.scrollWidth"), size[0])
-                self.assertEqual(self.browser.run(f"(() => {lines_of_first_word})()"), 1)
-
-
 def run_groups() -> NoReturn:
     """Runs all tests, in several browsers at once, because they mostly wait."""
     command = [sys.executable, "-B", *sys.argv]
-    runs = [subprocess.Popen([*command, group.__name__]) for group in Scenario.__subclasses__()]
+    groups = [Freshness, Access, Statements, Outages, Layout]
+    runs = [subprocess.Popen([*command, group.__name__]) for group in groups]
     sys.exit(any([run.wait() for run in runs]))
 
 
