@@ -3,7 +3,7 @@
 // No request stays open, because all tabs share the browser's six connections to the agent.
 
 import { listInstances } from './services.js'
-import { checkOfferedToken, currentToken, setAccepted } from './token.js'
+import { askOtherTabs, checkOfferedToken, currentToken, markAccepted } from './token.js'
 
 /** Older data is marked as stale, even if its reload is still pending. */
 const MAX_FRESH_MS = 4000
@@ -54,25 +54,25 @@ function readClocks() {
 
 /** Updates `cluster` and `failure`. */
 export async function reload() {
-  const startedAt = readClocks()
-  try {
-    await checkOfferedToken(token => get('v1/members', { token }).catch(ignoreUnavailable))
-    const [views, notReady] = await Promise.all([get('v1/views'), getNotReadyReason()])
-    const { services, noServices } = await getServices(notReady)
-    // The members come last. Otherwise one that died in between would seem alive and without
-    // services, and the cluster healthy.
-    const { body: members, unixMs } = await get('v1/members')
-    const instances = listInstances(members, services)
-    cluster = { members, instances, consistentView: views.body, notReady, noServices, unixMs }
-    loadedAt = startedAt
-    failure = null
-    setAccepted(true)
-  } catch (error) {
-    failure = error
-    if (error.cause === 401) {
-      setAccepted(false)
-    }
+  let error = await loadCluster().then(() => null, it => it)
+  if (error?.cause === 401 && await askOtherTabs()) {
+    error = await loadCluster().then(() => null, it => it)
   }
+  failure = error
+}
+
+async function loadCluster() {
+  const startedAt = readClocks()
+  await checkOfferedToken(token => get('v1/members', { token }).catch(ignoreUnavailable))
+  // On a slow link, one request after another would take longer than the data stays fresh.
+  const memberList = get('v1/members')
+  const readiness = getNotReadyReason(memberList)
+  const [{ body: members, unixMs }, notReady, { services, noServices }, views] =
+    await Promise.all([memberList, readiness, getServices(readiness), get('v1/views')])
+  const instances = listInstances(members, services)
+  cluster = { members, instances, consistentView: views.body, notReady, noServices, unixMs }
+  loadedAt = startedAt
+  markAccepted()
 }
 
 /** The agent checks the token before it answers that it is unavailable. */
@@ -82,10 +82,11 @@ function ignoreUnavailable(error) {
   }
 }
 
-async function getNotReadyReason() {
+async function getNotReadyReason(memberList) {
   try {
     await request('readyz', {})
-    return ''
+    const [local] = (await memberList).body
+    return local.partial ?? ''
   } catch (error) {
     ignoreUnavailable(error)
     return error.message
@@ -93,17 +94,20 @@ async function getNotReadyReason() {
 }
 
 /** A starting agent lists members before it knows their services. */
-async function getServices(notReady) {
+async function getServices(readiness) {
   const unknown = { services: [], noServices: 'the agent is not ready' }
   // Waiting in every tab would use up the connections.
-  if (notReady && document.hidden) {
+  if (cluster.notReady && document.hidden) {
     return unknown
   }
+  const waiting = new AbortController()
+  const giveUp = () => waiting.abort()
+  readiness.then(notReady => notReady && setTimeout(giveUp, NOT_READY_TIMEOUT_MS), giveUp)
   try {
-    const timeoutMs = notReady ? NOT_READY_TIMEOUT_MS : TIMEOUT_MS
-    return { services: (await get('v1/services', { timeoutMs })).body, noServices: '' }
+    const { body } = await get('v1/services?all_lost=true', { signals: [waiting.signal] })
+    return { services: body, noServices: '' }
   } catch (error) {
-    if (notReady) {
+    if (await readiness) {
       return unknown
     }
     ignoreUnavailable(error)
@@ -143,9 +147,9 @@ export async function get(path, options = {}) {
   return { body, unixMs: Date.parse(headers.get('Date')) }
 }
 
-async function request(path, { token = currentToken(), timeoutMs = TIMEOUT_MS }) {
+async function request(path, { token = currentToken(), signals = [] }) {
   const headers = token ? { Authorization: `Bearer ${token}` } : {}
-  const signal = AbortSignal.timeout(timeoutMs)
+  const signal = AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), ...signals])
   let response, text
   try {
     response = await fetch(path, { headers, signal, cache: 'no-store' })

@@ -6,8 +6,8 @@
 import { cluster, get, isStale, reload } from './agent.js'
 import { drawDetail, reloadWhy } from './detail.js'
 import {
-  age, byId, colorOf, createElement, drawTable, fragmentFor, link, milliseconds, setText, statusOf,
-  tagsOf, updateChildren,
+  age, byId, colorOf, createElement, drawTable, fragmentFor, link, rttOf, setText, statusOf, tagsOf,
+  updateChildren,
 } from './elements.js'
 import { reloadEvents } from './events.js'
 import { drawLatencyMap } from './latency.js'
@@ -49,10 +49,10 @@ function drawMaps() {
 }
 
 function drawServices() {
-  const items = groupByService(cluster.instances).map(({ name, all, healthy, share }) => {
+  const items = groupByService(cluster.instances).map(({ name, all, healthy, share, isGone }) => {
     let state = createElement('span', { class: 'good' }, `${all.length}`)
     if (healthy.length < all.length) {
-      const text = `${healthy.length} of ${all.length} healthy`
+      const text = isGone ? 'no instances' : `${healthy.length} of ${all.length} healthy`
       state = createElement('span', { class: share > 0 ? 'bad' : 'warning' }, text)
     }
     return createElement('li', {}, link('service', name), state)
@@ -63,7 +63,7 @@ function drawServices() {
     return
   }
   if (items.length === 0) {
-    const hint = 'No services yet. Register one with: swim service add web:8080'
+    const hint = 'No known services. Register one with: swim service add web:8080'
     items.push(createElement('li', { class: 'muted' }, hint))
   }
   updateChildren('services', ...items)
@@ -76,7 +76,7 @@ function drawMembers() {
     ['name', it => link('member', it.name)],
     ['status', statusOf, it => `nowrap ${colorOf(it)}`],
     ['since', it => age(it.since_unix_ms, cluster.unixMs), () => 'nowrap'],
-    ['RTT', it => milliseconds(it.rtt_us), () => 'wide nowrap'],
+    ['RTT', rttOf, () => 'wide nowrap'],
     ['address', it => it.address ?? '?', () => 'wide nowrap'],
     ['tags', it => tagsOf(it).join(' '), () => 'tags wide muted'],
   ], members.sort((a, b) => rank(a) - rank(b)))
@@ -162,10 +162,10 @@ function readFragment() {
     pollCluster({ now: true })
   }
   view = found ? { kind: found[1], name: decoded(found[2]) } : { kind: 'all', name: '' }
-  if (view.kind !== 'search') {
-    byId('search').value = ''
-  } else if (document.activeElement !== byId('search')) {
-    byId('search').value = view.name
+  const query = view.kind === 'search' ? view.name : ''
+  // An assignment can interrupt an input method.
+  if (byId('search').value !== query) {
+    byId('search').value = query
   }
   draw()
   if (cluster.members.length > 0) {
