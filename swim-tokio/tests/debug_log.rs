@@ -42,6 +42,18 @@ async fn a_member_logs_its_label_and_key_ids_at_the_start_and_after_a_change() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_event_has_its_kind_and_the_name_and_address_of_its_member_as_fields() {
+    let network = start(&["a", "b"]).await;
+    network.partition(["b"]);
+    sleep(20 * SECOND).await;
+    let (id, address) = (swim_tokio::NodeId::from_name("b"), network.address("b"));
+    for kind in ["member_suspected", "member_dead"] {
+        let fields = format!(r#"event="{kind}" member={id} name="b" address={address}"#);
+        assert_eq!(count_at("INFO", "a", &fields), 1, "{}", LOG.take());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_firewall_in_one_direction_shows_on_the_side_that_it_shields() {
     let network = start(&["a", "b"]).await;
     network.block("a", "b");

@@ -53,8 +53,8 @@ pub enum Purpose {
     Broadcasts,
 }
 
-/// A non-blocking UDP socket. On `[::]` it also carries IPv4, if the system allows that. Its methods
-/// take and return IPv4 addresses as such, not mapped into IPv6.
+/// A non-blocking UDP socket. On `[::]` it also carries IPv4, if the system allows that. Its
+/// methods take and return IPv4 addresses as such, not mapped into IPv6.
 #[derive(Debug)]
 pub struct Socket {
     udp: UdpSocket,

@@ -2,9 +2,13 @@
 //! for all their users, who could otherwise call them by accident.
 
 use super::{AckId, CompactDuration, MemberHealth, PacketNumber};
+use crate::address::Address;
 use crate::error::FrameError;
+use crate::member::MemberInfo;
+use crate::node::AcceptedPacket;
+use crate::node::gauges::Gauges;
+use crate::time::Instant;
 use crate::wire::PacketWriter;
-use crate::{AcceptedPacket, Address, Gauges, Instant, MemberInfo};
 
 /// The unstable methods of a [`MemberInfo`].
 pub trait MemberExt {
@@ -29,7 +33,7 @@ impl<A, M, T> MemberExt for MemberInfo<A, M, T> {
 /// member table.
 #[cfg(feature = "std")]
 pub fn placeholder<A>(
-    id: crate::NodeId,
+    id: crate::member::NodeId,
 ) -> MemberInfo<A, alloc::sync::Arc<[u8]>, std::time::SystemTime> {
     MemberInfo::placeholder(id)
 }
@@ -120,6 +124,8 @@ impl PacketWriterExt for PacketWriter<'_> {
 
 /// Returns the purpose of a packet, for a driver that chooses between sockets.
 #[cfg(feature = "alloc")]
-pub const fn packet_role<A>(transmit: &crate::Transmit<A>) -> super::PacketRole {
+pub const fn packet_role<A>(
+    transmit: &crate::node::packets::outbox::Transmit<A>,
+) -> super::PacketRole {
     transmit.role
 }

@@ -111,7 +111,9 @@ pub async fn run(Args { name }: Args, target: &AgentTarget) -> Result<(), CliErr
     let client = target.client().await?;
     let query = name.as_ref().map(|name| format!("?name={}", percent_encode(name)));
     let path = format!("/v1/services{}", query.unwrap_or_default());
-    print_services(target, &client.get::<Vec<ServiceInstanceStatus>>(&path).await?)
+    let services: Vec<ServiceInstanceStatus> = client.get(&path).await?;
+    super::info::warn_if_isolated(&client).await;
+    print_services(target, &services)
 }
 
 /// # Errors

@@ -44,7 +44,9 @@ pub struct Args {
 /// Returns an error if the agent does not respond or does not know the member.
 pub async fn run(Args { name }: Args, target: &AgentTarget) -> Result<(), CliError> {
     let path = format!("/v1/why/{}", percent_encode(&name));
-    let why: DiagnosisReport = target.client().await?.get(&path).await?;
+    let client = target.client().await?;
+    let why: DiagnosisReport = client.get(&path).await?;
+    super::info::warn_if_isolated(&client).await;
     target.print_text_or_json(&why, format_report)
 }
 

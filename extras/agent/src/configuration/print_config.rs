@@ -7,7 +7,6 @@ use clap::{Arg, ArgMatches};
 use toml_writer::{ToTomlValue, TomlStringBuilder};
 
 use super::{MergedCommandLine, configurable_options, is_flag, is_repeatable, option_to_cli_arg};
-use crate::daemon::definition::hide_header_values;
 
 /// An option's default value and where it came from, for defaults that depend on the profile or the
 /// host name.
@@ -20,7 +19,11 @@ pub struct DerivedDefault {
 impl MergedCommandLine {
     /// Formats the effective settings as TOML, one per line, followed by a comment that lists the
     /// unset options.
-    pub fn format_effective_config(&self, derived: &[DerivedDefault]) -> String {
+    pub fn format_effective_config(
+        &self,
+        derived: &[DerivedDefault],
+        show_service: fn(&str) -> String,
+    ) -> String {
         let Some(given) = self.agent_arg_matches() else { return String::new() };
         let mut lines = String::new();
         let mut not_set = Vec::new();
@@ -31,7 +34,7 @@ impl MergedCommandLine {
                 continue;
             }
             let derived = derived.iter().find(|it| it.option == name && source.is_none());
-            let line = match (toml_value(arg, given), derived) {
+            let line = match (toml_value(arg, given, show_service), derived) {
                 (None, None) => None,
                 (_, Some(DerivedDefault { value, from, .. })) => {
                     Some((toml_string(value), from.clone()))
@@ -74,14 +77,14 @@ impl MergedCommandLine {
 }
 
 /// Formats the value of an option as TOML.
-fn toml_value(arg: &Arg, given: &ArgMatches) -> Option<String> {
+fn toml_value(arg: &Arg, given: &ArgMatches, show_service: fn(&str) -> String) -> Option<String> {
     let id = arg.get_id().as_str();
     if is_flag(arg) {
         return Some(given.get_flag(id).to_string());
     }
     let values = given.get_raw(id)?.map(|value| value.to_string_lossy());
     let mut values = values.map(|value| match id {
-        "service" => toml_string(&hide_header_values(&value)),
+        "service" => toml_string(&show_service(&value)),
         _ => toml_string(&value),
     });
     match is_repeatable(arg) {

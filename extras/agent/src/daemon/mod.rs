@@ -74,10 +74,11 @@ pub use saved_state_entries::{SavedEntry, SavedStateEntries};
 pub use saved_tags::{SavedTags, TagChange, Tags};
 pub use services::definition::{self, ServiceDefinition};
 pub use services::{
-    LocalServices, MAINTENANCE_REASON_PREFIX, SERVICE_KEY_PREFIX, ServiceArgs, ServiceEdit,
-    ServiceFilter, ServiceSelector, ServiceWithInitialChecks,
+    LocalServices, SERVICE_KEY_PREFIX, ServiceArgs, ServiceEdit, ServiceFilter, ServiceSelector,
+    ServiceWithInitialChecks,
 };
 pub use sources::EventSources;
+pub use state_space::MAINTENANCE_REASON_PREFIX;
 pub use state_space::{StateEntry, StateSpace};
 pub use suspend_detector::SuspendDetector;
 pub use views_args::{ViewsArgs, disk_error, log_view_status};

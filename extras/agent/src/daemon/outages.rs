@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use swim_cluster::services::{Catalog, CatalogChanges, ChangeFeed, ServiceEntry};
 use swim_tokio::{MemberInfo, NodeId, Status};
 
+use super::data_dir::parse_id;
 use super::lock;
 use super::persistent_map::{ChangeError, PersistentMap};
 use crate::agent_event::json_len;
@@ -85,7 +86,7 @@ impl Outages {
         let mut is_gone = GoneServices::new(catalog);
         let mut members = Vec::new();
         for (id, member) in lost.values().iter().filter(|(_, it)| !it.is_expired()) {
-            let Ok(id) = u64::from_str_radix(id, 16).map(NodeId::new) else { continue };
+            let Some(id) = parse_id(id) else { continue };
             let is_listed = catalog.swim().member(id).is_some_and(|it| it.status == Status::Dead);
             let instances = member.instances.iter().filter(|it| {
                 service.is_none_or(|name| name.eq_ignore_ascii_case(&it.service))
@@ -120,16 +121,20 @@ impl Records {
     fn update(&mut self) {
         let CatalogChanges { members, instances, .. } = self.feed.take_changes();
         let (added, removed): (Vec<_>, Vec<_>) = instances.iter().partition(|(_, it)| it.is_some());
-        let had_instances = BTreeSet::from_iter(removed.into_iter().map(|(id, _)| id.member));
+        let had_instances = BTreeSet::from_iter(removed.iter().map(|(id, _)| id.member));
         let swim = self.catalog.swim().clone();
         let mut has_grown = false;
         for id in members.union(&had_instances).filter(|&&id| id != swim.id()) {
             let Some(member) = swim.member(*id) else { continue };
             has_grown |= self.update_member(&member, had_instances.contains(id));
         }
-        if !added.is_empty() {
-            self.end_leaves(&added.into_iter().map(|(id, _)| &*id.service).collect());
-        }
+        let returned = added.into_iter().map(|(id, _)| &*id.service).collect();
+        self.end_losses(&returned, |_, lost| lost.cause == LossCause::Left);
+        // An instance that was withdrawn in good order had replaced those that died long before.
+        let is_dead = |id| swim.member(id).is_some_and(|it| it.status == Status::Dead);
+        let withdrawn = removed.into_iter().filter(|(id, _)| !is_dead(id.member));
+        let withdrawn = withdrawn.map(|(id, _)| &*id.service).collect();
+        self.end_losses(&withdrawn, |id, lost| lost.cause == LossCause::Dead && !is_dead(id));
         if has_grown {
             self.drop_oldest();
         }
@@ -183,11 +188,20 @@ impl Records {
         instances.collect()
     }
 
-    /// Forgets the leaves of `services`, which have an instance again.
-    fn end_leaves(&mut self, services: &BTreeSet<&str>) {
+    /// Forgets the instances of `services` on the members that `has_ended` selects.
+    fn end_losses(
+        &mut self,
+        services: &BTreeSet<&str>,
+        has_ended: impl Fn(NodeId, &LostMember) -> bool,
+    ) {
+        if services.is_empty() {
+            return;
+        }
         let is_back = |it: &LostInstance| services.contains(&*it.service);
         for (key, member) in self.lost.values().clone().iter() {
-            if member.cause == LossCause::Left && member.instances.iter().any(is_back) {
+            if member.instances.iter().any(is_back)
+                && parse_id(key).is_some_and(|id| has_ended(id, member))
+            {
                 let mut member = member.clone();
                 member.instances.retain(|it| !is_back(it));
                 self.lost.insert(key.clone(), member);
@@ -215,7 +229,7 @@ impl LostMember {
     }
 }
 
-/// Finds out whether services have no instance on a live member, and asks the catalog once for each.
+/// Tells whether services have no instance on a live member. It asks the catalog once for each.
 struct GoneServices<'c>(&'c Catalog, BTreeMap<String, bool>);
 
 impl<'c> GoneServices<'c> {

@@ -2,6 +2,7 @@
 
 use swim_cluster::services::Catalog;
 use swim_tokio::TagsBuf;
+use swim_tokio::net::Seed;
 
 use super::data_dir::{DataDir, FileKind};
 use super::outages::LostMember;
@@ -12,6 +13,7 @@ use super::saved_tags::SavedTags;
 use super::services::{SavedServices, definition::ServiceDefinition};
 use super::state_space::{EntryChanges, StateEntry, StateSpace};
 use crate::cli_error::CliError;
+use crate::stderr;
 
 /// The settings that override saved values, and share their limits.
 #[derive(Clone, Copy)]
@@ -19,6 +21,7 @@ pub struct Configured<'c> {
     pub tags: &'c TagsBuf,
     pub state: &'c [(String, String)],
     pub services: &'c [ServiceDefinition],
+    pub seeds: &'c [Seed],
 }
 
 /// What earlier runs have saved.
@@ -44,8 +47,12 @@ impl SavedData {
         let entries = SavedStateEntries::load(data_dir, configured.state).await?;
         let services = SavedServices::load(data_dir, configured.services).await?;
         let (tags, all_tags) = SavedTags::merge(tags, configured.tags.clone()).await?;
-        let seeds = SavedSeeds::load(data_dir)?;
-        let outages = PersistentMap::load(data_dir, FileKind::Outages)?;
+        let seeds = SavedSeeds::load(data_dir, configured.seeds).await?;
+        let outages = PersistentMap::load(data_dir, FileKind::Outages).unwrap_or_else(|error| {
+            // These are only observations, which must not keep the agent's own services down.
+            stderr::print_message(&format!("this agent forgets the outages that it knew: {error}"));
+            PersistentMap::new(data_dir, FileKind::Outages, [].into_iter().collect())
+        });
         Ok(Self { tags, all_tags, entries, services, seeds, outages })
     }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
+use serde::{Deserialize, Serialize};
 use swim_protocol::limits::MAX_SEED_NAMES;
 use swim_tokio::Swim;
 use swim_tokio::net::Seed;
@@ -24,27 +25,46 @@ const MAX_SAVED_SEEDS: usize = MAX_SEED_NAMES / 4;
 pub struct SavedSeeds(Arc<Mutex<State>>);
 
 struct State {
-    /// Each seed with the Unix time of its join, in milliseconds.
-    saved: PersistentMap<u64>,
+    saved: PersistentMap<SavedSeed>,
+    configured: Vec<Seed>,
     /// The seeds of `swim join` that have not admitted the agent yet.
     requested: BTreeSet<Seed>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct SavedSeed {
+    joined_unix_ms: u64,
+    /// The values of `--join` at that time.
+    configured: Vec<String>,
 }
 
 impl SavedSeeds {
     /// Reads the file. This call blocks, so use it only during startup.
     ///
+    /// `configured` seeds that are all new override a saved one. They may be those of another
+    /// cluster with the same label and key, which the agent would otherwise merge with the former.
+    ///
     /// # Errors
     ///
     /// Returns an error if the file exists but cannot be used.
-    pub fn load(data_dir: &DataDir) -> Result<Self, CliError> {
-        let saved = PersistentMap::load(data_dir, FileKind::Seeds)?;
-        Ok(Self(Arc::new(Mutex::new(State { saved, requested: BTreeSet::new() }))))
+    pub async fn load(data_dir: &DataDir, configured: &[Seed]) -> Result<Self, CliError> {
+        let mut saved = PersistentMap::<SavedSeed>::load(data_dir, FileKind::Seeds)?;
+        let names = Vec::from_iter(configured.iter().map(Seed::to_string));
+        for (seed, entry) in saved.values().clone().iter() {
+            let is_known = |name| name == seed || entry.configured.contains(name);
+            if !names.is_empty() && !names.iter().any(is_known) {
+                data_dir.note_override(FileKind::Seeds, seed, "--join").await;
+                saved.remove(seed);
+            }
+        }
+        let state = State { saved, configured: configured.to_vec(), requested: BTreeSet::new() };
+        Ok(Self(Arc::new(Mutex::new(state))))
     }
 
-    /// Returns the `configured` seeds, followed by the saved ones.
-    pub fn after(&self, configured: &[Seed]) -> Vec<Seed> {
-        let state = lock(&self.0);
-        let saved = state.saved.values().keys().map(|seed| Seed::from(seed.as_str()));
+    /// Returns the configured seeds, followed by the saved ones.
+    pub fn all(&self) -> Vec<Seed> {
+        let State { saved, configured, .. } = &*lock(&self.0);
+        let saved = saved.values().keys().map(|seed| Seed::from(seed.as_str()));
         let saved = saved.filter(|seed| !configured.contains(seed));
         configured.iter().cloned().chain(saved).collect()
     }
@@ -58,7 +78,7 @@ impl SavedSeeds {
 
     /// Queues a write if a requested seed has admitted the agent.
     pub fn record_admissions(&self, swim: &Swim) {
-        let State { saved, requested } = &mut *lock(&self.0);
+        let State { saved, configured, requested } = &mut *lock(&self.0);
         if requested.is_empty() {
             return;
         }
@@ -67,11 +87,14 @@ impl SavedSeeds {
         requested.retain(|seed| statuses.iter().any(|it| it.seed == *seed));
         for status in statuses {
             if status.admitted_by.is_some() && requested.remove(&status.seed) {
-                saved.insert(status.seed.to_string(), now_unix_ms());
+                let configured = configured.iter().map(Seed::to_string).collect();
+                let entry = SavedSeed { joined_unix_ms: now_unix_ms(), configured };
+                saved.insert(status.seed.to_string(), entry);
             }
         }
-        let mut by_age =
-            Vec::from_iter(saved.values().iter().map(|(seed, at)| (*at, seed.clone())));
+        let mut by_age = Vec::from_iter(
+            saved.values().iter().map(|(seed, it)| (it.joined_unix_ms, seed.clone())),
+        );
         by_age.sort_unstable();
         by_age.truncate(by_age.len().saturating_sub(MAX_SAVED_SEEDS));
         by_age.iter().for_each(|(_, seed)| saved.remove(seed));

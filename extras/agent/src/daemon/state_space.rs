@@ -14,8 +14,8 @@ use swim_cluster::config::EntryOptions;
 use swim_cluster::services::{Catalog, CheckStatus, ServiceEntry};
 use tokio::sync::Mutex;
 
-use super::MAINTENANCE_REASON_PREFIX;
-
+/// The prefix of the failure reason of a service that is in maintenance.
+pub const MAINTENANCE_REASON_PREFIX: &str = "maintenance";
 const MAX_LEN: usize = EntryOptions::new().max_local_len;
 /// What an entry counts as besides its key and value. See [`EntryOptions::max_local_len`].
 const ENTRY_OVERHEAD: usize = 8;

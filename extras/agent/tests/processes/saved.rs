@@ -314,11 +314,22 @@ fn a_join_survives_a_restart_in_its_own_cluster_only() {
     wait_until(|| machine.swim(&["services", "--agent", "a"]).status.success());
     stop(&mut machine);
     let errors = std::io::read_to_string(machine.agents[2].stderr.take().unwrap()).unwrap();
-    assert!(errors.contains("another label or key"), "{errors}");
+    assert!(errors.contains("a cluster with the label \"\""), "{errors}");
     assert!(contents(&home.join("swim")) == before);
 
     start_with_default(&mut machine, &home, &["--name", "a"]);
     assert!(machine.output(&["services", "--agent", "a"]).contains("web"));
+    stop(&mut machine);
+
+    // Another cluster with the same label and key must not be merged with the first.
+    let other = machine.start("other", &[]);
+    start_with_default(&mut machine, &home, &["--name", "a", "--join", &other]);
+    wait_until(|| machine.swim(&["services", "--agent", "a"]).status.success());
+    let members = machine.output(&["members", "--agent", "a"]);
+    assert!(members.contains("other") && !members.contains("seed"), "{members}");
+    stop(&mut machine);
+    let errors = std::io::read_to_string(machine.agents[5].stderr.take().unwrap()).unwrap();
+    assert!(errors.contains(&format!("--join overrides {seed:?}")), "{errors}");
 }
 
 #[test]

@@ -126,6 +126,22 @@ impl Board {
         let has_lost_id = swim.lifecycle() == Lifecycle::IdLost;
         self.require(swim.id_holder().is_some() == has_lost_id, "only a lost ID has a holder");
         self.require(swim.stats().packets_sent == port.unicasts.get(), "packets are counted");
+        let gauges = swim.gauges();
+        let count = |status, asleep| {
+            swim.members().filter(|it| (it.status, it.asleep) == (status, asleep)).count()
+        };
+        self.require(
+            (gauges.alive_members, gauges.suspect_members, gauges.synchronized)
+                == (
+                    count(Status::Alive, false),
+                    count(Status::Suspect, false),
+                    swim.is_synchronized(),
+                ),
+            "the gauges agree with the list",
+        );
+        let others = gauges.asleep_members + gauges.dead_members + gauges.left_members;
+        let total = gauges.alive_members + gauges.suspect_members + others;
+        self.require(total == swim.members().count(), "each member is in one gauge");
         let link_errors = swim.socket_stats().link_errors;
         self.require(link_errors == port.failed_sends.get(), "failed sends are counted");
         let has_broadcast = port.broadcasts.get() > model.broadcasts_at_stop;

@@ -9,13 +9,12 @@ use swim_tokio::{Swim, TagsBuf};
 use super::{Args, start_error};
 use crate::cli_error::CliError;
 use crate::daemon::{DataDir, SavedData};
-use crate::stderr;
 
 /// Checks that the agent has room for its entries and services. Changes no file, and sends nothing.
 ///
 /// # Errors
 ///
-/// Returns the error of a start if they do not fit.
+/// Returns the error of a start if they do not fit, or if the saved data cannot be used.
 pub async fn validate_size(args: &Args, tags: &TagsBuf) -> Result<(), CliError> {
     let (name, configured) = (tags.as_tags().name(), args.configured(tags));
     // The user may be checking the configuration of another machine, without its key and its data.
@@ -23,13 +22,7 @@ pub async fn validate_size(args: &Args, tags: &TagsBuf) -> Result<(), CliError> 
         Ok(ring) => args.data.peek(&args.owner(name, ring.as_ref())),
         Err(_) => Ok(DataDir::Disabled),
     };
-    let saved = match async { SavedData::load(&data_dir?, configured).await }.await {
-        Ok(saved) => saved,
-        Err(error) => {
-            stderr::print_message(&format!("this user cannot start the agent: {error}"));
-            SavedData::load(&DataDir::Disabled, configured).await?
-        }
-    };
+    let saved = SavedData::load(&data_dir?, configured).await?;
     // The limits are those of a member. This one never runs.
     let member = Swim::builder(name).bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
     let (swim, _runner) = Cluster::builder(member).build().await.map_err(|it| start_error(&it))?;

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use clap::ValueEnum;
 use swim_tokio::Builder;
+use swim_tokio::net::Seed;
 use swim_transports::{Tcp, TcpDiagnostics};
 
 use super::Args;
@@ -86,6 +87,7 @@ impl TcpPlan {
     /// Returns an error if the TLS files are unusable, or if the agent has no usable address.
     pub async fn new(
         args: &Args,
+        seeds: &[Seed],
         advertise: Option<SocketAddr>,
         max_connections: usize,
     ) -> Result<Option<Self>, CliError> {
@@ -93,7 +95,7 @@ impl TcpPlan {
             Transport::Udp => return Ok(None),
             Transport::Fallback => Role::Fallback,
             Transport::Tcp => {
-                Role::Only { ip: choose_ip(args.bind, advertise, &args.join, &args.allow).await? }
+                Role::Only { ip: choose_ip(args.bind, advertise, seeds, &args.allow).await? }
             }
         };
         #[cfg(feature = "tls")]

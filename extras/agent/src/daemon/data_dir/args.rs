@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::files::{FileKind, LockState};
+use super::files::{FileKind, LockState, belongs_to_another_user};
 use super::owner::{Owner, SavedRun};
 use super::{DataDir, OpenDataDir, PendingClaim, cluster, default_location};
 use crate::cli_error::CliError;
@@ -51,8 +51,8 @@ pub struct DataDirArgs {
     ///
     /// Without --name, the files follow the host when its name changes, as in a new container, but
     /// not if an IP address in --bind or --advertise changes too. They are moved if such an address
-    /// stays the same, and otherwise copied, because they may be those of a second host. A voter
-    /// becomes a new voter, so give it a fixed --name.
+    /// stays the same and is not loopback, and otherwise copied, because they may be those of a
+    /// second host. A voter becomes a new voter, so give it a fixed --name.
     ///
     /// If --tag, --state or --service overrides a saved value, the agent reports that, and keeps
     /// the former file as `*.overridden`. The agent refuses to start, and names the remedy, if a
@@ -88,11 +88,8 @@ impl DataDirArgs {
                 Ok(directory) => directory,
                 Err(without_directory) => return Ok(without_directory),
             };
-            let previous = agent.find_previous_run(&directory)?;
+            let previous = self.find_previous_run(agent, &directory)?;
             let is_default = self.data_dir.is_none();
-            if previous.is_none() {
-                agent.check_first_start(&directory, is_default)?;
-            }
             if let Some(open) = try_lock(&directory, agent, previous.as_ref(), is_default) {
                 previous.iter().for_each(|previous| report_move(agent, previous));
                 // Another host name may have made changes to a copy of this agent's files.
@@ -119,10 +116,29 @@ impl DataDirArgs {
     ///
     /// Returns an error if it is unclear which files belong to this agent.
     pub fn peek(&self, agent: &Owner) -> Result<DataDir, CliError> {
+        // An administrator may be checking the configuration of a service.
+        if let Some(given) = self.data_dir.as_deref().filter(|it| belongs_to_another_user(it)) {
+            let reason = "belongs to another user, so its files are not checked";
+            stderr::print_message(&format!("{} {reason}", given.display()));
+            return Ok(DataDir::Disabled);
+        }
         let Ok(directory) = self.choose_directory(agent)? else { return Ok(DataDir::Disabled) };
-        let mut open = OpenDataDir::new(&directory, agent, agent.find_previous_run(&directory)?);
+        let previous = self.find_previous_run(agent, &directory)?;
+        let mut open = OpenDataDir::new(&directory, agent, previous);
         open.claim = Arc::new(Mutex::new(PendingClaim { is_released: true, ..Default::default() }));
         Ok(DataDir::Open(Arc::new(open)))
+    }
+
+    fn find_previous_run(
+        &self,
+        agent: &Owner,
+        directory: &Path,
+    ) -> Result<Option<SavedRun>, CliError> {
+        let previous = agent.find_previous_run(directory)?;
+        if previous.is_none() {
+            agent.check_first_start(directory, self.data_dir.is_none())?;
+        }
+        Ok(previous)
     }
 
     /// Returns the directory of `agent`, or why it has none.
@@ -203,15 +219,19 @@ fn report_data_left_behind(agent: &Owner, directory: &Path, given: Option<&Path>
     let runs = directories.iter().flat_map(|directory| SavedRun::list(directory));
     let runs = runs.filter(|run| (run.files.id, &*run.files.directory) != (own.id, directory));
     let messages = runs.filter(is_similar).filter_map(|run| {
-        if run.files.id == own.id && run.is_of_other_cluster(agent) && run.has_data() {
+        let theirs = &run.owner.as_ref()?.cluster;
+        if run.is_of_other_cluster(agent) && run.has_data() {
+            let difference = match theirs.shares_label(&agent.cluster) {
+                true => "another key".to_owned(),
+                false => format!("the label {:?}", theirs.label),
+            };
             return Some(format!(
                 "this agent starts without the data of {run}, which belongs to a cluster with \
-                 another label or key. Its own files are {own}. If it is the same cluster, stop \
-                 the agent and delete {}",
-                run.files.path(FileKind::Owner).display()
+                 {difference}. If it is the same cluster, stop the agent, and rename those files \
+                 except *.owner to {own}"
             ));
         }
-        (run.files.has_changes() && !run.is_of_other_cluster(agent)).then(|| {
+        run.files.has_changes().then(|| {
             format!(
                 "this agent starts without the changes of {run}; if they are its own, stop it and \
                  rename those files to {own}"

@@ -173,7 +173,7 @@ pub fn create_directory(path: &Path, is_default: bool) -> io::Result<()> {
 }
 
 #[cfg(unix)]
-fn belongs_to_another_user(path: &Path) -> bool {
+pub fn belongs_to_another_user(path: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
 
     const ROOT: u32 = 0;
@@ -182,6 +182,6 @@ fn belongs_to_another_user(path: &Path) -> bool {
 }
 
 #[cfg(not(unix))]
-fn belongs_to_another_user(_path: &Path) -> bool {
+pub fn belongs_to_another_user(_path: &Path) -> bool {
     false
 }

@@ -9,6 +9,7 @@ mod args;
 mod cluster;
 mod default_location;
 mod files;
+mod identity;
 mod owner;
 #[cfg(test)]
 mod tests;
@@ -32,9 +33,9 @@ use crate::cli_error::CliError;
 use crate::daemon::lock;
 use crate::stderr;
 pub use args::DataDirArgs;
-pub use cluster::{AcceptedKeys, ClusterIdentity};
-pub use files::FileKind;
 use files::MemberFiles;
+pub use files::{FileKind, parse_id};
+pub use identity::{AcceptedKeys, ClusterIdentity};
 pub use owner::Owner;
 use owner::SavedRun;
 
@@ -164,7 +165,13 @@ impl DataDir {
         let written = self.clone().write(move |open| {
             let mut owner = lock(&open.owner);
             let mut changed = owner.clone();
-            changed.cluster.keys.iter_mut().for_each(|keys| keys.ids.clone_from(&ids));
+            if let Some(keys) = &mut changed.cluster.keys {
+                // Keys that replace all others may be a mistake, which a restart may undo.
+                if keys.ids.iter().any(|id| ids.contains(id)) {
+                    keys.ids.clear();
+                }
+                keys.ids.extend(ids);
+            }
             if changed.cluster != owner.cluster {
                 open.replace(FileKind::Owner, &changed)?;
                 *owner = changed;

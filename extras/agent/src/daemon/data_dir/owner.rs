@@ -8,8 +8,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use swim_tokio::{NodeId, Snapshot};
 
-use super::cluster::ClusterIdentity;
 use super::files::{self, FileKind, MemberFiles};
+use super::identity::ClusterIdentity;
 use crate::cli_error::CliError;
 
 /// The file with an ID that stays the same when a Linux host is renamed.
@@ -114,6 +114,13 @@ impl Owner {
         if runs.len() > 1 || runs.iter().any(|run| run.files.is_in_use()) {
             runs.retain(|run| run.files.has_changes());
         }
+        let is_at_same_address = |it: &Self| it.bind == self.bind && it.bind.port() != 0;
+        // Runs at one address have followed each other, as after a rollback to an old container.
+        if runs.iter().all(|run| run.owner.as_ref().is_some_and(is_at_same_address)) {
+            let started_at =
+                |run: &SavedRun| run.files.path(FileKind::Owner).metadata()?.modified();
+            return Ok(runs.into_iter().max_by_key(|run| started_at(run).ok()));
+        }
         if runs.len() > 1 { Err(self.ambiguity_error(directory, &runs)) } else { Ok(runs.pop()) }
     }
 
@@ -173,7 +180,7 @@ impl SavedRun {
         self.owner.as_ref().is_some_and(|it| !it.cluster.is_same_cluster(&agent.cluster))
     }
 
-    /// Returns whether the files have more than an epoch and a Lamport time, which suit any cluster.
+    /// Returns whether there is more than an epoch and a Lamport time, which suit any cluster.
     pub fn has_data(&self) -> bool {
         let has_peers = || match files::read::<Snapshot>(&self.files.path(FileKind::State)) {
             Ok(snapshot) => snapshot.is_some_and(|it| it.records().next().is_some()),

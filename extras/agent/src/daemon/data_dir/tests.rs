@@ -88,7 +88,7 @@ async fn add_tag(data_dir: &DataDir, tag: &str) -> Vec<String> {
 
 async fn load(data_dir: &DataDir) -> Result<SavedData, CliError> {
     let tags = &TagsBuf::new("a").unwrap();
-    SavedData::load(data_dir, Configured { tags, state: &[], services: &[] }).await
+    SavedData::load(data_dir, Configured { tags, state: &[], services: &[], seeds: &[] }).await
 }
 
 #[tokio::test]
@@ -317,7 +317,9 @@ async fn the_files_follow_a_rotation_of_keys_in_a_running_agent_and_no_other_key
         open(&directory.0, &agent).await.unwrap()
     };
     let running = open("old").await;
+    running.record_key_ids(vec!["old".into(), "new".into()]).await.unwrap();
     running.record_key_ids(vec!["new".into()]).await.unwrap();
+    running.record_key_ids(vec!["mistake".into()]).await.unwrap();
     add_tag(&running, "first").await;
     assert!(add_tag(&open("old").await, "other").await.is_empty());
     assert_eq!(add_tag(&open("new").await, "first").await, ["first"]);
@@ -342,7 +344,10 @@ async fn a_host_that_may_be_a_second_one_gets_a_copy() {
     directory.run_on_host("db", "db").await;
     assert_eq!(directory.run_on_host("web", "web").await, ["db"]);
     assert_eq!(directory.run_on_host("container", "container").await, ["db", "web"]);
-    assert_eq!(directory.run_on_host("db", "db").await, ["db"]);
+    // The clock of some file systems has steps of 10 ms.
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    assert_eq!(directory.run_on_host("db", "again").await, ["db"]);
+    assert_eq!(directory.run_on_host("next", "next").await, ["again", "db"]);
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! The member events that a handler has missed while its command ran for a user event or a query.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use super::MAX_MESSAGES;
 use super::event_encoding::HandlerEvent;
@@ -26,12 +26,25 @@ impl DeferredEvents {
     /// Drops the events that `change` undoes. Call this for a change that the handler does not get:
     /// a late script would otherwise add a server that another script has removed since.
     pub fn cancel(&mut self, change: EventType, lines: &str) {
-        let members = BTreeSet::from_iter(lines.lines().map(member_of));
+        let members =
+            BTreeMap::from_iter(lines.split_inclusive('\n').map(|it| (member_of(it), it)));
+        if change == EventType::MemberUpdate {
+            // A late script must not undo the update with older tags either.
+            for (_, earlier) in &mut self.batches {
+                let latest = |line| members.get(&member_of(line)).copied().unwrap_or(line);
+                *earlier = earlier.split_inclusive('\n').map(latest).collect();
+            }
+        }
         for (_, earlier) in self.batches.iter_mut().filter(|(it, _)| undoes(change, *it)) {
-            let kept = earlier.split_inclusive('\n').filter(|it| !members.contains(&member_of(it)));
+            let kept =
+                earlier.split_inclusive('\n').filter(|it| !members.contains_key(&member_of(it)));
             *earlier = kept.collect();
         }
         self.batches.retain(|(_, lines)| !lines.is_empty());
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.batches.is_empty() && self.dropped == 0
     }
 
     /// Returns the next event, or first the number of those that were dropped.

@@ -10,6 +10,7 @@ use swim_cluster::Cluster;
 use swim_cluster::mailbox::Receiver;
 use swim_tokio::MemberInfo;
 use tokio::sync::{self, mpsc};
+use tokio::task::coop;
 use tokio::time::{Instant, sleep_until};
 
 use super::command_runner::run_handler_command;
@@ -35,6 +36,8 @@ pub struct HandlerContext {
     /// The value of `--handler-timeout`.
     pub explicit_timeout: Mutex<Option<Duration>>,
     pub reports: mpsc::Sender<AgentEvent>,
+    /// Held while handlers get a member event, so that a deferred command overtakes no other.
+    pub member_turn: sync::Mutex<()>,
 }
 
 /// One `--on` entry.
@@ -79,20 +82,22 @@ impl Handler {
         if let Some(response) = response {
             response.handle_handler_exit(output);
         }
-        while let Some(next) = self.next_deferred() {
+        while self.has_deferred() {
+            let _member_turn = self.context.member_turn.lock().await;
+            let next = lock(&self.turns.deferred).as_mut().and_then(DeferredEvents::pop);
             match next {
-                Ok(event) => _ = self.run(&event).await,
-                Err(events) => self.report_dropped(events),
+                Some(Ok(event)) => _ = self.run(&event).await,
+                Some(Err(events)) => self.report_dropped(events),
+                None => {}
             }
         }
     }
 
     /// Stops deferring events once none is left.
-    fn next_deferred(&self) -> Option<Result<HandlerEvent, u64>> {
+    fn has_deferred(&self) -> bool {
         let mut deferred = lock(&self.turns.deferred);
-        let next = deferred.as_mut()?.pop();
-        deferred.take_if(|_| next.is_none());
-        next
+        deferred.take_if(|it| it.is_empty());
+        deferred.is_some()
     }
 
     fn report_dropped(&self, events: u64) {
@@ -119,7 +124,8 @@ impl Handler {
                 false => deferred.cancel(*change, lines),
             }
         } else if is_wanted {
-            let _turn = self.turns.running.lock().await;
+            // This must queue up at once, ahead of a message that would then wait for this event.
+            let _turn = coop::unconstrained(self.turns.running.lock()).await;
             self.run(event).await;
         }
     }

@@ -119,7 +119,9 @@ impl SequenceTask {
 }
 
 async fn deliver(events: &[HandlerEvent], handlers: &[Arc<Handler>]) {
+    let Some(first) = handlers.first() else { return };
     for event in events {
+        let _turn = first.context.member_turn.lock().await;
         for handler in handlers {
             handler.handle_change(event).await;
         }

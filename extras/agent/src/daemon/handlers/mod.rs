@@ -205,6 +205,7 @@ impl Handlers {
             control_path,
             explicit_timeout: Mutex::default(),
             reports: errors,
+            member_turn: Default::default(),
         });
         let (members, sequence) = MemberSequence::new(Arc::clone(&context));
         let state = Arc::new(Mutex::new(HandlersState {
@@ -234,11 +235,13 @@ impl Handlers {
         removed.retain(|it| it.handler.strong_count() > 0);
         let mut new_tasks = Vec::new();
         for (spec, unchanged) in args.on.iter().zip(unchanged) {
-            running.push(unchanged.unwrap_or_else(|| {
-                let (handler, task) = self.create(spec, args.name_of(spec), removed, members);
+            let handler = unchanged.unwrap_or_else(|| {
+                let name = args.name_of(spec);
+                let (handler, task) = self.create(spec, name, running, removed, members);
                 new_tasks.push(task);
                 handler
-            }));
+            });
+            running.push(handler);
         }
         let handlers = running.iter().map(|it| Arc::clone(&it.handler));
         members.set_handlers(handlers.filter(|it| it.spec.wants_member_events()).collect());
@@ -256,6 +259,7 @@ impl Handlers {
         &self,
         spec: &HandlerSpec,
         name: String,
+        running: &[RunningHandler],
         removed: &[HandlerProgress],
         members: &MemberSequence,
     ) -> (RunningHandler, impl Future<Output = ()> + use<>) {
@@ -264,7 +268,10 @@ impl Handlers {
         for earlier in removed {
             let handler = earlier.handler.upgrade();
             if let Some(handler) = handler.filter(|it| it.spec.command == spec.command) {
-                turns = Arc::clone(&handler.turns);
+                // The entries into which a handler is split must not wait for each other.
+                if !running.iter().any(|it| Arc::ptr_eq(&it.handler.turns, &handler.turns)) {
+                    turns = Arc::clone(&handler.turns);
+                }
                 earlier_messages.push(earlier.messages.clone());
                 earlier_entries.push(earlier.entries.clone());
             }

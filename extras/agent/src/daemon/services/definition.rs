@@ -453,6 +453,9 @@ impl HttpOptions {
             if parsed == CONTENT_LENGTH || parsed == TRANSFER_ENCODING {
                 return Err(format!("cannot set the header {name}: the agent frames the body"));
             }
+            if value == words::HIDDEN_VALUE {
+                return Err(format!("lacks the value of the header {name}, which was hidden"));
+            }
             if HeaderValue::from_bytes(value.as_bytes()).is_err() {
                 return Err(format!("has a line break or control character in the header {name}"));
             }

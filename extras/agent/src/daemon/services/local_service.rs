@@ -12,9 +12,7 @@ use super::definition::{Check, ServiceDefinition};
 use super::health_tracker::{Failure, HealthState};
 use super::ttl_report::TtlReport;
 use crate::daemon::Access;
-
-/// The prefix of the failure reason of a service that is in maintenance.
-pub const MAINTENANCE_REASON_PREFIX: &str = "maintenance";
+use crate::daemon::state_space::MAINTENANCE_REASON_PREFIX;
 
 /// Marks a service as in maintenance. Other members see the service as unhealthy, regardless of its
 /// checks.

@@ -40,6 +40,29 @@ fn a_handler_waits_for_its_own_user_event_and_the_others_do_not() {
 }
 
 #[test]
+fn a_deferred_command_ends_before_the_next_member_event_of_another_handler() {
+    let mut machine = Machine::new("deferred-order");
+    let add = format!(
+        "case $SERF_EVENT in user) echo start >>log; {WAIT} ;; *) name=$(cut -f1); \
+         echo adding $name >>log; [ $name = a ] || sleep 2; echo added $name >>log ;; esac"
+    );
+    let handlers =
+        [("member-join,user", &*add), ("member-join", "cut -f1 >>seen"), ("member-leave", LOG)];
+    let seed = machine.start_with("a", &[], &handlers);
+    machine.wait_for_file("seen", "a\n");
+    machine.output(&["event", "deploy"]);
+    let before = "adding a\nadded a\nstart\n";
+    machine.wait_for_file("log", before);
+    machine.start("gone", &["--join", &seed]);
+    machine.wait_for_file("seen", "a\ngone\n");
+    fs::write(machine.runtime.join("go"), "").unwrap();
+    let log = || fs::read_to_string(machine.runtime.join("log")).unwrap();
+    wait_until(|| log().contains("adding gone"));
+    machine.output(&["leave", "--agent", "gone"]);
+    machine.wait_for_file("log", &format!("{before}adding gone\nadded gone\nmember-leave gone\n"));
+}
+
+#[test]
 fn a_user_event_or_an_entry_does_not_overtake_an_earlier_member_event_of_its_handler() {
     for (command, line) in [(&["event", "deploy"][..], "start"), (&["state", "set", "k=1"], "k")] {
         let mut machine = Machine::new("behind-join");

@@ -74,6 +74,9 @@ pub fn split_at_next_check(text: &str) -> Result<(&str, &str), String> {
     }
 }
 
+/// What `--print-config` shows in place of the value of a header.
+pub const HIDDEN_VALUE: &str = "(hidden)";
+
 /// Returns a valid definition without the values of its headers, which are often credentials.
 pub fn hide_header_values(definition: &str) -> String {
     let (mut shown, mut rest) = (Vec::new(), definition.trim());
@@ -84,7 +87,7 @@ pub fn hide_header_values(definition: &str) -> String {
         }
         .unwrap_or_default();
         shown.push(match word.strip_prefix("header=").and_then(|it| it.split_once('=')) {
-            Some((name, _)) => format!("header={name}=(hidden)"),
+            Some((name, _)) => format!("header={name}={HIDDEN_VALUE}"),
             None => rest[..rest.len() - after.len()].trim_end().to_owned(),
         });
         rest = after;

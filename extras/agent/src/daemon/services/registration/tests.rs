@@ -82,7 +82,7 @@ async fn services_that_the_catalog_would_ignore_are_refused() {
 async fn a_start_is_refused_if_the_configured_services_do_not_fit_beside_the_saved_ones() {
     let services = nearly_full().await;
     let (tags, configured) = (&TagsBuf::new("a").unwrap(), numbered(0..400));
-    let configured = Configured { tags, state: &[], services: &configured };
+    let configured = Configured { tags, state: &[], services: &configured, seeds: &[] };
     let mut saved = SavedData::load(&DataDir::Disabled, configured).await.unwrap();
     assert!(saved.validate_size(&services.0.catalog, configured).await.is_ok());
     let registered = numbered(400..800).into_iter().map(|it| (it.entry_key(), it));
