@@ -3,7 +3,7 @@
 //! The result is that of a [`HealthFilter`](swim_protocol::unstable::HealthFilter), which would
 //! have to read the whole list after each change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 
 use swim_protocol::NodeId;
 use swim_protocol::unstable::MemberHealth;
@@ -13,7 +13,7 @@ use swim_protocol::unstable::MemberHealth;
 #[derive(Debug, Default)]
 pub struct Exclusions {
     /// All members that are not unavailable.
-    health: BTreeMap<NodeId, MemberHealth>,
+    health: HashMap<NodeId, MemberHealth>,
     responsive_count: usize,
     /// The flapping members with the lowest IDs.
     excluded: BTreeSet<NodeId>,
@@ -49,7 +49,7 @@ impl Exclusions {
         health.is_responsive() && !is_excluded
     }
 
-    /// Returns all members that are not unavailable.
+    /// Returns all members that are not unavailable, in any order.
     pub fn members(&self) -> impl Iterator<Item = NodeId> {
         self.health.keys().copied()
     }
@@ -91,7 +91,7 @@ mod tests {
         let mut rng = fastrand::Rng::with_seed(5);
         for len in [1, 3, 8, 60] {
             let mut exclusions = Exclusions::default();
-            let mut members = BTreeMap::new();
+            let mut members = std::collections::BTreeMap::new();
             for _ in 0..3_000 {
                 let id = NodeId::new(rng.u64(..len));
                 let health = [Healthy, Flapping, FlappingSuspect, Unavailable][rng.usize(..4)];

@@ -3,7 +3,7 @@
 mod private_addresses;
 mod route_check;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{LazyLock, Mutex, PoisonError};
@@ -40,8 +40,11 @@ fn interface_ips() -> Vec<IpAddr> {
         .and_then(|interface| interface.index);
     interfaces.retain(|interface| loopback.is_none() || interface.index != loopback);
     interfaces.retain(|interface| interface.is_oper_up() && !interface.is_loopback());
-    interfaces.sort_by_key(|interface| (interface.is_link_local(), interface.ip().is_ipv6()));
-    interfaces.iter().map(if_addrs::Interface::ip).collect()
+    let mut groups: [Vec<_>; 4] = Default::default();
+    for it in &interfaces {
+        groups[2 * usize::from(it.is_link_local()) + usize::from(it.ip().is_ipv6())].push(it.ip());
+    }
+    groups.concat()
 }
 
 /// Returns the source address of packets to `members`, if they agree, if the first still uses
@@ -52,7 +55,7 @@ pub fn common_source_ip(
 ) -> Option<IpAddr> {
     let is_lost = is_ip_unassigned(source);
     // Each check opens sockets, so check a host with many members only once.
-    let mut seen = BTreeSet::new();
+    let mut seen = HashSet::new();
     let hosts = members.filter(|member| !member.ip().is_loopback() && seen.insert(member.ip()));
     // The route to a member on this host only repeats that member's guess.
     let others = hosts.filter(|member| is_lost || (member.ip() != source && !is_assigned(*member)));
@@ -110,7 +113,7 @@ fn is_assigned(address: SocketAddr) -> bool {
 
 fn is_on_enabled_interface(ip: IpAddr) -> bool {
     // Only addresses of this host get here, so peers cannot fill the map.
-    static RESULTS: LazyLock<Mutex<BTreeMap<IpAddr, (bool, time::Instant)>>> =
+    static RESULTS: LazyLock<Mutex<HashMap<IpAddr, (bool, time::Instant)>>> =
         LazyLock::new(Default::default);
     let mut results = RESULTS.lock().unwrap_or_else(PoisonError::into_inner);
     results.retain(|_, (_, listed_at)| listed_at.elapsed() < LISTING_MAX_AGE);

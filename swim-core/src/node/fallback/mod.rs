@@ -82,6 +82,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     /// # Errors
     ///
     /// See [`handle_datagram`](Self::handle_datagram).
+    #[cfg_attr(feature = "std", inline(never))] // see precompiled.rs
     pub fn handle_fallback_datagram<'b>(
         &mut self,
         from: A,
@@ -96,6 +97,7 @@ impl<A: Address, S: Storage> Node<A, S> {
     ///
     /// The node then gives the connection time to deliver an ack. Without this report, it suspects
     /// a member whose RTT it has not measured after little more than a `probe_timeout`.
+    #[cfg_attr(feature = "std", inline(never))] // see precompiled.rs
     pub fn handle_fallback_handshake(&mut self, to: A, rtt: Duration, now: Instant) {
         self.advance_clock(now);
         let to = as_listed(to);
